@@ -77,7 +77,7 @@ def _client_count(word: str) -> int:
 @click.option(
     "--clients", default="1,16,64", type=_Choices(_client_count), help="Numbers of clients."
 )
-@click.option("--scripts", default=",".join(Script), type=_Choices(Script))
+@click.option("--scripts", default="simple-update,tpcb-like,connect", type=_Choices(Script))
 @click.option("--systems", default=",".join(SystemName), type=_Choices(SystemName))
 @click.option(
     "--rows",

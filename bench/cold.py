@@ -1,9 +1,13 @@
 """`python -m bench.cold`: how fast does a compute node read that has nothing yet?
 
-Two figures, each on a compute node started anew, so that every page comes from storage:
+Each figure is taken on a compute node started anew, so that every page comes from storage:
 
 *Sequential*: `select count(*)` over the whole table by a sequential scan, in MB/s of the table.
 Prefetch, parallel workers and shared_buffers are as configured.
+
+*Lookups*: `pgbench -S -M prepared` for the first three seconds, with one client and with eight; and
+with eight before and after a restart of an instance that has the table. Of these and of the scan
+the median of `--rounds` counts.
 
 *Random*: primary-key lookups over a prepared statement, one after the other, each on a heap page
 not read before. A page has received `--chain` records since its base (other rows were updated), so
@@ -22,12 +26,14 @@ import time
 from collections.abc import Callable, Sequence
 from dataclasses import asdict, dataclass
 from pathlib import Path
+from statistics import median
 
 import click
 import psycopg
 
 from bench import load
 from bench.load import Target, percentile
+from bench.plan import Cell, Script
 from bench.single import (
     DIRECTORY,
     RESULTS,
@@ -51,6 +57,7 @@ _RECORDS_AN_UPDATE = 2
 _FRESH_SHARE = 0.05
 """Of the table, at most, in the local files of a compute node that counts as fresh."""
 _SEED = 1
+_LOOKUPS_S = 3
 _OPTIONS = ("--setting", "pg_prewarm.autoprewarm=off")
 """Else a new instance reads again what the one before it had."""
 
@@ -65,6 +72,17 @@ class Scan:
     seconds: float
     mb_per_s: float
     """Of 10^6 bytes."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Round:
+    """A scan, and lookups by key a second."""
+
+    scan: Scan
+    cold_1: float
+    cold_8: float
+    warm_8: float
+    restarted_8: float
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -105,6 +123,8 @@ class Cold:
     settle_s: float | None
     """From then until the pages were stored; None: they were not in time."""
     scan: Scan
+    """The median one."""
+    rounds: list[Round]
     chain: int
     """Records on each page looked up since its base."""
     heap_miss: Latency
@@ -112,7 +132,9 @@ class Cold:
     warm: Latency
 
 
-def measure(engine: Engine, boreal: Boreal, *, scale: int, lookups: int, chain: int) -> Cold:
+def measure(
+    engine: Engine, boreal: Boreal, *, scale: int, lookups: int, chain: int, rounds: int
+) -> Cold:
     """Fill, scan, make chains, look up."""
     say(f"filling at scale {scale}")
     began = time.monotonic()
@@ -122,9 +144,8 @@ def measure(engine: Engine, boreal: Boreal, *, scale: int, lookups: int, chain: 
     drain_s = drain(boreal)
     say("waiting for the pages to be stored")
     settle_s = boreal.settle()
-    scan = _scan(boreal)
-    say(f"sequential: {scan.table_bytes / 1e6:.0f} MB in {scan.seconds:.1f} s: "
-        f"{scan.mb_per_s:.0f} MB/s")  # fmt: skip
+    done = [_round(engine, boreal) for _ in range(rounds)]
+    scan = sorted((each.scan for each in done), key=lambda each: each.seconds)[rounds // 2]
     aids, made = _make_chains(boreal, lookups, chain)
     drain(boreal)
     _restart(boreal)
@@ -142,11 +163,32 @@ def measure(engine: Engine, boreal: Boreal, *, scale: int, lookups: int, chain: 
         drain_s=drain_s,
         settle_s=settle_s,
         scan=scan,
+        rounds=done,
         chain=made,
         heap_miss=heap,
         index_miss=index,
         warm=warm,
     )
+
+
+def _round(engine: Engine, boreal: Boreal) -> Round:
+    def look_up(clients: int) -> float:
+        cell = Cell(script=Script.LOOKUP, clients=clients)
+        return round(load.run(engine, boreal.target, cell, _LOOKUPS_S, lambda: None).summary.tps)
+
+    _restart(boreal)
+    cold_1 = look_up(1)
+    _restart(boreal)
+    cold_8 = look_up(8)
+    scan = _scan(boreal)
+    with _connect(boreal.target) as connection:  # the index, too
+        connection.execute("set enable_seqscan = off")
+        _number(connection, "select count(aid) from pgbench_accounts")
+    warm_8 = look_up(8)
+    boreal.command("restart", "db-1")
+    done = Round(scan=scan, cold_1=cold_1, cold_8=cold_8, warm_8=warm_8, restarted_8=look_up(8))
+    say(str(done))
+    return done
 
 
 def _connect(target: Target) -> Connection:
@@ -162,7 +204,7 @@ def _number(connection: Connection, query: str) -> int:
 
 def _restart(boreal: Boreal) -> None:
     """A compute node that has nothing: ProcessFailed if it kept what it should have lost."""
-    boreal.command("restart", "db-1")
+    boreal.command("restart", "--cold", "db-1")
     with _connect(boreal.target) as connection:
         table = _number(connection, "select pg_relation_size('pgbench_accounts')")
         path = connection.execute("select pg_relation_filepath('pgbench_accounts')").fetchone()
@@ -233,16 +275,19 @@ def _timed(
 @click.option("--mb", default=1024, type=click.IntRange(10), help="Size of the table, MiB.")
 @click.option("--lookups", default=2000, type=click.IntRange(10), help="Random reads.")
 @click.option("--chain", default=32, type=click.IntRange(0, 100), help="Records on each page.")
+@click.option("--rounds", default=3, type=click.IntRange(1), help="Of scans and lookups.")
 @click.option("--dir", "directory", default=DIRECTORY,
               type=click.Path(exists=True, file_okay=False, path_type=Path))  # fmt: skip
 @click.option("--results", default=RESULTS, type=click.Path(file_okay=False, path_type=Path))
-def main(*, mb: int, lookups: int, chain: int, directory: Path, results: Path) -> None:
+def main(*, mb: int, lookups: int, chain: int, rounds: int, directory: Path, results: Path) -> None:
     """Measure cold reads on a cluster of its own; writes a JSON file. Leaves nothing else."""
     scale = max(1, round(mb * 2**20 / _SCALE_BYTES))
     with told_in_words(), boreal_alone(directory, _OPTIONS) as (engine, boreal, facts):
-        done = measure(engine, boreal, scale=scale, lookups=lookups, chain=chain)
+        done = measure(engine, boreal, scale=scale, lookups=lookups, chain=chain, rounds=rounds)
         path = write_result(results, "cold", {**facts, "scale": scale, **asdict(done)})
     print(f"sequential scan  {done.scan.mb_per_s:.0f} MB/s")
+    for name in ("cold_1", "cold_8", "warm_8", "restarted_8"):
+        print(f"{name:<16} {median(getattr(each, name) for each in done.rounds):.0f} lookups/s")
     print(f"random heap page {done.heap_miss}, chains of {done.chain}")
     print(f"random leaf page {done.index_miss}")
     print(f"nothing missing  {done.warm}")

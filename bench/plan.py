@@ -16,12 +16,15 @@ class Script(StrEnum):
     SIMPLE_UPDATE = "simple-update"  # pgbench -N
     TPCB_LIKE = "tpcb-like"  # pgbench's default
     CONNECT = "connect"  # pgbench -S -C: one row read over a connection of its own
+    LOOKUP = "lookup"  # pgbench -S -M prepared
 
     @property
     def options(self) -> tuple[str, ...]:
         """What tells pgbench."""
         if self is Script.CONNECT:
             return ("--builtin=select-only", "--connect")
+        if self is Script.LOOKUP:
+            return ("--builtin=select-only", "--protocol=prepared")
         return (f"--builtin={self}",)
 
 

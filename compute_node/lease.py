@@ -32,6 +32,12 @@ HELD_BACK = 1
 """A time long past: no message of a client gets through."""
 
 
+def last_durable(socket: Path) -> Lsn | None:
+    """How far the agent that listened at `socket` knew its log durable; None: it wrote none."""
+    words = memoryview(socket.with_name(socket.name + _SUFFIX).read_bytes()).cast("Q")
+    return Lsn(words[_DURABLE]) or None
+
+
 class Lease:
     """The agent's side of the file beside `socket`. `close` unmaps it; the file stays."""
 

@@ -9,6 +9,7 @@ from boreal.types import Lsn
 from compute_node.config import ComputeConfig
 from compute_node.feed.log_source import LogSource
 from compute_node.feed.server import Feed
+from compute_node.kept.record import vouch
 from compute_node.lease import Lease
 from compute_node.life import Life
 from compute_node.pages.service import PageService
@@ -37,3 +38,9 @@ class Parts:
     """Where replay began."""
     restored_end: Lsn
     """The end of the bundle it was restored from."""
+
+    def admit_clients(self) -> None:
+        """Begin to serve, in whichever role."""
+        vouch(self.config, self.fleet.volume, self.restored_redo)
+        self.postgres.admit_clients()
+        self.warming.begin()

@@ -106,8 +106,7 @@ async def promote(parts: Parts, epoch: Epoch, orders: Orders, spawn: Spawn) -> W
     writer.serve()
     await catalog.bring_up(parts.postgres, module=parts.config.module is not None)
     watch.lap("catalog")
-    parts.postgres.admit_clients()
-    parts.warming.begin()
+    parts.admit_clients()
     parts.life.become(LifeState.WRITER, f"promoted at {format_lsn(plan.end)}")
     _log.info("promoted", epoch=epoch, end=format_lsn(plan.end), **watch.took_ms)
     return writer

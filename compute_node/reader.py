@@ -7,6 +7,8 @@ import time
 from collections.abc import Callable
 from typing import NoReturn
 
+import psycopg
+
 from boreal import logs
 from boreal.errors import Internal
 from boreal.types import Epoch, Lsn, format_lsn
@@ -14,6 +16,7 @@ from compute_node.config import SLOT
 from compute_node.draining import rehearse
 from compute_node.feed.follower import Follower, Progress
 from compute_node.feed.replay import ReplayLag
+from compute_node.kept.files import MAX_LOG_BYTES
 from compute_node.parts import Parts
 from compute_node.postgres import catalog
 from compute_node.postgres.client_sessions import Usage
@@ -21,6 +24,8 @@ from compute_node.postgres.server import Postgres
 from compute_node.storage.reach import Sight
 
 _LOOK_S = 0.02
+_RESTARTPOINT_BYTES = MAX_LOG_BYTES // 4
+_RESTARTPOINT_LOOK_S = 2.0
 
 _log = logs.Log()
 
@@ -91,6 +96,7 @@ class Reader:
             group.create_task(self._pass_on(), name="awaited")
             group.create_task(self._watch_usage(), name="usage")
             group.create_task(self._admit(), name="admit")
+            group.create_task(self._keep_files_recent(), name="restartpoints")
         raise Internal("a reader's duties ended for no reason")
 
     async def _watch_replay(self) -> NoReturn:
@@ -121,6 +127,19 @@ class Reader:
         await self._consistent.wait()
         await self._usage.watch()
 
+    async def _keep_files_recent(self) -> NoReturn:
+        """Make restartpoints: the next life reads the log from the last one on (`kept`)."""
+        await self._consistent.wait()
+        while True:
+            due = max(self.replayed, self._parts.restored_end) + _RESTARTPOINT_BYTES
+            while self.replayed < due:
+                await asyncio.sleep(_RESTARTPOINT_LOOK_S)
+            try:
+                async with self._parts.postgres.connect() as connection:
+                    await connection.execute("checkpoint")
+            except psycopg.Error as error:
+                _log.info("no restartpoint this time", reason=str(error))
+
     async def _admit(self) -> None:
         source = self._parts.source
         await self._consistent.wait()
@@ -131,8 +150,7 @@ class Reader:
         await catalog.check(postgres, module=module is not None)
         await rehearse(postgres)
         await _hold_place(postgres)
-        postgres.admit_clients()
-        self._parts.warming.begin()
+        self._parts.admit_clients()
         self.takes_clients = True
         _log.info("a reader takes clients", caught_up_with=format_lsn(joined))
         self._on_admitted()

@@ -30,7 +30,7 @@ from boreal.command.starting import Start
 from boreal.errors import BadUsage
 from boreal.local import cluster
 from boreal.local.aws import NAME as AWS
-from boreal.local.cluster import CONTROL, ENDPOINTS, ClusterConfig, where_option
+from boreal.local.cluster import CACHE_RECORD, CONTROL, ENDPOINTS, ClusterConfig, where_option
 from boreal.local.processes import LocalProcesses
 
 
@@ -140,13 +140,17 @@ def _end_strays(processes: LocalProcesses, reporter: Reporter) -> bool:
     return bool(strays)
 
 
-def restart(config: ClusterConfig, name: str, reporter: Reporter | None = None) -> int:
+def restart(
+    config: ClusterConfig, name: str, reporter: Reporter | None = None, *, cold: bool = False
+) -> int:
     """Stop process `name` if it runs, start it, and return its pid once it does its work.
 
     An instance does when it takes clients, in whatever role; and if it was the writer, when there
     is one again, which may be another instance. BadUsage while the control plane is away, without
-    which nothing comes back to work.
+    which nothing comes back to work. A `cold` instance gets every page from storage again.
     """
+    if cold and not is_instance(name):
+        raise BadUsage(f"--cold is for instances, and {name} is none: restart it without")
     reporter = reporter or Silent()
     began = time.monotonic()
     processes = LocalProcesses(config.data_dir, reporter.notice)
@@ -157,6 +161,8 @@ def restart(config: ClusterConfig, name: str, reporter: Reporter | None = None) 
             f"boreal restart{where_option(config.data_dir)} {CONTROL}"
         )
     certify(config)
+    if cold:
+        (config.data_dir / name / CACHE_RECORD).unlink(missing_ok=True)
     where = where_option(config.data_dir)
     goes_on = f"interrupted. What becomes of {name} tells `boreal status{where}`"
     with telling(lambda: goes_on):

@@ -108,7 +108,8 @@ def resume(data_dir: Path, name: str) -> None:
 @click.command()
 @cluster_option
 @click.argument("name")
-def restart(data_dir: Path, name: str) -> None:
+@click.option("--cold", is_flag=True, help="An instance keeps none of the pages on its disk.")
+def restart(data_dir: Path, name: str, cold: bool) -> None:
     """Stop a process if it runs, start it, and wait until it does its work.
 
     An instance does when it takes clients. The writer comes back as a reader if another instance
@@ -119,7 +120,7 @@ def restart(data_dir: Path, name: str) -> None:
     from boreal.command.summary import Terminal
 
     config = cluster.load(data_dir)
-    run(config, check_name(config, name), Terminal())
+    run(config, check_name(config, name), Terminal(), cold=cold)
 
 
 @click.command()

@@ -25,6 +25,8 @@ POSTGRES_PORT = 54320
 """The writer endpoint's; the reader endpoint's is the next one."""
 MASTER_USER = "boreal"
 DATABASE = "postgres"
+CACHE_RECORD = "cache-record"
+"""In an instance's directory. Without this file it starts with no pages (compute_node.kept)."""
 CONTROL = "control"
 """The control plane's name as a process."""
 COMMAND = "boreal"

@@ -26,6 +26,8 @@ from boreal.wal.stream import RawRecord, RecordStream
 
 RAW_KEY: Final = struct.Struct("<IIII")
 """A page of a main fork as records name it: tablespace, database, relation, block."""
+NEVER_HOT: Final = 2**62 - 1
+"""The `Touches.hot_mask` of who does not care how often a page is changed."""
 
 # What to do with a record, by resource manager and info.
 _PARSE, _PASS, _BLOCKS, _ENDS = range(4)  # as in boreal/native/touches.c

@@ -9,12 +9,15 @@ from dataclasses import asdict
 from boreal import logs
 from boreal.engine import Engine
 from boreal.errors import NoBundle, QuorumUnavailable, StaleEpoch
+from boreal.threads import in_thread
 from boreal.types import Epoch, format_lsn
 from compute_node.bundles import bundle
 from compute_node.bundles.choice import BundleChoice
 from compute_node.bundles.unlogged_keeping import without_appendix
 from compute_node.config import ComputeConfig
 from compute_node.feed.log_source import LogSource, view_log
+from compute_node.kept.files import KeptFiles
+from compute_node.kept.record import open_account
 from compute_node.postgres import warmth
 from compute_node.postgres.configuration import needed, prepare_directories, write_configuration
 from compute_node.storage.client import BundleManifest
@@ -35,10 +38,11 @@ async def restore(
     """
     former = needed(config.pgdata)
     warmth.put_aside(config)
+    kept = await in_thread(KeptFiles, config, fleet.volume)
     while True:
         await asyncio.to_thread(prepare_directories, config, engine)
         try:
-            return await _restore(config, engine, fleet, choice, former)
+            return await _restore(config, engine, fleet, choice, former, kept)
         except StaleEpoch as error:
             # Another writer took over meanwhile: it is that one's volume that is to be served.
             fleet.raise_epoch(Epoch(error.details["promised_epoch"]))
@@ -53,21 +57,27 @@ async def _restore(
     fleet: Fleet,
     choice: BundleChoice,
     former: Mapping[str, int],
+    kept: KeptFiles,
 ) -> tuple[BundleManifest, LogSource]:
     manifest = without_appendix(await _choose(fleet, choice))
     # Afterwards: what the bundle says is durable is then no news to the view.
     view = view_log(await fleet.positions())
     fleet.follow_lineage(view.lineage.last.epoch)
     restored = await bundle.restore(manifest, fleet, config.pgdata, engine)
+    source = LogSource(fleet, view, durable=manifest.end)
+    kept_bytes = await kept.take_over(source, manifest.redo)
+    await in_thread(kept.discard)
+    open_account(config, engine.account)
     write_configuration(config, engine, former)
     _log.info(
         "restored",
         redo=format_lsn(manifest.redo),
         end=format_lsn(manifest.end),
         files=len(manifest.files),
+        kept_bytes=kept_bytes,
         **asdict(restored),
     )
-    return manifest, LogSource(fleet, view, durable=manifest.end)
+    return manifest, source
 
 
 async def _choose(fleet: Fleet, choice: BundleChoice) -> BundleManifest:

@@ -100,6 +100,10 @@ class LogSource:
         head = await self._stored(start, live.start) if start < live.start else b""
         return head + tail
 
+    def is_stored(self, start: Lsn, end: Lsn) -> bool:
+        """Whether some node had all of [start, end) when they were last asked."""
+        return any(held.start <= start and end <= held.scl for held in self._view.holders.values())
+
     async def wait_beyond(self, lsn: Lsn) -> None:
         """Return once `durable` is past `lsn`, or the lineage changed."""
         lineage = self._view.lineage

@@ -251,13 +251,16 @@ def _punch(descriptor: int, candidate: _Candidate) -> int:
     try:
         if _digest(os.pread(descriptor, length, offset)) != candidate.digest:
             return 0
-        how = _FALLOC_FL_PUNCH_HOLE | _FALLOC_FL_KEEP_SIZE
-        if _libc.fallocate(descriptor, how, offset, length) != 0:
-            error = ctypes.get_errno()
-            raise OSError(error, f"no hole can be punched into {candidate.file.path}")
+        punch_hole(descriptor, offset, length)
     finally:
         _lock(descriptor, fcntl.F_UNLCK, offset, length)
     return length
+
+
+def punch_hole(descriptor: int, offset: int, length: int) -> None:
+    """Have these bytes read as zeros and take no room. OSError."""
+    if _libc.fallocate(descriptor, _FALLOC_FL_PUNCH_HOLE | _FALLOC_FL_KEEP_SIZE, offset, length):
+        raise OSError(ctypes.get_errno(), "no hole can be punched into a relation file")
 
 
 def _lock(descriptor: int, how: int, offset: int, length: int) -> None:

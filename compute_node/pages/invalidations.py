@@ -30,6 +30,12 @@ SHELVES = 8
 _BYTES = (_SHELVES + SHELVES) * 8
 
 
+def ended_evicting(socket: Path) -> bool:
+    """Whether the agent that listened at `socket` ended while it punched holes."""
+    words = memoryview(socket.with_name(socket.name + _SUFFIX).read_bytes()).cast("Q")
+    return words[_EVICTIONS] % 2 == 1
+
+
 class Losses:
     """The agent's side of the file beside `socket`. `close` unmaps it; the file stays."""
 

@@ -10,11 +10,10 @@ from boreal.native.scanner import scanner
 from boreal.pages.visibility import map_block
 from boreal.types import BlockNumber, Fork, Lsn, PageKey, RelationFork
 from boreal.wal.record import WalRecord
-from boreal.wal.touches import RAW_KEY, TouchDecoder
+from boreal.wal.touches import NEVER_HOT, RAW_KEY, TouchDecoder
 
 MAX_PAGES: Final = 128 * 1024
 """So many different pages are told apart, a gigabyte of them; what comes after is not named."""
-_NEVER_HOT: Final = 2**62 - 1
 
 
 class NamedPage(NamedTuple):
@@ -35,7 +34,7 @@ class RedoPages:
         """`redo` is where replay begins."""
         self.pages: dict[bytes, list[int]] = {}
         self.hot: list[bytes] = []
-        self.hot_mask = _NEVER_HOT
+        self.hot_mask = NEVER_HOT
         self.anew = 1
         self.named: deque[NamedPage] = deque()
         """The caller's to empty."""

@@ -1,6 +1,6 @@
 """The page shim: what it promises, and how it is built.
 
-A library that is LD_PRELOADed into stock PostgreSQL 16, in six parts.
+A library that is LD_PRELOADed into stock PostgreSQL 16. Its parts:
 
 `boreal_shim.c`: with `SOCKET_VARIABLE` set to the path of the agent's unix socket it turns PGDATA's
 relation files into a cache of the volume: a block that reads as all zeros is asked for
@@ -12,6 +12,8 @@ What it cannot get is EIO, never zeros.
 
 `shelf.c`: pages that the agent laid out for all processes (`compute_node.pages.shelf`) are not
 asked for.
+
+`kept.c`: an account of writes, by which the next life judges the files (`compute_node.kept`).
 
 `connections.c`: with `HANDOVER_VARIABLE` set to the path of a unix socket on which PostgreSQL
 listens, what is accepted there are the connections that an endpoint hands over
@@ -58,7 +60,7 @@ MAX_SOCKET_PATH_BYTES = 107
 _FOLDER = Path(__file__).parent
 _SOURCES = (
     *("boreal_shim.c", "waiting.c", "shelf.c", "connections.c", "tls.c"),
-    *("decoding.c", "slots.c"),
+    *("decoding.c", "slots.c", "kept.c"),
 )
 _LIBRARY = Library(
     name="boreal_shim",

@@ -26,6 +26,7 @@
  *  - Where the agent evicts pages (compute_node/pages/cache.py), it punches holes into files in use. It
  *    does so under a lock on the blocks, which every write takes too; a read that may have met a
  *    hole half punched is read again under that lock.
+ *  - The files may serve the instance's next life (kept.c).
  *
  * PostgreSQL is single-threaded, and its signal handlers make none of the wrapped calls. The shim
  * does nothing unless BOREAL_PAGE_SOCKET is set and the program is PostgreSQL.
@@ -116,6 +117,7 @@ static pid_t agent_owner;		/* the process that made the connection; a fork must 
 /* PostgreSQL's own (access/xlog.h, access/xlogrecovery.h, storage/pg_shmem.h). */
 static bool (*recovery_in_progress)(void);
 static uint64_t (*replay_lsn)(uint32_t *timeline);
+static uint64_t (*replaying_lsn)(uint32_t *timeline);	/* with the record under way */
 static uint64_t (*insert_lsn)(void);
 static void *const *shared_memory;
 static bool (*in_parallel_mode)(void);	/* access/xact.h */
@@ -163,16 +165,19 @@ start(void)
 	shared_memory = dlsym(RTLD_DEFAULT, "UsedShmemSegAddr");
 	recovery_in_progress = (bool (*)(void)) dlsym(RTLD_DEFAULT, "RecoveryInProgress");
 	replay_lsn = (uint64_t (*)(uint32_t *)) dlsym(RTLD_DEFAULT, "GetXLogReplayRecPtr");
+	replaying_lsn = (uint64_t (*)(uint32_t *)) dlsym(RTLD_DEFAULT, "GetCurrentReplayRecPtr");
 	insert_lsn = (uint64_t (*)(void)) dlsym(RTLD_DEFAULT, "GetXLogInsertRecPtr");
 	in_parallel_mode = (bool (*)(void)) dlsym(RTLD_DEFAULT, "IsInParallelMode");
 	if (!shared_memory && !recovery_in_progress && !replay_lsn && !insert_lsn)
 		return;					/* another program, started by PostgreSQL: a shell, cp, ... */
-	if (!shared_memory || !recovery_in_progress || !replay_lsn || !insert_lsn || !find_interrupts())
+	if (!shared_memory || !recovery_in_progress || !replay_lsn || !replaying_lsn || !insert_lsn
+		|| !find_interrupts())
 		die("this PostgreSQL lacks a symbol the shim needs; it is made for version 16");
 	if (strlen(path) >= sizeof agent_address.sun_path)
 		die("BOREAL_PAGE_SOCKET is too long for a unix socket");
 	strcpy(agent_address.sun_path, path);
 	map_losses();
+	map_writes(path);
 	cache_limited = getenv("BOREAL_CACHE_LIMITED") != NULL;
 	if (cache_limited && !losses)
 		die("the agent limits the cache, but left no file of losses beside its socket");
@@ -616,7 +621,7 @@ is_zeros(const char *bytes, size_t length)
 static void
 store(int fd, const char *page, off_t offset)
 {
-	ssize_t written = NEXT(pwrite)(fd, page, BLOCK_BYTES, offset);
+	ssize_t written = counted_write(fd, page, BLOCK_BYTES, offset);
 
 	if (written <= 0 || written == BLOCK_BYTES)
 		return;
@@ -709,6 +714,8 @@ pread(int fd, void *buffer, size_t length, off_t offset)
 	got = read_local(fd, buffer, length, offset);
 	if (got > 0 && !fill(fd, file, buffer, (size_t) got, offset))
 		return -1;
+	if (got == BLOCK_BYTES && file->writable && *shared_memory && recovery_in_progress())
+		revive_index_tuples(buffer);
 	return got;
 }
 
@@ -732,18 +739,28 @@ read(int fd, void *buffer, size_t length)
 
 /* ---- writes and hints ------------------------------------------------------------------------ */
 
+/* A relation file is about to be changed, by whatever is in the log by now. */
+static void
+note_change(void)
+{
+	if (*shared_memory)
+		files_reach(recovery_in_progress() ? replaying_lsn(NULL) : insert_lsn());
+}
+
 EXPORT ssize_t
 pwrite(int fd, const void *buffer, size_t length, off_t offset)
 {
-	const bool locked = cache_limited && tracked(fd);
 	ssize_t written;
 	int error;
 
-	if (locked && !lock(fd, F_WRLCK, offset, length))
+	if (!tracked(fd))
+		return NEXT(pwrite)(fd, buffer, length, offset);
+	if (cache_limited && !lock(fd, F_WRLCK, offset, length))
 		return -1;
-	written = NEXT(pwrite)(fd, buffer, length, offset);
+	note_change();
+	written = counted_write(fd, buffer, length, offset);
 	error = errno;
-	if (locked)
+	if (cache_limited)
 		lock(fd, F_UNLCK, offset, length);
 	errno = error;
 	return written;
@@ -850,6 +867,7 @@ report_cut(const struct relation_file *file, off_t length)
 {
 	const uint64_t first = ((uint64_t) length + BLOCK_BYTES - 1) / BLOCK_BYTES;
 
+	note_change();
 	if (ask(file, CUT, first + (uint64_t) file->segment * SEGMENT_BLOCKS, 0, NULL).outcome == DONE)
 		return true;
 	errno = EIO;

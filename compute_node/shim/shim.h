@@ -54,6 +54,18 @@ struct page_name {
 const char *shelved_page(const char *socket_path, const uint64_t *numbers, uint64_t losses,
 						 const struct page_name *name);
 
+/* Keep the account of writes in the file beside this socket, if there is one (kept.c). */
+void map_writes(const char *socket_path);
+
+/* Relation files are about to hold what rests on the log up to here. */
+void files_reach(uint64_t lsn);
+
+/* pwrite() to a relation file. One that is broken off stays in the account. */
+ssize_t counted_write(int fd, const void *buffer, size_t length, off_t offset);
+
+/* If it is a B-tree's leaf, take back what a former life marked as dead there. */
+void revive_index_tuples(void *page);
+
 /* PostgreSQL closes a file descriptor (connections.c). */
 void connection_closed(int fd);
 

@@ -27,7 +27,7 @@ def test_it_measures(tmp_path: Path) -> None:
         done = subprocess.run(
             [
                 *(sys.executable, "-m", "bench.cold", "--mb=10", "--lookups=20", "--chain=6"),
-                *(f"--dir={disk}", f"--results={tmp_path}"),
+                *("--rounds=1", f"--dir={disk}", f"--results={tmp_path}"),
             ],
             capture_output=True,
             text=True,
@@ -41,5 +41,6 @@ def test_it_measures(tmp_path: Path) -> None:
     assert found["chain"] == 6
     assert found["scan"]["table_bytes"] > 10_000_000
     assert found["scan"]["mb_per_s"] > 0
+    assert found["rounds"][0]["restarted_8"] > 0
     assert found["heap_miss"]["count"] == 20
     assert found["warm"]["p50_ms"] <= found["heap_miss"]["p50_ms"]

@@ -33,6 +33,7 @@ bool in_recovery = true, in_parallel_mode = false;
 bool IsInParallelMode(void) { return in_parallel_mode; }
 bool RecoveryInProgress(void) { return in_recovery; }
 uint64_t GetXLogReplayRecPtr(uint32_t *timeline) { (void) timeline; return 1000; }
+uint64_t GetCurrentReplayRecPtr(uint32_t *timeline) { (void) timeline; return 1040; }
 uint64_t GetXLogInsertRecPtr(void) { return 2000; }
 uint64_t GetFlushRecPtr(uint32_t *timeline) { (void) timeline; return 0x203000100; }
 bool am_walsender, am_db_walsender;

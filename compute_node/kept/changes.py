@@ -1,0 +1,74 @@
+"""Which pages of main forks a stretch of the log changes. Pure."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Collection
+from typing import assert_never
+
+from boreal.native.scanner import scanner
+from boreal.types import Fork, Lsn, RelationFork
+from boreal.wal.effects import (
+    DatabaseCopied,
+    DatabaseCreated,
+    DatabaseDropped,
+    Effect,
+    RelationCreated,
+    RelationDropped,
+    RelationTruncated,
+    VisibilityCleared,
+    effects,
+)
+from boreal.wal.touches import NEVER_HOT, RAW_KEY, TouchDecoder
+
+
+class Changes:
+    """Is fed the log from `start` on."""
+
+    def __init__(self, start: Lsn) -> None:
+        self.pages: dict[bytes, list[int]] = {}
+        self.hot: list[bytes] = []
+        self.hot_mask = NEVER_HOT
+        self.anew = 1
+        self._decoder = TouchDecoder(start, self, scanner())
+        self._blocks: defaultdict[tuple[int, int], set[int]] = defaultdict(set)
+        """By database and relation."""
+        self._whole_relations: set[tuple[int, int]] = set()
+        self._whole_databases: set[int] = set()
+
+    def feed(self, data: bytes) -> None:
+        """Take the next bytes. CorruptWal, IngestStopped."""
+        for record in self._decoder.feed(data):
+            for fork, block in (each.page for each in record.blocks):
+                if fork.fork is Fork.MAIN:
+                    self._blocks[fork.database, fork.relation].add(block)
+            for effect in effects(record):
+                self._note(effect)
+        self.pages.clear()
+
+    def blocks(self, fork: RelationFork) -> Collection[int] | None:
+        """Those that were changed; None if the relation was made, cut or dropped."""
+        name = fork.database, fork.relation
+        if name in self._whole_relations or fork.database in self._whole_databases:
+            return None
+        return self._blocks.get(name, frozenset())
+
+    def _note(self, effect: Effect) -> None:
+        if isinstance(effect, RelationCreated | RelationTruncated):
+            self._whole_relations.add((effect.relation.database, effect.relation.relation))
+        elif isinstance(effect, RelationDropped):
+            self._whole_relations.add((effect.database, effect.relation))
+        elif isinstance(effect, DatabaseCreated | DatabaseCopied | DatabaseDropped):
+            self._whole_databases.add(effect.database)
+        elif not isinstance(effect, VisibilityCleared):
+            assert_never(effect)
+
+    # --- what a TouchDecoder tells of plain records ----------------------------------------------
+
+    def first(self, key: bytes, end: int) -> None:  # noqa: ARG002 - as called
+        """A page is changed."""
+        _, database, relation, block = RAW_KEY.unpack(key)
+        self._blocks[database, relation].add(block)
+
+    def cleared(self, key: bytes, start: int, bits: int) -> None:
+        """Visibility maps are not kept."""
