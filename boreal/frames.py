@@ -5,6 +5,7 @@ Which messages a lane carries each way is in proto/storage.proto. Pure: bytes in
 
 from __future__ import annotations
 
+import mmap
 import struct
 from collections.abc import Iterator
 
@@ -15,12 +16,12 @@ MAX_FRAME_BYTES = 2 * 1024 * 1024
 more is neither."""
 MAX_APPEND_BYTES = 1024 * 1024
 
-_LENGTH = struct.Struct(">I")
+LENGTH = struct.Struct(">I")
 
 
 def frame(body: bytes) -> bytes:
     """One message, ready to send."""
-    return _LENGTH.pack(len(body)) + body
+    return LENGTH.pack(len(body)) + body
 
 
 class FrameReader:
@@ -39,26 +40,61 @@ class FrameReader:
 
     def feed(self, data: bytes) -> Iterator[bytes]:
         """Yield each message completed by `data`; OversizeRequest on a length we never send."""
-        if not self._buffer and len(data) > _LENGTH.size:
-            (length,) = _LENGTH.unpack_from(data)
-            if length == len(data) - _LENGTH.size <= self._limit_bytes:  # as most come
-                yield data[_LENGTH.size :]
+        if not self._buffer and len(data) > LENGTH.size:
+            (length,) = LENGTH.unpack_from(data)
+            if length == len(data) - LENGTH.size <= self._limit_bytes:  # as most come
+                yield data[LENGTH.size :]
                 return
         self._buffer += data
         start = 0
         try:
-            while len(self._buffer) - start >= _LENGTH.size:
-                (length,) = _LENGTH.unpack_from(self._buffer, start)
+            while len(self._buffer) - start >= LENGTH.size:
+                (length,) = LENGTH.unpack_from(self._buffer, start)
                 if length > self._limit_bytes:
                     raise OversizeRequest(
                         f"a frame of {length} bytes was announced; the limit is "
                         f"{self._limit_bytes}. This port speaks Boreal's {self._lane} lane only",
                         limit_bytes=self._limit_bytes,
                     )
-                end = start + _LENGTH.size + length
+                end = start + LENGTH.size + length
                 if len(self._buffer) < end:
                     break
-                yield bytes(memoryview(self._buffer)[start + _LENGTH.size : end])
+                yield bytes(memoryview(self._buffer)[start + LENGTH.size : end])
                 start = end
         finally:
             del self._buffer[:start]
+
+
+class FrameBuffer:
+    """The same for large messages, which are received right into it and read where they lie."""
+
+    def __init__(self) -> None:
+        # Mapped: only what is used of it costs memory.
+        self._bytes = memoryview(mmap.mmap(-1, LENGTH.size + MAX_FRAME_BYTES, mmap.MAP_PRIVATE))
+        self._filled = 0
+
+    @property
+    def room(self) -> memoryview:
+        """Where the next bytes are to be put."""
+        return self._bytes[self._filled :]
+
+    def received(self, size_bytes: int) -> Iterator[memoryview]:
+        """So many were put there: yield each message they complete, good until the next one.
+
+        OversizeRequest on a length we never send.
+        """
+        start, filled = 0, self._filled + size_bytes
+        while filled - start >= LENGTH.size:
+            (length,) = LENGTH.unpack_from(self._bytes, start)
+            if length > MAX_FRAME_BYTES:
+                raise OversizeRequest(
+                    f"a frame of {length} bytes was announced", limit_bytes=MAX_FRAME_BYTES
+                )
+            end = start + LENGTH.size + length
+            if end > filled:
+                break
+            yield self._bytes[start + LENGTH.size : end]
+            start = end
+        self._filled = filled - start
+        if start:
+            self._bytes[: self._filled] = self._bytes[start:filled]

@@ -321,6 +321,9 @@ def lineage_from_wire(entries: Iterable[common_pb2.EpochStart]) -> Lineage:
         raise errors.MalformedRequest(f"not a lineage: {error.message}") from error
 
 
+_FORKS = sorted(Fork)
+
+
 def fork_to_wire(fork: RelationFork) -> common_pb2.RelationFork:
     """The message form of a relation fork."""
     return common_pb2.RelationFork(
@@ -330,11 +333,11 @@ def fork_to_wire(fork: RelationFork) -> common_pb2.RelationFork:
 
 def fork_from_wire(wire: common_pb2.RelationFork) -> RelationFork:
     """Read a relation fork; MalformedRequest if there is no such fork."""
-    if wire.fork > max(Fork):
+    if wire.fork >= len(_FORKS):
         raise errors.MalformedRequest(
             f"fork {wire.fork} does not exist; forks are 0 to {max(Fork)}"
         )
-    return RelationFork(wire.tablespace, wire.database, wire.relation, Fork(wire.fork))
+    return RelationFork(wire.tablespace, wire.database, wire.relation, _FORKS[wire.fork])
 
 
 def epoch_of(ref: common_pb2.VolumeRef) -> Epoch:

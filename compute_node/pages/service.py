@@ -29,6 +29,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from enum import Enum
 from pathlib import Path
+from socket import SO_SNDBUF, SOL_SOCKET
 from typing import Protocol
 
 from boreal import logs
@@ -41,6 +42,7 @@ from boreal.errors import (
 )
 from boreal.histogram import Durations
 from boreal.types import BlockNumber, Lsn, Timeline, format_lsn
+from compute_node.pages.boxcar import Boxcar
 from compute_node.pages.invalidations import Losses
 from compute_node.pages.prefetch import MAX_FETCH, ReadAhead
 from compute_node.pages.storage_reads import PageSource, StorageReads, up_to
@@ -64,6 +66,7 @@ STEADY_PAGES = 32
 many before it jumps, in a table of 300 MB."""
 
 _BACKLOG = 1024
+_SEND_BYTES = 1024 * 1024
 _LSN_UNKNOWN = Lsn(2**64 - 1)
 
 _log = logs.Log()
@@ -148,6 +151,7 @@ class PageService:
         on_fenced: Callable[[StaleEpoch], None] | None = None,
     ) -> None:
         self.reads = StorageReads(source, on_fenced)
+        self._boxcar = Boxcar(self.reads)
         self._connections: set[_Connection] = set()
         self._server: asyncio.Server | None = None
         self.losses = losses
@@ -164,6 +168,7 @@ class PageService:
             self._server.close()
         tasks = [task for connection in self._connections if (task := connection.drop())]
         await asyncio.gather(*tasks, return_exceptions=True)
+        await self._boxcar.close()
         await self.ahead.close()
         self.losses.close()
 
@@ -249,6 +254,8 @@ class PageService:
         if pages := await self.ahead.take(run):
             self.counters.ahead += 1
             path = PagePath.AHEAD
+        elif run.blocks == 1 and not request.replays:
+            pages, path = await self._boxcar.missed(run, request.lsn), PagePath.STORAGE
         else:
             pages = await self.reads.missed(run, request.lsn, replays=request.replays)
             path = PagePath.STORAGE
@@ -286,6 +293,8 @@ class _Connection(asyncio.Protocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = transport  # type: ignore[assignment]  # a stream's is a Transport
+        # A whole answer fits: else both ends are woken three times for it.
+        transport.get_extra_info("socket").setsockopt(SOL_SOCKET, SO_SNDBUF, _SEND_BYTES)
         self._service.connected(self)
 
     def connection_lost(self, exc: Exception | None) -> None:

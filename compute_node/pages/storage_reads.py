@@ -138,6 +138,11 @@ class StorageReads:
         async with self._turns:
             return await self._run_or_first(run, lsn, vital=False)
 
+    async def missed_together(self, runs: Sequence[Run], lsn: Lsn) -> list[list[bytes | None]]:
+        """What several backends miss, by one call and in one turn."""
+        async with self._turns:
+            return await self.several(runs, lsn)
+
     async def _run_or_first(self, run: Run, lsn: Lsn, *, vital: bool) -> list[bytes | None]:
         try:
             return await self.pages(run, lsn, vital=vital)

@@ -22,9 +22,10 @@ from boreal.errors import (
     UnknownOutcome,
     Unreachable,
 )
-from boreal.frames import FrameReader, frame
+from boreal.frames import FrameBuffer, frame
 from boreal.rpc import lanes, storage_pb2
 from boreal.rpc.edge import error_from_wire
+from boreal.rpc.page_frames import unframed
 from boreal.types import PAGE_BYTES, NodeName
 
 CONNECT_S: Final = 10.0
@@ -134,7 +135,7 @@ class _Call:
         if not self.pages.done():
             self.pages.set_exception(error)
 
-    def take(self, answer: storage_pb2.PageAnswer) -> None:
+    def take(self, answer: storage_pb2.PageAnswer, pages: memoryview) -> None:
         """One of its answers."""
         if self.pages.done():
             return
@@ -142,7 +143,7 @@ class _Call:
             self.fail(error_from_wire(answer.error))
             return
         images = answer.images
-        pages, exists = images.pages, images.exists  # once: each access copies
+        exists = images.exists
         count = len(exists)
         come = len(self._pages) + count
         if images.first_block != self._next_block:
@@ -159,10 +160,10 @@ class _Call:
             if not self._left and (run := next(self._runs, None)) is not None:
                 self._next_block, self._left = run.first_block, run.count
             if count == 1:
-                self._pages.append(pages if exists[0] else None)
+                self._pages.append(pages.tobytes() if exists[0] else None)
             else:
                 self._pages += [
-                    pages[at * PAGE_BYTES : (at + 1) * PAGE_BYTES] if there else None
+                    pages[at * PAGE_BYTES : (at + 1) * PAGE_BYTES].tobytes() if there else None
                     for at, there in enumerate(exists)
                 ]
             if answer.last:
@@ -172,7 +173,7 @@ class _Call:
         self.fail(CorruptData(f"{self._peer} sent pages {how}"))
 
 
-class _Connection(asyncio.Protocol):
+class _Connection(asyncio.BufferedProtocol):
     """One connection. Bounded: MAX_CALLS, no requests to a peer that does not take them.
 
     Invariant: a call is in `_calls` from before its request is sent until the node's last answer to
@@ -183,7 +184,7 @@ class _Connection(asyncio.Protocol):
 
     def __init__(self, peer: NodeName) -> None:
         self._peer = peer
-        self._frames = FrameReader("GetPages")
+        self._frames = FrameBuffer()
         self._calls: dict[int, _Call] = {}
         self._last_number = 0
         self._stuck = False
@@ -242,17 +243,21 @@ class _Connection(asyncio.Protocol):
         """Calls can be made."""
         self._transport = cast("asyncio.Transport", transport)
 
-    def data_received(self, data: bytes) -> None:
+    def get_buffer(self, sizehint: int) -> memoryview:  # noqa: ARG002 - all the room there is
+        """Where answers are received."""
+        return self._frames.room
+
+    def buffer_updated(self, nbytes: int) -> None:
         """Answers, whole or in part."""
         if self.ended:
             return
         try:
-            for body in self._frames.feed(data):
-                self._answered(storage_pb2.PageAnswer.FromString(body))
+            for body in self._frames.received(nbytes):
+                self._answered(*unframed(body))
         except (DecodeError, OversizeRequest):
             self._end(lambda: CorruptData(f"{self._peer} sent what is no answer to GetPages"))
 
-    def _answered(self, answer: storage_pb2.PageAnswer) -> None:
+    def _answered(self, answer: storage_pb2.PageAnswer, pages: memoryview) -> None:
         number = answer.call
         if number == 0:
             refusal = error_from_wire(answer.error)
@@ -264,7 +269,7 @@ class _Connection(asyncio.Protocol):
             return  # on its way when its caller gave up
         if answer.last:
             del self._calls[number]
-        call.take(answer)
+        call.take(answer, pages)
 
     def connection_lost(self, exc: Exception | None) -> None:
         """It broke, or was ended here."""

@@ -18,7 +18,7 @@ import struct
 from bisect import bisect_left
 from collections.abc import Sequence
 from enum import IntEnum
-from itertools import islice
+from itertools import islice, takewhile
 from typing import Any, NamedTuple
 
 import google_crc32c
@@ -139,11 +139,11 @@ def newest_versions(cursor: Any, fork_key: bytes, blocks: range, lsn: int) -> li
     if not cursor.set_range(fork_key + blocks.start.to_bytes(4, "big")):
         return []
     most = _VERSIONS_A_PAGE * len(blocks)
-    keys = list(islice(cursor.iternext(values=False), most))
-    end = bisect_left(keys, fork_key + blocks.stop.to_bytes(4, "big"))
+    end = fork_key + blocks.stop.to_bytes(4, "big")
+    keys = list(takewhile(end.__gt__, islice(cursor.iternext(values=False), most)))
     at = _LSN.pack(lsn)
-    newest = {key[:PAGE_KEY_BYTES]: key for key in keys[:end] if key[PAGE_KEY_BYTES:] <= at}
-    if end == most:  # the last page may have more
+    newest = {key[:PAGE_KEY_BYTES]: key for key in keys if key[PAGE_KEY_BYTES:] <= at}
+    if len(keys) == most:  # the last page may have more
         newest.pop(keys[-1][:PAGE_KEY_BYTES], None)
     return list(newest.values())
 

@@ -6,28 +6,23 @@ By gRPC a page cost its reader 577 µs of CPU and took 985 µs; by a lane, 45 an
 from __future__ import annotations
 
 import asyncio
-import struct
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import Sequence
 from typing import Final
 
 from boreal.errors import BorealError, MalformedRequest, NotNow
 from boreal.frames import MAX_FRAME_BYTES
 from boreal.rpc import storage_pb2
 from boreal.rpc.edge import epoch_of, error_to_wire, expected
-from boreal.types import Epoch, Lsn
+from boreal.rpc.page_frames import framed
+from boreal.types import Epoch, Lsn, RelationFork
 from storage_node.framed import FramedConnection, FramedServer, Lane
+from storage_node.index.stored_run import StoredRun
 from storage_node.pages.reads import PAGES_A_TURN, message_runs, patience_s
-from storage_node.pages.volume import PageVolumes
+from storage_node.pages.volume import PageVolume, PageVolumes, Runs
 
 MAX_CALLS: Final = 256
 """Under way on one connection."""
 MAX_REQUEST_BYTES: Final = 4096
-_LENGTH: Final = struct.Struct(">I")
-_IMAGES, _PAGES = (
-    (message.DESCRIPTOR.fields_by_name[name].number << 3 | 2).to_bytes(1, "big")
-    for message, name in ((storage_pb2.PageAnswer, "images"), (storage_pb2.PageImages, "pages"))
-)
-"""How these fields begin on the wire (protobuf.dev, "Encoding")."""
 _LANE: Final = Lane(
     name="GetPages",
     decode=storage_pb2.PageCall.FromString,
@@ -80,27 +75,40 @@ class _Connection(FramedConnection[storage_pb2.PageCall]):
             self.transport.close()
 
     def _begin(self, call: storage_pb2.PageCall) -> None:
-        number = call.call
-        task = self._calls[number] = self._tasks.create_task(self._carry_out(call))
+        """Answer at once what is little and need not wait: a task costs more than a page."""
+        number, request = call.call, call.get
+        try:
+            asked = [(request.fork, request.first_block, request.count)]
+            asked += [(each.fork, each.first_block, each.count) for each in request.more]
+            runs, lsn = message_runs(asked), Lsn(request.lsn)
+            volume = self._volumes.ready(request.volume.volume_id, epoch_of(request.volume), lsn)
+            is_little = sum([len(blocks) for _, blocks in runs]) <= PAGES_A_TURN
+            if volume is not None and is_little and self._may_write.is_set():
+                pieces: list[bytes | bytearray] = []
+                for at, found in enumerate(volume.runs(runs, lsn)):
+                    pieces += _answer(number, runs[at][1], (found,), last=at + 1 == len(runs))
+                self._write(pieces)
+                return
+        except Exception as error:  # noqa: BLE001 - the edge: everything becomes an answer
+            self._fail(number, expected(error))
+            return
+        task = self._calls[number] = self._tasks.create_task(self._carry_out(call, runs))
         # Not by the task itself: one that is cancelled before its first step does nothing.
         task.add_done_callback(lambda _task: self._calls.pop(number))
 
-    async def _carry_out(self, call: storage_pb2.PageCall) -> None:
+    async def _carry_out(self, call: storage_pb2.PageCall, runs: Runs) -> None:
         """Answer one call. Raises nothing but its cancellation."""
         try:
-            await self._get(call)
+            await self._get(call, runs)
         except TimeoutError:
             pass  # the peer took no answers for as long as it wanted to wait for one
         except Exception as error:  # noqa: BLE001 - the edge: everything becomes an answer
             self._fail(call.call, expected(error))
 
-    async def _get(self, call: storage_pb2.PageCall) -> None:
+    async def _get(self, call: storage_pb2.PageCall, runs: Runs) -> None:
         """Pages of a fork as of an LSN, waiting for the index to get there."""
         request, within_s = call.get, call.within_ms / 1000
         lsn = Lsn(request.lsn)
-        asked = [(request.fork, request.first_block, request.count)]
-        asked += [(each.fork, each.first_block, each.count) for each in request.more]
-        runs = message_runs(asked)
         volume = await self._volumes.get(request.volume.volume_id, epoch_of(request.volume))
         await volume.wait_for(lsn, Epoch(request.lineage_epoch), patience_s(within_s))
         made = 0
@@ -108,25 +116,21 @@ class _Connection(FramedConnection[storage_pb2.PageCall]):
             while not self._may_write.is_set():
                 async with asyncio.timeout(within_s):
                     await self._may_write.wait()
-            found = [
-                volume.run(fork, range(at, min(at + PAGES_A_TURN, blocks.stop)), lsn)
-                async for at in _turns(blocks)
-            ]
-            answer = storage_pb2.PageAnswer(call=call.call, last=number == len(runs))
-            answer.images.first_block = blocks.start
-            answer.images.exists.extend([bool(there) for run in found for there in run.there])
-            self._write(answer, [run.pages for run in found])
+            found = await _make(volume, fork, blocks, lsn)
+            self._write(_answer(call.call, blocks, found, last=number == len(runs)))
             made += len(blocks)
-            if made >= PAGES_A_TURN and not answer.last:
+            if made >= PAGES_A_TURN and number < len(runs):
                 made = 0
                 await asyncio.sleep(0)
 
     def _fail(self, call: int, error: BorealError) -> None:
-        self._write(storage_pb2.PageAnswer(call=call, error=error_to_wire(error), last=True))
+        self._write(
+            framed(storage_pb2.PageAnswer(call=call, error=error_to_wire(error), last=True))
+        )
 
-    def _write(self, answer: storage_pb2.PageAnswer, pages: Sequence[bytearray] = ()) -> None:
+    def _write(self, pieces: Sequence[bytes | bytearray]) -> None:
         if not self.transport.is_closing():
-            self.transport.writelines(framed(answer, pages))
+            self.transport.writelines(pieces)
 
     def pause_writing(self) -> None:
         super().pause_writing()
@@ -149,32 +153,23 @@ class _Connection(FramedConnection[storage_pb2.PageCall]):
             task.cancel()
 
 
-async def _turns(blocks: range) -> AsyncIterator[int]:
-    """Where each turn begins; others have theirs in between."""
-    for at in range(blocks.start, blocks.stop, PAGES_A_TURN):
-        if at > blocks.start:
+async def _make(volume: PageVolume, fork: RelationFork, blocks: range, lsn: Lsn) -> list[StoredRun]:
+    """The pages of one message. Others have their turns in between, unless all are stored."""
+    if len(blocks) > PAGES_A_TURN and (stored := volume.stored(fork, blocks, lsn)):
+        return [stored]
+    found: list[StoredRun] = []
+    for at in range(0, len(blocks), PAGES_A_TURN):
+        if found:
             await asyncio.sleep(0)
-        yield at
+        found += volume.runs([(fork, blocks[at : at + PAGES_A_TURN])], lsn)
+    return found
 
 
-def framed(answer: storage_pb2.PageAnswer, pages: Sequence[bytearray]) -> list[bytes | bytearray]:
-    """The answer with these pages as they lie, framed.
-
-    A message within another may come in pieces, which readers put together: here all but the pages
-    first. Set as a field they would be copied three times.
-    """
-    body = answer.SerializeToString()
-    if pages:
-        count = sum(map(len, pages))
-        field = _PAGES + _varint(count)
-        body += _IMAGES + _varint(len(field) + count) + field
-        return [_LENGTH.pack(len(body) + count) + body, *pages]
-    return [_LENGTH.pack(len(body)) + body]
-
-
-def _varint(number: int) -> bytes:
-    encoded = bytearray()
-    while number > 0x7F:
-        encoded.append(number & 0x7F | 0x80)
-        number >>= 7
-    return bytes((*encoded, number))
+def _answer(
+    call: int, blocks: range, found: Sequence[StoredRun], *, last: bool
+) -> list[bytes | bytearray]:
+    answer = storage_pb2.PageAnswer(call=call, last=last)
+    images = answer.images
+    images.first_block = blocks.start
+    images.exists.extend([bool(there) for run in found for there in run.there])
+    return framed(answer, [run.pages for run in found])

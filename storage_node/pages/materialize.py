@@ -175,6 +175,19 @@ class Materializer:
         self.reads += 1
         return run
 
+    def stored_run(
+        self, view: IndexView, fork: RelationFork, blocks: range, lsn: Lsn
+    ) -> StoredRun | None:
+        """As `run`, if stored versions are all it takes."""
+        if blocks.stop > (view.size(fork, lsn) or 0):
+            return None
+        run = view.stored(fork, blocks, lsn)
+        if run is None or not all(run.there):
+            return None
+        self.stored += len(blocks)
+        self.reads += 1
+        return run
+
     def page(self, view: IndexView, page: PageKey, lsn: Lsn) -> bytes | None:
         """The page as of `lsn`; None if its fork is absent or shorter then.
 

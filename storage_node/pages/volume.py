@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 
@@ -39,6 +39,8 @@ _PARENT_S = 30.0
 _PARENT_AGAIN_S = 1.0
 
 _log = logs.Log()
+
+Runs = Sequence[tuple[RelationFork, range]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,7 +107,8 @@ class PageVolume:
         self._tasks = tasks
         self._retain_log_bytes = retain_log_bytes
         self._chain_records = chain_records
-        self._file_number = layout.shared.stat().st_ino
+        self._shared_file = layout.shared
+        self._file_number = self._shared_file.stat().st_ino
         self.shared = SharedState(layout.shared)
         if self.shared.scl == 0:
             self.shared.close()
@@ -137,7 +140,7 @@ class PageVolume:
         The file number tells: it is not used again as long as the file is mapped here.
         """
         try:
-            replaced = self._layout.shared.stat().st_ino != self._file_number
+            replaced = self._shared_file.stat().st_ino != self._file_number
         except FileNotFoundError:
             return True
         return replaced or self.shared.dropped
@@ -186,6 +189,11 @@ class PageVolume:
             self._woken_at = stands
             self._materialization.ingest.wake()
 
+    def has_reached(self, lsn: Lsn) -> bool:
+        """Whether `wait_for` would return at once."""
+        made = self._materialization
+        return made is not None and lsn <= made.ingest.reached and not self.shared.joining
+
     async def wait_for(self, lsn: Lsn, lineage_epoch: Epoch, timeout_s: float) -> None:
         """Return once pages can be had as of `lsn`, durable under the lineage of `lineage_epoch`.
 
@@ -201,8 +209,7 @@ class PageVolume:
             with suppress(TimeoutError):
                 async with asyncio.timeout(timeout_s):
                     await self._imported.wait()
-        made = self._made()
-        _check_not_below(made.index, self.volume, lsn)
+        made = self._readable(lsn)
         if 0 < lineage_epoch <= self.shared.lineage_epoch:
             # The log here is that lineage's, or one that took over all of it that was durable.
             made.ingest.told_durable(lsn)
@@ -211,17 +218,21 @@ class PageVolume:
 
     def pages(self, fork: RelationFork, blocks: range, lsn: Lsn) -> list[bytes | None]:
         """Pages as of `lsn`, which `wait_for` has seen reached; None where there is no block."""
-        made = self._made()
-        _check_not_below(made.index, self.volume, lsn)
+        made = self._readable(lsn)
         with made.index.view() as view:
             return made.materializer.pages(view, fork, blocks, lsn)
 
-    def run(self, fork: RelationFork, blocks: range, lsn: Lsn) -> StoredRun:
-        """The same, back to back."""
-        made = self._made()
-        _check_not_below(made.index, self.volume, lsn)
+    def runs(self, runs: Runs, lsn: Lsn) -> list[StoredRun]:
+        """The same of several runs, the pages of each back to back."""
+        made = self._readable(lsn)
         with made.index.view() as view:
-            return made.materializer.run(view, fork, blocks, lsn)
+            return [made.materializer.run(view, fork, blocks, lsn) for fork, blocks in runs]
+
+    def stored(self, fork: RelationFork, blocks: range, lsn: Lsn) -> StoredRun | None:
+        """The same of one run, if that takes no redo."""
+        made = self._readable(lsn)
+        with made.index.view() as view:
+            return made.materializer.stored_run(view, fork, blocks, lsn)
 
     async def keep_point(self, branch: VolumeId, lsn: Lsn) -> None:
         """Keep what a branch rests on, while it is on this node. BelowLogStart: it is gone."""
@@ -236,8 +247,7 @@ class PageVolume:
 
     def relations(self, lsn: Lsn) -> dict[RelationFork, int]:
         """Every fork that exists as of `lsn`, with its blocks."""
-        made = self._made()
-        _check_not_below(made.index, self.volume, lsn)
+        made = self._readable(lsn)
         with made.index.view() as view:
             return view.relations(lsn)
 
@@ -364,14 +374,17 @@ class PageVolume:
             raise NotIndexedYet(f"the pages of {self.volume} are not imported here", indexed_lsn=0)
         return self._materialization
 
-
-def _check_not_below(index: PageIndex, volume: VolumeId, lsn: Lsn) -> None:
-    if lsn < index.lowest and lsn not in index.points.values():
-        raise BelowLogStart(
-            f"{volume} has pages as of {format_lsn(index.lowest)} and later; "
-            f"not as of {format_lsn(lsn)}",
-            start_lsn=index.lowest,
-        )
+    def _readable(self, lsn: Lsn) -> _Materialization:
+        """As `_made`; BelowLogStart if pages as of `lsn` are kept no more."""
+        made = self._made()
+        index = made.index
+        if lsn < index.lowest and lsn not in index.points.values():
+            raise BelowLogStart(
+                f"{self.volume} has pages as of {format_lsn(index.lowest)} and later; "
+                f"not as of {format_lsn(lsn)}",
+                start_lsn=index.lowest,
+            )
+        return made
 
 
 def _tell(layout: VolumeLayout, failure: str) -> None:
@@ -407,6 +420,15 @@ class PageVolumes:
         if known is None:
             known = self._open_volume(VolumeId(volume), layout)
         known.check_epoch(epoch)
+        return known
+
+    def ready(self, volume: str, epoch: Epoch, lsn: Lsn) -> PageVolume | None:
+        """The volume, if it has pages as of `lsn` without a wait. StaleEpoch."""
+        known = self._open.get(VolumeId(volume))
+        if known is None or known.gone or not known.has_reached(lsn):
+            return None
+        known.check_epoch(epoch)
+        known.waits.observe(0.0)
         return known
 
     async def wake(self) -> None:

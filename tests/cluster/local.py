@@ -145,6 +145,11 @@ class LocalCluster:
         """An instance's PostgreSQL data directory."""
         return self.directory / instance / "pgdata"
 
+    def kill_cold(self, instance: str = "db-1") -> None:
+        """Kill an instance whose next life is to have every page from storage."""
+        (self.directory / instance / cluster.CACHE_RECORD).unlink(missing_ok=True)
+        self.boreal("kill", instance)
+
     def restart_with(self, name: str, *options: str) -> None:
         """Start a process anew with these options beside its own."""
         record = json.loads((self.directory / "run" / f"{name}.json").read_text())

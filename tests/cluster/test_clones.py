@@ -31,7 +31,7 @@ def test_clones_go_their_own_ways(cluster: LocalCluster) -> None:
             assert "dev" in names(cluster)
             cluster.boreal("snapshot", "kept", "--from=dev", timeout_s=PATIENCE_S)
             dev.query("delete from ledger")
-            dev.boreal("kill", "db-1")
+            dev.kill_cold()
             assert dev.query("select count(*) from ledger") == [(0,)]
         # What was cloned from it outlives it.
         cluster.boreal("restore", "again", "--snapshot=kept", timeout_s=PATIENCE_S)
@@ -137,7 +137,7 @@ def test_a_clone_is_looked_after_as_any_cluster(cluster: LocalCluster) -> None:
         dev.query("create table kept as select 1 as n")
         assert "db-2 takes clients" in boreal("add-reader")
         assert "db-2 is the writer" in boreal("failover")
-        boreal("restart", "db-1")
+        boreal("restart", "--cold", "db-1")
         until(lambda: "db-1  running" in boreal("status"), PATIENCE_S, "db-1 to be back")
         boreal("down")
         assert "as postgres" not in boreal("up")
@@ -162,7 +162,7 @@ def test_what_a_dropped_original_held_is_freed(cluster: LocalCluster) -> None:
     until(lambda: volumes(cluster) == alone, PATIENCE_S, "the clone to need no other volume")
     assert twig.query("select count(*), max(n) from kept") == [(1000, 1000)]
     assert "0  pages differ" in cluster.boreal("verify", "--cluster=twig")
-    twig.boreal("restart", "db-1")
+    twig.boreal("restart", "--cold", "db-1")
     assert twig.query("select count(*) from kept") == [(1000,)]
     cluster.boreal("drop", "twig", "--yes", timeout_s=PATIENCE_S)
     until(lambda: volumes(cluster) == before, PATIENCE_S, "what was dropped to be deleted")

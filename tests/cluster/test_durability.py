@@ -75,7 +75,7 @@ def test_the_compute_node_holds_nothing_that_matters(
         client.progress(30)
         for node in nodes_down:
             cluster.boreal("kill", node)
-        cluster.boreal("kill", "db-1")  # the agent and its PostgreSQL
+        cluster.kill_cold()  # the agent and its PostgreSQL
         shutil.rmtree(cluster.directory / "db-1" / "pgdata", ignore_errors=True)
         client.progress(30)
     assert client.errors, "the client never noticed; was anything killed?"
@@ -174,5 +174,5 @@ def test_a_bundle_that_nothing_starts_from_is_not_the_end(cluster: LocalCluster)
         cluster.take_bundle()
     cluster.query("insert into kept values (3)")
     spoil_newest_bundle(cluster)
-    cluster.boreal("kill", "db-1")
+    cluster.kill_cold()
     assert cluster.query("select sum(n) from kept") == [(6,)]

@@ -100,7 +100,7 @@ def test_a_clone_has_keys_of_its_own(encrypted: LocalCluster) -> None:
         assert dev.query("select count(*) from words") == [(20000,)]
         dev.query(f"update words set word = '{WORD}' || n / 2")
         assert dev.query("select count(distinct word) from words") == [(10001,)]
-        dev.boreal("kill", "db-1")
+        dev.kill_cold()
         assert dev.query("select count(distinct word) from words") == [(10001,)]
         assert readable(encrypted) == set()
         keys = {path.read_text() for path in encrypted.directory.glob("sn-*/volumes/*/key")}

@@ -68,7 +68,7 @@ def test_log_is_dropped_once_nobody_needs_it_and_not_before() -> None:
             dropped = moved_past(cluster, began)
 
             # A compute node of its own, made from what is left; and a storage node that was killed.
-            cluster.boreal("kill", "db-1")
+            cluster.kill_cold()
             cluster.boreal("kill", "sn-2")
             cluster.boreal("restart", "sn-2")
             client.progress(20)
@@ -91,7 +91,7 @@ def test_log_is_dropped_once_nobody_needs_it_and_not_before() -> None:
             go_on(cluster, 4)
             moved_past(cluster, held)
 
-            cluster.boreal("kill", "db-1")
+            cluster.kill_cold()
             client.progress(20)
         check_ledgers(cluster, client)
         for node in cluster.status()["storage"]:

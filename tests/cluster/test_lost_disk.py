@@ -45,7 +45,7 @@ def test_a_lost_zone_and_one_more(cluster: LocalCluster) -> None:
         client.progress(20)
         whole(cluster)
         assert "0  pages differ" in cluster.boreal("verify")
-        cluster.boreal("kill", "db-1")
+        cluster.kill_cold()
         client.progress(20)
     check_ledgers(cluster, client)
 
@@ -70,7 +70,7 @@ def test_two_lost_disks(cluster: LocalCluster) -> None:
         cluster.boreal("kill", "sn-1")
         cluster.boreal("kill", "sn-2")
         client.progress(20)
-        cluster.boreal("kill", "db-1")
+        cluster.kill_cold()
         client.progress(20)
     check_ledgers(cluster, client)
     cluster.boreal("restart", "sn-1")

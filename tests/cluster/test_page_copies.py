@@ -36,7 +36,7 @@ def test_one_node_of_each_zone_makes_pages() -> None:
             # Nobody but the copy that was made again has pages for a PostgreSQL that starts.
             cluster.boreal("kill", "sn-3")
             cluster.boreal("kill", "sn-5")
-            cluster.boreal("kill", "db-1")
+            cluster.kill_cold()
             client.progress(20)
             cluster.boreal("restart", "sn-3")
             cluster.boreal("restart", "sn-5")

@@ -47,7 +47,7 @@ def test_a_taken_port_is_a_clear_error(cluster: LocalCluster) -> None:
 @pytest.mark.long
 def test_a_compute_node_starts_without_the_data(cluster: LocalCluster) -> None:
     """A start brings the same few bytes however large the database is."""
-    cluster.boreal("restart", "db-1")
+    cluster.boreal("restart", "--cold", "db-1")
     empty = relation_bytes(cluster)
     with cluster.connect() as connection:
         connection.execute("create table big (id int, filler text)")
@@ -60,7 +60,7 @@ def test_a_compute_node_starts_without_the_data(cluster: LocalCluster) -> None:
     size = cluster.query("select pg_relation_size('big')")[0][0]
     assert size > 60_000_000
     assert relation_bytes(cluster) > size // 2
-    cluster.boreal("restart", "db-1")
+    cluster.boreal("restart", "--cold", "db-1")
     assert relation_bytes(cluster) < empty + 64 * PAGE_BYTES
     # PostgreSQL extends a table in bulk and logs no page that is still empty.
     assert 0 <= size - cluster.query("select pg_relation_size('big')")[0][0] <= 64 * PAGE_BYTES
@@ -105,7 +105,7 @@ def test_schema_work_survives_a_new_compute_node(cluster: LocalCluster) -> None:
         "select datname from pg_database order by 1",
     )
     before = [cluster.query(fact) for fact in facts]
-    cluster.boreal("kill", "db-1")
+    cluster.kill_cold()
     assert [cluster.query(fact) for fact in facts] == before
     assert cluster.query("select count(*) from fleeting") == [(0,)]
     assert 2 <= cluster.query("select nextval('numbers')")[0][0] <= 1 + 33
@@ -121,7 +121,7 @@ def test_many_subtransactions_at_bundle_time(cluster: LocalCluster) -> None:
             with connection.transaction():
                 connection.execute("insert into nested values (%s)", (number,))
         end = cluster.take_bundle()
-        cluster.boreal("kill", "db-1")
+        cluster.kill_cold()
         with pytest.raises(psycopg.OperationalError):
             connection.execute("select 1")
         cluster.query("select 1")

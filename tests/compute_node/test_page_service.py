@@ -77,8 +77,10 @@ class Source:
         if self.hanging is not None:
             self._at_once += 1
             self.most_at_once = max(self.most_at_once, self._at_once)
-            await self.hanging.wait()
-            self._at_once -= 1
+            try:
+                await self.hanging.wait()
+            finally:
+                self._at_once -= 1
         if lsn < self.fail_below or self.bad_block in range(first, first + count):
             raise NotMaterializable("no such version")
         return [PAGE if block < 100 else None for block in range(first, first + count)]

@@ -25,7 +25,7 @@ from storage_node.framed import MAX_CONNECTIONS, FramedServer
 from storage_node.index.stored_run import StoredRun
 from storage_node.pages.lane import MAX_CALLS, MAX_REQUEST_BYTES, page_lane
 from storage_node.pages.reads import MAX_PAGES_A_CALL, MAX_PAGES_A_MESSAGE
-from storage_node.pages.volume import PageVolume, PageVolumes
+from storage_node.pages.volume import PageVolume, PageVolumes, Runs
 from tests.storage_node.page_lane_kit import PageLaneClient, page_lane_client
 from tests.support.patience import PATIENCE_S
 
@@ -53,6 +53,12 @@ class Volume:
         finally:
             self.waiting -= 1
 
+    def runs(self, runs: Runs, lsn: Lsn) -> list[StoredRun]:
+        return [self.run(fork, blocks, lsn) for fork, blocks in runs]
+
+    def stored(self, fork: RelationFork, blocks: range, lsn: Lsn) -> None:
+        """All take redo."""
+
     def run(self, fork: RelationFork, blocks: Sequence[int], lsn: Lsn) -> StoredRun:
         if self.failure is not None:
             raise self.failure
@@ -66,6 +72,9 @@ class Volume:
 class Volumes:
     def __init__(self, volume: Volume) -> None:
         self._volume = volume
+
+    def ready(self, volume: str, epoch: Epoch, lsn: Lsn) -> Volume | None:
+        return self._volume if lsn <= INDEXED else None
 
     async def get(self, volume: str, epoch: Epoch) -> PageVolume:
         return cast("PageVolume", self._volume)

@@ -146,12 +146,16 @@ clear_map(const struct run *run, uint8_t *page, const uint8_t *record, const str
 static const uint8_t *
 read_record(const struct run *run, uint64_t start, uint8_t *data, uint8_t *room, size_t *occupied)
 {
+	enum { USUAL_RECORD = 512 };
 	off_t at = (off_t) (start - run->segment);
 	size_t length = PAGE_BYTES - start % PAGE_BYTES;
-	ssize_t got = pread(run->log, data, length, at);
+	ssize_t got;
 	const uint8_t *record;
 
-	if (got == (ssize_t) length && aligned(u32(data)) > length)	/* it goes on on the next page */
+	if (length > USUAL_RECORD)
+		length = USUAL_RECORD;
+	got = pread(run->log, data, length, at);
+	if (got == (ssize_t) length && aligned(u32(data)) > length)	/* it goes on */
 		got = pread(run->log, data, LONGEST_CROSSING, at);
 	record = got > 0 ? whole_record(data, (size_t) got, start, 0, room, occupied) : NULL;
 	return record && intact(record) ? record : NULL;

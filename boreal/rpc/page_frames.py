@@ -1,0 +1,56 @@
+"""Answers of the GetPages lane, written and read without copying their pages. Pure.
+
+A message within another may come in pieces, which readers put together (protobuf.dev, "Encoding").
+Here the pages are the last piece. So any protobuf reader reads an answer, and ours can leave the
+pages where they are. As a field they would be copied three times at each end.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+from functools import lru_cache
+
+from google.protobuf.message import DecodeError
+
+from boreal.frames import LENGTH
+from boreal.rpc.storage_pb2 import PageAnswer, PageImages
+from boreal.types import PAGE_BYTES
+
+_IMAGES, _PAGES = (
+    (message.DESCRIPTOR.fields_by_name[name].number << 3 | 2).to_bytes(1, "big")
+    for message, name in ((PageAnswer, "images"), (PageImages, "pages"))
+)
+"""How these fields begin on the wire."""
+
+
+def framed(answer: PageAnswer, pages: Sequence[bytearray] = ()) -> list[bytes | bytearray]:
+    """The answer with these pages as they lie, framed."""
+    size_bytes = sum(map(len, pages))
+    head = answer.SerializeToString() + (_announcement(size_bytes) if pages else b"")
+    return [LENGTH.pack(len(head) + size_bytes) + head, *pages]
+
+
+def unframed(body: memoryview) -> tuple[PageAnswer, memoryview]:
+    """The answer in a frame, and its pages. DecodeError if it is none."""
+    head = bytes(body[: len(body) % PAGE_BYTES])
+    announcement = _announcement(len(body) - len(head))
+    if head.endswith(announcement):
+        with suppress(DecodeError):  # those bytes lie within another field
+            return PageAnswer.FromString(head[: -len(announcement)]), body[len(head) :]
+    answer = PageAnswer.FromString(bytes(body))
+    return answer, memoryview(answer.images.pages)
+
+
+@lru_cache(maxsize=256)
+def _announcement(size_bytes: int) -> bytes:
+    field = _PAGES + _varint(size_bytes)
+    return _IMAGES + _varint(len(field) + size_bytes) + field
+
+
+def _varint(number: int) -> bytes:
+    encoded = bytearray()
+    while number > 0x7F:
+        encoded.append(number & 0x7F | 0x80)
+        number >>= 7
+    return bytes((*encoded, number))
