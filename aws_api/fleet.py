@@ -21,6 +21,8 @@ from boreal.command.moment import Moment
 from boreal.command.remote import Place, Remote, connect
 from boreal.errors import BadUsage
 from boreal.local.cluster import FIRST
+from boreal.local.custom_endpoints import Selection
+from boreal.local.size import Size
 from boreal.rpc import control_pb2
 
 _T = TypeVar("_T")
@@ -170,8 +172,16 @@ class Fleet(ABC):
         """
         raise self._not_here()
 
-    def add_instance(self, home: str, tier: int) -> str:
+    def add_instance(self, home: str, tier: int, size: Size) -> str:
         """Have one instance more; return its name once it takes clients."""
+        raise self._not_here()
+
+    def resize(self, home: str, name: str, size: Size) -> None:
+        """Bound what an instance uses, at once."""
+        raise self._not_here()
+
+    def lead(self, home: str, custom: Mapping[str, Selection]) -> None:
+        """Have these custom endpoints and no others, by their addresses."""
         raise self._not_here()
 
     def remove_instance(self, home: str, name: str) -> None:

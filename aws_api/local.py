@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -14,8 +14,10 @@ from boreal.command.reporter import Silent
 from boreal.engine import find_engine
 from boreal.local import cluster
 from boreal.local.cluster import HOST, INSTANCE_HOSTS, READER_HOST, ClusterConfig
+from boreal.local.custom_endpoints import Selection, write_selections
 from boreal.local.ports import is_free
 from boreal.local.processes import LocalProcesses
+from boreal.local.size import Size, write_size
 from boreal.types import InstanceName
 from boreal.waiting import wait_until
 
@@ -78,11 +80,21 @@ class Local(Fleet):
         if home not in {path.name for path in cluster.others(self._data_dir)}:
             clusters.found(cluster.load(self._data_dir), home, source, moment, port)
 
-    def add_instance(self, home: str, tier: int) -> str:
+    def add_instance(self, home: str, tier: int, size: Size) -> str:
         """As `boreal add-reader`."""
         self._wake(home)
-        _, entry = instances.add_reader(self.place(home).data_dir, tier, _QUIET)
+        _, entry = instances.add_reader(self.place(home).data_dir, tier, _QUIET, size)
         return entry.name
+
+    def resize(self, home: str, name: str, size: Size) -> None:
+        """By the file that its agent looks at."""
+        config = self.place(home)
+        if name in config.instance_names:
+            write_size(config.data_dir / name, size)
+
+    def lead(self, home: str, custom: Mapping[str, Selection]) -> None:
+        """By the file that the endpoints look at."""
+        write_selections(self.place(home).data_dir, custom)
 
     def remove_instance(self, home: str, name: str) -> None:
         """As `boreal remove-reader`, and what that refuses."""

@@ -38,6 +38,7 @@ _RESTORE: Final = (
     "NAME as snapshot-NAME. With Docker Compose `make compose-clone` begins as the cluster is now. "
     "BacktrackDBCluster brings back an earlier state here."
 )
+_ENDPOINT: Final = "It has no further addresses. On Kubernetes make a Service for those pods."
 _LOG: Final = "Its log is the container's: see `kubectl logs` or `docker logs`."
 
 
@@ -70,6 +71,7 @@ class Outside(Fleet):
                 ("StartDBCluster", "InvalidDBClusterStateFault", _START),
                 ("RestoreDBClusterFromSnapshot", "InvalidRestoreFault", _RESTORE),
                 ("RestoreDBClusterToPointInTime", "InvalidRestoreFault", _RESTORE),
+                ("CreateDBClusterEndpoint", "InvalidDBClusterStateFault", _ENDPOINT),
                 ("CreateDBInstance", "InvalidDBClusterStateFault", _INSTANCE),
                 ("DeleteDBInstance", "InvalidDBInstanceStateFault", _INSTANCE),
                 ("RebootDBInstance", "InvalidDBInstanceStateFault", _START),

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import json
 import sqlite3
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any, Final, TypeVar
@@ -59,6 +59,22 @@ class Instance:
     created_at: float
     status: str
     flags: Mapping[str, Any] = field(default_factory=dict)
+    tags: Mapping[str, str] = field(default_factory=dict)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Endpoint:
+    """A custom endpoint of a DB cluster."""
+
+    name: str
+    cluster: str
+    resource_id: str
+    address: str
+    kind: str = "ANY"
+    """Or READER, or WRITER."""
+    static: Sequence[str] = ()
+    """The DB instances that it leads to; none: all but the `excluded`."""
+    excluded: Sequence[str] = ()
     tags: Mapping[str, str] = field(default_factory=dict)
 
 
@@ -125,8 +141,8 @@ class Secret:
     tags: Mapping[str, str] = field(default_factory=dict)
 
 
-Record = Cluster | Instance | Snapshot | Backtrack | Group | Secret
-_Kind = TypeVar("_Kind", Cluster, Instance, Snapshot, Backtrack, Group, Secret)
+Record = Cluster | Instance | Endpoint | Snapshot | Backtrack | Group | Secret
+_Kind = TypeVar("_Kind", Cluster, Instance, Endpoint, Snapshot, Backtrack, Group, Secret)
 
 
 class Records:

@@ -40,6 +40,7 @@ from compute_node.pages.foresight import Foresight
 from compute_node.pages.service import PageService
 from compute_node.pages.shelf import Shelves
 from compute_node.parts import Parts
+from compute_node.postgres.capacity import Capacity
 from compute_node.postgres.logins import Logins, checker
 from compute_node.postgres.server import Postgres
 from compute_node.postgres.statistics import Statistics
@@ -241,6 +242,7 @@ class Instance:
         self._life.become(LifeState.READER, "PostgreSQL is consistent")
         reader.consistent()
         spawn(self._postgres.watch_answers(), "answers")
+        spawn(parts.capacity.keep(self._postgres), "capacity")
         if self._config.metrics_port is not None:
             spawn(self.statistics.run(), "statistics")
         if self._config.cache_bytes:
@@ -280,6 +282,7 @@ class Instance:
             checker(config), socket=config.login_socket, account=self._engine.account
         )
         stack.callback(logins.close)
+        capacity = Capacity(config, self._engine.account)
         self._postgres.start()
         return Parts(
             config=config,
@@ -292,6 +295,7 @@ class Instance:
             pages=pages,
             lease=lease,
             warming=warming,
+            capacity=capacity,
             restored_redo=manifest.redo,
             restored_end=manifest.end,
         )

@@ -13,6 +13,7 @@ from compute_node.kept.record import vouch
 from compute_node.lease import Lease
 from compute_node.life import Life
 from compute_node.pages.service import PageService
+from compute_node.postgres.capacity import Capacity
 from compute_node.postgres.server import Postgres
 from compute_node.postgres.warmth import Warming
 from compute_node.storage.fleet import Fleet
@@ -34,6 +35,7 @@ class Parts:
     pages: PageService
     lease: Lease
     warming: Warming
+    capacity: Capacity
     restored_redo: Lsn
     """Where replay began."""
     restored_end: Lsn

@@ -13,7 +13,7 @@ _RANGES: Final[Mapping[str, tuple[int, int]]] = {
     "BacktrackWindow": (0, 259_200),
     "Port": (1150, 65_535),
 }
-_MOST_CAPACITY: Final = 256
+MOST_CAPACITY: Final = 256
 PAUSE_S: Final = range(300, 86_401)
 _HALF_HOUR: Final = 30
 _DAY: Final = 24 * 60
@@ -38,10 +38,10 @@ def _invalid(message: str) -> AwsError:
 
 
 def _capacity(given: Mapping[str, Any]) -> Mapping[str, Any]:
-    least, most = given.get("MinCapacity", 0.5), given.get("MaxCapacity", _MOST_CAPACITY)
-    if not 0 <= least <= most <= _MOST_CAPACITY or most < 1 or (least * 2) % 1 or (most * 2) % 1:
+    least, most = given.get("MinCapacity", 0.5), given.get("MaxCapacity", MOST_CAPACITY)
+    if not 0 <= least <= most <= MOST_CAPACITY or most < 1 or (least * 2) % 1 or (most * 2) % 1:
         raise _invalid(
-            f"Serverless v2 capacity goes from 0 to {_MOST_CAPACITY} ACUs in steps of 0.5, and "
+            f"Serverless v2 capacity goes from 0 to {MOST_CAPACITY} ACUs in steps of 0.5, and "
             "MaxCapacity is at least 1 and at least MinCapacity."
         )
     if given.get("SecondsUntilAutoPause", PAUSE_S.start) not in PAUSE_S:

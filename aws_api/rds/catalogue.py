@@ -13,7 +13,6 @@ from typing import Any, Final
 from aws_api import names
 from aws_api.rds import describe
 from aws_api.rds.desk import Desk
-from aws_api.rds.filters import wanted
 from aws_api.rds.tagging import given_tags
 from aws_api.records import Cluster, Group
 from aws_api.wire.errors import AwsError
@@ -64,7 +63,7 @@ async def versions(desk: Desk, parameters: Parameters) -> dict[str, Any]:
 
 
 async def orderable(desk: Desk, parameters: Parameters) -> dict[str, Any]:
-    """DescribeOrderableDBInstanceOptions. An instance takes what it needs, whatever its class."""
+    """DescribeOrderableDBInstanceOptions."""
     return {
         "OrderableDBInstanceOptions": [
             {
@@ -102,28 +101,6 @@ async def global_clusters(desk: Desk, parameters: Parameters) -> dict[str, Any]:
         name = parameters["GlobalClusterIdentifier"]
         raise AwsError("GlobalClusterNotFoundFault", f"Global cluster {name} not found")
     return {"GlobalClusters": []}
-
-
-async def endpoints(desk: Desk, parameters: Parameters) -> dict[str, Any]:
-    """DescribeDBClusterEndpoints."""
-    if "DBClusterIdentifier" in parameters:
-        clusters = [desk.cluster(parameters["DBClusterIdentifier"])]
-    else:
-        clusters = desk.records.every(Cluster)
-    writer, reader = desk.fleet.addresses()
-    return {
-        "DBClusterEndpoints": [
-            {
-                "DBClusterIdentifier": each.name,
-                "Endpoint": address,
-                "EndpointType": kind,
-                "Status": "available",
-            }
-            for each in clusters
-            for address, kind in ((writer, "WRITER"), (reader, "READER"))
-            if wanted(parameters, {"db-cluster-endpoint-type": kind.lower()})
-        ]
-    }
 
 
 # --- subnet groups: there is one network ---------------------------------------------------------

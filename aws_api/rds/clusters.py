@@ -10,11 +10,12 @@ from typing import Any, Final
 
 from aws_api import names, vault
 from aws_api.fleet import Seen
-from aws_api.rds import describe, flags, master
+from aws_api.rds import bounds, describe, flags, master, sizes
 from aws_api.rds.bounds import PAUSE_S
 from aws_api.rds.desk import AVAILABLE, FAILED, Desk
 from aws_api.rds.filters import wanted, with_identifier
 from aws_api.rds.parameter_groups import CLUSTER, apply_group, check_group
+from aws_api.rds.sizes import SCALING
 from aws_api.rds.tagging import given_tags
 from aws_api.records import Cluster, Snapshot
 from aws_api.wire.errors import AwsError
@@ -36,7 +37,6 @@ DEFAULTS: Final[Mapping[str, Any]] = {
     "HttpEndpointEnabled": True,
     "IAMDatabaseAuthenticationEnabled": False,
 }
-_SCALING: Final = "ServerlessV2ScalingConfiguration"
 _VERSION = re.compile(r"16(\.\d{1,2})?")
 _HANDLED: Final = frozenset(
     {
@@ -227,8 +227,9 @@ async def modify(desk: Desk, parameters: Parameters) -> dict[str, Any]:
             f"MinCapacity 0 would be untrue: the instances of {record.name} run always. Clusters "
             "that were made by create-db-cluster on this machine pause.",
         )
-    if _SCALING in kept:
-        kept[_SCALING] = _merged(record.flags.get(_SCALING, {}), kept[_SCALING])
+    if SCALING in kept:
+        sizes.check_possible(desk)
+        kept[SCALING] = _merged(record.flags.get(SCALING, {}), kept[SCALING])
     changed = replace(record, flags={**record.flags, **kept})
     _check_password_change(record, parameters)
     manages = parameters.get("ManageMasterUserPassword") and not record.secret
@@ -252,12 +253,12 @@ def _merged(before: Mapping[str, Any], given: Mapping[str, Any]) -> dict[str, An
     merged = {**before, **given}
     if merged.get("MinCapacity"):
         merged.pop("SecondsUntilAutoPause", None)
-    return merged
+    return dict(bounds.settled(SCALING, merged))
 
 
 def _pause_s(kept: Mapping[str, Any]) -> int:
     """After how long without a connection the instances are to pause; 0: never."""
-    scaling = kept.get(_SCALING, {})
+    scaling = kept.get(SCALING, {})
     pauses = scaling.get("MinCapacity") == 0
     return int(scaling.get("SecondsUntilAutoPause", PAUSE_S.start)) if pauses else 0
 
@@ -299,6 +300,8 @@ async def _carry_out(desk: Desk, record: Cluster) -> None:
     """What a change means for a cluster that serves."""
     if record.home != FIRST:
         await asyncio.to_thread(desk.fleet.rest_after, record.home, _pause_s(record.flags))
+    if desk.fleet.makes_instances:
+        await sizes.apply(desk, record.name)
     await apply_group(desk, record)
     if record.password and desk.instances_of(record.name):
         await master.prepare(desk, record)
@@ -357,6 +360,8 @@ def begin_end(desk: Desk, record: Cluster, kept: Snapshot | None) -> None:
             if each.automated and each.cluster_resource_id == record.resource_id:
                 await asyncio.to_thread(desk.fleet.drop, each.home)
                 desk.records.drop(each)
+        for endpoint in desk.endpoints_of(record.name):
+            desk.records.drop(endpoint)
         vault.drop_managed(desk.records, record)
         desk.records.drop(record)
 

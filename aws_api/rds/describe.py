@@ -52,6 +52,7 @@ def cluster(desk: Desk, record: Cluster, seen: Seen) -> dict[str, Any]:
         "EngineMode": "provisioned",
         "Endpoint": writer,
         "ReaderEndpoint": reader,
+        "CustomEndpoints": [each.address for each in desk.endpoints_of(record.name)],
         "Port": seen.port or None,
         "MasterUsername": record.master_username,
         "MultiAZ": len(instances) > 1,

@@ -12,7 +12,7 @@ import psycopg
 
 from aws_api import names
 from aws_api.fleet import Fleet
-from aws_api.records import Cluster, Instance, Records, Snapshot
+from aws_api.records import Cluster, Endpoint, Instance, Records, Snapshot
 from aws_api.wire.errors import AwsError
 from boreal import logs
 from boreal.errors import BorealError
@@ -74,6 +74,19 @@ class Desk:
                 f"DBClusterSnapshot {names.plain(given)} not found.",
             )
         return found
+
+    def endpoint(self, given: str) -> Endpoint:
+        """The custom endpoint of that identifier or ARN."""
+        found = self.records.get(Endpoint, names.plain(given))
+        if found is None:
+            raise AwsError(
+                "DBClusterEndpointNotFoundFault", f"Endpoint {names.plain(given)} not found."
+            )
+        return found
+
+    def endpoints_of(self, cluster: str) -> list[Endpoint]:
+        """The custom ones of a DB cluster."""
+        return [each for each in self.records.every(Endpoint) if each.cluster == cluster]
 
     def instances_of(self, cluster: str) -> list[Instance]:
         """Of a DB cluster, by name."""

@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-import re
 from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any, Final
 
 from aws_api import names
-from aws_api.rds import describe, flags, master
+from aws_api.rds import describe, endpoints, flags, master, sizes
 from aws_api.rds.clusters import look
 from aws_api.rds.desk import AVAILABLE, FAILED, Desk
 from aws_api.rds.filters import wanted, with_identifier
@@ -21,7 +20,6 @@ from boreal.local.cluster import DEFAULT_TIER, FIRST, LAST_TIER, MAX_INSTANCES
 
 Parameters = Mapping[str, Any]
 
-_CLASS: Final = re.compile(r"db\.(serverless|[a-z][a-z0-9]*\.[a-z0-9]+)")
 _OF_THE_CLUSTER: Final = frozenset(
     {
         *("BackupRetentionPeriod", "PreferredBackupWindow", "DBSubnetGroupName"),
@@ -48,13 +46,14 @@ def _settled(
     if "DBParameterGroupName" in kept:
         check_group(desk, INSTANCE, kept["DBParameterGroupName"], "DBParameterGroupNotFoundFault")
     settled = {"PromotionTier": DEFAULT_TIER, **record.flags, **kept}
-    if not _CLASS.fullmatch(settled["DBInstanceClass"]):
+    chosen = kept.get("DBInstanceClass")
+    if chosen is not None and chosen != sizes.SERVERLESS and not sizes.of_class(chosen):
         raise AwsError(
-            "InvalidParameterValue", f"Invalid DB Instance class: {settled['DBInstanceClass']}"
+            "InvalidParameterValue",
+            f"Invalid DB Instance class: {chosen}. There are db.serverless and the r, t and x "
+            "classes, such as db.r6g.large.",
         )
-    if settled["DBInstanceClass"] == "db.serverless" and not owner.flags.get(
-        "ServerlessV2ScalingConfiguration"
-    ):
+    if chosen == sizes.SERVERLESS and not owner.flags.get(sizes.SCALING):
         raise AwsError(
             "InvalidParameterCombination",
             "Set the Serverless v2 scaling configuration on the parent DB cluster before creating a"
@@ -106,9 +105,9 @@ def begin(desk: Desk, record: Instance) -> None:
 
     async def work() -> None:
         if not record.member:  # an earlier life of this service may have come so far
-            home = desk.cluster(record.cluster).home
-            tier = record.flags["PromotionTier"]
-            member = await asyncio.to_thread(desk.fleet.add_instance, home, tier)
+            owner = desk.cluster(record.cluster)
+            tier, size = record.flags["PromotionTier"], sizes.of_instance(record, owner)
+            member = await asyncio.to_thread(desk.fleet.add_instance, owner.home, tier, size)
             now = desk.records.get(Instance, record.name)
             if now is None:
                 return
@@ -116,6 +115,7 @@ def begin(desk: Desk, record: Instance) -> None:
         owner = desk.cluster(record.cluster)  # he may have another password since
         if owner.password:
             await master.prepare(desk, owner)
+        endpoints.follow_instances(desk, owner)
         desk.note(record, AVAILABLE)
 
     desk.begin(record.cluster, work, lambda: desk.note(record, FAILED))
@@ -164,8 +164,24 @@ async def modify(desk: Desk, parameters: Parameters) -> dict[str, Any]:
             "you want, and delete this one.",
         )
     changed = replace(record, flags=settled)
+    if settled["DBInstanceClass"] != record.flags["DBInstanceClass"]:
+        sizes.check_possible(desk)
+        changed = replace(changed, status="modifying")
+        begin_resize(desk, changed)
     desk.records.put(changed)
     return {"DBInstance": await _shown(desk, changed)}
+
+
+def begin_resize(desk: Desk, record: Instance) -> None:
+    """Give it another class. That takes a restart, as at Aurora."""
+
+    async def work() -> None:
+        await sizes.apply(desk, record.cluster)
+        home = desk.cluster(record.cluster).home
+        await asyncio.to_thread(desk.fleet.restart_instance, home, record.member)
+        desk.note(record, AVAILABLE)
+
+    desk.begin(record.cluster, work, lambda: desk.note(record, FAILED))
 
 
 async def delete(desk: Desk, parameters: Parameters) -> dict[str, Any]:
@@ -204,6 +220,7 @@ def begin_end(desk: Desk, record: Instance) -> None:
             home = desk.cluster(now.cluster).home
             await asyncio.to_thread(desk.fleet.remove_instance, home, now.member)
         desk.records.drop(now)
+        endpoints.follow_instances(desk, desk.cluster(now.cluster))
 
     desk.begin(record.cluster, work, lambda: desk.note(record, FAILED))
 

@@ -7,7 +7,16 @@ from collections.abc import Mapping
 from datetime import UTC, datetime
 from typing import Any, Final, NoReturn
 
-from aws_api.rds import actions, adoption, catalogue, clusters, instances, snapshots, tagging
+from aws_api.rds import (
+    actions,
+    adoption,
+    catalogue,
+    clusters,
+    endpoints,
+    instances,
+    snapshots,
+    tagging,
+)
 from aws_api.rds.desk import AVAILABLE, FAILED, Desk
 from aws_api.rds.parameter_groups import CLUSTER, INSTANCE, Call, ParameterGroups
 from aws_api.records import Cluster, Instance, Snapshot
@@ -52,7 +61,10 @@ CALLS: Final[Mapping[str, Call]] = {
     "DescribeOrderableDBInstanceOptions": catalogue.orderable,
     "DescribePendingMaintenanceActions": catalogue.maintenance,
     "DescribeGlobalClusters": catalogue.global_clusters,
-    "DescribeDBClusterEndpoints": catalogue.endpoints,
+    "DescribeDBClusterEndpoints": endpoints.every,
+    "CreateDBClusterEndpoint": endpoints.create,
+    "ModifyDBClusterEndpoint": endpoints.modify,
+    "DeleteDBClusterEndpoint": endpoints.delete,
     "DescribeEvents": catalogue.events,
     "DescribeDBLogFiles": catalogue.logs,
     "DownloadDBLogFilePortion": catalogue.log_portion,
@@ -97,6 +109,8 @@ class Rds:
                 instances.begin(desk, instance)
             elif instance.status == "deleting":
                 instances.begin_end(desk, instance)
+            elif instance.status == "modifying":
+                instances.begin_resize(desk, instance)
             elif instance.status != FAILED:
                 desk.note(instance, AVAILABLE)
         self._resume_snapshots()

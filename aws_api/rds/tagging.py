@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from aws_api.rds import describe
 from aws_api.rds.desk import Desk
-from aws_api.records import Cluster, Group, Instance, Snapshot
+from aws_api.records import Cluster, Endpoint, Group, Instance, Snapshot
 from aws_api.wire.errors import AwsError
 
 _MOST: Final = 50
@@ -24,7 +24,7 @@ def given_tags(parameters: Mapping[str, Any]) -> dict[str, str]:
     return tags
 
 
-def _tagged(desk: Desk, arn: str) -> Cluster | Instance | Snapshot | Group:
+def _tagged(desk: Desk, arn: str) -> Cluster | Instance | Endpoint | Snapshot | Group:
     parts = arn.split(":", 6)
     if len(parts) < 7 or parts[2] != "rds":
         raise AwsError("InvalidParameterValue", f"Invalid resource name: {arn}")
@@ -32,6 +32,8 @@ def _tagged(desk: Desk, arn: str) -> Cluster | Instance | Snapshot | Group:
     match kind:
         case "cluster":
             return desk.cluster(name)
+        case "cluster-endpoint":
+            return desk.endpoint(name)
         case "db":
             return desk.instance(name)
         case "cluster-snapshot":

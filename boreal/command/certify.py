@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from boreal.local.cluster import COMMAND, INSTANCE_HOSTS, READER_HOST, ClusterConfig
+from boreal.local.custom_endpoints import CUSTOM_HOSTS
 
 
 def certify(config: ClusterConfig) -> None:
@@ -15,5 +16,5 @@ def certify(config: ClusterConfig) -> None:
         return
     from boreal.certificates import LOCAL_NAMES, issue  # takes a tenth of a second
 
-    hosts = (*LOCAL_NAMES, *INSTANCE_HOSTS.values(), READER_HOST)
+    hosts = (*LOCAL_NAMES, *INSTANCE_HOSTS.values(), READER_HOST, *CUSTOM_HOSTS)
     issue(config.tls_dir, (COMMAND, *config.names), server_names=hosts, soon_is_good=True)

@@ -19,6 +19,7 @@ from boreal.lateness import Patience
 from boreal.local import cluster
 from boreal.local.cluster import ClusterConfig, InstanceEntry
 from boreal.local.processes import LocalProcesses
+from boreal.local.size import Size, write_size
 from boreal.rpc import control_pb2
 
 _FORGOTTEN_BOUND_S = 5.0
@@ -27,7 +28,7 @@ _POLL_S = 0.1
 
 
 def add_reader(
-    data_dir: Path, tier: int, reporter: Reporter | None = None
+    data_dir: Path, tier: int, reporter: Reporter | None = None, size: Size | None = None
 ) -> tuple[ClusterConfig, InstanceEntry]:
     """Add an instance and return when it takes clients; of a cluster that is down, only add it."""
     reporter = reporter or Silent()
@@ -39,6 +40,8 @@ def add_reader(
         config = cluster.with_instance(before, tier)
         (entry,) = set(config.compute) - set(before.compute)
         certify(config)  # first: where that cannot be, nothing was added
+        if size:
+            write_size(data_dir / entry.name, size)
         config.save()
         if not control_plane_runs(config):
             reporter.notice(f"{entry.name} is part of the cluster; `boreal up` will start it")

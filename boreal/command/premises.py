@@ -11,6 +11,7 @@ from boreal.errors import BadUsage
 from boreal.local import cluster
 from boreal.local.aws import NAME as AWS
 from boreal.local.cluster import CONTROL, ENGINE, MASTER_KEY, ZONES
+from boreal.local.custom_endpoints import FILE as CUSTOM_ENDPOINTS
 
 _CLUSTER_FILE = "cluster.json"
 _LOCKS = "run"
@@ -18,7 +19,9 @@ _BEGINNINGS = frozenset(
     {_LOCKS, ENGINE, "logs", "tls", "master-password", MASTER_KEY, "prometheus-targets.json"}
 )
 """What an `up` writes before there is a cluster. With it alone, a directory is as good as empty."""
-_DATA = frozenset({CONTROL, "endpoints", AWS, cluster.CLUSTERS, *ZONES, *cluster.INSTANCE_NAMES})
+_DATA = frozenset(
+    {CONTROL, "endpoints", AWS, CUSTOM_ENDPOINTS, cluster.CLUSTERS, *ZONES, *cluster.INSTANCE_NAMES}
+)
 _OF_FILE_SYSTEMS = frozenset({"lost+found"})
 _SHOWN = 3
 

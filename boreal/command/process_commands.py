@@ -20,6 +20,7 @@ from boreal.local.cluster import (
     InstanceEntry,
     StorageEntry,
 )
+from boreal.local.custom_endpoints import CUSTOM_HOSTS
 from boreal.local.process_record import look
 
 _AS_MODULE = ("-P", "-m")
@@ -190,4 +191,5 @@ def _addresses(config: ClusterConfig, entry: InstanceEntry) -> list[str]:
     """All by which clients may know the instance: a token is for one of them."""
     hosts = ("localhost", HOST, READER_HOST, INSTANCE_HOSTS[entry.name])
     ports = (config.postgres_port, config.reader_port, entry.postgres_port)
-    return [f"{host}:{port}" for host in hosts for port in ports]
+    custom = [f"{host}:{config.postgres_port}" for host in CUSTOM_HOSTS]
+    return [f"{host}:{port}" for host in hosts for port in ports] + custom

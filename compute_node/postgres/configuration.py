@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import shutil
 from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import Path
 from types import MappingProxyType
 
 import psutil
 
 from boreal.engine import Engine
-from boreal.errors import CorruptData
+from boreal.errors import BadUsage, CorruptData
+from boreal.local.size import read_size
 from boreal.rpc.identity import PUBLIC_CERTIFICATE_FILE, PUBLIC_KEY_FILE
 from boreal.settings import PRELOADED
 from compute_node.config import ADMIN, LOCALE, SHIPPER_NAME, ComputeConfig
@@ -46,6 +48,10 @@ def _preloaded(config: ComputeConfig, engine: Engine, asked: str) -> str:
 
 def _settings(config: ComputeConfig, engine: Engine) -> dict[str, str]:
     asked = dict(config.settings)
+    buffers_mib = shared_buffers_mib(psutil.virtual_memory().total)
+    with suppress(BadUsage):  # `Capacity` says what is wrong with the file
+        if size := read_size(config.data_dir):
+            buffers_mib = min(buffers_mib, size.buffers_mib)
     return {
         "listen_addresses": config.host,
         "port": str(config.postgres_port),
@@ -66,7 +72,7 @@ def _settings(config: ComputeConfig, engine: Engine) -> dict[str, str]:
         "max_connections": "100",
         "max_prepared_transactions": "100",
         "max_locks_per_transaction": "64",
-        "shared_buffers": f"{shared_buffers_mib(psutil.virtual_memory().total)}MB",
+        "shared_buffers": f"{buffers_mib}MB",
         # As initdb settles them for this locale.
         **dict.fromkeys(("lc_messages", "lc_monetary", "lc_numeric", "lc_time"), LOCALE),
         "default_text_search_config": "pg_catalog.english",

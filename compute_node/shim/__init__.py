@@ -15,6 +15,8 @@ asked for.
 
 `kept.c`: an account of writes, by which the next life judges the files (`compute_node.kept`).
 
+`throttle.c`: the bound on processor time (`compute_node.postgres.capacity`).
+
 `connections.c`: with `HANDOVER_VARIABLE` set to the path of a unix socket on which PostgreSQL
 listens, what is accepted there are the connections that an endpoint hands over
 (`control_plane.endpoints`); and where there is a lease beside the page socket
@@ -60,7 +62,7 @@ MAX_SOCKET_PATH_BYTES = 107
 _FOLDER = Path(__file__).parent
 _SOURCES = (
     *("boreal_shim.c", "waiting.c", "shelf.c", "connections.c", "tls.c"),
-    *("decoding.c", "slots.c", "kept.c"),
+    *("decoding.c", "slots.c", "kept.c", "throttle.c"),
 )
 _LIBRARY = Library(
     name="boreal_shim",

@@ -133,22 +133,22 @@ die_with_agent(const char *parent)
 		die("the agent that started this PostgreSQL is gone");
 }
 
-/* The file beside the socket; without it we do without reading ahead. */
-static void
-map_losses(void)
+void *
+map_beside(const char *socket_path, const char *suffix, size_t length)
 {
-	char path[sizeof agent_address.sun_path + sizeof ".losses"];
-	int fd;
+	char path[256];
 	void *at;
+	int fd;
 
-	snprintf(path, sizeof path, "%s.losses", agent_address.sun_path);
+	snprintf(path, sizeof path, "%s.%s", socket_path, suffix);
 	fd = NEXT(open)(path, O_RDWR | O_CLOEXEC);
-	if (fd < 0)
-		return;
-	at = mmap(NULL, sizeof *losses, PROT_READ | PROT_WRITE, MAP_SHARED, fd, 0);
+	if (fd < 0 && errno == ENOENT)
+		return NULL;
+	at = mmap(NULL, length, PROT_READ | PROT_WRITE, MAP_SHARED, fd, 0);
+	if (at == MAP_FAILED)
+		die("a file beside the agent's socket cannot be mapped");
 	NEXT(close)(fd);
-	if (at != MAP_FAILED)
-		losses = at;
+	return at;
 }
 
 /*
@@ -176,7 +176,8 @@ start(void)
 	if (strlen(path) >= sizeof agent_address.sun_path)
 		die("BOREAL_PAGE_SOCKET is too long for a unix socket");
 	strcpy(agent_address.sun_path, path);
-	map_losses();
+	losses = map_beside(path, "losses", sizeof *losses);
+	start_throttle(path);
 	map_writes(path);
 	cache_limited = getenv("BOREAL_CACHE_LIMITED") != NULL;
 	if (cache_limited && !losses)

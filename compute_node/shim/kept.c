@@ -2,10 +2,7 @@
  * What it takes for relation files to serve the instance's next life, however this one ends.
  * compute_node/kept/__init__.py has the argument.
  */
-#include <errno.h>
-#include <fcntl.h>
 #include <string.h>
-#include <sys/mman.h>
 
 #include "shim.h"
 
@@ -18,17 +15,7 @@ static struct {
 void
 map_writes(const char *socket_path)
 {
-	char path[256];
-	int fd;
-
-	snprintf(path, sizeof path, "%s.writes", socket_path);
-	fd = NEXT(open)(path, O_RDWR | O_CLOEXEC);
-	if (fd < 0 && errno == ENOENT)
-		return;
-	writes = mmap(NULL, sizeof *writes, PROT_READ | PROT_WRITE, MAP_SHARED, fd, 0);
-	if (writes == MAP_FAILED)
-		die("the account of writes beside the agent's socket cannot be mapped");
-	NEXT(close)(fd);
+	writes = map_beside(socket_path, "writes", sizeof *writes);
 }
 
 void

@@ -54,6 +54,12 @@ struct page_name {
 const char *shelved_page(const char *socket_path, const uint64_t *numbers, uint64_t losses,
 						 const struct page_name *name);
 
+/* The file SOCKET.SUFFIX, shared by the agent and all processes; NULL if there is none. */
+void *map_beside(const char *socket_path, const char *suffix, size_t length);
+
+/* Bound the processor time of the processes to come, if the agent has a budget (throttle.c). */
+void start_throttle(const char *socket_path);
+
 /* Keep the account of writes in the file beside this socket, if there is one (kept.c). */
 void map_writes(const char *socket_path);
 
@@ -81,6 +87,9 @@ bool wait_for_agent(int agent, bool may_end);
 
 /* Whether PostgreSQL wants to end the query or the session that waits here. */
 bool is_unwanted(void);
+
+/* Whether this process works for a user, holds no lightweight lock, and is not to end. */
+bool may_be_held_up(void);
 
 /* Let it: comes back only if it can't do so here (false), or goes on after all. */
 bool goes_on_after_interrupts(void);

@@ -22,12 +22,13 @@
 #include "shim.h"
 
 enum { LOOK_EVERY_MS = 500 };	/* a signal may come just before poll() */
-enum { B_STARTUP = 10 };		/* BackendType of version 16 (miscadmin.h) */
+enum { B_BACKEND = 4, B_BG_WORKER = 5, B_STARTUP = 10 };	/* BackendType of version 16 (miscadmin.h) */
 
 /* PostgreSQL's own (miscadmin.h, postmaster/postmaster.h, postmaster/startup.h). */
 static const volatile sig_atomic_t *die_pending, *cancel_pending, *barrier_pending;
 static const volatile uint32_t *holdoff, *cancel_holdoff, *critical;
 static const int *backend_type, *postmaster_alive;
+static const bool *is_superuser;
 static void (*process_interrupts)(void);
 static void (*process_startup_interrupts)(void);
 
@@ -41,6 +42,7 @@ find_interrupts(void)
 	cancel_holdoff = dlsym(RTLD_DEFAULT, "QueryCancelHoldoffCount");
 	critical = dlsym(RTLD_DEFAULT, "CritSectionCount");
 	backend_type = dlsym(RTLD_DEFAULT, "MyBackendType");
+	is_superuser = dlsym(RTLD_DEFAULT, "session_auth_is_superuser");
 	postmaster_alive = dlsym(RTLD_DEFAULT, "postmaster_alive_fds");
 	process_interrupts = (void (*)(void)) dlsym(RTLD_DEFAULT, "ProcessInterrupts");
 	process_startup_interrupts =
@@ -67,6 +69,14 @@ is_unwanted(void)
 		return false;
 	}
 	return *die_pending || (*cancel_pending && !*cancel_holdoff);
+}
+
+bool
+may_be_held_up(void)
+{
+	return (*backend_type == B_BACKEND || *backend_type == B_BG_WORKER)
+		&& !(is_superuser && *is_superuser)
+		&& !*holdoff && !*critical && !*die_pending && !*cancel_pending;
 }
 
 bool

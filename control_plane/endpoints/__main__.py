@@ -56,7 +56,7 @@ async def serve(
             for endpoint, port in ports.items()
         ]
         if host == HOST:
-            entrances += by_address(ports[Endpoint.WRITER], ports.values(), opened)
+            entrances += by_address(ports[Endpoint.WRITER], ports.values(), others, opened)
         endpoints = Endpoints(limits, identity.public_context() if identity else None)
         for number in (signal.SIGTERM, signal.SIGINT):
             loop.add_signal_handler(number, endpoints.stop)

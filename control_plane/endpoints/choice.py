@@ -14,11 +14,12 @@ from boreal.types import InstanceName
 
 
 class Endpoint(Enum):
-    """By what they lead to: a role, or one instance whatever its role."""
+    """By what they lead to: a role, one instance whatever its role, or a selection of them."""
 
     WRITER = "writer"
     READER = "reader"
     INSTANCE = "instance"
+    CUSTOM = "custom"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -67,12 +68,12 @@ def choose(
 
     The writer's endpoint leads to the writer alone. The readers' leads to each reader in turn, but
     to one that has not answered its last offer only when the others have not either; to the writer
-    when no reader can be had. An instance's leads to it: then `routes` has no other.
+    when no reader can be had. The others lead to each of `routes` in turn.
     """
     able = [route for route in routes if _door(doors, route).rests_until <= now]
     writers = [route for route in able if route.writer]
     readers = [route for route in able if not route.writer]
-    candidates = writers if endpoint is Endpoint.WRITER else readers or writers
+    candidates = {Endpoint.WRITER: writers, Endpoint.READER: readers or writers}.get(endpoint, able)
 
     def order(route: Route) -> tuple[int, int]:
         door = _door(doors, route)

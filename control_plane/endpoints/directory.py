@@ -9,6 +9,7 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass, field, replace
 
 from boreal import logs
+from boreal.local.custom_endpoints import Selection
 from boreal.types import InstanceName
 from control_plane.endpoints.choice import Door, Endpoint, Route, choose, next_rested
 
@@ -81,15 +82,19 @@ class Directory:
         for event in self.interested:
             event.set()
 
-    def choose(self, endpoint: Endpoint, instance: InstanceName | None = None) -> Route | None:
+    def choose(self, endpoint: Endpoint, among: Selection | None = None) -> Route | None:
         """The instance for the next connection; None if there is none at this moment.
 
-        With `instance` only that one will do.
+        With `among` only one of those will do.
         """
-        routes = [route for route in self._routes if instance in (None, route.instance)]
+        routes = [
+            route
+            for route in self._routes
+            if among is None or among.has(route.instance, writer=route.writer)
+        ]
         return choose(endpoint, routes, self._doors(), self._clock())
 
-    def leads_to(self, instance: InstanceName) -> bool:
+    def leads_to(self, instance: str) -> bool:
         """Whether it has a route, be it that it rests."""
         return instance in self._doorways
 

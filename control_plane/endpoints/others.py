@@ -157,7 +157,7 @@ def _entrances(config: ClusterConfig) -> Iterator[list[Entrance]]:
                 Entrance(listener=opened.enter_context(listen(HOST, port)), endpoint=endpoint)
                 for endpoint, port in ports.items()
             ),
-            *by_address(config.postgres_port, [config.postgres_port], opened),
+            *by_address(config.postgres_port, [config.postgres_port], config.data_dir, opened),
         ]
 
 

@@ -13,7 +13,7 @@ from enum import Enum
 
 from boreal import logs
 from boreal.histogram import Durations
-from boreal.types import InstanceName
+from boreal.local.custom_endpoints import Selection
 from control_plane.endpoints.cancel import copy_to_all
 from control_plane.endpoints.choice import Endpoint, Route, Routing
 from control_plane.endpoints.directory import Directory
@@ -33,6 +33,7 @@ _NOBODY = {
     Endpoint.WRITER: ("57P03", "the cluster has had no writer for too long"),
     Endpoint.READER: ("57P03", "the cluster has had no instance for too long"),
     Endpoint.INSTANCE: ("57P03", "this instance takes no connections now"),
+    Endpoint.CUSTOM: ("57P03", "no instance of this endpoint takes connections now"),
 }
 _ENDS = ("57P03", "this endpoint is shutting down")
 
@@ -62,8 +63,8 @@ class Entrance:
     listener: socket.socket
     """Listens, and does not block."""
     endpoint: Endpoint
-    instance: InstanceName | None = None
-    """The one that Endpoint.INSTANCE leads to."""
+    among: Callable[[], Selection] | None = None
+    """Tells to whom Endpoint.INSTANCE or Endpoint.CUSTOM leads now."""
 
 
 class Fate(Enum):
@@ -181,9 +182,8 @@ class Endpoints:
                 _log.error("cannot accept a connection", why=str(error))
                 await asyncio.sleep(_ACCEPT_PAUSE_S)
                 continue
-            visitor = Visitor(
-                client, entrance.endpoint, self._tls is not None, instance=entrance.instance
-            )
+            among = entrance.among() if entrance.among else None
+            visitor = Visitor(client, entrance.endpoint, self._tls is not None, among=among)
             visits.create_task(self._visit(visitor))
             await asyncio.sleep(0)  # a flood of connections must not keep the others from moving on
 
@@ -256,7 +256,7 @@ class Endpoints:
             while not visitor.gone:
                 if self._stopping.is_set():
                     return _ENDS
-                route = self._directory.choose(visitor.endpoint, visitor.instance)
+                route = self._directory.choose(visitor.endpoint, visitor.among)
                 if route is not None:
                     if not route.handover and self._sessions.full:
                         return _TOO_MANY_RELAYED
@@ -276,7 +276,11 @@ class Endpoints:
 
         Drivers that look for the new writer ask each instance again and again.
         """
-        return visitor.instance is not None and not self._directory.leads_to(visitor.instance)
+        if visitor.among is None:
+            return False
+        if visitor.endpoint is Endpoint.CUSTOM:  # its instances may be at rest, or change roles
+            return not visitor.among.instances
+        return not any(map(self._directory.leads_to, visitor.among.instances))
 
     async def _offered(self, visitor: Visitor, route: Route) -> bool:
         """Offer the connection to one instance; whether it was taken."""

@@ -7,7 +7,7 @@ import socket
 from contextlib import suppress
 from dataclasses import dataclass, field
 
-from boreal.types import InstanceName
+from boreal.local.custom_endpoints import Selection
 from control_plane.endpoints.choice import Endpoint
 from control_plane.endpoints.greeting import (
     CANCEL_BYTES,
@@ -31,8 +31,8 @@ class Visitor:
     endpoint: Endpoint
     may_encrypt: bool
     """PostgreSQL, or who refuses in its place, is to answer a request for TLS."""
-    instance: InstanceName | None = None
-    """The only one that it may go to."""
+    among: Selection | None = None
+    """The only ones that it may go to."""
     news: asyncio.Event = field(default_factory=asyncio.Event)
     """Set when there may be something new for this one; whoever waits then looks what."""
     gone: bool = False

@@ -6,12 +6,14 @@ Method: AWS's own command line and SDK against a real cluster; PostgreSQL is ask
 from __future__ import annotations
 
 import json
+import re
 import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
+import psutil
 import psycopg
 import pytest
 from botocore.exceptions import ClientError
@@ -21,6 +23,7 @@ from aws_api.disk import is_encrypted
 from aws_api.local import Local
 from bench.ledger import SCHEMA, Ack, LedgerClient
 from boreal.local.processes import LocalProcesses
+from boreal.local.size import Size
 from tests.cluster.local import LocalCluster, until
 from tests.support.aws_account import Account
 from tests.support.patience import PATIENCE_S
@@ -172,6 +175,83 @@ def test_a_cluster_without_a_minimum_pauses_until_somebody_connects(
         )
 
 
+def test_the_greatest_capacity_bounds_processor_time_and_memory(
+    cluster: LocalCluster, rds: Any, app: Any, ask: Callable[..., Any], password: str
+) -> None:
+    def scale(units: int, size: Size) -> None:
+        rds.modify_db_cluster(
+            DBClusterIdentifier="prod-app", ServerlessV2ScalingConfiguration={"MaxCapacity": units}
+        )
+        await_size(size)
+
+    def await_size(size: Size) -> None:
+        def minded() -> bool:
+            return re.findall(r"Size\(.*\)", log.read_text())[-1:] == [str(size)]
+
+        until(minded, PATIENCE_S, f"the writer to have {size}")
+
+    home = Local(cluster.directory)
+    ((writer,),) = ask("show cluster_name")
+    log = home.log_of("prod-app", writer)
+    scale(1, Size(cpus=0.25, memory_mib=2048))
+    where = {"host": app["Endpoint"], "port": app["Port"], "user": "dbadmin", "dbname": "postgres"}
+    with psycopg.connect(**where, password=password, autocommit=True) as session:
+        backend = psutil.Process(session.info.backend_pid)
+        session.execute("set statement_timeout = '2s'")
+        began, used_s = time.monotonic(), sum(backend.cpu_times()[:2])
+        with pytest.raises(psycopg.errors.QueryCanceled):
+            session.execute("do $$ begin loop end loop; end $$")
+        # A busy machine only makes it less.
+        assert sum(backend.cpu_times()[:2]) - used_s < 0.35 * (time.monotonic() - began)
+    small = Size(cpus=2.0, memory_mib=256)  # AWS's least would take gigabytes to exceed
+    home.resize("prod-app", writer, small)
+    await_size(small)
+    with pytest.raises(psycopg.errors.AdminShutdown):
+        ask("do $$ declare t text = repeat(md5(''), 7000000); begin perform pg_sleep(60); end $$")
+    assert ask("show cluster_name") == [(writer,)]
+    scale(16, Size(cpus=4.0, memory_mib=32_768))
+
+
+def test_another_class_is_another_size(rds: Any, app: Any, ask: Callable[..., Any]) -> None:
+    members = available(rds, "prod-app")["DBClusterMembers"]
+    (reader,) = [each["DBInstanceIdentifier"] for each in members if not each["IsClusterWriter"]]
+    with pytest.raises(ClientError, match="Invalid DB Instance class"):
+        rds.modify_db_instance(DBInstanceIdentifier=reader, DBInstanceClass="db.r6g.huge")
+    rds.modify_db_instance(DBInstanceIdentifier=reader, DBInstanceClass="db.t4g.medium")
+    available(rds, "prod-app")
+    within = "select pg_size_bytes(current_setting('shared_buffers')) <= pg_size_bytes('1GB')"
+    assert ask(within, app["ReaderEndpoint"]) == [(True,)]
+
+
+def test_a_custom_endpoint_leads_to_its_members(
+    account: Account, rds: Any, app: Any, ask: Callable[..., Any]
+) -> None:
+    name = {"DBClusterEndpointIdentifier": "reports"}
+
+    def reached(question: str = "show cluster_name", **change: Any) -> set[Any]:
+        rds.modify_db_cluster_endpoint(**name, **change)
+        return {ask(question, address)[0][0] for _ in range(4)}
+
+    account.aws(
+        "rds create-db-cluster-endpoint --db-cluster-identifier prod-app "
+        "--db-cluster-endpoint-identifier reports --endpoint-type any"
+    )
+    (address,) = described(rds, "prod-app")["CustomEndpoints"]
+    until(lambda: reached() == {"db-1", "db-2"}, PATIENCE_S, "both instances in turn")
+    assert reached("select pg_is_in_recovery()", EndpointType="READER") == {True}
+    assert reached(EndpointType="ANY", StaticMembers=["prod-app-writer"]) == {"db-1"}
+    assert reached(ExcludedMembers=["prod-app-writer"]) == {"db-2"}
+    (shown,) = rds.describe_db_cluster_endpoints(**name)["DBClusterEndpoints"]
+    assert (shown["StaticMembers"], shown["ExcludedMembers"]) == ([], ["prod-app-writer"])
+    with pytest.raises(ClientError, match="no instance of DB cluster prod-app"):
+        reached(
+            StaticMembers=[described(rds, "main")["DBClusterMembers"][0]["DBInstanceIdentifier"]]
+        )
+    rds.delete_db_cluster_endpoint(**name)
+    with pytest.raises(psycopg.OperationalError, match="no instance of this endpoint"):
+        ask("select", address)
+
+
 def test_the_data_api_as_people_write_it(
     account: Account, app: Any, ask: Callable[..., list[tuple[Any, ...]]]
 ) -> None:
@@ -304,6 +384,21 @@ def test_under_load_each_state_has_exactly_its_commits(
     def numbers(**where: Any) -> set[int]:
         return {int(number) for (number,) in ask("select number from ledger", **where)}
 
+    def restored(how: str) -> set[int]:
+        account.aws(
+            "rds restore-db-cluster-to-point-in-time --db-cluster-identifier of-then "
+            f"--source-db-cluster-identifier prod-app {how}"
+        )
+        rds.create_db_instance(
+            DBInstanceIdentifier="of-then-1",
+            DBClusterIdentifier="of-then",
+            DBInstanceClass="db.r6g.large",
+            Engine="aurora-postgresql",
+        )
+        found = numbers(port=available(rds, "of-then")["Port"])
+        deleted(rds, "of-then")
+        return found
+
     def progress(client: LedgerClient) -> None:
         count = len(client.acks)
         until(lambda: len(client.acks) > count + 50, PATIENCE_S, "commits")
@@ -322,23 +417,14 @@ def test_under_load_each_state_has_exactly_its_commits(
         ((at,),) = ask("select clock_timestamp()")
         mark = Mark(at=at, before_s=before_s, after_s=time.monotonic() + 0.002)
         progress(client)
-        account.aws(
-            "rds restore-db-cluster-to-point-in-time --db-cluster-identifier of-then "
-            f"--source-db-cluster-identifier prod-app --restore-to-time {_iso(mark.at)}"
-        )
-        rds.create_db_instance(
-            DBInstanceIdentifier="of-then-1",
-            DBClusterIdentifier="of-then",
-            DBInstanceClass="db.r6g.large",
-            Engine="aurora-postgresql",
-        )
-        restored = available(rds, "of-then")
+        found = restored(f"--restore-to-time {_iso(mark.at)}")
         by_then, later = mark.parts(client.acks)
-        found = numbers(port=restored["Port"])
         assert by_then <= found
         assert later
         assert not later & found
-        deleted(rds, "of-then")
+        by_now = {ack.number for ack in client.acks}
+        cloned = restored("--restore-type copy-on-write --use-latest-restorable-time")
+        assert by_now <= cloned < numbers()
         assert {ack.number for ack in client.acks} <= numbers()
         left_s = time.monotonic()
         account.aws(

@@ -18,7 +18,7 @@ BAD, HANGS = 13, 14
 
 class Storage:
     def __init__(self) -> None:
-        self.calls: list[tuple[list[int], int]] = []
+        self.calls: list[tuple[Sequence[int], int]] = []
 
     async def get_runs(self, runs: Sequence[Run], lsn: Lsn) -> list[list[bytes]]:
         blocks = [run.first for run in runs]

@@ -7,6 +7,7 @@ import struct
 import pytest
 
 from boreal.errors import MalformedRequest
+from boreal.local.custom_endpoints import Selection
 from boreal.rpc import control_pb2
 from boreal.types import InstanceName
 from control_plane.endpoints.choice import Door, Endpoint, Route, choose, next_rested
@@ -85,9 +86,9 @@ async def test_an_instances_own_endpoint_leads_to_it_alone() -> None:
     directory = Directory(lambda: 0.0)
     directory.replace_routes(ALL)
     for each in (WRITER, *READERS):
-        assert directory.choose(Endpoint.INSTANCE, each.instance) == each
+        assert directory.choose(Endpoint.INSTANCE, Selection(instances=(each.instance,))) == each
     directory.rest(READERS[0], 1.0)
-    assert directory.choose(Endpoint.INSTANCE, READERS[0].instance) is None
+    assert directory.choose(Endpoint.INSTANCE, Selection(instances=(READERS[0].instance,))) is None
     assert directory.leads_to(READERS[0].instance)
     assert not directory.leads_to(InstanceName("db-5"))
 

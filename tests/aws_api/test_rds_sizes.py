@@ -1,0 +1,34 @@
+"""Goal: a class has the size that it has at AWS, and a file that says no size is refused."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from aws_api.rds.sizes import of_class
+from boreal.errors import BadUsage
+from boreal.local.size import Size, read_size, write_size
+
+
+@pytest.mark.parametrize(
+    ("name", "cpus", "gib"),
+    [("t4g.medium", 2, 4), ("t3.large", 2, 8), ("r6g.large", 2, 16), ("r5.24xlarge", 96, 768),
+     ("x2g.xlarge", 4, 64)],
+)  # fmt: skip
+def test_classes(name: str, cpus: int, gib: int, tmp_path: Path) -> None:
+    size = of_class(f"db.{name}")
+    assert size is not None
+    write_size(tmp_path / "db-1", size)
+    assert read_size(tmp_path / "db-1") == Size(cpus=cpus, memory_mib=gib * 1024)
+
+
+@pytest.mark.parametrize(
+    "text",
+    ["", "[]", '{"cpus": 1}', '{"cpus": NaN, "memory_mib": 999}', '{"cpus": 1, "memory_mib": 1}'],
+)
+def test_what_is_no_size(text: str, tmp_path: Path) -> None:
+    assert read_size(tmp_path) is None
+    (tmp_path / "size.json").write_text(text)
+    with pytest.raises(BadUsage, match="mend it or delete it"):
+        read_size(tmp_path)
