@@ -25,6 +25,7 @@ COPY compute_node/ compute_node/
 COPY control_plane/ control_plane/
 COPY kubernetes_operator/ kubernetes_operator/
 COPY aws_api/ aws_api/
+COPY lab/ lab/
 # Made here and found there: compute nodes share this engine directory. Then the tools go.
 RUN set -eu; \
     /opt/boreal/bin/pip install --quiet --no-index --no-deps --no-build-isolation .; \

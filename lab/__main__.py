@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import re
 import shlex
 import signal
-from contextlib import AbstractContextManager
+from collections import Counter
 from pathlib import Path
 
 import click
@@ -12,11 +13,11 @@ from rich.console import Console
 
 from boreal.command.frame import Verbs
 from boreal.errors import BadUsage, BorealError
-from boreal.local.cluster import ClusterConfig
-from lab import premises, shelf
-from lab.experiment import Experiment
-from lab.result import Holds, Result
+from lab import keeping, premises, runner, shelf
+from lab.result import Holds
 from lab.screen import Screen
+from lab.sites import containers
+from lab.where import AGAINST, Where, where_options
 
 _RESULTS = Path("lab-results")
 _COMMAND = "boreal experiment"
@@ -30,14 +31,23 @@ def main() -> None:
     """
 
 
+def _seeds(_context: click.Context, _option: click.Parameter, text: str) -> range:
+    found = re.fullmatch(r"(\d{1,10})(?:-(\d{1,10}))?", text)
+    if found and (seeds := range(int(found[1]), int(found[2] or found[1]) + 1)):
+        return seeds
+    raise click.BadParameter(f"{text!r} is neither a number nor a range such as 1-20")
+
+
 @main.command()
 @click.argument("names", nargs=-1, required=True, metavar="FILE|NAME...")
-@click.option("--seed", type=click.IntRange(0, 2**32), default=1, show_default=True)
 @click.option(
-    "--data-dir",
-    type=click.Path(path_type=Path, file_okay=False),
-    help="Use the cluster there, which must run; it is whole again afterwards.  "
-    "[default: a new cluster for each experiment, deleted afterwards]",
+    "--seed",
+    "seeds",
+    default="1",
+    show_default=True,
+    metavar="N|FIRST-LAST",
+    callback=_seeds,
+    help="Several follow each other on one cluster, up to the first that fails.",
 )
 @click.option(
     "--report",
@@ -45,60 +55,48 @@ def main() -> None:
     help="Where the page goes; the result as JSON and the history go beside it.  "
     f"[default: {_RESULTS}/NAME-SEED.html]",
 )
-def run(names: tuple[str, ...], seed: int, data_dir: Path | None, report: Path | None) -> None:
+@where_options
+def run(names: tuple[str, ...], seeds: range, report: Path | None, where: Where) -> None:
     """Run experiments one after the other. Succeeds only if all expectations of all hold.
 
     The same seed makes the same choices: who is hit, and what clients ask.
     """
-    if report and len(names) > 1:
+    if report and len(names) * len(seeds) > 1:
         raise BadUsage("--report names one file, for one experiment; leave it out for several")
     experiments = [shelf.read(name) for name in names]
+    for experiment in experiments if where.against != "local" else ():
+        containers.check(experiment)
+    (report.parent if report else _RESULTS).mkdir(parents=True, exist_ok=True)
     screen = Screen(Console())
     for left in premises.undo_leftovers():
         screen.tell(f"removed {left}, which an experiment that was killed had left")
-    results = [
-        _run_one(experiment, name, seed, data_dir, report, screen)
-        for experiment, name in zip(experiments, names, strict=True)
-    ]
-    if any(result.holds is not Holds.PASSED for result in results):
+    outcomes = Counter[Holds]()
+    for experiment, name in zip(experiments, names, strict=True):
+        screen.tell(f"{experiment.name}: {experiment.description}")
+        with where.site(experiment, screen) as site:
+            for seed in seeds:
+                command = f"{_COMMAND} run {shlex.quote(name)} --seed {seed}{where.words}"
+                result = runner.run(experiment, seed, site, screen, command)
+                screen.verdicts(result)
+                page = report or _RESULTS / f"{experiment.name}-{seed}.html"
+                for what, path in keeping.keep(result, page, site.home / "logs").items():
+                    screen.tell(f"{what:<8}{path}")
+                outcomes[result.holds] += 1
+                if result.holds is Holds.FAILED:
+                    break
+    if outcomes.total() > 1:
+        screen.tell(", ".join(f"{outcomes[each]} {each}" for each in Holds))
+    if outcomes.keys() - {Holds.PASSED}:
         raise SystemExit(1)
 
 
-def _run_one(
-    experiment: Experiment,
-    name: str,
-    seed: int,
-    data_dir: Path | None,
-    report: Path | None,
-    screen: Screen,
-) -> Result:
-    from lab import keeping
-    from lab.runner import run as run_on
-
-    page = report or _RESULTS / f"{experiment.name}-{seed}.html"
-    page.parent.mkdir(parents=True, exist_ok=True)  # first: else all would be in vain
-    screen.tell(f"{experiment.name}: {experiment.description}")
-    where = f" --data-dir {shlex.quote(str(data_dir))}" if data_dir else ""
-    command = f"{_COMMAND} run {shlex.quote(name)} --seed {seed}{where}"
-    place: AbstractContextManager[ClusterConfig] = (
-        premises.borrowed(data_dir.absolute(), experiment.readers)
-        if data_dir
-        else premises.temporary(experiment.readers, screen)
-    )
-    with place as config:
-        result = run_on(experiment, seed, config, screen, command)
-    screen.verdicts(result)
-    page, as_json, history = keeping.keep(result, page)
-    for what, path in (("report", page), ("result", as_json), ("history", history)):
-        screen.tell(f"{what:<8}{path}")
-    return result
-
-
 @main.command("list")
-def list_() -> None:
+@click.option("--against", type=AGAINST, default="local", help="Only those that can be run there.")
+def list_(against: str) -> None:
     """List the experiments that come with Boreal."""
-    for name in shelf.names():
-        click.echo(f"{name:<28}{shelf.read(name).description}")
+    for each in map(shelf.read, shelf.names()):
+        if against == "local" or each.deeds <= containers.DEEDS:
+            click.echo(f"{each.name:<28}{each.description}")
 
 
 @main.command()
@@ -126,19 +124,15 @@ def check(files: tuple[str, ...]) -> None:
 
 
 @main.command()
-@click.option(
-    "--data-dir",
-    type=click.Path(path_type=Path, file_okay=False),
-    help="Of a cluster that an experiment was run on by --data-dir.",
-)
-def undo(data_dir: Path | None) -> None:
+@where_options
+def undo(where: Where) -> None:
     """Undo what an experiment left that was killed itself. The next `run` does it, too.
 
     Clusters that it had made are deleted.
     """
     done = [f"removed {path}" for path in premises.undo_leftovers()]
-    if data_dir:
-        done += [f"{name} is at work again" for name in premises.undo(data_dir.absolute())]
+    if there := where.there:
+        done += [f"{name} is at work again" for name in premises.undo(there)]
     click.echo("\n".join(done) or "there was nothing to undo")
 
 

@@ -50,6 +50,7 @@ class Deed(StrEnum):
     FAILING_DISK = "failing-disk"
     FULL_DISK = "full-disk"
     LOST_DISK = "lost-disk"
+    FLIPPED_BITS = "flipped-bits"
     WRONG_CLOCK = "wrong-clock"
     CUT_OFF = "cut-off"
     MUTE = "mute"
@@ -66,7 +67,7 @@ OF_DISKS = {
     Deed.WRONG_CLOCK: "clock",
 }
 """What a storage node runs with, as disk.c calls it."""
-_OF_NODES = {*OF_DISKS, Deed.LOST_DISK}
+_OF_NODES = {*OF_DISKS, Deed.LOST_DISK, Deed.FLIPPED_BITS}
 """Those that only storage nodes can suffer."""
 OF_THE_NETWORK = frozenset(
     {Deed.CUT_OFF, Deed.MUTE, Deed.DEAF, Deed.SLOW_NETWORK, Deed.LOSSY_NETWORK}
@@ -154,9 +155,14 @@ class Experiment:
     expectations: tuple[Expected, ...]
 
     @property
+    def deeds(self) -> frozenset[Deed]:
+        """All that may be done."""
+        return frozenset(action.deed for each in self.occasions for action in each.choices)
+
+    @property
     def needs_proxy(self) -> bool:
         """Whether the network is among its faults."""
-        return any(a.deed in OF_THE_NETWORK for each in self.occasions for a in each.choices)
+        return bool(self.deeds & OF_THE_NETWORK)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

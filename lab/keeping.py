@@ -2,19 +2,23 @@
 
 from __future__ import annotations
 
+import shutil
 from pathlib import Path
 
 from lab.history import to_lines
 from lab.report import as_json, render
-from lab.result import Result
+from lab.result import Holds, Result
 
 
-def keep(result: Result, page: Path) -> tuple[Path, Path, Path]:
-    """Write the three files; where they are, the page first."""
+def keep(result: Result, page: Path, logs: Path) -> dict[str, Path]:
+    """Write the three files, and copy the `logs` of a run that did not pass; what is where."""
     history, document = page.with_suffix(".history.jsonl"), page.with_suffix(".json")
     # The history first: should the others fail, it has all that they are made of.
     with history.open("w") as file:
         file.writelines(to_lines(result.operations))
     document.write_text(as_json(result) + "\n")
     page.write_text(render(result))
-    return page, document, history
+    kept = {"report": page, "result": document, "history": history}
+    if result.holds is not Holds.PASSED and logs.is_dir():
+        kept["logs"] = shutil.copytree(logs, page.with_suffix(".logs"), dirs_exist_ok=True)
+    return kept

@@ -19,10 +19,12 @@ from boreal.local import cluster
 from boreal.local.cluster import CONTROL, ClusterConfig, where_option
 from boreal.local.ports import free_ports
 from boreal.local.processes import LocalProcesses
+from lab.experiment import Experiment
 from lab.faults import network
-from lab.faults.deeds import mend
 from lab.faults.journal import Journal
 from lab.screen import Screen
+from lab.sites.local import Local
+from lab.sites.site import Site
 
 _PLACE = Path("/var/tmp")  # noqa: S108 - each directory in it is made by mkdtemp
 """On a disk, unlike /tmp on many machines; and PostgreSQL's account gets there."""
@@ -31,7 +33,7 @@ _LOCK = Path("run/experiment.lock")
 
 
 @contextmanager
-def temporary(readers: int, screen: Screen) -> Iterator[ClusterConfig]:
+def temporary(experiment: Experiment, screen: Screen) -> Iterator[Site]:
     """A new cluster, gone without a trace afterwards."""
     directory = Path(tempfile.mkdtemp(prefix=_PREFIX, dir=_PLACE))
     with _alone(directory):
@@ -39,30 +41,58 @@ def temporary(readers: int, screen: Screen) -> Iterator[ClusterConfig]:
             directory.chmod(0o755)  # PostgreSQL's account must get in
             (port,) = free_ports(1)
             with screen.waiting("a new cluster starts ..."):
-                options = UpOptions(data_dir=directory, postgres_port=port, readers=readers)
+                options = UpOptions(
+                    data_dir=directory, postgres_port=port, readers=experiment.readers
+                )
                 config = bring_up(options)
-            yield config
+            with _local(config, experiment, screen) as site:
+                yield site
         finally:
             with screen.waiting("the cluster is deleted ..."):
                 _discard(directory)
 
 
 @contextmanager
-def borrowed(data_dir: Path, readers: int) -> Iterator[ClusterConfig]:
+def borrowed(data_dir: Path, experiment: Experiment, screen: Screen) -> Iterator[Site]:
     """The cluster that is there, which stays. BadUsage if it has too few readers."""
     config = cluster.load(data_dir)
-    has = len(config.compute) - 1
-    if has < readers:
-        raise BadUsage(
-            f"readers that this experiment needs: {readers}; that the cluster has: {has}. Run "
-            f"`boreal add-reader{where_option(data_dir)}`, or let it make a cluster of its own"
-        )
+    _check_readers(experiment, len(config.compute), f"`boreal add-reader{where_option(data_dir)}`")
     with _alone(data_dir):
-        _undo(config)
+        _undo_local(config)
         try:
-            yield config
+            with _local(config, experiment, screen) as site:
+                yield site
         finally:
             network.end(config)
+
+
+@contextmanager
+def in_containers(site: Site, experiment: Experiment) -> Iterator[Site]:
+    """The same of a cluster in containers."""
+    with _alone(site.home):
+        _undo(site)
+        with site.connected():
+            if instances := site.ask()["compute"]:  # else its control plane is only starting
+                _check_readers(experiment, len(instances), "another instance")
+            yield site
+
+
+@contextmanager
+def _local(config: ClusterConfig, experiment: Experiment, screen: Screen) -> Iterator[Site]:
+    if experiment.needs_proxy:
+        with screen.waiting("a proxy comes between the processes ..."):
+            network.begin(config)
+    site = Local(config)
+    with site.connected():
+        yield site
+
+
+def _check_readers(experiment: Experiment, instances: int, remedy: str) -> None:
+    if instances <= experiment.readers:
+        raise BadUsage(
+            f"readers that this experiment needs: {experiment.readers}; that the cluster has: "
+            f"{instances - 1}. Run {remedy}, or let it make a cluster of its own"
+        )
 
 
 def undo_leftovers() -> list[Path]:
@@ -71,19 +101,27 @@ def undo_leftovers() -> list[Path]:
     return [path for path in found if _discard_if_left(path)]
 
 
-def undo(data_dir: Path) -> list[str]:
+def undo(where: Path | Site) -> list[str]:
     """Undo what a killed runner did to this cluster; to which processes."""
-    config = cluster.load(data_dir)
-    with _alone(data_dir):
-        return _undo(config)
+    if not isinstance(where, Path):
+        with _alone(where.home):
+            return _undo(where)
+    config = cluster.load(where)
+    with _alone(where):
+        return _undo_local(config)
 
 
-def _undo(config: ClusterConfig) -> list[str]:
-    journal = Journal(config.data_dir)
-    remedies = journal.open
-    mend(config, remedies)
-    journal.close(remedies)
+def _undo_local(config: ClusterConfig) -> list[str]:
+    mended = _undo(Local(config))
     network.end(config)
+    return mended
+
+
+def _undo(site: Site) -> list[str]:
+    journal = Journal(site.home)
+    remedies = journal.open
+    site.mend(remedies)
+    journal.close(remedies)
     return sorted(remedies)
 
 

@@ -2,32 +2,29 @@
 
 from __future__ import annotations
 
-import asyncio
 import threading
 import time
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import contextmanager, suppress
 from datetime import datetime
 from typing import Self
 
 import psycopg
 
-from boreal.command import status
-from boreal.errors import BadUsage, ProcessFailed
+from boreal.errors import BadUsage, BorealError, ProcessFailed
 from boreal.lateness import Patience
-from boreal.local.cluster import ClusterConfig, where_option
 from lab import judging
 from lab.checkers import EXPECTATIONS
 from lab.experiment import PAGES_AGREE, WHOLE_AGAIN, Experiment, Load, Words
-from lab.faults import network
 from lab.faults.injector import Injector
 from lab.faults.schedule import plan
 from lab.history import Operation, Outcome
-from lab.link import Link
 from lab.result import Fault, Result, Verdict
 from lab.screen import Screen
-from lab.standing import SMALL_LAG_BYTES, Told, lacking, spans
+from lab.sites.site import Site
+from lab.standing import SMALL_LAG_BYTES, Told, lacking, roles, spans
 from lab.workloads import KINDS, Workload
 from lab.workloads.clients import Clients
 
@@ -37,6 +34,7 @@ _USUALLY_WHOLE_WITHIN_S = 60.0
 _CONNECT_TIMEOUT_S = 10
 _LAST_READ_WITHIN_S = 30.0
 _POLL_S = 0.1
+_ROLES_S = 0.5
 
 Clock = Callable[[], float]
 
@@ -49,36 +47,34 @@ def workload(load: Load, seed: int) -> Workload:
         raise BadUsage(f"{load.place}: {error.message}") from error
 
 
-def run(
-    experiment: Experiment, seed: int, config: ClusterConfig, screen: Screen, command: str
-) -> Result:
+def run(experiment: Experiment, seed: int, site: Site, screen: Screen, command: str) -> Result:
     """Run it on a cluster that no other experiment uses; whatever happens, undo its faults.
 
     `command` is what repeats it. ProcessFailed if the cluster is not whole to begin with.
     """
-    if experiment.needs_proxy:
-        with screen.waiting("a proxy comes between the processes ..."):
-            network.begin(config)
-    if missing := _await_whole(lambda: _ask_once(config), _USUALLY_WHOLE_WITHIN_S):
+    if missing := _await_whole(site.ask, _USUALLY_WHOLE_WITHIN_S):
         raise ProcessFailed(
-            f"the cluster is not whole, so nothing was done to it; it lacks {missing}. `boreal up"
-            f"{where_option(config.data_dir)}` starts what is missing"
+            f"the cluster is not whole, so nothing was done to it; it lacks {missing}. Start what "
+            "is missing; on this machine `boreal up` does"
         )
+    dsn = site.dsn()
     began_at, began = datetime.now().astimezone(), time.monotonic()
 
     def clock() -> float:
         return time.monotonic() - began
 
-    with Link(config, clock) as link, _Loads(experiment.loads, seed, config.dsn, clock) as loads:
-        faults = _inflict(experiment, seed, link, loads, screen, clock)
-        whole = _whole_again(experiment, link, screen)
+    with (
+        _roles_watched(site, clock) as changes,
+        _Loads(experiment.loads, seed, dsn, clock) as loads,
+    ):
+        faults = _inflict(experiment, seed, site, loads, screen, clock)
+        whole = _whole_again(experiment, site, screen)
         with screen.waiting("the last reads ..."):
             operations = [*loads.stop(), *loads.last_reads()]
         duration_s = clock()
         verdicts = {WHOLE_AGAIN: whole, **judging.of_faults(faults)}
         if any(each.name == PAGES_AGREE for each in experiment.expectations):
-            verdicts[PAGES_AGREE] = _pages_agree(link, screen)
-        changes = link.role_changes
+            verdicts[PAGES_AGREE] = _pages_agree(site, screen)
     return Result(
         name=experiment.name,
         description=experiment.description,
@@ -91,6 +87,29 @@ def run(
         roles=spans(changes, duration_s),
         verdicts=judging.judge(experiment.expectations, operations, verdicts),
     )
+
+
+@contextmanager
+def _roles_watched(site: Site, clock: Clock) -> Iterator[list[tuple[float, Mapping[str, str]]]]:
+    """Afterwards the list says when instances changed their roles, and what all were then."""
+    changes: list[tuple[float, Mapping[str, str]]] = []
+    over = threading.Event()
+
+    def watch() -> None:
+        while not over.is_set():
+            with suppress(BorealError):  # who ends just now may answer anything; we look again
+                at_s, found = clock(), roles(site.ask())
+                if not changes or changes[-1][1] != found:
+                    changes.append((at_s, found))
+            over.wait(_ROLES_S)
+
+    with ThreadPoolExecutor(1) as pool:
+        watching = pool.submit(watch)
+        try:
+            yield changes
+        finally:
+            over.set()
+        watching.result()
 
 
 class _Loads:
@@ -155,11 +174,11 @@ class _Loads:
 
 
 def _inflict(
-    experiment: Experiment, seed: int, link: Link, loads: _Loads, screen: Screen, clock: Clock
+    experiment: Experiment, seed: int, site: Site, loads: _Loads, screen: Screen, clock: Clock
 ) -> list[Fault]:
     """Keep the load on for as long as the file says, with its faults; all are undone afterwards."""
     over = threading.Event()
-    injector = Injector(link, clock, over, lambda text: screen.tell(text, clock()))
+    injector = Injector(site, clock, over, lambda text: screen.tell(text, clock()))
     pending = deque(plan(experiment.occasions, experiment.duration_s, seed))
     under_way: list[Future[Fault]] = []
     try:
@@ -181,29 +200,28 @@ def _inflict(
 # --- the cluster afterwards ----------------------------------------------------------------------
 
 
-def _ask_once(config: ClusterConfig) -> Told:
-    return status.to_json(asyncio.run(status.gather(config)))
-
-
 def _await_whole(ask: Callable[[], Told], within_s: float, lag_bytes: int = SMALL_LAG_BYTES) -> str:
     """Who is still missing after that time; nobody: the cluster is whole."""
     patience = Patience(within_s)
     while (missing := lacking(ask(), lag_bytes)) and not patience.is_over():
-        time.sleep(_POLL_S)
+        time.sleep(_ROLES_S)
     return missing
 
 
-def _whole_again(experiment: Experiment, link: Link, screen: Screen) -> Verdict:
+def _whole_again(experiment: Experiment, site: Site, screen: Screen) -> Verdict:
     said = (each.bound for each in experiment.expectations if each.name == WHOLE_AGAIN)
     within_s = next(said, None) or _USUALLY_WHOLE_WITHIN_S
     began = time.monotonic()
     with screen.waiting("the cluster becomes whole again ..."):
-        missing = _await_whole(link.ask, within_s)
+        missing = _await_whole(site.ask, within_s)
     return judging.of_recovery(missing, time.monotonic() - began)
 
 
-def _pages_agree(link: Link, screen: Screen) -> Verdict:
+def _pages_agree(site: Site, screen: Screen) -> Verdict:
     with screen.waiting("the pages of all storage nodes are compared ..."):
-        if missing := _await_whole(link.ask, _USUALLY_WHOLE_WITHIN_S, lag_bytes=0):
+        if missing := _await_whole(site.ask, _USUALLY_WHOLE_WITHIN_S, lag_bytes=0):
             return judging.of_pages_unseen(f"{missing} did not catch up")
-        return judging.of_pages(*link.verify())
+        try:
+            return judging.of_pages(*site.verify())
+        except BorealError as error:  # the history is still worth its verdicts
+            return judging.of_pages_unseen(error.message)

@@ -31,7 +31,9 @@ def standing(told: Told) -> Standing:
     """Whom a fault could hit."""
     found = roles(told)
     processes = (told["control"], told["endpoints"], *told["storage"], *told["compute"])
+    letters = dict(zip(sorted({node["zone"] for node in told["storage"]}), "abc", strict=False))
     return Standing(
+        zones={node["name"]: letters.get(node["zone"], "") for node in told["storage"]},
         writer=next((name for name, role in found.items() if role == WRITER), None),
         readers=tuple(name for name, role in found.items() if role == "reader"),
         running=frozenset(

@@ -1,9 +1,9 @@
-"""What is done to the processes of a local cluster, each undone at the end.
+"""What is done to the processes of a cluster, each undone at the end.
 
 schedule  when what is done, by the seed            (pure)
 targets   whom a role means at this moment          (pure)
 journal   what is still to be undone, on disk before it is done
-deeds     what a deed does to a process, and what undoes it
+bits      bits that flip in a storage node's files
 disks     storage nodes whose disk is slow, fails or is full
 network   has the processes meet by a proxy
 weather   what the proxy does to bytes on their way

@@ -1,4 +1,4 @@
-"""Carries out an experiment's faults on a local cluster, and undoes each."""
+"""Carries out an experiment's faults, and undoes each."""
 
 from __future__ import annotations
 
@@ -7,19 +7,22 @@ from collections.abc import Callable, Sequence
 
 from boreal.errors import BorealError, Refused, Unreachable
 from boreal.lateness import Patience
-from boreal.local.processes import LocalProcesses, ProcessState
 from lab import standing
-from lab.experiment import OF_DISKS, OF_THE_NETWORK, Action, Deed
-from lab.faults import disks, network
-from lab.faults.deeds import REMEDIES, do, mend
-from lab.faults.journal import Journal
+from lab.experiment import OF_DISKS, OF_THE_NETWORK, READER, Action, Deed
+from lab.faults.journal import Journal, Remedy
 from lab.faults.schedule import Planned
 from lab.faults.targets import choose
-from lab.faults.weather import Weather
-from lab.link import Link
 from lab.result import Fault
+from lab.sites.site import Site
 
-_RUNS = {*OF_DISKS, *OF_THE_NETWORK}
+_REMEDIES = {
+    **dict.fromkeys((Deed.KILL, Deed.RESTART, Deed.LOST_DISK), Remedy.START),
+    Deed.FREEZE: Remedy.RESUME,
+    Deed.FLIPPED_BITS: Remedy.FLIP_BACK,
+    **dict.fromkeys(OF_DISKS, Remedy.RESTORE),
+    **dict.fromkeys(OF_THE_NETWORK, Remedy.REACH),
+}
+_RUNS = {*OF_DISKS, *OF_THE_NETWORK, Deed.FLIPPED_BITS}
 """What a process suffers while it runs."""
 _SOMEBODY_TIMEOUT_S = 10.0
 """How long a fault waits for somebody to hit: there may be no writer at this moment."""
@@ -34,17 +37,16 @@ class Injector:
 
     def __init__(
         self,
-        link: Link,
+        site: Site,
         clock: Callable[[], float],
         over: threading.Event,
         tell: Callable[[str], None],
     ) -> None:
-        self._link = link
-        self._config = link.config
+        self._site = site
         self._clock = clock
         self._over = over
         self._tell = tell
-        self._journal = Journal(link.config.data_dir)
+        self._journal = Journal(site.home)
         self._lock = threading.Lock()
 
     def carry_out(self, planned: Planned) -> Fault:
@@ -62,62 +64,35 @@ class Injector:
         """Undo whatever is not undone yet."""
         with self._lock:
             remedies = self._journal.open
-            mend(self._config, remedies)
+            self._site.mend(remedies)
             self._journal.close(remedies)
 
     def _strike(self, planned: Planned) -> tuple[float, tuple[str, ...]]:
         action = planned.action
         names = self._claim(planned)
-        began_s = self._clock()
         if not names:
-            return began_s, ()
-        if action.deed in OF_THE_NETWORK:
-            hit = self._change_weather(planned, names)
-        elif action.deed in OF_DISKS:
-            hit = self._exchange_disks(names, OF_DISKS[action.deed])
-            began_s = self._clock()
-            disks.spoil(self._config, hit)
-        else:
-            hit = do(self._config, action.deed, names)
+            return self._clock(), ()
+        self._site.prepare(planned, names)
+        began_s = self._clock()
+        hit = self._site.strike(planned, names)
         self._tell(f"{action.deed} {', '.join(hit)}")
         left = self._leave(names, action)
-        mend(self._config, dict.fromkeys(left, REMEDIES[action.deed]))
+        self._site.mend(dict.fromkeys(left, _REMEDIES[action.deed]))
         self._close(left)
         self._tell(f"  over: {action.deed} {', '.join(hit)}")
         return began_s, hit
-
-    def _change_weather(self, planned: Planned, names: tuple[str, ...]) -> tuple[str, ...]:
-        """Nobody is hit where nobody is whom they would not reach."""
-        action = planned.action
-        towards: tuple[str, ...] = ()
-        if action.towards:
-            present = standing.standing(self._link.ask())
-            towards = choose(action.towards, present, names, planned.luck)
-            if not towards:
-                return ()
-        with self._lock:
-            Weather(self._config.data_dir).add(*network.rules(action, names, towards))
-        return names
-
-    def _exchange_disks(self, names: tuple[str, ...], fault: str) -> tuple[str, ...]:
-        """Return once the nodes are at work on disks that can have this fault."""
-        pids = [disks.exchange(self._config, name, fault) for name in names]
-        for name, pid in zip(names, pids, strict=True):
-            self._link.await_node(name, pid)
-        return names
 
     def _leave(self, names: Sequence[str], action: Action) -> list[str]:
         """Leave them alone for as long as was said; who is to be mended then.
 
         Others bring some back before: the control plane does that for instances and endpoints.
         """
-        processes = LocalProcesses(self._config.data_dir)
         left, end_s = list(names), self._clock() + action.for_s
         while left and (rest_s := end_s - self._clock()) > 0:
             if self._over.wait(min(rest_s, _POLL_S)):
                 break
             if action.deed not in _RUNS:
-                back = [n for n in left if processes.status(n).state is ProcessState.RUNNING]
+                back = list(filter(self._site.is_back, left))
                 self._close(back)
                 left = [name for name in left if name not in back]
         return left
@@ -132,11 +107,11 @@ class Injector:
         patience = Patience(_SOMEBODY_TIMEOUT_S)
         action = planned.action
         while True:
-            present = standing.standing(self._link.ask())
+            present = standing.standing(self._site.ask())
             with self._lock:
                 names = choose(action.targets, present, self._journal.open, planned.luck)
                 if names:
-                    self._journal.add(names, REMEDIES[action.deed])
+                    self._journal.add(names, _REMEDIES[action.deed])
                     return names
             if self._over.wait(_POLL_S) or patience.is_over():
                 return ()
@@ -146,10 +121,11 @@ class Injector:
         patience = Patience(_SOMEBODY_TIMEOUT_S)
         refusal = "there is no writer that could yield"
         while True:
-            former, began_s = standing.standing(self._link.ask()).writer, self._clock()
+            former, began_s = standing.standing(self._site.ask()).writer, self._clock()
             if former and former != target:
                 try:
-                    self._tell(f"failover from {former} to {self._link.fail_over(target)}")
+                    writer = self._site.fail_over("" if target == READER else target)
+                    self._tell(f"failover from {former} to {writer}")
                 except (Refused, Unreachable) as error:
                     refusal = error.message
                 except BorealError as error:

@@ -18,6 +18,7 @@ class Remedy(StrEnum):
     RESUME = "resume"
     RESTORE = "restore"
     """Its disk."""
+    FLIP_BACK = "flip back"
     REACH = "reach"
     """It and the others, again."""
 

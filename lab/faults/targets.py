@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Collection, Sequence
-from dataclasses import dataclass
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, field
 
 from boreal.local.cluster import ZONES
 from lab.experiment import READER, STORAGE_NODE, WRITER, ZONE, ZONE_NAMES
@@ -20,6 +20,8 @@ class Standing:
     """That take clients."""
     running: frozenset[str]
     """Every process that runs."""
+    zones: Mapping[str, str] = field(default_factory=ZONES.copy)
+    """Of the storage nodes: a, b or c. On Kubernetes the scheduler chooses."""
 
 
 def choose(
@@ -34,7 +36,7 @@ def choose(
     # Names first: a role then finds somebody else.
     for word in sorted(targets, key=lambda word: word in (STORAGE_NODE, ZONE, READER)):
         free = standing.running - {*spared, *hit}
-        groups = [group for group in _meant(word, standing) if free.issuperset(group)]
+        groups = [group for group in _meant(word, standing) if group and free.issuperset(group)]
         if not groups:
             return ()
         hit += rng.choice(groups)
@@ -51,12 +53,12 @@ def _meant(word: str, standing: Standing) -> list[tuple[str, ...]]:
         case _ if word == STORAGE_NODE:
             return [(name,) for name in ZONES]
         case _ if word == ZONE:
-            return [_nodes_of(zone) for zone in ZONE_NAMES.values()]
+            return [_nodes_of(zone, standing) for zone in ZONE_NAMES.values()]
         case _ if word in ZONE_NAMES:
-            return [_nodes_of(ZONE_NAMES[word])]
+            return [_nodes_of(ZONE_NAMES[word], standing)]
         case _:
             return [(word,)]
 
 
-def _nodes_of(zone: str) -> tuple[str, ...]:
-    return tuple(name for name, its in ZONES.items() if its == zone)
+def _nodes_of(zone: str, standing: Standing) -> tuple[str, ...]:
+    return tuple(name for name, its in standing.zones.items() if its == zone)

@@ -166,6 +166,7 @@ class ComposedCluster:
             timeout=timeout_s,
             check=False,
             cwd="/",
+            env={**os.environ, "COMPOSE_PROJECT_NAME": self._project},
         )
         if done.returncode != 0:
             raise AssertionError(f"boreal {' '.join(arguments)}: {done.stdout}{done.stderr}")

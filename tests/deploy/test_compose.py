@@ -15,6 +15,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack
 from dataclasses import dataclass
 from itertools import combinations
+from pathlib import Path
 from time import monotonic
 from typing import Any
 
@@ -24,7 +25,7 @@ from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
 from bench.ledger import SCHEMA, LedgerClient, longest_gap_s, lost, out_of_order, shared_timelines
 from tests.cluster.local import BOREAL, until
-from tests.deploy.composed import ComposedCluster, composed_cluster
+from tests.deploy.composed import REPOSITORY, ComposedCluster, composed_cluster
 from tests.deploy.docker_engine import docker, engine, need_base_image, run
 from tests.support.aws_account import Account
 from tests.support.ports import free_ports
@@ -282,6 +283,16 @@ def test_the_role_is_moved_from_outside(running: Running) -> None:
     assert target in cluster.boreal("failover", f"--target={target}", timeout_s=120)
     running.progress()
     assert cluster.writer() == target
+
+
+def test_an_experiment_is_run_against_it(
+    running: Running, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
+    file = REPOSITORY / "tests/lab/in-containers.yaml"
+    options = ("--against=compose", f"--report={tmp_path}/report.html")
+    assert "4 of 4 faults hit" in running.cluster.boreal("experiment", "run", str(file), *options)
+    whole(running.cluster)
 
 
 def test_a_clone_has_an_instance_of_its_own(running: Running) -> None:

@@ -8,13 +8,15 @@ from __future__ import annotations
 
 import subprocess
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any
 
 import pytest
 
 from bench.ledger import SCHEMA, LedgerClient, longest_gap_s, lost
-from tests.cluster.local import until
-from tests.deploy.docker_engine import docker
+from tests.cluster.local import BOREAL, until
+from tests.deploy.composed import REPOSITORY
+from tests.deploy.docker_engine import docker, run
 from tests.kubernetes.kind import (
     MACHINES,
     applied,
@@ -149,3 +151,15 @@ def test_instances_are_updated_one_by_one(client: LedgerClient) -> None:
     kubectl("rollout", "restart", "statefulset/db")
     kubectl("rollout", "status", "statefulset/db", "--timeout=600s", timeout_s=620)
     progress(client)
+
+
+def test_an_experiment_is_run_against_it(dsn: str, tmp_path: Path) -> None:
+    until(whole, _WHOLE_S, "the cluster to be whole")
+    file = REPOSITORY / "tests/lab/in-containers.yaml"
+    options = ("--against=kubernetes", f"--report={tmp_path}/report.html")
+    told = run(
+        [BOREAL, "experiment", "run", str(file), *options],
+        timeout_s=_WHOLE_S,
+        environment={"XDG_STATE_HOME": str(tmp_path)},
+    )
+    assert "4 of 4 faults hit" in told

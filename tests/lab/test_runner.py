@@ -12,10 +12,12 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from click.testing import CliRunner
 
 from boreal.local.process_record import ProcessState
 from boreal.local.processes import LocalProcesses
 from boreal.rpc.via import VARIABLE
+from lab.__main__ import main
 from tests.cluster.local import BOREAL, LocalCluster, local_cluster, until
 from tests.support.patience import PATIENCE_S
 
@@ -96,6 +98,39 @@ def test_a_writer_is_cut_off_and_nothing_stays_between(
     for name in processes.names():
         environment = Path(f"/proc/{processes.status(name).pid}/environ").read_bytes()
         assert VARIABLE.encode() not in environment
+
+
+def test_flipped_bits_are_real_and_are_flipped_back(cluster: LocalCluster, tmp_path: Path) -> None:
+    file = tmp_path / "bits.yaml"
+    file.write_text(_FROZEN.replace("freeze", "flipped-bits"))
+    place = f"--data-dir={cluster.directory}"
+    with _experiment("run", str(file), place) as running:
+        try:
+            assert any("flipped-bits sn-1" in line for line in running.stdout or ())
+        finally:
+            running.kill()
+    cluster.boreal("kill", "sn-1")
+    assert "checksum" in cluster.boreal("verify", "--offline", "sn-1", check=False)
+    assert _outcome(_experiment("undo", place)) == (0, "sn-1 is at work again\n")
+    cluster.boreal("kill", "sn-1")
+    cluster.boreal("verify", "--offline", "sn-1")
+    cluster.boreal("restart", "sn-1")
+
+
+@pytest.mark.parametrize(
+    ("arguments", "why"),
+    [
+        ("disks-ail --against=compose", "containers can only suffer"),
+        ("zone-lost --against=compose --data-dir=x", "is for local clusters"),
+        ("zone-lost --against=kubernetes --context=x", "go together"),
+        ("zone-lost --seed=5-2", "nor a range"),
+        ("zone-lost --seed=1-2 --report=x.html", "leave it out for several"),
+    ],
+)
+def test_what_cannot_be_run_is_refused_at_once(arguments: str, why: str) -> None:
+    refused = CliRunner().invoke(main, ["run", *arguments.split()])
+    assert refused.exit_code
+    assert why in " ".join(refused.output.split())
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGKILL])

@@ -19,7 +19,7 @@ def _status(**changes: dict[str, Any]) -> dict[str, Any]:
     def process(name: str, **more: Any) -> dict[str, Any]:
         return {"name": name, "process": "running", **more, **changes.get(name, {})}
 
-    node = {"alive": True, "lag_bytes": 0, "failure": None}
+    node = {"zone": "eu-west-1b", "alive": True, "lag_bytes": 0, "failure": None}
     return {
         "control": process("control"),
         "endpoints": process("endpoints"),
@@ -37,6 +37,7 @@ def test_roles_are_what_clients_meet() -> None:
     assert roles(_status(db_1={"epoch": 6}))["db_1"] == "away"  # it was deposed
     assert roles(_status(db_2={"takes_clients": False}))["db_2"] == "away"
     assert standing(_status(db_1={"takes_clients": None})).writer is None
+    assert standing(_status()).zones == {"sn_1": "a", "sn_2": "a"}
 
 
 def test_a_cluster_is_whole_when_nobody_is_missing() -> None:

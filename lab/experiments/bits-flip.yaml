@@ -1,0 +1,25 @@
+description: Bits flip in the log and the pages of a whole zone, and the only instance has to start
+  from storage meanwhile. Checksums find them, and other nodes serve.
+
+duration: 20s
+
+workloads:
+  ledger:
+    clients: 2
+    rate: 60
+  bank:
+    clients: 2
+    rate: 60
+
+faults:
+  - at: 4s
+    for: 12s
+    flipped-bits: zone-a
+  - at: 7s
+    kill: writer
+
+expectations:
+  - nothing-lost
+  - sums-are-conserved
+  - longest-stall: 10s
+  - pages-agree

@@ -1,0 +1,105 @@
+"""Bits that flip on a storage node's disk: one in each of many pages of log and stored pages.
+
+A single one would hardly be read during an experiment. Each is noted before it is flipped, with
+the bytes around it, and is flipped back only where the node has not written something else since.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import random
+import struct
+from collections.abc import Iterator
+from itertools import islice
+from pathlib import Path
+from typing import NamedTuple
+
+from boreal.errors import BadUsage
+from boreal.files import write_atomic
+from boreal.types import PAGE_BYTES
+
+_MOST_A_FILE = 4096
+_NEWEST_FILES = 2
+_SPARED_PAGES = 2
+"""At the log's end, where damage looks like a write that a crash broke off."""
+_AROUND_BYTES = 16
+_WITHIN = range(64, 1024)
+"""Of a page: past its header, and within any value that LMDB gives pages of its own."""
+_LMDB_PAGE_BYTES = os.sysconf("SC_PAGESIZE")
+_LMDB_HEAD = struct.Struct("=Q2xH")
+_OVERFLOW = 4
+"""MDB_page's number and flags, and P_OVERFLOW (mdb.c). LMDB's own pages have no checksums."""
+
+
+class _Flip(NamedTuple):
+    offset: int
+    sound: str
+    flipped: str
+
+
+def flip(data_dir: Path, node: str, luck: int) -> None:
+    """Flip them, in a node that stands still. BadUsage if it has nothing."""
+    chance = random.Random(luck)  # noqa: S311 - it is to be repeated
+    flips = {
+        pattern: [_choose(path, page, chance) for page in islice(pages, _MOST_A_FILE)]
+        for pattern, path, pages in _files(data_dir / node)
+    }
+    if not any(flips.values()):
+        raise BadUsage(f"{node} has neither log nor pages")
+    write_atomic(_note(data_dir, node), json.dumps(flips))
+    _change(data_dir, node, back=False)
+
+
+def flip_back(data_dir: Path, node: str) -> None:
+    """Undo that, in a node that does not run. Nothing happens if there is nothing to undo."""
+    if _note(data_dir, node).exists():
+        _change(data_dir, node, back=True)
+        _note(data_dir, node).unlink()
+
+
+def _files(node: Path) -> Iterator[tuple[str, Path, Iterator[int]]]:
+    """A pattern that will find each file again, the file, and where its pages begin."""
+    for log in sorted(node.glob("volumes/*/log")):
+        for path in sorted(log.glob("[0-9A-F]" * 24))[-_NEWEST_FILES:]:
+            # A failover renames it: the first eight digits are the timeline.
+            yield f"{log.relative_to(node)}/*{path.name[8:]}", path, _log_pages(path)
+    for path in sorted(node.glob("volumes/*/pages/**/data.mdb")):
+        yield str(path.relative_to(node)), path, _stored_pages(path)
+
+
+def _log_pages(path: Path) -> Iterator[int]:
+    written = len(path.read_bytes().rstrip(b"\0"))
+    yield from range(0, written - _SPARED_PAGES * PAGE_BYTES, PAGE_BYTES)
+
+
+def _stored_pages(path: Path) -> Iterator[int]:
+    with path.open("rb") as file:
+        for number, page in enumerate(iter(lambda: file.read(_LMDB_PAGE_BYTES), b"")):
+            if len(page) == _LMDB_PAGE_BYTES and _LMDB_HEAD.unpack_from(page) == (
+                number,
+                _OVERFLOW,
+            ):
+                yield number * _LMDB_PAGE_BYTES
+
+
+def _choose(path: Path, page: int, chance: random.Random) -> _Flip:
+    offset = page + chance.choice(_WITHIN)
+    with path.open("rb", buffering=0) as file:
+        sound = os.pread(file.fileno(), _AROUND_BYTES, offset)
+    flipped = bytes([sound[0] ^ 1 << chance.randrange(8)]) + sound[1:]
+    return _Flip(offset, sound.hex(), flipped.hex())
+
+
+def _change(data_dir: Path, node: str, *, back: bool) -> None:
+    for pattern, flips in json.loads(_note(data_dir, node).read_text()).items():
+        for path in (data_dir / node).glob(pattern):
+            with path.open("r+b", buffering=0) as file:
+                for offset, sound, flipped in flips:
+                    found, wanted = (flipped, sound) if back else (sound, flipped)
+                    if os.pread(file.fileno(), _AROUND_BYTES, offset).hex() == found:
+                        os.pwrite(file.fileno(), bytes.fromhex(wanted), offset)
+
+
+def _note(data_dir: Path, node: str) -> Path:
+    return data_dir / "run" / f"{node}.bits"

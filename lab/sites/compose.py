@@ -1,0 +1,39 @@
+"""The cluster of deploy/docker-compose.yml."""
+
+from __future__ import annotations
+
+from boreal.local.cluster import ENDPOINTS
+from lab.sites.containers import Containers, run
+
+
+class Compose(Containers):
+    """Found by its project's labels, so no other container of such a name is hit."""
+
+    how_to_start = "`make compose-up`"
+
+    def __init__(self, project: str) -> None:
+        super().__init__(f"compose-{project}")
+        self._project = project
+
+    def containers(self, name: str, *options: str) -> list[str]:
+        """Without clones, which are one-off containers of db-1's service."""
+        labels = (f"project={self._project}", f"service={name}", "oneoff=False")
+        filters = (f"--filter=label=com.docker.compose.{label}" for label in labels)
+        return run("docker", "ps", "--quiet", *filters, *options).split()
+
+    def inside(self, container: str) -> tuple[str, ...]:
+        """`docker exec`."""
+        return ("docker", "exec", "--interactive", container)
+
+    def end(self, container: str, *, cleanly: bool) -> None:
+        """It stays down until it is started."""
+        run("docker", "stop" if cleanly else "kill", container)
+
+    def start(self, name: str) -> None:
+        """Nothing happens if the cluster was removed meanwhile."""
+        for container in self.containers(name, "--all"):
+            run("docker", "start", container)
+
+    def endpoint(self) -> str:
+        """The port that is published."""
+        return run("docker", "port", self.one_of(ENDPOINTS), "5432").split()[0]

@@ -1,0 +1,220 @@
+"""A cluster that runs in containers: what is the same with Docker Compose and on Kubernetes."""
+
+from __future__ import annotations
+
+import json
+import os
+import select
+import shlex
+import subprocess
+import threading
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import Any, Final
+from urllib.parse import quote
+
+from psycopg.conninfo import make_conninfo
+
+from boreal.errors import BadUsage, ProcessFailed
+from boreal.local.cluster import CONTROL, DATABASE, MASTER_USER
+from boreal.local.process_record import ProcessState
+from boreal.rpc import common_pb2, compute_pb2
+from boreal.rpc.edge import error_from_wire
+from lab.experiment import Deed, Experiment
+from lab.faults.journal import Remedy
+from lab.faults.schedule import Planned
+from lab.sites.site import Compared
+from lab.standing import Told
+
+DEEDS: Final = frozenset({Deed.KILL, Deed.FREEZE, Deed.RESTART, Deed.FAILOVER})
+"""The others need a proxy or a library in the processes, or their files."""
+_BYSTANDER: Final = "aws"
+"""It reaches the control plane, and no fault hits it."""
+_COMMAND_S = 120.0
+_VERIFY_S = 3600.0
+
+Ask = Callable[..., Any]
+
+
+def check(experiment: Experiment) -> None:
+    """BadUsage if it has faults that cannot be done to containers."""
+    if others := experiment.deeds - DEEDS:
+        raise BadUsage(
+            f"{experiment.name} has {', '.join(sorted(others))}, and containers can only suffer "
+            f"{', '.join(sorted(DEEDS))}. Run it without --against"
+        )
+
+
+def run(*command: str, also_good: int = 0) -> str:
+    """What a program printed. BadUsage if it is not installed, ProcessFailed if it fails."""
+    try:
+        # A session of its own: Ctrl-C is for the runner, which has faults to undo.
+        done = subprocess.run(
+            command,
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            timeout=_COMMAND_S,
+            check=False,
+            start_new_session=True,
+        )
+    except FileNotFoundError:
+        raise BadUsage(f"{command[0]} is not installed, or not on the PATH") from None
+    except subprocess.TimeoutExpired:
+        raise ProcessFailed(f"`{shlex.join(command)}` did not end in {_COMMAND_S:g} s") from None
+    if done.returncode not in {0, also_good}:
+        raise ProcessFailed(f"`{shlex.join(command)}` failed: {done.stderr.strip()}")
+    return done.stdout
+
+
+class Containers(ABC):
+    """A `Site`. Processes are named as in a local cluster; one may be several containers."""
+
+    how_to_start: str
+
+    def __init__(self, name: str) -> None:
+        """`name` tells it from other clusters."""
+        state = Path(os.environ.get("XDG_STATE_HOME") or Path.home() / ".local" / "state")
+        self.home = state / "boreal" / quote(name, safe="")
+        self._ask: Ask
+
+    @abstractmethod
+    def containers(self, name: str) -> list[str]:
+        """Those of a process that run."""
+
+    @abstractmethod
+    def inside(self, container: str) -> tuple[str, ...]:
+        """What goes before a command that is to run there, with its input."""
+
+    @abstractmethod
+    def end(self, container: str, *, cleanly: bool) -> None:
+        """End all its processes."""
+
+    @abstractmethod
+    def start(self, name: str) -> None:
+        """Have a process run again."""
+
+    @abstractmethod
+    def endpoint(self) -> str:
+        """HOST:PORT of the writer's, from this machine."""
+
+    # --- asking ----------------------------------------------------------------------------------
+
+    @contextmanager
+    def connected(self) -> Iterator[None]:
+        """BadUsage if the cluster does not run."""
+        with self._probe(_BYSTANDER) as self._ask:
+            yield
+
+    def dsn(self) -> str:
+        """With the password that the cluster was made with, unless PGPASSWORD says another."""
+        host, _, port = self.endpoint().rpartition(":")
+        read = (*self.inside(self.one_of("db-1")), "cat", "/etc/boreal/master-password")
+        password = os.environ.get("PGPASSWORD") or run(*read).strip()
+        return make_conninfo(
+            host=host, port=port, user=MASTER_USER, password=password, dbname=DATABASE
+        )
+
+    def ask(self) -> Told:
+        """Who reports to the control plane runs. Of the endpoints the clients tell."""
+        told: Told = self._ask("status")
+        for each in (told["control"], told["endpoints"], *told["storage"], *told["compute"]):
+            if each.get("alive", each.get("answers", True)):
+                each["process"] = ProcessState.RUNNING.value
+        return told
+
+    def fail_over(self, target: str) -> str:
+        """By a probe of its own: roles are looked at meanwhile."""
+        with self._probe(_BYSTANDER) as ask:
+            return str(ask("failover", target))
+
+    def verify(self) -> Compared:
+        """From beside the control plane, which may talk to instances."""
+        with self._probe(CONTROL, _VERIFY_S) as ask:
+            differing, summary = ask("verify")
+        return differing, summary and compute_pb2.VerifySummary.FromString(bytes.fromhex(summary))
+
+    def one_of(self, name: str) -> str:
+        """Any container of a process; BadUsage if none runs."""
+        if found := self.containers(name):
+            return found[0]
+        raise BadUsage(f"no container of {name} runs; {self.how_to_start} starts the cluster")
+
+    @contextmanager
+    def _probe(self, beside: str, within_s: float = _COMMAND_S) -> Iterator[Ask]:
+        command = (*self.inside(self.one_of(beside)), "python3", "-m", "lab.sites.probe")
+        process = subprocess.Popen(
+            command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, start_new_session=True
+        )
+        one_at_a_time = threading.Lock()
+
+        def ask(*question: str) -> Any:
+            with one_at_a_time:
+                said = _exchange(process, question, within_s)
+            if "error" in said:
+                raise error_from_wire(common_pb2.Error.FromString(bytes.fromhex(said["error"])))
+            return said["answer"]
+
+        with process:
+            try:
+                yield ask
+            finally:
+                with suppress(subprocess.TimeoutExpired):
+                    process.communicate(timeout=5)  # ends its input
+                process.kill()
+
+    # --- faults ----------------------------------------------------------------------------------
+
+    def prepare(self, planned: Planned, names: Sequence[str]) -> None:  # noqa: B027
+        """None of DEEDS needs anything."""
+
+    def strike(self, planned: Planned, names: Sequence[str]) -> tuple[str, ...]:
+        """All at about the same moment."""
+        deed = planned.action.deed
+
+        def hit(container: str) -> None:
+            if deed is Deed.FREEZE:
+                run(*self.signalling(container, "STOP"))
+            else:
+                self.end(container, cleanly=deed is Deed.RESTART)
+
+        with ThreadPoolExecutor() as pool:
+            found = dict(zip(names, pool.map(self.containers, names), strict=True))
+            list(pool.map(hit, [each for its in found.values() for each in its]))
+        return tuple(name for name in names if found[name])
+
+    def is_back(self, name: str) -> bool:  # noqa: ARG002
+        """It is not asked: each question would be a process."""
+        return False
+
+    def mend(self, remedies: Mapping[str, Remedy]) -> None:
+        """Thaw, or start."""
+        for name, remedy in remedies.items():
+            if remedy is Remedy.RESUME:
+                for container in self.containers(name):
+                    run(*self.signalling(container, "CONT"))
+            else:
+                self.start(name)
+
+    def signalling(self, container: str, signal: str) -> tuple[str, ...]:
+        """The command that sends it to all processes in the container, but for its init."""
+        return (*self.inside(container), "bash", "-c", f"kill -{signal} -1")
+
+
+def _exchange(process: subprocess.Popen[bytes], question: Sequence[str], within_s: float) -> Any:
+    line = b""
+    if process.stdin and process.stdout:
+        with suppress(BrokenPipeError):
+            os.write(process.stdin.fileno(), json.dumps(question).encode() + b"\n")
+        if select.select([process.stdout], [], [], within_s)[0]:
+            line = process.stdout.readline()
+    if not line.endswith(b"\n"):
+        process.kill()  # a late answer would pass for the next one
+        raise ProcessFailed(
+            "the cluster's containers do not answer. Is their image as new as this command? "
+            "`make image` builds it"
+        )
+    return json.loads(line)

@@ -1,0 +1,63 @@
+"""The runner's connection to the services of a local cluster: one thread asks for everybody."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from collections.abc import Callable, Coroutine
+from typing import Any, Self, TypeVar
+
+from boreal.command.remote import Remote, connect
+from boreal.errors import Internal
+from boreal.local.cluster import ClusterConfig
+from lab.sites.site import Compared
+
+_START_TIMEOUT_S = 30.0
+
+_T = TypeVar("_T")
+
+
+class Link:
+    """To be used within `with`. (gRPC's asyncio does not bear several event loops at a time.)"""
+
+    def __init__(self, config: ClusterConfig) -> None:
+        self._config = config
+        self._ready = threading.Event()
+        self._thread = threading.Thread(target=lambda: asyncio.run(self._serve()), name="link")
+        self._loop: asyncio.AbstractEventLoop
+        self._over: asyncio.Event
+        self._remote: Remote
+
+    def __enter__(self) -> Self:
+        self._thread.start()
+        if not self._ready.wait(_START_TIMEOUT_S):
+            raise Internal("the connection to the cluster's services was not made")
+        return self
+
+    def __exit__(self, *exc: object) -> None:
+        self._loop.call_soon_threadsafe(self._over.set)
+        self._thread.join()  # every call in it has a deadline
+
+    def call(self, question: Callable[[Remote], Coroutine[Any, Any, _T]]) -> _T:
+        """Its answer, from any thread."""
+        return asyncio.run_coroutine_threadsafe(question(self._remote), self._loop).result()
+
+    async def _serve(self) -> None:
+        self._loop, self._over = asyncio.get_running_loop(), asyncio.Event()
+        async with connect(self._config) as self._remote:
+            self._ready.set()
+            await self._over.wait()
+
+
+async def compare(remote: Remote) -> Compared:
+    """Storage's pages with the writer's."""
+    differing: list[str] = []
+    summary = None
+    async for event in remote.verify(await remote.writer(), ()):
+        match event.WhichOneof("event"):
+            case "difference":
+                page = event.difference
+                differing.append(f"{page.node}: {page.relation}, block {page.block}: {page.reason}")
+            case "summary":
+                summary = event.summary
+    return differing, summary

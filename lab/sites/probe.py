@@ -1,0 +1,52 @@
+"""`python -m lab.sites.probe`: asks a cluster in containers from one of them.
+
+There it has a certificate, and reaches the instances and whichever control plane leads. It answers
+each line of JSON with one, and ends with its input: also when its runner is killed.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import sys
+from dataclasses import replace
+from pathlib import Path
+
+from boreal.command import status
+from boreal.command.remote import Outside, Remote, connect
+from boreal.errors import BorealError
+from boreal.rpc.edge import error_to_wire
+from boreal.rpc.identity import Identity
+from lab.sites.link import compare
+
+
+async def _answer(place: Outside, remote: Remote, question: list[str]) -> object:
+    match question:
+        case ["failover", target]:
+            return (await remote.failover(target)).writer
+        case ["verify"]:
+            instances = (await remote.cluster_status()).instances
+            agents = {each.status.instance: each.address for each in instances}
+            async with connect(replace(place, agent_addresses=agents)) as with_agents:
+                differing, summary = await compare(with_agents)
+            return differing, summary and summary.SerializeToString().hex()
+        case _:
+            return status.to_json(await status.gather_by(place, remote))
+
+
+async def _serve() -> None:
+    identity = Identity.load(Path(os.environ["BOREAL_TLS_DIR"]))
+    place = Outside(control_address="control:7000", identity=identity)
+    async with connect(place) as remote:
+        while line := await asyncio.to_thread(sys.stdin.readline):
+            try:
+                said = {"answer": await _answer(place, remote, json.loads(line))}
+            except BorealError as error:
+                said = {"error": error_to_wire(error).SerializeToString().hex()}
+            sys.stdout.write(json.dumps(said) + "\n")
+            sys.stdout.flush()
+
+
+if __name__ == "__main__":
+    asyncio.run(_serve())
