@@ -28,7 +28,7 @@ from compute_node.instance import Instance
 from compute_node.life import Life, LifeState
 from compute_node.orders import Order, OrderKind, Orders, order_from_wire, order_to_wire
 from compute_node.postgres.configuration import needed
-from compute_node.postgres.injection import Crash, ReplicaFailure, injected
+from compute_node.postgres.injection import DiskFault, Fault, ReplicaFailure, injected
 from compute_node.postgres.orphans import end_leftover
 from compute_node.postgres.replica_status import ReplicaStatusFile
 from compute_node.postgres.user_settings import accepted, describe, propose
@@ -220,7 +220,7 @@ class Agent:
                     await self._others_changed.wait()
             self._others_changed.clear()
 
-    def _inject(self, fault: Crash | ReplicaFailure | None) -> None:
+    def _inject(self, fault: Fault | None) -> None:
         """Do what a client asked for by SQL."""
         if fault is None:
             return
@@ -228,6 +228,9 @@ class Agent:
         if isinstance(fault, ReplicaFailure):
             with suppress(NotWriter):
                 self.publisher.block(fault.replica, fault.share, fault.seconds)
+        elif isinstance(fault, DiskFault):
+            if self._instance and self._instance.writer:
+                self._instance.writer.shipper.inject(fault)
         elif fault.agent:
             os._exit(_CRASHED)  # PostgreSQL ends with us
         elif self._instance is not None and (pid := self._instance.postgres.pid):

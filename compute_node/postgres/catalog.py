@@ -31,7 +31,7 @@ IAM_USERS = "rds_iam"
 """Its members log in with a token (`compute_node/module/logins.c`). Not one of the roles that
 `rds_superuser` may grant on, for then those who grant would be members: the module grants it."""
 
-_NUMBER = 4
+_NUMBER = 5
 """To be raised with every change of what follows."""
 
 _ROLES = (

@@ -27,6 +27,7 @@ from boreal.frames import FrameReader
 from boreal.histogram import Durations
 from boreal.rpc import edge, lanes, storage_pb2, storage_pb2_grpc
 from boreal.types import Lsn, NodeName, format_lsn
+from compute_node.shipping.ailment import Ailment
 from compute_node.shipping.latency import Latencies
 from compute_node.shipping.outbox import Batch, Outbox
 
@@ -153,6 +154,7 @@ class StorageLink:
         self.address = address
         """Used at the next connection."""
         self.state = LinkState.CONNECTING
+        self.ailment: Ailment | None = None
         self._outbox = outbox
         self._window = outbox.window
         self._timing = timing
@@ -217,7 +219,13 @@ class StorageLink:
     def _send(self, batch: Batch) -> None:
         if self._lane is None or self._outbox.fenced is not None:
             return
-        self._lane.write(batch.frame)
+        delay_s = self.ailment.delay_s() if self.ailment else 0.0
+        if delay_s is None:
+            self._lane.end(Unreachable(f"the disk of {self.address.name} fails, as a client asked"))
+        elif delay_s:
+            asyncio.get_running_loop().call_later(delay_s, self._lane.write, batch.frame)
+        else:
+            self._lane.write(batch.frame)
         self._under_way = batch
         self._told_vdl = batch.vdl
         self._sent_at = monotonic()

@@ -18,6 +18,8 @@ from boreal.histogram import Durations, Sizes
 from boreal.quorum import SIX_WAY, DurabilityTracker, Lineage, lease
 from boreal.rpc import control_pb2
 from boreal.types import Lsn, NodeName, VolumeId
+from compute_node.postgres.injection import DiskFault
+from compute_node.shipping.ailment import Ailment
 from compute_node.shipping.commit_latency import CommitLatency
 from compute_node.shipping.link import (
     LinkReport,
@@ -126,6 +128,12 @@ class Shipper:
         self._durability.arrived(outbox.window.end, monotonic())
         if outbox.full:
             self._room.clear()
+
+    def inject(self, fault: DiskFault) -> None:
+        """Have appends to one node suffer this, in place of what they did."""
+        for index, name in enumerate(sorted(self._links)):
+            if index == fault.index:
+                self._links[name].ailment = Ailment(fault)
 
     @property
     def window(self) -> LogWindow:

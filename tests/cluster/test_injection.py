@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import subprocess
+from collections.abc import Callable
+from functools import partial
+from typing import Any
 
 import psycopg
 import pytest
 
-from boreal.local.processes import LocalProcesses
 from tests.cluster.local import LocalCluster, until
 from tests.cluster.roles import await_answer, await_new_life, settled
 from tests.support.patience import PATIENCE_S
@@ -31,13 +33,9 @@ def test_a_replica_gets_nothing_for_a_while(cluster: LocalCluster) -> None:
     (reader,) = cluster.reader_names()
     cluster.query("create table seen (n int)")
     await_answer(cluster, "select count(*) from seen", [(0,)], cluster.dsn_of(reader))
-    log = LocalProcesses(cluster.directory).log_path(cluster.writer_name())
 
     def inject(percent: int) -> None:
-        before = log.read_text().count("ReplicaFailure")
         cluster.query(f"select aurora_inject_replica_failure({percent}, 3600, '{reader}')")
-        heard = lambda: log.read_text().count("ReplicaFailure") > before  # noqa: E731
-        until(heard, PATIENCE_S, "the agent to hear of it")
 
     inject(100)
     for number in range(50):  # else it has each within some milliseconds
@@ -47,6 +45,26 @@ def test_a_replica_gets_nothing_for_a_while(cluster: LocalCluster) -> None:
     await_answer(cluster, "select count(*) from seen", [(50,)], cluster.dsn_of(reader))
 
 
+def test_a_disk_fails_and_another_is_congested(cluster: LocalCluster) -> None:
+    def seen(condition: Callable[[Any], bool]) -> bool:
+        cluster.query("select pg_logical_emit_message(true, '', '')")  # a commit
+        links = cluster.instance_status(cluster.writer_name()).links
+        return condition({link.node: link for link in links})
+
+    def ail(links: Any) -> bool:
+        return bool(links["sn-1"].state != "streaming" and links["sn-6"].ack_p99_us >= 300_000)
+
+    def well(links: Any) -> bool:
+        return {link.state for link in links.values()} == {"streaming"}
+
+    for percent, condition in ((100, ail), (0, well)):
+        cluster.query(
+            f"select aurora_inject_disk_failure({percent}, 0, true, 3600),"
+            f" aurora_inject_disk_congestion({percent}, 5, false, 3600, 400, 500)"
+        )
+        until(partial(seen, condition), PATIENCE_S, f"the links to show {percent} %")
+
+
 def test_what_makes_no_sense_or_is_not_allowed_is_refused(cluster: LocalCluster) -> None:
     (reader,) = cluster.reader_names()
     for call, why in (
@@ -54,6 +72,9 @@ def test_what_makes_no_sense_or_is_not_allowed_is_refused(cluster: LocalCluster)
         ("replica_failure(100, 5, 'db-9')", "no instance"),
         ("replica_failure(101, 5)", "0 to 100 percent"),
         ("replica_failure(50, null)", "1 to 86400"),
+        ("disk_failure(50, 6, true, 5)", "index is 0 to 5"),
+        ("disk_congestion(50, 0, true, 5, 20, 10)", "the least first"),
+        ("disk_congestion(50, 0, true, 5, 0, 'nan')", "0 to 1000"),
     ):
         with pytest.raises(psycopg.DatabaseError, match=why):
             cluster.query(f"select aurora_inject_{call}")

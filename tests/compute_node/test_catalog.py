@@ -16,7 +16,7 @@ from tests.support.own_sessions import own_sessions
 from tests.support.prepared_postgres import prepared_postgres
 from tests.support.stock_postgres import StockPostgres, stock_postgres
 
-NOW = State(number=4, with_module=True)
+NOW = State(number=5, with_module=True)
 
 
 def test_the_comment_tells_the_state() -> None:
@@ -27,8 +27,8 @@ def test_the_comment_tells_the_state() -> None:
 
 def test_what_a_volume_lacks() -> None:
     assert State().wanted(module=True) == NOW
-    assert State().wanted(module=False) == State(number=4)
-    assert State(number=4).wanted(module=True) == NOW
+    assert State().wanted(module=False) == State(number=5)
+    assert State(number=5).wanted(module=True) == NOW
     assert State(number=2, with_module=True).wanted(module=True) == NOW
     assert NOW.wanted(module=True) is None
 
