@@ -4,6 +4,7 @@
 PYTHON ?= $(shell /usr/bin/python3.11 -c 'import ensurepip' 2>/dev/null && echo /usr/bin/python3.11 || echo python3)
 SEEDS  ?= 1,2,3,4,5,6,7,8,9,10
 MINUTES ?= 30
+AGAINST ?= local
 PORT    ?= 54330
 VENV   := .venv
 # Lists what it met, over all its tests: one process.
@@ -86,11 +87,13 @@ format: setup      ## let ruff put the code into shape
 chaos: setup       ## many seeds of random failures (SEEDS=1,2,3)
 	@BOREAL_CHAOS_SEEDS=$(SEEDS) $(BIN)/python -m pytest tests/cluster/test_chaos.py -q -s
 
-lab: setup         ## every experiment that comes with Boreal (ARGS="--seed 2")
-	@$(BIN)/boreal experiment run $(ARGS) $(sort $(basename $(notdir $(wildcard lab/experiments/*.yaml))))
+lab: setup         ## every experiment that comes with Boreal (ARGS="--seed 2", AGAINST=compose)
+	@$(BIN)/boreal experiment run --against $(AGAINST) $(ARGS) \
+		$$($(BIN)/boreal experiment list --against $(AGAINST) | cut -d' ' -f1)
 
-simulate: setup    ## the simulator of the quorum, many seeds (SEEDS=1-10000)
+simulate: setup    ## the simulators of the quorum and the control plane (SEEDS=1-1000)
 	@$(BIN)/python -m tests.quorum $(SEEDS)
+	@$(BIN)/python -m tests.control_plane $(SEEDS)
 
 oracle: setup      ## redo against PostgreSQL, many seeds of random SQL (SEEDS=1,2,3)
 	@BOREAL_REDO_SEEDS=$(SEEDS) $(BIN)/python -m pytest $(ORACLE) -q

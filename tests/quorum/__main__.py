@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import hashlib
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import ProcessPoolExecutor
 
 from boreal.errors import Internal
@@ -44,7 +44,7 @@ def play(seed: int) -> tuple[int, str, str]:
         return seed, "", f"{type(error).__name__}: {error}"
 
 
-def main(text: str) -> int:
+def main(text: str, play: Callable[[int], tuple[int, str, str]] = play) -> int:
     """Play all seeds; exit status 1 if any found something."""
     seeds = list(seeds_of(text))
     whole, found = hashlib.sha256(), []
