@@ -54,7 +54,7 @@ def of_recovery(missing: str, took_s: float) -> Verdict:
         holds=Holds.FAILED if missing else Holds.PASSED,
         summary=f"after {took_s:.1f} s the cluster still lacks {missing}"
         if missing
-        else f"the cluster was whole {took_s:.1f} s after all faults were over",
+        else f"the cluster was whole {took_s:.1f} s after the duration was over",
     )
 
 

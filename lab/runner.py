@@ -27,6 +27,7 @@ from lab.sites.site import Site
 from lab.standing import SMALL_LAG_BYTES, Told, lacking, roles, spans
 from lab.workloads import KINDS, Workload
 from lab.workloads.clients import Clients
+from lab.workloads.pgbench import Pgbench, PgbenchClients
 
 WORDS = Words(kinds=tuple(KINDS), expectations=EXPECTATIONS)
 _MOST_FAULTS_AT_A_TIME = 32
@@ -83,7 +84,7 @@ def run(experiment: Experiment, seed: int, site: Site, screen: Screen, command: 
         began_at=began_at.isoformat(timespec="seconds"),
         duration_s=duration_s,
         operations=tuple(sorted(operations, key=lambda operation: operation.ended_s)),
-        faults=tuple(faults),
+        faults=tuple(sorted(faults, key=lambda fault: fault.began_s)),
         roles=spans(changes, duration_s),
         verdicts=judging.judge(experiment.expectations, operations, verdicts),
     )
@@ -119,10 +120,12 @@ class _Loads:
         self._dsn = dsn
         self._workloads = [workload(load, seed) for load in loads]
         self._all = [
-            Clients(each, dsn, clients=load.clients, rate=load.rate, clock=clock)
+            (PgbenchClients if isinstance(each, Pgbench) else Clients)(
+                each, dsn, clients=load.clients, rate=load.rate, clock=clock
+            )
             for each, load in zip(self._workloads, loads, strict=True)
         ]
-        self._running: list[Clients] = []
+        self._running: list[Clients | PgbenchClients] = []
 
     def __enter__(self) -> Self:
         try:

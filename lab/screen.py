@@ -33,6 +33,8 @@ class Screen:
     @contextmanager
     def waiting(self, for_what: str) -> Iterator[None]:
         """Something that takes a while."""
+        if not self._console.is_terminal:
+            self.tell(for_what)
         with self._console.status(for_what):
             yield
 

@@ -12,7 +12,7 @@ from boreal.errors import BadUsage
 from lab.history import Operation, Outcome
 from lab.result import Holds, Verdict
 
-EVERY_KIND = frozenset({"append", "bank", "ledger", "register", "set", "script"})
+EVERY_KIND = frozenset({"append", "bank", "ledger", "register", "set", "script", "pgbench"})
 
 _FEWEST = 10
 _SHOWN = 10

@@ -32,7 +32,7 @@ class NothingLost(Expectation):
                     against.append(f"{item[1]} of {told(each)} was acknowledged and is not there")
                 if each.outcome is Outcome.FAILED and item in present:
                     against.append(f"{item[1]} of {told(each)} was refused and is there")
-        summary = f"Of {judged} writes, {len(against)} did not fare as their clients were told."
+        summary = f"Of {judged} writes, {len(against)} were lost, or are there though refused."
         if unread:
             summary += f" What is there at the end was not read of {', '.join(unread)}."
         return Findings(judged=0 if unread else judged, summary=summary, against=against)

@@ -86,7 +86,7 @@ class OneWriter(Expectation):
         names = sorted(set().union(*writers.values()))
         summary = (
             f"{len(places)} writes were acknowledged, by {', '.join(names) or 'nobody'};"
-            f" {len(against)} facts speak for two writers."
+            f" {len(against)} show two writers at a time."
         )
         return Findings(judged=len(places), summary=summary, against=against)
 

@@ -41,9 +41,11 @@ class _Flip(NamedTuple):
 def flip(data_dir: Path, node: str, luck: int) -> None:
     """Flip them, in a node that stands still. BadUsage if it has nothing."""
     chance = random.Random(luck)  # noqa: S311 - it is to be repeated
+    # Each once: a clone shares files of the log, and two flips could hide each other.
+    files = {file[1].stat().st_ino: file for file in _files(data_dir / node)}
     flips = {
         pattern: [_choose(path, page, chance) for page in islice(pages, _MOST_A_FILE)]
-        for pattern, path, pages in _files(data_dir / node)
+        for pattern, path, pages in files.values()
     }
     if not any(flips.values()):
         raise BadUsage(f"{node} has neither log nor pages")

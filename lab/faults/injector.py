@@ -74,7 +74,8 @@ class Injector:
             return self._clock(), ()
         self._site.prepare(planned, names)
         began_s = self._clock()
-        hit = self._site.strike(planned, names)
+        # To prepare may take until the end, on a busy machine: that would be no fault.
+        hit = () if self._over.is_set() else self._site.strike(planned, names)
         self._tell(f"{action.deed} {', '.join(hit)}")
         left = self._leave(names, action)
         self._site.mend(dict.fromkeys(left, _REMEDIES[action.deed]))

@@ -12,6 +12,7 @@ from lab.workloads.append import Append
 from lab.workloads.bank import Bank
 from lab.workloads.elements import Elements
 from lab.workloads.ledger import Ledger
+from lab.workloads.pgbench import Pgbench
 from lab.workloads.register import Register
 from lab.workloads.script import Script
 from lab.workloads.workload import Unfinished, Workload
@@ -26,6 +27,7 @@ KINDS: Mapping[str, type[Workload]] = MappingProxyType(
         "register": Register,
         "set": Elements,
         "script": Script,
+        "pgbench": Pgbench,
     }
 )
 """By the name that an experiment's file has for them."""

@@ -13,6 +13,7 @@ import pytest
 from boreal.errors import BadUsage
 from boreal.local.cluster import ZONES
 from lab.experiment import Action, Deed, Occasion
+from lab.faults import bits
 from lab.faults.journal import Journal, Remedy
 from lab.faults.schedule import plan
 from lab.faults.targets import Standing, choose
@@ -89,3 +90,17 @@ def test_a_journal_that_is_none_is_refused(tmp_path: Path) -> None:
     (tmp_path / "run" / "experiment.journal").write_text("[]")
     with pytest.raises(BadUsage, match="boreal up"):
         Journal(tmp_path)
+
+
+def test_bits_are_flipped_back_in_log_that_is_shared_and_renamed(tmp_path: Path) -> None:
+    first, clone = (tmp_path / f"sn-1/volumes/{name}/log/{1:08}{1:016}" for name in "ab")
+    for directory in (first.parent, clone.parent, tmp_path / "run"):
+        directory.mkdir(parents=True)
+    sound = b"x" * 8192 * 502
+    first.write_bytes(sound)
+    clone.hardlink_to(first)
+    bits.flip(tmp_path, "sn-1", luck=1)
+    assert first.read_bytes().count(b"x") == len(sound) - 500
+    clone.rename(clone.with_name(f"{2:08}{1:016}"))
+    bits.flip_back(tmp_path, "sn-1")
+    assert first.read_bytes() == sound

@@ -23,6 +23,8 @@ from lab.history import Operation, Outcome
 from lab.result import Holds
 from lab.workloads import KINDS, Unfinished, Workload
 from lab.workloads.clients import Clients
+from lab.workloads.pgbench import PgbenchClients
+from tests.cluster.local import until
 from tests.lab.histories import LEVELS
 from tests.support.patience import PATIENCE_S
 from tests.support.stock_postgres import StockPostgres, stock_postgres
@@ -92,7 +94,7 @@ class Run:
         return history
 
 
-@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("kind", sorted(KINDS.keys() - {"pgbench"}))
 def test_each_workload(postgres: StockPostgres, script: Path, kind: str) -> None:
     options = {"file": str(script)} if kind == "script" else {}
     run = Run(postgres, make(kind, **options))
@@ -174,6 +176,35 @@ def test_what_is_certain_of_a_transaction_that_ended_badly(
         workload.transaction(session, 1, Random(1))
     assert ended.value.outcome is outcome
     assert ended.value.steps == (("add", 1),)
+
+
+def test_pgbench_goes_on_after_it_lost_its_sessions(
+    postgres: StockPostgres, tmp_path: Path
+) -> None:
+    file = tmp_path / "my@load"
+    file.write_text("\\set n random(1, 9)\ninsert into drawn values (:n);\n")
+    workload = make("pgbench", file=str(file))
+    clients = PgbenchClients(workload, dsn(postgres), clients=2, rate=50, clock=clock)
+    end = (
+        "select pg_terminate_backend(pid) from pg_stat_activity where query like 'insert into dr%'"
+    )
+    with psycopg.connect(dsn(postgres), autocommit=True) as session:
+
+        def hit() -> bool:
+            session.execute(end)
+            return Outcome.UNKNOWN in clients.progress
+
+        session.execute("create table drawn (n int)")
+        clients.start()
+        try:
+            until(hit, PATIENCE_S, "pgbench to lose a session")
+            goal = clients.progress.get(Outcome.OK, 0) + 20
+            until(lambda: clients.progress.get(Outcome.OK, 0) > goal, PATIENCE_S, "more rows")
+        finally:
+            history = clients.stop()
+        ((rows,),) = session.execute("select count(*) from drawn where n between 1 and 9")
+    assert 0 <= rows - clients.progress[Outcome.OK] <= 2 * clients.progress[Outcome.UNKNOWN]
+    assert all(each.asked_s <= each.ended_s <= clock() for each in history)
 
 
 def test_options() -> None:

@@ -1,0 +1,135 @@
+"""A user's file for pgbench, with its variables and commands: run by pgbench itself, for load."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import tempfile
+import threading
+import time
+from collections import Counter
+from collections.abc import Callable, Iterator, Mapping
+from concurrent.futures import Future, ThreadPoolExecutor
+from itertools import count
+from pathlib import Path
+
+from psycopg.conninfo import conninfo_to_dict, make_conninfo
+
+from boreal.command.summary import client_program
+from lab.history import Operation, Outcome
+from lab.workloads.script import Script
+from lab.workloads.workload import Workload
+
+_ROUND_S = 2
+"""A client of pgbench that lost its session makes no other. So pgbench is run again and again."""
+_PATIENCE_S = 10.0
+_RETRY_S = 0.2
+
+
+class Pgbench(Script):
+    """Its clients are `PgbenchClients`."""
+
+    DESCRIPTION = "pgbench runs a file of its own kind, for load only."
+
+
+class PgbenchClients:
+    """As `Clients`. The history is made of pgbench's log of transactions."""
+
+    def __init__(
+        self,
+        workload: Workload,
+        dsn: str,
+        *,
+        clients: int,
+        rate: float | None,
+        clock: Callable[[], float],
+    ) -> None:
+        self._workload = workload
+        self._clock = workload.clock = clock
+        self._clients = clients
+        where = conninfo_to_dict(dsn)
+        isolation = workload.options["isolation"].replace(" ", "\\ ")
+        self._environment = {
+            **os.environ,
+            "PGPASSWORD": str(where.pop("password", "")),  # a command line is for all to see
+            "PGOPTIONS": f"-c default_transaction_isolation={isolation}",
+        }
+        self._command = [
+            str(client_program("pgbench")),
+            *("--no-vacuum", "--log", f"--time={_ROUND_S}", f"--client={clients}"),
+            f"--file={Path(workload.options['file']).absolute()}@1",  # the last @ is the weight's
+            *([f"--rate={rate}"] if rate else []),
+            make_conninfo("", **where),
+        ]
+        self._operations: list[Operation] = []
+        self._stopping = threading.Event()
+        self._pool = ThreadPoolExecutor(1)
+        self._running: Future[None]
+        self.progress: Mapping[Outcome, int] = {}
+
+    def start(self) -> None:
+        """Once."""
+        self._running = self._pool.submit(self._run)
+
+    def stop(self) -> list[Operation]:
+        """End after the round under way; all that was asked, in the order in which it ended."""
+        self._stopping.set()
+        self._pool.shutdown()
+        self._running.result()
+        return self._operations
+
+    def _run(self) -> None:
+        for first_client in count(1, self._clients):
+            began_s = self._clock()
+            with tempfile.TemporaryDirectory(prefix="boreal-pgbench-") as scratch:
+                error = self._round(scratch, first_client)
+                found = list(self._logged(Path(scratch), first_client))
+            if error:
+                times = found[-1].ended_s if found else began_s, self._clock()
+                found.append(self._operation(first_client, times, Outcome.UNKNOWN, error))
+            self._operations += found
+            self.progress = Counter(self.progress) + Counter(each.outcome for each in found)
+            if self._stopping.wait(_RETRY_S if error else 0):
+                return
+
+    def _round(self, scratch: str, number: int) -> str:
+        """Run it once; what went wrong."""
+        try:
+            done = subprocess.run(
+                self._command,
+                cwd=scratch,
+                env={**self._environment, "PGBENCH_RANDOM_SEED": f"{self._workload.seed}{number}"},
+                stdin=subprocess.DEVNULL,
+                capture_output=True,
+                timeout=_ROUND_S + _PATIENCE_S,
+                check=False,
+            )
+        except subprocess.TimeoutExpired:
+            return "no answer"
+        said = done.stderr.decode(errors="replace").partition("error: ")[2].partition("\n")[0]
+        return (said or "pgbench failed") if done.returncode else ""
+
+    def _logged(self, scratch: Path, first_client: int) -> Iterator[Operation]:
+        """A line is: client, number, µs or `failed`, script, its end in s and µs, µs overdue."""
+        zero_s = time.time() - self._clock()
+        for path in scratch.glob("pgbench_log.*"):
+            for line in path.read_text().split("\n")[:-1]:  # the last may be half a line
+                client, _, took, _, seconds, micros, *overdue = line.split()
+                ended_s = int(seconds) + int(micros) / 1e6 - zero_s
+                outcome = Outcome.OK if took.isdecimal() else Outcome.FAILED
+                took_us = int(took) - sum(map(int, overdue)) if outcome is Outcome.OK else 0
+                times = ended_s - took_us / 1e6, ended_s
+                yield self._operation(first_client + int(client), times, outcome)
+
+    def _operation(
+        self, client: int, times: tuple[float, float], outcome: Outcome, error: str = ""
+    ) -> Operation:
+        return Operation(
+            workload=self._workload.name,
+            client=client,
+            asked_s=times[0],
+            ended_s=times[1],
+            outcome=outcome,
+            steps=(("script", self._workload.options["file"]),),
+            error=error,
+        )
