@@ -21,6 +21,7 @@ from compute_node.parts import Parts
 from compute_node.postgres import catalog
 from compute_node.postgres.client_sessions import Usage
 from compute_node.postgres.server import Postgres
+from compute_node.postgres.slots import has_new_mappings
 from compute_node.storage.reach import Sight
 
 _LOOK_S = 0.02
@@ -132,7 +133,7 @@ class Reader:
         await self._consistent.wait()
         while True:
             due = max(self.replayed, self._parts.restored_end) + _RESTARTPOINT_BYTES
-            while self.replayed < due:
+            while self.replayed < due or has_new_mappings(self._parts.config.pgdata):
                 await asyncio.sleep(_RESTARTPOINT_LOOK_S)
             try:
                 async with self._parts.postgres.connect() as connection:

@@ -87,7 +87,8 @@ def follow_instances(desk: Desk, owner: Cluster) -> None:
     custom = desk.endpoints_of(owner.name)
     for each in custom:
         static, excluded = (sorted(there & {*named}) for named in (each.static, each.excluded))
-        desk.records.put(replace(each, static=static, excluded=excluded))
+        # The last static member stays named: without any it would lead to all instances.
+        desk.records.put(replace(each, static=static or each.static, excluded=excluded))
     if custom:
         _lead(desk, owner)
 

@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from aws_api import names
 from aws_api.rds import describe, endpoints, flags, master, sizes
-from aws_api.rds.clusters import look
+from aws_api.rds.clusters import check_state, look
 from aws_api.rds.desk import AVAILABLE, FAILED, Desk
 from aws_api.rds.filters import wanted, with_identifier
 from aws_api.rds.parameter_groups import INSTANCE, check_group
@@ -166,6 +166,7 @@ async def modify(desk: Desk, parameters: Parameters) -> dict[str, Any]:
     changed = replace(record, flags=settled)
     if settled["DBInstanceClass"] != record.flags["DBInstanceClass"]:
         sizes.check_possible(desk)
+        check_state(desk.cluster(record.cluster), AVAILABLE)
         changed = replace(changed, status="modifying")
         begin_resize(desk, changed)
     desk.records.put(changed)
@@ -235,7 +236,10 @@ async def reboot(desk: Desk, parameters: Parameters) -> dict[str, Any]:
             "ForceFailover cannot be specified for an instance of a cluster; use "
             "FailoverDBCluster.",
         )
-    home = desk.cluster(record.cluster).home
+    owner = desk.cluster(record.cluster)
+    if owner.status in {"stopping", "stopped"}:
+        raise AwsError("InvalidDBInstanceStateFault", f"DB cluster {owner.name} is {owner.status}.")
+    home = owner.home
 
     async def work() -> None:
         await asyncio.to_thread(desk.fleet.restart_instance, home, record.member)

@@ -1,7 +1,7 @@
 """Holds a PostgreSQL to its instance's size (`boreal.local.size`), without privileges.
 
 Processor time is rationed by the shim (`shim/throttle.c`). Memory is looked at from here: while
-sessions have more than their share, the largest one is ended.
+sessions have more than their share, the largest one is ended, be it autovacuum's.
 """
 
 from __future__ import annotations
@@ -26,7 +26,8 @@ _MIB = 1024 * 1024
 _WORD_BYTES = 8
 _END_LARGEST = """
     select pid, pg_terminate_backend(pid) from (
-        select pid from pg_stat_activity where pid = any(%(pids)s) and usename <> current_user
+        select pid from pg_stat_activity where pid = any(%(pids)s)
+            and (usename <> current_user or backend_type = 'autovacuum worker')
         order by array_position(%(pids)s::int[], pid) limit 1) as largest"""
 
 _log = logs.Log()

@@ -11,6 +11,7 @@ from __future__ import annotations
 import base64
 import json
 import struct
+import time
 import zlib
 from collections.abc import Mapping
 from contextlib import suppress
@@ -28,6 +29,7 @@ log, and catalogs old rows."""
 
 DIRECTORY = "pg_replslot"
 _SNAPSHOTS, _MAPPINGS = "pg_logical/snapshots", "pg_logical/mappings"
+_STORED_WITHIN_S = 30.0
 
 _MAGIC, _VERSION = 0x1051CA1, 3
 _HEADER = struct.Struct("<IIII")
@@ -148,3 +150,11 @@ def read(pgdata: Path) -> Slots:
         with suppress(FileNotFoundError):  # no slot needs it any more
             others[f"{_MAPPINGS}/{path.name}"] = path.read_bytes()
     return Slots(states=states, others=others)
+
+
+def has_new_mappings(pgdata: Path) -> bool:
+    """Whether catalogs were rewritten so lately that the volume may not have the mappings yet.
+
+    A reader has not got the slots that need them, so its next restartpoint would remove them.
+    """
+    return time.time() - (pgdata / _MAPPINGS).stat().st_mtime < _STORED_WITHIN_S

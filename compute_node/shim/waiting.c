@@ -23,12 +23,14 @@
 
 enum { LOOK_EVERY_MS = 500 };	/* a signal may come just before poll() */
 enum { B_BACKEND = 4, B_BG_WORKER = 5, B_STARTUP = 10 };	/* BackendType of version 16 (miscadmin.h) */
+enum { NORMAL_PROCESSING = 2 };	/* ProcessingMode: it is known by then whose session it is */
 
 /* PostgreSQL's own (miscadmin.h, postmaster/postmaster.h, postmaster/startup.h). */
 static const volatile sig_atomic_t *die_pending, *cancel_pending, *barrier_pending;
 static const volatile uint32_t *holdoff, *cancel_holdoff, *critical;
 static const int *backend_type, *postmaster_alive;
 static const bool *is_superuser;
+static const int *mode;
 static void (*process_interrupts)(void);
 static void (*process_startup_interrupts)(void);
 
@@ -43,6 +45,7 @@ find_interrupts(void)
 	critical = dlsym(RTLD_DEFAULT, "CritSectionCount");
 	backend_type = dlsym(RTLD_DEFAULT, "MyBackendType");
 	is_superuser = dlsym(RTLD_DEFAULT, "session_auth_is_superuser");
+	mode = dlsym(RTLD_DEFAULT, "Mode");
 	postmaster_alive = dlsym(RTLD_DEFAULT, "postmaster_alive_fds");
 	process_interrupts = (void (*)(void)) dlsym(RTLD_DEFAULT, "ProcessInterrupts");
 	process_startup_interrupts =
@@ -75,7 +78,7 @@ bool
 may_be_held_up(void)
 {
 	return (*backend_type == B_BACKEND || *backend_type == B_BG_WORKER)
-		&& !(is_superuser && *is_superuser)
+		&& mode && *mode == NORMAL_PROCESSING && is_superuser && !*is_superuser
 		&& !*holdoff && !*critical && !*die_pending && !*cancel_pending;
 }
 

@@ -387,7 +387,7 @@ class Coordinator:
         """Tell of instances that are lost; not of those that were stopped on purpose."""
         if not self._roll.presence.anybody:
             return
-        for name in self._state.current.instances.keys() - self._told_lost:
+        for name in sorted(self._state.current.instances.keys() - self._told_lost):
             silence = self.instance_silence(name)
             if silence.lost and not self._roll.stopping(name):
                 self._state.record(self._chronicle.lost(name, silence))
