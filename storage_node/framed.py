@@ -43,17 +43,23 @@ class FramedServer:
         self._connect = connect
         self._listener: lanes.Listener | None = None
         self.open: set[FramedConnection[Any]] = set()
+        self.stopped = False
 
     async def start(self, host: str, port: int) -> int:
         """Listen, on any port if it is 0; the port. BadUsage if it is taken."""
         try:
-            self._listener = await lanes.listen(lambda: self._connect(self), host, port)
+            self._listener = await lanes.listen(self.connection, host, port)
         except OSError as error:
             raise BadUsage(f"cannot listen on {host}:{port}: {error.strerror or error}") from error
         return self._listener.port
 
+    def connection(self) -> FramedConnection[Any]:
+        """That of a new peer."""
+        return self._connect(self)
+
     async def stop(self) -> None:
         """Stop listening and close every connection."""
+        self.stopped = True
         if self._listener is not None:
             self._listener.close()
             for connection in list(self.open):
@@ -73,6 +79,7 @@ class FramedConnection(asyncio.Protocol, ABC, Generic[_Request]):
 
     def __init__(self, lane: Lane[_Request], server: FramedServer) -> None:
         self._lane = lane
+        self._server = server
         self._siblings = server.open
         self._frames = FrameReader(lane.name, lane.limit_bytes)
 
@@ -84,7 +91,7 @@ class FramedConnection(asyncio.Protocol, ABC, Generic[_Request]):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """A peer has come."""
         self.transport = cast("asyncio.Transport", transport)
-        if not lanes.admit(transport):
+        if self._server.stopped or not lanes.admit(transport):  # a handshake may outlast the stop
             self.transport.abort()
             return
         if len(self._siblings) >= MAX_CONNECTIONS:

@@ -318,3 +318,14 @@ async def test_a_taken_port_is_told(lane: Lane) -> None:
         other = page_lane(cast("PageVolumes", Volumes(lane.volume)), tasks)
         with pytest.raises(errors.BadUsage, match="cannot listen"):
             await other.start("127.0.0.1", lane.port)
+
+
+async def test_a_peer_whose_handshake_outlasts_the_stop_is_not_served(lane: Lane) -> None:
+    await lane.server.stop()
+    ours, theirs = socket.socketpair()
+    with theirs:
+        transport, _ = await asyncio.get_running_loop().connect_accepted_socket(
+            lane.server.connection, ours
+        )
+        assert transport.is_closing()
+        assert not lane.server.open
