@@ -166,11 +166,18 @@ class ComposedCluster:
             timeout=timeout_s,
             check=False,
             cwd="/",
-            env={**os.environ, "COMPOSE_PROJECT_NAME": self._project},
         )
         if done.returncode != 0:
             raise AssertionError(f"boreal {' '.join(arguments)}: {done.stdout}{done.stderr}")
         return done.stdout
+
+    def experiment(self, *arguments: str) -> str:
+        """`boreal experiment run --against compose`; what it printed."""
+        return run(
+            [BOREAL, "experiment", "run", "--against=compose", *arguments],
+            timeout_s=PATIENCE_S,
+            environment={"COMPOSE_PROJECT_NAME": self._project},
+        )
 
     def status(self) -> dict[str, Any]:
         """`boreal status --json`."""

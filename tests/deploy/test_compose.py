@@ -290,8 +290,8 @@ def test_an_experiment_is_run_against_it(
 ) -> None:
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
     file = REPOSITORY / "tests/lab/in-containers.yaml"
-    options = ("--against=compose", f"--report={tmp_path}/report.html")
-    assert "4 of 4 faults hit" in running.cluster.boreal("experiment", "run", str(file), *options)
+    told = running.cluster.experiment(str(file), f"--report={tmp_path}/report.html")
+    assert "4 of 4 faults hit" in told
     whole(running.cluster)
 
 
