@@ -9,11 +9,14 @@ import asyncio
 import re
 import shutil
 import sys
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
+from contextlib import suppress
 from pathlib import Path
+from typing import TypeVar
 
 import pytest
 
+from boreal.errors import Unreachable
 from boreal.rpc import etcd_pb2
 from control_plane.shared.etcd import Etcd, EtcdAddress
 from control_plane.shared.member import Standing, standing
@@ -22,6 +25,15 @@ from tests.support.patience import PATIENCE_S
 from tests.support.ports import free_ports
 
 needs_etcd = pytest.mark.skipif(not shutil.which("etcd"), reason="there is no etcd here")
+
+_Answer = TypeVar("_Answer")
+
+
+async def answered(call: Callable[[], _Answer]) -> _Answer:
+    """An election may take several rounds, and so longer than one call waits."""
+    while True:
+        with suppress(Unreachable):
+            return await asyncio.to_thread(call)
 
 
 class Trio:
@@ -83,20 +95,20 @@ async def test_a_member_without_its_disk_joins_again(trio: Trio) -> None:
         etcd = Etcd(EtcdAddress.parse(trio.url), None)
 
         async def all_started() -> bool:
-            return sum(bool(each.clientURLs) for each in etcd.members()) == 3
+            return sum(bool(each.clientURLs) for each in await answered(etcd.members)) == 3
 
         await until(all_started)
-        numbers = {each.ID for each in etcd.members()}
+        numbers = {each.ID for each in await answered(etcd.members)}
         await trio.kill(1)
         trio.lose_disk(1)
         await trio.start(1)
         await until(all_started)
-        assert len({each.ID for each in etcd.members()} - numbers) == 1
+        assert len({each.ID for each in await answered(etcd.members)} - numbers) == 1
         await trio.kill(0)  # so that the new one's vote is needed
-        assert etcd.grant(60)
+        assert await answered(lambda: etcd.grant(60))
         await trio.start(0)  # with its disk: as the one it was
         await until(all_started)
-        assert len({each.ID for each in etcd.members()} - numbers) == 1
+        assert len({each.ID for each in await answered(etcd.members)} - numbers) == 1
         etcd.close()
 
 
