@@ -40,40 +40,24 @@ put_together(const uint8_t *key, const uint8_t *row, size_t length, uint8_t *pag
 
 /*
  * The pages of these rows into `pages`, which are zeros and begin with block `first`, and a 1 into
- * `there` for each; but for those as of an LSN below `since`, or damaged.
+ * `there` for each; but for those as of an LSN below `since`, or damaged. The rows' keys lie back
+ * to back, and so do their values.
  */
 EXPORT void
-boreal_stored_pages(size_t rows, const uint8_t *const *keys, const uint8_t *const *values,
+boreal_stored_pages(size_t rows, const uint8_t *key, const uint8_t *value,
 					const uint32_t *lengths, uint32_t first, uint32_t blocks, uint64_t since,
 					uint8_t *pages, uint8_t *there)
 {
-	for (size_t row = 0; row < rows; row++) {
-		const uint32_t at = block_of(keys[row]) - first;
+	for (size_t row = 0; row < rows; key += ROW_KEY, value += lengths[row++]) {
+		const uint32_t at = block_of(key) - first;
 		uint8_t *page;
 
-		if (at >= blocks || lsn_of(keys[row]) < since)
+		if (at >= blocks || lsn_of(key) < since)
 			continue;
 		page = pages + (size_t) at * PAGE_BYTES;
-		if (put_together(keys[row], values[row], lengths[row], page))
+		if (put_together(key, value, lengths[row], page))
 			there[at] = 1;
 		else
 			memset(page, 0, PAGE_BYTES);
 	}
-}
-
-/* The highest of the marks of these blocks, whose fork's key on disk is `fork` (index/recency.py). */
-EXPORT uint32_t
-boreal_newest_mark(const uint8_t *fork, uint32_t first, uint32_t blocks, const uint32_t *marks,
-				   uint32_t shift)
-{
-	uint32_t newest = 0, crc = crc32c(~0U, fork, BLOCK_AT);
-
-	for (uint32_t at = 0; at < blocks; at++) {
-		const uint32_t block = __builtin_bswap32(first + at);
-		const uint32_t mark = marks[~crc32c(crc, (const uint8_t *) &block, sizeof block) >> shift];
-
-		if (mark > newest)
-			newest = mark;
-	}
-	return newest;
 }

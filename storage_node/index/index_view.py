@@ -2,28 +2,51 @@
 
 from __future__ import annotations
 
-from bisect import bisect_left
-from typing import TYPE_CHECKING, Any
+from bisect import bisect_left, bisect_right
+from collections.abc import Sequence
+from operator import attrgetter
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Self
 
 import google_crc32c
 
-from boreal.types import PageKey, RelationFork
+from boreal.types import Lsn, PageKey, RelationFork
 from storage_node.index.entries import (
     PAGE_KEY_BYTES,
     fork_key,
     page_key,
-    page_of_key,
     part_of_fork,
     raw_key,
     raw_key_of,
 )
 from storage_node.index.facts import FACT_TABLES, FactView, Ground
+from storage_node.index.layer_file import SealedLayer
 from storage_node.index.map_clears import MapClears
 from storage_node.index.stored_run import StoredRun
-from storage_node.index.versions import Version, last_version, lsn_of_row, newest_versions
+from storage_node.index.versions import (
+    Version,
+    last_version,
+    lsn_of_row,
+    newest_versions,
+    places_of_rows,
+)
 
 if TYPE_CHECKING:
     from storage_node.index.page_index import PageIndex
+
+_FORKS_KEPT: Final = 1024
+_begin, _end = attrgetter("begin"), attrgetter("end")
+
+
+class ForkAt(NamedTuple):
+    """What all pages of a fork have in common as of one LSN."""
+
+    blocks: int
+    """0 also where it does not exist."""
+    ground: int
+    """No version from this LSN on is void."""
+    key: bytes
+    part: bytes
+    """Its keys on disk and in memory (storage_node.index.entries)."""
 
 
 class IndexView:
@@ -33,17 +56,49 @@ class IndexView:
     """
 
     def __init__(self, transaction: Any, index: PageIndex) -> None:
-        tables = index.tables
-        self._versions = transaction.cursor(tables.versions)
+        self._transaction = transaction
+        self._index = index
+        self._versions = transaction.cursor(index.tables.versions)
         self._vault = index.vault
         self._layers = index.layers
         self._recency = index.recency
         self._memory = index.memory
+        self._facts: FactView | None = None
         self.indexed = index.indexed
-        self.retired = index.retired
-        cursors = [transaction.cursor(getattr(tables, name)) for name in FACT_TABLES]
-        facts = [layer.facts for layer in reversed(self._memory)]
-        self.facts = FactView(cursors, facts, index.imported_lsn)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_error: object) -> None:
+        self._transaction.abort()
+
+    @property
+    def retired(self) -> Lsn:
+        """As `PageIndex.retired`."""
+        return self._index.retired
+
+    @property
+    def facts(self) -> FactView:
+        """What happened to whole forks. Made on demand: it costs more than a stored page does."""
+        if self._facts is None:
+            tables = self._index.tables
+            cursors = [self._transaction.cursor(getattr(tables, name)) for name in FACT_TABLES]
+            memory = [layer.facts for layer in reversed(self._memory)]
+            self._facts = FactView(cursors, memory, self._index.imported_lsn)
+        return self._facts
+
+    def fork_at(self, fork: RelationFork, lsn: int) -> ForkAt:
+        """A fork as of `lsn`. Quick from the second time on: readers stay at an LSN for a while."""
+        known = self._index.forks_at
+        found = known.get((fork, lsn))
+        if found is None:
+            blocks, ground = self.size(fork, lsn) or 0, self.facts.latest_ground(fork, lsn)
+            found = ForkAt(blocks, ground, fork_key(fork), part_of_fork(fork))
+            if len(known) >= _FORKS_KEPT:
+                known.clear()
+            if lsn <= self.indexed:
+                known[fork, lsn] = found
+        return found
 
     def size(self, fork: RelationFork, lsn: int) -> int | None:
         """The fork's size in blocks; None where it does not exist."""
@@ -51,6 +106,9 @@ class IndexView:
 
     def ground(self, page: PageKey, lsn: int) -> Ground:
         """The newest thing at or below `lsn` that made all the page's earlier history void."""
+        imported = self._index.imported_lsn
+        if self.fork_at(page.relation, lsn).ground == imported:  # never cut, nor copied
+            return Ground(imported, imported=True)
         return self.facts.ground(page, lsn)
 
     def relations(self, lsn: int) -> dict[RelationFork, int]:
@@ -65,65 +123,66 @@ class IndexView:
         """The newest version at or below `lsn` of the page `key` (storage_node.index.entries)."""
         return last_version(self._versions, key, lsn, self._vault)
 
-    def versions(self, fork: RelationFork, blocks: range, lsn: int) -> list[Version | None]:
-        """For each block its version, if that is all there is to know of the page as of `lsn`: no
-        record came after it, nor what voids it. None: look closer.
-
-        CorruptData as `entries`.
-        """
-        ground = self.facts.latest_ground(fork, lsn)
-        disk, memory = fork_key(fork), part_of_fork(fork)
-        keys = [disk + block.to_bytes(4, "big") for block in blocks]
-        found = [last_version(self._versions, key, lsn, self._vault) for key in keys]
-        since = min((version.lsn for version in found if version is not None), default=lsn)
-        # Of layers from the oldest to the newest, so what stays is the newest of all.
-        newest: dict[bytes, int] = {}
-        last = max((self._recency.newest(google_crc32c.value(key)) for key in keys), default=0)
-        for layer in self._layers if last > since else ():
-            if last >= layer.end > since and layer.begin < lsn:
-                newest.update(layer.newest(keys))
-        for number, version in enumerate(found):
-            if version is not None and (
-                version.lsn < ground
-                or newest.get(keys[number], 0) >= version.lsn
-                or self._in_memory(raw_key_of(memory, blocks[number]), version.lsn)
-            ):
-                found[number] = None
-        return found
-
-    def stored(self, fork: RelationFork, blocks: range, lsn: int) -> StoredRun | None:
-        """The pages of which a version is all there is to know (see `versions`), but for some that
-        it may lack. None: that is not to be had for so many at once.
-        """
-        if self._vault.sealed:
+    def stored_page(self, fork: ForkAt, block: int, lsn: int) -> bytes | None:
+        """The page, if a version is all there is to know of it as of `lsn`: no record came after
+        it, nor what voids it. None: look closer."""
+        if block >= fork.blocks:
             return None
-        rows = newest_versions(self._versions, fork_key(fork), blocks, lsn)
-        rows = self._still_newest(fork, blocks, rows, lsn)
+        key = fork.key + block.to_bytes(4, "big")
+        version = last_version(self._versions, key, lsn, self._vault)
+        if (
+            version is None
+            or version.lsn < fork.ground
+            or version.lsn < self._recency.bound(key)
+            or self._in_memory(raw_key_of(fork.part, block), version.lsn)
+        ):
+            return None
+        return version.intact()
+
+    def stored(self, fork: RelationFork, blocks: range, lsn: int) -> StoredRun:
+        """The same of many pages, but for some that it may lack. CorruptData as `entries`."""
+        at = self.fork_at(fork, lsn)
+        within = range(blocks.start, min(blocks.stop, at.blocks))
+        rows = newest_versions(self._versions, at.key, within, lsn)
+        rows = self._still_newest(at, within, rows, lsn)
         run = StoredRun(len(blocks))
-        since = self.facts.latest_ground(fork, lsn)
-        found = self._versions.getmulti(rows)
-        return run if run.take(found, first=blocks.start, since=since) else None
+        with self._index.versions_in_place(rows) as found:
+            run.take(found, first=blocks.start, since=at.ground)
+        return run
 
     def _still_newest(
-        self, fork: RelationFork, blocks: range, rows: list[bytes], lsn: int
+        self, fork: ForkAt, blocks: range, rows: list[bytes], lsn: int
     ) -> list[bytes]:
         """Those of the versions, given by their keys, after which no record came up to `lsn`."""
-        since = min(map(lsn_of_row, rows), default=lsn)
-        last = self._recency.newest_of(fork_key(fork), blocks)
-        newest: dict[bytes, int] = {}
-        for layer in self._layers if last > since else ():
-            if last >= layer.end > since and layer.begin < lsn:
-                newest.update(layer.newest([row[:PAGE_KEY_BYTES] for row in rows]))
-        if newest:
-            rows = [r for r in rows if newest.get(r[:PAGE_KEY_BYTES], 0) < lsn_of_row(r)]
-        part = part_of_fork(fork)
-        if any(layer.has(part) for layer in self._memory):
+        places = list(places_of_rows(rows))
+        bounds, first = self._recency.bounds(fork.key, blocks), blocks.start
+        doubted = {
+            row[:PAGE_KEY_BYTES]: since
+            for row, (block, since) in zip(rows, places, strict=True)
+            if bounds[block - first] > since
+        }
+        if any(layer.has(fork.part) for layer in self._memory):
             rows = [
-                r
-                for r in rows
-                if not self._in_memory(raw_key(page_of_key(r[:PAGE_KEY_BYTES])), lsn_of_row(r))
+                row
+                for row, (block, since) in zip(rows, places, strict=True)
+                if not self._in_memory(raw_key_of(fork.part, block), since)
             ]
-        return rows
+        if not doubted:
+            return rows
+        keys = list(doubted)
+        newest: dict[bytes, int] = {}
+        for layer in self._layers_within(min(doubted.values()), min(max(bounds), lsn)):
+            newest.update(layer.newest(keys))  # oldest first: what stays is the newest of all
+        return [row for row in rows if newest.get(row[:PAGE_KEY_BYTES], 0) < lsn_of_row(row)]
+
+    def _layers_within(self, since: int, until: int) -> Sequence[SealedLayer]:
+        """Those that may have entries in [since, until)."""
+        if until <= since:
+            return ()
+        layers = self._layers
+        return layers[
+            bisect_right(layers, since, key=_end) : bisect_left(layers, until, key=_begin)
+        ]
 
     def _in_memory(self, raw: bytes, since: int) -> bool:
         """Whether anything came at or past `since` that is not sealed yet."""
@@ -143,10 +202,8 @@ class IndexView:
     def _entries(self, key: bytes, raw: bytes, since: int, until: int) -> list[int]:
         found: list[int] = []
         crc = google_crc32c.value(key)
-        last = self._recency.newest(crc)
-        for layer in self._layers if last > since else ():
-            if last >= layer.end > since and layer.begin < until:
-                found += layer.entries(key, crc)
+        for layer in self._layers_within(since, min(self._recency.bound(key), until)):
+            found += layer.entries(key, crc)
         for memory in self._memory:
             found += memory.entries(raw)
         if found and (found[0] < since or found[-1] >= until):

@@ -31,6 +31,7 @@ from storage_node.index.entries import (
     raw_key_of,
 )
 from storage_node.index.layer import OpenLayer
+from storage_node.index.recency import slot_of
 
 _MAGIC = b"BORLAYR1"
 _HEAD = struct.Struct("<8sQQIIIII")
@@ -89,8 +90,8 @@ class LayerImage:
         self._size = 0
         self._pages = 0
         self._entries = 0
-        self.crcs = array("I")
-        """CRC-32C of each page's key."""
+        self.marks: list[tuple[int, int]] = []
+        """Of each page, for `Recency.mark`."""
         bits = max(len(layer.pages) * _FILTER_BITS_A_PAGE, 64)
         size = 1 << bits.bit_length()
         self._filter = bytearray(size // 8)
@@ -107,9 +108,8 @@ class LayerImage:
             keys.append(key)
             entries.extend(history)
             ends.append(len(entries))
-            crc = google_crc32c.value(key)
-            self.crcs.append(crc)
-            bit = crc & mask
+            self.marks.append((slot_of(key), history[-1]))
+            bit = google_crc32c.value(key) & mask
             self._filter[bit >> 3] |= 1 << (bit & 7)
             if len(keys) == _PAGES_A_BLOCK:
                 self._add_block(keys, ends, entries)

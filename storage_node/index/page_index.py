@@ -32,7 +32,6 @@ from itertools import islice
 from pathlib import Path
 from typing import Any, NamedTuple, TypeVar
 
-import google_crc32c
 import lmdb
 
 from boreal import logs
@@ -41,14 +40,15 @@ from boreal.types import Lsn, RelationFork, VolumeId, format_lsn
 from storage_node.config import CHAIN_RECORDS, RETAIN_LOG_BYTES
 from storage_node.index.facts import Facts, initial_sizes
 from storage_node.index.imported_pages import Imported, map_bytes
-from storage_node.index.index_view import IndexView
+from storage_node.index.index_view import ForkAt, IndexView
 from storage_node.index.layer import LAYER_LOG_BYTES, OpenLayer
 from storage_node.index.layer_file import SUFFIX, LayerImage, SealedLayer, layer_path
-from storage_node.index.recency import Recency
+from storage_node.index.recency import Recency, slot_of
 from storage_node.index.versions import (
     Version,
     delete_older,
     lsn_of_row,
+    opened,
     store,
 )
 from storage_node.vault import PLAIN, Vault
@@ -114,6 +114,8 @@ class PageIndex:
         """Oldest first. Replaced, never changed."""
         self.recency = Recency(Lsn(0))
         """Which of them may have a page."""
+        self.forks_at: dict[tuple[RelationFork, int], ForkAt] = {}
+        """What views found out lately, for the next ones: the past does not change."""
         self.frozen: OpenLayer | None = None
         """On its way to being sealed."""
         self.layer = self._new_layer(imported.lsn)
@@ -217,11 +219,15 @@ class PageIndex:
 
     # --- reading -------------------------------------------------------------------------------
 
+    def view(self) -> IndexView:
+        """A consistent look, for a `with` within this turn of the event loop."""
+        return IndexView(self._environment.begin(), self)
+
     @contextmanager
-    def view(self) -> Iterator[IndexView]:
-        """A consistent look, for this turn of the event loop."""
-        with self._environment.begin() as transaction:
-            yield IndexView(transaction, self)
+    def versions_in_place(self, keys: Sequence[bytes]) -> Iterator[list[tuple[bytes, bytes]]]:
+        """The rows with these keys that are still there. Uncopied, so good within this only."""
+        with self._environment.begin(buffers=not self.vault.sealed) as transaction:
+            yield opened(transaction.cursor(self.tables.versions).getmulti(keys), self.vault)
 
     # --- writing -------------------------------------------------------------------------------
 
@@ -237,7 +243,7 @@ class PageIndex:
         if frozen is None:
             raise RuntimeError("no layer is frozen")
 
-        await self._mark(image.crcs, frozen.end)
+        await self._mark(image.marks)
 
         def work() -> SealedLayer:
             path = image.write(self._path)
@@ -259,20 +265,16 @@ class PageIndex:
         CorruptData if one is damaged; it is asked for every page, as all are until then.
         """
         for layer in reversed(self.layers):
-            keys = (key for key, _ in layer.counts())
-            while layer in self.layers:
-                crcs = [google_crc32c.value(key) for key in islice(keys, _MARKED_A_TURN)]
-                if not crcs:
-                    break
-                await self._mark(crcs, layer.end)
-            else:
-                return  # it was dropped meanwhile, and so were all before it
+            pages = ((slot_of(page.key), page.entries[-1]) for page in layer.all())
+            while layer in self.layers and (marks := list(islice(pages, _MARKED_A_TURN))):
+                await self._mark(marks)
             self.recency.unmarked_to = layer.begin
+        self.recency.unmarked_to = Lsn(0)
 
-    async def _mark(self, crcs: Sequence[int], end: Lsn) -> None:
+    async def _mark(self, marks: Sequence[tuple[int, int]]) -> None:
         """On the loop only: of two threads that mark at once one may lose its mark, and a page."""
-        for at in range(0, len(crcs), _MARKED_A_TURN):
-            self.recency.mark(crcs[at : at + _MARKED_A_TURN], end)
+        for at in range(0, len(marks), _MARKED_A_TURN):
+            self.recency.mark(marks[at : at + _MARKED_A_TURN])
             await asyncio.sleep(0)
 
     async def store(

@@ -7,6 +7,7 @@ caches, and a scan waited for that.
 from __future__ import annotations
 
 import ctypes
+from array import array
 from collections.abc import Sequence
 
 from boreal import native
@@ -30,13 +31,12 @@ class StoredRun:
         library = native.library()
         if library is None:
             return False
-        count = len(rows)
-        pointers, lengths = ctypes.c_char_p * count, ctypes.c_uint32 * count
+        keys, values = zip(*rows, strict=True) if rows else ((), ())
         library.boreal_stored_pages(
-            ctypes.c_size_t(count),
-            pointers(*[key for key, _ in rows]),
-            pointers(*[value for _, value in rows]),
-            lengths(*[len(value) for _, value in rows]),
+            ctypes.c_size_t(len(rows)),
+            b"".join(keys),
+            b"".join(values),
+            array("I", map(len, values)).tobytes(),
             ctypes.c_uint32(first),
             ctypes.c_uint32(len(self.there)),
             ctypes.c_uint64(since),
@@ -50,3 +50,9 @@ class StoredRun:
         if page is not None:
             self.pages[at * PAGE_BYTES : (at + 1) * PAGE_BYTES] = page
         self.there[at] = page is not None
+
+    def page(self, at: int) -> bytes | None:
+        """Page number `at`; None: there is none."""
+        if not self.there[at]:
+            return None
+        return memoryview(self.pages)[at * PAGE_BYTES : (at + 1) * PAGE_BYTES].tobytes()

@@ -16,7 +16,7 @@ from __future__ import annotations
 
 import struct
 from bisect import bisect_left
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from enum import IntEnum
 from itertools import islice, takewhile
 from typing import Any, NamedTuple
@@ -25,12 +25,13 @@ import google_crc32c
 
 from boreal.errors import CorruptData, NotMaterializable
 from boreal.types import Lsn, PageKey, format_lsn
-from storage_node.index.entries import PAGE_KEY_BYTES
+from storage_node.index.entries import FORK_KEY_BYTES, PAGE_KEY_BYTES
 from storage_node.index.facts import seek_last
 from storage_node.index.imported_pages import pack_page, sound_page
 from storage_node.vault import PLAIN, Vault
 
 _LSN = struct.Struct(">Q")
+_PLACE = struct.Struct(f">{FORK_KEY_BYTES}xIQ")
 _REFUSAL = struct.Struct("<IHHQ")
 """CRC of key and the rest, 0xFFFF where a page has its hole, the reason, the LSN it is about."""
 _NO_PAGE = 0xFFFF
@@ -109,6 +110,13 @@ def store(cursor: Any, rows: Sequence[tuple[bytes, bytes]], vault: Vault) -> Non
     cursor.putmulti(rows)
 
 
+def opened(rows: list[tuple[bytes, bytes]], vault: Vault) -> list[tuple[bytes, bytes]]:
+    """Rows of the table as they were given to `store`; empty where that cannot be."""
+    if not vault.sealed:
+        return rows
+    return [(key, vault.opened(value, version_place(key)) or b"") for key, value in rows]
+
+
 def version_row(page_key: bytes, lsn: int, content: bytes) -> tuple[bytes, bytes]:
     """Key and value of a version."""
     key = page_key + _LSN.pack(lsn)
@@ -136,7 +144,7 @@ def newest_versions(cursor: Any, fork_key: bytes, blocks: range, lsn: int) -> li
 
     Looks at so many versions at most, and so lacks some where pages have many.
     """
-    if not cursor.set_range(fork_key + blocks.start.to_bytes(4, "big")):
+    if not blocks or not cursor.set_range(fork_key + blocks.start.to_bytes(4, "big")):
         return []
     most = _VERSIONS_A_PAGE * len(blocks)
     end = fork_key + blocks.stop.to_bytes(4, "big")
@@ -152,6 +160,11 @@ def lsn_of_row(key: bytes) -> int:
     """The LSN in the key of a version."""
     lsn: int = _LSN.unpack_from(key, PAGE_KEY_BYTES)[0]
     return lsn
+
+
+def places_of_rows(keys: Sequence[bytes]) -> Iterator[tuple[int, int]]:
+    """The block and the LSN in each of these keys."""
+    return _PLACE.iter_unpack(b"".join(keys))
 
 
 def is_needed(lsn: int, until: int, points: Sequence[int]) -> bool:

@@ -154,8 +154,8 @@ class _Connection(FramedConnection[storage_pb2.PageCall]):
 
 
 async def _make(volume: PageVolume, fork: RelationFork, blocks: range, lsn: Lsn) -> list[StoredRun]:
-    """The pages of one message. Others have their turns in between, unless all are stored."""
-    if len(blocks) > PAGES_A_TURN and (stored := volume.stored(fork, blocks, lsn)):
+    """The pages of one message. Others have their turns in between, unless most are stored."""
+    if len(blocks) > PAGES_A_TURN and (stored := volume.stored(fork, blocks, lsn, PAGES_A_TURN)):
         return [stored]
     found: list[StoredRun] = []
     for at in range(0, len(blocks), PAGES_A_TURN):

@@ -142,50 +142,44 @@ class Materializer:
 
         Quick where a stored version is all it takes.
         """
-        size = view.size(fork, lsn) or 0
-        pages: list[bytes | None] = []
-        for block, version in zip(blocks, view.versions(fork, blocks, lsn), strict=True):
-            page = version.intact() if version is not None and block < size else None
-            if page is not None:
-                self.stored += 1
-            elif block < size:  # not that simple, or damaged
-                page = self.page(view, PageKey(fork, BlockNumber(block)), lsn)
-            pages.append(page)
+        run = self.run(view, fork, blocks, lsn)
+        return [run.page(at) for at in range(len(blocks))]
+
+    def one(self, view: IndexView, fork: RelationFork, block: int, lsn: Lsn) -> bytes | None:
+        """As `pages`, of one."""
         self.reads += 1
-        return pages
+        page = view.stored_page(view.fork_at(fork, lsn), block, lsn)
+        if page is None:
+            return self.page(view, PageKey(fork, BlockNumber(block)), lsn)
+        self.stored += 1
+        return page
 
     def run(self, view: IndexView, fork: RelationFork, blocks: range, lsn: Lsn) -> StoredRun:
-        """As `pages`, back to back. Quicker where stored versions are all it takes."""
-        if len(blocks) == 1:  # who asks for one goes by an index: it may have changed a lot
-            run = StoredRun(1)
-            run.put(0, self.page(view, PageKey(fork, BlockNumber(blocks.start)), lsn))
-            self.reads += 1
-            return run
-        size = view.size(fork, lsn) or 0
-        found = view.stored(fork, blocks, lsn) if blocks.stop <= size else None
-        run = found or StoredRun(len(blocks))
-        if found is None:
-            for at, page in enumerate(self.pages(view, fork, blocks, lsn)):
-                run.put(at, page)
-            return run
-        self.stored += sum(run.there)
-        for at, there in enumerate(run.there):
-            if not there:
-                run.put(at, self.page(view, PageKey(fork, BlockNumber(blocks[at])), lsn))
-        self.reads += 1
+        """As `pages`, back to back."""
+        if len(blocks) != 1:
+            return self._complete(view.stored(fork, blocks, lsn), view, fork, blocks, lsn)
+        run = StoredRun(1)
+        run.put(0, self.one(view, fork, blocks.start, lsn))
         return run
 
     def stored_run(
-        self, view: IndexView, fork: RelationFork, blocks: range, lsn: Lsn
+        self, view: IndexView, fork: RelationFork, blocks: range, lsn: Lsn, *, but_for: int
     ) -> StoredRun | None:
-        """As `run`, if stored versions are all it takes."""
-        if blocks.stop > (view.size(fork, lsn) or 0):
-            return None
+        """As `run`, if stored versions are all it takes, but for so many pages."""
         run = view.stored(fork, blocks, lsn)
-        if run is None or not all(run.there):
+        if run.there.count(0) > but_for:
             return None
-        self.stored += len(blocks)
+        return self._complete(run, view, fork, blocks, lsn)
+
+    def _complete(
+        self, run: StoredRun, view: IndexView, fork: RelationFork, blocks: range, lsn: Lsn
+    ) -> StoredRun:
+        """Make the pages that the run lacks."""
         self.reads += 1
+        self.stored += run.there.count(1)
+        at = -1
+        while (at := run.there.find(0, at + 1)) >= 0:
+            run.put(at, self.page(view, PageKey(fork, BlockNumber(blocks[at])), lsn))
         return run
 
     def page(self, view: IndexView, page: PageKey, lsn: Lsn) -> bytes | None:
@@ -194,8 +188,7 @@ class Materializer:
         Raises NotMaterializable where redo does not know a record on its path, CorruptData or
         CorruptWal where something it rests on is damaged. `lsn` must be within what is indexed.
         """
-        size = view.size(page.relation, lsn)
-        if size is None or page.block >= size:
+        if page.block >= view.fork_at(page.relation, lsn).blocks:
             return None
         began = monotonic()
         path = self.path(view, page, lsn)

@@ -228,11 +228,17 @@ class PageVolume:
         with made.index.view() as view:
             return [made.materializer.run(view, fork, blocks, lsn) for fork, blocks in runs]
 
-    def stored(self, fork: RelationFork, blocks: range, lsn: Lsn) -> StoredRun | None:
-        """The same of one run, if that takes no redo."""
+    def page(self, fork: RelationFork, block: int, lsn: Lsn) -> bytes | None:
+        """The same of one page."""
         made = self._readable(lsn)
         with made.index.view() as view:
-            return made.materializer.stored_run(view, fork, blocks, lsn)
+            return made.materializer.one(view, fork, block, lsn)
+
+    def stored(self, fork: RelationFork, blocks: range, lsn: Lsn, but_for: int) -> StoredRun | None:
+        """The same of one run, if that takes no redo but for so many pages."""
+        made = self._readable(lsn)
+        with made.index.view() as view:
+            return made.materializer.stored_run(view, fork, blocks, lsn, but_for=but_for)
 
     async def keep_point(self, branch: VolumeId, lsn: Lsn) -> None:
         """Keep what a branch rests on, while it is on this node. BelowLogStart: it is gone."""
@@ -317,7 +323,7 @@ class PageVolume:
         self.shared.failure = ""
 
         def page(key: PageKey) -> bytes | None:
-            return parent.pages(key.relation, range(key.block, key.block + 1), lsn)[0]
+            return parent.page(*key, lsn)
 
         self._begin(Imported(lsn=lsn, forks=tuple(forks.items())), page)
 

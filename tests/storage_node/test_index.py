@@ -13,7 +13,6 @@ from collections.abc import AsyncIterator, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-import google_crc32c
 import pytest
 
 from boreal.errors import CorruptData
@@ -340,8 +339,8 @@ async def test_only_layers_that_may_have_a_page_are_asked_for_it(tmp_path: Path)
     check()
     await marking
     check()
-    absent = [google_crc32c.value(page_key(_page(OTHER, block))) for block in range(1000)]
-    assert sum(index.recency.newest(crc) > index.retired for crc in absent) < 100
+    absent = [page_key(_page(OTHER, block)) for block in range(1000)]
+    assert sum(index.recency.bound(key) > index.retired for key in absent) < 100
     index.close()
 
 

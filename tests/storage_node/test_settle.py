@@ -97,9 +97,9 @@ def _read_as_stored(parts: Indexed) -> int:
     found = 0
     with parts.index.view() as view:
         for fork, blocks in view.relations(view.indexed).items():
-            versions = view.versions(fork, range(blocks), view.indexed)
-            for block, version in enumerate(versions):
-                if version is not None and (content := version.intact()) is not None:
+            run = view.stored(fork, range(blocks), view.indexed)
+            for block in range(blocks):
+                if (content := run.page(block)) is not None:
                     page = PageKey(fork, BlockNumber(block))
                     assert content == parts.materializer.page(view, page, view.indexed)
                     found += 1

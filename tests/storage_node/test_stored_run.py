@@ -18,6 +18,7 @@ from boreal.wal import WalRecord
 from storage_node.index.entries import Kind, page_key
 from storage_node.index.imported_pages import Imported
 from storage_node.index.index_view import IndexView
+from storage_node.index.layer_file import LayerImage
 from storage_node.index.page_index import PageIndex
 from storage_node.index.stored_run import StoredRun
 from storage_node.index.versions import Refusal, refusal_row, version_row
@@ -78,6 +79,11 @@ async def test_many_at_a_time_are_what_each_is_alone(tmp_path: Path, seed: int) 
         for block in chance.sample(range(BLOCKS), 5):
             index.layer.touch(PageKey(FORKS[1], BlockNumber(block)), START + 400, Kind.UNKNOWN)
     index.layer.end = Lsn(START + 1000)
+    if seed % 2:
+        image = LayerImage(index.layer)
+        index.freeze()
+        list(image.steps())
+        await index.seal(image)
     made = Materializer(imported_page=lambda _: None, record_at=_no_log, redo=NativeRedo())
     found = 0
     with index.view() as view:
@@ -87,8 +93,8 @@ async def test_many_at_a_time_are_what_each_is_alone(tmp_path: Path, seed: int) 
                 blocks = range(first, chance.randrange(first + 1, BLOCKS + 1))
                 run = view.stored(fork, blocks, lsn)
                 for at, block in enumerate(blocks):
-                    if run is not None and run.there[at]:
-                        got = bytes(run.pages[at * PAGE_BYTES : (at + 1) * PAGE_BYTES])
+                    alone = view.stored_page(view.fork_at(fork, lsn), block, lsn)
+                    for got in filter(None, (run.page(at), alone)):
                         assert got == one_by_one(made, view, fork, block, lsn)
                         found += 1
     assert found > 100
