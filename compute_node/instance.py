@@ -36,6 +36,7 @@ from compute_node.lease import Lease
 from compute_node.life import Life, LifeState
 from compute_node.orders import Order, OrderKind, Orders
 from compute_node.pages.cache import BoundedCache, RelationFiles, keep_within
+from compute_node.pages.direct import Lines
 from compute_node.pages.foresight import Foresight
 from compute_node.pages.service import PageService
 from compute_node.pages.shelf import Shelves
@@ -265,6 +266,7 @@ class Instance:
             socket=config.page_socket,
             account=self._engine.account,
             on_fenced=self._on_fenced,
+            lines=Lines(self._fleet),
         )
         stack.push_async_callback(pages.close)
         shelves = Shelves(config.page_socket, self._engine.account, pages.losses)

@@ -10,6 +10,7 @@ import os
 import time
 from collections.abc import Iterator
 from contextlib import suppress
+from copy import copy
 from pathlib import Path
 
 from prometheus_client import Metric
@@ -20,7 +21,7 @@ from compute_node.agent import Agent
 from compute_node.config import ComputeConfig
 from compute_node.instance import Instance
 from compute_node.life import LifeState
-from compute_node.pages.service import PageService
+from compute_node.pages.service import PagePath, PageService
 from compute_node.postgres.statistics import EngineStatistics
 from compute_node.reader import Reader
 from compute_node.shipping.shipper import LinkState
@@ -157,19 +158,29 @@ def _postgres_metrics(latest: EngineStatistics) -> Iterator[Metric]:
 
 
 def _page_metrics(pages: PageService) -> Iterator[Metric]:
-    counters_now = pages.counters
+    counters_now, direct = pages.counters, pages.direct
+    waits = {path: copy(took) for path, took in counters_now.took.items()}
+    waits[PagePath.STORAGE].add(direct.took, direct.sum_us)
     yield histograms(
         "boreal_page_request_seconds",
         "What PostgreSQL waited for pages that were not in its local files: they had been fetched "
         "ahead, a storage node was asked, or they had been cut off.",
         ("path",),
-        (((path.value,), took) for path, took in counters_now.took.items()),
+        (((path.value,), took) for path, took in waits.items()),
+    )
+    yield counter(
+        "boreal_page_direct_requests_total",
+        "Those of these requests that a storage node of the same machine answered, past the agent.",
+        sum(direct.took),
     )
     yield counters(
         "boreal_page_answers_total",
         "Pages in the answers to these requests; zero: the page was empty.",
         ("content",),
-        [(("page",), counters_now.pages), (("zero",), counters_now.zeros)],
+        [
+            (("page",), counters_now.pages + direct.pages),
+            (("zero",), counters_now.zeros + direct.zeros),
+        ],
     )
     yield counter(
         "boreal_page_failures_total",

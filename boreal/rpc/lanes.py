@@ -61,13 +61,24 @@ async def listen(protocol: Callable[[], asyncio.Protocol], host: str, port: int)
     loop = asyncio.get_running_loop()
     identity = own_identity()
     tls = {} if identity is None else _tls(identity.server_context())
-    servers = [await loop.create_server(protocol, host, port, **tls)]
-    listener = Listener(servers)
-    if (name := _shortcut(host, listener.port)) is not None:
+    far = await loop.create_server(protocol, host, port, **tls)
+    near = await listen_near(protocol, host, far.sockets[0].getsockname()[1])
+    return Listener([far] if near is None else [far, near])
+
+
+async def listen_near(
+    protocol: Callable[[], asyncio.Protocol], host: str, port: int, door: str = ""
+) -> asyncio.Server | None:
+    """Listen for processes of this machine only; None if that cannot be. As `listen` else.
+
+    A lane may have further doors, at which something else is spoken.
+    """
+    if (name := _shortcut(host, port)) is not None:
         # Taken: by whom it is not ours to judge, and everyone can come by TCP.
         with suppress(OSError):
-            servers.append(await loop.create_unix_server(protocol, sock=_bound(name)))
-    return listener
+            loop = asyncio.get_running_loop()
+            return await loop.create_unix_server(protocol, sock=_bound(name + door))
+    return None
 
 
 async def connect(protocol: Callable[[], _Protocol], host: str, port: int) -> _Protocol:
@@ -76,11 +87,11 @@ async def connect(protocol: Callable[[], _Protocol], host: str, port: int) -> _P
     A peer that falls silent is given up by the kernel (boreal.sockets).
     """
     loop = asyncio.get_running_loop()
-    if (there := host_for(host)) == host and (near := _reach(host, port)) is not None:
+    if (near := reach(host, port)) is not None:
         return (await loop.create_unix_connection(protocol, sock=near))[1]
     identity = own_identity()
     tls = {} if identity is None else _tls(identity.client_context(), server_hostname=PEER_NAME)
-    transport, connected = await loop.create_connection(protocol, there, port, **tls)
+    transport, connected = await loop.create_connection(protocol, host_for(host), port, **tls)
     notice_silence(transport)
     return connected
 
@@ -136,16 +147,16 @@ def _bound(name: str) -> socket.socket:
     return listening
 
 
-def _reach(host: str, port: int) -> socket.socket | None:
+def reach(host: str, port: int, door: str = "") -> socket.socket | None:
     """A connection by the Unix socket; None if nobody of ours listens there."""
     name = _shortcut(host, port)
-    if name is None:
+    if name is None or host_for(host) != host:
         return None
     near = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     near.setblocking(False)
     near.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, _BUFFER_BYTES)
     try:
-        near.connect(name)  # done at once, or not at all
+        near.connect(name + door)  # done at once, or not at all
         if _is_own_user(near):
             return near
     except OSError:

@@ -1,7 +1,7 @@
 """How often pages were taken out of relation files: what tells that a fetched page may be too old.
 
 Numbers in a small file beside the page socket, mapped by the agent and, through the shim, by
-every PostgreSQL process (`struct losses` in boreal_shim.c):
+every PostgreSQL process (`struct losses` in asking.h):
 
 - *evictions*, the agent's: odd while it punches holes. It grows before the first hole is there.
 - *cuts*, PostgreSQL's: it grows after each truncation and each unlink of a relation file, before

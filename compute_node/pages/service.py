@@ -29,7 +29,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from enum import Enum
 from pathlib import Path
-from socket import SO_SNDBUF, SOL_SOCKET
+from socket import AF_UNIX, SO_SNDBUF, SOCK_STREAM, SOL_SOCKET, fromfd, send_fds
 from typing import Protocol
 
 from boreal import logs
@@ -41,8 +41,9 @@ from boreal.errors import (
     StaleEpoch,
 )
 from boreal.histogram import Durations
-from boreal.types import BlockNumber, Lsn, Timeline, format_lsn
+from boreal.types import BlockNumber, Lsn, NodeName, Timeline, format_lsn
 from compute_node.pages.boxcar import Boxcar
+from compute_node.pages.direct import Board, Lines, Tally
 from compute_node.pages.invalidations import Losses
 from compute_node.pages.prefetch import MAX_FETCH, ReadAhead
 from compute_node.pages.storage_reads import PageSource, StorageReads, up_to
@@ -135,10 +136,13 @@ class PageService:
         socket: Path,
         account: Account,
         on_fenced: Callable[[StaleEpoch], None] | None = None,
+        lines: Lines | None = None,
     ) -> PageService:
         """Listen on `socket` for processes of `account`; replace what a predecessor left there."""
         listener = listen_for(account, socket)  # who connects can read the whole database
-        service = cls(source, Losses(socket, account), on_fenced)
+        board = None if lines is None else Board(socket, account)
+        service = cls(source, Losses(socket, account), on_fenced, board)
+        service.lines = lines
         service._server = await asyncio.get_running_loop().create_unix_server(
             lambda: _Connection(service), sock=listener, backlog=_BACKLOG
         )
@@ -149,8 +153,12 @@ class PageService:
         source: PageSource,
         losses: Losses,
         on_fenced: Callable[[StaleEpoch], None] | None = None,
+        board: Board | None = None,
     ) -> None:
-        self.reads = StorageReads(source, on_fenced)
+        self.reads = StorageReads(source, on_fenced, board)
+        self.lines: Lines | None = None
+        self.direct = Tally() if board is None else board.tally
+        """What processes read by their own lines; it is not in `counters`."""
         self._boxcar = Boxcar(self.reads)
         self._connections: set[_Connection] = set()
         self._server: asyncio.Server | None = None
@@ -240,7 +248,7 @@ class PageService:
             return  # redo of a cut: storage shows it at the LSN that readers ask at
         # Local recovery of a writer replays cuts too, before it counts their records as replayed.
         lsn = _LSN_UNKNOWN if request.in_recovery else request.lsn
-        self.reads.cuts.record(request.key, lsn)
+        self.reads.cut(request.key, lsn)
         self.counters.cuts += 1
 
     async def _pages(self, request: ShimRequest) -> tuple[list[bytes | None], PagePath]:
@@ -285,11 +293,13 @@ def _ahead_of(run: Run, *, steady: bool) -> Run:
 class _Connection(asyncio.Protocol):
     """One PostgreSQL process. Holds one request; a peer that sends a second one is cut off."""
 
+    _transport: asyncio.Transport
+
     def __init__(self, service: PageService) -> None:
         self._service = service
-        self._transport: asyncio.Transport | None = None
         self._buffer = b""
         self._task: asyncio.Task[None] | None = None
+        self._line_to: NodeName | None = None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = transport  # type: ignore[assignment]  # a stream's is a Transport
@@ -319,18 +329,33 @@ class _Connection(asyncio.Protocol):
             return
         if self._task is not None:
             raise MalformedRequest("a second request came while one was under way")
-        self._task = asyncio.get_running_loop().create_task(self._respond(request))
+        if request.operation is Operation.LINE_WANTED:
+            self._lend_line()
+        else:
+            self._task = asyncio.get_running_loop().create_task(self._respond(request))
+
+    def _lend_line(self) -> None:
+        """Past the transport, which cannot send descriptors. It has nothing else to send now."""
+        lines, own = self._service.lines, self._transport.get_extra_info("socket").fileno()
+        given_up, self._line_to = self._line_to, None
+        try:
+            if lines is not None and (made := lines.make(given_up)):
+                self._line_to, line = made
+                with line, fromfd(own, AF_UNIX, SOCK_STREAM) as peer:
+                    send_fds(peer, [answer(Outcome.DONE)], [line.fileno()])
+                return
+        except OSError as error:
+            _log.info("no direct line", why=str(error))
+        self._transport.write(answer(Outcome.FAILED))
 
     async def _respond(self, request: ShimRequest) -> None:
         answer = await self._service.answer(request)
         self._task = None  # before the answer goes out: the next request may follow at once
-        if self._transport is not None:
-            self._transport.write(answer)
+        self._transport.write(answer)
 
     def drop(self) -> asyncio.Task[None] | None:
         """Close the connection and return what was under way for it, now cancelled."""
-        if self._transport is not None:
-            self._transport.abort()
+        self._transport.abort()
         if self._task is not None:
             self._task.cancel()
         return self._task

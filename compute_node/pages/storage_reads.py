@@ -13,12 +13,13 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Protocol
 
 from boreal import logs
 from boreal.errors import BorealError, Internal, MalformedRequest, QuorumUnavailable, StaleEpoch
 from boreal.types import BlockNumber, Epoch, Lsn, PageKey, RelationFork, format_lsn
+from compute_node.pages.direct import Board
 from compute_node.shim.protocol import Run
 
 MAX_UNDER_WAY = 64
@@ -65,6 +66,9 @@ class Cuts:
     def __len__(self) -> int:
         return len(self._cuts)
 
+    def __iter__(self) -> Iterator[RelationFork]:
+        return iter(self._cuts)
+
     def record(self, first: PageKey, lsn: Lsn) -> None:
         """The fork loses every block from `first` on; the WAL up to `lsn` says so."""
         block, latest = self._cuts.get(first.relation, (first.block, lsn))
@@ -89,8 +93,13 @@ class StorageReads:
     """
 
     def __init__(
-        self, source: PageSource, on_fenced: Callable[[StaleEpoch], None] | None = None
+        self,
+        source: PageSource,
+        on_fenced: Callable[[StaleEpoch], None] | None = None,
+        board: Board | None = None,
     ) -> None:
+        """`board` is kept up for those who read by themselves."""
+        self._board = board
         self._source = source
         self._on_fenced = on_fenced
         self._read_point: Lsn | None = None
@@ -108,7 +117,7 @@ class StorageReads:
         """From now on serve a writer whose WAL starts at or before `read_point`, durable."""
         if self._read_point is not None:
             raise Internal(f"already the writer, reading at {format_lsn(self._read_point)}")
-        self._read_point = read_point
+        self._read_at(read_point)
         _log.info("pages are served to a writer", read_point=format_lsn(read_point))
 
     def advance_read_point(self, read_point: Lsn) -> None:
@@ -118,10 +127,20 @@ class StorageReads:
         """
         if self._read_point is None:
             raise Internal("only a writer has a read point")
-        if read_point <= self._read_point:
-            return
+        if read_point > self._read_point:
+            self._read_at(read_point)
+
+    def _read_at(self, read_point: Lsn) -> None:
         self._read_point = read_point
         self.cuts.forget(read_point)
+        if self._board is not None:
+            self._board.read_at(read_point, self.cuts)
+
+    def cut(self, first: PageKey, lsn: Lsn) -> None:
+        """As `Cuts.record`."""
+        self.cuts.record(first, lsn)
+        if self._board is not None:
+            self._board.cut(first.relation)
 
     @property
     def oldest_read(self) -> Lsn | None:

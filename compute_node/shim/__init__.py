@@ -8,6 +8,9 @@ relation files into a cache of the volume: a block that reads as all zeros is as
 it; what PostgreSQL says it will read soon is passed on as a hint; and truncations are reported.
 What it cannot get is EIO, never zeros.
 
+`asking.c`: what is said with the agent. `direct.c`: the way past it, to a storage node of the same
+machine (`compute_node.pages.direct`).
+
 `waiting.c`: what ends a wait for the agent, which has no limit of time.
 
 `shelf.c`: pages that the agent laid out for all processes (`compute_node.pages.shelf`) are not
@@ -62,13 +65,13 @@ MAX_SOCKET_PATH_BYTES = 107
 _FOLDER = Path(__file__).parent
 _SOURCES = (
     *("boreal_shim.c", "waiting.c", "shelf.c", "connections.c", "tls.c"),
-    *("decoding.c", "slots.c", "kept.c", "throttle.c"),
+    *("decoding.c", "slots.c", "kept.c", "throttle.c", "asking.c", "direct.c"),
 )
 _LIBRARY = Library(
     name="boreal_shim",
     what="the page shim",
     sources=tuple(_FOLDER / name for name in _SOURCES),
-    headers=(_FOLDER / "shim.h",),
+    headers=(_FOLDER / "shim.h", _FOLDER / "asking.h"),
     # Some distributions turn this on by default; it makes `read` and `open` inline functions.
     flags=("-U_FORTIFY_SOURCE", "-D_FORTIFY_SOURCE=0"),
 )

@@ -26,6 +26,7 @@
  *  - Where the agent evicts pages (compute_node/pages/cache.py), it punches holes into files in use. It
  *    does so under a lock on the blocks, which every write takes too; a read that may have met a
  *    hole half punched is read again under that lock.
+ *  - A storage node of the same machine is asked without the agent, by the agent's rules (direct.c).
  *  - The files may serve the instance's next life (kept.c).
  *
  * PostgreSQL is single-threaded, and its signal handlers make none of the wrapped calls. The shim
@@ -41,57 +42,20 @@
 #include <string.h>
 #include <sys/mman.h>
 #include <sys/prctl.h>
-#include <sys/socket.h>
 #include <sys/stat.h>
-#include <sys/un.h>
 
-#include "shim.h"
+#include "asking.h"
 
 enum {
-	BLOCK_BYTES = 8192,			/* BLCKSZ */
 	SEGMENT_BLOCKS = 131072,	/* RELSEG_SIZE */
 	MAX_FILES = 65536,
-	WINDOW_BLOCKS = 64,			/* the most pages of one answer */
 	STREAMS = 4,				/* sequential readers told apart in one process */
 	SCAN_CHUNKS = 2048,			/* PARALLEL_SEQSCAN_NCHUNKS */
 	GAP_BLOCKS = 8,				/* a stream may pass over so many blocks without a jump */
-	PROTOCOL_MAGIC = 0x32534742 /* "BGS2" */
 };
 
 enum tablespace { DEFAULT_TABLESPACE = 1663, GLOBAL_TABLESPACE = 1664 };	/* pg_tablespace.dat */
 enum fork { MAIN_FORK = 0, VM_FORK = 2, INIT_FORK = 3 };					/* common/relpath.h */
-enum operation { GET_PAGES = 1, CUT = 2, PREFETCH = 3, SLOTS_CHANGED = 4, LOG_WANTED = 5 };
-enum outcome { FAILED = 0, PAGES = 1, DONE = 2 };
-
-struct relation_file {
-	uint32_t tablespace, database, relation, segment;
-	uint8_t fork;
-	bool tracked;
-	bool writable;
-};
-
-enum state { IN_RECOVERY = 1, REPLAYS = 2, TAKES_TURNS = 4 };	/* bits of `state` */
-
-struct request {
-	uint32_t magic;
-	uint8_t operation, fork, state, count;
-	uint32_t tablespace, database, relation, block;
-	uint64_t losses, lsn;		/* read in this order */
-};
-
-/* With PAGES, `count` of them: bit i of `present` says whether page i follows or is zeros. */
-struct answer {
-	uint32_t magic;
-	uint16_t outcome, count;
-	uint64_t present;
-};
-
-/* How often pages were taken out of relation files; in a file that the agent and we map. */
-struct losses {
-	uint64_t evictions;			/* the agent's: odd while it punches */
-	uint64_t cuts;				/* ours: after every truncation and unlink */
-	uint64_t shelves[SHELVES];	/* the agent's: their numbers (shelf.c) */
-};
 
 /* A sequential reader, and the last pages it was given. Blocks are counted over the whole fork. */
 struct stream {
@@ -104,25 +68,12 @@ struct stream {
 };
 
 static bool active;
-static struct sockaddr_un agent_address = {.sun_family = AF_UNIX};
 static struct relation_file files[MAX_FILES];	/* by file descriptor; forked children inherit both */
 
 static bool cache_limited;
-static struct losses *losses;	/* NULL: nothing is fetched ahead */
 static struct stream streams[STREAMS];
 
-static int agent = -1;
-static pid_t agent_owner;		/* the process that made the connection; a fork must not share it */
-
-/* PostgreSQL's own (access/xlog.h, access/xlogrecovery.h, storage/pg_shmem.h). */
-static bool (*recovery_in_progress)(void);
-static uint64_t (*replay_lsn)(uint32_t *timeline);
-static uint64_t (*replaying_lsn)(uint32_t *timeline);	/* with the record under way */
-static uint64_t (*insert_lsn)(void);
-static void *const *shared_memory;
-static bool (*in_parallel_mode)(void);	/* access/xact.h */
-
-static bool takes_turns;		/* the last miss was of a scan that is shared with other processes */
+static bool (*in_parallel_mode)(void);	/* PostgreSQL's own (access/xact.h) */
 
 /* Have the kernel stop the postmaster when its agent dies: nothing else could tell it in time. */
 static void
@@ -162,21 +113,10 @@ start(void)
 
 	if (!path || !*path)
 		return;
-	shared_memory = dlsym(RTLD_DEFAULT, "UsedShmemSegAddr");
-	recovery_in_progress = (bool (*)(void)) dlsym(RTLD_DEFAULT, "RecoveryInProgress");
-	replay_lsn = (uint64_t (*)(uint32_t *)) dlsym(RTLD_DEFAULT, "GetXLogReplayRecPtr");
-	replaying_lsn = (uint64_t (*)(uint32_t *)) dlsym(RTLD_DEFAULT, "GetCurrentReplayRecPtr");
-	insert_lsn = (uint64_t (*)(void)) dlsym(RTLD_DEFAULT, "GetXLogInsertRecPtr");
-	in_parallel_mode = (bool (*)(void)) dlsym(RTLD_DEFAULT, "IsInParallelMode");
-	if (!shared_memory && !recovery_in_progress && !replay_lsn && !insert_lsn)
+	if (!start_asking(path))
 		return;					/* another program, started by PostgreSQL: a shell, cp, ... */
-	if (!shared_memory || !recovery_in_progress || !replay_lsn || !replaying_lsn || !insert_lsn
-		|| !find_interrupts())
-		die("this PostgreSQL lacks a symbol the shim needs; it is made for version 16");
-	if (strlen(path) >= sizeof agent_address.sun_path)
-		die("BOREAL_PAGE_SOCKET is too long for a unix socket");
-	strcpy(agent_address.sun_path, path);
-	losses = map_beside(path, "losses", sizeof *losses);
+	in_parallel_mode = (bool (*)(void)) dlsym(RTLD_DEFAULT, "IsInParallelMode");
+	map_board(path);
 	start_throttle(path);
 	map_writes(path);
 	cache_limited = getenv("BOREAL_CACHE_LIMITED") != NULL;
@@ -245,186 +185,6 @@ static struct relation_file *
 tracked(int fd)
 {
 	return fd >= 0 && fd < MAX_FILES && files[fd].tracked ? &files[fd] : NULL;
-}
-
-/* ---- asking the agent ------------------------------------------------------------------------ */
-
-static void
-disconnect(void)
-{
-	if (agent >= 0)
-		NEXT(close)(agent);
-	agent = -1;
-}
-
-/* Whether a send or connect that did not come about is to be tried again: the agent is only late. */
-static bool
-is_late(bool may_end)
-{
-	if (errno != EINTR && errno != EAGAIN)
-		return false;
-	if (!may_end || !is_unwanted())
-		return true;
-	errno = ECANCELED;
-	return false;
-}
-
-/* `may_end` as in wait_for_agent(). */
-static bool
-connected(bool may_end)
-{
-	const struct timeval look_every = {.tv_usec = 500 * 1000};
-
-	if (agent >= 0 && agent_owner == getpid())
-		return true;
-	disconnect();
-	agent = socket(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0);
-	if (agent < 0)
-		return false;
-	agent_owner = getpid();
-	/* connect() waits while the agent's backlog is full, for as long as a send may. */
-	setsockopt(agent, SOL_SOCKET, SO_SNDTIMEO, &look_every, sizeof look_every);
-	while (connect(agent, (struct sockaddr *) &agent_address, sizeof agent_address) < 0)
-		if (!is_late(may_end))
-			return false;
-	return true;
-}
-
-/* A request fits into any socket buffer; hints that the agent has not read yet may fill it. */
-static bool
-send_request(const struct request *request, bool may_end)
-{
-	ssize_t sent;
-
-	while ((sent = NEXT(send)(agent, request, sizeof *request, MSG_NOSIGNAL)) < 0)
-		if (!is_late(may_end))
-			return false;
-	return sent == sizeof *request;
-}
-
-static bool
-receive(void *buffer, size_t length, bool may_end)
-{
-	for (size_t have = 0; have < length;) {
-		ssize_t got = recv(agent, (char *) buffer + have, length - have, MSG_DONTWAIT);
-
-		if (got > 0)
-			have += (size_t) got;
-		else if (got == 0) {
-			errno = ECONNRESET;
-			return false;
-		} else if (errno == EAGAIN) {
-			if (!wait_for_agent(agent, may_end))
-				return false;
-		} else if (errno != EINTR)
-			return false;
-	}
-	return true;
-}
-
-/* Whether nothing but the answer came: what is left over would pass for the next one. */
-static bool
-all_received(void)
-{
-	char more;
-
-	if (recv(agent, &more, 1, MSG_DONTWAIT | MSG_PEEK) < 0 && errno == EAGAIN)
-		return true;
-	errno = EPROTO;
-	return false;
-}
-
-/* `pages` has room for as many pages as were asked for. */
-static bool
-exchange(const struct request *request, struct answer *answer, char *pages, bool may_end)
-{
-	if (!send_request(request, may_end) || !receive(answer, sizeof *answer, may_end))
-		return false;
-	errno = EPROTO;
-	if (answer->magic != PROTOCOL_MAGIC)
-		return false;
-	if (answer->outcome == PAGES
-		&& (answer->count == 0 || answer->count > request->count
-			|| (answer->count < 64 && answer->present >> answer->count != 0)))
-		return false;
-	return (answer->outcome != PAGES
-			|| receive(pages, (size_t) __builtin_popcountll(answer->present) * BLOCK_BYTES,
-					   may_end))
-		&& all_received();
-}
-
-static uint64_t
-evictions(void)
-{
-	return __atomic_load_n(&losses->evictions, __ATOMIC_SEQ_CST);
-}
-
-/* Both only grow, so their sum tells whether either did. */
-static uint64_t
-count_losses(void)
-{
-	return losses ? evictions() + __atomic_load_n(&losses->cuts, __ATOMIC_SEQ_CST) : 0;
-}
-
-/* A request about `count` blocks of the fork; false if we cannot tell where PostgreSQL stands. */
-static bool
-prepare(struct request *request, const struct relation_file *file, enum operation operation,
-		uint64_t block, uint32_t count)
-{
-	if (!*shared_memory)
-		return false;
-	*request = (struct request) {
-		.magic = PROTOCOL_MAGIC,
-		.operation = (uint8_t) operation,
-		.fork = file->fork,
-		.state = (recovery_in_progress() ? IN_RECOVERY : 0) | (replays_log() ? REPLAYS : 0)
-			| (operation == GET_PAGES && takes_turns ? TAKES_TURNS : 0),
-		.count = (uint8_t) count,
-		.tablespace = file->tablespace,
-		.database = file->database,
-		.relation = file->relation,
-		.block = (uint32_t) block,
-	};
-	request->losses = count_losses();
-	request->lsn = request->state & IN_RECOVERY ? replay_lsn(NULL) : insert_lsn();
-	return true;
-}
-
-/*
- * Ask about blocks of this fork. Asks again on a fresh connection once, for the agent may have been
- * restarted. An answer that is no answer is FAILED, with errno: ECANCELED if PostgreSQL wants to end
- * the query that waits for pages. A cut is no query's, and needs nothing but the agent.
- */
-static struct answer
-ask(const struct relation_file *file, enum operation operation, uint64_t block, uint32_t count,
-	char *pages)
-{
-	const bool may_end = operation != CUT;
-	struct answer answer = {.outcome = FAILED};
-	struct request request;
-
-	errno = EIO;
-	if (!prepare(&request, file, operation, block, count))
-		return answer;
-	for (int attempt = 0; attempt < 2; attempt++) {
-		int error;
-
-		if (connected(may_end) && exchange(&request, &answer, pages, may_end)) {
-			errno = EIO;		/* why, the agent's log says */
-			return answer;
-		}
-		error = errno;
-		disconnect();
-		answer.outcome = FAILED;
-		errno = error;
-		if (error == ECANCELED)
-			return answer;
-		dprintf(STDERR_FILENO, "boreal shim: no answer from %s about %u/%u/%u block %u: %s\n",
-				agent_address.sun_path, request.tablespace, request.database,
-				request.relation, request.block, strerror(error));
-	}
-	errno = EIO;
-	return answer;
 }
 
 /* ---- pages that are not here ----------------------------------------------------------------- */
@@ -598,9 +358,11 @@ missing_page(int fd, const struct relation_file *file, off_t offset)
 	stream->last = block;
 	stream->losses = count_losses();	/* before the request reads where PostgreSQL stands */
 	stream->count = 0;					/* until there is a whole answer */
-	do
-		answer = ask(file, GET_PAGES, block, count, stream->pages);
-	while (answer.outcome != PAGES && errno == ECANCELED && goes_on_after_interrupts());
+	answer = read_directly(file, block, count, stream->pages);
+	if (answer.outcome != PAGES)
+		do
+			answer = ask(file, GET_PAGES, block, count, stream->pages);
+		while (answer.outcome != PAGES && errno == ECANCELED && goes_on_after_interrupts());
 	if (answer.outcome != PAGES)
 		return NULL;
 	stream->first = block;
@@ -610,13 +372,6 @@ missing_page(int fd, const struct relation_file *file, off_t offset)
 }
 
 /* ---- reads ----------------------------------------------------------------------------------- */
-
-static bool
-is_zeros(const char *bytes, size_t length)
-{
-	/* A page that is here differs in its first bytes, the LSN or pd_lower, so this is cheap. */
-	return bytes[0] == 0 && memcmp(bytes, bytes + 1, length - 1) == 0;
-}
 
 /* Keep the page in the file: only a cache, but half a page in it would pass for a whole one. */
 static void
@@ -659,7 +414,7 @@ fill(int fd, const struct relation_file *file, char *buffer, size_t length, off_
 		page = missing_page(fd, file, block_start);
 		if (!page)
 			return false;
-		if (page == zero_page)
+		if (is_zeros(page, BLOCK_BYTES))
 			continue;			/* as read */
 		memcpy(buffer + (from - offset), page + (from - block_start), part);
 		if (file->writable)
@@ -715,7 +470,7 @@ pread(int fd, void *buffer, size_t length, off_t offset)
 	got = read_local(fd, buffer, length, offset);
 	if (got > 0 && !fill(fd, file, buffer, (size_t) got, offset))
 		return -1;
-	if (got == BLOCK_BYTES && file->writable && *shared_memory && recovery_in_progress())
+	if (got == BLOCK_BYTES && file->writable && is_standby())
 		revive_index_tuples(buffer);
 	return got;
 }
@@ -740,14 +495,6 @@ read(int fd, void *buffer, size_t length)
 
 /* ---- writes and hints ------------------------------------------------------------------------ */
 
-/* A relation file is about to be changed, by whatever is in the log by now. */
-static void
-note_change(void)
-{
-	if (*shared_memory)
-		files_reach(recovery_in_progress() ? replaying_lsn(NULL) : insert_lsn());
-}
-
 EXPORT ssize_t
 pwrite(int fd, const void *buffer, size_t length, off_t offset)
 {
@@ -767,20 +514,6 @@ pwrite(int fd, const void *buffer, size_t length, off_t offset)
 	return written;
 }
 
-/* Tell the agent that a block will be missed soon. Waits for no answer; a hint may be lost. */
-static void
-hint(const struct relation_file *file, uint64_t block)
-{
-	struct request request;
-	ssize_t sent;
-
-	if (!prepare(&request, file, PREFETCH, block, 1) || !connected(true))
-		return;
-	sent = NEXT(send)(agent, &request, sizeof request, MSG_NOSIGNAL | MSG_DONTWAIT);
-	if (sent != sizeof request && !(sent < 0 && errno == EAGAIN))
-		disconnect();			/* half a request must not be followed by another */
-}
-
 EXPORT int
 posix_fadvise(int fd, off_t offset, off_t length, int advice)
 {
@@ -792,7 +525,8 @@ posix_fadvise(int fd, off_t offset, off_t length, int advice)
 			(uint64_t) (offset / BLOCK_BYTES) + (uint64_t) file->segment * SEGMENT_BLOCKS;
 
 		if (next_data(fd, offset) > offset) {
-			hint(file, block);
+			if (!reads_directly(file))	/* which costs less than a hint does */
+				hint(file, block);
 			return 0;
 		}
 	}

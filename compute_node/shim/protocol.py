@@ -1,7 +1,7 @@
 """What the page shim and the agent say to each other, over a unix socket.
 
 Each PostgreSQL process has a connection of its own. Both messages are C structs of the machine's
-byte order (`boreal_shim.c` has the same two):
+byte order (`asking.h` has the same two):
 
     request, 40 bytes   magic u32 · operation u8 · fork u8 · state u8 · count u8
                         · tablespace u32 · database u32 · relation u32 · block u32
@@ -21,6 +21,9 @@ reads a table by turns with others, who want what follows.
 SLOTS_CHANGED (a replication slot was made, dropped or saved) and LOG_WANTED (a segment of the log
 is to be decoded and is not in pg_wal; `relation` is its timeline, `block` its number) are answered
 with DONE or FAILED.
+
+LINE_WANTED is answered with DONE and the descriptor of a direct line (`compute_node.pages.direct`),
+or with FAILED.
 
 PREFETCH says that the block will be asked for soon. It is not answered, and may come at any time.
 
@@ -57,6 +60,7 @@ class Operation(IntEnum):
     PREFETCH = 3
     SLOTS_CHANGED = 4
     LOG_WANTED = 5
+    LINE_WANTED = 6
 
 
 class Outcome(IntEnum):

@@ -35,6 +35,7 @@ from boreal.rpc.options import take_identity
 from boreal.types import NodeName
 from boreal.waiting import ends_within, process_end
 from storage_node.config import StorageConfig
+from storage_node.pages.direct import direct_lines
 from storage_node.pages.lane import page_lane
 from storage_node.pages.metrics import disk_metrics, page_metrics
 from storage_node.pages.service import PageService
@@ -198,7 +199,8 @@ async def serve(config: StorageConfig, wake_ups: int) -> None:
             )
         )
         listener = tasks.create_task(_wake(volumes, awake))
-        await finished.wait()
+        async with direct_lines(volumes, config.host, config.page_frames_port):
+            await finished.wait()
         loop.remove_reader(wake_ups)
         listener.cancel()
         await lane.stop()

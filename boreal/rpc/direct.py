@@ -1,0 +1,26 @@
+"""What is said on a direct line, between a PostgreSQL process and a storage node of its machine.
+
+The agent connects, says which volume it reads under which epoch, and gives the connection to the
+process (`compute_node/shim/direct.c`). Messages are C structs of the machine's byte order:
+
+    opening   epoch u64 · volume, padded with zeros
+    request   tablespace u32 · database u32 · relation u32 · fork u32 · block u32 · count u32
+              · lsn u64
+    answer    SERVED and `count` pages, zeros where there is no such block; or DECLINED
+
+One request is under way at a time. A node declines what it cannot serve at once, and hangs up if it
+never will. The process then asks its agent, which waits, tries other nodes and tells what is wrong.
+"""
+
+from __future__ import annotations
+
+import struct
+from typing import Final
+
+DOOR: Final = "/direct-1"
+"""Beside the lane of GetPages (`boreal.rpc.lanes`). Other messages get another number."""
+OPENING: Final = struct.Struct("=Q256s")
+REQUEST: Final = struct.Struct("=IIIIIIQ")
+MAX_PAGES: Final = 64
+SERVED: Final = b"\1"
+DECLINED: Final = b"\0"

@@ -1,0 +1,126 @@
+"""Direct lines: a PostgreSQL process reads its pages from a storage node of this machine itself.
+
+The way through the agent costs a page more than the node does. So a process that keeps missing is
+lent a connection (`boreal.rpc.direct`). The agent still decides. It chooses the node, and says on a
+board, a file that all processes map, what `StorageReads` would know:
+
+- the writer's read point; a reader asks at its replay LSN;
+- which relations may have been cut since. Their pages are asked of the agent.
+
+A cut is on the board before it is acknowledged. It is wiped after the read point has passed it, and
+a process looks at the cut first. So nobody reads a relation as of before its cut. Whatever a line
+does not deliver at once is asked of the agent, too.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import mmap
+import os
+import socket
+import time
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Final
+
+from boreal import logs
+from boreal.engine import Account
+from boreal.rpc import lanes
+from boreal.rpc.direct import DOOR, OPENING
+from boreal.types import Lsn, NodeName, RelationFork
+from compute_node.storage.fleet import Fleet
+from compute_node.storage.read_path import AVOID_S
+
+_CUT_SLOTS: Final = 16384
+_PROCESSORS_A_NODE: Final = 3
+"""A page process serves about as many misses as two backends make."""
+
+_log = logs.Log()
+
+
+class Tally(ctypes.Structure):
+    """What the processes count of the answers on their lines. Only ever grows."""
+
+    _fields_ = (
+        ("pages", ctypes.c_uint64),
+        ("zeros", ctypes.c_uint64),
+        ("sum_us", ctypes.c_uint64),
+        ("took", ctypes.c_uint64 * 65),  # as boreal.histogram.Durations counts
+    )
+
+
+class _Layout(ctypes.Structure):
+    """direct.c: struct board."""
+
+    _fields_ = (
+        ("read_point", ctypes.c_uint64),
+        ("tally", Tally),
+        ("cut", ctypes.c_bool * _CUT_SLOTS),
+    )
+
+
+class Board:
+    """The agent's side of the file beside the page socket. To be made before PostgreSQL starts."""
+
+    def __init__(self, page_socket: Path, account: Account) -> None:
+        path = page_socket.with_name(f"{page_socket.name}.board")
+        path.unlink(missing_ok=True)  # what is left of a former PostgreSQL keeps its own
+        path.touch(0o600)
+        account.own(path)
+        with path.open("r+b") as file:
+            file.write(bytes(ctypes.sizeof(_Layout)))  # no holes, which a full disk could not fill
+            file.flush()
+            self._shown = _Layout.from_buffer(mmap.mmap(file.fileno(), 0))
+        self._cut: set[int] = set()
+        self.tally: Tally = self._shown.tally
+
+    def cut(self, fork: RelationFork) -> None:
+        """The writer is about to cut this fork."""
+        slot = fork.relation % _CUT_SLOTS
+        self._cut.add(slot)
+        self._shown.cut[slot] = True
+
+    def read_at(self, read_point: Lsn, cut: Iterable[RelationFork]) -> None:
+        """The writer's pages are read there, which shows every cut but of these forks."""
+        self._shown.read_point = read_point
+        os.sched_yield()  # Python has no other barrier, and not every processor keeps the order
+        before, self._cut = self._cut, {fork.relation % _CUT_SLOTS for fork in cut}
+        for slot in before - self._cut:
+            self._shown.cut[slot] = False
+
+
+class Lines:
+    """Makes direct lines, to no more nodes than the machine can keep busy.
+
+    The nodes share its memory: each further one would bring its own copy of the same pages there.
+    """
+
+    def __init__(self, fleet: Fleet, *, spread: int = 0) -> None:
+        """`spread`: to so many nodes; 0: by the number of processors."""
+        self._fleet = fleet
+        self._spread = spread or max(len(os.sched_getaffinity(0)) // _PROCESSORS_A_NODE, 1)
+        self._made = 0
+        self._avoided_until: dict[NodeName, float] = {}
+
+    def make(self, given_up: NodeName | None) -> tuple[NodeName, socket.socket] | None:
+        """A line for a process, which may have given up one; None if no node is near."""
+        now, fleet = time.monotonic(), self._fleet
+        if given_up is not None:
+            self._avoided_until[given_up] = now + AVOID_S
+        names = [
+            name for name in sorted(fleet.with_pages) if self._avoided_until.get(name, 0) < now
+        ]
+        self._made += 1
+        turn = self._made % self._spread
+        for name in names[turn:] + names[:turn]:
+            host, _, port = fleet.with_pages[name].addresses.page_frames.rpartition(":")
+            line = lanes.reach(host, int(port), DOOR) if port.isdecimal() else None
+            if line is not None:
+                try:
+                    line.send(OPENING.pack(fleet.epoch, fleet.volume.encode()))
+                except OSError as error:
+                    _log.info("no direct line", node=name, why=str(error))
+                    line.close()
+                else:
+                    return name, line
+        return None
