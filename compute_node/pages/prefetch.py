@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
 from boreal import logs
@@ -113,6 +113,16 @@ class ReadAhead:
         `losses` was counted before it was known that the pages as of `lsn` are the right ones.
         `is_end` says that the fork has no block beyond the run.
         """
+        self._enlist(run, lsn, losses, is_end=is_end)
+        self._begin_next()
+
+    def want_each(self, runs: Iterable[Run], lsn: Lsn, losses: int) -> None:
+        """The same of several runs. Small ones share calls."""
+        for run in runs:
+            self._enlist(run, lsn, losses, is_end=False)
+        self._begin_next()
+
+    def _enlist(self, run: Run, lsn: Lsn, losses: int, *, is_end: bool) -> None:
         first, end = run.first, run.first + run.blocks
         before = self._blocks.get(run.fork, {}).get(first - 1)
         if before is not None and before.is_end:
@@ -134,7 +144,6 @@ class ReadAhead:
             ends = is_end and first + count == end
             self._add(_Fetched(Run(run.fork, first, count), lsn, losses, count, ends))
             first = BlockNumber(first + count)
-        self._begin_next()
 
     def hint(self, key: PageKey, lsn: Lsn, losses: int) -> None:
         """Fetch this page, together with others hinted at within the same moment."""
@@ -153,8 +162,7 @@ class ReadAhead:
 
     def _follow_hints(self) -> None:
         hints, self._hints, self._gathering = sorted(self._hints), set(), None
-        for run in runs_of(hints):
-            self.want(run, *self._hints_as_of)
+        self.want_each(runs_of(hints), *self._hints_as_of)
 
     def _add(self, fetched: _Fetched) -> None:
         run = fetched.run

@@ -44,6 +44,7 @@ from boreal.histogram import Durations
 from boreal.types import BlockNumber, Lsn, NodeName, Timeline, format_lsn
 from compute_node.pages.boxcar import Boxcar
 from compute_node.pages.direct import Board, Lines, Tally
+from compute_node.pages.index_scan import IndexScan
 from compute_node.pages.invalidations import Losses
 from compute_node.pages.prefetch import MAX_FETCH, ReadAhead
 from compute_node.pages.storage_reads import PageSource, StorageReads, up_to
@@ -189,13 +190,13 @@ class PageService:
         if self.reads.cuts.left(Run(request.key.relation, request.key.block, 1)):
             self.ahead.hint(request.key, request.lsn, request.losses)
 
-    async def answer(self, request: ShimRequest) -> bytes:
+    async def answer(self, request: ShimRequest, scan: IndexScan) -> bytes:
         """The answer as it travels. Raises nothing: FAILED says it, the log says why.
 
         It comes once the source has the pages or gives them up. Who needs them no longer hangs up.
         """
         try:
-            return await self._carry_out(request)
+            return await self._carry_out(request, scan)
         except Exception as error:  # noqa: BLE001 - the edge: PostgreSQL waits for an answer
             expected = isinstance(error, BorealError)
             self.counters.failures += 1
@@ -211,7 +212,7 @@ class PageService:
             )
             return answer(Outcome.FAILED)
 
-    async def _carry_out(self, request: ShimRequest) -> bytes:
+    async def _carry_out(self, request: ShimRequest, scan: IndexScan) -> bytes:
         if request.operation is Operation.SLOTS_CHANGED:
             if self.decoding is not None:
                 await self.decoding.slots_changed()
@@ -241,7 +242,10 @@ class PageService:
         counters.took[path].observe(took_us / 1e6)
         counters.zeros += zeros
         counters.pages += len(pages) - zeros
-        return answer_pages(pages)
+        packed = answer_pages(pages)
+        if coming := scan.given(request.key, pages):
+            self.ahead.want_each((Run(*key, 1) for key in coming), request.lsn, request.losses)
+        return packed
 
     def _record_cut(self, request: ShimRequest) -> None:
         if self.reads.read_point is None:
@@ -299,6 +303,7 @@ class _Connection(asyncio.Protocol):
         self._service = service
         self._buffer = b""
         self._task: asyncio.Task[None] | None = None
+        self._scan = IndexScan()
         self._line_to: NodeName | None = None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -349,7 +354,7 @@ class _Connection(asyncio.Protocol):
         self._transport.write(answer(Outcome.FAILED))
 
     async def _respond(self, request: ShimRequest) -> None:
-        answer = await self._service.answer(request)
+        answer = await self._service.answer(request, self._scan)
         self._task = None  # before the answer goes out: the next request may follow at once
         self._transport.write(answer)
 

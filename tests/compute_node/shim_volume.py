@@ -36,6 +36,10 @@ _CONTENT: tuple[LiteralString, ...] = (
     "CREATE TABLE untouched (id int, filler text)",
     "INSERT INTO untouched SELECT g, repeat('u', 400) FROM generate_series(1, 1000) g",
     "VACUUM (FREEZE) untouched",  # so that reading it sets no hint bits
+    "CREATE TABLE scattered (id int, place int UNIQUE, kind int, pad text) WITH (fillfactor = 10)",
+    """INSERT INTO scattered SELECT g, g * 113 % 300, g % 29, repeat('s', 600)
+        FROM generate_series(0, 299) g""",
+    "CREATE INDEX ON scattered (kind)",
     "CREATE UNLOGGED TABLE scratch (id int PRIMARY KEY, n serial)",
     "INSERT INTO scratch SELECT generate_series(1, 500)",
     "CREATE SEQUENCE counter",
