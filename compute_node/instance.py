@@ -42,6 +42,7 @@ from compute_node.pages.service import PageService
 from compute_node.pages.shelf import Shelves
 from compute_node.parts import Parts
 from compute_node.postgres.capacity import Capacity
+from compute_node.postgres.hot_pages import HotPages
 from compute_node.postgres.logins import Logins, checker
 from compute_node.postgres.server import Postgres
 from compute_node.postgres.statistics import Statistics
@@ -91,6 +92,7 @@ class Instance:
         self._parts: Parts | None = None
         self._writer_address: str | None = None
         self._settings = config.settings
+        self.hot_pages = HotPages(config, self._postgres, lambda: self._writer_address)
         self.statistics = Statistics(self._postgres)
         """What PostgreSQL counts of itself, if metrics are served."""
         self.cache: BoundedCache | None = None
@@ -244,6 +246,7 @@ class Instance:
         reader.consistent()
         spawn(self._postgres.watch_answers(), "answers")
         spawn(parts.capacity.keep(self._postgres), "capacity")
+        spawn(self.hot_pages.run(), "hot pages")
         if self._config.metrics_port is not None:
             spawn(self.statistics.run(), "statistics")
         if self._config.cache_bytes:
@@ -297,6 +300,7 @@ class Instance:
             pages=pages,
             lease=lease,
             warming=warming,
+            hot_pages=self.hot_pages,
             capacity=capacity,
             restored_redo=manifest.redo,
             restored_end=manifest.end,

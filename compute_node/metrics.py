@@ -341,6 +341,11 @@ def _reader_metrics(instance: Instance, reader: Reader) -> Iterator[Metric]:
         reader.replayed,
     )
     yield gauge(
+        "boreal_reader_hot_pages",
+        "Pages in the writer's shared buffers, which this reader fetches if it is promoted.",
+        instance.hot_pages.listed,
+    )
+    yield gauge(
         "boreal_reader_lag_bytes",
         "Durable log, as far as this reader knows, that PostgreSQL has not replayed.",
         max(0, instance.vdl - reader.replayed),

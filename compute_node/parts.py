@@ -11,9 +11,10 @@ from compute_node.feed.log_source import LogSource
 from compute_node.feed.server import Feed
 from compute_node.kept.record import vouch
 from compute_node.lease import Lease
-from compute_node.life import Life
+from compute_node.life import Life, LifeState
 from compute_node.pages.service import PageService
 from compute_node.postgres.capacity import Capacity
+from compute_node.postgres.hot_pages import HotPages
 from compute_node.postgres.server import Postgres
 from compute_node.postgres.warmth import Warming
 from compute_node.storage.fleet import Fleet
@@ -35,6 +36,7 @@ class Parts:
     pages: PageService
     lease: Lease
     warming: Warming
+    hot_pages: HotPages
     capacity: Capacity
     restored_redo: Lsn
     """Where replay began."""
@@ -46,3 +48,4 @@ class Parts:
         vouch(self.config, self.fleet.volume, self.restored_redo)
         self.postgres.admit_clients()
         self.warming.begin()
+        self.hot_pages.serves(writes=self.life.state is LifeState.PROMOTING)

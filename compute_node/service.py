@@ -51,6 +51,12 @@ class ComputeService(compute_pb2_grpc.ComputeServicer):
         found = await self._agent.describe_settings(request.proposed, request.names)
         return compute_pb2.DescribeSettingsResponse(settings=found)
 
+    async def ListHotPages(
+        self, request: compute_pb2.ListHotPagesRequest, context: _Context
+    ) -> compute_pb2.ListHotPagesResponse:
+        """Tell a reader what is worth fetching."""
+        return compute_pb2.ListHotPagesResponse(lines=await self._agent.writer.hot_pages.own())
+
     async def Verify(
         self, request: compute_pb2.VerifyRequest, context: _Context
     ) -> AsyncIterator[compute_pb2.VerifyEvent]:

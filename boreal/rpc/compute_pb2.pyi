@@ -66,6 +66,41 @@ YIELDING: ComputeState.ValueType  # 8
 Global___ComputeState: _TypeAlias = ComputeState  # noqa: Y015
 
 @_typing.final
+class ListHotPagesRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    def __init__(
+        self,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ListHotPagesRequest: _TypeAlias = ListHotPagesRequest  # noqa: Y015
+
+@_typing.final
+class ListHotPagesResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    LINES_FIELD_NUMBER: _builtins.int
+    lines: _builtins.str
+    """each: DATABASE TABLESPACE RELFILENUMBER BLOCK ..."""
+    def __init__(
+        self,
+        *,
+        lines: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["lines", b"lines"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ListHotPagesResponse: _TypeAlias = ListHotPagesResponse  # noqa: Y015
+
+@_typing.final
 class GetComputeStatusRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 

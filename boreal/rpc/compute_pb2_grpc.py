@@ -59,6 +59,11 @@ class ComputeStub:
                 request_serializer=boreal_dot_rpc_dot_compute__pb2.DescribeSettingsRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_compute__pb2.DescribeSettingsResponse.FromString,
                 _registered_method=True)
+        self.ListHotPages = channel.unary_unary(
+                '/boreal.Compute/ListHotPages',
+                request_serializer=boreal_dot_rpc_dot_compute__pb2.ListHotPagesRequest.SerializeToString,
+                response_deserializer=boreal_dot_rpc_dot_compute__pb2.ListHotPagesResponse.FromString,
+                _registered_method=True)
 
 
 class ComputeServicer:
@@ -102,6 +107,13 @@ class ComputeServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ListHotPages(self, request, context):
+        """Which pages the writer has in shared buffers, for a reader's agent. NotWriter.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_ComputeServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -129,6 +141,11 @@ def add_ComputeServicer_to_server(servicer, server):
                     servicer.DescribeSettings,
                     request_deserializer=boreal_dot_rpc_dot_compute__pb2.DescribeSettingsRequest.FromString,
                     response_serializer=boreal_dot_rpc_dot_compute__pb2.DescribeSettingsResponse.SerializeToString,
+            ),
+            'ListHotPages': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListHotPages,
+                    request_deserializer=boreal_dot_rpc_dot_compute__pb2.ListHotPagesRequest.FromString,
+                    response_serializer=boreal_dot_rpc_dot_compute__pb2.ListHotPagesResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -266,6 +283,33 @@ class Compute:
             '/boreal.Compute/DescribeSettings',
             boreal_dot_rpc_dot_compute__pb2.DescribeSettingsRequest.SerializeToString,
             boreal_dot_rpc_dot_compute__pb2.DescribeSettingsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ListHotPages(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/boreal.Compute/ListHotPages',
+            boreal_dot_rpc_dot_compute__pb2.ListHotPagesRequest.SerializeToString,
+            boreal_dot_rpc_dot_compute__pb2.ListHotPagesResponse.FromString,
             options,
             channel_credentials,
             insecure,

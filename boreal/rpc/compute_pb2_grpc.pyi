@@ -51,6 +51,8 @@ class ComputeStub:
     """How settings of PostgreSQL stand here. Those proposed are looked at first, as PostgreSQL would at
     its start; BadUsage says what is wrong with one.
     """
+    ListHotPages: _grpc.UnaryUnaryMultiCallable[_compute_pb2.ListHotPagesRequest, _compute_pb2.ListHotPagesResponse]
+    """Which pages the writer has in shared buffers, for a reader's agent. NotWriter."""
 
 @_typing.type_check_only
 class ComputeAsyncStub(ComputeStub):
@@ -71,6 +73,8 @@ class ComputeAsyncStub(ComputeStub):
     """How settings of PostgreSQL stand here. Those proposed are looked at first, as PostgreSQL would at
     its start; BadUsage says what is wrong with one.
     """
+    ListHotPages: _aio.UnaryUnaryMultiCallable[_compute_pb2.ListHotPagesRequest, _compute_pb2.ListHotPagesResponse]  # type: ignore[assignment]
+    """Which pages the writer has in shared buffers, for a reader's agent. NotWriter."""
 
 class ComputeServicer(metaclass=_abc_1.ABCMeta):
     @_abc_1.abstractmethod
@@ -118,5 +122,13 @@ class ComputeServicer(metaclass=_abc_1.ABCMeta):
         """How settings of PostgreSQL stand here. Those proposed are looked at first, as PostgreSQL would at
         its start; BadUsage says what is wrong with one.
         """
+
+    @_abc_1.abstractmethod
+    def ListHotPages(
+        self,
+        request: _compute_pb2.ListHotPagesRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_compute_pb2.ListHotPagesResponse, _abc.Awaitable[_compute_pb2.ListHotPagesResponse]]:
+        """Which pages the writer has in shared buffers, for a reader's agent. NotWriter."""
 
 def add_ComputeServicer_to_server(servicer: ComputeServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

@@ -1,6 +1,6 @@
 """Our module in PostgreSQL: the rights that no GRANT can give, made safe to give.
 
-Preloaded by `shared_preload_libraries` into stock PostgreSQL 16, in five parts.
+Preloaded by `shared_preload_libraries` into stock PostgreSQL 16, in six parts.
 
 `commands.c`: what PostgreSQL keeps for superusers and members of `rds_superuser` may do here: event
 triggers, publications of all tables; and members of `rds_replication` may replicate. Nobody closes
@@ -13,6 +13,8 @@ one.
 whose answers let commits go.
 
 `logins.c`: members of `rds_iam` log in with a token, over TLS.
+
+`hot_pages.c`: which pages are in shared buffers, and the reading of such a list.
 
 `module.c`: the setting by which AWS's driver wrappers recognise Aurora.
 
@@ -30,7 +32,14 @@ from boreal.compiling import Library
 from boreal.errors import BadUsage, ProcessFailed
 
 _FOLDER = Path(__file__).parent
-_SOURCES = ("module.c", "commands.c", "event_triggers.c", "logins.c", "replication.c")
+_SOURCES = (
+    "module.c",
+    "commands.c",
+    "event_triggers.c",
+    "logins.c",
+    "replication.c",
+    "hot_pages.c",
+)
 
 SOCKET_VARIABLE = "BOREAL_LOGIN_SOCKET"
 """The environment variable by which it finds who checks tokens (`compute_node.postgres.logins`)."""

@@ -343,6 +343,8 @@ on_command(PlannedStmt *planned, const char *text, bool is_read_only,
 
 	if (kind == T_AlterOwnerStmt && change_owner((const AlterOwnerStmt *) statement))
 		return;
+	if (kind == T_VariableSetStmt && read_hot_pages((VariableSetStmt *) planned->utilityStmt))
+		return;
 	if (kind == T_AlterDatabaseStmt)
 		refuse_to_close((const AlterDatabaseStmt *) statement);
 	if (kind == T_CreateSubscriptionStmt)

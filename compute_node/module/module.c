@@ -26,4 +26,5 @@ _PG_init(void)
 	ask_for_tokens();			/* before that: who has yet to prove who he is learns nothing else */
 	guard_replication();
 	widen_commands();
+	tell_hot_pages();
 }

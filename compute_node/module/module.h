@@ -4,6 +4,8 @@
 
 #include "postgres.h"
 
+#include "nodes/parsenodes.h"
+
 #define IAM_USERS "rds_iam"
 
 /* The user whose command is being run, for event triggers; by commands.c. */
@@ -12,6 +14,10 @@ extern Oid	commander;
 extern void ask_for_tokens(void);
 extern void guard_event_triggers(void);
 extern void guard_replication(void);
+extern void tell_hot_pages(void);
 extern void widen_commands(void);
+
+/* Carry out the command, if it is the one for that. */
+extern bool read_hot_pages(VariableSetStmt *set);
 
 #endif

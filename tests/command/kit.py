@@ -81,6 +81,11 @@ class Agent(compute_pb2_grpc.ComputeServicer):
         for event in self.events:
             yield event
 
+    async def ListHotPages(  # noqa: N802
+        self, request: compute_pb2.ListHotPagesRequest, context: _Context
+    ) -> compute_pb2.ListHotPagesResponse:
+        raise NotImplementedError
+
     async def DescribeSettings(  # noqa: N802
         self, request: compute_pb2.DescribeSettingsRequest, context: _Context
     ) -> compute_pb2.DescribeSettingsResponse:

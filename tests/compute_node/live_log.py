@@ -115,6 +115,9 @@ class LiveWriter(compute_pb2_grpc.ComputeServicer):
         raise AssertionError("nobody asks")
         yield  # makes it a stream
 
+    async def ListHotPages(self, request: Any, context: Any) -> compute_pb2.ListHotPagesResponse:
+        raise AssertionError("nobody asks")
+
     async def DescribeSettings(
         self, request: Any, context: Any
     ) -> compute_pb2.DescribeSettingsResponse:

@@ -1,0 +1,94 @@
+"""Goal: an instance that has nothing gets the writer's hot pages unasked, and reads the others from
+storage directly, whatever becomes of the node it reads from."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from urllib.request import urlopen
+
+import psycopg
+import pytest
+
+from tests.cluster.local import LocalCluster, local_cluster, until
+from tests.cluster.roles import await_replay, settled
+from tests.support.patience import PATIENCE_S
+
+ROWS = 1500
+"""Each on a page of its own."""
+
+
+@pytest.fixture(scope="module")
+def cluster() -> Iterator[LocalCluster]:
+    """Not the one that is lent: what other modules left in its buffers would count."""
+    with local_cluster("--postgres=bundled") as cluster:
+        for table in ("hot", "cold"):
+            cluster.query(
+                f"create table {table} with (fillfactor = 10, autovacuum_enabled = off) as"
+                f" select n, repeat('x', 600) from generate_series(0, {ROWS - 1}) n"
+            )
+        cluster.query("vacuum full cold")  # which leaves none of it in shared buffers
+        cluster.query("select count(*) from hot")
+        cluster.take_bundle()
+        cluster.boreal("add-reader")
+        settled(cluster)
+        yield cluster
+
+
+def local_share(cluster: LocalCluster, name: str, table: str) -> float:
+    ((path,),) = cluster.query(f"select pg_relation_filepath('{table}')")
+    found = (cluster.pgdata(name) / str(path)).stat()
+    return found.st_blocks * 512 / found.st_size
+
+
+def metric(cluster: LocalCluster, instance: str, name: str) -> float:
+    port = cluster.config.metrics_ports[instance]
+    with urlopen(f"http://127.0.0.1:{port}/metrics", timeout=PATIENCE_S) as answer:
+        return float(answer.read().decode().partition(f"\n{name} ")[2].split()[0])
+
+
+def test_a_new_reader_fetches_what_is_hot_and_nothing_else(cluster: LocalCluster) -> None:
+    (reader,) = cluster.reader_names()
+    until(lambda: local_share(cluster, reader, "hot") >= 1 or None, PATIENCE_S, "the hot pages")
+    assert local_share(cluster, reader, "cold") == 0
+
+
+def test_a_session_reads_on_when_its_node_freezes_or_dies(cluster: LocalCluster) -> None:
+    (reader,) = cluster.reader_names()
+    await_replay(cluster, reader)
+    blocks = iter([n * 617 % ROWS for n in range(ROWS)])
+    with cluster.connect(cluster.dsn_of(reader)) as session:
+
+        def read_some() -> None:
+            for _, block in zip(range(100), blocks, strict=False):
+                found = session.execute("select n from cold where ctid = %s", (f"({block},1)",))
+                assert found.fetchall() == [(block,)]
+
+        read_some()
+        cluster.boreal("pause", "sn-1")
+        try:
+            read_some()
+            cluster.boreal("kill", "sn-2")
+            read_some()
+        finally:
+            cluster.boreal("resume", "sn-1")
+    assert metric(cluster, reader, "boreal_page_direct_requests_total") > 0
+    settled(cluster)
+
+
+def test_users_cannot_have_pages_read(cluster: LocalCluster) -> None:
+    with cluster.connect() as session, pytest.raises(psycopg.errors.CantChangeRuntimeParam):
+        session.execute("set boreal.hot_pages = '5 1663 16384 0'")
+
+
+def test_a_new_writer_fetches_what_was_hot_at_the_old_one(cluster: LocalCluster) -> None:
+    (reader,) = cluster.reader_names()
+    cluster.query("select count(*) from cold")
+    until(
+        lambda: metric(cluster, reader, "boreal_reader_hot_pages") >= 2 * ROWS or None,
+        PATIENCE_S,
+        "a list",
+    )
+    assert local_share(cluster, reader, "cold") < 0.5
+    cluster.boreal("failover")
+    until(lambda: local_share(cluster, reader, "cold") >= 1 or None, PATIENCE_S, "the hot pages")
+    settled(cluster)
