@@ -81,6 +81,7 @@ class Instance:
         self._config = config
         self._engine = engine
         self._fleet = fleet
+        self._lines = Lines(fleet)
         self._life = life
         self._choice = choice
         self._on_news = on_news
@@ -92,7 +93,7 @@ class Instance:
         self._parts: Parts | None = None
         self._writer_address: str | None = None
         self._settings = config.settings
-        self.hot_pages = HotPages(config, self._postgres, lambda: self._writer_address)
+        self.hot_pages = HotPages(config, self._postgres, life, lambda: self._writer_address)
         self.statistics = Statistics(self._postgres)
         """What PostgreSQL counts of itself, if metrics are served."""
         self.cache: BoundedCache | None = None
@@ -247,6 +248,7 @@ class Instance:
         spawn(self._postgres.watch_answers(), "answers")
         spawn(parts.capacity.keep(self._postgres), "capacity")
         spawn(self.hot_pages.run(), "hot pages")
+        spawn(self._lines.give_notice(parts.pages.direct), "notices")
         if self._config.metrics_port is not None:
             spawn(self.statistics.run(), "statistics")
         if self._config.cache_bytes:
@@ -269,7 +271,7 @@ class Instance:
             socket=config.page_socket,
             account=self._engine.account,
             on_fenced=self._on_fenced,
-            lines=Lines(self._fleet),
+            lines=self._lines,
         )
         stack.push_async_callback(pages.close)
         shelves = Shelves(config.page_socket, self._engine.account, pages.losses)

@@ -11,7 +11,7 @@ from compute_node.feed.log_source import LogSource
 from compute_node.feed.server import Feed
 from compute_node.kept.record import vouch
 from compute_node.lease import Lease
-from compute_node.life import Life, LifeState
+from compute_node.life import Life
 from compute_node.pages.service import PageService
 from compute_node.postgres.capacity import Capacity
 from compute_node.postgres.hot_pages import HotPages
@@ -48,4 +48,4 @@ class Parts:
         vouch(self.config, self.fleet.volume, self.restored_redo)
         self.postgres.admit_clients()
         self.warming.begin()
-        self.hot_pages.serves(writes=self.life.state is LifeState.PROMOTING)
+        self.hot_pages.serves()

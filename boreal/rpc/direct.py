@@ -10,6 +10,9 @@ process (`compute_node/shim/direct.c`). Messages are C structs of the machine's 
 
 One request is under way at a time. A node declines what it cannot serve at once, and hangs up if it
 never will. The process then asks its agent, which waits, tries other nodes and tells what is wrong.
+
+A request of all zeros is the agent's notice that another node of the machine is being read from.
+Work that has time holds back for NOTICE_S then. The node hangs up.
 """
 
 from __future__ import annotations
@@ -21,6 +24,8 @@ DOOR: Final = "/direct-1"
 """Beside the lane of GetPages (`boreal.rpc.lanes`). Other messages get another number."""
 OPENING: Final = struct.Struct("=Q256s")
 REQUEST: Final = struct.Struct("=IIIIIIQ")
+NOTICE: Final = bytes(REQUEST.size)
+NOTICE_S: Final = 1.0
 MAX_PAGES: Final = 64
 SERVED: Final = b"\1"
 DECLINED: Final = b"\0"

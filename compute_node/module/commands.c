@@ -345,6 +345,8 @@ on_command(PlannedStmt *planned, const char *text, bool is_read_only,
 		return;
 	if (kind == T_VariableSetStmt && read_hot_pages((VariableSetStmt *) planned->utilityStmt))
 		return;
+	if (kind == T_DropdbStmt)
+		leave_database(((const DropdbStmt *) statement)->dbname);
 	if (kind == T_AlterDatabaseStmt)
 		refuse_to_close((const AlterDatabaseStmt *) statement);
 	if (kind == T_CreateSubscriptionStmt)

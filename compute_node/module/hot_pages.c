@@ -8,17 +8,27 @@
  */
 #include "module.h"
 
+#include <signal.h>
+
 #include "access/relation.h"
 #include "access/transam.h"
+#include "access/xlog.h"
+#include "catalog/pg_authid.h"
+#include "catalog/pg_database.h"
+#include "commands/dbcommands.h"
 #include "miscadmin.h"
 #include "storage/buf_internals.h"
 #include "storage/lmgr.h"
+#include "storage/procarray.h"
+#include "utils/acl.h"
+#include "utils/backend_status.h"
 #include "utils/guc.h"
 #include "utils/rel.h"
 #include "utils/relfilenumbermap.h"
 #include "utils/snapmgr.h"
 
 #define SETTING "boreal.hot_pages"
+#define APPLICATION "boreal_hot_pages"
 
 enum {
 	MOST_PAGES = 131072,		/* 1 GiB; the list fits into one message even at a line for each */
@@ -128,6 +138,31 @@ read_hot_pages(VariableSetStmt *set)
 		return false;
 	read_line(ExtractSetVariableArgs(set));
 	return true;
+}
+
+/* DROP DATABASE ... WITH (FORCE) would refuse to end a superuser's session. */
+void
+leave_database(const char *name)
+{
+	const Oid	database = get_database_oid(name, true);
+
+	if (!OidIsValid(database) || RecoveryInProgress()
+		|| !object_ownercheck(DatabaseRelationId, database, GetUserId()))
+		return;
+	LockSharedObject(DatabaseRelationId, database, 0, AccessExclusiveLock);	/* no new sessions */
+	pgstat_clear_backend_activity_snapshot();
+	for (int number = pgstat_fetch_stat_numbackends(); number > 0; number--) {
+		const PgBackendStatus *session = &pgstat_get_local_beentry_by_index(number)->backendStatus;
+
+		if (session->st_databaseid != database || session->st_userid != BOOTSTRAP_SUPERUSERID
+			|| strcmp(session->st_appname, APPLICATION) != 0)
+			continue;
+		kill(session->st_procpid, SIGTERM);
+		while (IsBackendPid(session->st_procpid)) {
+			CHECK_FOR_INTERRUPTS();
+			pg_usleep(1000);
+		}
+	}
 }
 
 void

@@ -20,4 +20,7 @@ extern void widen_commands(void);
 /* Carry out the command, if it is the one for that. */
 extern bool read_hot_pages(VariableSetStmt *set);
 
+/* End the sessions that do so in a database which is about to be dropped. */
+extern void leave_database(const char *name);
+
 #endif

@@ -14,6 +14,7 @@ does not deliver at once is asked of the agent, too.
 
 from __future__ import annotations
 
+import asyncio
 import ctypes
 import mmap
 import os
@@ -21,17 +22,20 @@ import socket
 import time
 from collections.abc import Iterable
 from pathlib import Path
-from typing import Final
+from typing import Final, NoReturn
 
 from boreal import logs
 from boreal.engine import Account
 from boreal.rpc import lanes
-from boreal.rpc.direct import DOOR, OPENING
+from boreal.rpc.direct import DOOR, NOTICE, NOTICE_S, OPENING
 from boreal.types import Lsn, NodeName, RelationFork
 from compute_node.storage.fleet import Fleet
 from compute_node.storage.read_path import AVOID_S
 
+PATIENCE_MS: Final = 50
+"""So long a process waits for its line."""
 _CUT_SLOTS: Final = 16384
+_MANY_PAGES: Final = 16
 _PROCESSORS_A_NODE: Final = 3
 """A page process serves about as many misses as two backends make."""
 
@@ -54,6 +58,7 @@ class _Layout(ctypes.Structure):
 
     _fields_ = (
         ("read_point", ctypes.c_uint64),
+        ("patience_ms", ctypes.c_int64),
         ("tally", Tally),
         ("cut", ctypes.c_bool * _CUT_SLOTS),
     )
@@ -71,6 +76,7 @@ class Board:
             file.write(bytes(ctypes.sizeof(_Layout)))  # no holes, which a full disk could not fill
             file.flush()
             self._shown = _Layout.from_buffer(mmap.mmap(file.fileno(), 0))
+        self._shown.patience_ms = PATIENCE_MS
         self._cut: set[int] = set()
         self.tally: Tally = self._shown.tally
 
@@ -103,7 +109,7 @@ class Lines:
         self._avoided_until: dict[NodeName, float] = {}
 
     def make(self, given_up: NodeName | None) -> tuple[NodeName, socket.socket] | None:
-        """A line for a process, which may have given up one; None if no node is near."""
+        """A line, not to the node that was too slow for the last one; None if no node is near."""
         now, fleet = time.monotonic(), self._fleet
         if given_up is not None:
             self._avoided_until[given_up] = now + AVOID_S
@@ -113,14 +119,30 @@ class Lines:
         self._made += 1
         turn = self._made % self._spread
         for name in names[turn:] + names[:turn]:
-            host, _, port = fleet.with_pages[name].addresses.page_frames.rpartition(":")
-            line = lanes.reach(host, int(port), DOOR) if port.isdecimal() else None
-            if line is not None:
-                try:
-                    line.send(OPENING.pack(fleet.epoch, fleet.volume.encode()))
-                except OSError as error:
-                    _log.info("no direct line", node=name, why=str(error))
-                    line.close()
-                else:
-                    return name, line
+            if (line := self._open(name)) is not None:
+                return name, line
         return None
+
+    async def give_notice(self, tally: Tally) -> NoReturn:
+        """Tell all near nodes while many pages are read: they share the processors, too."""
+        while True:
+            before = tally.pages
+            await asyncio.sleep(NOTICE_S / 4)
+            if tally.pages - before >= _MANY_PAGES:
+                for name in self._fleet.with_pages:
+                    if (line := self._open(name, NOTICE)) is not None:
+                        line.close()
+                await asyncio.sleep(NOTICE_S / 2)
+
+    def _open(self, name: NodeName, request: bytes = b"") -> socket.socket | None:
+        fleet, line = self._fleet, None
+        host, _, port = fleet.with_pages[name].addresses.page_frames.rpartition(":")
+        try:
+            if port.isdecimal() and (line := lanes.reach(host, int(port), DOOR)):
+                line.send(OPENING.pack(fleet.epoch, fleet.volume.encode()) + request)
+        except OSError as error:
+            _log.info("no direct line", node=name, why=str(error))
+            if line is not None:
+                line.close()
+            return None
+        return line

@@ -335,14 +335,14 @@ class _Connection(asyncio.Protocol):
         if self._task is not None:
             raise MalformedRequest("a second request came while one was under way")
         if request.operation is Operation.LINE_WANTED:
-            self._lend_line()
+            self._lend_line(elsewhere=request.window > 0)
         else:
             self._task = asyncio.get_running_loop().create_task(self._respond(request))
 
-    def _lend_line(self) -> None:
+    def _lend_line(self, *, elsewhere: bool) -> None:
         """Past the transport, which cannot send descriptors. It has nothing else to send now."""
         lines, own = self._service.lines, self._transport.get_extra_info("socket").fileno()
-        given_up, self._line_to = self._line_to, None
+        given_up, self._line_to = self._line_to if elsewhere else None, None
         try:
             if lines is not None and (made := lines.make(given_up)):
                 self._line_to, line = made

@@ -16,7 +16,7 @@ import re
 from collections.abc import Iterable
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass
-from typing import Protocol, Self
+from typing import Protocol, Self, cast
 
 from boreal import logs
 from boreal.errors import BadUsage
@@ -190,11 +190,16 @@ async def bring_up(server: Server, *, module: bool) -> None:
     await _run(session, role_sql())
     rows = await (
         await session.execute(
-            "select datname from pg_database where datallowconn and datconnlimit <> -2"
+            "select namesend(datname) from pg_database where datallowconn and datconnlimit <> -2"
         )
     ).fetchall()
-    for (name,) in rows:
-        async with server.connect(str(name)) as connection:
+    for (raw,) in rows:
+        try:
+            name = cast("bytes", raw).decode()
+        except UnicodeDecodeError:
+            _log.warning("a database whose name is no UTF-8 is left as it is", database=repr(raw))
+            continue
+        async with server.connect(name) as connection:
             await _run(connection, database_sql())
     # The template of databases that are to have nothing in them is closed to everybody.
     await session.execute("alter database template0 allow_connections true")

@@ -10,8 +10,8 @@ from __future__ import annotations
 import asyncio
 import time
 from collections import defaultdict, deque
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager, suppress
 from typing import Final
 
 import psycopg
@@ -21,17 +21,23 @@ from boreal import logs
 from boreal.errors import BorealError, NotNow
 from boreal.rpc import compute_pb2, compute_pb2_grpc
 from boreal.rpc.edge import calling, open_channel
-from compute_node.config import ComputeConfig
+from compute_node.config import DATABASE, ComputeConfig
+from compute_node.life import Life, LifeState
+from compute_node.postgres.own_session import Connection
 from compute_node.postgres.server import Postgres
 
 _REFRESH_S: Final = 15.0
 _CALL_S: Final = 5.0
 _TURN_S: Final = 0.5
 """So long a session reads, and then there is none for as long. Clients come first, and nobody can
-drop or copy a database while somebody is in it."""
-_DATABASES = """
-    select oid::text, datname from pg_database
-    where datallowconn and not datistemplate
+rename or copy a database while somebody is in it."""
+_SERVING: Final = (LifeState.READER, LifeState.WRITER)
+_APPLICATION: Final = "boreal_hot_pages"
+"""By this the module finds the session, to end it when its database is dropped."""
+_READ: Final = sql.SQL("set boreal.hot_pages = {}")
+_NAME: Final = """
+    select datname from pg_database
+    where oid::text = %s and datallowconn and not datistemplate
         and coalesce(current_setting('pg_prewarm.autoprewarm', true)::bool, true)"""
 
 _log = logs.Log()
@@ -41,11 +47,16 @@ class HotPages:
     """Of one life of an instance. Without Boreal's module it does nothing."""
 
     def __init__(
-        self, config: ComputeConfig, postgres: Postgres, writer: Callable[[], str | None]
+        self,
+        config: ComputeConfig,
+        postgres: Postgres,
+        life: Life,
+        writer: Callable[[], str | None],
     ) -> None:
         """`writer` tells where the writer's agent listens."""
         self._possible = config.module is not None
         self._postgres = postgres
+        self._life = life
         self._writer = writer
         self._lines = ""
         self._writes = False
@@ -61,15 +72,15 @@ class HotPages:
         if not self._possible:
             return ""
         try:
-            async with self._postgres.connect() as connection:
+            async with self._session() as connection:
                 ((lines,),) = await (await connection.execute("show boreal.hot_pages")).fetchall()
         except psycopg.Error as error:
             raise NotNow(f"PostgreSQL does not tell its hot pages: {error}") from error
         return str(lines)
 
-    def serves(self, *, writes: bool) -> None:
-        """The instance begins to take clients in that role."""
-        self._writes = writes
+    def serves(self) -> None:
+        """The instance begins to take clients as a reader, or at the end of its promotion."""
+        self._writes = self._life.state is LifeState.PROMOTING
         self._due.set()
 
     async def run(self) -> None:
@@ -109,28 +120,31 @@ class HotPages:
         by_database: defaultdict[str, deque[str]] = defaultdict(deque)
         for line in self._lines.splitlines():
             by_database[line.partition(" ")[0]].append(line)
-        if not by_database:
-            return
-        began = time.monotonic()
-        try:
-            async with self._postgres.connect() as connection:
-                databases = await (await connection.execute(_DATABASES.encode())).fetchall()
-        except psycopg.Error as error:
-            _log.info("hot pages are not fetched", why=str(error))
-            return
-        for number, name in databases:
+        for number, lines in by_database.items():
             try:
-                await self._fetch_in(str(name), by_database[str(number)])
-            except psycopg.Error as error:
-                _log.info("hot pages are not fetched", database=name, why=str(error))
-        _log.info("done with the writer's hot pages", took_s=round(time.monotonic() - began, 1))
+                await self._fetch_in(number, lines)
+            except (psycopg.Error, UnicodeError) as error:  # names are in any encoding
+                _log.info("hot pages are not fetched", database=number, why=str(error))
 
     async def _fetch_in(self, database: str, lines: deque[str]) -> None:
-        while lines:
-            await asyncio.sleep(_TURN_S)
-            async with self._postgres.connect(database) as connection:
-                await connection.execute("set pg_stat_statements.track = none")
+        role = self._life.state
+        await asyncio.sleep(_TURN_S)
+        async with self._session() as session:
+            found = await (await session.execute(_NAME, (database,))).fetchone()
+
+        def goes_on() -> bool:
+            return bool(lines) and self._life.state is role and role in _SERVING
+
+        while found and goes_on():
+            async with self._session(str(found[0])) as session:
                 until = time.monotonic() + _TURN_S
-                while lines and time.monotonic() < until:
-                    read = sql.SQL("set boreal.hot_pages = {}").format(lines.popleft())
-                    await connection.execute(read)
+                while goes_on() and time.monotonic() < until:
+                    with suppress(psycopg.errors.SerializationFailure):  # replay wants the relation
+                        await session.execute(_READ.format(lines.popleft()))
+            await asyncio.sleep(_TURN_S)
+
+    @asynccontextmanager
+    async def _session(self, database: str = DATABASE) -> AsyncIterator[Connection]:
+        async with self._postgres.connect(database, application=_APPLICATION) as session:
+            await session.execute("set pg_stat_statements.track = none")
+            yield session

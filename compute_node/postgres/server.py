@@ -27,6 +27,8 @@ from compute_node.postgres import own_session
 from compute_node.postgres.configuration import write_access, write_as_writer, write_settings
 from compute_node.postgres.orphans import end_leftover
 
+_APPLICATION = "boreal_agent"
+
 _log = logs.Log()
 
 _READY_POLL_S = 0.01
@@ -131,9 +133,11 @@ class Postgres:
             await self.exited()
 
     @contextlib.asynccontextmanager
-    async def connect(self, database: str = DATABASE) -> AsyncIterator[Connection]:
+    async def connect(
+        self, database: str = DATABASE, *, application: str = _APPLICATION
+    ) -> AsyncIterator[Connection]:
         """A superuser connection in autocommit mode, over the unix socket."""
-        connection = await self._connect(database)
+        connection = await self._connect(database, application)
         try:
             yield connection
         finally:
@@ -150,11 +154,11 @@ class Postgres:
                 self._kept = await self._connect(DATABASE)
             return self._kept
 
-    async def _connect(self, database: str) -> Connection:
+    async def _connect(self, database: str, application: str = _APPLICATION) -> Connection:
         connection = await own_session.open_session(
             host=self._config.run_dir,
             port=self._config.postgres_port,
-            application="boreal_agent",
+            application=application,
             database=database,
         )
         self._connections.add(connection)

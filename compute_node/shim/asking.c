@@ -248,9 +248,10 @@ hint(const struct relation_file *file, uint64_t block)
 
 /* A direct line; -1 if the agent has none. */
 int
-ask_for_line(void)
+ask_for_line(bool elsewhere)
 {
-	static const struct request request = {.magic = PROTOCOL_MAGIC, .operation = LINE_WANTED};
+	const struct request request = {
+		.magic = PROTOCOL_MAGIC, .operation = LINE_WANTED, .count = elsewhere};
 	_Alignas(struct cmsghdr) char room[CMSG_SPACE(sizeof(int))];
 	struct answer answer;
 	struct iovec into = {&answer, sizeof answer};

@@ -68,7 +68,7 @@ bool prepare(struct request *request, const struct relation_file *file, enum ope
 struct answer ask(const struct relation_file *file, enum operation operation, uint64_t block,
 				  uint32_t count, char *pages);
 void hint(const struct relation_file *file, uint64_t block);
-int ask_for_line(void);
+int ask_for_line(bool elsewhere);
 
 /* direct.c */
 void map_board(const char *socket_path);

@@ -17,12 +17,12 @@ enum {
 	FIRST_USER_RELATION = 16384,	/* the agent fetches catalogs ahead, once it sees one missed */
 	FIRST_DETOURS = 2,			/* a line costs about as much as one miss through the agent */
 	MOST_DETOURS = 1024,
-	PATIENCE_MS = 50,
 	SERVED = 1
 };
 
 static struct board {
 	uint64_t read_point;		/* 0: this is no writer */
+	int64_t patience_ms;
 	uint64_t pages, zeros, sum_us, took[65];
 	bool cut[CUT_SLOTS];		/* by the relation's number */
 } *board;
@@ -36,6 +36,7 @@ struct wanted {
 static int line = -1;			/* nobody inherits one: the postmaster reads no pages */
 static struct wanted asked;		/* under way, unless its count is 0 */
 static uint64_t asked_losses;
+static bool was_late;			/* the last answer: the next line had better lead elsewhere */
 static uint32_t detours = FIRST_DETOURS;	/* misses that are to go to the agent first */
 static uint32_t penalty = FIRST_DETOURS;
 
@@ -92,7 +93,7 @@ send_wanted(const struct relation_file *file, const struct page_name *first, uin
 static bool
 receive_pages(char *pages)
 {
-	const int64_t deadline = now_ms() + PATIENCE_MS;
+	const int64_t deadline = now_ms() + board->patience_ms;
 	struct pollfd end = {.fd = line, .events = POLLIN};
 	char verdict = SERVED;
 	struct iovec left[] = {{&verdict, 1}, {pages, (size_t) asked.count * BLOCK_BYTES}};
@@ -106,6 +107,7 @@ receive_pages(char *pages)
 
 		if (ready < 0 && errno == EINTR)
 			continue;
+		was_late = ready == 0;
 		if (ready <= 0 || (got = recvmsg(line, &message, MSG_DONTWAIT)) <= 0)
 			return hang_up();
 		got -= (ssize_t) left[0].iov_len;
@@ -119,7 +121,7 @@ static bool
 fetch(const struct relation_file *file, struct page_name first, uint32_t count, char *pages)
 {
 	if (line < 0)
-		line = ask_for_line();
+		line = ask_for_line(was_late);
 	if (asked.count && (asked.count < count || memcmp(&asked.first, &first, sizeof first)
 						|| asked_losses != count_losses()))
 		receive_pages(pages);	/* asked for ahead, in vain */

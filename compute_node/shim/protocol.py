@@ -23,7 +23,7 @@ is to be decoded and is not in pg_wal; `relation` is its timeline, `block` its n
 with DONE or FAILED.
 
 LINE_WANTED is answered with DONE and the descriptor of a direct line (`compute_node.pages.direct`),
-or with FAILED.
+or with FAILED. Its `count` is 1 if the last line was too slow.
 
 PREFETCH says that the block will be asked for soon. It is not answered, and may come at any time.
 

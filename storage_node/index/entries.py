@@ -25,7 +25,7 @@ _FORK_KEY = struct.Struct(">IIIB")
 _PAGE_KEY = struct.Struct(">IIIBI")
 _DATABASE_KEY = struct.Struct(">II")
 _RAW_FORK = struct.Struct("<III")
-_KIND_BITS = 7
+KIND_BITS: Final = 7
 
 
 class Kind(IntEnum):
@@ -48,12 +48,12 @@ _KINDS = tuple(Kind)
 
 def start_of(entry: int) -> Lsn:
     """Where the entry's record begins."""
-    return Lsn(entry & ~_KIND_BITS)
+    return Lsn(entry & ~KIND_BITS)
 
 
 def kind_of(entry: int) -> Kind:
     """What the record does to the page."""
-    return _KINDS[entry & _KIND_BITS]
+    return _KINDS[entry & KIND_BITS]
 
 
 def raw_key(page: PageKey) -> bytes:

@@ -252,7 +252,7 @@ class Compaction:
             return
         urgent, self._urgent = self._urgent, []
         rows: list[tuple[bytes, bytes]] = []
-        turns = Turns(lambda: self._materializer.reads)
+        turns = Turns(self._materializer.demand)
         for key in keys:
             if quiet and not self._settling.quiet:
                 self._urgent += urgent  # the others have come up too seldom

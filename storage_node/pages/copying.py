@@ -57,7 +57,7 @@ async def take_over(branch: PageVolume, base: PageVolume, held_bytes: int) -> bo
                 f"{size_bytes:,} bytes of pages are to be copied, and {free_bytes:,} are free"
             )
         reads = branch.reads
-        turns = Turns(lambda: reads.reads)
+        turns = Turns(reads.demand)
         branch.store.begin()
         async for message in exported(base, lsn):
             _store(branch, message)

@@ -11,13 +11,13 @@ from typing import Final, cast
 from boreal import logs
 from boreal.errors import BorealError, MalformedRequest, StaleEpoch
 from boreal.rpc import lanes
-from boreal.rpc.direct import DECLINED, DOOR, MAX_PAGES, OPENING, REQUEST, SERVED
+from boreal.rpc.direct import DECLINED, DOOR, MAX_PAGES, NOTICE, NOTICE_S, OPENING, REQUEST, SERVED
 from boreal.types import PAGE_BYTES, Epoch, Fork, Lsn, RelationFork
 from storage_node.pages.reads import MAX_BLOCKS, PAGES_A_TURN
 from storage_node.pages.volume import PageVolumes
 
 MAX_LINES: Final = 128
-"""One more takes the place of the oldest: sessions keep their lines when they miss nothing more."""
+"""One more displaces the one longest unused: sessions keep theirs when they miss nothing more."""
 _ZEROS: Final = bytes(PAGE_BYTES)
 
 _log = logs.Log()
@@ -70,6 +70,12 @@ class _Line(asyncio.Protocol):
             self._opened = volume.rstrip(b"\0").decode(errors="replace"), epoch
             if not (data := data[OPENING.size :]):
                 return
+        if data == NOTICE:
+            for each in self._volumes:
+                each.hold_back(NOTICE_S)
+            self.hang_up()
+            return
+        self._lines[self] = self._lines.pop(self, None)  # the last to be displaced
         try:
             pages = self._pages(data)
         except (MalformedRequest, StaleEpoch) as error:

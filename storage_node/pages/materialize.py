@@ -26,7 +26,7 @@ from boreal.wal import (
     WalRecord,
     effects,
 )
-from storage_node.index.entries import Kind, kind_of, page_key, start_of
+from storage_node.index.entries import KIND_BITS, Kind, kind_of, page_key, start_of
 from storage_node.index.facts import Ground
 from storage_node.index.index_view import IndexView
 from storage_node.index.map_clears import MapClears
@@ -40,6 +40,8 @@ _FIRST_RUN = 1024
 _SHORTEST_RUN = 8
 """Records offered to `RedoRun` at once, at first and after one that it refused: a page may have
 tens of thousands, each of a kind that it leaves alone."""
+_NEW_BEGINNINGS = frozenset((int(Kind.BASE), int(Kind.UNKNOWN)))
+"""Before an entry of these kinds nothing counts."""
 _CACHED_RECORDS = 256
 _CACHED_RECORD_BYTES = 4 * 1024 * 1024
 
@@ -124,6 +126,8 @@ class Materializer:
         self._record_bytes = 0
         self.reads = 0
         """Calls of `pages`, by which readers come; the node's own work uses `page`. Grows."""
+        self.read_nearby_until = 0.0
+        """So long (monotonic) pages count as being read from another node of this machine."""
         self.longest_chain = 0
         """The most records that lay between a page asked for and its base. Set it back at will."""
         self.stored = 0
@@ -134,6 +138,11 @@ class Materializer:
         """Records applied to make a page that was asked for."""
         self.redone = Durations(first=5)
         """What making such a page took."""
+
+    def demand(self) -> int:
+        """A number that keeps changing while pages are read, here or nearby (`Turns`)."""
+        self.reads += monotonic() < self.read_nearby_until
+        return self.reads
 
     def pages(
         self, view: IndexView, fork: RelationFork, blocks: range, lsn: Lsn
@@ -247,13 +256,12 @@ class Materializer:
                 self._cache.move_to_end((key, entry))
                 self.cached += 1
                 return known[0], known[1], number + 1
-            kind = kind_of(entry)
-            if kind not in {Kind.BASE, Kind.UNKNOWN}:
+            if entry & KIND_BITS not in _NEW_BEGINNINGS:
                 continue
             start = start_of(entry)
             if number == len(entries) - 1 and self._ends_past(view, start, lsn):
                 entries.pop()
-            elif kind is Kind.UNKNOWN:
+            elif kind_of(entry) is Kind.UNKNOWN:
                 raise _unknown(page, start)
             else:
                 return bytes(PAGE_BYTES), start, number

@@ -18,6 +18,8 @@ from collections.abc import Callable
 from typing import Final
 
 TURN_S: Final = 0.002
+_TURN_BESIDE_READS_S: Final = 0.0005
+"""A read that comes during a turn waits for its end."""
 _PATIENCE: Final = 4.0
 """Rest for each second waited for a processor, or for the disk."""
 _LONGEST_REST_S: Final = 0.1
@@ -38,6 +40,7 @@ class Turns:
         self._reads_before = reads()
         self._wall = wall
         self._worked = worked
+        self._turn_s = TURN_S
         self.begin()
 
     def begin(self) -> None:
@@ -48,7 +51,7 @@ class Turns:
     @property
     def over(self) -> bool:
         """Whether it is time to give way."""
-        return self._wall() - self._began >= TURN_S
+        return self._wall() - self._began >= self._turn_s
 
     @property
     def rest_s(self) -> float:
@@ -68,4 +71,6 @@ class Turns:
         self._worked_before = self._worked()
         self._reads_before = self._reads()
         await asyncio.sleep(rest_s)
+        beside_reads = patient and self._reads() != self._reads_before
+        self._turn_s = _TURN_BESIDE_READS_S if beside_reads else TURN_S
         self._began = self._wall()

@@ -84,7 +84,7 @@ class Settling:
         self._materializer = materializer
         self._chain_records = chain_records
         self._quiet_s = quiet_s
-        self._turns = Turns(lambda: materializer.reads)
+        self._turns = Turns(materializer.demand)
         self._indexed = Lsn(0)
         self._since = 0.0
         """When the index was first seen to reach no further than `_indexed`."""

@@ -9,6 +9,7 @@ from urllib.request import urlopen
 import psycopg
 import pytest
 
+from compute_node.config import ADMIN
 from tests.cluster.local import LocalCluster, local_cluster, until
 from tests.cluster.roles import await_replay, settled
 from tests.support.patience import PATIENCE_S
@@ -28,6 +29,10 @@ def cluster() -> Iterator[LocalCluster]:
             )
         cluster.query("vacuum full cold")  # which leaves none of it in shared buffers
         cluster.query("select count(*) from hot")
+        cluster.query("create database latin template template0 encoding 'LATIN1' locale 'C'")
+        with cluster.connect(dbname="latin") as session:
+            session.execute("create table t as select 1")
+            session.execute('create database "café" template latin')  # its name is no UTF-8
         cluster.take_bundle()
         cluster.boreal("add-reader")
         settled(cluster)
@@ -50,6 +55,10 @@ def test_a_new_reader_fetches_what_is_hot_and_nothing_else(cluster: LocalCluster
     (reader,) = cluster.reader_names()
     until(lambda: local_share(cluster, reader, "hot") >= 1 or None, PATIENCE_S, "the hot pages")
     assert local_share(cluster, reader, "cold") == 0
+    log = cluster.directory / "logs" / f"{reader}.log"
+    life = cluster.instance_status(reader).incarnation
+    until(lambda: "hot pages are not fetched" in log.read_text() or None, PATIENCE_S, "café's turn")
+    assert cluster.instance_status(reader).incarnation == life
 
 
 def test_a_session_reads_on_when_its_node_freezes_or_dies(cluster: LocalCluster) -> None:
@@ -78,6 +87,17 @@ def test_a_session_reads_on_when_its_node_freezes_or_dies(cluster: LocalCluster)
 def test_users_cannot_have_pages_read(cluster: LocalCluster) -> None:
     with cluster.connect() as session, pytest.raises(psycopg.errors.CantChangeRuntimeParam):
         session.execute("set boreal.hot_pages = '5 1663 16384 0'")
+
+
+def test_the_fetching_keeps_nobody_from_dropping_a_database(cluster: LocalCluster) -> None:
+    told = (cluster.pgdata() / "postmaster.pid").read_text().splitlines()
+    with psycopg.connect(
+        host=told[4], port=told[3], user=ADMIN, dbname="latin", application_name="boreal_hot_pages"
+    ) as fetching:
+        with cluster.connect() as session:
+            session.execute("drop database latin with (force)")
+        with pytest.raises(psycopg.OperationalError):
+            fetching.execute("select 1")
 
 
 def test_a_new_writer_fetches_what_was_hot_at_the_old_one(cluster: LocalCluster) -> None:

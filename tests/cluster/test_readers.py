@@ -404,7 +404,10 @@ def test_a_reader_is_added_and_removed(cluster: LocalCluster) -> None:
         "create table large with (autovacuum_enabled = off)"  # it would touch every page
         " as select n, repeat('y', 1000) b from generate_series(1, 15000) n"
     )
-    size = cluster.query("select pg_relation_size('large')")[0][0]
+    cluster.query("vacuum full large")  # so none of it is hot
+    ((size, path),) = cluster.query(
+        "select pg_relation_size('large'), pg_relation_filepath('large')"
+    )
     cluster.take_bundle()  # what is younger than the last one, a new reader replays, pages and all
     before = set(cluster.instances)
     cluster.boreal("add-reader", "--tier=7")
@@ -413,7 +416,7 @@ def test_a_reader_is_added_and_removed(cluster: LocalCluster) -> None:
     assert cluster.query("select b from large where ctid = '(0,1)'", dsn) == [("y" * 1000,)]
     row = next(row for row in cluster.status()["compute"] if row["name"] == name)
     assert (row["role"], row["tier"]) == ("reader", 7)
-    assert stored_bytes(cluster.pgdata(name) / "base") < size // 2  # catalogs, for the most part
+    assert (cluster.pgdata(name) / path).stat().st_blocks * 512 < size // 10
     assert cluster.query("select count(*) from large", dsn) == [(15_000,)]
     cluster.boreal("remove-reader", name)
     assert set(cluster.instances) == before

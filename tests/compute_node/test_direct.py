@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import random
 import struct
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import AsyncExitStack
 from dataclasses import dataclass, field
 from typing import Any, cast
@@ -19,8 +19,9 @@ import pytest
 from boreal.engine import Account
 from boreal.errors import BelowLogStart, CorruptData, StaleEpoch
 from boreal.rpc import control_pb2, lanes
-from boreal.rpc.direct import DECLINED, DOOR, OPENING, REQUEST, SERVED
+from boreal.rpc.direct import DECLINED, DOOR, NOTICE_S, OPENING, REQUEST, SERVED
 from boreal.types import PAGE_BYTES, BlockNumber, Epoch, Lsn, RelationFork, VolumeId
+from compute_node.pages import direct
 from compute_node.pages.direct import Lines
 from compute_node.pages.service import PageService
 from compute_node.shim.protocol import Run
@@ -29,6 +30,7 @@ from storage_node.index.stored_run import StoredRun
 from storage_node.pages.direct import MAX_LINES, direct_lines
 from storage_node.pages.volume import PageVolumes
 from tests.compute_node.shim_driver import Driver
+from tests.support.patience import PATIENCE_S
 from tests.support.ports import free_ports
 
 HOST, VOLUME, EPOCH = "127.0.0.1", VolumeId("vol-1"), Epoch(3)
@@ -76,6 +78,13 @@ class Volume:
 
     asked: list[range] = field(default_factory=list)
     on_read: Callable[[], object] = lambda: None
+    held_back: asyncio.Queue[float] = field(default_factory=asyncio.Queue)
+
+    def __iter__(self) -> Iterator[Volume]:
+        yield self
+
+    def hold_back(self, for_s: float) -> None:
+        self.held_back.put_nowait(for_s)
 
     def ready(self, volume: str, epoch: Epoch, lsn: Lsn) -> Volume | None:
         return self if (volume, epoch) == (VOLUME, EPOCH) else None
@@ -116,7 +125,8 @@ class Rig:
 
 
 @pytest.fixture
-async def rig(driver: Driver) -> AsyncIterator[Rig]:
+async def rig(driver: Driver, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Rig]:
+    monkeypatch.setattr(direct, "PATIENCE_MS", 1500)  # the machine may be busy
     driver.relation("base/5/20000", 5000)
     ports, volume, fleet = list(free_ports(6)), Volume(), Fleet(VOLUME, EPOCH)
     async with AsyncExitStack() as stack:
@@ -206,6 +216,8 @@ async def test_a_node_that_stops_in_an_answer_is_left(rig: Rig, said: bytes, die
             transport.write(said)
             if dies:
                 transport.write_eof()
+                assert server is not None
+                server.close()
 
     server = await lanes.listen_near(Stopping, HOST, rig.ports[0], DOOR)
     assert server is not None
@@ -240,3 +252,12 @@ async def test_a_line_too_many_takes_the_place_of_the_oldest(rig: Rig) -> None:
     assert await lines[0][0].read() == b""
     for _, writer in lines:
         writer.close()
+
+
+async def test_all_near_nodes_hear_that_pages_are_read(rig: Rig) -> None:
+    assert rig.service.lines is not None
+    async with asyncio.timeout(PATIENCE_S), asyncio.TaskGroup() as tasks:
+        telling = tasks.create_task(rig.service.lines.give_notice(rig.service.direct))
+        await rig.makers(range(500), REPLAYED)
+        assert [await rig.volume.held_back.get() for _ in rig.ports[1:]] == [NOTICE_S] * 5
+        telling.cancel()

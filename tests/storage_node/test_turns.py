@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from itertools import count
 
 import pytest
 
@@ -65,3 +66,11 @@ async def test_a_turn_begins_after_the_rest() -> None:
     await mine.give_way()
     assert not mine.over
     assert mine.rest_s == 0
+
+
+@pytest.mark.parametrize("patient", [True, False])
+async def test_beside_reads_only_work_that_has_time_takes_short_turns(patient: bool) -> None:
+    mine, wall, _ = turns(count().__next__)
+    await mine.give_way(patient=patient)
+    wall.now += TURN_S / 2
+    assert mine.over == patient

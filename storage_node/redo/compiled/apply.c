@@ -142,22 +142,35 @@ clear_map(const struct run *run, uint8_t *page, const uint8_t *record, const str
 	return true;
 }
 
-/* The record that begins at `start`, whole and intact; else NULL. */
+/* What was last read of the log. */
+struct window {
+	uint64_t start;
+	size_t length;
+	uint8_t bytes[LONGEST_CROSSING];
+};
+
+/*
+ * The record that begins at `start`, whole and intact; else NULL. Others that are wanted begin up to
+ * `last`: one statement's records for a page lie side by side, and come by one read.
+ */
 static const uint8_t *
-read_record(const struct run *run, uint64_t start, uint8_t *data, uint8_t *room, size_t *occupied)
+read_record(const struct run *run, uint64_t start, uint64_t last, struct window *window,
+			uint8_t *room, size_t *occupied)
 {
 	enum { USUAL_RECORD = 512 };
-	off_t at = (off_t) (start - run->segment);
-	size_t length = PAGE_BYTES - start % PAGE_BYTES;
-	ssize_t got;
-	const uint8_t *record;
+	const size_t lengths[] = {
+		USUAL_RECORD + (last - start <= PAGE_BYTES ? last - start : 0), LONGEST_CROSSING};
+	const uint64_t at = start - window->start;
+	const uint8_t *record = at < window->length
+		? whole_record(window->bytes + at, window->length - at, start, 0, room, occupied) : NULL;
 
-	if (length > USUAL_RECORD)
-		length = USUAL_RECORD;
-	got = pread(run->log, data, length, at);
-	if (got == (ssize_t) length && aligned(u32(data)) > length)	/* it goes on */
-		got = pread(run->log, data, LONGEST_CROSSING, at);
-	record = got > 0 ? whole_record(data, (size_t) got, start, 0, room, occupied) : NULL;
+	for (size_t attempt = 0; attempt < 2 && !record; attempt++) {
+		ssize_t got = pread(run->log, window->bytes, lengths[attempt], (off_t) (start - run->segment));
+
+		window->start = start;
+		window->length = got > 0 ? (size_t) got : 0;
+		record = whole_record(window->bytes, window->length, start, 0, room, occupied);
+	}
 	return record && intact(record) ? record : NULL;
 }
 
@@ -168,9 +181,11 @@ read_record(const struct run *run, uint64_t start, uint8_t *data, uint8_t *room,
 EXPORT size_t
 boreal_redo_run(uint8_t *page, struct run *run, const uint64_t *entries, size_t count)
 {
-	uint8_t data[LONGEST_CROSSING], room[LONGEST_CROSSING], before[PAGE_BYTES];
-	size_t done;
+	uint8_t room[LONGEST_CROSSING], before[PAGE_BYTES];
+	struct window window;
+	size_t done, near = 0;
 
+	window.start = window.length = 0;
 	for (done = 0; done < count; done++) {
 		uint64_t start = entries[done] & ~(uint64_t) KIND_MASK, kind = entries[done] & KIND_MASK;
 		struct parts parts;
@@ -179,7 +194,9 @@ boreal_redo_run(uint8_t *page, struct run *run, const uint64_t *entries, size_t 
 
 		if (start < run->segment || start >= run->segment + SEGMENT_BYTES)
 			break;
-		record = read_record(run, start, data, room, &occupied);
+		while (near + 1 < count && entries[near + 1] <= start + PAGE_BYTES)
+			near++;
+		record = read_record(run, start, entries[near], &window, room, &occupied);
 		if (!record || start + occupied > run->until || !take_apart(record, &parts))
 			break;
 		memcpy(before, page, sizeof before);
