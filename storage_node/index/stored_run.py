@@ -26,7 +26,7 @@ class StoredRun:
     def take(self, rows: Sequence[tuple[bytes, bytes]], *, first: int, since: int) -> bool:
         """Take the pages of these versions, one a block, unless they are older than `since`.
 
-        The first page of the run is block `first`. False: there is no compiler.
+        The first page of the run is block `first`. False: there is no compiler, and none was taken.
         """
         library = native.library()
         if library is None:

@@ -11,7 +11,6 @@ import random
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 from typing import Any, Self
 
 import psycopg
@@ -425,8 +424,3 @@ def test_a_reader_is_added_and_removed(cluster: LocalCluster) -> None:
     told = [event["kind"] for event in cluster.events() if event["instance"] == name]
     assert [kind.lower() for kind in told][-1] == "instance_removed"
     settled(cluster)
-
-
-def stored_bytes(directory: Path) -> int:
-    """What the files below `directory` take on disk; holes take nothing."""
-    return sum(file.stat().st_blocks * 512 for file in directory.rglob("*") if file.is_file())
