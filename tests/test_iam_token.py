@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
 from typing import Any
-from urllib.parse import quote
+from urllib.parse import parse_qs, quote
 
 import pytest
 from botocore.auth import SigV4QueryAuth
@@ -48,6 +48,11 @@ def made(
 @pytest.fixture(scope="module")
 def token() -> str:
     return made()
+
+
+def made_at(token: str) -> datetime:
+    """Ages count from here: by the clock they would grow while a busy machine runs the tests."""
+    return datetime.fromisoformat(parse_qs(token)["X-Amz-Date"][0])
 
 
 def look(token: str, *, role: str = ROLE, addresses: tuple[str, ...] = (ADDRESS,)) -> None:
@@ -106,19 +111,19 @@ def test_clients_write_the_same_in_several_ways(token: str) -> None:
 @pytest.mark.parametrize(
     ("age", "why"),
     [
-        (timedelta(minutes=15, seconds=5), "expired"),
+        (timedelta(minutes=15, seconds=1), "expired"),
         (timedelta(days=400), "expired"),
-        (timedelta(minutes=-5, seconds=-5), "future"),
+        (timedelta(minutes=-5, seconds=-1), "future"),
     ],
 )
 def test_it_has_its_time(token: str, age: timedelta, why: str) -> None:
     with pytest.raises(InvalidToken, match=why):
-        check(token, ROLE, (ADDRESS,), KEYS.get, datetime.now(UTC) + age)
+        check(token, ROLE, (ADDRESS,), KEYS.get, made_at(token) + age)
 
 
-@pytest.mark.parametrize("age", [timedelta(minutes=14), timedelta(minutes=-4)])
+@pytest.mark.parametrize("age", [timedelta(minutes=15), timedelta(minutes=-5)])
 def test_clocks_may_differ_a_little(token: str, age: timedelta) -> None:
-    check(token, ROLE, (ADDRESS,), KEYS.get, datetime.now(UTC) + age)
+    check(token, ROLE, (ADDRESS,), KEYS.get, made_at(token) + age)
 
 
 def test_it_may_ask_for_less_time_but_not_for_more() -> None:

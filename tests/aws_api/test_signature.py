@@ -168,10 +168,12 @@ def test_two_signatures_are_one_too_many() -> None:
 
 
 def test_time_counts_from_the_signature() -> None:
-    at = now()
-    assert refusal(signed(), at + timedelta(minutes=5, seconds=5)) == "SignatureDoesNotMatch"
-    assert refusal(signed(), at - timedelta(minutes=5, seconds=5)) == "SignatureDoesNotMatch"
-    verify(signed(), SECRETS, at + timedelta(minutes=4, seconds=30))
+    request = signed()
+    at = datetime.fromisoformat(request.headers["x-amz-date"])
+    assert refusal(request, at + timedelta(minutes=5, seconds=1)) == "SignatureDoesNotMatch"
+    assert refusal(request, at - timedelta(minutes=5, seconds=1)) == "SignatureDoesNotMatch"
+    verify(request, SECRETS, at + timedelta(minutes=4, seconds=59))
     presigned = signed(presigned=True)  # for an hour
+    at = datetime.fromisoformat(dict(presigned.query)["X-Amz-Date"])
     verify(presigned, SECRETS, at + timedelta(minutes=59))
     assert refusal(presigned, at + timedelta(minutes=61)) == "RequestExpired"
