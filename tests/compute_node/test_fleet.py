@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
-import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import replace
@@ -57,7 +56,7 @@ LIMITS = replace(
     pages=Patience(attempt_s=0.3, total_s=2.0),
     windows=Patience(attempt_s=0.3, total_s=2.0),
     bulk=Patience(attempt_s=0.5, total_s=2.0),
-    changes=Deadlines(call_s=1.0),
+    changes=Deadlines(call_s=2 * PATIENCE_S),  # who waits for a hung node waits for good
 )
 
 
@@ -258,9 +257,7 @@ async def test_requests_out_of_range_are_refused() -> None:
 async def test_fence_and_adopt_take_four_and_wait_for_no_hung_node() -> None:
     async with six() as (fleet, nodes):
         nodes[0].hanging = nodes[5].hanging = True
-        started = time.monotonic()
-        fenced = await fleet.fence(Epoch(2))
-        assert time.monotonic() - started < 0.9
+        fenced = await asyncio.wait_for(fleet.fence(Epoch(2)), PATIENCE_S)
         assert set(fenced) == {"sn-2", "sn-3", "sn-4", "sn-5"}
         assert all(position.state.promised == 2 for position in fenced.values())
         assert fleet.epoch == 2
@@ -293,10 +290,8 @@ async def test_three_are_not_enough() -> None:
         for node in nodes[:3]:
             node.failure = Internal(f"trouble on {node.name}")
         nodes[3].hanging = True
-        started = time.monotonic()
         with pytest.raises(QuorumUnavailable) as raised:
-            await fleet.fence(Epoch(2))
-        assert time.monotonic() - started < 0.9  # not even a hung node is waited for in vain
+            await asyncio.wait_for(fleet.fence(Epoch(2)), PATIENCE_S)
         assert raised.value.details["needed"] == 4
         assert "trouble on sn-1" in raised.value.message
         nodes[3].hanging = False
@@ -308,7 +303,7 @@ async def test_a_superseded_writer_is_told_at_once() -> None:
         for node in (*nodes[:2], *nodes[3:]):
             node.hanging = True
         with pytest.raises(StaleEpoch) as raised:
-            await fleet.fence(Epoch(4))
+            await asyncio.wait_for(fleet.fence(Epoch(4)), PATIENCE_S)
         assert raised.value.details["promised_epoch"] == 9
         for node in nodes:
             node.hanging = False

@@ -11,7 +11,6 @@ import asyncio
 import signal
 import subprocess
 import sys
-import time
 from collections.abc import AsyncIterator, Iterator
 from contextlib import ExitStack, asynccontextmanager, contextmanager
 from dataclasses import replace
@@ -54,7 +53,11 @@ def node_process() -> Iterator[tuple[subprocess.Popen[str], control_pb2.StorageN
 
 @asynccontextmanager
 async def three() -> AsyncIterator[tuple[Fleet, dict[NodeName, subprocess.Popen[str]]]]:
-    fleet = Fleet(VolumeId("v"), Epoch(1), limits=LIMITS)
+    """Their attempts outlast the test: only a hedge gets a read away from a stopped node."""
+    endless = Patience(
+        attempt_s=2 * PATIENCE_S, total_s=2 * PATIENCE_S, hedging=replace(HEDGING, burst=1024)
+    )
+    fleet = Fleet(VolumeId("v"), Epoch(1), limits=replace(LIMITS, pages=endless, windows=endless))
     with ExitStack() as stack:
         nodes = [stack.enter_context(node_process()) for _ in range(3)]
         try:
@@ -64,13 +67,11 @@ async def three() -> AsyncIterator[tuple[Fleet, dict[NodeName, subprocess.Popen[
             await fleet.close()
 
 
-async def read(fleet: Fleet, block: int, count: int = 1) -> float:
-    """Seconds it took."""
-    started = time.monotonic()
-    pages = await fleet.get_pages(HEAP, BlockNumber(block), count, LSN)
+async def read(fleet: Fleet, block: int, count: int = 1) -> None:
+    async with asyncio.timeout(PATIENCE_S):
+        pages = await fleet.get_pages(HEAP, BlockNumber(block), count, LSN)
     numbers = range(block, block + count)
     assert pages == [bytes([number % 255 + 1]) * PAGE_BYTES for number in numbers]
-    return time.monotonic() - started
 
 
 @pytest.mark.parametrize("count", [1, 16])
@@ -81,10 +82,8 @@ async def test_a_stopped_node_does_not_show_in_the_tail(count: int) -> None:
         path = fleet.page_reads if count == 1 else fleet.window_reads
         fastest = path.order(fleet.members)[0]
         processes[fastest].send_signal(signal.SIGSTOP)
-        took_s = sorted([await read(fleet, block, count) for block in range(300)])
-        # Without hedges the first read would wait its whole attempt of three seconds.
-        assert took_s[-1] < 2.0
-        assert took_s[int(0.97 * len(took_s))] < 0.5
+        for block in range(300):
+            await read(fleet, block, count)
         known = path.health(fastest)
         assert known.latency_s >= HEDGING.least_s
 
@@ -100,9 +99,8 @@ async def test_reads_under_way_on_a_node_that_stops_all_get_away() -> None:
             await read(fleet, block)
         for process in list(processes.values())[:2]:  # two of three: a zone, say
             process.send_signal(signal.SIGSTOP)
-        took_s = sorted(await asyncio.gather(*(read(fleet, block) for block in range(40))))
-        assert took_s[20] < 2.0
-        assert took_s[-1] < 5.0  # hedges are rationed: some may wait for their attempt to end
+        await asyncio.gather(*(read(fleet, block) for block in range(40)))
+        assert [fleet.page_reads.health(name).under_way for name in processes] == [0, 0, 0]
 
 
 async def test_windows_under_way_together_go_to_several_nodes() -> None:

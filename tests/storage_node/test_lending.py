@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import random
+import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -175,8 +176,9 @@ async def test_a_greeting_keeps_the_writer_heard(tmp_path: Path) -> None:
         request = storage_pb2.AppendRequest(
             volume=volume_ref(VOLUME, 1), start_lsn=before.scl, vdl=before.scl
         )
+        asked_at = time.monotonic()
         await writer.ask(request)
-        assert copy.segment.writer_silent_s < 0.2
+        assert copy.segment.writer_silent_s <= time.monotonic() - asked_at
         assert copy.segment._lent is not None
         assert copy.segment.state.vdl == before.scl
         assert copy.segment.appends == appends
