@@ -7,7 +7,8 @@ Prefetch, parallel workers and shared_buffers are as configured.
 
 *Lookups*: `pgbench -S -M prepared` for the first three seconds, with one client and with eight; and
 with eight before and after a restart of an instance that has the table. Of these and of the scan
-the median of `--rounds` counts.
+the median of `--rounds` counts. As many rounds follow *by TCP*: pages pass TLS and the agent, as
+they do between containers.
 
 *Random*: primary-key lookups over a prepared statement, one after the other, each on a heap page
 not read before. A page has received `--chain` records since its base (other rows were updated), so
@@ -75,12 +76,18 @@ class Scan:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Round:
-    """A scan, and lookups by key a second."""
+class Fresh:
+    """A scan, and lookups by key a second, each on an instance that has nothing."""
 
     scan: Scan
     cold_1: float
     cold_8: float
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Round(Fresh):
+    """And lookups on one that has all, before and after its restart."""
+
     warm_8: float
     restarted_8: float
 
@@ -125,6 +132,7 @@ class Cold:
     scan: Scan
     """The median one."""
     rounds: list[Round]
+    by_tcp: list[Fresh]
     chain: int
     """Records on each page looked up since its base."""
     heap_miss: Latency
@@ -146,6 +154,7 @@ def measure(
     settle_s = boreal.settle()
     done = [_round(engine, boreal) for _ in range(rounds)]
     scan = sorted((each.scan for each in done), key=lambda each: each.seconds)[rounds // 2]
+    by_tcp = [_fresh(engine, boreal, by_tcp=True) for _ in range(rounds)]
     aids, made = _make_chains(boreal, lookups, chain)
     drain(boreal)
     _restart(boreal)
@@ -164,6 +173,7 @@ def measure(
         settle_s=settle_s,
         scan=scan,
         rounds=done,
+        by_tcp=by_tcp,
         chain=made,
         heap_miss=heap,
         index_miss=index,
@@ -171,24 +181,35 @@ def measure(
     )
 
 
-def _round(engine: Engine, boreal: Boreal) -> Round:
-    def look_up(clients: int) -> float:
-        cell = Cell(script=Script.LOOKUP, clients=clients)
-        return round(load.run(engine, boreal.target, cell, _LOOKUPS_S, lambda: None).summary.tps)
+def _look_up(engine: Engine, boreal: Boreal, clients: int) -> float:
+    cell = Cell(script=Script.LOOKUP, clients=clients)
+    return round(load.run(engine, boreal.target, cell, _LOOKUPS_S, lambda: None).summary.tps)
 
-    _restart(boreal)
-    cold_1 = look_up(1)
-    _restart(boreal)
-    cold_8 = look_up(8)
+
+def _fresh(engine: Engine, boreal: Boreal, *, by_tcp: bool = False) -> Fresh:
+    _restart(boreal, by_tcp=by_tcp)
+    cold_1 = _look_up(engine, boreal, 1)
+    _restart(boreal, by_tcp=by_tcp)
+    cold_8 = _look_up(engine, boreal, 8)
+    _restart(boreal, by_tcp=by_tcp)
     scan = _scan(boreal)
-    with _connect(boreal.target) as connection:  # the index, too
+    way = "by TCP" if by_tcp else "cold"
+    say(f"{way}: {cold_1} and {cold_8} lookups/s, scan {scan.mb_per_s:.0f} MB/s")
+    return Fresh(scan=scan, cold_1=cold_1, cold_8=cold_8)
+
+
+def _round(engine: Engine, boreal: Boreal) -> Round:
+    fresh = _fresh(engine, boreal)
+    with _connect(boreal.target) as connection:  # the scan has brought the table; the index, too
         connection.execute("set enable_seqscan = off")
         _number(connection, "select count(aid) from pgbench_accounts")
-    warm_8 = look_up(8)
+    warm = _look_up(engine, boreal, 8)
     boreal.command("restart", "db-1")
-    done = Round(scan=scan, cold_1=cold_1, cold_8=cold_8, warm_8=warm_8, restarted_8=look_up(8))
-    say(str(done))
-    return done
+    again = _look_up(engine, boreal, 8)
+    say(f"warm: {warm} lookups/s, {again} after a restart")
+    return Round(
+        scan=fresh.scan, cold_1=fresh.cold_1, cold_8=fresh.cold_8, warm_8=warm, restarted_8=again
+    )
 
 
 def _connect(target: Target) -> Connection:
@@ -202,9 +223,12 @@ def _number(connection: Connection, query: str) -> int:
     return int(str(row[0]))
 
 
-def _restart(boreal: Boreal) -> None:
+def _restart(boreal: Boreal, *, by_tcp: bool = False) -> None:
     """A compute node that has nothing: ProcessFailed if it kept what it should have lost."""
-    boreal.command("restart", "--cold", "db-1")
+    if by_tcp:
+        boreal.restart_by_tcp("db-1")
+    else:
+        boreal.command("restart", "--cold", "db-1")
     with _connect(boreal.target) as connection:
         table = _number(connection, "select pg_relation_size('pgbench_accounts')")
         path = connection.execute("select pg_relation_filepath('pgbench_accounts')").fetchone()
@@ -217,7 +241,6 @@ def _restart(boreal: Boreal) -> None:
 
 
 def _scan(boreal: Boreal) -> Scan:
-    _restart(boreal)
     with _connect(boreal.target) as connection:
         for path in ("indexscan", "indexonlyscan", "bitmapscan"):
             connection.execute(f"set enable_{path} = off".encode())
@@ -288,6 +311,11 @@ def main(*, mb: int, lookups: int, chain: int, rounds: int, directory: Path, res
     print(f"sequential scan  {done.scan.mb_per_s:.0f} MB/s")
     for name in ("cold_1", "cold_8", "warm_8", "restarted_8"):
         print(f"{name:<16} {median(getattr(each, name) for each in done.rounds):.0f} lookups/s")
+    print(f"by TCP: scan     {median(each.scan.mb_per_s for each in done.by_tcp):.0f} MB/s")
+    for name in ("cold_1", "cold_8"):
+        print(
+            f"by TCP: {name}   {median(getattr(each, name) for each in done.by_tcp):.0f} lookups/s"
+        )
     print(f"random heap page {done.heap_miss}, chains of {done.chain}")
     print(f"random leaf page {done.index_miss}")
     print(f"nothing missing  {done.warm}")

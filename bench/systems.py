@@ -24,6 +24,7 @@ from bench.accounting import Kind, Tree, standby_kind, writer_kind
 from bench.load import Target
 from bench.postgres import START_S, PostgresServer
 from boreal.command import status
+from boreal.command.process_commands import command_line
 from boreal.command.remote import command_identity, connect
 from boreal.engine import Engine
 from boreal.errors import BorealError, Internal, NotNow, ProcessFailed
@@ -31,7 +32,7 @@ from boreal.local import cluster, process_tree
 from boreal.local.ports import free_ports
 from boreal.local.processes import LocalProcesses
 from boreal.quorum import SIX_WAY
-from boreal.rpc import control_pb2, storage_pb2, storage_pb2_grpc
+from boreal.rpc import control_pb2, storage_pb2, storage_pb2_grpc, via
 from boreal.rpc.edge import calling, open_channel
 from boreal.rpc.identity import Identity
 from boreal.waiting import wait_until
@@ -346,6 +347,13 @@ class Boreal:
                 return waited_s
             time.sleep(0.5)
         return None
+
+    def restart_by_tcp(self, name: str) -> None:
+        """Start an instance cold, and have it reach storage as from another machine: with TLS."""
+        (self._directory / name / cluster.CACHE_RECORD).unlink(missing_ok=True)
+        words = command_line(cluster.load(self._directory), name)
+        self._processes.restart(name, ("env", f"{via.VARIABLE}=localhost", *words))
+        self.command("wait")
 
     def take_bundle(self) -> None:
         """Have the writer take a bundle, if the moment allows it."""

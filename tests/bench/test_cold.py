@@ -42,5 +42,6 @@ def test_it_measures(tmp_path: Path) -> None:
     assert found["scan"]["table_bytes"] > 10_000_000
     assert found["scan"]["mb_per_s"] > 0
     assert found["rounds"][0]["restarted_8"] > 0
+    assert found["by_tcp"][0]["scan"]["table_bytes"] == found["scan"]["table_bytes"]
     assert found["heap_miss"]["count"] == 20
     assert found["warm"]["p50_ms"] <= found["heap_miss"]["p50_ms"]
