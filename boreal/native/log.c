@@ -42,11 +42,34 @@ crc32c_by_tables(uint32_t crc, const uint8_t *data, size_t length)
 uint32_t (*crc32c)(uint32_t, const uint8_t *, size_t) = crc32c_by_tables;
 
 #ifdef __x86_64__
+enum { STRIPE = 1360 };			/* six of them are nearly a page */
+
+/* What becomes of each byte of a CRC when a stripe of zeros follows. */
+static uint32_t stripe_table[4][256];
+
+static uint32_t
+past_stripe(uint64_t crc)
+{
+	return stripe_table[0][crc & 0xFF] ^ stripe_table[1][crc >> 8 & 0xFF]
+		^ stripe_table[2][crc >> 16 & 0xFF] ^ stripe_table[3][crc >> 24];
+}
+
+/* The instruction takes three cycles, and one can begin in each: so three stripes go side by side. */
 __attribute__((target("sse4.2"))) static uint32_t
 crc32c_by_processor(uint32_t crc, const uint8_t *data, size_t length)
 {
 	uint64_t whole = crc;
 
+	for (; length >= 3 * STRIPE; data += 3 * STRIPE, length -= 3 * STRIPE) {
+		uint64_t second = 0, third = 0;
+
+		for (const uint8_t *at = data; at < data + STRIPE; at += 8) {
+			whole = __builtin_ia32_crc32di(whole, u64(at));
+			second = __builtin_ia32_crc32di(second, u64(at + STRIPE));
+			third = __builtin_ia32_crc32di(third, u64(at + 2 * STRIPE));
+		}
+		whole = past_stripe(past_stripe(whole) ^ second) ^ third;	/* a CRC is linear */
+	}
 	for (; length >= 8; data += 8, length -= 8)
 		whole = __builtin_ia32_crc32di(whole, u64(data));
 	crc = (uint32_t) whole;
@@ -58,9 +81,15 @@ crc32c_by_processor(uint32_t crc, const uint8_t *data, size_t length)
 __attribute__((constructor)) static void
 choose_crc(void)
 {
+	static const uint8_t zeros[STRIPE];
+
 	__builtin_cpu_init();
-	if (__builtin_cpu_supports("sse4.2"))
-		crc32c = crc32c_by_processor;
+	if (!__builtin_cpu_supports("sse4.2"))
+		return;
+	crc32c = crc32c_by_processor;
+	for (int place = 0; place < 4; place++)
+		for (uint32_t byte = 0; byte < 256; byte++)
+			stripe_table[place][byte] = crc32c(byte << 8 * place, zeros, STRIPE);
 }
 #endif
 
