@@ -271,6 +271,8 @@ class Compaction:
                 await self._index.store(rows)
                 rows = []
                 turns.begin()
+            elif turns.over:  # also if no page needed anything
+                await turns.give_way(patient=quiet)
         if rows:
             await self._index.store(rows)
 

@@ -5,13 +5,14 @@ Method: a volume whose log is never quiet; its background work is done by hand.
 
 from __future__ import annotations
 
+import asyncio
 import errno
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from boreal.types import BlockNumber, PageKey
+from boreal.types import BlockNumber, Fork, PageKey, RelationFork
 from storage_node.index.entries import page_key
 from storage_node.pages.compaction import BUSY_LOOKS
 from tests.storage_node.history import make_history
@@ -57,4 +58,21 @@ async def test_pages_left_out_by_a_full_disk_come_up_again(
     await compaction._shorten()
     assert all(compaction._long_path(page) is None for page in pages)
     assert differences(parts, history.states[-1]) == []
+    parts.close()
+
+
+async def test_reads_get_in_between_looks_that_find_nothing_to_do(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """There may be 100,000 of them, after a table was loaded and dropped."""
+    monkeypatch.setattr("storage_node.pages.pacing.TURN_S", 0.0)
+    parts = history_volume(tmp_path, make_history(31, 8 * 1024, calm=True), quiet_s=1e9)
+    gone = RelationFork(1663, 5, 999_999, Fork.MAIN)
+    compaction = parts.compaction
+    compaction._consider([page_key(PageKey(gone, BlockNumber(n))) for n in range(9)] * BUSY_LOOKS)
+    shortening = asyncio.create_task(compaction._shorten())
+    await asyncio.sleep(0)
+    assert len(compaction._candidates) == 8
+    await shortening
+    assert not compaction._candidates
     parts.close()
