@@ -30,6 +30,7 @@ from pathlib import Path
 from statistics import median
 
 import click
+import psutil
 import psycopg
 
 from bench import load
@@ -138,6 +139,8 @@ class Cold:
     heap_miss: Latency
     index_miss: Latency
     warm: Latency
+    stolen_percent: float
+    """Of the processors' time, by a virtual machine's host, while these three were measured."""
 
 
 def measure(
@@ -158,6 +161,7 @@ def measure(
     aids, made = _make_chains(boreal, lookups, chain)
     drain(boreal)
     _restart(boreal)
+    psutil.cpu_times_percent()  # the next call counts from here
     with _connect(boreal.target) as connection:
         index = _timed(connection, "select 1 from pgbench_accounts where aid > %s and aid < %s",
                        [(aid, aid + 1) for aid in aids])  # fmt: skip
@@ -178,6 +182,7 @@ def measure(
         heap_miss=heap,
         index_miss=index,
         warm=warm,
+        stolen_percent=psutil.cpu_times_percent().steal,
     )
 
 
@@ -319,6 +324,7 @@ def main(*, mb: int, lookups: int, chain: int, rounds: int, directory: Path, res
     print(f"random heap page {done.heap_miss}, chains of {done.chain}")
     print(f"random leaf page {done.index_miss}")
     print(f"nothing missing  {done.warm}")
+    print(f"the host took    {done.stolen_percent:.0f} % of the processors meanwhile")
     print(f"Written to {path}")
 
 
