@@ -8,15 +8,21 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, LiteralString
 
+import psutil
 import psycopg
 
 from bench.load import Target
+from boreal import certificates
 from boreal.engine import Engine
 from boreal.errors import ProcessFailed
+from boreal.rpc.identity import PUBLIC_CERTIFICATE_FILE, PUBLIC_KEY_FILE
 from boreal.waiting import wait_until
+from compute_node.postgres.configuration import shared_buffers_mib
 
 SETTINGS: Mapping[str, str] = {
-    "shared_buffers": "128MB",  # PostgreSQL's default, which Boreal leaves as it is
+    # These two as Boreal has them: what is compared is the storage.
+    "shared_buffers": f"{shared_buffers_mib(psutil.virtual_memory().total)}MB",
+    "ssl": "on",
     "fsync": "on",
     "synchronous_commit": "on",
     "full_page_writes": "on",
@@ -76,6 +82,10 @@ class PostgresServer:
             "--no-instructions",
             "--no-sync",  # set-up only: what is measured comes later, with fsync
         )
+        issued = self._directory / "tls"
+        certificates.issue(issued, ["stock"])
+        for name in (PUBLIC_CERTIFICATE_FILE, PUBLIC_KEY_FILE):  # PostgreSQL's default names
+            self._engine.account.own((issued / "stock" / name).rename(self.data / name))
 
     def copy_from(self, primary: PostgresServer, name: str) -> None:
         """Make the data directory of a streaming standby of that name, and its slot."""
@@ -87,7 +97,8 @@ class PostgresServer:
             "--create-slot",
             f"--slot={name}",
             "--write-recovery-conf",
-            f"--dbname=application_name={name}",
+            # Boreal's log is not encrypted within one machine either.
+            f"--dbname=application_name={name} sslmode=disable",
             env=primary.target.environment(),
         )
 
@@ -166,3 +177,12 @@ def query(target: Target, sql: LiteralString) -> list[tuple[Any, ...]]:
             return cursor.fetchall() if cursor.description else []
     except psycopg.Error as error:
         raise ProcessFailed(f"{sql!r} failed: {error}") from error
+
+
+def is_encrypted(target: Target) -> bool:
+    """Whether its clients speak TLS. Boreal's `pg_stat_ssl` would not tell."""
+    try:
+        with psycopg.connect(target.dsn, connect_timeout=int(START_S)) as connection:
+            return connection.pgconn.ssl_in_use
+    except psycopg.Error as error:
+        raise ProcessFailed(f"cannot connect: {error}") from error

@@ -12,7 +12,7 @@ from bench import accounting, bulk, load
 from bench.accounting import Kind, Usages
 from bench.load import Load
 from bench.plan import Cell, Chore, Errand, Plan, SystemName, Turn
-from bench.postgres import query
+from bench.postgres import is_encrypted, query
 from bench.systems import StorageState, System
 from boreal.engine import Engine
 from boreal.errors import BorealError
@@ -143,6 +143,7 @@ class Runner:
         self._report(f"{name}: waiting until it has stored all that", 0)
         settle_s = system.settle()
         settings = dict(query(system.target, _SETTINGS))
+        settings["client_tls"] = "on" if is_encrypted(system.target) else "off"
         system.pause()
         return Prepared(fill_s=took_s, settle_s=settle_s, settings=settings)
 

@@ -17,6 +17,7 @@ import pytest
 from bench.plan import BULK_SYSTEMS, Chore
 from boreal.errors import ProcessFailed
 from boreal.waiting import wait_until
+from compute_node.postgres.configuration import shared_buffers_mib
 from tests.support.patience import PATIENCE_S
 
 pytestmark = pytest.mark.timeout(900)
@@ -64,7 +65,15 @@ def run(disk: Path, results: Path, *arguments: str) -> dict[str, Any]:
 
 def measure(disk: Path, results: Path, *arguments: str) -> list[dict[str, Any]]:
     """Run pgbench's loads; what must hold for every system is checked here."""
-    outcomes: list[dict[str, Any]] = run(disk, results, "--only=pgbench", *arguments)["outcomes"]
+    written = run(disk, results, "--only=pgbench", *arguments)
+    buffers_mib = shared_buffers_mib(psutil.virtual_memory().total)
+    for system in written["systems"].values():  # all on the same terms
+        assert system["settings"]["client_tls"] == "on"
+        assert system["settings"]["shared_buffers"] in (
+            f"{buffers_mib}MB",
+            f"{buffers_mib / 1024:g}GB",
+        )
+    outcomes: list[dict[str, Any]] = written["outcomes"]
     for outcome in outcomes:
         assert outcome["tps"] > 0
         assert 0 < outcome["p50_ms"] <= outcome["p95_ms"] <= outcome["p99_ms"]
