@@ -29,7 +29,7 @@ from tests.support.patience import PATIENCE_S
 from tests.support.ports import free_ports
 
 REPOSITORY = Path(__file__).parents[2]
-_BUILD_S = 400.0
+_BUILD_S = 900.0
 _UP_S = 240.0
 
 

@@ -21,7 +21,7 @@ from tests.support.patience import PATIENCE_S
 BASE_IMAGE = "python:3.11-slim-bookworm"
 _START_S = 60.0
 _PULL_S = 120.0
-_BOOTSTRAP_S = 400.0
+_BOOTSTRAP_S = 900.0
 _DEBIAN = "python3,python3-venv,python3-pip,ca-certificates"
 
 

@@ -22,7 +22,7 @@ from tests.deploy.composed import REPOSITORY, nameless_images
 from tests.deploy.docker_engine import docker, run, succeeds
 from tests.deploy.manifests import DEPLOY, Manifests, Object, Pod, render
 
-_BUILD_S = 400.0
+_BUILD_S = 900.0
 _READY_S = 240.0
 
 

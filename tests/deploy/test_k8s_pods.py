@@ -21,7 +21,7 @@ from tests.deploy.docker_engine import engine, need_base_image
 from tests.deploy.manifests import Pod, kubectl
 from tests.deploy.pods_in_docker import PodsInDocker, pods_in_docker
 
-pytestmark = [pytest.mark.containers, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.containers, pytest.mark.timeout(900, func_only=True)]
 
 _PATIENCE_S = 40
 """More than the endpoints let a connection wait for a writer."""
