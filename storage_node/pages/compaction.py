@@ -259,22 +259,25 @@ class Compaction:
                 break
             if self._candidates.pop(key, None) is None:
                 continue  # it had its turn when the log was quiet
-            path = self._long_path(key)
-            while path is not None and not path.complete:
-                path = self._walk(path)
-                if path is not None and path.complete:
-                    rows.append(version_row(path.key, path.end, path.content))
-                    self._counts.take(key, path.length)
-                if turns.over:
-                    await turns.give_way(patient=quiet)
+            if (path := await self._walked(key, turns, patient=quiet)) is not None:
+                rows.append(version_row(path.key, path.end, path.content))
+                self._counts.take(key, path.length)
             if len(rows) >= VERSIONS_A_COMMIT:
                 await self._index.store(rows)
                 rows = []
                 turns.begin()
-            elif turns.over:  # also if no page needed anything
-                await turns.give_way(patient=quiet)
         if rows:
             await self._index.store(rows)
+
+    async def _walked(self, key: bytes, turns: Turns, *, patient: bool) -> Path | None:
+        """The page's long way, gone to its end in turns. A look that finds none takes time, too."""
+        path = self._long_path(key)
+        while True:
+            if turns.over:
+                await turns.give_way(patient=patient)
+            if path is None or path.complete:
+                return path
+            path = self._walk(path)
 
     def _long_path(self, key: bytes) -> Path | None:
         """The way to the page as it is now, if it is long."""
