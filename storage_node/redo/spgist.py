@@ -52,6 +52,7 @@ _NEW_PAGES: Final = {
     (_MOVE_LEAFS, 1): (pages.LEAF, 4),
     (_ADD_NODE, 1): (0, None),
     (_SPLIT_TUPLE, 1): (0, None),
+    (_PICK_SPLIT, 0): (pages.LEAF, 11),  # for a value that is longer than a page
     (_PICK_SPLIT, 1): (pages.LEAF, 11),
     (_PICK_SPLIT, 2): (0, 11),
 }

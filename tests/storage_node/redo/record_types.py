@@ -244,6 +244,7 @@ VARIANTS: dict[tuple[Rmgr, int], dict[str, Callable[[WalRecord], bool]]] = {
     (Rmgr.SPGIST, 0x50): {
         "the root": _flag(0, 1),
         "leaves added": _has_block(1),
+        "of a new page": _flag(6, 1),
         "leaves on a new page": _flag(7, 1),
         "inner on a new page": _flag(10, 1),
         "nulls": _flag(11, 1),

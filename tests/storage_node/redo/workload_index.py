@@ -124,6 +124,10 @@ def spgist_indexes(server: StockPostgres) -> None:
         DELETE FROM radix;
         VACUUM radix;
         INSERT INTO radix SELECT i, 'few' || i, point(i, i) FROM generate_series(1, 20) i;
+        -- Longer than a page: split piece by piece, each time on a page that has nothing yet.
+        CREATE TABLE lengthy (t text);
+        CREATE INDEX ON lengthy USING spgist (t);
+        INSERT INTO lengthy SELECT repeat(md5(i::text), 300 * i) FROM generate_series(1, 4) i;
         CREATE TABLE small (t text);
         CREATE INDEX small_t ON small USING spgist (t);
         INSERT INTO small SELECT 'r' || i FROM generate_series(1, 12) i;
