@@ -1,8 +1,8 @@
 """`python -m bench.ingest`: what it costs a storage node to index and materialize pgbench's WAL.
 
-A stock PostgreSQL runs `pgbench -N` once; its WAL is then fed to a volume's page index in this
-process. Times are CPU times, so that other work on the machine disturbs them less. `make bench`
-measures whole clusters.
+A stock PostgreSQL runs `pgbench -N` once, or with `--load` fills its tables. That WAL is then fed
+to a volume's page index in this process. Times are CPU times, so that other work on the machine
+disturbs them less. `make bench` measures whole clusters.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -63,45 +64,42 @@ class PgbenchWal:
     end: Lsn
     data: bytes
     files: dict[RelationFork, bytes]
-    transactions: int
 
 
-def _pgbench(server: StockPostgres, *arguments: str) -> str:
+def _pgbench(server: StockPostgres, *arguments: str) -> None:
     connection = ("-h", str(server.socket_directory), "-p", "5432", "-U", "postgres")
-    done = subprocess.run(
+    subprocess.run(
         [str(server.engine.tool("pgbench")), *connection, *arguments, "postgres"],
         env=server.engine.environment(),
         check=True,
         capture_output=True,
         text=True,
     )
-    return done.stdout
 
 
-def record(scale: int, clients: int, seconds: int) -> PgbenchWal:
-    """Run pgbench -N on a stock PostgreSQL."""
+def record(*runs: Sequence[str]) -> PgbenchWal:
+    """Run pgbench with each of these arguments on a stock PostgreSQL; the WAL of the last run."""
     with stock_postgres(_SETTINGS) as server:
-        _pgbench(server, "-i", "-q", "-s", str(scale))
+        for arguments in runs[:-1]:
+            _pgbench(server, *arguments)
         server.stop()
         control = server.engine.run("pg_controldata", str(server.data))
         (line,) = [one for one in control.splitlines() if "Latest checkpoint location" in one]
         import_lsn = parse_lsn(line.split()[-1])
         files = read_relation_files(server.data)
         server.start()
-        output = _pgbench(server, "-N", "-n", "-c", str(clients), "-j", "2", "-T", str(seconds))
+        _pgbench(server, *runs[-1])
         (row,) = server.run("SELECT pg_current_wal_flush_lsn()::text")
         end = parse_lsn(row[0])
         server.stop()
         first, wal = server.wal()
     start = wal_segment_start(import_lsn)
-    (count,) = [one for one in output.splitlines() if "actually processed" in one]
     return PgbenchWal(
         start=start,
         import_lsn=import_lsn,
         end=end,
         data=wal[start - first : end - first],
         files=files,
-        transactions=int(count.split()[-1].partition("/")[0]),
     )
 
 
@@ -130,6 +128,8 @@ class _Volume:
 
 
 def _show(what: str, seconds: float, count: int, unit: str = "record") -> None:
+    if not count:
+        return
     rate = count / seconds if seconds else 0
     print(
         f"{what:<34}{seconds:8.2f} s{rate:12,.0f} {unit}s/s{seconds / count * 1e6:9.2f} us/{unit}"
@@ -188,6 +188,8 @@ async def _index(volume: _Volume, records: int) -> None:
     _show("seal", sealing, records)
     _show("index and seal", total, records)
     print(f"  {len(index.layers)} layers of {pages / len(index.layers):,.0f} pages")
+    mb = (volume.wal.end - volume.wal.import_lsn) / 1e6
+    print(f"  {mb / (total - sealing):.0f} MB/s, with sealing {mb / total:.0f}")
 
 
 def _materialize(volume: _Volume, most_seconds: float) -> None:
@@ -226,17 +228,17 @@ def _materialize(volume: _Volume, most_seconds: float) -> None:
 @click.option("--clients", default=16, show_default=True)
 @click.option("--seconds", default=15, show_default=True, help="How long pgbench runs.")
 @click.option("--materialize-seconds", default=30.0, show_default=True)
-def main(scale: int, clients: int, seconds: int, materialize_seconds: float) -> None:
+@click.option("--load", is_flag=True, help="The log of `pgbench -i`, not of transactions.")
+def main(*, scale: int, clients: int, seconds: int, materialize_seconds: float, load: bool) -> None:
     """Measure."""
     logs.configure("bench", level=logging.ERROR)
-    wal = record(scale, clients, seconds)
+    fill = ("-i", "-q", "-s", str(scale))
+    transactions = ("-N", "-n", "-c", str(clients), "-j", "2", "-T", str(seconds))
+    wal = record(fill) if load else record(fill, transactions)
     decoder = WalDecoder(wal.import_lsn)
     records = sum(1 for _ in decoder.feed(wal.data[wal.import_lsn - wal.start :]))
     size = wal.end - wal.import_lsn
-    print(
-        f"{wal.transactions} transactions, {records} records "
-        f"({records / wal.transactions:.1f} each), {size / records:.0f} bytes a record"
-    )
+    print(f"{records} records, {size / records:.0f} bytes a record")
     home = Path(tempfile.mkdtemp(prefix="boreal-bench-"))
     try:
         volume = _Volume(home, wal)
