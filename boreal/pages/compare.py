@@ -6,7 +6,7 @@ of it in a few more ways, all of which the engine itself has between a primary a
 
 from __future__ import annotations
 
-from boreal.pages.layout import HEADER_BYTES, PageHeader, is_zero
+from boreal.pages.layout import HEADER_BYTES, PageHeader, is_zero, page_lsn
 from boreal.pages.masks import PageKind, mask_page
 
 _SPGIST_META_BLOCK = 0
@@ -24,6 +24,8 @@ def same_page(stored: bytes, engine: bytes, kind: PageKind, block: int) -> bool:
         return _claims_no_more(stored, engine)
     if kind is PageKind.HEAP and is_zero(stored) and _has_no_tuples(engine):
         return True
+    if kind is PageKind.SPGIST and is_spare_spgist_page(stored, engine):
+        return True
     one, other = bytearray(stored), bytearray(engine)
     for page in (one, other):
         mask_page(page, kind, block)
@@ -33,6 +35,15 @@ def same_page(stored: bytes, engine: bytes, kind: PageKind, block: int) -> bool:
             # Where there may be room, kept without log (SpGistUpdateMetaPage, spgutils.c).
             page[_SPGIST_LAST_USED_PAGES] = bytes(64)
     return one == other
+
+
+def is_spare_spgist_page(stored: bytes, engine: bytes) -> bool:
+    """Whether both are empty, and the engine has initialized its own without a record.
+
+    It does that before it knows whether the page suits it (allocNewBuffer, spgutils.c). Whoever
+    takes an empty page initializes it again, and logs that.
+    """
+    return page_lsn(engine) == 0 and _has_no_tuples(engine) and _has_no_tuples(stored)
 
 
 def _claims_no_more(stored: bytes, engine: bytes) -> bool:

@@ -258,6 +258,17 @@ def test_a_heap_page_without_tuples_may_be_missing() -> None:
     assert not same_page(missing, bytes(empty), PageKind.GENERIC, 0)
 
 
+def test_an_empty_spgist_page_may_have_been_initialized_again() -> None:
+    def page(*, lsn: int, flags: int, lower: int = 24) -> bytes:
+        head = struct.pack("<IIHHHHHHI", 0, lsn, 0, 0, lower, 8184, 8184, 0x2004, 0)
+        return head.ljust(8184, b"\0") + struct.pack("<HHHH", flags, 0, 0, 0xFF82)
+
+    leaf, spare = page(lsn=8, flags=4), page(lsn=0, flags=0)
+    assert same_page(leaf, spare, PageKind.SPGIST, 7)
+    assert not same_page(leaf, page(lsn=16, flags=0), PageKind.SPGIST, 7)
+    assert not same_page(page(lsn=8, flags=4, lower=28), spare, PageKind.SPGIST, 7)
+
+
 def test_an_spgist_metapage_may_know_other_pages_with_room() -> None:
     meta = bytearray(PAGE_BYTES)
     struct.pack_into("<IIHHHHHHI", meta, 0, 0, 0, 0, 0, 92, 8184, 8184, 0x2004, 0)

@@ -11,6 +11,7 @@ from collections.abc import Iterator
 
 from boreal.errors import CorruptData
 from boreal.pages import HEADER_BYTES, PageHeader, PageKind, is_zero, mask_page, page_lsn
+from boreal.pages.compare import is_spare_spgist_page
 from boreal.types import PAGE_BYTES, PageKey, format_lsn
 
 _ALL_VISIBLE = 0x0004
@@ -66,6 +67,8 @@ class Comparison:
         if kind is PageKind.HEAP and is_zero(ours):
             # Bulk extension initializes pages without a record.
             return None if PageHeader.of(theirs).lower <= HEADER_BYTES else "is missing"
+        if kind is PageKind.SPGIST and is_spare_spgist_page(ours, theirs):
+            theirs = ours
         lsn = page_lsn(theirs)
         if page_lsn(ours) != lsn != _GIST_BUILD_LSN and kind is not PageKind.VISIBILITY_MAP:
             return f"LSN {format_lsn(page_lsn(ours))} instead of {format_lsn(lsn)}"
