@@ -178,8 +178,8 @@ async def _index(volume: _Volume, records: int) -> None:
             image = LayerImage(index.frozen)
             for _ in image.steps():
                 pass
-            await index.seal(image)
             sealing += time.process_time() - started
+            await index.seal(image)  # the ingest goes on meanwhile
             ingest.wake()
     task.cancel()
     await asyncio.wait([task])
@@ -189,7 +189,7 @@ async def _index(volume: _Volume, records: int) -> None:
     _show("index and seal", total, records)
     print(f"  {len(index.layers)} layers of {pages / len(index.layers):,.0f} pages")
     mb = (volume.wal.end - volume.wal.import_lsn) / 1e6
-    print(f"  {mb / (total - sealing):.0f} MB/s, with sealing {mb / total:.0f}")
+    print(f"  {mb / total:.0f} MB/s in all")
 
 
 def _materialize(volume: _Volume, most_seconds: float) -> None:

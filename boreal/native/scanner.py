@@ -15,7 +15,7 @@ _HEAD = struct.Struct("<QQQQIIIIII")
 """Offset, LSN there, start of the record before; end of the last record noted; timeline, mark of a
 page built anew; pages, entries, clears, whether there was no room for more."""
 _PAGE = struct.Struct("<16sQII")
-_CLEAR = struct.Struct("<16sQI4x")
+_CLEAR = struct.Struct("<16sQII")
 _MOST_PAGES: Final = 4096
 _ENTRIES_AT: Final = _HEAD.size + _MOST_PAGES * _PAGE.size
 _CLEARS_AT: Final = _ENTRIES_AT + 2 * _MOST_PAGES * 8

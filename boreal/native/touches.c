@@ -9,6 +9,7 @@
 #include "log.h"
 
 enum { NEXT_BLOCK_HEADER = 4 + 4 };	/* of a block of the same relation as the one before */
+enum { MAP_FORK = 2 };				/* common/relpath.h */
 
 /* What to do with a record; as in boreal/wal/touches.py. */
 enum { PARSE, PASS, BLOCKS, ENDS };
@@ -23,10 +24,11 @@ struct page {
 	uint32_t count, until;		/* its entries; where they end among all */
 };
 
+/* Bits of the heap page `key` are cleared. With none, `key` is a map's page that is changed. */
 struct clear {
 	uint8_t key[KEY_BYTES];
 	uint64_t start;
-	uint32_t bits, unused;
+	uint32_t bits, record_bytes;
 };
 
 struct scan {
@@ -80,13 +82,14 @@ note(struct scan *scan, const uint8_t *key, uint64_t entry, uint64_t end)
 }
 
 static void
-note_cleared(struct scan *scan, const uint8_t *key, uint64_t start, uint8_t bits)
+note_cleared(struct scan *scan, const uint8_t *key, uint64_t start, uint64_t end, uint8_t bits)
 {
 	struct clear *clear = &scan->clear[scan->clears++];
 
 	memcpy(clear->key, key, KEY_BYTES);
 	clear->start = start;
 	clear->bits = bits;
+	clear->record_bytes = (uint32_t) (end - start);
 }
 
 /* Note a whole record that is not to be passed; false if it is not plain. */
@@ -98,29 +101,32 @@ note_record(struct scan *scan, const uint8_t *record, uint64_t start, uint64_t e
 	uint8_t other[KEY_BYTES];
 	uint32_t data_bytes, main_bytes;
 	uint64_t mark = 0;
-	bool has_other = false;
+	bool has_other = false, sets_map;
 	struct cleared cleared;
 
 	if (length < RECORD_HEADER + BLOCK_HEADER + 2 || at[0] > MAX_BLOCK_ID || contradicts_itself(at))
 		return false;
-	if (at[1] & ~HAS_DATA) {
+	sets_map = record[17] == RMGR_HEAP2 && record[16] == HEAP2_VISIBLE && at[1] == MAP_FORK;
+	if (!sets_map && at[1] & ~HAS_DATA) {
 		if ((at[1] & ~HAS_DATA) != WILL_INIT)
 			return false;
 		mark = scan->anew;
 	}
 	data_bytes = u16(at + 2);
 	at += BLOCK_HEADER;
-	if (at[0] <= MAX_BLOCK_ID && at + BLOCK_HEADER + 2 <= record + length) {
-		uint8_t flags = at[1] & ~HAS_DATA;
+	if (at[0] <= MAX_BLOCK_ID) {
+		const uint8_t flags = at[1] & ~HAS_DATA;
+		const int header_bytes = flags ? NEXT_BLOCK_HEADER : BLOCK_HEADER;
 
-		if ((flags != SAME_RELATION && flags) || contradicts_itself(at))
+		if (record + length - at < header_bytes + 2 || (flags != SAME_RELATION && flags)
+			|| contradicts_itself(at))
 			return false;
 		has_other = true;
 		data_bytes += u16(at + 2);
 		memcpy(other, flags ? key : at + 4, KEY_BYTES);
 		if (flags)
 			memcpy(other + 12, at + 4, 4);
-		at += flags ? NEXT_BLOCK_HEADER : BLOCK_HEADER;
+		at += header_bytes;
 	}
 	if (at[0] != MAIN_DATA_SHORT)
 		return false;
@@ -131,10 +137,13 @@ note_record(struct scan *scan, const uint8_t *record, uint64_t start, uint64_t e
 						   has_other, &cleared))
 		return false;
 	if (cleared.bits[1])
-		note_cleared(scan, other, start, cleared.bits[1]);
+		note_cleared(scan, other, start, end, cleared.bits[1]);
 	if (cleared.bits[0])
-		note_cleared(scan, key, start, cleared.bits[0]);
-	note(scan, key, start | mark, end);
+		note_cleared(scan, key, start, end, cleared.bits[0]);
+	if (sets_map)
+		note_cleared(scan, key, start, end, 0);
+	else
+		note(scan, key, start | mark, end);
 	if (has_other)
 		note(scan, other, start, end);
 	return true;

@@ -6,7 +6,8 @@ All an index wants of such a *plain* record is where it starts and which pages i
 is handed out parsed, for its reader to judge, and without a scanner all are. The two ways agree: a
 record is plain only if `effects` has nothing to say of it but bits of the visibility map that are
 cleared, and none of its blocks holds an image or lies in another fork. The first may be built anew,
-as GIN's meta page is by every insertion; that is noted with it.
+as GIN's meta page is by every insertion; that is noted with it. One record of another fork is plain
+all the same: VISIBLE, which a load or a vacuum writes for every page.
 
 Nothing is checked less than elsewhere: the CRC, the backward link, the page headers, and that a
 plain record's parts add up to its length.
@@ -66,12 +67,12 @@ def _kinds() -> bytes:
     mark(Rmgr.HEAP, _BLOCKS, HeapInfo.DELETE, HeapInfo.CONFIRM, HeapInfo.LOCK, HeapInfo.INPLACE)
     mark(Rmgr.HEAP2, _BLOCKS, Heap2Info.PRUNE, Heap2Info.VACUUM, Heap2Info.FREEZE_PAGE)
     mark(Rmgr.HEAP2, _BLOCKS, Heap2Info.MULTI_INSERT, Heap2Info.MULTI_INSERT | HEAP_INIT_PAGE)
-    mark(Rmgr.HEAP2, _BLOCKS, Heap2Info.LOCK_UPDATED)
+    mark(Rmgr.HEAP2, _BLOCKS, Heap2Info.LOCK_UPDATED, Heap2Info.VISIBLE)
     return bytes(table)
 
 
 _KINDS: Final = _kinds()
-_NONE_LEFT: Final = (b"", 1 << 64, 0)
+_NONE_LEFT: Final = (b"", 1 << 64, 0, 0)
 """After the last of `Scanned.clears`."""
 
 
@@ -91,8 +92,9 @@ class Scanned(NamedTuple):
     it, how many do, and where its entries end among all. Good until the next scan."""
     entries: list[int]
     """By page: the start of each record, marked if it builds the page anew."""
-    clears: list[tuple[bytes, int, int]]
-    """As `Touches.cleared` takes them, in the log's order."""
+    clears: list[tuple[bytes, int, int, int]]
+    """In the log's order: what `Touches.cleared` takes, and how far the record reaches. One without
+    bits is for `Touches.map_set`."""
     full: bool
     """Whether the run ended for want of room."""
 
@@ -131,6 +133,9 @@ class Touches(Protocol):
 
     def cleared(self, key: bytes, start: int, bits: int) -> None:
         """The record at `start` clears these visibility bits of the heap page `key`."""
+
+    def map_set(self, key: bytes, start: int, end: int) -> None:
+        """The record at `start` sets bits on the page `key` of the visibility map."""
 
 
 class TouchDecoder:
@@ -215,7 +220,7 @@ class _TouchStream(RecordStream):
         for key, end, count, until in found.pages:
             begin = until - count
             while clear[1] <= entries[begin]:
-                into.cleared(*clear)
+                self._note_map(*clear)
                 clear = next(clears, _NONE_LEFT)
             known = pages.get(key)
             if known is None:
@@ -226,5 +231,11 @@ class _TouchStream(RecordStream):
             if times := len(known) // hot_at - (len(known) - count) // hot_at:
                 into.hot += [key] * times
         while clear is not _NONE_LEFT:
-            into.cleared(*clear)
+            self._note_map(*clear)
             clear = next(clears, _NONE_LEFT)
+
+    def _note_map(self, key: bytes, start: int, bits: int, record_bytes: int) -> None:
+        if bits:
+            self.into.cleared(key, start, bits)
+        else:
+            self.into.map_set(key, start, start + record_bytes)

@@ -72,3 +72,6 @@ class Changes:
 
     def cleared(self, key: bytes, start: int, bits: int) -> None:
         """Visibility maps are not kept."""
+
+    def map_set(self, key: bytes, start: int, end: int) -> None:
+        """As `cleared`."""

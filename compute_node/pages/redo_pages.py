@@ -105,3 +105,10 @@ class RedoPages:
         page = PageKey(RelationFork(tablespace, database, relation, Fork.VM), map_block(block))
         if self._is_new(page):
             self.named.append(NamedPage(Lsn(start + 1), page))
+
+    def map_set(self, key: bytes, start: int, end: int) -> None:  # noqa: ARG002 - as called
+        """A page of a visibility map gets bits."""
+        tablespace, database, relation, block = RAW_KEY.unpack(key)
+        page = PageKey(RelationFork(tablespace, database, relation, Fork.VM), BlockNumber(block))
+        if self._is_new(page):
+            self.named.append(NamedPage(Lsn(end), page))

@@ -129,6 +129,14 @@ class OpenLayer:
             if not len(entries) & self.hot_mask:
                 self.hot.append(raw)
 
+    def map_set(self, key: bytes, start: int, end: int) -> None:
+        """See `Touches.map_set`."""
+        raw, block = key + _MAP_FORK, int.from_bytes(key[12:], "little")
+        self._note(raw, start)
+        fork = self._forks[fork_part(raw)]
+        if block >= fork.size:
+            self._resize(fork, end, block + 1)
+
     # --- records that were taken apart ---------------------------------------------------------
 
     def touch(self, page: PageKey, start: int, kind: Kind) -> None:

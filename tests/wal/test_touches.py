@@ -32,6 +32,7 @@ class Noted:
         self.anew = 1
         self.ends: dict[bytes, int] = {}
         self.clears: list[tuple[bytes, int, int]] = []
+        self.sets: list[tuple[bytes, int, int]] = []
 
     def first(self, key: bytes, end: int) -> None:
         assert key not in self.ends
@@ -40,17 +41,21 @@ class Noted:
     def cleared(self, key: bytes, start: int, bits: int) -> None:
         self.clears.append((key, start, bits))
 
+    def map_set(self, key: bytes, start: int, end: int) -> None:
+        self.sets.append((key, start, end))
+
 
 @pytest.fixture(scope="module")
 def log() -> ExercisedLog:
     return exercised_log()
 
 
-def _blocks(records: list[WalRecord]) -> Iterator[tuple[bytes, WalRecord]]:
+def _blocks(records: list[WalRecord], of: Fork) -> Iterator[tuple[bytes, WalRecord]]:
     for record in records:
         for block in record.blocks:
             fork = block.page.relation
-            yield RAW_KEY.pack(*fork[:3], block.page.block), record
+            if fork.fork is of:
+                yield RAW_KEY.pack(*fork[:3], block.page.block), record
 
 
 def _read(data: bytes, start: Lsn, *, chunk: int) -> tuple[Noted, list[WalRecord]]:
@@ -77,13 +82,13 @@ def test_both_ways_agree(log: ExercisedLog, chunk: int) -> None:
     expected: dict[bytes, list[int]] = {}
     ends: dict[bytes, int] = {}
     clears = []
-    for key, record in _blocks(plain):
+    for key, record in _blocks(plain, Fork.MAIN):
         expected.setdefault(key, []).append(record.start)
         ends.setdefault(key, record.end)
     built = 0
     for record in plain:
         for block in record.blocks:
-            assert block.page.relation.fork is Fork.MAIN
+            assert block.page.relation.fork in (Fork.MAIN, Fork.VM)
             assert not block.has_image
             if block.will_init:
                 assert block is record.blocks[0]
@@ -98,6 +103,8 @@ def test_both_ways_agree(log: ExercisedLog, chunk: int) -> None:
     assert noted.pages == expected
     assert noted.ends == ends
     assert noted.clears == clears
+    assert noted.sets == [(key, each.start, each.end) for key, each in _blocks(plain, Fork.VM)]
+    assert len(noted.sets) > 10
     for key, entries in noted.pages.items():
         assert noted.hot.count(key) == len(entries) // 32
     assert len(clears) > 10

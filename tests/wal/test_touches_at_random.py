@@ -72,6 +72,8 @@ def read(data: bytes, start: Lsn, by: Scanner | None, chunk: int) -> tuple[objec
         why = error.message
     for key, entries in noted.pages.items():
         pages.setdefault(key, []).extend(entry & ~7 for entry in entries)
+    for key, begin, _ in noted.sets:
+        pages.setdefault(key + b"x", []).append(begin)
     starts = {key: sorted(entries) for key, entries in pages.items()}
     return starts, clears | set(noted.clears), decoder.position, why
 
