@@ -39,7 +39,6 @@ from storage_node.config import VolumeLayout
 from storage_node.index.imported_pages import PageStore
 from storage_node.index.ingest import Ingest
 from storage_node.index.layer import LAYER_LOG_BYTES, OpenLayer
-from storage_node.index.layer_file import LayerImage
 from storage_node.index.page_index import PageIndex
 from storage_node.log.segment import Segment
 from storage_node.log.state_file import VolumeFacts
@@ -146,7 +145,7 @@ def _decode(wal: PgbenchWal, records: int, open_layer: OpenLayer) -> None:
     _show("decode, every record parsed", time.thread_time() - begin, records)
     begin = time.thread_time()
     parsed = 0
-    touches = TouchDecoder(wal.import_lsn, open_layer, scanner())
+    touches = TouchDecoder(wal.import_lsn, open_layer.take, scanner())
     for at in range(0, len(data), _CHUNK_BYTES):
         for _ in touches.feed(data[at : at + _CHUNK_BYTES]):
             parsed += 1
@@ -174,12 +173,9 @@ async def _index(volume: _Volume, records: int) -> None:
             index.freeze()
         if index.frozen is not None:
             pages += len(index.frozen.pages)
-            started = time.process_time()
-            image = LayerImage(index.frozen)
-            for _ in image.steps():
-                pass
-            sealing += time.process_time() - started
-            await index.seal(image)  # the ingest goes on meanwhile
+            started = time.process_time() - time.thread_time()
+            await index.seal()  # in a thread; the ingest goes on meanwhile
+            sealing += time.process_time() - time.thread_time() - started
             ingest.wake()
     task.cancel()
     await asyncio.wait([task])

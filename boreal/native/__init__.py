@@ -1,7 +1,7 @@
-"""Inner loops in C, for what touches every byte of the log.
+"""Inner loops in C, for what touches every byte or record of the log.
 
 They save time and decide nothing: whatever is not quite ordinary they leave to the Python around
-them, which can do all of it. So where there is no compiler everything works, only slower.
+them. Who only reads the log does without them where there is no compiler. A storage node does not.
 """
 
 from __future__ import annotations
@@ -23,8 +23,8 @@ FOLDER = Path(__file__).parent
 LIBRARY = Library(
     name="boreal_native",
     what="what reads log and pages",
-    sources=(FOLDER / "touches.c", FOLDER / "pages.c", FOLDER / "log.c"),
-    headers=(FOLDER / "log.h",),
+    sources=tuple(FOLDER / f"{name}.c" for name in ("touches", "table", "layer", "pages", "log")),
+    headers=tuple(FOLDER / f"{name}.h" for name in ("touches", "table", "log")),
 )
 
 _log = logs.Log()
@@ -51,8 +51,14 @@ def mapped_address(file: mmap.mmap) -> int:
 
 
 @cache
+def required() -> ctypes.CDLL:
+    """The compiled loops. BadUsage, ProcessFailed: see `Library.build`."""
+    return load(LIBRARY)
+
+
+@cache
 def library() -> ctypes.CDLL | None:
-    """The compiled loops; None, and a warning, if they cannot be had."""
+    """The same; None, and a warning, if they cannot be had."""
     try:
         return load(LIBRARY)
     except (BadUsage, ProcessFailed, OSError) as error:

@@ -9,20 +9,19 @@ from typing import Final
 
 from boreal import native
 from boreal.types import Lsn
-from boreal.wal.touches import Scanned, Scanner
+from boreal.wal.touches import NAMED, TOUCH, Scanned, Scanner
 
-_HEAD = struct.Struct("<QQQQIIIIII")
-"""Offset, LSN there, start of the record before; end of the last record noted; timeline, mark of a
-page built anew; pages, entries, clears, whether there was no room for more."""
-_PAGE = struct.Struct("<16sQII")
-_CLEAR = struct.Struct("<16sQII")
+# touches.h
+_HEAD = struct.Struct("<QQQQIIIII4x")
+"""Offset, LSN there, start of the record before; end of the last record noted; timeline; pages,
+reaches, touches, whether there was no room for more."""
 _MOST_PAGES: Final = 4096
-_ENTRIES_AT: Final = _HEAD.size + _MOST_PAGES * _PAGE.size
-_CLEARS_AT: Final = _ENTRIES_AT + 2 * _MOST_PAGES * 8
+_REACHES_AT: Final = _HEAD.size + _MOST_PAGES * NAMED.size
+_TOUCHES_AT: Final = _REACHES_AT + 2 * _MOST_PAGES * NAMED.size
 
 
 class NativeScanner:
-    """Implements `Scanner`. Has 400 KiB of its own, which take no memory before they are used."""
+    """Implements `Scanner`. Has 550 KiB of its own, which take no memory before they are used."""
 
     def __init__(self, library: ctypes.CDLL) -> None:
         self._scan = library.boreal_scan
@@ -34,28 +33,22 @@ class NativeScanner:
         self._address = ctypes.addressof(ctypes.c_char.from_buffer(self._memory))
 
     def scan(
-        self,
-        kinds: bytes,
-        data: bytes,
-        offset: int,
-        at: Lsn,
-        previous: Lsn,
-        timeline: int,
-        anew: int,
+        self, kinds: bytes, data: bytes, offset: int, at: Lsn, previous: Lsn, timeline: int
     ) -> Scanned:
         """See `Scanner.scan`."""
         found = self._found
-        _HEAD.pack_into(found, 0, offset, at, previous, 0, timeline, anew, 0, 0, 0, 0)
+        _HEAD.pack_into(found, 0, offset, at, previous, 0, timeline, 0, 0, 0, 0)
         self._scan(kinds, data, len(data), self._address)
-        offset, lsn, last, end, _, _, pages, entries, clears, full = _HEAD.unpack_from(found)
+        offset, lsn, last, end, _, pages, reaches, touches, full = _HEAD.unpack_from(found)
         return Scanned(
             offset=offset,
             at=Lsn(lsn),
             previous=Lsn(last),
             end=Lsn(end),
-            pages=_PAGE.iter_unpack(found[_HEAD.size : _HEAD.size + pages * _PAGE.size]),
-            entries=found[_ENTRIES_AT : _ENTRIES_AT + entries * 8].cast("Q").tolist(),
-            clears=[*_CLEAR.iter_unpack(found[_CLEARS_AT : _CLEARS_AT + clears * _CLEAR.size])],
+            pages=found[_HEAD.size : _HEAD.size + pages * NAMED.size],
+            reaches=found[_REACHES_AT : _REACHES_AT + reaches * NAMED.size],
+            touches=found[_TOUCHES_AT : _TOUCHES_AT + touches * TOUCH.size],
+            address=self._address,
             full=bool(full),
         )
 

@@ -6,50 +6,16 @@
  * reader then says what is wrong, or that nothing is. So nothing here reports an error. No bytes,
  * however damaged, make it read or write past what it was given.
  */
-#include "log.h"
+#include "touches.h"
 
 enum { NEXT_BLOCK_HEADER = 4 + 4 };	/* of a block of the same relation as the one before */
-enum { MAP_FORK = 2 };				/* common/relpath.h */
+enum { MAIN_FORK = 0, MAP_FORK = 2 };	/* common/relpath.h */
+enum { HEAP_BLOCKS_A_MAP_PAGE = (PAGE_BYTES - 24) * 4 };	/* access/heap/visibilitymap.c */
+enum { TOUCHES_A_RECORD = 4 };		/* two blocks at most, and bits of both that are cleared */
 
 /* What to do with a record; as in boreal/wal/touches.py. */
 enum { PARSE, PASS, BLOCKS, ENDS };
 
-/* As in boreal/native/scanner.py. */
-enum { MOST_PAGES = 4096, MOST_ENTRIES = 2 * MOST_PAGES, MOST_CLEARS = MOST_PAGES };
-enum { SLOTS = 2 * MOST_PAGES };
-
-struct page {
-	uint8_t key[KEY_BYTES];
-	uint64_t end;				/* of the first record that changes it */
-	uint32_t count, until;		/* its entries; where they end among all */
-};
-
-/* Bits of the heap page `key` are cleared. With none, `key` is a map's page that is changed. */
-struct clear {
-	uint8_t key[KEY_BYTES];
-	uint64_t start;
-	uint32_t bits, record_bytes;
-};
-
-struct scan {
-	/* Where the run is: in and out. */
-	uint64_t offset, at, previous;
-	uint64_t position;			/* the end of the last record noted; 0: none was */
-	uint32_t timeline, anew;	/* in */
-	uint32_t pages, entries, clears, full;
-	struct page page[MOST_PAGES];
-	uint64_t entry[MOST_ENTRIES];	/* by page */
-	struct clear clear[MOST_CLEARS];
-	/* What follows is nobody else's. */
-	uint64_t noted[MOST_ENTRIES];	/* in the log's order */
-	uint16_t owner[MOST_ENTRIES];
-	uint16_t slot[SLOTS];			/* a page's number + 1, found by its key; 0: free */
-	uint8_t crossing[LONGEST_CROSSING];
-};
-
-/* As boreal/native/scanner.py reads it. */
-_Static_assert(offsetof(struct scan, page) == 56 && sizeof(struct page) == 32
-			   && sizeof(struct clear) == 32, "the layout of a scan");
 EXPORT const size_t boreal_scan_bytes = sizeof(struct scan);
 
 /* (DecodeXLogRecord, xlogreader.c.) */
@@ -59,37 +25,68 @@ contradicts_itself(const uint8_t *block)
 	return !(block[1] & HAS_DATA) != !u16(block + 2);
 }
 
-static void
-note(struct scan *scan, const uint8_t *key, uint64_t entry, uint64_t end)
+static inline struct name
+name_of(const uint8_t *key, uint32_t fork)
 {
-	uint64_t hash = (u64(key) ^ u64(key + 8) * 0x9E3779B97F4A7C15u) * 0xC2B2AE3D27D4EB4Fu;
-	uint32_t slot = (uint32_t) (hash >> 40) % SLOTS;
-	struct page *page;
-
-	while (scan->slot[slot] && memcmp(scan->page[scan->slot[slot] - 1].key, key, KEY_BYTES))
-		slot = (slot + 1) % SLOTS;
-	if (!scan->slot[slot]) {
-		page = &scan->page[scan->pages++];
-		memcpy(page->key, key, KEY_BYTES);
-		page->end = end;
-		page->count = 0;
-		scan->slot[slot] = (uint16_t) scan->pages;
-	}
-	page = &scan->page[scan->slot[slot] - 1];
-	page->count++;
-	scan->owner[scan->entries] = scan->slot[slot] - 1;
-	scan->noted[scan->entries++] = entry;
+	return (struct name) {u32(key), u32(key + 4), u32(key + 8), fork, u32(key + 12)};
 }
 
-static void
-note_cleared(struct scan *scan, const uint8_t *key, uint64_t start, uint64_t end, uint8_t bits)
+static inline bool
+same_fork(const struct name *one, const struct name *other)
 {
-	struct clear *clear = &scan->clear[scan->clears++];
+	return one->relation == other->relation && one->fork == other->fork
+		&& one->database == other->database && one->tablespace == other->tablespace;
+}
 
-	memcpy(clear->key, key, KEY_BYTES);
-	clear->start = start;
-	clear->bits = bits;
-	clear->record_bytes = (uint32_t) (end - start);
+static inline uint32_t
+hash_of(const struct name *name, uint32_t block)
+{
+	const uint64_t mixed = ((uint64_t) name->relation << 32 | block) * 0x9E3779B97F4A7C15u;
+
+	return (uint32_t) ((mixed ^ name->database << 2 ^ name->fork) * 0xC2B2AE3D27D4EB4Fu >> 40);
+}
+
+static inline void
+touch(struct scan *scan, struct named page, uint64_t start, uint32_t cleared)
+{
+	uint32_t slot = hash_of(&page.name, page.name.block) % SLOTS;
+
+	for (; scan->slot[slot]; slot = (slot + 1) % SLOTS) {
+		const struct name *there = &scan->page[scan->slot[slot] - 1].name;
+
+		if (there->block == page.name.block && same_fork(there, &page.name))
+			break;
+	}
+	if (!scan->slot[slot]) {
+		scan->page[scan->pages++] = page;
+		scan->slot[slot] = (uint16_t) scan->pages;
+	}
+	scan->touch[scan->touches++] = (struct touch) {start | page.how, scan->slot[slot] - 1u, cleared};
+}
+
+/* Forks that share a slot are told of more often than they need be, and never less. */
+static inline void
+note(struct scan *scan, struct named page, uint64_t start)
+{
+	uint16_t *furthest = &scan->furthest[hash_of(&page.name, 0) % FORK_SLOTS];
+	const struct name *before = *furthest ? &scan->reach[*furthest - 1].name : NULL;
+
+	if (!before || before->block < page.name.block || !same_fork(before, &page.name)) {
+		scan->reach[scan->reaches++] = page;
+		*furthest = (uint16_t) scan->reaches;
+	}
+	touch(scan, page, start, 0);
+}
+
+/* That makes no map longer. */
+static void
+note_cleared(struct scan *scan, const uint8_t *heap_key, uint64_t start, uint64_t end, uint8_t bits)
+{
+	struct name map = name_of(heap_key, MAP_FORK);
+	const uint32_t place = map.block % HEAP_BLOCKS_A_MAP_PAGE;
+
+	map.block /= HEAP_BLOCKS_A_MAP_PAGE;
+	touch(scan, (struct named) {map, CLEARS, end}, start, place << 2 | bits);
 }
 
 /* Note a whole record that is not to be passed; false if it is not plain. */
@@ -99,8 +96,7 @@ note_record(struct scan *scan, const uint8_t *record, uint64_t start, uint64_t e
 	uint32_t length = u32(record);
 	const uint8_t *at = record + RECORD_HEADER, *key = at + 4;
 	uint8_t other[KEY_BYTES];
-	uint32_t data_bytes, main_bytes;
-	uint64_t mark = 0;
+	uint32_t data_bytes, main_bytes, how = CHANGES;
 	bool has_other = false, sets_map;
 	struct cleared cleared;
 
@@ -110,7 +106,7 @@ note_record(struct scan *scan, const uint8_t *record, uint64_t start, uint64_t e
 	if (!sets_map && at[1] & ~HAS_DATA) {
 		if ((at[1] & ~HAS_DATA) != WILL_INIT)
 			return false;
-		mark = scan->anew;
+		how = BUILDS;
 	}
 	data_bytes = u16(at + 2);
 	at += BLOCK_HEADER;
@@ -140,12 +136,9 @@ note_record(struct scan *scan, const uint8_t *record, uint64_t start, uint64_t e
 		note_cleared(scan, other, start, end, cleared.bits[1]);
 	if (cleared.bits[0])
 		note_cleared(scan, key, start, end, cleared.bits[0]);
-	if (sets_map)
-		note_cleared(scan, key, start, end, 0);
-	else
-		note(scan, key, start | mark, end);
+	note(scan, (struct named) {name_of(key, sets_map ? MAP_FORK : MAIN_FORK), how, end}, start);
 	if (has_other)
-		note(scan, other, start, end);
+		note(scan, (struct named) {name_of(other, MAIN_FORK), CHANGES, end}, start);
 	return true;
 }
 
@@ -170,27 +163,14 @@ ends_plainly(const uint8_t *record)
 	return (size_t) (at - record) + main_bytes == length && !(u32(at + TIME_BYTES) & HAS_RELATIONS);
 }
 
-/* Bring the entries into the order of their pages. */
-static void
-group(struct scan *scan)
-{
-	uint32_t until = 0;
-
-	for (uint32_t number = 0; number < scan->pages; number++) {
-		scan->page[number].until = until;
-		until += scan->page[number].count;
-	}
-	for (uint32_t number = 0; number < scan->entries; number++)
-		scan->entry[scan->page[scan->owner[number]].until++] = scan->noted[number];
-}
-
 /* Go through `data` from `scan->offset` on, up to the first record that is not plain. */
 EXPORT void
 boreal_scan(const uint8_t *kinds, const uint8_t *data, size_t length, struct scan *scan)
 {
-	scan->pages = scan->entries = scan->clears = scan->full = 0;
+	scan->pages = scan->reaches = scan->touches = scan->full = 0;
 	scan->position = 0;
 	memset(scan->slot, 0, sizeof scan->slot);
+	memset(scan->furthest, 0, sizeof scan->furthest);
 	while (scan->offset < length) {
 		const uint8_t *here = data + scan->offset, *record;
 		size_t available = length - scan->offset, occupied;
@@ -204,9 +184,8 @@ boreal_scan(const uint8_t *kinds, const uint8_t *data, size_t length, struct sca
 			scan->at += LOG_PAGE_HEADER;
 			continue;
 		}
-		/* A record has at most two blocks here, and clears bits of both. */
-		if (scan->pages + 2 > MOST_PAGES || scan->entries + 2 > MOST_ENTRIES
-			|| scan->clears + 2 > MOST_CLEARS) {
+		if (scan->pages + TOUCHES_A_RECORD > MOST_PAGES
+			|| scan->touches + TOUCHES_A_RECORD > MOST_TOUCHES) {
 			scan->full = 1;
 			break;
 		}
@@ -223,5 +202,4 @@ boreal_scan(const uint8_t *kinds, const uint8_t *data, size_t length, struct sca
 		scan->offset += occupied;
 		scan->at = scan->position = end;
 	}
-	group(scan);
 }

@@ -16,7 +16,7 @@ plain record's parts add up to its length.
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterator
 from typing import Final, NamedTuple, Protocol
 
 from boreal.errors import CorruptWal, IngestStopped
@@ -25,10 +25,13 @@ from boreal.wal.record import WalRecord, parse_record
 from boreal.wal.rmgr import HEAP_INIT_PAGE, XACT_HAS_INFO, Heap2Info, HeapInfo, Rmgr, XactInfo
 from boreal.wal.stream import RawRecord, RecordStream
 
-RAW_KEY: Final = struct.Struct("<IIII")
-"""A page of a main fork as records name it: tablespace, database, relation, block."""
-NEVER_HOT: Final = 2**62 - 1
-"""The `Touches.hot_mask` of who does not care how often a page is changed."""
+NAMED: Final = struct.Struct("<IIIIIIQ")
+"""A page: tablespace, database, relation, fork, block; how a record touches it, and its end."""
+TOUCH: Final = struct.Struct("<QII")
+"""A record's start, with how it touches the page in the low bits; the page's place in the run. Of
+CLEARS: the heap block's place on that page of the map, times four, and the bits."""
+CHANGES, BUILDS, CLEARS = 0, 1, 3
+"""How: it is redone on the page; it builds the page anew; it clears visibility bits there."""
 
 # What to do with a record, by resource manager and info.
 _PARSE, _PASS, _BLOCKS, _ENDS = range(4)  # as in boreal/native/touches.c
@@ -72,12 +75,10 @@ def _kinds() -> bytes:
 
 
 _KINDS: Final = _kinds()
-_NONE_LEFT: Final = (b"", 1 << 64, 0, 0)
-"""After the last of `Scanned.clears`."""
 
 
 class Scanned(NamedTuple):
-    """A run of plain records."""
+    """A run of plain records. Good until the next scan."""
 
     offset: int
     """Where it ends in the bytes given."""
@@ -87,14 +88,15 @@ class Scanned(NamedTuple):
     """The start of the last record before."""
     end: Lsn
     """The end of the last record that was noted; 0: none was."""
-    pages: Iterable[tuple[bytes, int, int, int]]
-    """Each page once, in the order they came up: its key, the end of the first record that changes
-    it, how many do, and where its entries end among all. Good until the next scan."""
-    entries: list[int]
-    """By page: the start of each record, marked if it builds the page anew."""
-    clears: list[tuple[bytes, int, int, int]]
-    """In the log's order: what `Touches.cleared` takes, and how far the record reaches. One without
-    bits is for `Touches.map_set`."""
+    pages: memoryview
+    """NAMED: each page once with its first record, in the log's order."""
+    reaches: memoryview
+    """NAMED: in that order, at least each page that lies further in its fork than any before it in
+    the run. Bits that are cleared do not count."""
+    touches: memoryview
+    """TOUCH: all, in that order."""
+    address: int
+    """Of all this, for C (boreal/native/touches.h)."""
     full: bool
     """Whether the run ended for want of room."""
 
@@ -103,43 +105,18 @@ class Scanner(Protocol):
     """Finds plain records (boreal.native.scanner)."""
 
     def scan(
-        self,
-        kinds: bytes,
-        data: bytes,
-        offset: int,
-        at: Lsn,
-        previous: Lsn,
-        timeline: int,
-        anew: int,
+        self, kinds: bytes, data: bytes, offset: int, at: Lsn, previous: Lsn, timeline: int
     ) -> Scanned:
         """Go on from `offset`, where no record is under way, to the first that is not plain, not
         all there or odd in any way; over page headers, too, of this timeline."""
 
 
-class Touches(Protocol):
-    """Where plain records are noted."""
-
-    pages: dict[bytes, list[int]]
-    """By `RAW_KEY`: the start of each record that changes the page, ascending."""
-    anew: int
-    """Set in the start of a record that builds the page anew: a bit below 8."""
-    hot: list[bytes]
-    """Gets the key of a page each time it has `hot_mask + 1` more records."""
-    hot_mask: int
-    """A power of two less one."""
-
-    def first(self, key: bytes, end: int) -> None:
-        """`key` has just been added to `pages`, by the record that ends at `end`."""
-
-    def cleared(self, key: bytes, start: int, bits: int) -> None:
-        """The record at `start` clears these visibility bits of the heap page `key`."""
-
-    def map_set(self, key: bytes, start: int, end: int) -> None:
-        """The record at `start` sets bits on the page `key` of the visibility map."""
+Touches = Callable[[Scanned], None]
+"""Who is told of plain records."""
 
 
 class TouchDecoder:
-    """Follows the log: notes plain records in `into`, hands out the others.
+    """Follows the log: tells `into` of plain records, hands out the others.
 
     Invariant: `position` is the end of the last record noted or handed out; every record that ends
     after it has yet to come. `into` may be exchanged between two calls of `feed`.
@@ -156,7 +133,7 @@ class TouchDecoder:
         return self._stream.position
 
     def direct(self, into: Touches) -> None:
-        """Note records there from now on."""
+        """Tell this one from now on."""
         self._stream.into = into
 
     def feed(self, data: bytes) -> Iterator[WalRecord]:
@@ -197,45 +174,10 @@ class _TouchStream(RecordStream):
         more = self._scanner is not None
         while more and self._scanner and self._previous is not None and self._abandoned is None:
             found = self._scanner.scan(
-                _KINDS,
-                self._buffer,
-                self._offset,
-                self._at,
-                self._previous,
-                self._timeline,
-                self.into.anew,
+                _KINDS, self._buffer, self._offset, self._at, self._previous, self._timeline
             )
             self._offset, self._at, self._previous = found.offset, found.at, found.previous
             if found.end:
                 self.position = found.end
-                self._note(found)
+                self.into(found)
             more = found.full
-
-    def _note(self, found: Scanned) -> None:
-        """Tell `into` of a run, in the log's order."""
-        into, entries = self.into, found.entries
-        pages, hot_at = into.pages, into.hot_mask + 1
-        clears = iter(found.clears)
-        clear = next(clears, _NONE_LEFT)
-        for key, end, count, until in found.pages:
-            begin = until - count
-            while clear[1] <= entries[begin]:
-                self._note_map(*clear)
-                clear = next(clears, _NONE_LEFT)
-            known = pages.get(key)
-            if known is None:
-                known = pages[key] = entries[begin:until]
-                into.first(key, end)
-            else:
-                known += entries[begin:until]
-            if times := len(known) // hot_at - (len(known) - count) // hot_at:
-                into.hot += [key] * times
-        while clear is not _NONE_LEFT:
-            self._note_map(*clear)
-            clear = next(clears, _NONE_LEFT)
-
-    def _note_map(self, key: bytes, start: int, bits: int, record_bytes: int) -> None:
-        if bits:
-            self.into.cleared(key, start, bits)
-        else:
-            self.into.map_set(key, start, start + record_bytes)

@@ -19,18 +19,14 @@ from boreal.wal.effects import (
     VisibilityCleared,
     effects,
 )
-from boreal.wal.touches import NEVER_HOT, RAW_KEY, TouchDecoder
+from boreal.wal.touches import NAMED, Scanned, TouchDecoder
 
 
 class Changes:
     """Is fed the log from `start` on."""
 
     def __init__(self, start: Lsn) -> None:
-        self.pages: dict[bytes, list[int]] = {}
-        self.hot: list[bytes] = []
-        self.hot_mask = NEVER_HOT
-        self.anew = 1
-        self._decoder = TouchDecoder(start, self, scanner())
+        self._decoder = TouchDecoder(start, self._note_plain, scanner())
         self._blocks: defaultdict[tuple[int, int], set[int]] = defaultdict(set)
         """By database and relation."""
         self._whole_relations: set[tuple[int, int]] = set()
@@ -44,7 +40,6 @@ class Changes:
                     self._blocks[fork.database, fork.relation].add(block)
             for effect in effects(record):
                 self._note(effect)
-        self.pages.clear()
 
     def blocks(self, fork: RelationFork) -> Collection[int] | None:
         """Those that were changed; None if the relation was made, cut or dropped."""
@@ -63,15 +58,7 @@ class Changes:
         elif not isinstance(effect, VisibilityCleared):
             assert_never(effect)
 
-    # --- what a TouchDecoder tells of plain records ----------------------------------------------
-
-    def first(self, key: bytes, end: int) -> None:  # noqa: ARG002 - as called
-        """A page is changed."""
-        _, database, relation, block = RAW_KEY.unpack(key)
-        self._blocks[database, relation].add(block)
-
-    def cleared(self, key: bytes, start: int, bits: int) -> None:
-        """Visibility maps are not kept."""
-
-    def map_set(self, key: bytes, start: int, end: int) -> None:
-        """As `cleared`."""
+    def _note_plain(self, found: Scanned) -> None:
+        for _, database, relation, fork, block, _, _ in NAMED.iter_unpack(found.pages):
+            if fork == Fork.MAIN:  # visibility maps are not kept
+                self._blocks[database, relation].add(block)

@@ -10,14 +10,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, Self
 import google_crc32c
 
 from boreal.types import Lsn, PageKey, RelationFork
-from storage_node.index.entries import (
-    PAGE_KEY_BYTES,
-    fork_key,
-    page_key,
-    part_of_fork,
-    raw_key,
-    raw_key_of,
-)
+from storage_node.index.entries import PAGE_KEY_BYTES, fork_key, page_key
 from storage_node.index.facts import FACT_TABLES, FactView, Ground
 from storage_node.index.layer_file import SealedLayer
 from storage_node.index.map_clears import MapClears
@@ -45,8 +38,6 @@ class ForkAt(NamedTuple):
     ground: int
     """No version from this LSN on is void."""
     key: bytes
-    part: bytes
-    """Its keys on disk and in memory (storage_node.index.entries)."""
 
 
 class IndexView:
@@ -93,7 +84,7 @@ class IndexView:
         found = known.get((fork, lsn))
         if found is None:
             blocks, ground = self.size(fork, lsn) or 0, self.facts.latest_ground(fork, lsn)
-            found = ForkAt(blocks, ground, fork_key(fork), part_of_fork(fork))
+            found = ForkAt(blocks, ground, fork_key(fork))
             if len(known) >= _FORKS_KEPT:
                 known.clear()
             if lsn <= self.indexed:
@@ -134,7 +125,7 @@ class IndexView:
             version is None
             or version.lsn < fork.ground
             or version.lsn < self._recency.bound(key)
-            or self._in_memory(raw_key_of(fork.part, block), version.lsn)
+            or any(layer.pages.newest(key) >= version.lsn for layer in self._memory)
         ):
             return None
         return version.intact()
@@ -156,23 +147,20 @@ class IndexView:
         """Those of the versions, given by their keys, after which no record came up to `lsn`."""
         places = list(places_of_rows(rows))
         bounds, first = self._recency.bounds(fork.key, blocks), blocks.start
+        newest: dict[bytes, int] = {}  # the oldest layer first: what stays is the newest of all
         doubted = {
             row[:PAGE_KEY_BYTES]: since
             for row, (block, since) in zip(rows, places, strict=True)
             if bounds[block - first] > since
         }
-        if any(layer.has(fork.part) for layer in self._memory):
-            rows = [
-                row
-                for row, (block, since) in zip(rows, places, strict=True)
-                if not self._in_memory(raw_key_of(fork.part, block), since)
-            ]
-        if not doubted:
+        if doubted:
+            keys = list(doubted)
+            for layer in self._layers_within(min(doubted.values()), min(max(bounds), lsn)):
+                newest.update(layer.newest(keys))
+        for memory in self._memory:
+            newest.update(memory.pages.newest_of(fork.key, blocks))
+        if not newest:
             return rows
-        keys = list(doubted)
-        newest: dict[bytes, int] = {}
-        for layer in self._layers_within(min(doubted.values()), min(max(bounds), lsn)):
-            newest.update(layer.newest(keys))  # oldest first: what stays is the newest of all
         return [row for row in rows if newest.get(row[:PAGE_KEY_BYTES], 0) < lsn_of_row(row)]
 
     def _layers_within(self, since: int, until: int) -> Sequence[SealedLayer]:
@@ -184,34 +172,23 @@ class IndexView:
             bisect_right(layers, since, key=_end) : bisect_left(layers, until, key=_begin)
         ]
 
-    def _in_memory(self, raw: bytes, since: int) -> bool:
-        """Whether anything came at or past `since` that is not sealed yet."""
-        for layer in self._memory:
-            entries = layer.entries(raw)
-            if entries and entries[-1] >= since:
-                return True
-        return False
-
     def entries(self, page: PageKey, since: int, until: int) -> list[int]:
         """The page's entries whose records begin in [since, until), ascending.
 
         CorruptData if a layer that would tell is damaged.
         """
-        return self._entries(page_key(page), raw_key(page), since, until)
-
-    def _entries(self, key: bytes, raw: bytes, since: int, until: int) -> list[int]:
+        key = page_key(page)
         found: list[int] = []
         crc = google_crc32c.value(key)
         for layer in self._layers_within(since, min(self._recency.bound(key), until)):
             found += layer.entries(key, crc)
         for memory in self._memory:
-            found += memory.entries(raw)
+            found += memory.pages.entries(key, since)
         if found and (found[0] < since or found[-1] >= until):
             found = found[bisect_left(found, since) : bisect_left(found, until)]
         return found
 
-    def clears(self, page: PageKey) -> tuple[MapClears, ...]:
+    def clears(self, page: PageKey, since: int = 0) -> tuple[MapClears, ...]:
         """What the layers in memory know of the page's MAP_CLEAR entries; no need to be all."""
-        raw = raw_key(page)
-        known = (memory.clears(raw) for memory in self._memory)
-        return tuple(clears for clears in known if clears is not None)
+        known = (memory.pages.clears(page_key(page), since) for memory in self._memory)
+        return tuple(MapClears(starts, cleared) for starts, cleared in known if starts)

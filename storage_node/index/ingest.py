@@ -26,8 +26,7 @@ from storage_node.shared_state import SharedState
 SLICE_S = 0.005
 """How long a batch may hold up the page reads that share the loop."""
 READ_BYTES = 256 * 1024
-CHUNK_BYTES = 64 * 1024
-"""What is decoded between two looks at the clock: one or two milliseconds' work."""
+"""What is read at a time: less than a millisecond's work, if its records are plain."""
 _RETRY_S = 1.0
 _CUT_PAUSE_S = 0.01
 
@@ -77,7 +76,7 @@ class Ingest:
         self._failure: IngestStopped | None = None
         self._told = Lsn(0)
         self._generation = shared.generation
-        self._decoder = TouchDecoder(index.indexed, index.layer, scanner())
+        self._decoder = TouchDecoder(index.indexed, index.layer.take, scanner())
         self._covered = index.indexed
 
     @property
@@ -154,7 +153,7 @@ class Ingest:
     def _restart(self) -> None:
         """Forget all bytes read but not indexed."""
         self._generation = self._shared.generation
-        self._decoder = TouchDecoder(self._index.indexed, self._index.layer, scanner())
+        self._decoder = TouchDecoder(self._index.indexed, self._index.layer.take, scanner())
         self._covered = self._index.indexed
 
     async def _catch_up(self) -> None:
@@ -198,7 +197,7 @@ class Ingest:
         if self._index.frozen is not None:
             return False  # whoever seals it wakes us
         self._index.freeze()
-        self._decoder.direct(self._index.layer)
+        self._decoder.direct(self._index.layer.take)
         self.on_work()
         return True
 
@@ -206,20 +205,15 @@ class Ingest:
         """Note the records that `data` completes, in slices; False if it must not go on."""
         until = self._clock() + SLICE_S
         try:
-            for at in range(0, len(data), CHUNK_BYTES):
-                for record in self._decoder.feed(data[at : at + CHUNK_BYTES]):
-                    index_record(self._index.layer, record, self._redo)
-                    # The decoder's position is still at the record's start.
-                    if self._clock() >= until:
-                        self._index.layer.end = record.end
-                        self._publish()
-                        await asyncio.sleep(0)
-                        until = self._clock() + SLICE_S
-                self._index.layer.end = self._decoder.position
+            for record in self._decoder.feed(data):
+                index_record(self._index.layer, record, self._redo)
+                # The decoder's position is still at the record's start.
                 if self._clock() >= until:
+                    self._index.layer.end = record.end
                     self._publish()
                     await asyncio.sleep(0)
                     until = self._clock() + SLICE_S
+            self._index.layer.end = self._decoder.position
         except BorealError as error:
             self._index.layer.end = self._decoder.position
             self._index.layer.cut_back()

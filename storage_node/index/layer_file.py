@@ -24,14 +24,9 @@ import google_crc32c
 from boreal.errors import CorruptData, DamagedIndex
 from boreal.types import Lsn
 from storage_node.disk import sync_directory
-from storage_node.index.entries import (
-    PAGE_KEY_BYTES,
-    fork_key,
-    fork_of_part,
-    raw_key_of,
-)
+from storage_node.index.entries import PAGE_KEY_BYTES
 from storage_node.index.layer import OpenLayer
-from storage_node.index.recency import slot_of
+from storage_node.index.page_table import LISTED
 
 _MAGIC = b"BORLAYR1"
 _HEAD = struct.Struct("<8sQQIIIII")
@@ -42,12 +37,8 @@ _BLOCK_HEAD = struct.Struct("<II")
 _ENTRY = struct.Struct("<Q")
 _SIDE_BY_SIDE: Final = 4
 """So many pages are found sooner by where they would be than by asking the filter for each."""
-_PAGES_A_BLOCK: Final = 64
+_PAGES_A_BLOCK: Final = 64  # as in boreal/native/layer.c
 _FILTER_BITS_A_PAGE = 8
-_PAGES_A_TURN: Final = 1024
-"""About a millisecond's work."""
-_SORTED_AT_ONCE: Final = 14
-"""Blocks of a fork are sorted 16,384 numbers wide at a time, which takes a millisecond or two."""
 SUFFIX: Final = ".layer"
 
 
@@ -64,62 +55,24 @@ def layer_path(directory: Path, begin: Lsn, end: Lsn) -> Path:
     return directory / f"{begin:016X}-{end:016X}{SUFFIX}"
 
 
-def in_order(layer: OpenLayer) -> Iterator[tuple[bytes, bytes]]:
-    """Each page's key on disk and in memory, in the order of the former.
-
-    Not to be gone on with once something was added to the layer.
-    """
-    forks = [(fork_key(fork_of_part(part)), part, blocks) for part, blocks in layer.forks()]
-    for prefix, part, blocks in sorted(forks):
-        ranges: dict[int, list[int]] = {}
-        for block in blocks:
-            ranges.setdefault(block >> _SORTED_AT_ONCE, []).append(block)
-        for number in sorted(ranges):
-            for block in sorted(ranges[number]):
-                yield prefix + block.to_bytes(4, "big"), raw_key_of(part, block)
-
-
 class LayerImage:
-    """Makes a layer's file out of a frozen layer, in steps of a millisecond or so."""
+    """A frozen layer as its file. Made by C, in any thread, while others read the layer."""
 
     def __init__(self, layer: OpenLayer) -> None:
         self._layer = layer
-        self._pieces: list[bytes] = []
-        self._firsts: list[bytes] = []
-        self._offsets = array("I")
-        self._size = 0
-        self._pages = 0
-        self._entries = 0
-        self.marks: list[tuple[int, int]] = []
-        """Of each page, for `Recency.mark`."""
-        bits = max(len(layer.pages) * _FILTER_BITS_A_PAGE, 64)
-        size = 1 << bits.bit_length()
-        self._filter = bytearray(size // 8)
-
-    def steps(self) -> Iterator[None]:
-        """Do the work; yields between steps."""
-        keys: list[bytes] = []
-        ends = array("I")
-        entries = array("Q")
-        mask = len(self._filter) * 8 - 1
-        turn = 0
-        for key, raw in in_order(self._layer):
-            history = self._layer.entries(raw)
-            keys.append(key)
-            entries.extend(history)
-            ends.append(len(entries))
-            self.marks.append((slot_of(key), history[-1]))
-            bit = google_crc32c.value(key) & mask
-            self._filter[bit >> 3] |= 1 << (bit & 7)
-            if len(keys) == _PAGES_A_BLOCK:
-                self._add_block(keys, ends, entries)
-                keys, ends, entries = [], array("I"), array("Q")
-            turn += 1
-            if turn == _PAGES_A_TURN:
-                turn = 0
-                yield
-        if keys:
-            self._add_block(keys, ends, entries)
+        self.listed = layer.pages.listed()
+        """Its pages, as `PageTable.listed` gives them."""
+        self._pages = len(self.listed) // LISTED.size
+        self._count = -(-self._pages // _PAGES_A_BLOCK)
+        """Of blocks."""
+        self._blocks = bytearray(
+            self._count * _BLOCK_HEAD.size
+            + self._pages * (PAGE_KEY_BYTES + 4)
+            + layer.pages.entry_count * _ENTRY.size
+        )
+        self._filter_bytes = (1 << max(self._pages * _FILTER_BITS_A_PAGE, 64).bit_length()) // 8
+        self._index = bytearray(self._count * (PAGE_KEY_BYTES + 4) + self._filter_bytes)
+        layer.pages.lay_out(self.listed, self._blocks, self._index)
 
     def write(self, directory: Path) -> Path:
         """Write it durably. OSError: it is not there, or not complete; nobody knows of it yet."""
@@ -129,32 +82,21 @@ class LayerImage:
             layer.begin,
             layer.end,
             self._pages,
-            self._entries,
-            len(self._firsts),
-            self._size,
-            len(self._filter),
+            layer.pages.entry_count,
+            self._count,
+            len(self._blocks),
+            self._filter_bytes,
         )
-        index = b"".join(self._firsts) + self._offsets.tobytes() + self._filter
+        index = bytes(self._index)
         path = layer_path(directory, layer.begin, layer.end)
         with path.open("wb") as file:
             file.write(_CRC.pack(google_crc32c.value(head)) + head)
-            file.writelines(self._pieces)
+            file.write(self._blocks)
             file.write(_CRC.pack(google_crc32c.value(index)) + index)
             file.flush()
             os.fsync(file.fileno())
         sync_directory(directory)
         return path
-
-    def _add_block(self, keys: list[bytes], ends: array[int], entries: array[int]) -> None:
-        body = b"".join(keys) + ends.tobytes() + entries.tobytes()
-        head = len(keys).to_bytes(4, "little")
-        crc = google_crc32c.extend(google_crc32c.value(head), body)
-        self._firsts.append(keys[0])
-        self._offsets.append(self._size)
-        self._pieces += (_CRC.pack(crc), head, body)
-        self._size += _BLOCK_HEAD.size + len(body)
-        self._pages += len(keys)
-        self._entries += len(entries)
 
 
 class SealedLayer:

@@ -7,7 +7,6 @@ process's work.
 
 from __future__ import annotations
 
-from array import array
 from bisect import bisect_left
 from collections.abc import Sequence
 
@@ -16,24 +15,18 @@ from storage_node.index.entries import Kind, start_of
 
 
 class MapClears:
-    """The plain records (boreal.wal.touches) that clear bits of one map page. Only grows.
+    """Plain records (boreal.wal.touches) that clear bits of one map page.
 
     Invariant: whatever a record that is in here clears on this page is in here. One that is not has
-    to be read from the log. A record takes 13 bytes.
+    to be read from the log.
     """
 
-    __slots__ = ("_bits", "_heap_blocks", "_starts")
+    __slots__ = ("_cleared", "_starts")
 
-    def __init__(self) -> None:
-        self._starts = array("Q")
-        self._heap_blocks = array("I")
-        self._bits = bytearray()
-
-    def note(self, start: int, heap_block: int, bits: int) -> None:
-        """The record at `start`, the newest so far, clears `bits` of `heap_block`."""
-        self._starts.append(start)
-        self._heap_blocks.append(heap_block)
-        self._bits.append(bits)
+    def __init__(self, starts: Sequence[int], cleared: Sequence[int]) -> None:
+        """The records' starts, ascending; of each the heap block times four, and the bits."""
+        self._starts = starts
+        self._cleared = cleared
 
     def apply(self, content: bytearray, entries: Sequence[int], begin: int, end: int) -> int:
         """Do to the map page what its entries from `begin` on do, short of `end`, as far as they
@@ -47,6 +40,6 @@ class MapClears:
             if at == count or starts[at] != start:
                 return number
             while at < count and starts[at] == start:  # an update may clear bits of two blocks
-                visibility.clear(content, self._heap_blocks[at], self._bits[at])
+                visibility.clear(content, *divmod(self._cleared[at], 4))
                 at += 1
         return end

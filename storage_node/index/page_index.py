@@ -43,7 +43,8 @@ from storage_node.index.imported_pages import Imported, map_bytes
 from storage_node.index.index_view import ForkAt, IndexView
 from storage_node.index.layer import LAYER_LOG_BYTES, OpenLayer
 from storage_node.index.layer_file import SUFFIX, LayerImage, SealedLayer, layer_path
-from storage_node.index.recency import Recency, slot_of
+from storage_node.index.page_table import LISTED
+from storage_node.index.recency import Recency
 from storage_node.index.versions import (
     Version,
     delete_older,
@@ -237,24 +238,24 @@ class PageIndex:
             raise RuntimeError("the layer frozen before is not sealed yet")
         self.frozen, self.layer = self.layer, self._new_layer(self.layer.end)
 
-    async def seal(self, image: LayerImage) -> None:
-        """Make the frozen layer durable; `image` is all of it. OSError, lmdb.Error: try again."""
+    async def seal(self) -> None:
+        """Make the frozen layer durable. OSError, lmdb.Error: try again."""
         frozen = self.frozen
         if frozen is None:
             raise RuntimeError("no layer is frozen")
 
-        await self._mark(image.marks)
-
-        def work() -> SealedLayer:
+        def work() -> tuple[SealedLayer, bytes]:
+            image = LayerImage(frozen)
             path = image.write(self._path)
             with self._environment.begin(write=True) as transaction:
                 self._put_facts(transaction, frozen.facts)
                 layers = self.tables.layers
                 transaction.put(_U64.pack(frozen.end), _U64.pack(frozen.begin), db=layers)
                 self._put_meta(transaction, sealed_to=frozen.end)
-            return SealedLayer(path, verify=False)
+            return SealedLayer(path, verify=False), image.listed
 
-        sealed = await self._write(work)
+        sealed, listed = await self._write(work)
+        self.recency.mark(listed)
         self.layers = (*self.layers, sealed)
         self._sealed_to = sealed.end
         self.frozen = None
@@ -265,17 +266,12 @@ class PageIndex:
         CorruptData if one is damaged; it is asked for every page, as all are until then.
         """
         for layer in reversed(self.layers):
-            pages = ((slot_of(page.key), page.entries[-1]) for page in layer.all())
-            while layer in self.layers and (marks := list(islice(pages, _MARKED_A_TURN))):
-                await self._mark(marks)
+            pages = (LISTED.pack(page.key, page.entries[-1]) for page in layer.all())
+            while layer in self.layers and (listed := b"".join(islice(pages, _MARKED_A_TURN))):
+                self.recency.mark(listed)
+                await asyncio.sleep(0)
             self.recency.unmarked_to = layer.begin
         self.recency.unmarked_to = Lsn(0)
-
-    async def _mark(self, marks: Sequence[tuple[int, int]]) -> None:
-        """On the loop only: of two threads that mark at once one may lose its mark, and a page."""
-        for at in range(0, len(marks), _MARKED_A_TURN):
-            self.recency.mark(marks[at : at + _MARKED_A_TURN])
-            await asyncio.sleep(0)
 
     async def store(
         self,

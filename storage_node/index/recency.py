@@ -10,13 +10,15 @@ as one slice, and a small volume touches little of the table.
 
 from __future__ import annotations
 
+import ctypes
 import mmap
-from collections.abc import Iterable
 from typing import Final
 
 import google_crc32c
 
+from boreal import native
 from boreal.types import Lsn
+from storage_node.index.page_table import LISTED
 
 _EXTENT_BLOCKS: Final = 256
 """Their keys differ in the last byte only."""
@@ -24,8 +26,8 @@ _EXTENTS: Final = 4093
 """A prime. Eight mebibytes a volume, of which only what is written to takes memory."""
 
 
-def slot_of(key: bytes) -> int:
-    """Where the mark is of the page with this key on disk."""
+def _slot_of(key: bytes) -> int:
+    """Where the mark is of the page with this key; as in boreal/native/layer.c."""
     crc: int = google_crc32c.value(key[:-1])
     return crc % _EXTENTS * _EXTENT_BLOCKS + key[-1]
 
@@ -37,24 +39,23 @@ class Recency:
         """Nothing is known yet of layers that end at or below `unmarked_to`."""
         table = mmap.mmap(-1, 8 * _EXTENTS * _EXTENT_BLOCKS, mmap.MAP_PRIVATE)
         self._marks = memoryview(table).cast("Q")
+        self._address = ctypes.c_void_p(native.mapped_address(table))
         self.unmarked_to = unmarked_to
 
-    def mark(self, pages: Iterable[tuple[int, int]]) -> None:
-        """A layer has these pages, each a slot and its last entry. Before it is read from."""
-        marks = self._marks
-        for slot, entry in pages:
-            if entry >= marks[slot]:
-                marks[slot] = entry + 1
+    def mark(self, listed: bytes) -> None:
+        """A layer has these pages, each LISTED. Before it is read from, and by one thread only."""
+        count = ctypes.c_size_t(len(listed) // LISTED.size)
+        native.required().boreal_mark(self._address, ctypes.c_uint32(_EXTENTS), listed, count)
 
     def bound(self, key: bytes) -> int:
         """All sealed entries of the page are below this LSN."""
-        return max(self._marks[slot_of(key)], self.unmarked_to)
+        return max(self._marks[_slot_of(key)], self.unmarked_to)
 
     def bounds(self, fork: bytes, blocks: range) -> list[int]:
-        """The same for each of these blocks of the fork with this key on disk."""
+        """The same for each of these blocks of the fork with this key."""
         found: list[int] = []
         while (block := blocks.start + len(found)) < blocks.stop:
-            slot = slot_of(fork + block.to_bytes(4, "big"))
+            slot = _slot_of(fork + block.to_bytes(4, "big"))
             count = min(_EXTENT_BLOCKS - block % _EXTENT_BLOCKS, blocks.stop - block)
             found += self._marks[slot : slot + count].tolist()
         return [max(each, self.unmarked_to) for each in found] if self.unmarked_to else found

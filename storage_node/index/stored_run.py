@@ -23,16 +23,13 @@ class StoredRun:
         self.pages = bytearray(blocks * PAGE_BYTES)
         self.there = bytearray(blocks)
 
-    def take(self, rows: Sequence[tuple[bytes, bytes]], *, first: int, since: int) -> bool:
+    def take(self, rows: Sequence[tuple[bytes, bytes]], *, first: int, since: int) -> None:
         """Take the pages of these versions, one a block, unless they are older than `since`.
 
-        The first page of the run is block `first`. False: there is no compiler, and none was taken.
+        The first page of the run is block `first`.
         """
-        library = native.library()
-        if library is None:
-            return False
         keys, values = zip(*rows, strict=True) if rows else ((), ())
-        library.boreal_stored_pages(
+        native.required().boreal_stored_pages(
             ctypes.c_size_t(len(rows)),
             b"".join(keys),
             b"".join(values),
@@ -43,7 +40,6 @@ class StoredRun:
             (ctypes.c_char * len(self.pages)).from_buffer(self.pages),
             (ctypes.c_char * len(self.there)).from_buffer(self.there),
         )
-        return True
 
     def put(self, at: int, page: bytes | None) -> None:
         """Page number `at` is this one, made in another way; None: there is none."""

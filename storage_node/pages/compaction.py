@@ -22,8 +22,7 @@ import lmdb
 from boreal import logs
 from boreal.errors import BorealError, CorruptData, NotMaterializable
 from boreal.types import Lsn, VolumeId
-from storage_node.index.entries import page_key_of, page_of_key
-from storage_node.index.layer_file import LayerImage
+from storage_node.index.entries import page_of_key
 from storage_node.index.page_index import PageIndex
 from storage_node.index.versions import version_row
 from storage_node.pages.materialize import Materializer, Path
@@ -46,9 +45,6 @@ the oldest half of sixteen is retired before, and all are settled when the log i
 BUSY_PAUSE_S: Final = 1.0
 """Between two rounds of giving versions while the log grows. A page that is hot comes up in each,
 and what a round stores is a commit of its own."""
-_SEAL_PAUSE_S: Final = 0.02
-"""Between two steps of sealing, while there is time: all nodes have a full layer at the same log,
-and where they share a machine commits would wait for six of them at once."""
 _RETRY_S = 1.0
 _HELD_S = 30.0
 """Before retirement that met what it must not pass tries again."""
@@ -200,7 +196,7 @@ class Compaction:
     def idle(self) -> bool:
         """Whether there is nothing to do for the moment."""
         waiting = self._waiting == _TASKS and not self._awake.is_set()
-        nothing_due = not self._frozen.is_set() and not self._index.layer.hot
+        nothing_due = not self._frozen.is_set() and not self._index.layer.pages.has_hot
         return waiting and nothing_due and not self._candidates
 
     @property
@@ -212,11 +208,8 @@ class Compaction:
         frozen = self._index.frozen
         if frozen is None:
             return False
-        self._consider(map(page_key_of, frozen.hot))
-        image = LayerImage(frozen)
-        for _ in image.steps():
-            await asyncio.sleep(0 if self._index.layer.half_full else _SEAL_PAUSE_S)
-        await self._index.seal(image)
+        self._consider(frozen.pages.take_hot())
+        await self._index.seal()
         self._on_sealed()
         self._awake.set()
         return True
@@ -242,9 +235,7 @@ class Compaction:
 
     async def _shorten(self) -> None:
         """Give a version to every page far behind its last."""
-        layer = self._index.layer
-        self._consider(map(page_key_of, layer.hot))
-        layer.hot.clear()
+        self._consider(self._index.layer.pages.take_hot())
         self._materializer.longest_chain = 0
         quiet = self._settling.quiet
         keys = list(self._candidates) if quiet else self._urgent

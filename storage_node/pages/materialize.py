@@ -231,7 +231,7 @@ class Materializer:
             content=content,
             end=end,
             entries=entries[first:],
-            clears=view.clears(page) if page.relation.fork is Fork.VM else (),
+            clears=view.clears(page, end) if page.relation.fork is Fork.VM else (),
         )
         self.longest_chain = max(self.longest_chain, path.length)
         return path

@@ -45,8 +45,8 @@ from storage_node.vault import Keys
 _STOP_S = 5.0
 _GRACE_S = 0.5
 _COLLECT_AFTER = 50_000
-"""Objects. The index is many small lists without a cycle among them; at Python's own threshold they
-are gone through again and again, a tenth of all there is to do."""
+"""Objects. What is kept here has no cycles; at Python's own threshold it is gone through again and
+again."""
 _AS_MODULE = ("-P", "-m", "storage_node.pages.process")
 _PR_SET_PDEATHSIG = 1
 _WAKE_UP = b"\1"

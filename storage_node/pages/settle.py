@@ -28,8 +28,9 @@ from boreal.errors import BorealError, CorruptData, NotMaterializable
 from boreal.types import Lsn, PageKey
 from storage_node.index.entries import page_key, page_of_key, start_of
 from storage_node.index.index_view import IndexView
-from storage_node.index.layer_file import SealedLayer, in_order
+from storage_node.index.layer_file import SealedLayer
 from storage_node.index.page_index import PageIndex
+from storage_node.index.page_table import LISTED
 from storage_node.index.versions import Version, version_row
 from storage_node.pages.materialize import Materializer, Path
 from storage_node.pages.pacing import Turns
@@ -161,9 +162,7 @@ class Settling:
                 return _Sweep(layer, layer.end, pages)
         if self._open_layer_counts():
             open_layer = self._index.layer
-            ordered = in_order(open_layer)
-            last = ((key, open_layer.entries(raw)[-1]) for key, raw in ordered)
-            return _Sweep(None, open_layer.end, last)
+            return _Sweep(None, open_layer.end, LISTED.iter_unpack(open_layer.pages.listed()))
         return None
 
     def _open_layer_counts(self) -> bool:

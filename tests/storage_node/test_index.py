@@ -21,9 +21,7 @@ from storage_node.index.entries import (
     Kind,
     kind_of,
     page_key,
-    page_of,
     page_of_key,
-    raw_key,
     start_of,
 )
 from storage_node.index.facts import Ground
@@ -50,11 +48,7 @@ def _open(path: Path, *, imported: Imported = IMPORTED, log_start: int = 0) -> P
 
 async def _seal(index: PageIndex) -> None:
     index.freeze()
-    assert index.frozen is not None
-    image = LayerImage(index.frozen)
-    for _ in image.steps():
-        pass
-    await index.seal(image)
+    await index.seal()
 
 
 class Stages:
@@ -71,11 +65,7 @@ class Stages:
         self.index.freeze()
         with self.view("frozen") as view:
             yield view
-        assert self.index.frozen is not None
-        image = LayerImage(self.index.frozen)
-        for _ in image.steps():
-            pass
-        await self.index.seal(image)
+        await self.index.seal()
         with self.view("sealed") as view:
             yield view
         self.index.close()
@@ -172,15 +162,12 @@ async def test_a_cut_voids_only_what_lay_past_it(stages: Stages) -> None:
 
 
 def test_a_page_cut_off_makes_its_fork_grow_again(stages: Stages) -> None:
-    """Sizes are only looked at when a page is new in the layer."""
     layer = stages.index.layer
-    raw = raw_key(_page(HEAP, 7))
-    layer.pages[raw] = [1104]
-    layer.first(raw, 1150)
+    layer.touch(_page(HEAP, 7), 1104, Kind.CHANGE)
+    layer.reach(_page(HEAP, 7), 1150)
     layer.cut(HEAP, 1200, 4)
-    assert raw not in layer.pages
-    layer.pages[raw] = [1304]
-    layer.first(raw, 1350)
+    layer.touch(_page(HEAP, 7), 1304, Kind.CHANGE)
+    layer.reach(_page(HEAP, 7), 1350)
     layer.end = Lsn(1350)
     with stages.index.view() as view:
         assert [view.size(HEAP, lsn) for lsn in (1150, 1200, 1350)] == [8, 4, 8]
@@ -251,7 +238,6 @@ def test_keys_are_one_to_one() -> None:
     for fork in (HEAP, MAP, HEAP._replace(fork=Fork.INIT), RelationFork(1664, 0, 1262, Fork.MAIN)):
         for block in (0, 1, 255, 256, 70_000, 0xFFFFFFFE):
             page = _page(fork, block)
-            assert page_of(raw_key(page)) == page
             assert page_of_key(page_key(page)) == page
     assert page_key(_page(HEAP, 1)) < page_key(_page(HEAP, 256)) < page_key(_page(MAP, 0))
 
@@ -366,9 +352,9 @@ async def test_layers_may_go_while_they_are_marked(tmp_path: Path) -> None:
 def test_a_layer_is_full_at_so_many_pages(tmp_path: Path) -> None:
     index = _open(tmp_path / "index")
     for block in range(LAYER_PAGES - 1):
-        index.layer.pages[raw_key(_page(HEAP, block))] = [1104]
+        index.layer.touch(_page(HEAP, block), 1104, Kind.CHANGE)
     assert not index.layer.full
-    index.layer.pages[raw_key(_page(HEAP, LAYER_PAGES))] = [1104]
+    index.layer.touch(_page(HEAP, LAYER_PAGES), 1104, Kind.CHANGE)
     assert index.layer.full
     index.close()
 
@@ -469,10 +455,7 @@ async def test_a_layer_that_was_not_committed_is_removed(tmp_path: Path) -> None
     index.layer.end = Lsn(1144)
     index.freeze()
     assert index.frozen is not None
-    image = LayerImage(index.frozen)
-    for _ in image.steps():
-        pass
-    stray = image.write(path)
+    stray = LayerImage(index.frozen).write(path)
     index.close()
     index = _open(path)
     assert index.indexed == 1000

@@ -42,10 +42,7 @@ def _entries(*starts: int) -> list[int]:
 
 
 def _known(*items: tuple[int, int, int]) -> MapClears:
-    clears = MapClears()
-    for start, heap_block, bits in items:
-        clears.note(start, heap_block, bits)
-    return clears
+    return MapClears([each[0] for each in items], [4 * block + bits for _, block, bits in items])
 
 
 def test_a_run_of_records_is_applied_at_once() -> None:
@@ -68,7 +65,7 @@ def test_it_stops_at_what_is_not_its_own(stranger: int) -> None:
     assert page == _cleared((1, VALID_BITS))
     assert clears.apply(page, entries, 1, 3) == 1
     assert clears.apply(page, entries, 3, 3) == 3
-    assert MapClears().apply(page, entries, 0, 3) == 0
+    assert _known().apply(page, entries, 0, 3) == 0
 
 
 def _made(parts: Indexed, view: IndexView, page: PageKey, lsn: int, *, noted: bool) -> bytes:

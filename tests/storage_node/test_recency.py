@@ -6,7 +6,8 @@ import random
 
 from boreal.types import BlockNumber, Fork, Lsn, PageKey, RelationFork
 from storage_node.index.entries import fork_key, page_key
-from storage_node.index.recency import Recency, slot_of
+from storage_node.index.page_table import LISTED
+from storage_node.index.recency import Recency
 
 
 def test_bounds_hold_for_single_pages_and_across_extents() -> None:
@@ -15,8 +16,8 @@ def test_bounds_hold_for_single_pages_and_across_extents() -> None:
     blocks = range(200, 800)
     keys = {fork: [page_key(PageKey(fork, BlockNumber(n))) for n in blocks] for fork in forks}
     last = {key: chance.randrange(1 << 50) for fork in forks for key in keys[fork]}
-    recency.mark((slot_of(key), entry) for key, entry in last.items())
-    recency.mark((slot_of(key), entry // 2) for key, entry in last.items())
+    recency.mark(b"".join(LISTED.pack(key, entry) for key, entry in last.items()))
+    recency.mark(b"".join(LISTED.pack(key, entry // 2) for key, entry in last.items()))
     assert all(recency.bound(key) > entry for key, entry in last.items())
     assert sum(recency.bound(key) == entry + 1 for key, entry in last.items()) > 0.9 * len(last)
     recency.unmarked_to = Lsn(1 << 49)

@@ -18,7 +18,6 @@ from boreal.wal import WalRecord
 from storage_node.index.entries import Kind, page_key
 from storage_node.index.imported_pages import Imported
 from storage_node.index.index_view import IndexView
-from storage_node.index.layer_file import LayerImage
 from storage_node.index.page_index import PageIndex
 from storage_node.index.stored_run import StoredRun
 from storage_node.index.versions import Refusal, refusal_row, version_row
@@ -80,10 +79,8 @@ async def test_many_at_a_time_are_what_each_is_alone(tmp_path: Path, seed: int) 
             index.layer.touch(PageKey(FORKS[1], BlockNumber(block)), START + 400, Kind.UNKNOWN)
     index.layer.end = Lsn(START + 1000)
     if seed % 2:
-        image = LayerImage(index.layer)
         index.freeze()
-        list(image.steps())
-        await index.seal(image)
+        await index.seal()
     made = Materializer(imported_page=lambda _: None, record_at=_no_log, redo=NativeRedo())
     found = 0
     with index.view() as view:
@@ -109,7 +106,7 @@ def test_rows_that_are_none_are_left_out() -> None:
     run_sanitized(
         native.LIBRARY,
         "from boreal import native\n"
-        "native.library = lambda: library\n"
+        "native.required = lambda: library\n"
         "from tests.storage_node.test_stored_run import garbage\n"
         "garbage()",
     )
@@ -126,5 +123,5 @@ def garbage() -> None:
             for _ in range(chance.randrange(12))
         ]  # fmt: skip
         run = StoredRun(chance.randrange(1, 8))
-        assert run.take(rows, first=0, since=0)
+        run.take(rows, first=0, since=0)
         assert not any(run.there)

@@ -8,54 +8,70 @@ from __future__ import annotations
 
 import random
 import struct
-from collections.abc import Iterator
 
 import pytest
 
 from boreal.errors import CorruptWal
 from boreal.native.scanner import scanner
-from boreal.pages.visibility import VALID_BITS
-from boreal.types import Fork, Lsn
+from boreal.pages.visibility import HEAP_BLOCKS_PER_PAGE, VALID_BITS
+from boreal.types import Lsn
 from boreal.wal import HeapInfo, Rmgr, VisibilityCleared, WalDecoder, WalRecord, effects
-from boreal.wal.touches import RAW_KEY, TouchDecoder
+from boreal.wal.touches import BUILDS, CLEARS, NAMED, TOUCH, Scanned, TouchDecoder
 from tests.support.exercised import ExercisedLog, exercised_log
 from tests.support.wal_builder import WalBuilder, body
 
+Name = tuple[int, ...]
+
 
 class Noted:
-    """What was noted, one (page, start) at a time."""
+    """What records do to pages, whether they are plain or were taken apart."""
 
     def __init__(self) -> None:
-        self.pages: dict[bytes, list[int]] = {}
-        self.hot: list[bytes] = []
-        self.hot_mask = 31
-        self.anew = 1
-        self.ends: dict[bytes, int] = {}
-        self.clears: list[tuple[bytes, int, int]] = []
-        self.sets: list[tuple[bytes, int, int]] = []
+        self.touches: list[tuple[int, Name, int]] = []
+        """Start, page, whether it is built anew."""
+        self.clears: list[tuple[int, Name, int, int]] = []
+        """Start, the map's page, heap block, bits."""
+        self.firsts: dict[Name, int] = {}
+        """The end of each page's first record."""
+        self.sizes: dict[Name, list[tuple[int, int]]] = {}
+        """How each fork grew: end of the record, blocks."""
 
-    def first(self, key: bytes, end: int) -> None:
-        assert key not in self.ends
-        self.ends[key] = end
+    def __call__(self, found: Scanned) -> None:
+        pages = list(NAMED.iter_unpack(found.pages))
+        assert len({page[:5] for page in pages}) == len(pages)
+        for page in pages:
+            self.firsts.setdefault(page[:5], page[6])
+        for page in NAMED.iter_unpack(found.reaches):
+            self._reach(page[:5], page[6])
+        for entry, place, cleared in TOUCH.iter_unpack(found.touches):
+            name = pages[place][:5]
+            if entry & 7 == CLEARS:
+                heap_block = name[4] * HEAP_BLOCKS_PER_PAGE + cleared // 4
+                self.clears.append((entry & ~7, name, heap_block, cleared % 4))
+            else:
+                self.touches.append((entry & ~7, name, entry & 7 == BUILDS))
 
-    def cleared(self, key: bytes, start: int, bits: int) -> None:
-        self.clears.append((key, start, bits))
+    def parsed(self, record: WalRecord) -> None:
+        for effect in dict.fromkeys(effects(record)):
+            if isinstance(effect, VisibilityCleared):
+                name = (*effect.page.relation, effect.page.block)
+                self.firsts.setdefault(name, record.end)
+                self.clears.append((record.start, name, effect.heap_block, effect.bits))
+        for block in record.blocks:
+            name = (*block.page.relation, block.page.block)
+            self.firsts.setdefault(name, record.end)
+            self._reach(name, record.end)
+            self.touches.append((record.start, name, block.will_init))
 
-    def map_set(self, key: bytes, start: int, end: int) -> None:
-        self.sets.append((key, start, end))
+    def _reach(self, name: Name, end: int) -> None:
+        sizes = self.sizes.setdefault(name[:4], [(0, 0)])
+        if name[4] >= sizes[-1][1]:
+            sizes.append((end, name[4] + 1))
 
 
 @pytest.fixture(scope="module")
 def log() -> ExercisedLog:
     return exercised_log()
-
-
-def _blocks(records: list[WalRecord], of: Fork) -> Iterator[tuple[bytes, WalRecord]]:
-    for record in records:
-        for block in record.blocks:
-            fork = block.page.relation
-            if fork.fork is of:
-                yield RAW_KEY.pack(*fork[:3], block.page.block), record
 
 
 def _read(data: bytes, start: Lsn, *, chunk: int) -> tuple[Noted, list[WalRecord]]:
@@ -66,49 +82,24 @@ def _read(data: bytes, start: Lsn, *, chunk: int) -> tuple[Noted, list[WalRecord
         for record in decoder.feed(data[at : at + chunk]):
             assert decoder.position <= record.start
             parsed.append(record)
-            # Everything before the record is noted, nothing of what follows it.
-            if noted.pages and len(parsed) % 100 == 0:
-                assert max(entries[-1] for entries in noted.pages.values()) < record.start
+            noted.parsed(record)
     return noted, parsed
 
 
-@pytest.mark.parametrize("chunk", [1000, 32_768])
+@pytest.mark.parametrize("chunk", [1000, 32_768, 1 << 30])
 def test_both_ways_agree(log: ExercisedLog, chunk: int) -> None:
-    data = log.data[: log.end - log.start]
-    noted, parsed = _read(data, log.start, chunk=chunk)
+    noted, parsed = _read(log.data[: log.end - log.start], log.start, chunk=chunk)
+    expected = Noted()
+    for record in log.records:
+        expected.parsed(record)
+    assert vars(noted) == vars(expected)
     starts = {record.start for record in parsed}
     plain = [record for record in log.records if record.start not in starts]
     assert len(plain) > 5_000
-    expected: dict[bytes, list[int]] = {}
-    ends: dict[bytes, int] = {}
-    clears = []
-    for key, record in _blocks(plain, Fork.MAIN):
-        expected.setdefault(key, []).append(record.start)
-        ends.setdefault(key, record.end)
-    built = 0
-    for record in plain:
-        for block in record.blocks:
-            assert block.page.relation.fork in (Fork.MAIN, Fork.VM)
-            assert not block.has_image
-            if block.will_init:
-                assert block is record.blocks[0]
-                entries = expected[RAW_KEY.pack(*block.page.relation[:3], block.page.block)]
-                entries[entries.index(record.start)] |= 1
-                built += 1
-        for effect in effects(record):
-            assert isinstance(effect, VisibilityCleared)
-            heap = effect.page.relation
-            key = RAW_KEY.pack(*heap[:3], effect.heap_block)
-            clears.append((key, record.start, effect.bits))
-    assert noted.pages == expected
-    assert noted.ends == ends
-    assert noted.clears == clears
-    assert noted.sets == [(key, each.start, each.end) for key, each in _blocks(plain, Fork.VM)]
-    assert len(noted.sets) > 10
-    for key, entries in noted.pages.items():
-        assert noted.hot.count(key) == len(entries) // 32
-    assert len(clears) > 10
-    assert built > 10
+    assert all(isinstance(one, VisibilityCleared) for each in plain for one in effects(each))
+    assert sum(start not in starts for start, *_ in noted.clears) > 10
+    assert sum(built for start, _, built in noted.touches if start not in starts) > 10
+    assert sum(name[3] != 0 for start, name, _ in noted.touches if start not in starts) > 10
 
 
 def test_its_position_is_the_last_records_end(log: ExercisedLog) -> None:
@@ -174,5 +165,5 @@ def test_an_insertion_clears_by_its_first_flag_only(flags: int) -> None:
     start, _ = wal.add(Rmgr.HEAP, HeapInfo.INSERT, body(*_insert(4, flags)))
     noted, parsed = _read(bytes(wal.data), wal.start, chunk=8192)
     assert len(parsed) == 1
-    cleared = [(RAW_KEY.pack(1663, 5, 9, 4), int(start), VALID_BITS)]
+    cleared = [(int(start), (1663, 5, 9, 2, 0), 4, VALID_BITS)]
     assert noted.clears == (cleared if flags & 1 else [])

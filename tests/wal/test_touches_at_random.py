@@ -16,9 +16,9 @@ import pytest
 from boreal import native
 from boreal.errors import CorruptWal, IngestStopped
 from boreal.native.scanner import NativeScanner, scanner
-from boreal.types import Fork, Lsn
-from boreal.wal import Rmgr, VisibilityCleared, WalRecord, effects
-from boreal.wal.touches import RAW_KEY, Scanner, TouchDecoder
+from boreal.types import Lsn
+from boreal.wal import Rmgr
+from boreal.wal.touches import NAMED, TOUCH, Scanner, TouchDecoder
 from tests.support.sanitized import run_sanitized
 from tests.support.wal_builder import WalBuilder, body
 from tests.wal.test_touches import Noted
@@ -60,37 +60,15 @@ def random_log(chance: random.Random) -> WalBuilder:
 def read(data: bytes, start: Lsn, by: Scanner | None, chunk: int) -> tuple[object, ...]:
     """What was noted and what is handed out, brought together; where it ended, and why."""
     noted = Noted()
-    pages, clears = dict[bytes, list[int]](), set[tuple[bytes, int, int]]()
     decoder = TouchDecoder(start, noted, by)
     why = ""
     try:
         for at in range(0, len(data), chunk):
             for record in decoder.feed(data[at : at + chunk]):
-                clears |= cleared(record)
-                touch(pages, record)
+                noted.parsed(record)
     except (CorruptWal, IngestStopped) as error:
         why = error.message
-    for key, entries in noted.pages.items():
-        pages.setdefault(key, []).extend(entry & ~7 for entry in entries)
-    for key, begin, _ in noted.sets:
-        pages.setdefault(key + b"x", []).append(begin)
-    starts = {key: sorted(entries) for key, entries in pages.items()}
-    return starts, clears | set(noted.clears), decoder.position, why
-
-
-def touch(pages: dict[bytes, list[int]], record: WalRecord) -> None:
-    for block in record.blocks:
-        fork = block.page.relation
-        key = RAW_KEY.pack(*fork[:3], block.page.block)
-        pages.setdefault(key if fork.fork is Fork.MAIN else key + b"x", []).append(record.start)
-
-
-def cleared(record: WalRecord) -> set[tuple[bytes, int, int]]:
-    return {
-        (RAW_KEY.pack(*effect.page.relation[:3], effect.heap_block), record.start, effect.bits)
-        for effect in effects(record)
-        if isinstance(effect, VisibilityCleared)
-    }
+    return vars(noted), decoder.position, why
 
 
 @pytest.mark.parametrize("seed", range(40))
@@ -111,9 +89,10 @@ def scan_garbage(library: ctypes.CDLL, seed: int, rounds: int) -> None:
         data = wal.data[: chance.randrange(len(wal.data))]
         for _ in range(chance.randrange(4)):
             data[chance.randrange(len(data))] = chance.randrange(256)
-        found = by.scan(kinds, bytes(data), 40, Lsn(wal.start + 40), Lsn(0), 1, 1)
+        found = by.scan(kinds, bytes(data), 40, Lsn(wal.start + 40), Lsn(0), 1)
         assert 40 <= found.offset <= len(data)
-        assert sum(count for _, _, count, _ in found.pages) == len(found.entries)
+        places = {place for _, place, _ in TOUCH.iter_unpack(found.touches)}
+        assert places == set(range(len(found.pages) // NAMED.size))
 
 
 def test_garbage_is_survived() -> None:

@@ -1,0 +1,161 @@
+"""The entries of an open layer by page, kept by C (boreal/native/table.c).
+
+Plain records get here without Python's seeing them. Keys and entries are those of
+storage_node.index.entries.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import struct
+import weakref
+from array import array
+from ctypes import c_bool, c_char_p, c_size_t, c_uint32, c_uint64, c_void_p
+from functools import cache
+from types import SimpleNamespace
+from typing import Final
+
+from boreal import native
+from boreal.wal.touches import Scanned
+from storage_node.index.entries import PAGE_KEY_BYTES
+
+LISTED: Final = struct.Struct(f"<{PAGE_KEY_BYTES}s7xQ")
+"""A page's key and its newest entry."""
+_FIRST_ROOM: Final = 64
+"""Most pages have no more entries. The others are gone through twice."""
+_HOTTEST: Final = 1 << 31
+
+_BRIEF = {
+    "new": (c_void_p, c_uint32),
+    "free": (None, c_void_p),
+    "add": (c_bool, c_void_p, c_char_p, c_uint64),
+    "cut_back": (None, c_void_p, c_uint64),
+    "take_hot": (None, c_void_p, c_void_p),
+    "newest": (c_uint64, c_void_p, c_char_p),
+    "newest_of": (c_bool, c_void_p, c_char_p, c_uint32, c_uint32, c_void_p),
+    "entries": (c_size_t, c_void_p, c_char_p, c_uint64, c_size_t, c_void_p, c_void_p),
+}
+"""These keep the GIL: to get it back may take a thousand times as long as they do."""
+_LONG = {
+    "take": (c_bool, c_void_p, c_void_p),
+    "list": (c_size_t, c_void_p, c_void_p, c_void_p),
+    "lay_out": (None, c_void_p, c_char_p, c_size_t, c_void_p, c_void_p, c_size_t),
+}
+
+
+class _Counts(ctypes.Structure):
+    """How table.h's struct table begins."""
+
+    _fields_ = (("pages", c_uint32), ("entries", c_uint32), ("hots", c_uint32))
+
+
+@cache
+def _functions() -> SimpleNamespace:
+    return SimpleNamespace(
+        **{
+            name: prototype(*types)((f"boreal_table_{name}", native.required()))
+            for prototype, functions in ((ctypes.PYFUNCTYPE, _BRIEF), (ctypes.CFUNCTYPE, _LONG))
+            for name, types in functions.items()
+        }
+    )
+
+
+class PageTable:
+    """One thread changes it. Once that has ended, any threads may read it.
+
+    Whatever adds to it raises MemoryError, and has added nothing then.
+    """
+
+    def __init__(self, hot_at: int) -> None:
+        """A page is hot each time it has `hot_at` more entries, a power of two."""
+        self._c = _functions()
+        self._table = self._c.new(min(hot_at, _HOTTEST))
+        if not self._table:
+            raise MemoryError("no room for a layer of the page index")
+        weakref.finalize(self, self._c.free, self._table).atexit = False
+        self._counts = _Counts.from_address(self._table)
+
+    def __len__(self) -> int:
+        """Pages that have or had entries."""
+        return int(self._counts.pages)
+
+    @property
+    def entry_count(self) -> int:
+        """Of all pages."""
+        return int(self._counts.entries)
+
+    @property
+    def has_hot(self) -> bool:
+        """Whether `take_hot` would give any."""
+        return bool(self._counts.hots)
+
+    def add(self, key: bytes, entry: int) -> None:
+        """The page's newest entry; nothing if it has that one."""
+        if not self._c.add(self._table, key, entry):
+            raise MemoryError("no room for an entry of the page index")
+
+    def take(self, found: Scanned) -> None:
+        """Add the entries of a run of plain records."""
+        if not self._c.take(self._table, found.address):
+            raise MemoryError("no room for entries of the page index")
+
+    def cut_back(self, end: int) -> None:
+        """Take out the entries from `end` on."""
+        self._c.cut_back(self._table, end)
+
+    def take_hot(self) -> list[bytes]:
+        """The key of a page for each time it was hot since the last call."""
+        room = ctypes.create_string_buffer(self._counts.hots * PAGE_KEY_BYTES)
+        self._c.take_hot(self._table, room)
+        keys = room.raw
+        return [keys[at : at + PAGE_KEY_BYTES] for at in range(0, len(keys), PAGE_KEY_BYTES)]
+
+    def newest(self, key: bytes) -> int:
+        """The page's last entry; 0: it has none."""
+        entry: int = self._c.newest(self._table, key)
+        return entry
+
+    def newest_of(self, fork: bytes, blocks: range) -> dict[bytes, int]:
+        """The same, by key, of those of these blocks that have one. `fork` is the fork's key."""
+        newest = _words(len(blocks))
+        if not self._c.newest_of(self._table, fork, blocks.start, len(blocks), _at(newest)):
+            return {}
+        pairs = zip(blocks, newest, strict=True)
+        return {fork + block.to_bytes(4, "big"): entry for block, entry in pairs if entry}
+
+    def entries(self, key: bytes, since: int = 0) -> list[int]:
+        """The page's entries from `since` on, ascending."""
+        room = _FIRST_ROOM
+        while True:
+            entries = _words(room)
+            count = self._c.entries(self._table, key, since, room, _at(entries), None)
+            if count <= room:
+                return entries[:count][::-1].tolist()
+            room = count
+
+    def clears(self, key: bytes, since: int = 0) -> tuple[array[int], array[int]]:
+        """Of the plain records from `since` on that clear bits of this map page: their starts,
+        ascending, and what each clears (boreal.wal.touches.TOUCH)."""
+        count = self._c.entries(self._table, key, since, 0, None, (c_uint64 * 1)())
+        starts, cleared = _words(count), _words(count)
+        if count:
+            self._c.entries(self._table, key, since, count, _at(starts), _at(cleared))
+        return starts[::-1], cleared[::-1]
+
+    def listed(self) -> bytes:
+        """Every page that has entries, as LISTED, in the order of the keys."""
+        listed, spare = (ctypes.create_string_buffer(len(self) * LISTED.size) for _ in range(2))
+        return ctypes.string_at(listed, self._c.list(self._table, listed, spare) * LISTED.size)
+
+    def lay_out(self, listed: bytes, blocks: bytearray, index: bytearray) -> None:
+        """Fill these parts of a layer's file, zeros of the sizes that `LayerImage` knows."""
+        into = [(ctypes.c_char * len(part)).from_buffer(part) for part in (blocks, index)]
+        self._c.lay_out(self._table, listed, len(listed) // LISTED.size, *into, len(index))
+
+
+def _words(count: int) -> array[int]:
+    return array("Q", bytes(8 * count))
+
+
+def _at(words: array[int]) -> int:
+    return words.buffer_info()[0]
