@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from boreal.installation import BUNDLED
-from boreal.rpc.identity import PUBLIC_CERTIFICATE_FILE, PUBLIC_KEY_FILE
+from boreal.rpc.identity import AUTHORITY_FILE, PUBLIC_CERTIFICATE_FILE, PUBLIC_KEY_FILE
 from boreal.types import InstanceName
 from compute_node.shim import ClientTls
 
@@ -92,7 +92,9 @@ class ComputeConfig:
         if self.tls_dir is None:
             return None
         return ClientTls(
-            certificate=self.run_dir / PUBLIC_CERTIFICATE_FILE, key=self.run_dir / PUBLIC_KEY_FILE
+            certificate=self.run_dir / PUBLIC_CERTIFICATE_FILE,
+            key=self.run_dir / PUBLIC_KEY_FILE,
+            authority=self.run_dir / AUTHORITY_FILE,
         )
 
     @property

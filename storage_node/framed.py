@@ -45,10 +45,10 @@ class FramedServer:
         self.open: set[FramedConnection[Any]] = set()
         self.stopped = False
 
-    async def start(self, host: str, port: int) -> int:
+    async def start(self, host: str, port: int, guests: lanes.Guests | None = None) -> int:
         """Listen, on any port if it is 0; the port. BadUsage if it is taken."""
         try:
-            self._listener = await lanes.listen(self.connection, host, port)
+            self._listener = await lanes.listen(self.connection, host, port, guests)
         except OSError as error:
             raise BadUsage(f"cannot listen on {host}:{port}: {error.strerror or error}") from error
         return self._listener.port

@@ -98,6 +98,15 @@ class Identity:
         """For a server of another protocol; the same callers are refused."""
         return self._server
 
+    def hosting_context(self, protocol: str) -> ssl.SSLContext:
+        """The same, but callers without any certificate get through the handshake, and may name
+        `protocol`. The server must tell them from the others. BadUsage as for `load`."""
+        with _readable(self.directory):
+            context = _mutual(self.directory, ssl.PROTOCOL_TLS_SERVER)
+        context.verify_mode = ssl.CERT_OPTIONAL
+        context.set_alpn_protocols([protocol])
+        return context
+
     def client_context(self) -> ssl.SSLContext:
         """For a connection of another protocol; expect PEER_NAME of the server."""
         return self._client

@@ -14,8 +14,9 @@ import ssl
 import struct
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from ipaddress import ip_address
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, NamedTuple, TypeVar, cast
 
 from boreal.rpc.edge import own_identity
 from boreal.rpc.identity import PEER_NAME
@@ -52,16 +53,49 @@ class Listener:
             await server.wait_closed()
 
 
-async def listen(protocol: Callable[[], asyncio.Protocol], host: str, port: int) -> Listener:
+class Guests(NamedTuple):
+    """Who may come to a lane's port by TLS without a certificate, and proves himself otherwise."""
+
+    speak: str
+    """What they must name in the handshake (ALPN)."""
+    protocol: Callable[[], asyncio.Protocol]
+
+
+class _Porter(asyncio.Protocol):
+    """Hands a connection on after its handshake: to the lane only if it showed a certificate."""
+
+    def __init__(self, member: Callable[[], asyncio.Protocol], guests: Guests) -> None:
+        self._member = member
+        self._guests = guests
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        if transport.get_extra_info("peercert"):
+            protocol = self._member()
+        elif transport.get_extra_info("ssl_object").selected_alpn_protocol() == self._guests.speak:
+            protocol = self._guests.protocol()
+        else:
+            cast("asyncio.Transport", transport).abort()
+            return
+        transport.set_protocol(protocol)
+        protocol.connection_made(transport)
+
+
+async def listen(
+    protocol: Callable[[], asyncio.Protocol], host: str, port: int, guests: Guests | None = None
+) -> Listener:
     """Listen, on any port if it is 0. OSError if that cannot be.
 
     A connection is made, as far as its protocol can tell, once the peer has shown its certificate.
-    It first asks `admit` about it.
+    It first asks `admit` about it. Without certificates there are no guests.
     """
     loop = asyncio.get_running_loop()
     identity = own_identity()
-    tls = {} if identity is None else _tls(identity.server_context())
-    far = await loop.create_server(protocol, host, port, **tls)
+    if identity is not None and guests is not None:
+        tls = _tls(identity.hosting_context(guests.speak))
+        far = await loop.create_server(partial(_Porter, protocol, guests), host, port, **tls)
+    else:
+        tls = {} if identity is None else _tls(identity.server_context())
+        far = await loop.create_server(protocol, host, port, **tls)
     near = await listen_near(protocol, host, far.sockets[0].getsockname()[1])
     return Listener([far] if near is None else [far, near])
 
@@ -94,6 +128,17 @@ async def connect(protocol: Callable[[], _Protocol], host: str, port: int) -> _P
     transport, connected = await loop.create_connection(protocol, host_for(host), port, **tls)
     notice_silence(transport)
     return connected
+
+
+async def dial(host: str, port: int) -> socket.socket:
+    """A bare connection by TCP, for a guest to go on with. OSError if there is none."""
+    loop = asyncio.get_running_loop()
+    transport, _ = await loop.create_connection(asyncio.Protocol, host_for(host), port)
+    try:
+        notice_silence(transport)
+        return socket.socket(fileno=os.dup(transport.get_extra_info("socket").fileno()))
+    finally:
+        transport.abort()  # of this descriptor only
 
 
 def _tls(context: ssl.SSLContext, **further: str) -> dict[str, Any]:

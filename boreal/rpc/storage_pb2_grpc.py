@@ -468,6 +468,11 @@ class StoragePagesStub:
                 request_serializer=boreal_dot_rpc_dot_storage__pb2.KeepPointRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_storage__pb2.KeepPointResponse.FromString,
                 _registered_method=True)
+        self.GrantLine = channel.unary_unary(
+                '/boreal.StoragePages/GrantLine',
+                request_serializer=boreal_dot_rpc_dot_storage__pb2.GrantLineRequest.SerializeToString,
+                response_deserializer=boreal_dot_rpc_dot_storage__pb2.LineTicket.FromString,
+                _registered_method=True)
         self.GetIndexState = channel.unary_unary(
                 '/boreal.StoragePages/GetIndexState',
                 request_serializer=boreal_dot_rpc_dot_storage__pb2.GetIndexStateRequest.SerializeToString,
@@ -536,6 +541,14 @@ class StoragePagesServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def GrantLine(self, request, context):
+        """Lets one process without a certificate read this volume's pages under this epoch, by a direct
+        line (boreal/rpc/direct.py). The ticket is good once, and for ten seconds.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def GetIndexState(self, request, context):
         """How far the index has come.
         """
@@ -580,6 +593,11 @@ def add_StoragePagesServicer_to_server(servicer, server):
                     servicer.KeepPoint,
                     request_deserializer=boreal_dot_rpc_dot_storage__pb2.KeepPointRequest.FromString,
                     response_serializer=boreal_dot_rpc_dot_storage__pb2.KeepPointResponse.SerializeToString,
+            ),
+            'GrantLine': grpc.unary_unary_rpc_method_handler(
+                    servicer.GrantLine,
+                    request_deserializer=boreal_dot_rpc_dot_storage__pb2.GrantLineRequest.FromString,
+                    response_serializer=boreal_dot_rpc_dot_storage__pb2.LineTicket.SerializeToString,
             ),
             'GetIndexState': grpc.unary_unary_rpc_method_handler(
                     servicer.GetIndexState,
@@ -779,6 +797,33 @@ class StoragePages:
             '/boreal.StoragePages/KeepPoint',
             boreal_dot_rpc_dot_storage__pb2.KeepPointRequest.SerializeToString,
             boreal_dot_rpc_dot_storage__pb2.KeepPointResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def GrantLine(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/boreal.StoragePages/GrantLine',
+            boreal_dot_rpc_dot_storage__pb2.GrantLineRequest.SerializeToString,
+            boreal_dot_rpc_dot_storage__pb2.LineTicket.FromString,
             options,
             channel_credentials,
             insecure,

@@ -228,6 +228,10 @@ class StoragePagesStub:
     """Keeps every page as of `lsn` and later ones for as long as the volume `branch_id`, which rests on
     them, is on this node. Durable when answered. BelowLogStart: some are gone.
     """
+    GrantLine: _grpc.UnaryUnaryMultiCallable[_storage_pb2.GrantLineRequest, _storage_pb2.LineTicket]
+    """Lets one process without a certificate read this volume's pages under this epoch, by a direct
+    line (boreal/rpc/direct.py). The ticket is good once, and for ten seconds.
+    """
     GetIndexState: _grpc.UnaryUnaryMultiCallable[_storage_pb2.GetIndexStateRequest, _storage_pb2.IndexState]
     """How far the index has come."""
 
@@ -264,6 +268,10 @@ class StoragePagesAsyncStub(StoragePagesStub):
     KeepPoint: _aio.UnaryUnaryMultiCallable[_storage_pb2.KeepPointRequest, _storage_pb2.KeepPointResponse]  # type: ignore[assignment]
     """Keeps every page as of `lsn` and later ones for as long as the volume `branch_id`, which rests on
     them, is on this node. Durable when answered. BelowLogStart: some are gone.
+    """
+    GrantLine: _aio.UnaryUnaryMultiCallable[_storage_pb2.GrantLineRequest, _storage_pb2.LineTicket]  # type: ignore[assignment]
+    """Lets one process without a certificate read this volume's pages under this epoch, by a direct
+    line (boreal/rpc/direct.py). The ticket is good once, and for ten seconds.
     """
     GetIndexState: _aio.UnaryUnaryMultiCallable[_storage_pb2.GetIndexStateRequest, _storage_pb2.IndexState]  # type: ignore[assignment]
     """How far the index has come."""
@@ -340,6 +348,16 @@ class StoragePagesServicer(metaclass=_abc_1.ABCMeta):
     ) -> _typing.Union[_storage_pb2.KeepPointResponse, _abc.Awaitable[_storage_pb2.KeepPointResponse]]:
         """Keeps every page as of `lsn` and later ones for as long as the volume `branch_id`, which rests on
         them, is on this node. Durable when answered. BelowLogStart: some are gone.
+        """
+
+    @_abc_1.abstractmethod
+    def GrantLine(
+        self,
+        request: _storage_pb2.GrantLineRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_storage_pb2.LineTicket, _abc.Awaitable[_storage_pb2.LineTicket]]:
+        """Lets one process without a certificate read this volume's pages under this epoch, by a direct
+        line (boreal/rpc/direct.py). The ticket is good once, and for ten seconds.
         """
 
     @_abc_1.abstractmethod

@@ -1,6 +1,6 @@
 """Our module in PostgreSQL: the rights that no GRANT can give, made safe to give.
 
-Preloaded by `shared_preload_libraries` into stock PostgreSQL 16, in six parts.
+Preloaded by `shared_preload_libraries` into stock PostgreSQL 16, in seven parts.
 
 `commands.c`: what PostgreSQL keeps for superusers and members of `rds_superuser` may do here: event
 triggers, publications of all tables; and members of `rds_replication` may replicate. Nobody closes
@@ -15,6 +15,8 @@ whose answers let commits go.
 `logins.c`: members of `rds_iam` log in with a token, over TLS.
 
 `hot_pages.c`: which pages are in shared buffers, and the reading of such a list.
+
+`index_scans.c`: an index scan that waits for pages hints at those it will want next.
 
 `module.c`: the setting by which AWS's driver wrappers recognise Aurora.
 
@@ -39,6 +41,7 @@ _SOURCES = (
     "logins.c",
     "replication.c",
     "hot_pages.c",
+    "index_scans.c",
 )
 
 SOCKET_VARIABLE = "BOREAL_LOGIN_SOCKET"

@@ -27,4 +27,5 @@ _PG_init(void)
 	guard_replication();
 	widen_commands();
 	tell_hot_pages();
+	foresee_index_scans();
 }

@@ -12,6 +12,7 @@
 extern Oid	commander;
 
 extern void ask_for_tokens(void);
+extern void foresee_index_scans(void);
 extern void guard_event_triggers(void);
 extern void guard_replication(void);
 extern void tell_hot_pages(void);

@@ -1,4 +1,4 @@
-"""Direct lines: a PostgreSQL process reads its pages from a storage node of this machine itself.
+"""Direct lines: a PostgreSQL process reads its pages from a storage node itself.
 
 The way through the agent costs a page more than the node does. So a process that keeps missing is
 lent a connection (`boreal.rpc.direct`). The agent still decides. It chooses the node, and says on a
@@ -22,18 +22,24 @@ import socket
 import time
 from collections.abc import Iterable
 from pathlib import Path
-from typing import Final, NoReturn
+from typing import Final, NamedTuple, NoReturn
 
 from boreal import logs
 from boreal.engine import Account
+from boreal.errors import BorealError
 from boreal.rpc import lanes
 from boreal.rpc.direct import DOOR, NOTICE, NOTICE_S, OPENING
+from boreal.rpc.edge import own_identity
 from boreal.types import Lsn, NodeName, RelationFork
+from compute_node.storage.client import VolumeEpoch
 from compute_node.storage.fleet import Fleet
 from compute_node.storage.read_path import AVOID_S
 
 PATIENCE_MS: Final = 50
 """So long a process waits for its line."""
+FAR_MISSES: Final = 6
+"""A far line costs as much as so many misses through the agent. Who had fewer gets none."""
+_DIAL_PATIENCES: Final = 4
 _CUT_SLOTS: Final = 16384
 _MANY_PAGES: Final = 16
 _PROCESSORS_A_NODE: Final = 3
@@ -95,10 +101,19 @@ class Board:
             self._shown.cut[slot] = False
 
 
+class Line(NamedTuple):
+    """A connection to be lent."""
+
+    node: NodeName
+    socket: socket.socket
+    ticket: bytes = b""
+    """Of a far one."""
+
+
 class Lines:
     """Makes direct lines, to no more nodes than the machine can keep busy.
 
-    The nodes share its memory: each further one would bring its own copy of the same pages there.
+    Each further node would bring its own copy of the same pages into memory.
     """
 
     def __init__(self, fleet: Fleet, *, spread: int = 0) -> None:
@@ -108,8 +123,9 @@ class Lines:
         self._made = 0
         self._avoided_until: dict[NodeName, float] = {}
 
-    def make(self, given_up: NodeName | None) -> tuple[NodeName, socket.socket] | None:
-        """A line, not to the node that was too slow for the last one; None if no node is near."""
+    async def make(self, given_up: NodeName | None, misses: int) -> Line | None:
+        """A line for a process with so many misses, but not to the node that was too slow for its
+        last one. None if there is none to be had soon."""
         now, fleet = time.monotonic(), self._fleet
         if given_up is not None:
             self._avoided_until[given_up] = now + AVOID_S
@@ -120,8 +136,25 @@ class Lines:
         turn = self._made % self._spread
         for name in names[turn:] + names[:turn]:
             if (line := self._open(name)) is not None:
-                return name, line
-        return None
+                return Line(name, line)
+        quickest = fleet.page_reads.rank(names) or names
+        if misses < FAR_MISSES or not quickest or own_identity() is None:
+            return None
+        return await self._dial(quickest[turn % len(quickest)])
+
+    async def _dial(self, name: NodeName) -> Line | None:
+        fleet, within_s = self._fleet, _DIAL_PATIENCES * PATIENCE_MS / 1000
+        node = fleet.with_pages[name]
+        host, _, port = node.addresses.page_frames.rpartition(":")
+        try:
+            async with asyncio.timeout(within_s):
+                on = VolumeEpoch(fleet.volume, fleet.epoch)
+                ticket = await node.grant_line(on, within_s=within_s)
+                return Line(name, await lanes.dial(host, int(port)), ticket)
+        except (BorealError, OSError, ValueError, OverflowError) as error:  # or no such port
+            _log.info("no direct line", node=name, why=str(error) or "no answer in time")
+            self._avoided_until[name] = time.monotonic() + AVOID_S
+            return None
 
     async def give_notice(self, tally: Tally) -> NoReturn:
         """Tell all near nodes while many pages are read: they share the processors, too."""

@@ -256,6 +256,9 @@ class ReadAhead:
         Waits for the first if it is under way. Empty if it is neither; None for a page of zeros.
         With `keep` they do not count as handed over.
         """
+        if self._gathering is not None and PageKey(run.fork, run.first) in self._hints:
+            self._gathering.cancel()  # no more will come while that is waited for
+            self._follow_hints()
         pages: list[bytes | None] = []
         while len(pages) < run.blocks:
             block = run.first + len(pages)

@@ -44,7 +44,6 @@ from boreal.histogram import Durations
 from boreal.types import BlockNumber, Lsn, NodeName, Timeline, format_lsn
 from compute_node.pages.boxcar import Boxcar
 from compute_node.pages.direct import Board, Lines, Tally
-from compute_node.pages.index_scan import IndexScan
 from compute_node.pages.invalidations import Losses
 from compute_node.pages.prefetch import MAX_FETCH, ReadAhead
 from compute_node.pages.storage_reads import PageSource, StorageReads, up_to
@@ -56,6 +55,7 @@ from compute_node.shim.protocol import (
     Run,
     ShimRequest,
     answer,
+    answer_line,
     answer_pages,
 )
 
@@ -190,13 +190,13 @@ class PageService:
         if self.reads.cuts.left(Run(request.key.relation, request.key.block, 1)):
             self.ahead.hint(request.key, request.lsn, request.losses)
 
-    async def answer(self, request: ShimRequest, scan: IndexScan) -> bytes:
+    async def answer(self, request: ShimRequest) -> bytes:
         """The answer as it travels. Raises nothing: FAILED says it, the log says why.
 
         It comes once the source has the pages or gives them up. Who needs them no longer hangs up.
         """
         try:
-            return await self._carry_out(request, scan)
+            return await self._carry_out(request)
         except Exception as error:  # noqa: BLE001 - the edge: PostgreSQL waits for an answer
             expected = isinstance(error, BorealError)
             self.counters.failures += 1
@@ -212,7 +212,7 @@ class PageService:
             )
             return answer(Outcome.FAILED)
 
-    async def _carry_out(self, request: ShimRequest, scan: IndexScan) -> bytes:
+    async def _carry_out(self, request: ShimRequest) -> bytes:
         if request.operation is Operation.SLOTS_CHANGED:
             if self.decoding is not None:
                 await self.decoding.slots_changed()
@@ -242,10 +242,7 @@ class PageService:
         counters.took[path].observe(took_us / 1e6)
         counters.zeros += zeros
         counters.pages += len(pages) - zeros
-        packed = answer_pages(pages)
-        if coming := scan.given(request.key, pages):
-            self.ahead.want_each((Run(*key, 1) for key in coming), request.lsn, request.losses)
-        return packed
+        return answer_pages(pages)
 
     def _record_cut(self, request: ShimRequest) -> None:
         if self.reads.read_point is None:
@@ -303,7 +300,7 @@ class _Connection(asyncio.Protocol):
         self._service = service
         self._buffer = b""
         self._task: asyncio.Task[None] | None = None
-        self._scan = IndexScan()
+        self._misses = 0
         self._line_to: NodeName | None = None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -334,29 +331,36 @@ class _Connection(asyncio.Protocol):
             return
         if self._task is not None:
             raise MalformedRequest("a second request came while one was under way")
-        if request.operation is Operation.LINE_WANTED:
-            self._lend_line(elsewhere=request.window > 0)
-        else:
-            self._task = asyncio.get_running_loop().create_task(self._respond(request))
-
-    def _lend_line(self, *, elsewhere: bool) -> None:
-        """Past the transport, which cannot send descriptors. It has nothing else to send now."""
-        lines, own = self._service.lines, self._transport.get_extra_info("socket").fileno()
-        given_up, self._line_to = self._line_to if elsewhere else None, None
-        try:
-            if lines is not None and (made := lines.make(given_up)):
-                self._line_to, line = made
-                with line, fromfd(own, AF_UNIX, SOCK_STREAM) as peer:
-                    send_fds(peer, [answer(Outcome.DONE)], [line.fileno()])
-                return
-        except OSError as error:
-            _log.info("no direct line", why=str(error))
-        self._transport.write(answer(Outcome.FAILED))
+        self._misses += request.operation is Operation.GET_PAGES
+        self._task = asyncio.get_running_loop().create_task(self._respond(request))
 
     async def _respond(self, request: ShimRequest) -> None:
-        answer = await self._service.answer(request, self._scan)
-        self._task = None  # before the answer goes out: the next request may follow at once
-        self._transport.write(answer)
+        if request.operation is Operation.LINE_WANTED:
+            lent = await self._lend_line(elsewhere=request.window > 0)
+            said = b"" if lent else answer(Outcome.FAILED)
+        else:
+            said = await self._service.answer(request)
+        self._task = None  # before the loop goes on: the next request may follow at once
+        self._transport.write(said)
+
+    async def _lend_line(self, *, elsewhere: bool) -> bool:
+        """Past the transport, which cannot send descriptors. It has nothing else to send now."""
+        lines = self._service.lines
+        given_up, self._line_to = self._line_to if elsewhere else None, None
+        if lines is None or (line := await lines.make(given_up, self._misses)) is None:
+            return False
+        with line.socket:
+            if self._transport.is_closing():
+                return False
+            own = self._transport.get_extra_info("socket").fileno()
+            try:
+                with fromfd(own, AF_UNIX, SOCK_STREAM) as peer:
+                    send_fds(peer, [answer_line(line.ticket)], [line.socket.fileno()])
+            except OSError as error:
+                _log.info("no direct line", why=str(error))
+                return False
+        self._line_to = line.node
+        return True
 
     def drop(self) -> asyncio.Task[None] | None:
         """Close the connection and return what was under way for it, now cancelled."""

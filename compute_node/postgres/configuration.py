@@ -13,7 +13,7 @@ import psutil
 from boreal.engine import Engine
 from boreal.errors import BadUsage, CorruptData
 from boreal.local.size import read_size
-from boreal.rpc.identity import PUBLIC_CERTIFICATE_FILE, PUBLIC_KEY_FILE
+from boreal.rpc.identity import AUTHORITY_FILE, PUBLIC_CERTIFICATE_FILE, PUBLIC_KEY_FILE
 from boreal.settings import PRELOADED
 from compute_node.config import ADMIN, LOCALE, SHIPPER_NAME, ComputeConfig
 from compute_node.postgres import control_file, warmth
@@ -224,5 +224,5 @@ def prepare_directories(config: ComputeConfig, engine: Engine) -> None:
         path.chmod(0o700)
         engine.account.own(path)
     if config.tls_dir is not None:
-        for name in (PUBLIC_CERTIFICATE_FILE, PUBLIC_KEY_FILE):
+        for name in (AUTHORITY_FILE, PUBLIC_CERTIFICATE_FILE, PUBLIC_KEY_FILE):
             _write(config.run_dir / name, (config.tls_dir / name).read_text(), engine)

@@ -8,8 +8,8 @@ relation files into a cache of the volume: a block that reads as all zeros is as
 it; what PostgreSQL says it will read soon is passed on as a hint; and truncations are reported.
 What it cannot get is EIO, never zeros.
 
-`asking.c`: what is said with the agent. `direct.c`: the way past it, to a storage node of the same
-machine (`compute_node.pages.direct`).
+`asking.c`: what is said with the agent. `direct.c`: the way past it, to a storage node
+(`compute_node.pages.direct`), by `line.c`. `foreseen.c`: hinted pages that come that way together.
 
 `waiting.c`: what ends a wait for the agent, which has no limit of time.
 
@@ -30,7 +30,7 @@ listens, what is accepted there are the connections that an endpoint hands over
 `slots.c`: by a LOAD of the library PostgreSQL gets, and loses, replication slots while it runs.
 
 `tls.c`: with a certificate, a key and the name of OpenSSL's library, clients that ask for TLS get
-it, whether PostgreSQL was built for that or not.
+it, whether PostgreSQL was built for that or not. `openssl.c` loads the library.
 
 Without its variables it does nothing.
 """
@@ -59,6 +59,8 @@ TLS_LIBRARY_VARIABLE = "BOREAL_TLS_LIBRARY"
 TLS_CERTIFICATE_VARIABLE = "BOREAL_TLS_CERTIFICATE"
 TLS_KEY_VARIABLE = "BOREAL_TLS_KEY"
 """With these clients may have TLS: OpenSSL's libssl, and two files in PEM."""
+TLS_AUTHORITY_VARIABLE = "BOREAL_TLS_AUTHORITY"
+"""With the library and this certificate there may be far lines."""
 MAX_SOCKET_PATH_BYTES = 107
 """sun_path (unix(7)) without its final zero."""
 
@@ -66,12 +68,13 @@ _FOLDER = Path(__file__).parent
 _SOURCES = (
     *("boreal_shim.c", "waiting.c", "shelf.c", "connections.c", "tls.c"),
     *("decoding.c", "slots.c", "kept.c", "throttle.c", "asking.c", "direct.c"),
+    *("line.c", "foreseen.c", "openssl.c"),
 )
 _LIBRARY = Library(
     name="boreal_shim",
     what="the page shim",
     sources=tuple(_FOLDER / name for name in _SOURCES),
-    headers=(_FOLDER / "shim.h", _FOLDER / "asking.h"),
+    headers=tuple(_FOLDER / name for name in ("shim.h", "asking.h", "openssl.h")),
     # Some distributions turn this on by default; it makes `read` and `open` inline functions.
     flags=("-U_FORTIFY_SOURCE", "-D_FORTIFY_SOURCE=0"),
 )
@@ -85,6 +88,8 @@ class ClientTls:
 
     certificate: Path
     key: Path
+    authority: Path | None = None
+    """By which storage nodes are known."""
 
     def environment(self) -> dict[str, str]:
         """The shim's variables; BadUsage where there is no OpenSSL."""
@@ -92,6 +97,7 @@ class ClientTls:
             TLS_LIBRARY_VARIABLE: openssl(),
             TLS_CERTIFICATE_VARIABLE: str(self.certificate),
             TLS_KEY_VARIABLE: str(self.key),
+            **({TLS_AUTHORITY_VARIABLE: str(self.authority)} if self.authority else {}),
         }
 
 

@@ -246,24 +246,27 @@ hint(const struct relation_file *file, uint64_t block)
 		disconnect();			/* half a request must not be followed by another */
 }
 
-/* A direct line; -1 if the agent has none. */
+/* A direct line, and its ticket if it is a far one; -1 if the agent has none. */
 int
-ask_for_line(bool elsewhere)
+ask_for_line(bool elsewhere, char *ticket, bool *is_far)
 {
 	const struct request request = {
 		.magic = PROTOCOL_MAGIC, .operation = LINE_WANTED, .count = elsewhere};
 	_Alignas(struct cmsghdr) char room[CMSG_SPACE(sizeof(int))];
-	struct answer answer;
-	struct iovec into = {&answer, sizeof answer};
+	struct answer answer = {0};
+	struct iovec into[] = {{&answer, sizeof answer}, {ticket, TICKET_BYTES}};
 	struct msghdr message = {
-		.msg_iov = &into, .msg_iovlen = 1, .msg_control = room, .msg_controllen = sizeof room};
+		.msg_iov = into, .msg_iovlen = 2, .msg_control = room, .msg_controllen = sizeof room};
 	const struct cmsghdr *sent;
+	ssize_t got = -1;
 	int line = -1;
 
-	if (!connected(true) || !send_request(&request, true) || !wait_for_agent(agent, true)
-		|| recvmsg(agent, &message, MSG_DONTWAIT | MSG_CMSG_CLOEXEC) != sizeof answer)
+	if (connected(true) && send_request(&request, true) && wait_for_agent(agent, true))
+		got = recvmsg(agent, &message, MSG_DONTWAIT | MSG_CMSG_CLOEXEC);
+	if (got != (ssize_t) sizeof answer + answer.count)
 		disconnect();
 	else if ((sent = CMSG_FIRSTHDR(&message)) && sent->cmsg_len == CMSG_LEN(sizeof line))
 		memcpy(&line, CMSG_DATA(sent), sizeof line);
+	*is_far = answer.count != 0;
 	return line;
 }

@@ -10,6 +10,8 @@
 enum {
 	BLOCK_BYTES = 8192,			/* BLCKSZ */
 	WINDOW_BLOCKS = 64,			/* the most pages of one answer */
+	MOST_LISTED = 32,			/* ... of blocks that are not in a row */
+	TICKET_BYTES = 32,
 	PROTOCOL_MAGIC = 0x32534742 /* "BGS2" */
 };
 
@@ -50,6 +52,13 @@ extern struct sockaddr_un agent_address;
 extern struct losses *losses;	/* NULL: nothing is fetched ahead */
 extern bool takes_turns;		/* the last miss was of a scan that is shared with other processes */
 
+static inline struct page_name
+name_of(const struct relation_file *file, uint64_t block)
+{
+	return (struct page_name) {
+		file->tablespace, file->database, file->relation, file->fork, (uint32_t) block};
+}
+
 static inline bool
 is_zeros(const char *bytes, size_t length)
 {
@@ -68,12 +77,26 @@ bool prepare(struct request *request, const struct relation_file *file, enum ope
 struct answer ask(const struct relation_file *file, enum operation operation, uint64_t block,
 				  uint32_t count, char *pages);
 void hint(const struct relation_file *file, uint64_t block);
-int ask_for_line(bool elsewhere);
+int ask_for_line(bool elsewhere, char *ticket, bool *is_far);
+
+/* line.c: whatever fails there has hung up. */
+void prepare_far_lines(void);
+bool has_line(void);
+bool open_line(int64_t patience_ms);
+bool send_on_line(const void *message, size_t length);
+bool receive_on_line(char *pages, size_t length, int64_t patience_ms);
 
 /* direct.c */
 void map_board(const char *socket_path);
 bool reads_directly(const struct relation_file *file);
 struct answer read_directly(const struct relation_file *file, uint64_t block, uint32_t count,
 							char *pages);
+bool read_listed(const struct relation_file *file, const uint32_t *blocks, uint32_t count,
+				 char *pages);
+
+/* foreseen.c */
+void foresee(const struct relation_file *file, uint64_t block);
+const char *foreseen_page(const struct relation_file *file, uint64_t block);
+const char *fetch_foreseen(const struct relation_file *file, uint64_t block);
 
 #endif

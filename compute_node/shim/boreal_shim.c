@@ -26,7 +26,7 @@
  *  - Where the agent evicts pages (compute_node/pages/cache.py), it punches holes into files in use. It
  *    does so under a lock on the blocks, which every write takes too; a read that may have met a
  *    hole half punched is read again under that lock.
- *  - A storage node of the same machine is asked without the agent, by the agent's rules (direct.c).
+ *  - A storage node may be asked without the agent, by the agent's rules (direct.c).
  *  - The files may serve the instance's next life (kept.c).
  *
  * PostgreSQL is single-threaded, and its signal handlers make none of the wrapped calls. The shim
@@ -69,6 +69,9 @@ struct stream {
 
 static bool active;
 static struct relation_file files[MAX_FILES];	/* by file descriptor; forked children inherit both */
+
+/* How often this process had to wait for pages. For our module, which looks ahead only then. */
+EXPORT uint64_t boreal_fetches;
 
 static bool cache_limited;
 static struct stream streams[STREAMS];
@@ -337,15 +340,14 @@ missing_page(int fd, const struct relation_file *file, off_t offset)
 {
 	const uint64_t block =
 		(uint64_t) (offset / BLOCK_BYTES) + (uint64_t) file->segment * SEGMENT_BLOCKS;
-	const struct page_name name = {
-		file->tablespace, file->database, file->relation, file->fork, (uint32_t) block};
+	const struct page_name name = name_of(file, block);
 	const char *page =
 		losses ? shelved_page(agent_address.sun_path, losses->shelves, count_losses(), &name) : NULL;
 	struct stream *stream;
 	struct answer answer;
 	uint32_t count;
 
-	if (page)
+	if (page || (page = foreseen_page(file, block)))
 		return page;
 	stream = stream_of(file, block);
 	page = stream->count ? waiting_page(stream, block) : NULL;
@@ -354,6 +356,9 @@ missing_page(int fd, const struct relation_file *file, off_t offset)
 		errno = ENOMEM;
 		return page;
 	}
+	boreal_fetches++;
+	if ((page = fetch_foreseen(file, block)))
+		return page;
 	count = window(fd, file, stream, block, offset);
 	stream->last = block;
 	stream->losses = count_losses();	/* before the request reads where PostgreSQL stands */
@@ -525,7 +530,9 @@ posix_fadvise(int fd, off_t offset, off_t length, int advice)
 			(uint64_t) (offset / BLOCK_BYTES) + (uint64_t) file->segment * SEGMENT_BLOCKS;
 
 		if (next_data(fd, offset) > offset) {
-			if (!reads_directly(file))	/* which costs less than a hint does */
+			if (reads_directly(file))
+				foresee(file, block);
+			else
 				hint(file, block);
 			return 0;
 		}

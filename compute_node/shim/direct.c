@@ -1,23 +1,20 @@
 /*
- * Pages from a storage node of this machine, by a line that the agent lends to this process.
+ * Pages from a storage node, by a line that the agent lends to this process.
  * boreal/rpc/direct.py has the messages, compute_node/pages/direct.py the argument.
  *
  * A line is a shortcut and owes nothing. If it does not deliver at once, the agent is asked: for this
  * page, and for the more of the next ones the more often that happened.
  */
 #define _GNU_SOURCE
-#include <errno.h>
-#include <poll.h>
-#include <sys/socket.h>
+#include <stddef.h>
 
 #include "asking.h"
 
 enum {
 	CUT_SLOTS = 16384,
 	FIRST_USER_RELATION = 16384,	/* the agent fetches catalogs ahead, once it sees one missed */
-	FIRST_DETOURS = 2,			/* a line costs about as much as one miss through the agent */
-	MOST_DETOURS = 1024,
-	SERVED = 1
+	FIRST_DETOURS = 2,			/* a near line costs about as much as one miss through the agent */
+	MOST_DETOURS = 1024
 };
 
 static struct board {
@@ -31,12 +28,11 @@ struct wanted {
 	struct page_name first;
 	uint32_t count;
 	uint64_t lsn;
+	uint32_t further[MOST_LISTED - 1];	/* sent only of blocks that are not in a row */
 };
 
-static int line = -1;			/* nobody inherits one: the postmaster reads no pages */
 static struct wanted asked;		/* under way, unless its count is 0 */
 static uint64_t asked_losses;
-static bool was_late;			/* the last answer: the next line had better lead elsewhere */
 static uint32_t detours = FIRST_DETOURS;	/* misses that are to go to the agent first */
 static uint32_t penalty = FIRST_DETOURS;
 
@@ -44,6 +40,8 @@ void
 map_board(const char *socket_path)
 {
 	board = map_beside(socket_path, "board", sizeof *board);
+	if (board)
+		prepare_far_lines();
 }
 
 static bool
@@ -58,80 +56,60 @@ is_eligible(const struct relation_file *file)
 bool
 reads_directly(const struct relation_file *file)
 {
-	return line >= 0 && !detours && is_eligible(file);
+	return has_line() && !detours && is_eligible(file);
 }
 
-/* Always false. What is still on its way must never pass for another answer. */
+/* `further`: NULL for blocks in a row. */
 static bool
-hang_up(void)
+send_wanted(const struct relation_file *file, uint32_t first, const uint32_t *further,
+			uint32_t count)
 {
-	NEXT(close)(line);
-	line = -1;
-	asked.count = 0;
-	return false;
-}
-
-static bool
-send_wanted(const struct relation_file *file, const struct page_name *first, uint32_t count)
-{
+	const size_t listed_bytes = further ? (count - 1) * sizeof *further : 0;
 	struct request now;
 
 	/* In this order: the losses, the cuts, the read point. */
-	if (line < 0 || !prepare(&now, file, GET_PAGES, first->block, count) || !is_eligible(file))
+	if (!has_line() || !prepare(&now, file, GET_PAGES, first, count) || !is_eligible(file))
 		return false;
 	if (__atomic_load_n(&board->read_point, __ATOMIC_SEQ_CST) || !(now.state & IN_RECOVERY))
 		now.lsn = __atomic_load_n(&board->read_point, __ATOMIC_SEQ_CST);
 	if (!now.lsn)
 		return false;
-	asked = (struct wanted) {*first, count, now.lsn};
+	asked = (struct wanted) {.first = name_of(file, first), .count = count, .lsn = now.lsn};
+	if (further)
+		memcpy(asked.further, further, listed_bytes);
 	asked_losses = now.losses;
-	return NEXT(send)(line, &asked, sizeof asked, MSG_NOSIGNAL | MSG_DONTWAIT) == sizeof asked
-		|| hang_up();
+	if (!send_on_line(&asked, offsetof(struct wanted, further) + listed_bytes))
+		asked.count = 0;
+	return asked.count != 0;
 }
 
 /* The answer to what was asked; false if there are no pages in it. */
 static bool
 receive_pages(char *pages)
 {
-	const int64_t deadline = now_ms() + board->patience_ms;
-	struct pollfd end = {.fd = line, .events = POLLIN};
-	char verdict = SERVED;
-	struct iovec left[] = {{&verdict, 1}, {pages, (size_t) asked.count * BLOCK_BYTES}};
-	struct msghdr message = {.msg_iov = left, .msg_iovlen = 2};
+	const size_t length = (size_t) asked.count * BLOCK_BYTES;
 
 	asked.count = 0;
-	while (verdict == SERVED && left[1].iov_len) {
-		const int64_t patience = deadline - now_ms();
-		const int ready = poll(&end, 1, patience > 0 ? (int) patience : 0);
-		ssize_t got;
-
-		if (ready < 0 && errno == EINTR)
-			continue;
-		was_late = ready == 0;
-		if (ready <= 0 || (got = recvmsg(line, &message, MSG_DONTWAIT)) <= 0)
-			return hang_up();
-		got -= (ssize_t) left[0].iov_len;
-		left[0].iov_len = 0;
-		left[1] = (struct iovec) {(char *) left[1].iov_base + got, left[1].iov_len - (size_t) got};
-	}
-	return verdict == SERVED;
+	return receive_on_line(pages, length, board->patience_ms);
 }
 
+/* Only a window is ever asked for ahead, and `pages` has room for one. */
 static bool
-fetch(const struct relation_file *file, struct page_name first, uint32_t count, char *pages)
+fetch(const struct relation_file *file, uint32_t first, const uint32_t *further, uint32_t count,
+	  char *pages)
 {
-	if (line < 0)
-		line = ask_for_line(was_late);
-	if (asked.count && (asked.count < count || memcmp(&asked.first, &first, sizeof first)
+	const struct page_name name = name_of(file, first);
+
+	if (!has_line() && !open_line(board->patience_ms))
+		return false;
+	if (asked.count && (further || memcmp(&asked.first, &name, sizeof name)
 						|| asked_losses != count_losses()))
 		receive_pages(pages);	/* asked for ahead, in vain */
-	if ((!asked.count && !send_wanted(file, &first, count)) || !receive_pages(pages)
+	if ((!asked.count && !send_wanted(file, first, further, count)) || !receive_pages(pages)
 		|| asked_losses != count_losses())
 		return false;
-	if (count == WINDOW_BLOCKS && !takes_turns) {
-		first.block += count;	/* the node makes the next ones while these are read */
-		send_wanted(file, &first, count);
-	}
+	if (count == WINDOW_BLOCKS && !takes_turns)
+		send_wanted(file, first + count, NULL, count);	/* made while these are read */
 	return true;
 }
 
@@ -149,28 +127,41 @@ tally(const char *pages, uint32_t count, int64_t began_ns)
 	__atomic_fetch_add(&board->took[64 - __builtin_clzll(took_us | 1)], 1, __ATOMIC_RELAXED);
 }
 
-/* As ask() for pages, with room for a whole window. FAILED: ask the agent. */
-struct answer
-read_directly(const struct relation_file *file, uint64_t block, uint32_t count, char *pages)
+static bool
+read_by_line(const struct relation_file *file, uint32_t first, const uint32_t *further,
+			 uint32_t count, char *pages)
 {
-	const struct page_name first = {
-		file->tablespace, file->database, file->relation, file->fork, (uint32_t) block};
-	const struct answer none = {.outcome = FAILED};
 	const int64_t began_ns = monotonic_ns();
 
 	if (!is_eligible(file))
-		return none;
+		return false;
 	if (detours) {
 		detours--;
-		return none;
+		return false;
 	}
-	if (!fetch(file, first, count, pages)) {
+	if (!fetch(file, first, further, count, pages)) {
 		detours = penalty = penalty < MOST_DETOURS ? 2 * penalty : penalty;
-		return none;
+		return false;
 	}
 	if (penalty > FIRST_DETOURS)
 		penalty /= 2;
 	tally(pages, count, began_ns);
+	return true;
+}
+
+/* As ask() for pages, with room for a whole window. FAILED: ask the agent. */
+struct answer
+read_directly(const struct relation_file *file, uint64_t block, uint32_t count, char *pages)
+{
+	if (!read_by_line(file, (uint32_t) block, NULL, count, pages))
+		return (struct answer) {.outcome = FAILED};
 	return (struct answer) {
 		.outcome = PAGES, .count = (uint16_t) count, .present = UINT64_MAX >> (64 - count)};
+}
+
+/* The same of any blocks, MOST_LISTED at most. */
+bool
+read_listed(const struct relation_file *file, const uint32_t *blocks, uint32_t count, char *pages)
+{
+	return read_by_line(file, blocks[0], blocks + 1, count, pages);
 }

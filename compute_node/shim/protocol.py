@@ -23,7 +23,8 @@ is to be decoded and is not in pg_wal; `relation` is its timeline, `block` its n
 with DONE or FAILED.
 
 LINE_WANTED is answered with DONE and the descriptor of a direct line (`compute_node.pages.direct`),
-or with FAILED. Its `count` is 1 if the last line was too slow.
+or with FAILED. Its `count` is 1 if the last line was too slow. The answer's is the length of the
+ticket that follows, for a far line.
 
 PREFETCH says that the block will be asked for soon. It is not answered, and may come at any time.
 
@@ -146,6 +147,11 @@ class Run(NamedTuple):
 def answer(outcome: Outcome) -> bytes:
     """An answer without pages."""
     return _ANSWER.pack(_MAGIC, outcome, 0, 0)
+
+
+def answer_line(ticket: bytes) -> bytes:
+    """The answer that a line is sent with."""
+    return _ANSWER.pack(_MAGIC, Outcome.DONE, len(ticket), 0) + ticket
 
 
 def answer_pages(pages: Sequence[bytes | None]) -> bytes:

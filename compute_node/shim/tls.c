@@ -20,10 +20,6 @@
  *  - A PostgreSQL that was built with GSSAPI grants that to whoever asks, and then finds that it has no
  *    key. So it does not hear of it: the answer is no, and the client goes on.
  *  - Whoever speaks TLS needs no certificate: clients prove who they are by their passwords.
- *
- * The library is the system's, found by the agent and loaded when PostgreSQL starts, so that every
- * process it forks has the key in memory, and none needs the files. Its functions and numbers are
- * declared here, since its headers need not be there; they are the same from OpenSSL 1.1.1 on.
  */
 #define _GNU_SOURCE
 #include <errno.h>
@@ -34,49 +30,9 @@
 #include <string.h>
 #include <sys/socket.h>
 
-#include "shim.h"
+#include "openssl.h"
 
-/* What we use of OpenSSL: ssl.h, tls1.h and err.h. */
-#define OPENSSL_FUNCTIONS(function) \
-	function(int, OPENSSL_init_ssl, (uint64_t options, const void *settings)) \
-	function(const void *, TLS_server_method, (void)) \
-	function(void *, SSL_CTX_new, (const void *method)) \
-	function(long, SSL_CTX_ctrl, (void *context, int command, long number, void *pointer)) \
-	function(uint64_t, SSL_CTX_set_options, (void *context, uint64_t options)) \
-	function(int, SSL_CTX_use_certificate_chain_file, (void *context, const char *path)) \
-	function(int, SSL_CTX_use_PrivateKey_file, (void *context, const char *path, int type)) \
-	function(int, SSL_CTX_check_private_key, (const void *context)) \
-	function(void *, SSL_new, (void *context)) \
-	function(void, SSL_free, (void *session)) \
-	function(int, SSL_set_fd, (void *session, int fd)) \
-	function(int, SSL_accept, (void *session)) \
-	function(int, SSL_read, (void *session, void *buffer, int length)) \
-	function(int, SSL_write, (void *session, const void *buffer, int length)) \
-	function(int, SSL_shutdown, (void *session)) \
-	function(int, SSL_get_error, (const void *session, int result)) \
-	function(void, ERR_clear_error, (void)) \
-	function(unsigned long, ERR_peek_error, (void)) \
-	function(const char *, ERR_reason_error_string, (unsigned long code))
-
-static struct {
-#define AS_MEMBER(type, name, arguments) type (*name) arguments;
-	OPENSSL_FUNCTIONS(AS_MEMBER)
-} openssl;
-
-enum {
-	SSL_ERROR_SSL = 1, SSL_ERROR_WANT_READ = 2, SSL_ERROR_WANT_WRITE = 3, SSL_ERROR_SYSCALL = 5,
-	SSL_ERROR_ZERO_RETURN = 6,
-	SSL_FILETYPE_PEM = 1,
-	SSL_CTRL_MODE = 33, SSL_CTRL_SET_SESS_CACHE_MODE = 44, SSL_CTRL_SET_MIN_PROTO_VERSION = 123,
-	SSL_MODE_ENABLE_PARTIAL_WRITE = 1, SSL_MODE_ACCEPT_MOVING_WRITE_BUFFER = 2,
-	TLS1_2_VERSION = 0x0303
-};
-#define OPENSSL_INIT_NO_ATEXIT		UINT64_C(0x00080000)	/* we say goodbye at exit ourselves */
-#define SSL_OP_IGNORE_UNEXPECTED_EOF	(UINT64_C(1) << 7)	/* the protocol inside tells its own end */
-#define SSL_OP_NO_TICKET		(UINT64_C(1) << 14)			/* no session is resumed, as in PostgreSQL */
-#define SSL_OP_NO_RENEGOTIATION		(UINT64_C(1) << 30)
-
-/* And of PostgreSQL: latch.h and wait_event.h of version 16. */
+/* What we use of PostgreSQL: latch.h and wait_event.h of version 16. */
 enum {
 	WL_LATCH_SET = 1 << 0, WL_SOCKET_READABLE = 1 << 1, WL_SOCKET_WRITEABLE = 1 << 2,
 	WL_POSTMASTER_DEATH = 1 << 4,
@@ -100,44 +56,14 @@ static void *session;			/* NULL: not encrypted */
 
 /* ---- at PostgreSQL's start ------------------------------------------------------------------- */
 
-static const char *
-reason(void)
-{
-	const char *why = openssl.ERR_reason_error_string(openssl.ERR_peek_error());
-
-	return why ? why : "no reason given";
-}
-
-static void
-die_of_openssl(const char *what)
-{
-	dprintf(STDERR_FILENO, "boreal shim: %s: %s\n", what, reason());
-	_exit(2);
-}
-
-static void
-load_library(const char *name)
-{
-	void *library = dlopen(name, RTLD_NOW | RTLD_LOCAL);
-
-	if (!library)
-		die("OpenSSL cannot be loaded");
-#define LOOK_UP(type, name, arguments) \
-	openssl.name = (type (*) arguments) dlsym(library, #name); \
-	if (!openssl.name) \
-		die("this OpenSSL lacks " #name "; it takes version 1.1.1 or later");
-	OPENSSL_FUNCTIONS(LOOK_UP)
-}
-
 __attribute__((constructor)) static void
 start(void)
 {
-	const char *library = getenv("BOREAL_TLS_LIBRARY");
 	const char *certificate = getenv("BOREAL_TLS_CERTIFICATE"), *key = getenv("BOREAL_TLS_KEY");
 
 	if (!dlsym(RTLD_DEFAULT, "UsedShmemSegAddr"))
 		return;					/* not PostgreSQL */
-	if (!library || !*library)
+	if (!load_openssl())
 		return;
 	if (!certificate || !key)
 		die("there is a library for TLS, but no certificate and key");
@@ -146,8 +72,6 @@ start(void)
 	my_latch = dlsym(RTLD_DEFAULT, "MyLatch");
 	if (!wait_latch_or_socket || !my_latch)
 		die("this PostgreSQL lacks a symbol the shim needs; it is made for version 16");
-	load_library(library);
-	openssl.OPENSSL_init_ssl(OPENSSL_INIT_NO_ATEXIT, NULL);
 	context = openssl.SSL_CTX_new(openssl.TLS_server_method());
 	if (!context)
 		die_of_openssl("OpenSSL gives no context");
@@ -193,7 +117,7 @@ shake_hands(void *fresh)
 				ready.events = POLLOUT;
 				break;
 			case SSL_ERROR_SSL:
-				dprintf(STDERR_FILENO, "boreal shim: no TLS with a client: %s\n", reason());
+				dprintf(STDERR_FILENO, "boreal shim: no TLS with a client: %s\n", openssl_reason());
 				return false;
 			default:
 				return false;	/* it hung up */

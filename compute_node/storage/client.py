@@ -287,6 +287,12 @@ class StorageClient:
                 sizes.update((fork_from_wire(r.fork), r.blocks) for r in batch.relations)
         return sizes
 
+    async def grant_line(self, on: VolumeEpoch, *, within_s: float) -> bytes:
+        """A ticket for a far line (`boreal.rpc.direct`)."""
+        request = storage_pb2.GrantLineRequest(volume=volume_ref(*on))
+        with calling(self.name, "GrantLine"):
+            return (await self._pages.GrantLine(request, timeout=within_s)).ticket
+
     async def index_state(self, on: VolumeEpoch, *, within_s: float) -> IndexState:
         """How far the page index has come."""
         request = storage_pb2.GetIndexStateRequest(volume=volume_ref(*on))

@@ -13,7 +13,7 @@ from array import array
 from ctypes import c_bool, c_char_p, c_size_t, c_uint32, c_uint64, c_void_p
 from functools import cache
 from types import SimpleNamespace
-from typing import Final
+from typing import Any, Final
 
 from boreal import native
 from boreal.wal.touches import Scanned
@@ -25,7 +25,7 @@ _FIRST_ROOM: Final = 64
 """Most pages have no more entries. The others are gone through twice."""
 _HOTTEST: Final = 1 << 31
 
-_BRIEF = {
+_BRIEF: Final[dict[str, tuple[Any, ...]]] = {
     "new": (c_void_p, c_uint32),
     "free": (None, c_void_p),
     "add": (c_bool, c_void_p, c_char_p, c_uint64),
@@ -36,7 +36,7 @@ _BRIEF = {
     "entries": (c_size_t, c_void_p, c_char_p, c_uint64, c_size_t, c_void_p, c_void_p),
 }
 """These keep the GIL: to get it back may take a thousand times as long as they do."""
-_LONG = {
+_LONG: Final[dict[str, tuple[Any, ...]]] = {
     "take": (c_bool, c_void_p, c_void_p),
     "list": (c_size_t, c_void_p, c_void_p, c_void_p),
     "lay_out": (None, c_void_p, c_char_p, c_size_t, c_void_p, c_void_p, c_size_t),

@@ -3,38 +3,96 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator
+import secrets
+import struct
+import time
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager
 from functools import lru_cache
-from typing import Final, cast
+from typing import Final, NamedTuple, cast
 
 from boreal import logs
 from boreal.errors import BorealError, MalformedRequest, StaleEpoch
 from boreal.rpc import lanes
-from boreal.rpc.direct import DECLINED, DOOR, MAX_PAGES, NOTICE, NOTICE_S, OPENING, REQUEST, SERVED
+from boreal.rpc.direct import (
+    DECLINED,
+    DOOR,
+    MAX_LISTED,
+    MAX_PAGES,
+    NOTICE,
+    NOTICE_S,
+    OPENING,
+    PROTOCOL,
+    REQUEST,
+    SERVED,
+    TICKET_BYTES,
+)
 from boreal.types import PAGE_BYTES, Epoch, Fork, Lsn, RelationFork
 from storage_node.pages.reads import MAX_BLOCKS, PAGES_A_TURN
 from storage_node.pages.volume import PageVolumes
 
 MAX_LINES: Final = 128
-"""One more displaces the one longest unused: sessions keep theirs when they miss nothing more."""
+"""One more displaces the one longest unused: sessions keep theirs when they miss nothing more.
+There are as many places for tickets, and for far lines that have yet to show one."""
+TICKET_S: Final = 10.0
 _ZEROS: Final = bytes(PAGE_BYTES)
 
 _log = logs.Log()
 
 
-@asynccontextmanager
-async def direct_lines(volumes: PageVolumes, host: str, port: int) -> AsyncIterator[None]:
-    """Serve them beside the lane at HOST:PORT, if that is on loopback."""
-    lines: dict[_Line, None] = {}
-    server = await lanes.listen_near(lambda: _Line(volumes, lines), host, port, DOOR)
-    try:
-        yield
-    finally:
-        if server is not None:
-            server.close()
-        for line in list(lines):
-            line.hang_up()
+class _Right(NamedTuple):
+    """What a line may read."""
+
+    volume: str
+    epoch: Epoch
+
+
+class Tickets:
+    """Those that were given out and are not used yet."""
+
+    def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
+        self._clock = clock
+        self._given: dict[bytes, tuple[_Right, float]] = {}
+
+    def grant(self, volume: str, epoch: Epoch) -> bytes:
+        """A new one."""
+        if len(self._given) >= MAX_LINES:
+            del self._given[next(iter(self._given))]
+        ticket = secrets.token_bytes(TICKET_BYTES)
+        self._given[ticket] = _Right(volume, epoch), self._clock() + TICKET_S
+        return ticket
+
+    def redeem(self, ticket: bytes) -> _Right | None:
+        """What it was given for; None if it is none, or none any more."""
+        right, until = self._given.pop(ticket, (None, 0.0))
+        return right if self._clock() < until else None
+
+
+class DirectLines:
+    """All lines of a node."""
+
+    def __init__(self, volumes: PageVolumes, tickets: Tickets) -> None:
+        self.volumes = volumes
+        self.tickets = tickets
+        self.guests = lanes.Guests(PROTOCOL, lambda: _Line(self, far=True))
+        """For the lane of GetPages: far lines come to its port."""
+        self.opened: dict[_Line, None] = {}
+        self.strangers: dict[_Line, None] = {}
+        """Apart, so that who has no ticket displaces nobody who had one."""
+        self.closed = False
+
+    @asynccontextmanager
+    async def serving(self, host: str, port: int) -> AsyncIterator[None]:
+        """Near lines, too, if the lane at HOST:PORT is on loopback. At the end all are hung up."""
+        server = await lanes.listen_near(lambda: _Line(self, far=False), host, port, DOOR)
+        try:
+            yield
+        finally:
+            self.closed = True
+            if server is not None:
+                server.close()
+            for line in (*self.opened, *self.strangers):
+                line.hang_up()
 
 
 class _Line(asyncio.Protocol):
@@ -42,42 +100,64 @@ class _Line(asyncio.Protocol):
 
     _transport: asyncio.Transport
 
-    def __init__(self, volumes: PageVolumes, lines: dict[_Line, None]) -> None:
-        self._volumes = volumes
+    def __init__(self, lines: DirectLines, *, far: bool) -> None:
         self._lines = lines
-        self._opened: tuple[str, Epoch] | None = None
+        self._far = far
+        self._right: _Right | None = None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast("asyncio.Transport", transport)
-        if not lanes.admit(transport):
+        if self._lines.closed or not lanes.admit(transport):  # a handshake may outlast the end
             self.hang_up()
-            return
-        if len(self._lines) >= MAX_LINES:
-            next(iter(self._lines)).hang_up()
-        self._lines[self] = None
+        else:
+            self._join(self._lines.strangers if self._far else self._lines.opened)
+
+    def _join(self, others: dict[_Line, None]) -> None:
+        """As the last to be displaced."""
+        self._leave()
+        if len(others) >= MAX_LINES:
+            next(iter(others)).hang_up()
+        others[self] = None
+
+    def _leave(self) -> None:
+        self._lines.opened.pop(self, None)
+        self._lines.strangers.pop(self, None)
 
     def connection_lost(self, _error: Exception | None) -> None:
-        self._lines.pop(self, None)
+        self._leave()
 
     def hang_up(self) -> None:
-        self._lines.pop(self, None)
+        self._leave()
         self._transport.abort()
 
     def data_received(self, data: bytes) -> None:
-        """Messages this small come whole by a Unix socket."""
-        if self._opened is None and len(data) >= OPENING.size:
-            epoch, volume = OPENING.unpack_from(data)
-            self._opened = volume.rstrip(b"\0").decode(errors="replace"), epoch
-            if not (data := data[OPENING.size :]):
-                return
-        if data == NOTICE:
-            for each in self._volumes:
+        """Messages this small come whole, by a Unix socket or as a record of TLS."""
+        if self._transport.is_closing():
+            return
+        if self._right is None:
+            self._right, data = self._opened_by(data)
+        if data == NOTICE and not self._far:
+            for each in self._lines.volumes:
                 each.hold_back(NOTICE_S)
+        if self._right is None or data == NOTICE:
             self.hang_up()
             return
-        self._lines[self] = self._lines.pop(self, None)  # the last to be displaced
+        self._join(self._lines.opened)
+        if data:
+            self._answer(self._right, data)
+
+    def _opened_by(self, data: bytes) -> tuple[_Right | None, bytes]:
+        """And what follows the opening."""
+        if self._far:
+            return self._lines.tickets.redeem(data[:TICKET_BYTES]), data[TICKET_BYTES:]
+        if len(data) < OPENING.size:
+            return None, data
+        epoch, volume = OPENING.unpack_from(data)
+        return _Right(volume.rstrip(b"\0").decode(errors="replace"), epoch), data[OPENING.size :]
+
+    def _answer(self, right: _Right, request: bytes) -> None:
         try:
-            pages = self._pages(data)
+            pages = self._pages(right, request)
         except (MalformedRequest, StaleEpoch) as error:
             _log.debug("a direct line ends", why=error.message)
             self.hang_up()
@@ -87,25 +167,34 @@ class _Line(asyncio.Protocol):
             pages = None
         self._transport.writelines((DECLINED,) if pages is None else (SERVED, pages))
 
-    def _pages(self, request: bytes) -> bytes | bytearray | None:
+    def _pages(self, right: _Right, request: bytes) -> bytes | bytearray | None:
         """None: they would take a wait, or more than a turn."""
-        if (
-            not self._opened
-            or len(request) != REQUEST.size
-            or self._transport.get_write_buffer_size()
-        ):
-            raise MalformedRequest("not one request after the last answer")
-        tablespace, database, relation, number, first, count, lsn = REQUEST.unpack(request)
-        if not 1 <= count <= MAX_PAGES or first + count - 1 > MAX_BLOCKS:
-            raise MalformedRequest(f"{count} blocks from {first} on are no range")
-        fork = _fork(tablespace, database, relation, number)
-        volume = self._volumes.ready(*self._opened, lsn)
+        if self._transport.get_write_buffer_size():
+            raise MalformedRequest("a request came before the last answer was taken")
+        fork, blocks, lsn = _read(request)
+        volume = self._lines.volumes.ready(*right, lsn)
         if volume is None:
             return None
-        if count == 1:
-            return volume.page(fork, first, lsn) or _ZEROS
-        run = volume.stored(fork, range(first, first + count), Lsn(lsn), PAGES_A_TURN)
+        if len(blocks) == 1:
+            return volume.page(fork, blocks[0], lsn) or _ZEROS
+        if not isinstance(blocks, range):
+            return b"".join(page or _ZEROS for page in volume.each(fork, blocks, lsn))
+        run = volume.stored(fork, blocks, lsn, PAGES_A_TURN)
         return None if run is None else run.pages
+
+
+def _read(request: bytes) -> tuple[RelationFork, Sequence[int], Lsn]:
+    """MalformedRequest if it is none."""
+    if len(request) < REQUEST.size:
+        raise MalformedRequest(f"{len(request)} bytes are no request")
+    tablespace, database, relation, number, first, count, lsn = REQUEST.unpack_from(request)
+    fork = _fork(tablespace, database, relation, number)
+    if len(request) == REQUEST.size:
+        if 1 <= count <= MAX_PAGES and first + count - 1 <= MAX_BLOCKS:
+            return fork, range(first, first + count), lsn
+    elif len(request) == REQUEST.size + 4 * (count - 1) and count <= MAX_LISTED:
+        return fork, (first, *struct.unpack_from(f"<{count - 1}I", request, REQUEST.size)), lsn
+    raise MalformedRequest(f"{len(request)} bytes do not ask for {count} blocks from {first} on")
 
 
 @lru_cache(maxsize=1024)

@@ -35,7 +35,7 @@ from boreal.rpc.options import take_identity
 from boreal.types import NodeName
 from boreal.waiting import ends_within, process_end
 from storage_node.config import StorageConfig
-from storage_node.pages.direct import direct_lines
+from storage_node.pages.direct import DirectLines, Tickets
 from storage_node.pages.lane import page_lane
 from storage_node.pages.metrics import disk_metrics, page_metrics
 from storage_node.pages.service import PageService
@@ -184,11 +184,13 @@ async def serve(config: StorageConfig, wake_ups: int) -> None:
     server = make_server()
     async with AsyncExitStack() as stack, asyncio.TaskGroup() as tasks:
         volumes = PageVolumes(config, tasks)
-        storage_pb2_grpc.add_StoragePagesServicer_to_server(PageService(volumes), server)
+        lines = DirectLines(volumes, Tickets())
+        service = PageService(volumes, lines.tickets)
+        storage_pb2_grpc.add_StoragePagesServicer_to_server(service, server)
         listen(server, f"{config.host}:{config.pages_port}")
         await server.start()
         lane = page_lane(volumes, tasks)
-        await lane.start(config.host, config.page_frames_port)
+        await lane.start(config.host, config.page_frames_port, lines.guests)
         await stack.enter_async_context(
             served(
                 config.host,
@@ -199,7 +201,7 @@ async def serve(config: StorageConfig, wake_ups: int) -> None:
             )
         )
         listener = tasks.create_task(_wake(volumes, awake))
-        async with direct_lines(volumes, config.host, config.page_frames_port):
+        async with lines.serving(config.host, config.page_frames_port):
             await finished.wait()
         loop.remove_reader(wake_ups)
         listener.cancel()

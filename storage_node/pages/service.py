@@ -15,6 +15,7 @@ from boreal.rpc.edge import epoch_of, fork_to_wire
 from boreal.types import Epoch, Lsn
 from storage_node.config import check_volume_id
 from storage_node.pages.copying import copy_from_peer, exported, take_import, take_over
+from storage_node.pages.direct import Tickets
 from storage_node.pages.reads import MAX_WAIT_S, message_runs, patience_s, read_pages
 from storage_node.pages.volume import PageVolumes
 
@@ -26,8 +27,9 @@ _Context = aio.ServicerContext[Any, Any]
 class PageService(storage_pb2_grpc.StoragePagesServicer):
     """See proto/storage.proto for the contract; errors are those of boreal/errors.py."""
 
-    def __init__(self, volumes: PageVolumes) -> None:
+    def __init__(self, volumes: PageVolumes, tickets: Tickets) -> None:
         self._volumes = volumes
+        self._tickets = tickets
 
     async def ImportPages(
         self,
@@ -111,6 +113,14 @@ class PageService(storage_pb2_grpc.StoragePagesServicer):
         volume = await self._volumes.get(request.volume.volume_id, epoch_of(request.volume))
         await volume.keep_point(check_volume_id(request.branch_id), Lsn(request.lsn))
         return storage_pb2.KeepPointResponse()
+
+    async def GrantLine(
+        self, request: storage_pb2.GrantLineRequest, context: _Context
+    ) -> storage_pb2.LineTicket:
+        """A ticket for a far line."""
+        epoch = epoch_of(request.volume)
+        volume = await self._volumes.get(request.volume.volume_id, epoch)
+        return storage_pb2.LineTicket(ticket=self._tickets.grant(volume.volume, epoch))
 
     async def GetIndexState(
         self,

@@ -240,6 +240,12 @@ class PageVolume:
         with made.index.view() as view:
             return made.materializer.one(view, fork, block, lsn)
 
+    def each(self, fork: RelationFork, blocks: Sequence[int], lsn: Lsn) -> list[bytes | None]:
+        """The same of pages from all over a fork."""
+        made = self._readable(lsn)
+        with made.index.view() as view:
+            return [made.materializer.one(view, fork, block, lsn) for block in blocks]
+
     def stored(self, fork: RelationFork, blocks: range, lsn: Lsn, but_for: int) -> StoredRun | None:
         """The same of one run, if that takes no redo but for so many pages."""
         made = self._readable(lsn)

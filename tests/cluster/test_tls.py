@@ -120,8 +120,8 @@ def credentials(cluster: LocalCluster, foreign: Path, who: Intruder) -> grpc.Cha
 def shown_by(cluster: LocalCluster, foreign: Path, who: Intruder) -> tuple[Path, Path]:
     """Certificate and key."""
     if who is Intruder.POSTGRESQL:
-        (certificate,) = (cluster.directory / "db-1" / "run").glob("*.crt")
-        return certificate, certificate.with_suffix(".key")
+        (key,) = (cluster.directory / "db-1" / "run").glob("*.key")
+        return key.with_suffix(".crt"), key
     return foreign / "tls.crt", foreign / "tls.key"
 
 

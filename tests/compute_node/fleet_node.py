@@ -191,6 +191,9 @@ class FleetNode(
     async def KeepPoint(self, request: Any, context: Any) -> storage_pb2.KeepPointResponse:
         raise AssertionError("a storage node asks itself")
 
+    async def GrantLine(self, request: Any, context: Any) -> storage_pb2.LineTicket:
+        raise AssertionError("no PostgreSQL asks here")
+
     async def TakeOverPages(self, request: Any, context: Any) -> storage_pb2.TakeOverPagesResponse:
         raise AssertionError("a storage node asks itself")
 

@@ -42,6 +42,8 @@ bool IsTransactionOrTransactionBlock(void) { return false; }
 int ProcDiePending, QueryCancelPending, ProcSignalBarrierPending;
 uint32_t InterruptHoldoffCount, QueryCancelHoldoffCount, CritSectionCount;
 int MyBackendType = 4, postmaster_alive_fds[2] = {-1, -1};
+void *MyLatch;
+int WaitLatchOrSocket(void) { return 0; }
 void ProcessInterrupts(void) { QueryCancelPending = 0; }
 void HandleStartupProcInterrupts(void) { }
 """

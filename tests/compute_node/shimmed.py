@@ -12,7 +12,7 @@ import re
 import shutil
 import signal
 import subprocess
-from collections.abc import AsyncIterator, Iterator, Sequence
+from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field
 from functools import cache
@@ -176,9 +176,10 @@ class ShimmedPostgres:
         )
         return self.pages
 
-    async def start(self, library: Path) -> None:
+    async def start(self, library: Path, **further: str) -> None:
         settings = {
             **_SETTINGS,
+            **further,
             "listen_addresses": self._listen_addresses,
             "port": str(self.port),
             "unix_socket_directories": str(self.socket_directory),
@@ -294,6 +295,7 @@ async def shimmed_postgres(
     tcp_port: int | None = None,
     leased: bool = False,
     tls: shim.ClientTls | None = None,
+    settings: Mapping[str, str] | None = None,
 ) -> AsyncIterator[ShimmedPostgres]:
     """Run one, a standby, over `original` without a page of its own; stop and remove it after.
 
@@ -312,7 +314,7 @@ async def shimmed_postgres(
     try:
         await asyncio.to_thread(_restore_without_pages, original, server.data)
         await server.serve_pages()
-        await server.start(library)
+        await server.start(library, **(settings or {}))
         yield server
     finally:
         await server.stop()

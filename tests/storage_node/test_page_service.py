@@ -25,6 +25,7 @@ from boreal.rpc.edge import calling, fork_to_wire, make_server, open_channel, vo
 from boreal.types import PAGE_BYTES, Epoch, Fork, Lsn, RelationFork, VolumeId
 from storage_node.config import StorageConfig
 from storage_node.log.segment import Segment
+from storage_node.pages.direct import Tickets
 from storage_node.pages.lane import page_lane
 from storage_node.pages.service import PageService
 from storage_node.pages.volume import PageVolumes
@@ -125,7 +126,7 @@ async def _serving(config: StorageConfig) -> AsyncIterator[Node]:
     port = server.add_insecure_port("127.0.0.1:0")
     async with asyncio.TaskGroup() as tasks:
         volumes = PageVolumes(config, tasks)
-        storage_pb2_grpc.add_StoragePagesServicer_to_server(PageService(volumes), server)
+        storage_pb2_grpc.add_StoragePagesServicer_to_server(PageService(volumes, Tickets()), server)
         await server.start()
         lane = page_lane(volumes, tasks)
         lane_port = await lane.start("127.0.0.1", 0)

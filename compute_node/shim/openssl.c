@@ -1,0 +1,41 @@
+#define _GNU_SOURCE
+#include <stdlib.h>
+
+#include "openssl.h"
+
+struct openssl openssl;
+
+const char *
+openssl_reason(void)
+{
+	const char *why = openssl.ERR_reason_error_string(openssl.ERR_peek_error());
+
+	return why ? why : "no reason given";
+}
+
+void
+die_of_openssl(const char *what)
+{
+	dprintf(STDERR_FILENO, "boreal shim: %s: %s\n", what, openssl_reason());
+	_exit(2);
+}
+
+bool
+load_openssl(void)
+{
+	const char *file = getenv("BOREAL_TLS_LIBRARY");
+	void *library;
+
+	if (!file || !*file)
+		return false;
+	library = dlopen(file, RTLD_NOW | RTLD_LOCAL);
+	if (!library)
+		die("OpenSSL cannot be loaded");
+#define LOOK_UP(type, name, arguments) \
+	openssl.name = (type (*) arguments) dlsym(library, #name); \
+	if (!openssl.name) \
+		die("this OpenSSL lacks " #name "; it takes version 1.1.1 or later");
+	OPENSSL_FUNCTIONS(LOOK_UP)
+	openssl.OPENSSL_init_ssl(OPENSSL_INIT_NO_ATEXIT, NULL);
+	return true;
+}

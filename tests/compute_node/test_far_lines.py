@@ -1,0 +1,163 @@
+"""Goal: a far line is had by a ticket alone, gives nothing but pages, and leads to no impostor.
+
+Method: tests.compute_node.direct_rig. Callers without certificates, and nodes with foreign ones.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import random
+import ssl
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from typing import Any
+
+import pytest
+
+from boreal.certificates import issue
+from boreal.frames import frame
+from boreal.rpc import storage_pb2
+from boreal.rpc.direct import NOTICE, OPENING, PROTOCOL, REQUEST, SERVED
+from boreal.rpc.edge import volume_ref
+from boreal.rpc.identity import PEER_NAME, Identity
+from boreal.types import PAGE_BYTES, Epoch
+from compute_node.pages.direct import FAR_MISSES
+from storage_node.pages.direct import MAX_LINES, TICKET_S, Tickets
+from tests.compute_node.direct_rig import (
+    AGENT,
+    EPOCH,
+    HOST,
+    NODE,
+    REPLAYED,
+    SCATTERED,
+    VOLUME,
+    Rig,
+    page_by,
+    rigged,
+)
+from tests.compute_node.shim_driver import Driver
+
+_ASKED = REQUEST.pack(1663, 5, 20000, 0, 7, 1, 9)
+_ANSWER = SERVED + page_by(NODE, 7, 9)
+Ends = tuple[asyncio.StreamReader, asyncio.StreamWriter]
+
+
+@pytest.fixture
+async def rig(driver: Driver) -> AsyncIterator[Rig]:
+    async with rigged(driver, far=True) as made:
+        yield made
+
+
+@asynccontextmanager
+async def _guest(rig: Rig, speaks: str = PROTOCOL) -> AsyncIterator[Ends]:
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.load_verify_locations(rig.driver.data / "tls" / "ca.crt")
+    context.set_alpn_protocols([speaks])
+    ends = await asyncio.open_connection(HOST, rig.ports[1], ssl=context, server_hostname=PEER_NAME)
+    try:
+        yield ends
+    finally:
+        ends[1].transport.abort()
+
+
+async def _heard(ends: Ends, said: bytes) -> bytes:
+    """One page's answer; nothing if the node hangs up."""
+    with suppress(asyncio.IncompleteReadError, ConnectionError, RuntimeError):  # it has already
+        ends[1].write(said)
+        return await ends[0].readexactly(1 + PAGE_BYTES)
+    return b""
+
+
+async def _answer_to(rig: Rig, said: bytes, speaks: str = PROTOCOL) -> bytes:
+    async with _guest(rig, speaks) as ends:
+        return await _heard(ends, said)
+
+
+async def test_a_ticket_is_good_once(rig: Rig) -> None:
+    ticket = rig.tickets.grant(VOLUME, EPOCH)
+    assert await _answer_to(rig, ticket + _ASKED) == _ANSWER
+    assert await _answer_to(rig, ticket + _ASKED) == b""
+
+
+def test_tickets_expire_and_are_bounded() -> None:
+    now = [0.0]
+    tickets = Tickets(lambda: now[0])
+    given = [tickets.grant(VOLUME, Epoch(n)) for n in range(MAX_LINES + 1)]
+    now[0] = TICKET_S - 1
+    assert [tickets.redeem(ticket) for ticket in given[:2]] == [None, (VOLUME, 1)]
+    now[0] = TICKET_S
+    assert tickets.redeem(given[2]) is None
+
+
+async def test_without_a_ticket_nothing_is_had(rig: Rig, caplog: pytest.LogCaptureFixture) -> None:
+    get = storage_pb2.GetPagesRequest(volume=volume_ref(VOLUME, EPOCH), count=1)
+    call = frame(storage_pb2.PageCall(call=1, get=get, within_ms=1000).SerializeToString())
+    opening, chance = OPENING.pack(EPOCH, VOLUME.encode()), random.Random(1)
+    garbage = [chance.randbytes(chance.randint(1, 99)) for _ in range(20)]
+    for said in (call, opening + _ASKED, opening + NOTICE, NOTICE, NOTICE * 2, _ASKED, *garbage):
+        for speaks in (PROTOCOL, "h2"):
+            assert await _answer_to(rig, said, speaks) == b""
+    assert await _answer_to(rig, rig.tickets.grant(VOLUME, EPOCH) + NOTICE) == b""
+    assert not rig.volume.asked
+    assert rig.volume.held_back.empty()
+    assert not [each for each in caplog.records if each.exc_info]
+
+
+async def test_strangers_displace_only_each_other(rig: Rig) -> None:
+    async with AsyncExitStack() as stack:
+        ours = await stack.enter_async_context(_guest(rig))
+        assert await _heard(ours, rig.tickets.grant(VOLUME, EPOCH) + _ASKED) == _ANSWER
+        strangers = [await stack.enter_async_context(_guest(rig)) for _ in range(MAX_LINES + 1)]
+        assert await strangers[0][0].read() == b""
+        assert await _heard(ours, _ASKED) == _ANSWER
+
+
+async def test_few_misses_are_not_worth_a_handshake(rig: Rig) -> None:
+    assert await rig.makers(SCATTERED[:FAR_MISSES], REPLAYED) == [AGENT] * FAR_MISSES
+
+
+@pytest.mark.parametrize("shown", ["another authority's", "the one for clients"])
+async def test_an_impostor_is_not_told_the_ticket(rig: Rig, shown: str) -> None:
+    if shown == "the one for clients":
+        context = Identity.load(rig.driver.data / "tls" / "sn-1").public_context()
+    else:
+        issue(rig.driver.data / "foreign", ["sn-1"])
+        context = Identity.load(rig.driver.data / "foreign" / "sn-1").hosting_context(PROTOCOL)
+    called, met = list[Any](), list[Any]()
+
+    class Impostor(asyncio.Protocol):
+        def __init__(self) -> None:
+            called.append(self)
+
+        def connection_made(self, transport: Any) -> None:
+            met.append(transport)
+            transport.abort()
+
+    loop = asyncio.get_running_loop()
+    async with await loop.create_server(Impostor, HOST, rig.ports[0], ssl=context):
+        assert NODE in await rig.makers(SCATTERED, REPLAYED)
+    assert called
+    assert not met
+
+
+@pytest.mark.parametrize("said", [None, b"", SERVED + b"x" * 5000])
+async def test_a_node_that_falls_silent_is_left(rig: Rig, said: bytes | None) -> None:
+    """None: in the handshake."""
+    lines: list[Any] = []
+
+    class Silent(asyncio.Protocol):
+        def connection_made(self, transport: Any) -> None:
+            lines.append(transport)
+
+        def data_received(self, data: bytes) -> None:
+            lines[-1].write(said or b"")
+            lines[-1].pause_reading()
+
+    own = Identity.load(rig.driver.data / "tls" / "sn-1")
+    context = None if said is None else own.hosting_context(PROTOCOL)
+    loop = asyncio.get_running_loop()
+    async with await loop.create_server(Silent, HOST, rig.ports[0], ssl=context):
+        assert NODE in await rig.makers(SCATTERED, REPLAYED)
+        assert lines
+        for line in lines:
+            line.abort()
