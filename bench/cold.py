@@ -7,7 +7,7 @@ Prefetch, parallel workers and shared_buffers are as configured.
 
 *Lookups*: `pgbench -S -M prepared` for the first three seconds, with one client and with eight; and
 with eight before and after a restart of an instance that has the table. Of these and of the scan
-the median of `--rounds` counts. As many rounds follow *by TCP*: pages pass TLS and the agent, as
+the median of `--rounds` counts. As many rounds follow *by TCP*: pages pass TCP and TLS, as
 they do between containers.
 
 *Random*: primary-key lookups over a prepared statement, one after the other, each on a heap page

@@ -60,3 +60,12 @@ def ends_within(pid: int, timeout_s: float) -> bool:
         return bool(poll.poll(timeout_s * 1000))
     finally:
         os.close(descriptor)
+
+
+def until_beat_s(every_s: float) -> float:
+    """How long it is until the monotonic clock's next multiple of `every_s`.
+
+    Chores that sleep so long share their wake-ups, which cost an idle process more than they do.
+    """
+    early_s = min(0.005, every_s / 2)  # a timer may be: that was the beat, then
+    return every_s + early_s - (time.monotonic() + early_s) % every_s

@@ -10,7 +10,8 @@ from typing import NoReturn, Protocol
 from boreal import logs
 from boreal.errors import BorealError
 from boreal.rpc import control_pb2, control_pb2_grpc
-from boreal.rpc.edge import calling, open_channel
+from boreal.rpc.edge import open_channel
+from boreal.rpc.near_calls import Caller
 
 _EVERY_S = 0.6
 _WAIT_MS = 1200
@@ -20,6 +21,7 @@ _ANSWER_WITHIN_S = 10.0
 """Longer than any answer is late. A call that we give up looks like our end over there."""
 
 _log = logs.Log()
+_Control = Caller[control_pb2.ComputeHeartbeatResponse]
 
 
 class Reported(Protocol):
@@ -63,11 +65,18 @@ class Reporting:
 
     async def run(self) -> NoReturn:
         """Report until cancelled."""
-        async with open_channel(self._control) as channel, asyncio.TaskGroup() as group:
-            stub = control_pb2_grpc.ControlStub(channel)
+        address, answer = self._control, control_pb2.ComputeHeartbeatResponse
+        async with open_channel(address) as channel:
+            stub: control_pb2_grpc.ControlAsyncStub = control_pb2_grpc.ControlStub(channel)
+            peer, method = "the control plane", "ComputeHeartbeat"
+            with Caller(peer, address, method, answer, stub.ComputeHeartbeat) as control:
+                await self._report_on(control)
+
+    async def _report_on(self, control: _Control) -> NoReturn:
+        async with asyncio.TaskGroup() as group:
             while True:
                 self._news.clear()
-                task = group.create_task(self._report(stub), name="heartbeat")
+                task = group.create_task(self._report(control), name="heartbeat")
                 self._under_way.append(task)
                 task.add_done_callback(self._ended)
                 if len(self._under_way) > _MOST_UNDER_WAY:
@@ -80,14 +89,11 @@ class Reporting:
         if task in self._under_way:
             self._under_way.remove(task)
 
-    async def _report(self, stub: control_pb2_grpc.ControlAsyncStub) -> None:
+    async def _report(self, control: _Control) -> None:
         request = self._who.report()
         request.wait_ms = self._wait_ms
         try:
-            with calling("the control plane", "ComputeHeartbeat"):
-                answer = await stub.ComputeHeartbeat(
-                    request, timeout=_ANSWER_WITHIN_S + self._wait_ms / 1000
-                )
+            answer = await control.call(request, _ANSWER_WITHIN_S + self._wait_ms / 1000)
         except BorealError as error:
             # Off the data path: with the control plane down we go on as we are.
             _log.debug("control plane not reached", reason=error.message)

@@ -11,6 +11,7 @@ from boreal import logs
 from boreal.errors import Internal, Unreachable
 from boreal.quorum import SIX_WAY, DurabilityTracker, RecoveryPlan
 from boreal.types import Lsn, Timeline, format_lsn
+from boreal.waiting import until_beat_s
 from compute_node.bundles.slot_keeping import SlotKeeper
 from compute_node.bundles.taking import Bundling
 from compute_node.config import ADMIN, SHIPPER_NAME, SLOT, ComputeConfig
@@ -24,8 +25,8 @@ from compute_node.shipping.floors import Floors
 from compute_node.shipping.publisher import Publisher
 from compute_node.shipping.shipper import Shipper, storage_addresses
 
-_FLOORS_S = 0.3
-_LEASE_S = 0.2
+_FLOORS_S = 0.25
+_LEASE_S = 0.25
 """How often the lease is renewed; it lasts much longer (boreal.quorum.lease)."""
 
 _log = logs.Log()
@@ -193,7 +194,7 @@ class Writer:
     async def _keep_lease(self) -> None:
         while True:
             self._parts.lease.renew(self.shipper.contacts)
-            await asyncio.sleep(_LEASE_S)
+            await asyncio.sleep(until_beat_s(_LEASE_S))
 
     async def _keep_floors(self) -> None:
         """Let storage forget what nobody will ask for again, and vacuum what nobody sees."""
@@ -202,4 +203,4 @@ class Writer:
             floors.advance(self.shipper.held_everywhere, publisher.floor(), self.slots.floor)
             self.shipper.set_pgmrpl(floors.pgmrpl)
             self._heed_readers()  # those that were lost say nothing
-            await asyncio.sleep(_FLOORS_S)
+            await asyncio.sleep(until_beat_s(_FLOORS_S))

@@ -136,9 +136,8 @@ async def _serve(
         opened = Clusters(directory, open_cluster, tasks.create_task, shelf)
         with closing(opened) as clusters:
             server = make_server()
-            control_pb2_grpc.add_ControlServicer_to_server(
-                ControlService(clusters, nodes, fleet), server
-            )
+            service = ControlService(clusters, nodes, fleet)
+            control_pb2_grpc.add_ControlServicer_to_server(service, server)
             add_health(server)
             address = f"{config.host}:{config.port}"
             listen(server, address)
@@ -152,7 +151,7 @@ async def _serve(
                 collected.collect,
                 about={"component": "control", "name": CONTROL},
             )
-            async with metrics:
+            async with metrics, service.hearing_near(config.host, config.port):
                 launching = [tasks.create_task(work) for work in _launch(config, launcher)]
                 await stopping.wait()
                 for task in launching:

@@ -5,13 +5,14 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import AsyncIterator
-from contextlib import suppress
+from contextlib import asynccontextmanager, suppress
 from typing import Any, Final
 
 from grpc import aio
 
 from boreal.errors import BadUsage
 from boreal.rpc import control_pb2, control_pb2_grpc
+from boreal.rpc.near_calls import answering
 from boreal.types import Lsn, VolumeId
 from control_plane import wire
 from control_plane.change_signal import Pulse
@@ -42,10 +43,21 @@ class ControlService(control_pb2_grpc.ControlServicer):
         self._passed_on: dict[str, tuple[control_pb2.StorageHeartbeatRequest, Claims]] = {}
         """The last report of each node that every cluster heard, and what they wanted then."""
 
+    @asynccontextmanager
+    async def hearing_near(self, host: str, port: int) -> AsyncIterator[None]:
+        """Take the heartbeats of this machine's processes past gRPC, which serves at HOST:PORT."""
+        of_nodes = control_pb2.StorageHeartbeatRequest, self.StorageHeartbeat
+        of_agents = control_pb2.ComputeHeartbeatRequest, self.ComputeHeartbeat
+        async with (
+            answering(host, port, "StorageHeartbeat", *of_nodes),
+            answering(host, port, "ComputeHeartbeat", *of_agents),
+        ):
+            yield
+
     # --- all clusters ----------------------------------------------------------------------------
 
     async def StorageHeartbeat(
-        self, request: control_pb2.StorageHeartbeatRequest, context: _Context
+        self, request: control_pb2.StorageHeartbeatRequest, context: _Context | None = None
     ) -> control_pb2.StorageHeartbeatResponse:
         """A storage node reports: every cluster hears it, and says what it wants of it."""
         report = self._reports.take(request)
@@ -145,7 +157,7 @@ class ControlService(control_pb2_grpc.ControlServicer):
         return self._clusters.of(name)
 
     async def ComputeHeartbeat(
-        self, request: control_pb2.ComputeHeartbeatRequest, context: _Context
+        self, request: control_pb2.ComputeHeartbeatRequest, context: _Context | None = None
     ) -> control_pb2.ComputeHeartbeatResponse:
         """See ClusterService, as for all that follow."""
         return await self._of(request.cluster).ComputeHeartbeat(request)

@@ -11,6 +11,7 @@ import psycopg
 from boreal import logs
 from boreal.errors import BorealError, Internal, StaleEpoch
 from boreal.types import Lsn, Timeline, format_lsn
+from boreal.waiting import until_beat_s
 from compute_node.bundles import bundle
 from compute_node.parts import Parts
 from compute_node.shipping.shipper import Shipper
@@ -66,7 +67,7 @@ class Bundling:
                     _log.warning("no bundle this time", reason=str(error))
                 last_end, last_at = self._shipper.vdl, clock()
                 took_s = last_at - began
-            await asyncio.sleep(_CHECK_S)
+            await asyncio.sleep(until_beat_s(_CHECK_S))
 
     async def take(self) -> BundlePut:
         """Take one bundle and store it on a write quorum."""

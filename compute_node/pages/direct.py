@@ -31,6 +31,7 @@ from boreal.rpc import lanes
 from boreal.rpc.direct import DOOR, NOTICE, NOTICE_S, OPENING
 from boreal.rpc.edge import own_identity
 from boreal.types import Lsn, NodeName, RelationFork
+from boreal.waiting import until_beat_s
 from compute_node.storage.client import VolumeEpoch
 from compute_node.storage.fleet import Fleet
 from compute_node.storage.read_path import AVOID_S
@@ -160,7 +161,7 @@ class Lines:
         """Tell all near nodes while many pages are read: they share the processors, too."""
         while True:
             before = tally.pages
-            await asyncio.sleep(NOTICE_S / 4)
+            await asyncio.sleep(until_beat_s(NOTICE_S / 4))
             if tally.pages - before >= _MANY_PAGES:
                 for name in self._fleet.with_pages:
                     if (line := self._open(name, NOTICE)) is not None:

@@ -13,6 +13,7 @@ from collections.abc import Mapping
 from typing import NoReturn, Protocol
 
 from boreal.types import Lsn, NodeName
+from boreal.waiting import until_beat_s
 from compute_node.shipping.floors import Floors
 from compute_node.storage.client import IndexState
 from compute_node.storage.fleet import Fleet
@@ -53,4 +54,4 @@ async def keep_read_point(floors: Floors, fleet: Fleet, pages: ReadsPages) -> No
         if floors.wants_read_point:
             floors.raise_read_point(await servable(fleet))
             pages.advance_read_point(floors.read_point)
-        await asyncio.sleep(_CHECK_S)
+        await asyncio.sleep(until_beat_s(_CHECK_S))

@@ -18,6 +18,7 @@ from boreal import logs
 from boreal.engine import Account
 from boreal.errors import BadUsage
 from boreal.local.size import Size, read_size
+from boreal.waiting import until_beat_s
 from compute_node.config import ComputeConfig
 from compute_node.postgres.server import Postgres
 
@@ -57,7 +58,7 @@ class Capacity:
                 if told != str(error):
                     _log.warning("the instance is not held to its size", why=str(error))
                 told = str(error)
-            await asyncio.sleep(_LOOK_S)
+            await asyncio.sleep(until_beat_s(_LOOK_S))
 
     def _resize(self, size: Size | None) -> None:
         if size != self._size:

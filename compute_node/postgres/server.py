@@ -21,6 +21,7 @@ from boreal.engine import Engine
 from boreal.errors import ProcessFailed
 from boreal.local.process_record import kernel_state
 from boreal.types import Lsn, parse_lsn, record_end_before
+from boreal.waiting import until_beat_s
 from compute_node import module, shim
 from compute_node.config import DATABASE, ComputeConfig, Settings
 from compute_node.postgres import own_session
@@ -194,7 +195,7 @@ class Postgres:
             except psycopg.Error as error:  # it ends, which others notice, or ended this session
                 _log.info("PostgreSQL refused an answer", reason=str(error).strip())
                 connection = None
-            await asyncio.sleep(_ANSWER_EVERY_S)
+            await asyncio.sleep(until_beat_s(_ANSWER_EVERY_S))
 
     async def _answer(self, connection: Connection | None) -> Connection:
         if connection is None or connection.closed:

@@ -27,6 +27,7 @@ from boreal.frames import FrameReader
 from boreal.histogram import Durations
 from boreal.rpc import edge, lanes, storage_pb2, storage_pb2_grpc
 from boreal.types import Lsn, NodeName, format_lsn
+from boreal.waiting import until_beat_s
 from compute_node.shipping.ailment import Ailment
 from compute_node.shipping.latency import Latencies
 from compute_node.shipping.outbox import Batch, Outbox
@@ -370,7 +371,7 @@ class StorageLink:
             while not behind.done():
                 either: set[asyncio.Future[Any]] = {lane.ended, behind}
                 # At the same moments for all nodes: that wakes the process once, not six times.
-                timeout_s = interval_s - monotonic() % interval_s
+                timeout_s = until_beat_s(interval_s)
                 await asyncio.wait(either, timeout=timeout_s, return_when="FIRST_COMPLETED")
                 if lane.ended.done():
                     raise lane.ended.result()

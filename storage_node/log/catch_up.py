@@ -35,7 +35,7 @@ _RARELY = 4
 _RAREST_CHECK_SECONDS = 300.0
 _TOGETHER = 0.5
 """Whoever asks for one volume asks for those, too, for which half the time has passed."""
-_CONTACT_CHECK_SECONDS = 10.0
+_CONTACT_CHECK_SECONDS = 30.0
 """... one that is in contact with a writer that has nothing to write: there may be a newer one."""
 MAX_PULL_BYTES = 64 * 1024 * 1024
 """In one turn; then the other volumes have theirs."""

@@ -13,7 +13,8 @@ from typing import NoReturn
 from boreal import logs
 from boreal.errors import BorealError
 from boreal.rpc import control_pb2, control_pb2_grpc
-from boreal.rpc.edge import calling, open_channel
+from boreal.rpc.edge import open_channel
+from boreal.rpc.near_calls import Caller
 from boreal.types import NodeName, VolumeId
 from storage_node.config import StorageConfig
 from storage_node.log.told import Told
@@ -26,6 +27,7 @@ _SHORT_PAUSE_SECONDS = 0.05
 _TIMEOUT_SECONDS = 5.0
 
 _log = logs.Log()
+_Control = Caller[control_pb2.StorageHeartbeatResponse]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -101,25 +103,32 @@ class Heartbeat:
 
     async def run(self) -> NoReturn:
         """Report for ever."""
-        async with open_channel(self._config.control) as channel, asyncio.TaskGroup() as tasks:
+        address, answer = self._config.control, control_pb2.StorageHeartbeatResponse
+        async with open_channel(address) as channel:
             stub: control_pb2_grpc.ControlAsyncStub = control_pb2_grpc.ControlStub(channel)
+            with Caller(
+                "control", address, "StorageHeartbeat", answer, stub.StorageHeartbeat
+            ) as to:
+                await self._beat_on(to)
+
+    async def _beat_on(self, control: _Control) -> NoReturn:
+        async with asyncio.TaskGroup() as tasks:
             while True:
                 self._news.clear()
-                beat = tasks.create_task(self._beat(stub))
+                beat = tasks.create_task(self._beat(control))
                 news = tasks.create_task(self._news.wait())
                 # An answer that is still waited for would be one to the report before.
                 await asyncio.wait({beat, news}, return_when=asyncio.FIRST_COMPLETED)
                 beat.cancel()
                 news.cancel()
 
-    async def _beat(self, stub: control_pb2_grpc.ControlAsyncStub) -> None:
+    async def _beat(self, control: _Control) -> None:
         """Report, hear the answer, and pause."""
         again_at = time.monotonic() + INTERVAL_SECONDS
         about = self._volumes.names, self._pages_served()
         report = self._report(whole=self._told.whole_due(about))
         try:
-            with calling("control", "StorageHeartbeat"):
-                answer = await stub.StorageHeartbeat(report, timeout=_TIMEOUT_SECONDS)
+            answer = await control.call(report, _TIMEOUT_SECONDS)
         except BorealError as error:
             self._told.forgotten()
             if report.rest_as_told:

@@ -1,0 +1,49 @@
+"""`python -m bench.idle`: what a local cluster costs while nobody uses it."""
+
+from __future__ import annotations
+
+import time
+from contextlib import suppress
+from pathlib import Path
+
+import click
+import psutil
+
+from bench import accounting
+from bench.single import DIRECTORY, boreal_alone, say, told_in_words
+
+_CALM_AFTER_S = 20
+"""A new cluster takes its first bundle, and its nodes ask each other more often."""
+
+
+def _memory_bytes(usages: accounting.Usages) -> int:
+    """What processes share is counted once."""
+    total = 0
+    for process in usages:
+        with suppress(psutil.NoSuchProcess):
+            total += psutil.Process(process.pid).memory_full_info().pss
+    return total
+
+
+@click.command(context_settings={"show_default": True})
+@click.option("--seconds", default=60, type=click.IntRange(1), help="How long it is watched.")
+@click.option("--dir", "directory", default=DIRECTORY,
+              type=click.Path(exists=True, file_okay=False, path_type=Path))  # fmt: skip
+def main(*, seconds: int, directory: Path) -> None:
+    """Measure a new cluster of its own. Leaves nothing."""
+    with told_in_words(), boreal_alone(directory) as (_, boreal, _):
+        say(f"doing nothing for {_CALM_AFTER_S} + {seconds} s")
+        time.sleep(_CALM_AFTER_S)
+        trees = boreal.trees()
+        before = accounting.attribute(accounting.process_table(), trees)
+        time.sleep(seconds)
+        after = accounting.attribute(accounting.process_table(), trees)
+        memory_bytes = _memory_bytes(after)
+    spent = accounting.spent(before, after)
+    for kind, cpu_s in (*spent.items(), ("all", sum(spent.values()))):
+        print(f"{kind:<24}{100 * cpu_s / seconds:6.2f} % of a core")
+    print(f"{'memory':<24}{memory_bytes / 2**20:6.0f} MiB")
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,79 @@
+"""`python -m bench.joins`: index scans and nested loops on an instance that has nothing.
+
+The table's rows lie in another order than its index, twenty to a key. Each query reads 5,000 of
+them, nearly each on a page of its own. It runs with and without fetching ahead, in turn.
+"""
+
+from __future__ import annotations
+
+import time
+from itertools import product
+from pathlib import Path
+from statistics import median
+from typing import LiteralString
+
+import click
+import psycopg
+
+from bench.single import DIRECTORY, boreal_alone, drain, say, told_in_words
+from bench.systems import Boreal
+from boreal.errors import ProcessFailed
+
+_ROWS = 5000
+_FILL: tuple[LiteralString, ...] = (
+    "create table lines (key int, pad text) with (fillfactor = 10, autovacuum_enabled = off)",
+    "insert into lines select g::int8 * 7919 % 100000 / 20, repeat('x', 150)"
+    " from generate_series(0, 99999) g",
+    "create index on lines (key)",
+    "vacuum analyze lines",
+)
+_QUERIES: dict[str, LiteralString] = {
+    "index scan": "select count(pad) from lines where key < 250",
+    "nested loop": "select count(pad) from generate_series(0, 4999, 20) g join lines on key = g",
+}
+_PLANS = ("seqscan", "bitmapscan", "hashjoin", "mergejoin")
+
+
+def _seconds(boreal: Boreal, query: LiteralString, *, by_tcp: bool, ahead: bool) -> float:
+    if by_tcp:
+        boreal.restart_by_tcp("db-1")
+    else:
+        boreal.command("restart", "--cold", "db-1")
+    with psycopg.connect(boreal.target.dsn, autocommit=True) as connection:
+        for plan in _PLANS:
+            connection.execute(f"set enable_{plan} = off".encode())
+        if not ahead:
+            connection.execute("set effective_io_concurrency = 0")
+        connection.execute("explain " + query)  # the catalogs
+        began = time.monotonic()
+        if (row := connection.execute(query).fetchone()) != (_ROWS,):
+            raise ProcessFailed(f"{query!r} gave {row}, not {_ROWS}")
+        return time.monotonic() - began
+
+
+@click.command(context_settings={"show_default": True})
+@click.option("--rounds", default=3, type=click.IntRange(1), help="The median counts.")
+@click.option("--dir", "directory", default=DIRECTORY,
+              type=click.Path(exists=True, file_okay=False, path_type=Path))  # fmt: skip
+def main(*, rounds: int, directory: Path) -> None:
+    """Measure on a cluster of its own. Leaves nothing."""
+    options = ("--setting", "pg_prewarm.autoprewarm=off")
+    with told_in_words(), boreal_alone(directory, options) as (_, boreal, _):
+        say("filling")
+        with psycopg.connect(boreal.target.dsn, autocommit=True) as connection:
+            for statement in _FILL:
+                connection.execute(statement)
+        drain(boreal)
+        boreal.settle()
+        for by_tcp, (name, query) in product((False, True), _QUERIES.items()):
+            pairs = [
+                [_seconds(boreal, query, by_tcp=by_tcp, ahead=ahead) for ahead in (True, False)]
+                for _ in range(rounds)
+            ]
+            ahead, alone = (_ROWS / median(seconds) for seconds in zip(*pairs, strict=True))
+            way = "by TCP" if by_tcp else "local"
+            print(f"{name}, {way}: {ahead:,.0f} rows/s; {alone:,.0f} without fetching ahead")
+
+
+if __name__ == "__main__":
+    main()
