@@ -22,8 +22,8 @@ from boreal.errors import ProcessFailed
 _ROWS = 5000
 _FILL: tuple[LiteralString, ...] = (
     "create table lines (key int, pad text) with (fillfactor = 10, autovacuum_enabled = off)",
-    "insert into lines select g::int8 * 7919 % 100000 / 20, repeat('x', 150)"
-    " from generate_series(0, 99999) g",
+    """insert into lines select g::int8 * 7919 % 100000 / 20, repeat('x', 150)
+       from generate_series(0, 99999) g""",
     "create index on lines (key)",
     "vacuum analyze lines",
 )
