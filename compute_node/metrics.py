@@ -170,7 +170,7 @@ def _page_metrics(pages: PageService) -> Iterator[Metric]:
     )
     yield counter(
         "boreal_page_direct_requests_total",
-        "Those of these requests that a storage node of the same machine answered, past the agent.",
+        "Those of these requests that a storage node answered by a direct line, past the agent.",
         sum(direct.took),
     )
     yield counters(

@@ -151,7 +151,7 @@ async def _serve(
                 collected.collect,
                 about={"component": "control", "name": CONTROL},
             )
-            async with metrics, service.hearing_near(config.host, config.port):
+            async with service.hearing_near(config.host, config.port), metrics:
                 launching = [tasks.create_task(work) for work in _launch(config, launcher)]
                 await stopping.wait()
                 for task in launching:

@@ -203,6 +203,8 @@ boreal_table_cut_back(struct table *table, uint64_t end)
 			page->newest = table->link[page->last].entry;
 		}
 	}
+	while (table->links > 1 && table->link[table->links - 1].entry >= end)
+		table->links--;
 }
 
 /* The keys of the hot pages, which are forgotten. */

@@ -27,7 +27,8 @@ import struct
 from typing import Final
 
 DOOR: Final = "/direct-1"
-"""Beside the lane of GetPages (`boreal.rpc.lanes`). Other messages get another number."""
+"""Beside the lane of GetPages (`boreal.rpc.lanes`). Messages that change get another number.
+At a new kind of request an older node hangs up, which costs time only."""
 PROTOCOL: Final = "boreal-direct-1"
 """Its name in TLS (ALPN, RFC 7301)."""
 TICKET_BYTES: Final = 32

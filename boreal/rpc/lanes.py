@@ -13,7 +13,7 @@ import socket
 import ssl
 import struct
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from functools import partial
 from ipaddress import ip_address
 from typing import Any, Final, NamedTuple, TypeVar, cast
@@ -197,14 +197,12 @@ def reach(host: str, port: int, door: str = "") -> socket.socket | None:
     name = _shortcut(host, port)
     if name is None or host_for(host) != host:
         return None
-    near = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
-    near.setblocking(False)
-    near.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, _BUFFER_BYTES)
-    try:
+    with suppress(OSError), ExitStack() as unless_ours:  # also for want of descriptors
+        near = unless_ours.enter_context(socket.socket(socket.AF_UNIX, socket.SOCK_STREAM))
+        near.setblocking(False)
+        near.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, _BUFFER_BYTES)
         near.connect(name + door)  # done at once, or not at all
         if _is_own_user(near):
+            unless_ours.pop_all()
             return near
-    except OSError:
-        pass
-    near.close()
     return None

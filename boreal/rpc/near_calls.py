@@ -4,42 +4,116 @@ By gRPC each wakes a handful of threads at both ends, which was a quarter of an 
 The socket is a door beside the gRPC port (`boreal.rpc.lanes`), one for each method. A caller who
 finds none goes by gRPC. The handler is the same, and so are errors and cancellation.
 
-    call     a frame (`boreal.frames`) with the request
-    answer   a frame with ANSWERED and the response, or with FAILED and an Error
-
-One call is under way on a connection at a time. A caller who gives up hangs up.
+Each frame (`boreal.frames`) begins with the caller's number for the call, and with what follows: a
+request, nothing if the caller gives up, the response, or an Error. All calls of a caller share one
+connection, so that none overtakes another: of two reports the later one counts.
 """
 
 from __future__ import annotations
 
 import asyncio
-import socket
+import struct
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
-from typing import Any, Final, Generic, Self, TypeVar, cast
+from enum import IntEnum
+from itertools import count
+from typing import Final, Generic, Self, TypeVar, cast
 
 from google.protobuf.message import DecodeError, Message
 
-from boreal.errors import CorruptData, OversizeRequest, UnknownOutcome
+from boreal.errors import CorruptData, NotNow, OversizeRequest, UnknownOutcome
 from boreal.frames import FrameReader, frame
 from boreal.rpc import common_pb2, lanes
 from boreal.rpc.edge import MAX_MESSAGE_BYTES, calling, error_from_wire, error_to_wire, expected
 
 MAX_CONNECTIONS: Final = 1024
-"""To one door. An agent has four at most, a storage node one."""
-_ANSWERED, _FAILED = b"\1", b"\0"
-_READ_BYTES: Final = 64 * 1024
+"""To one door."""
+MAX_CALLS: Final = 16
+"""Under way on one connection. An agent has five at most."""
+_HEAD: Final = struct.Struct(">QB")
 
 _Request = TypeVar("_Request", bound=Message)
 _Response = TypeVar("_Response", bound=Message)
+_Said = tuple[int, bytes]
+
+
+class _What(IntEnum):
+    REQUEST = 1
+    GIVEN_UP = 2
+    RESPONSE = 3
+    ERROR = 4
 
 
 def _door(method: str) -> str:
     return f"/{method}-1"
 
 
+class _End(asyncio.Protocol):
+    """Either end of a connection. Hangs up on a peer that says what is no frame of ours."""
+
+    transport: asyncio.Transport
+
+    def __init__(self) -> None:
+        self._frames = FrameReader("near calls", MAX_MESSAGE_BYTES)
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self.transport = cast("asyncio.Transport", transport)
+
+    def data_received(self, data: bytes) -> None:
+        try:
+            for body in self._frames.feed(data):
+                call, what = _HEAD.unpack_from(body)
+                self.heard(call, what, body[_HEAD.size :])
+        except (OversizeRequest, struct.error):
+            self.transport.abort()
+
+    def heard(self, call: int, what: int, message: bytes) -> None:
+        """A frame has come."""
+
+    @property
+    def is_stuck(self) -> bool:
+        """Whether the peer leaves too much untaken: it is stopped, say."""
+        return self.transport.get_write_buffer_size() > MAX_MESSAGE_BYTES
+
+    def say(self, call: int, what: _What, message: bytes = b"") -> None:
+        if not self.transport.is_closing():
+            self.transport.write(frame(_HEAD.pack(call, what) + message))
+
+
+# --- the caller ----------------------------------------------------------------------------------
+
+
+class _Calling(_End):
+    def __init__(self) -> None:
+        super().__init__()
+        self._numbers = count()
+        self._waiting: dict[int, asyncio.Future[_Said | None]] = {}
+
+    async def exchange(self, request: bytes) -> _Said | None:
+        """None: the connection ended."""
+        if self.transport.is_closing():
+            return None
+        call = next(self._numbers)
+        self._waiting[call] = asyncio.get_running_loop().create_future()
+        self.say(call, _What.REQUEST, request)
+        try:
+            return await self._waiting[call]
+        finally:
+            if self._waiting.pop(call).cancelled():
+                self.say(call, _What.GIVEN_UP)
+
+    def heard(self, call: int, what: int, message: bytes) -> None:
+        if (answer := self._waiting.get(call)) is not None and not answer.done():
+            answer.set_result((what, message))
+
+    def connection_lost(self, _error: Exception | None) -> None:
+        for answer in self._waiting.values():
+            if not answer.done():
+                answer.set_result(None)
+
+
 class Caller(Generic[_Response]):
-    """Calls one method of one peer, any number of times at once."""
+    """Calls one method of one peer, MAX_CALLS times at once at most."""
 
     def __init__(
         self,
@@ -55,67 +129,49 @@ class Caller(Generic[_Response]):
         self._method = method
         self._response = response
         self._by_grpc = by_grpc
-        self._unused: list[socket.socket] = []
+        self._near: _Calling | None = None
+        self._in_turn = asyncio.Lock()
 
     def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_error: object) -> None:
-        """After the last call has ended."""
-        while self._unused:
-            self._unused.pop().close()
+        if self._near is not None:
+            self._near.transport.abort()
 
     async def call(self, request: Message, within_s: float) -> _Response:
         """The response. Raises as `boreal.rpc.edge.calling` does."""
-        near = self._connection()
+        near = await self._connection()
         if near is None:
             with calling(self._peer, self._method):
                 return await self._by_grpc(request, timeout=within_s)
+        if near.is_stuck:
+            raise NotNow(f"{self._peer} does not take the requests it has been sent")
         try:
-            answer = await self._exchange(near, request, within_s)
-        except BaseException:
-            near.close()
-            raise
-        self._unused.append(near)
+            async with asyncio.timeout(within_s):
+                said = await near.exchange(request.SerializeToString())
+        except TimeoutError:
+            raise UnknownOutcome(f"{self._peer} did not answer {self._method} in time") from None
+        if said is None:
+            raise UnknownOutcome(f"{self._peer} hung up during {self._method}")
         try:
-            if answer.startswith(_ANSWERED):
-                return self._response.FromString(answer[1:])
-            raise error_from_wire(common_pb2.Error.FromString(answer[1:]))
+            if said[0] == _What.RESPONSE:
+                return self._response.FromString(said[1])
+            raise error_from_wire(common_pb2.Error.FromString(said[1]))
         except DecodeError as error:
             raise CorruptData(f"{self._peer} sent what is no answer to {self._method}") from error
 
-    def _connection(self) -> socket.socket | None:
-        while self._unused:
-            near = self._unused.pop()
-            if _is_silent(near):
-                return near
-            near.close()  # the peer has ended since
-        if not self._port.isdecimal():
-            return None
-        return lanes.reach(self._host, int(self._port), _door(self._method))
-
-    async def _exchange(self, near: socket.socket, request: Message, within_s: float) -> bytes:
-        loop, frames = asyncio.get_running_loop(), FrameReader(self._method, MAX_MESSAGE_BYTES)
-        why = "it hung up"
-        try:
-            async with asyncio.timeout(within_s):
-                await loop.sock_sendall(near, frame(request.SerializeToString()))
-                while data := await loop.sock_recv(near, _READ_BYTES):
-                    for answer in frames.feed(data):
-                        return answer
-        except TimeoutError:
-            why = "no answer came in time"
-        except OSError as error:
-            why = str(error)
-        raise UnknownOutcome(f"{self._peer} may or may not have heard {self._method}: {why}")
+    async def _connection(self) -> _Calling | None:
+        async with self._in_turn:
+            if self._near is None or self._near.transport.is_closing():
+                self._near, port, door = None, self._port, _door(self._method)
+                if port.isdecimal() and (near := lanes.reach(self._host, int(port), door)):
+                    loop = asyncio.get_running_loop()
+                    _, self._near = await loop.create_unix_connection(_Calling, sock=near)
+            return self._near
 
 
-def _is_silent(near: socket.socket) -> bool:
-    try:
-        near.recv(1, socket.MSG_PEEK)
-    except OSError as error:
-        return isinstance(error, BlockingIOError)
-    return False
+# --- the callee ----------------------------------------------------------------------------------
 
 
 @asynccontextmanager
@@ -128,17 +184,21 @@ async def answering(
 ) -> AsyncIterator[None]:
     """Answer near callers of the gRPC server at HOST:PORT, if that is on loopback. Calls that are
     under way at the end are cancelled."""
-    callers: set[_Connection] = set()
+    callers: set[_Called] = set()
 
-    async def answer(body: bytes) -> bytes:
+    async def respond(caller: _Called, call: int, body: bytes) -> None:
         try:
-            return _ANSWERED + (await handler(request.FromString(body))).SerializeToString()
+            what, message = _What.RESPONSE, await handler(request.FromString(body))
         except Exception as error:  # noqa: BLE001 - the edge: everything becomes an answer
-            return _FAILED + error_to_wire(expected(error)).SerializeToString()
+            what, message = _What.ERROR, error_to_wire(expected(error))
+        caller.say(call, what, message.SerializeToString())
 
     async with asyncio.TaskGroup() as tasks:
         server = await lanes.listen_near(
-            lambda: _Connection(method, answer, tasks, callers), host, port, _door(method)
+            lambda: _Called(lambda *call: tasks.create_task(respond(*call)), callers),
+            host,
+            port,
+            _door(method),
         )
         try:
             yield
@@ -146,56 +206,39 @@ async def answering(
             if server is not None:
                 server.close()
             for caller in list(callers):
-                caller.hang_up()
+                caller.transport.abort()
+                caller.connection_lost(None)
 
 
-class _Connection(asyncio.Protocol):
-    """One caller. Bounded: one request; who sends another before its answer is taken is cut off."""
-
-    _transport: asyncio.Transport
+class _Called(_End):
+    """One caller. Who has too many calls under way, or takes no answers, is cut off."""
 
     def __init__(
-        self,
-        method: str,
-        answer: Callable[[bytes], Awaitable[bytes]],
-        tasks: asyncio.TaskGroup,
-        callers: set[_Connection],
+        self, begin: Callable[[_Called, int, bytes], asyncio.Task[None]], callers: set[_Called]
     ) -> None:
-        self._frames = FrameReader(method, MAX_MESSAGE_BYTES)
-        self._answer = answer
-        self._tasks = tasks
+        super().__init__()
+        self._begin = begin
         self._callers = callers
-        self._call: asyncio.Task[Any] | None = None
+        self._calls: dict[int, asyncio.Task[None]] = {}
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self._transport = cast("asyncio.Transport", transport)
+        super().connection_made(transport)
         if len(self._callers) < MAX_CONNECTIONS and lanes.admit(transport):
             self._callers.add(self)
         else:
-            self.hang_up()
+            self.transport.abort()
 
-    def data_received(self, data: bytes) -> None:
-        try:
-            bodies = list(self._frames.feed(data))
-        except OversizeRequest:
-            self.hang_up()
-            return
-        if len(bodies) > 1 or self._call is not None or self._transport.get_write_buffer_size():
-            self.hang_up()
-        elif bodies:
-            self._call = self._tasks.create_task(self._respond(bodies[0]))
-
-    async def _respond(self, body: bytes) -> None:
-        answer = await self._answer(body)
-        self._call = None
-        if not self._transport.is_closing():
-            self._transport.write(frame(answer))
+    def heard(self, call: int, what: int, message: bytes) -> None:
+        if what == _What.GIVEN_UP:
+            if (task := self._calls.pop(call, None)) is not None:
+                task.cancel()
+        elif call in self._calls or len(self._calls) >= MAX_CALLS or self.is_stuck:
+            self.transport.abort()
+        elif not self.transport.is_closing():
+            task = self._calls[call] = self._begin(self, call, message)
+            task.add_done_callback(lambda _task: self._calls.pop(call, None))
 
     def connection_lost(self, _error: Exception | None) -> None:
-        self.hang_up()
-
-    def hang_up(self) -> None:
         self._callers.discard(self)
-        self._transport.abort()
-        if self._call is not None:
-            self._call.cancel()
+        for task in self._calls.values():
+            task.cancel()

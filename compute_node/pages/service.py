@@ -347,18 +347,19 @@ class _Connection(asyncio.Protocol):
         """Past the transport, which cannot send descriptors. It has nothing else to send now."""
         lines = self._service.lines
         given_up, self._line_to = self._line_to if elsewhere else None, None
-        if lines is None or (line := await lines.make(given_up, self._misses)) is None:
-            return False
-        with line.socket:
-            if self._transport.is_closing():
+        try:
+            if lines is None or (line := await lines.make(given_up, self._misses)) is None:
                 return False
-            own = self._transport.get_extra_info("socket").fileno()
-            try:
+            with line.socket:
+                if self._transport.is_closing():
+                    return False
+                own = self._transport.get_extra_info("socket").fileno()
                 with fromfd(own, AF_UNIX, SOCK_STREAM) as peer:
                     send_fds(peer, [answer_line(line.ticket)], [line.socket.fileno()])
-            except OSError as error:
-                _log.info("no direct line", why=str(error))
-                return False
+        except Exception as error:  # noqa: BLE001 - the edge: PostgreSQL waits for an answer
+            unexpected = None if isinstance(error, OSError) else error
+            _log.info("no direct line", why=str(error), exc_info=unexpected)
+            return False
         self._line_to = line.node
         return True
 

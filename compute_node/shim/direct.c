@@ -14,7 +14,8 @@ enum {
 	CUT_SLOTS = 16384,
 	FIRST_USER_RELATION = 16384,	/* the agent fetches catalogs ahead, once it sees one missed */
 	FIRST_DETOURS = 2,			/* a near line costs about as much as one miss through the agent */
-	MOST_DETOURS = 1024
+	MOST_DETOURS = 1024,
+	PAID_OFF = 16				/* a line that ends with fewer answers cost more than it saved */
 };
 
 static struct board {
@@ -35,6 +36,7 @@ static struct wanted asked;		/* under way, unless its count is 0 */
 static uint64_t asked_losses;
 static uint32_t detours = FIRST_DETOURS;	/* misses that are to go to the agent first */
 static uint32_t penalty = FIRST_DETOURS;
+static uint64_t answers;		/* by this line */
 
 void
 map_board(const char *socket_path)
@@ -100,8 +102,11 @@ fetch(const struct relation_file *file, uint32_t first, const uint32_t *further,
 {
 	const struct page_name name = name_of(file, first);
 
-	if (!has_line() && !open_line(board->patience_ms))
-		return false;
+	if (!has_line()) {
+		answers = 0;
+		if (!open_line(board->patience_ms))
+			return false;
+	}
 	if (asked.count && (further || memcmp(&asked.first, &name, sizeof name)
 						|| asked_losses != count_losses()))
 		receive_pages(pages);	/* asked for ahead, in vain */
@@ -143,7 +148,7 @@ read_by_line(const struct relation_file *file, uint32_t first, const uint32_t *f
 		detours = penalty = penalty < MOST_DETOURS ? 2 * penalty : penalty;
 		return false;
 	}
-	if (penalty > FIRST_DETOURS)
+	if (++answers >= PAID_OFF && penalty > FIRST_DETOURS)
 		penalty /= 2;
 	tally(pages, count, began_ns);
 	return true;

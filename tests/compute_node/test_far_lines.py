@@ -15,6 +15,7 @@ from typing import Any
 import pytest
 
 from boreal.certificates import issue
+from boreal.errors import StaleEpoch
 from boreal.frames import frame
 from boreal.rpc import storage_pb2
 from boreal.rpc.direct import NOTICE, OPENING, PROTOCOL, REQUEST, SERVED
@@ -114,6 +115,32 @@ async def test_strangers_displace_only_each_other(rig: Rig) -> None:
 
 async def test_few_misses_are_not_worth_a_handshake(rig: Rig) -> None:
     assert await rig.makers(SCATTERED[:FAR_MISSES], REPLAYED) == [AGENT] * FAR_MISSES
+
+
+async def test_a_line_that_is_soon_displaced_is_asked_for_ever_less(
+    rig: Rig, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    granted, grant = [0], rig.tickets.grant
+
+    def counted(volume: str, epoch: Epoch) -> bytes:
+        granted[0] += 1
+        return grant(volume, epoch)
+
+    def end_every_other() -> None:
+        if len(rig.volume.asked) % 2 == 0:
+            raise StaleEpoch("", promised_epoch=4)
+
+    monkeypatch.setattr(rig.tickets, "grant", counted)
+    rig.volume.on_read = end_every_other
+    assert NODE in await rig.makers([n * 1237 % 5000 for n in range(600)], REPLAYED)
+    assert granted[0] < 10
+
+
+async def test_a_bug_in_lending_keeps_nobody_waiting(
+    rig: Rig, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(rig.service.lines, "make", None)
+    assert set(await rig.makers(SCATTERED, REPLAYED)) == {AGENT}
 
 
 @pytest.mark.parametrize("shown", ["another authority's", "the one for clients"])

@@ -7,7 +7,8 @@ from __future__ import annotations
 
 import asyncio
 import random
-from collections.abc import AsyncIterator, Iterator
+import resource
+from collections.abc import AsyncIterator
 from contextlib import AbstractAsyncContextManager, suppress
 
 import pytest
@@ -27,6 +28,7 @@ class Peer:
     def __init__(self) -> None:
         (self.port,) = free_ports(1)
         self.events: asyncio.Queue[str] = asyncio.Queue()
+        self.heard: list[str] = []
         self.caller = Caller("peer", f"{HOST}:{self.port}", "Say", Words, self._by_grpc)
 
     def serving(self) -> AbstractAsyncContextManager[None]:
@@ -39,6 +41,7 @@ class Peer:
         return Words(message="far")
 
     async def _handle(self, request: Words) -> Words:
+        self.heard.append(request.message[:9])
         if request.message == "refuse":
             raise BadUsage("no")
         if request.message == "break":
@@ -53,7 +56,7 @@ class Peer:
 
 
 @pytest.fixture
-def peer() -> Iterator[Peer]:
+async def peer() -> AsyncIterator[Peer]:
     made = Peer()
     with made.caller:
         yield made
@@ -79,6 +82,16 @@ async def test_calls_at_once_get_their_own_answers(served: Peer) -> None:
     words = ["", "a", "b" * 3_000_000, "c"]
     for _ in range(2):
         assert await asyncio.gather(*map(served.say, words)) == words
+    assert served.heard == 2 * [word[:9] for word in words], "one overtook another"
+
+
+async def test_without_a_descriptor_it_goes_by_grpc(served: Peer) -> None:
+    limits = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (0, limits[1]))
+    try:
+        assert await served.say("a") == "far"
+    finally:
+        resource.setrlimit(resource.RLIMIT_NOFILE, limits)
 
 
 async def test_errors_come_back_as_they_are(served: Peer) -> None:
