@@ -81,7 +81,7 @@ class Instance:
         self._config = config
         self._engine = engine
         self._fleet = fleet
-        self._lines = Lines(fleet)
+        self._lines = Lines(fleet, config.name)
         self._life = life
         self._choice = choice
         self._on_news = on_news

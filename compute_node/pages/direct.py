@@ -21,6 +21,7 @@ import os
 import socket
 import time
 from collections.abc import Iterable
+from hashlib import sha256
 from pathlib import Path
 from typing import Final, NamedTuple, NoReturn
 
@@ -30,7 +31,7 @@ from boreal.errors import BorealError
 from boreal.rpc import lanes
 from boreal.rpc.direct import DOOR, NOTICE, NOTICE_S, OPENING
 from boreal.rpc.edge import own_identity
-from boreal.types import Lsn, NodeName, RelationFork
+from boreal.types import InstanceName, Lsn, NodeName, RelationFork
 from boreal.waiting import until_beat_s
 from compute_node.storage.client import VolumeEpoch
 from compute_node.storage.fleet import Fleet
@@ -117,9 +118,10 @@ class Lines:
     Each further node would bring its own copy of the same pages into memory.
     """
 
-    def __init__(self, fleet: Fleet, *, spread: int = 0) -> None:
+    def __init__(self, fleet: Fleet, instance: InstanceName, *, spread: int = 0) -> None:
         """`spread`: to so many nodes; 0: by the number of processors."""
         self._fleet = fleet
+        self._instance = instance
         self._spread = spread or max(len(os.sched_getaffinity(0)) // _PROCESSORS_A_NODE, 1)
         self._made = 0
         self._avoided_until: dict[NodeName, float] = {}
@@ -138,10 +140,21 @@ class Lines:
         for name in names[turn:] + names[:turn]:
             if (line := self._open(name)) is not None:
                 return Line(name, line)
-        quickest = fleet.page_reads.rank(names) or names
-        if misses < FAR_MISSES or not quickest or own_identity() is None:
+        if misses < FAR_MISSES or not names or own_identity() is None:
             return None
-        return await self._dial(quickest[turn % len(quickest)])
+        return await self._dial(self._far_nodes(names)[turn % len(names)])
+
+    def _far_nodes(self, names: list[NodeName]) -> list[NodeName]:
+        """In this instance's own order, so that instances spread over the nodes and each finds its
+        pages in the same one's memory. Those known to be slow or away come last."""
+        fleet, now = self._fleet, time.monotonic()
+
+        def place(name: NodeName) -> tuple[bool, bytes]:
+            health = fleet.page_reads.health(name)
+            ails = health.latency_s > 2 * PATIENCE_MS / 1000 or now - health.failed_at < AVOID_S
+            return ails, sha256(f"{fleet.volume} {self._instance} {name}".encode()).digest()
+
+        return sorted(names, key=place)
 
     async def _dial(self, name: NodeName) -> Line | None:
         fleet, within_s = self._fleet, _DIAL_PATIENCES * PATIENCE_MS / 1000

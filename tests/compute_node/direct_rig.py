@@ -18,7 +18,7 @@ from boreal.rpc import control_pb2, lanes, storage_pb2_grpc, via
 from boreal.rpc.direct import DOOR, OPENING
 from boreal.rpc.edge import listen, make_server, use_identity
 from boreal.rpc.identity import Identity
-from boreal.types import PAGE_BYTES, BlockNumber, Epoch, Lsn, RelationFork, VolumeId
+from boreal.types import PAGE_BYTES, BlockNumber, Epoch, InstanceName, Lsn, RelationFork, VolumeId
 from compute_node import shim
 from compute_node.pages import direct
 from compute_node.pages.direct import Lines
@@ -34,6 +34,8 @@ from tests.compute_node.shim_driver import Driver
 from tests.support.ports import free_ports
 
 HOST, VOLUME, EPOCH = "127.0.0.1", VolumeId("vol-1"), Epoch(3)
+INSTANCE = InstanceName("db-1")
+"""Its far lines go to the first node, as near ones do."""
 NOBODY, AGENT, NODE = 0, 1, 2
 REPLAYED = 1000
 SCATTERED = [n * 1237 % 5000 for n in range(1, 101)]
@@ -119,6 +121,7 @@ class Rig:
     driver: Driver
     service: PageService
     volume: Volume
+    fleet: Fleet
     tickets: Tickets
     ports: list[int]
     """Nobody listens at the first."""
@@ -182,7 +185,7 @@ async def rigged(driver: Driver, *, far: bool) -> AsyncIterator[Rig]:
             Lane(),
             socket=driver.socket_path,
             account=Account.current(),
-            lines=Lines(fleet, spread=1),
+            lines=Lines(fleet, INSTANCE, spread=1),
         )
         stack.push_async_callback(service.close)
-        yield Rig(driver, service, volume, tickets, ports)
+        yield Rig(driver, service, volume, fleet, tickets, ports)

@@ -21,8 +21,8 @@ from boreal.rpc import storage_pb2
 from boreal.rpc.direct import NOTICE, OPENING, PROTOCOL, REQUEST, SERVED
 from boreal.rpc.edge import volume_ref
 from boreal.rpc.identity import PEER_NAME, Identity
-from boreal.types import PAGE_BYTES, Epoch
-from compute_node.pages.direct import FAR_MISSES
+from boreal.types import PAGE_BYTES, Epoch, InstanceName, NodeName
+from compute_node.pages.direct import FAR_MISSES, Lines
 from storage_node.pages.direct import MAX_LINES, TICKET_S, Tickets
 from tests.compute_node.direct_rig import (
     AGENT,
@@ -115,6 +115,23 @@ async def test_strangers_displace_only_each_other(rig: Rig) -> None:
 
 async def test_few_misses_are_not_worth_a_handshake(rig: Rig) -> None:
     assert await rig.makers(SCATTERED[:FAR_MISSES], REPLAYED) == [AGENT] * FAR_MISSES
+
+
+async def test_an_instance_keeps_to_its_node_while_that_is_well(rig: Rig) -> None:
+    async def node_of(instance: int) -> NodeName | None:
+        lines = Lines(rig.fleet, InstanceName(f"db-{instance}"), spread=1)
+        if (line := await lines.make(NodeName("sn-0"), FAR_MISSES)) is None:
+            return None
+        line.socket.close()
+        return line.node
+
+    chosen = [await node_of(instance) for instance in range(15)]
+    assert len(set(chosen) - {None}) == 5
+    assert [await node_of(instance) for instance in range(15)] == chosen
+    assert chosen[0] is not None
+    rig.fleet.page_reads.order(rig.fleet.with_pages)
+    rig.fleet.page_reads.waited_for(chosen[0], 60.0)
+    assert await node_of(0) not in (chosen[0], None)
 
 
 async def test_a_line_that_is_soon_displaced_is_asked_for_ever_less(
