@@ -3,14 +3,18 @@ storage directly, whatever becomes of the node it reads from."""
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator
 from urllib.request import urlopen
 
 import psycopg
 import pytest
 
+from boreal.local.cluster import CACHE_RECORD
+from boreal.local.processes import LocalProcesses
+from boreal.rpc import via
 from compute_node.config import ADMIN
-from tests.cluster.local import LocalCluster, local_cluster, until
+from tests.cluster.local import NODES, LocalCluster, local_cluster, until
 from tests.cluster.roles import await_replay, settled
 from tests.support.patience import PATIENCE_S
 
@@ -112,3 +116,33 @@ def test_a_new_writer_fetches_what_was_hot_at_the_old_one(cluster: LocalCluster)
     cluster.boreal("failover")
     until(lambda: local_share(cluster, reader, "cold") >= 1 or None, PATIENCE_S, "the hot pages")
     settled(cluster)
+
+
+def test_an_index_scan_by_far_lines_reads_on_whichever_node_freezes(cluster: LocalCluster) -> None:
+    (reader,) = cluster.reader_names()
+    cluster.boreal("restart", "sn-2")  # another test has killed it
+    cluster.query("alter table cold add place int")
+    cluster.query(f"update cold set place = n * 617 % {ROWS}")
+    cluster.query("create index on cold (place)")
+    cluster.query("vacuum full cold")
+    cluster.take_bundle()
+    command = json.loads((cluster.directory / "run" / f"{reader}.json").read_text())["command"]
+    (cluster.directory / reader / CACHE_RECORD).unlink(missing_ok=True)
+    LocalProcesses(cluster.directory).restart(
+        reader, ["env", f"{via.VARIABLE}=localhost", *command]
+    )
+    settled(cluster)
+    await_replay(cluster, reader)
+    share = ROWS // len(NODES)
+    with cluster.connect(cluster.dsn_of(reader)) as session:
+        session.execute("set enable_seqscan = off; set enable_bitmapscan = off")
+        for first, node in zip(range(0, ROWS, share), NODES, strict=True):
+            cluster.boreal("pause", node)
+            try:
+                rows = session.execute(
+                    "select n from cold where place >= %s order by place limit %s", (first, share)
+                ).fetchall()
+            finally:
+                cluster.boreal("resume", node)
+            assert [n * 617 % ROWS for (n,) in rows] == list(range(first, first + share))
+    assert metric(cluster, reader, "boreal_page_direct_requests_total") > 0

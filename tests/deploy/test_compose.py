@@ -11,6 +11,7 @@ The tests go on where the one before left the cluster: whole.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from contextlib import ExitStack
 from dataclasses import dataclass
@@ -299,14 +300,18 @@ def test_an_experiment_is_run_against_it(
 
 def test_a_clone_has_an_instance_of_its_own(running: Running) -> None:
     cluster = running.cluster
-    cluster.query("create table cloned as select 1 as n")
+    cluster.query("create table cloned as select 1 as n from generate_series(1, 200000)")
     (port,) = free_ports(1)
     cluster.make("compose-clone", "NAME=dev", f"PORT={port}", timeout_s=_AWAY_S)
     try:
         dev = cluster.dsn_at(port)
-        assert cluster.query("select n from cloned", dev) == [(1,)]
+        assert cluster.query("select sum(n) from cloned", dev) == [(200_000,)]
+        url = "http://localhost:9101/metrics"
+        asking = f"from urllib.request import urlopen; print(urlopen('{url}').read().decode())"
+        metrics = docker("exec", f"{cluster.prefix}dev", "python3", "-c", asking)
+        assert re.search(r"\nboreal_page_direct_requests_total [1-9]", metrics), "no far line"
         cluster.query("drop table cloned", dev)
-        assert cluster.query("select n from cloned") == [(1,)]
+        assert cluster.query("select sum(n) from cloned") == [(200_000,)]
     finally:
         docker("rm", "--force", f"{cluster.prefix}dev")
     cluster.boreal("drop", "dev", "--yes")
