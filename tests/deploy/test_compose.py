@@ -305,7 +305,8 @@ def test_a_clone_has_an_instance_of_its_own(running: Running) -> None:
     cluster.make("compose-clone", "NAME=dev", f"PORT={port}", timeout_s=_AWAY_S)
     try:
         dev = cluster.dsn_at(port)
-        assert cluster.query("select sum(n) from cloned", dev) == [(200_000,)]
+        rows = ", ".join(f"'({block},1)'" for block in range(0, 800, 20))  # each a miss
+        assert cluster.query(f"select sum(n) from cloned where ctid in ({rows})", dev) == [(40,)]
         url = "http://localhost:9101/metrics"
         asking = f"from urllib.request import urlopen; print(urlopen('{url}').read().decode())"
         metrics = docker("exec", f"{cluster.prefix}dev", "python3", "-c", asking)
