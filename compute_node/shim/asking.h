@@ -82,6 +82,7 @@ int ask_for_line(bool elsewhere, char *ticket, bool *is_far);
 /* line.c: whatever fails there has hung up. */
 void prepare_far_lines(void);
 bool has_line(void);
+bool has_far_line(void);
 bool open_line(int64_t patience_ms);
 bool send_on_line(const void *message, size_t length);
 bool receive_on_line(char *pages, size_t length, int64_t patience_ms);

@@ -15,6 +15,7 @@ enum {
 	FIRST_USER_RELATION = 16384,	/* the agent fetches catalogs ahead, once it sees one missed */
 	FIRST_DETOURS = 2,			/* a near line costs about as much as one miss through the agent */
 	MOST_DETOURS = 1024,
+	WORTH_A_TRIP = 16,			/* pages of a scan, across a network */
 	PAID_OFF = 16				/* a line that ends with fewer answers cost more than it saved */
 };
 
@@ -158,7 +159,9 @@ read_by_line(const struct relation_file *file, uint32_t first, const uint32_t *f
 struct answer
 read_directly(const struct relation_file *file, uint64_t block, uint32_t count, char *pages)
 {
-	if (!read_by_line(file, (uint32_t) block, NULL, count, pages))
+	/* The workers of a small table's scan take few pages each. The agent fetches ahead for all. */
+	if ((takes_turns && count < WORTH_A_TRIP && has_far_line())
+		|| !read_by_line(file, (uint32_t) block, NULL, count, pages))
 		return (struct answer) {.outcome = FAILED};
 	return (struct answer) {
 		.outcome = PAGES, .count = (uint16_t) count, .present = UINT64_MAX >> (64 - count)};

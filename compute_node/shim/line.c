@@ -49,6 +49,12 @@ has_line(void)
 	return line >= 0;
 }
 
+bool
+has_far_line(void)
+{
+	return session != NULL;
+}
+
 /* Always false. */
 static bool
 hang_up(void)

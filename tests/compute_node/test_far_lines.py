@@ -117,6 +117,13 @@ async def test_few_misses_are_not_worth_a_handshake(rig: Rig) -> None:
     assert await rig.makers(SCATTERED[:FAR_MISSES], REPLAYED) == [AGENT] * FAR_MISSES
 
 
+async def test_small_turns_of_a_shared_scan_are_left_to_the_agent(rig: Rig) -> None:
+    before = f"pages({SCATTERED}); scan_with_others()"
+    makers = await rig.makers(range(2000, 2500), REPLAYED, before)
+    assert set(makers[10:]) == {AGENT}
+    assert rig.service.counters.ahead > 100
+
+
 async def test_an_instance_keeps_to_its_node_while_that_is_well(rig: Rig) -> None:
     async def node_of(instance: int) -> NodeName | None:
         lines = Lines(rig.fleet, InstanceName(f"db-{instance}"), spread=1)
