@@ -83,13 +83,20 @@ class Site:
     region: str = aws.REGION
     certificate: ssl.SSLContext | None = None
     """None: clients talk unencrypted."""
+    strict: bool = False
+    """AWS's defaults hold, whatever `boreal aws-env` chose."""
 
 
 async def serve(site: Site, fleet: Fleet, encrypted: Callable[[], bool]) -> None:
     """Serve until SIGTERM or SIGINT."""
     records = Records(site.data_dir / aws.NAME / _RECORDS)
     desk = Desk(
-        records=records, fleet=fleet, region=site.region, clock=time.time, encrypted=encrypted
+        records=records,
+        fleet=fleet,
+        region=site.region,
+        clock=time.time,
+        encrypted=encrypted,
+        strict=lambda: site.strict or aws.is_strict(site.data_dir),
     )
     rds, data = Rds(desk), DataApi(partial(target, desk))
     rds.resume()
@@ -148,6 +155,11 @@ _PORT = click.IntRange(1, 65535)
     help='Who may call: JSON, {"ACCESSKEYID": "SECRET"}.  [default: in --data-dir]',
 )
 @click.option(
+    "--strict",
+    is_flag=True,
+    help="Behave as AWS does: the Data API is off unless enabled, and does not coerce strings.",
+)
+@click.option(
     "--control",
     metavar="HOST:PORT",
     help="The control plane of a cluster that runs in containers. The options below are for those.",
@@ -175,6 +187,7 @@ def main(
     metrics_port: int | None,
     region: str,
     access_keys: Path | None,
+    strict: bool,
     control: str | None,
     writer: tuple[str, int] | None,
     readers: str | None,
@@ -195,6 +208,7 @@ def main(
         port=port,
         metrics_port=metrics_port,
         region=region,
+        strict=strict,
     )
     try:
         if control is None:

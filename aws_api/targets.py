@@ -19,7 +19,7 @@ async def target(desk: Desk, resource_arn: str, secret_arn: str, database: str) 
     record = desk.records.get(Cluster, names.plain(resource_arn))
     if record is None or not resource_arn.startswith("arn:"):
         raise AwsError("BadRequestException", f"HttpEndpoint is not found for {resource_arn}")
-    if not record.flags["HttpEndpointEnabled"]:
+    if not desk.has_data_api(record):
         raise AwsError(
             "HttpEndpointNotEnabledException",
             f"HttpEndpoint is not enabled for cluster {record.name}. Please enable HttpEndpoint "

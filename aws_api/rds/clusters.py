@@ -34,7 +34,6 @@ DEFAULTS: Final[Mapping[str, Any]] = {
     "DeletionProtection": False,
     "CopyTagsToSnapshot": False,
     "StorageEncrypted": False,
-    "HttpEndpointEnabled": True,
     "IAMDatabaseAuthenticationEnabled": False,
 }
 _VERSION = re.compile(r"16(\.\d{1,2})?")

@@ -68,6 +68,7 @@ def cluster(desk: Desk, record: Cluster, seen: Seen) -> dict[str, Any]:
         "LatestRestorableTime": at(desk.clock()),
         "ActivityStreamStatus": "stopped",
         "AutoMinorVersionUpgrade": True,
+        "HttpEndpointEnabled": desk.has_data_api(record),
         "CrossAccountClone": False,
         "DomainMemberships": [],
         "NetworkType": "IPV4",

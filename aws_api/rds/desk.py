@@ -36,6 +36,8 @@ class Desk:
     """Unix time."""
     encrypted: Callable[[], bool]
     """Whether the disk of the clusters is."""
+    strict: Callable[[], bool] = lambda: False
+    """Whether AWS's defaults hold. It can change between two calls."""
     _turns: defaultdict[str, asyncio.Lock] = field(
         default_factory=lambda: defaultdict(asyncio.Lock)
     )
@@ -91,6 +93,10 @@ class Desk:
     def instances_of(self, cluster: str) -> list[Instance]:
         """Of a DB cluster, by name."""
         return [each for each in self.records.every(Instance) if each.cluster == cluster]
+
+    def has_data_api(self, record: Cluster) -> bool:
+        """Whether the Data API is enabled: as the user chose, else unless in strict mode."""
+        return bool(record.flags.get("HttpEndpointEnabled", not self.strict()))
 
     def arn(self, kind: str, name: str) -> str:
         """Of something of ours."""

@@ -11,10 +11,22 @@ from boreal.errors import BadUsage
 from boreal.files import write_atomic
 from boreal.local import aws, cluster
 
+_STRICT = (
+    "Strict mode is on for all clients: the Data API is off unless enabled, and does not coerce "
+    "strings. `boreal aws-env --no-strict` switches back."
+)
+_LENIENT = "Strict mode is off: the Data API is on unless disabled, and coerces strings."
+
 
 @click.command("aws-env")
 @data_dir_option
-def aws_env(data_dir: Path) -> None:
+@click.option(
+    "--strict/--no-strict",
+    default=None,
+    help="Behave as AWS does: the Data API is off unless enabled, and does not coerce strings. "
+    "Holds for all clients until --no-strict.",
+)
+def aws_env(data_dir: Path, strict: bool | None) -> None:
     """Print what has AWS's command line and SDKs talk to this cluster: eval "$(boreal aws-env)".
 
     The first call starts the service; from then on `boreal up` does.
@@ -25,7 +37,14 @@ def aws_env(data_dir: Path) -> None:
     config = cluster.load(data_dir)
     if not control_plane_runs(config):
         raise BadUsage(f"the cluster in {data_dir} is down; `boreal up` starts it")
-    click.echo(aws.exports(serve(config).environment), nl=False)
+    service = serve(config)
+    if strict is not None:
+        aws.set_strict(config.fleet, strict=strict)
+    if aws.is_strict(config.fleet):
+        click.echo(_STRICT, err=True)
+    elif strict is not None:
+        click.echo(_LENIENT, err=True)
+    click.echo(aws.exports(service.environment), nl=False)
 
 
 @click.command("aws-keys")

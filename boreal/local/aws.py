@@ -25,6 +25,7 @@ NAME: Final = "aws"
 """The process, and its directory in that of the cluster."""
 REGION: Final = "us-west-2"
 _SERVICE: Final = "service.json"
+_STRICT: Final = "strict"
 KEYS: Final = "access-keys.json"
 """The file of key pairs: `{"ACCESSKEYID": "secret"}`."""
 _LETTERS: Final = string.ascii_uppercase + "234567"
@@ -80,6 +81,20 @@ def first_key(path: Path) -> tuple[str, str]:
 def keys_file(fleet: Path) -> Path:
     """Those of a local cluster."""
     return fleet / NAME / KEYS
+
+
+def is_strict(fleet: Path) -> bool:
+    """Whether the service has AWS's defaults instead of Boreal's more lenient ones."""
+    return (fleet / NAME / _STRICT).exists()
+
+
+def set_strict(fleet: Path, *, strict: bool) -> None:
+    """Choose the defaults. A running service uses them from its next call on."""
+    marker = fleet / NAME / _STRICT
+    if strict:
+        write_atomic(marker, "")
+    else:
+        marker.unlink(missing_ok=True)
 
 
 def find(fleet: Path) -> AwsService | None:
