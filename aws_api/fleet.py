@@ -19,6 +19,7 @@ from boreal.command import clusters, instances, settings
 from boreal.command.history import history_of
 from boreal.command.moment import Moment
 from boreal.command.remote import Place, Remote, connect
+from boreal.engine import Engine
 from boreal.errors import BadUsage
 from boreal.local.cluster import FIRST
 from boreal.local.custom_endpoints import Selection
@@ -161,8 +162,12 @@ class Fleet(ABC):
         """Delete a cluster or a snapshot; nothing if it is gone."""
 
     @abstractmethod
+    def engine(self) -> Engine:
+        """The PostgreSQL that the instances run."""
+
     def describe_settings(self) -> str:
         """What PostgreSQL says of all its settings: a line each, of fields with tabs between."""
+        return self.engine().run("postgres", "--describe-config")
 
     # --- what takes processes of one's own; where there are none `refusals` has the calls ---------
 

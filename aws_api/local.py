@@ -11,7 +11,7 @@ from aws_api.fleet import Fleet, Member
 from boreal.command import clusters, instances, lifecycle
 from boreal.command.moment import Moment
 from boreal.command.reporter import Silent
-from boreal.engine import find_engine
+from boreal.engine import Engine, find_engine
 from boreal.local import cluster
 from boreal.local.cluster import HOST, INSTANCE_HOSTS, READER_HOST, ClusterConfig
 from boreal.local.custom_endpoints import Selection, write_selections
@@ -56,10 +56,10 @@ class Local(Fleet):
         """Those that are to be there."""
         return [Member(name=each.name, tier=each.tier) for each in self.place(home).compute]
 
-    def describe_settings(self) -> str:
-        """By the PostgreSQL that the instances run."""
+    def engine(self) -> Engine:
+        """The PostgreSQL that the instances run."""
         first = cluster.load(self._data_dir)
-        return find_engine(first.engine_dir, first.postgres).run("postgres", "--describe-config")
+        return find_engine(first.engine_dir, first.postgres)
 
     def drop(self, home: str) -> None:
         """Delete it; nothing if it is gone. Another one may have its port."""

@@ -16,7 +16,7 @@ from psycopg.conninfo import make_conninfo
 from aws_api.fleet import Fleet, Refusal
 from boreal.command import clusters, remote
 from boreal.command.reporter import Silent
-from boreal.engine import find_engine
+from boreal.engine import Engine, find_engine
 from boreal.local.cluster import DATABASE, FIRST, MASTER_USER
 from boreal.rpc.identity import AUTHORITY_FILE, Identity
 
@@ -126,6 +126,6 @@ class Outside(Fleet):
         if self.knows(home):
             clusters.drop(self.place(FIRST), home, Silent())
 
-    def describe_settings(self) -> str:
-        """By the PostgreSQL of this image, which is the instances' too."""
-        return find_engine(self._engine_dir).run("postgres", "--describe-config")
+    def engine(self) -> Engine:
+        """The PostgreSQL of this image, which is the instances' too."""
+        return find_engine(self._engine_dir)

@@ -117,6 +117,8 @@ class Group:
     description: str
     family: str = ""
     values: Mapping[str, str] = field(default_factory=dict)
+    apply_methods: Mapping[str, str] = field(default_factory=dict)
+    """By parameter: the ApplyMethod that it was set with."""
     subnets: tuple[str, ...] = ()
     tags: Mapping[str, str] = field(default_factory=dict)
 

@@ -7,7 +7,7 @@ from datetime import UTC, datetime, timedelta
 from typing import Any, Final
 
 from aws_api.fleet import Seen
-from aws_api.names import ACCOUNT
+from aws_api.names import ACCOUNT, plain
 from aws_api.rds.desk import AVAILABLE, FAILED, Desk
 from aws_api.records import Cluster, Instance, Snapshot
 
@@ -58,7 +58,9 @@ def cluster(desk: Desk, record: Cluster, seen: Seen) -> dict[str, Any]:
         "MultiAZ": len(instances) > 1,
         "AllocatedStorage": 1,
         "AvailabilityZones": [f"{desk.region}{zone}" for zone in ZONES],
-        "DBClusterParameterGroup": flags.get("DBClusterParameterGroupName", f"default.{FAMILY}"),
+        "DBClusterParameterGroup": plain(
+            flags.get("DBClusterParameterGroupName", f"default.{FAMILY}")
+        ),
         "DBSubnetGroup": flags.get("DBSubnetGroupName", "default"),
         "VpcSecurityGroups": [{"VpcSecurityGroupId": each, "Status": "active"} for each in groups],
         "DBClusterMembers": [_member(each, seen) for each in instances],
@@ -131,8 +133,8 @@ def instance(desk: Desk, record: Instance, owner: Cluster, seen: Seen) -> dict[s
         ],
         "DBParameterGroups": [
             {
-                "DBParameterGroupName": record.flags.get(
-                    "DBParameterGroupName", f"default.{FAMILY}"
+                "DBParameterGroupName": plain(
+                    record.flags.get("DBParameterGroupName", f"default.{FAMILY}")
                 ),
                 "ParameterApplyStatus": "in-sync",
             }
