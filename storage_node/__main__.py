@@ -87,7 +87,10 @@ async def serve(config: StorageConfig, start_pages: Callable[[], PageProcess] | 
     storage_pb2_grpc.add_BundlesServicer_to_server(BundlesService(volumes), server)
 
     def ready() -> bool:
-        return pages.running and volumes.sound
+        # Others may be taken down on the strength of this. An empty disk has no unsound copy, and
+        # only the control plane knows which volumes it lacks.
+        complete = membership.known and set(membership.volumes) <= dict(volumes).keys()
+        return pages.running and complete and volumes.sound
 
     add_health(server, ready)
     lane = append_lane(appends)

@@ -44,6 +44,8 @@ class Membership:
     """The fleet as last heard of. The control plane may be down: then what it said last stands."""
 
     def __init__(self) -> None:
+        self.known = False
+        """Whether the control plane has answered since this process started."""
         self.peers: tuple[Peer, ...] = ()
         """Every other storage node. To read only, as is `volumes`."""
         self.volumes: tuple[VolumeId, ...] = ()
@@ -57,6 +59,7 @@ class Membership:
 
     def learn(self, own: NodeName, answer: control_pb2.StorageHeartbeatResponse) -> None:
         """Take the control plane's answer."""
+        self.known = True
         self.peers = tuple(
             Peer(
                 name=NodeName(member.name),

@@ -109,6 +109,8 @@ class FakeControl:
 
     def __init__(self) -> None:
         self.reports: dict[str, control_pb2.StorageHeartbeatRequest] = {}
+        self.volumes: list[VolumeId] = []
+        """Those that every node is to have."""
 
     async def storage_heartbeat(
         self,
@@ -117,7 +119,7 @@ class FakeControl:
     ) -> control_pb2.StorageHeartbeatResponse:
         self.reports[request.node.name] = request
         return control_pb2.StorageHeartbeatResponse(
-            members=[report.node for report in self.reports.values()]
+            members=[report.node for report in self.reports.values()], volume_ids=self.volumes
         )
 
 

@@ -51,6 +51,7 @@ from tests.storage_node.node_process import (
 )
 from tests.storage_node.segment_kit import engine_wal
 from tests.support.patience import PATIENCE_S
+from tests.support.ports import free_ports
 
 START = Lsn(3 * WAL_SEGMENT_BYTES)
 
@@ -78,12 +79,55 @@ async def killed(node: NodeProcess) -> None:
     await asyncio.to_thread(node.stop)
 
 
+async def is_ready(node: NodeProcess) -> bool:
+    try:
+        await check(node.address, ready=True, within_s=PATIENCE_S)
+    except NotNow:
+        return False
+    return True
+
+
+async def until_ready(node: NodeProcess) -> None:
+    async with asyncio.timeout(PATIENCE_S):
+        while not await is_ready(node):
+            await asyncio.sleep(0.05)
+
+
+async def test_a_node_is_ready_only_while_it_has_every_volume(tmp_path: Path) -> None:
+    async with fake_control() as (control, address):
+        node = NodeProcess("sn-1", tmp_path, address)
+        try:
+            await started(node)
+            await until_ready(node)  # a new fleet has no volume
+            control.volumes = [VolumeId("vol-1"), VolumeId("vol-2")]
+            async with asyncio.timeout(PATIENCE_S):
+                while await is_ready(node):
+                    await asyncio.sleep(0.05)
+            async with log_client(node.address) as client:
+                for volume in control.volumes:
+                    assert not await is_ready(node)
+                    await LogClient(stub=client.stub, volume=volume).create(1, START)
+            await until_ready(node)
+        finally:
+            node.stop()
+
+
+async def test_a_node_that_never_heard_the_control_plane_is_not_ready(tmp_path: Path) -> None:
+    node = NodeProcess("sn-1", tmp_path, f"127.0.0.1:{free_ports(1)[0]}")
+    try:
+        await started(node)
+        await check(node.address, ready=False, within_s=PATIENCE_S)
+        assert not await is_ready(node)
+    finally:
+        node.stop()
+
+
 async def test_a_node_that_lacks_much_log_is_alive_but_not_ready(node: NodeProcess) -> None:
     await started(node)
     async with log_client(node.address) as client:
         await client.create(1, START)
         await client.append(1, START, bytes(1000))
-        await check(node.address, ready=True, within_s=PATIENCE_S)
+        await until_ready(node)
         with pytest.raises(LogGap):
             await client.append(1, START + 2 * WAL_SEGMENT_BYTES - 8, bytes(8))
         await check(node.address, ready=False, within_s=PATIENCE_S)
