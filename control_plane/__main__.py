@@ -44,7 +44,7 @@ from control_plane.cluster.nodes import Nodes
 from control_plane.cluster.state import ControlState
 from control_plane.cluster_service import ClusterService
 from control_plane.clusters import Clusters
-from control_plane.launcher import ClusterNames, Launcher, launch_others
+from control_plane.launcher import ClusterNames, Launcher, launch_others, rotate_logs
 from control_plane.metrics import ClusterMetrics
 from control_plane.service import ControlService
 from control_plane.shared.bring_back import bring_back
@@ -189,6 +189,7 @@ def _launch(
     if config.launch is not None and launcher is not None:
         yield launcher.run()
         yield launch_others(config.launch, time.monotonic)
+        yield rotate_logs(config.launch)
 
 
 @click.command(context_settings={"auto_envvar_prefix": ENVIRONMENT_PREFIX})

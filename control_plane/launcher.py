@@ -33,6 +33,7 @@ _MEET_S = 3.0
 """How soon another cluster is met that was started. What dies before then waits that long."""
 DEAD_LOOK_S = 0.1
 """... while one does not."""
+_ROTATE_S: Final = 5.0
 _LOOK_ALWAYS: Final = 10
 """Every so-manieth look is taken though nothing seems to have changed."""
 
@@ -158,6 +159,21 @@ async def launch_others(cluster_dir: Path, clock: Callable[[], float]) -> NoRetu
                 launcher = Launcher(LocalProcesses(directory), ClusterNames(directory), clock)
                 watched[directory] = tasks.create_task(launcher.run())
             await asyncio.sleep(_MEET_S)
+
+
+async def rotate_logs(cluster_dir: Path) -> NoReturn:
+    """Keep the logs of all clusters of these storage nodes bounded, until cancelled."""
+    while True:
+        await asyncio.to_thread(_rotate_logs, cluster_dir)
+        await asyncio.sleep(_ROTATE_S)
+
+
+def _rotate_logs(cluster_dir: Path) -> None:
+    for directory in (cluster_dir, *cluster.others(cluster_dir)):
+        try:
+            LocalProcesses(directory).rotate_logs()
+        except OSError as error:
+            _log.warning("cannot rotate logs", directory=str(directory), error=str(error))
 
 
 class Launcher:

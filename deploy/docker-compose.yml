@@ -20,7 +20,7 @@ x-alive: &alive
 
 x-service: &service
   image: ${BOREAL_IMAGE:-boreal:dev}
-  logging:
+  logging: &logging
     driver: json-file
     options: {max-size: 10m, max-file: "3"}
 
@@ -236,6 +236,7 @@ services:
 
   prometheus:
     image: prom/prometheus:v3.5.0
+    logging: *logging
     profiles: [observe]
     restart: unless-stopped
     networks: *all-zones
@@ -249,6 +250,7 @@ services:
 
   grafana:
     image: grafana/grafana:12.1.0
+    logging: *logging
     profiles: [observe]
     restart: unless-stopped
     networks: [az-a]

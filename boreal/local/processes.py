@@ -32,7 +32,7 @@ from boreal import locks
 from boreal.errors import BadUsage, ProcessFailed
 from boreal.files import write_atomic
 from boreal.lateness import Patience, stretched_s
-from boreal.local import fork_server, process_record, process_tree
+from boreal.local import fork_server, log_files, process_record, process_tree
 from boreal.local.cluster import ENVIRONMENT_PREFIX, where_option
 from boreal.local.process_record import ProcessState, ProcessStatus, Record
 
@@ -157,11 +157,17 @@ class LocalProcesses:
 
     def last_lines(self, name: str, count: int = 12) -> list[str]:
         """The end of the process's log, for an error message."""
-        try:
-            with self.log_path(name).open(errors="replace") as log:
-                return [line.rstrip("\n") for line in deque(log, maxlen=count)]
-        except FileNotFoundError:
-            return []
+        lines: list[str] = []
+        for file in reversed(log_files.oldest_first(self.log_path(name))):
+            if len(lines) < count:
+                with suppress(FileNotFoundError), file.open(errors="replace") as log:
+                    lines[:0] = deque(log, maxlen=count - len(lines))
+        return [line.rstrip("\n") for line in lines]
+
+    def rotate_logs(self) -> None:
+        """Rotate the logs that have reached their limit. OSError."""
+        for path in self._logs.glob("*.log"):
+            log_files.rotate(path)
 
     def failure(self, name: str, what: str) -> ProcessFailed:
         """The error that tells what happened to `name`, with the last it said."""

@@ -73,3 +73,9 @@ def test_there_are_certificates_for_each() -> None:
     makefile = (DEPLOY.parent / "Makefile").read_text()
     (names,) = re.findall(r"^CONTAINERS := (.+)$", makefile, re.MULTILINE)
     assert set(shlex.split(names)) == set(SERVICES)
+
+
+def test_every_container_has_a_bounded_log() -> None:
+    services = yaml.safe_load((DEPLOY / "docker-compose.yml").read_text())["services"]
+    for service in services.values():
+        assert {"max-size", "max-file"} <= set(service["logging"]["options"])
