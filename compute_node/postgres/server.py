@@ -60,11 +60,15 @@ class Postgres:
         self._config = config
         self._engine = engine
         self._shim = library
+        self.started_with = config.settings
+        """The users' settings at its start. To read."""
         self._process: subprocess.Popen[bytes] | None = None
         self._exited = asyncio.Event()
         self._kept: Connection | None = None
         self._opening = asyncio.Lock()
         self._connections: WeakSet[Connection] = WeakSet()
+        self.sessions_opened = 0
+        """How many sessions the agent has opened for itself. Read only."""
 
     @property
     def pid(self) -> int:
@@ -163,6 +167,7 @@ class Postgres:
             database=database,
         )
         self._connections.add(connection)
+        self.sessions_opened += 1
         return connection
 
     async def load_shim(self, *settings: str) -> None:
@@ -257,6 +262,11 @@ class Postgres:
     def admit_clients(self) -> None:
         """Let clients in from now on."""
         write_access(self._config, self._engine, clients=True)
+        self._reload()
+
+    def refuse_clients(self) -> None:
+        """Reject new client connections until `admit_clients`; open sessions go on."""
+        write_access(self._config, self._engine, clients=False)
         self._reload()
 
     def configure(self, settings: Settings) -> None:
