@@ -138,6 +138,12 @@ class Secret:
     """Of whose master user it has the password, and who alone may delete it."""
     rotated_at: float = 0.0
     rotate_after_days: int = 0
+    rotation_rules: Mapping[str, Any] = field(default_factory=dict)
+    """`RotationRules` as last given; empty: every `rotate_after_days` days."""
+    rotation_enabled: bool | None = None
+    """None: neither RotateSecret nor CancelRotateSecret was called."""
+    scheduled_at: float = 0.0
+    """When the rotation schedule was last changed or enabled."""
     deleted_at: float = 0.0
     """When it will be; 0: it is not to be."""
     tags: Mapping[str, str] = field(default_factory=dict)

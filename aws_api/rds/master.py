@@ -54,7 +54,7 @@ def check_password(password: str) -> str:
 
 def new_password() -> str:
     """One that nobody chose."""
-    return secrets.token_urlsafe(24)
+    return secrets.token_hex(16)
 
 
 async def prepare(desk: Desk, record: Cluster) -> None:

@@ -64,7 +64,7 @@ def exports(variables: Mapping[str, str]) -> str:
 def make_keys(path: Path) -> None:
     """Write a file with one key pair."""
     key = "AKIA" + "".join(secrets.choice(_LETTERS) for _ in range(16))
-    write_atomic(path, json.dumps({key: secrets.token_urlsafe(30)}) + "\n")
+    write_atomic(path, json.dumps({key: secrets.token_hex(20)}) + "\n")
 
 
 def first_key(path: Path) -> tuple[str, str]:
