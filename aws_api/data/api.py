@@ -4,17 +4,17 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Awaitable, Callable, Coroutine, Mapping
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
 from contextlib import suppress
 from typing import Any, TypeVar
 
 import psycopg
 
-from aws_api.data.binding import bind
+from aws_api.data.binding import Query, bind
 from aws_api.data.deadline import Deadline
 from aws_api.data.failures import database_error
 from aws_api.data.limits import Limits
-from aws_api.data.parameters import Statement, parse
+from aws_api.data.parameters import parse
 from aws_api.data.pool import Pool, Target
 from aws_api.data.session import Session
 from aws_api.data.transactions import Ending, Transaction, Transactions
@@ -42,7 +42,10 @@ class DataApi:
         *,
         limits: Limits | None = None,
         clock: Callable[[], float] = time.monotonic,
+        strict: Callable[[], bool] = lambda: False,
     ) -> None:
+        """`strict` tells, for each call, whether strings are typed as on AWS: as text."""
+        self._strict = strict
         self._databases = databases
         self._limits = limits or Limits()
         self._clock = clock
@@ -69,9 +72,9 @@ class DataApi:
             case "BeginTransaction":
                 return await self._begin(parameters)
             case "CommitTransaction":
-                return await self._end(parameters, b"COMMIT")
+                return await self._commit(parameters)
             case "RollbackTransaction":
-                return await self._end(parameters, b"ROLLBACK")
+                return await self._roll_back(parameters)
         message = f"The {operation} operation isn't supported."
         raise AwsError("BadRequestException", message)
 
@@ -95,18 +98,13 @@ class DataApi:
             await pool.close_idle()
 
     async def _execute(self, parameters: Mapping[str, Any]) -> Answer:
-        statement = self._parsed(parameters)
-        query = bind(statement, values_by_name(parameters.get("parameters") or ()))
+        (query,) = self._queries(parameters, [parameters.get("parameters") or ()])
         return await self._in_session(
             parameters, lambda session: run_statement(session, query, parameters, self._limits)
         )
 
     async def _execute_batch(self, parameters: Mapping[str, Any]) -> Answer:
-        statement = self._parsed(parameters)
-        queries = [
-            bind(statement, values_by_name(values))
-            for values in parameters.get("parameterSets") or ()
-        ]
+        queries = self._queries(parameters, parameters.get("parameterSets") or ())
         return await self._in_session(parameters, lambda session: run_batch(session, queries))
 
     async def _begin(self, parameters: Mapping[str, Any]) -> Answer:
@@ -122,20 +120,22 @@ class DataApi:
         resource_arn, secret_arn = parameters["resourceArn"], parameters["secretArn"]
         return {"transactionId": self._transactions.add(resource_arn, secret_arn, session, pool)}
 
-    async def _end(self, parameters: Mapping[str, Any], command: bytes) -> Answer:
+    async def _commit(self, parameters: Mapping[str, Any]) -> Answer:
+        await self._end(parameters, Session.commit)
+        return {"transactionStatus": "Transaction Committed"}
+
+    async def _roll_back(self, parameters: Mapping[str, Any]) -> Answer:
+        await self._end(parameters, lambda session: session.command(b"ROLLBACK"))
+        return {"transactionStatus": "Rollback Complete"}
+
+    async def _end(
+        self, parameters: Mapping[str, Any], end: Callable[[Session], Awaitable[None]]
+    ) -> None:
         transaction = await self._taken(parameters)
         session = transaction.session
-        # PostgreSQL rolls back when it is to commit what an error has aborted. AWS says
-        # "Transaction Committed" even so; nobody is to believe that of data that is not there.
-        commits = command == b"COMMIT" and not session.is_aborted
-        await self._deadline.run(
-            session,
-            _job(
-                session.command(command),
-                lambda: self._transactions.end(transaction, Ending.ENDED),
-            ),
-        )
-        return {"transactionStatus": "Transaction Committed" if commits else "Rollback Complete"}
+        ending = Ending.ABORTED if session.is_aborted else Ending.ENDED
+        job = _job(end(session), lambda: self._transactions.end(transaction, ending))
+        await self._deadline.run(session, job)
 
     async def _in_session(
         self,
@@ -175,7 +175,10 @@ class DataApi:
             parameters["resourceArn"], parameters["secretArn"], parameters.get("database") or ""
         )
 
-    def _parsed(self, parameters: Mapping[str, Any]) -> Statement:
+    def _queries(
+        self, parameters: Mapping[str, Any], sets: Iterable[Iterable[Mapping[str, Any]]]
+    ) -> list[Query]:
+        """Bind the request's statement to each set of parameters."""
         sql: str = parameters["sql"]
         limit = self._limits.sql_characters
         if len(sql) > limit:
@@ -183,7 +186,10 @@ class DataApi:
             raise AwsError("ValidationException", message, status=400)
         if not sql.strip():
             raise AwsError("ValidationException", "SQL is empty", status=400)
-        return parse(sql)
+        strict = self._strict()
+        values = [values_by_name(each, strict=strict) for each in sets]
+        statement = parse(sql, given={name for each in values for name in each})
+        return [bind(statement, each) for each in values]
 
     async def _sweep_for_ever(self) -> None:
         while True:

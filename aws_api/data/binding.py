@@ -2,7 +2,8 @@
 
 A string is sent without a type, so that PostgreSQL infers it: `created_at > :since` works with a
 date written as a string. Where nothing tells the type (`concat(:a, :b)`) PostgreSQL refuses the
-statement before it runs, and it is sent once more with text there.
+statement before it runs, and it is sent once more with text there. In strict mode strings are text
+from the start, and only NULL has no type.
 """
 
 from __future__ import annotations

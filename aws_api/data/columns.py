@@ -2,7 +2,8 @@
 
 The list is AWS's: "Amazon RDS Data API operations reference" in the Aurora user guide. What is not
 on it is refused, and the caller casts it to text. Two are added: `timestamptz`, which that page
-speaks of further down, and `void`, since `SELECT pg_advisory_lock(1)` returns it.
+speaks of further down, and `void`, since `SELECT pg_advisory_lock(1)` returns it. Ranges and
+multiranges are returned as their text, and so are the elements of arrays of any type that is.
 """
 
 from __future__ import annotations
@@ -178,22 +179,23 @@ _ELEMENTS = {
 """Array types, and the types of their elements."""
 
 
-def _array(element: ColumnType) -> ColumnType:
+def array_of(element: ColumnType) -> ColumnType:
+    """Give the type of arrays of it."""
     return ColumnType(name=f"_{element.name}", jdbc=JDBC_ARRAY, element=element)
 
 
 BUILT_IN = {
     **_SCALARS,
-    **{array: _array(_SCALARS[element]) for array, element in _ELEMENTS.items()},
-    1561: _array(_BIT),
+    **{array: array_of(_SCALARS[element]) for array, element in _ELEMENTS.items()},
+    1561: array_of(_BIT),
 }
 """By PostgreSQL's number (`pg_type.dat`), which never changes for these."""
 
 
-def made_by_user(name: str, kind: str) -> ColumnType:
-    """Give the type of that `typname` and `typtype`, which has another number in each database."""
+def from_catalog(name: str, kind: str) -> ColumnType | None:
+    """Give the type of that `typname` and `typtype`; None if the API does not return it."""
     if kind == "e":
         return ColumnType(name=name, jdbc=JDBC_VARCHAR)
-    if name == "vector":
+    if kind in {"r", "m"} or name == "vector":
         return ColumnType(name=name, jdbc=JDBC_OTHER)
-    raise unsupported('"CHAR"' if name == "char" else name.upper())
+    return None

@@ -40,7 +40,8 @@ class Deadline:
             task.add_done_callback(self._forget)
         elif not done:
             await _stop(session, task)
-        if not task.done() or (not done and (task.cancelled() or task.exception())):
+        # Even if the job then succeeded: a cancelled commit returns before it is durable.
+        if not done:
             members = {"dbConnectionId": process_id}
             raise AwsError("StatementTimeoutException", "Request timed out", members=members)
         return task.result()

@@ -37,6 +37,18 @@ def database_error(error: psycopg.Error) -> AwsError:
     return AwsError("DatabaseErrorException", "; ".join(parts))
 
 
+def rolled_back() -> AwsError:
+    """The error for a commit of an aborted transaction.
+
+    AWS answers 200 here. Client libraries read only the status, and would report success.
+    """
+    message = (
+        "ERROR: the transaction was rolled back, not committed, because an earlier statement "
+        "failed; SQLState: 25P02"
+    )
+    return AwsError("DatabaseErrorException", message)
+
+
 def unreachable(error: psycopg.Error) -> AwsError:
     """Tell why there is no connection: nothing has been run."""
     said = str(error).partition("FATAL:")[2].strip().splitlines()

@@ -6,12 +6,22 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from aws_api.data.columns import BUILT_IN, NUMERIC, ColumnType, made_by_user
+from aws_api.data.columns import (
+    BUILT_IN,
+    NUMERIC,
+    ColumnType,
+    Member,
+    array_of,
+    from_catalog,
+    unsupported,
+)
 from aws_api.data.session import Column, Session
 
 _TYPES = b"""
-SELECT oid, typname, typtype FROM pg_catalog.pg_type
-WHERE oid = ANY (pg_catalog.string_to_array($1, ',')::pg_catalog.oid[])
+SELECT t.oid, t.typname, t.typtype, e.oid, e.typname, e.typtype
+FROM pg_catalog.pg_type t
+LEFT JOIN pg_catalog.pg_type e ON e.oid = t.typelem AND e.typarray = t.oid
+WHERE t.oid = ANY (pg_catalog.string_to_array($1, ',')::pg_catalog.oid[])
 """
 _ORIGINS = b"""
 SELECT a.attrelid, a.attnum, n.nspname, c.relname, a.attnotnull,
@@ -44,9 +54,22 @@ async def types_of(session: Session, columns: Sequence[Column]) -> list[ColumnTy
     others = {column.type_oid for column in columns} - BUILT_IN.keys()
     known = dict(BUILT_IN)
     if others:
-        for oid, name, kind in await session.lookup(_TYPES, ",".join(map(str, others))):
-            known[int(oid or 0)] = made_by_user((name or b"").decode(), (kind or b"").decode())
+        for row in await session.lookup(_TYPES, ",".join(map(str, others))):
+            oid, *about = ((value or b"").decode() for value in row)
+            known[int(oid)] = _looked_up(*about)
     return [known[column.type_oid] for column in columns]
+
+
+def _looked_up(
+    name: str, kind: str, element_oid: str, element_name: str, element_kind: str
+) -> ColumnType:
+    if element_oid:
+        element = BUILT_IN.get(int(element_oid)) or from_catalog(element_name, element_kind)
+        if element and element.member is not Member.BLOB:  # the API has no array of blobs
+            return array_of(element)
+    elif found := from_catalog(name, kind):
+        return found
+    raise unsupported('"CHAR"' if name == "char" else name.upper())
 
 
 async def describe(

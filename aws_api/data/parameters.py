@@ -1,9 +1,12 @@
 """Named parameters in SQL: where they are, and the same statement with numbered ones.
 
-A parameter is a colon and a name: `:since`. Its name begins with a letter or an underscore. What
-PostgreSQL reads as something else is none: casts (`a::int`), strings, quoted identifiers, dollar
-quotes, comments, named arguments (`a := 1`). In the slice `a[1:n]` there is one, as on AWS; to
-mean a column there, write `a[1 : n]`.
+A parameter is a colon and a name or a number: `:since`, `:1`. What PostgreSQL reads as something
+else is none: casts (`a::int`), strings, quoted identifiers, dollar quotes, comments, named
+arguments (`a := 1`). In the slice `a[1:n]` there is one, as on AWS; to mean a column there, write
+`a[1 : n]`.
+
+A number after an operand is none where SQL has a colon of its own: `a[1:2]`, `json_object('a':1)`.
+`a[:2]` can be either. It is a parameter if the request has a value `2` that nothing else uses.
 
 The lexical rules are those of PostgreSQL's `scan.l`, with standard_conforming_strings on.
 """
@@ -11,7 +14,9 @@ The lexical rules are those of PostgreSQL's `scan.l`, with standard_conforming_s
 from __future__ import annotations
 
 import re
+from collections.abc import Collection, Iterator
 from dataclasses import dataclass
+from enum import Enum, auto
 
 _LETTER = r"A-Za-z_\x80-\U0010ffff"
 _ESCAPED = r"(?:[^'\\]|\\.|'')*(?:'|\\?\Z)"
@@ -27,9 +32,10 @@ _TOKEN = re.compile(
     | --[^\r\n]*
     | (?P<comment>/\*)
     | (?P<dollar>\$(?:[{_LETTER}][{_LETTER}0-9]*)?\$)
+    | :(?=:[0-9])                            # no type begins with a digit: a[:1::2] is a slice
     | ::
-    | :(?P<name>[^\W\d]\w*)
-    | [^{_LETTER}'"$:/\-]+
+    | :(?P<name>\w+)
+    | [^{_LETTER}'"$:/\-()\[\]]+
     | .
     """,
     re.VERBOSE | re.DOTALL,
@@ -39,6 +45,30 @@ _CONTINUED = re.compile(
     rf"[ \t\f\v]*(?:--[^\r\n]*)?[\r\n](?:\s|--[^\r\n]*[\r\n])*'{_ESCAPED}", re.DOTALL
 )
 _COMMENT_EDGE = re.compile(r"/\*|\*/")
+_OPERAND_END = re.compile(rf"""[{_LETTER}0-9$'")\]]""")
+_WORD_END = re.compile(rf"[{_LETTER}0-9$]")
+_BEFORE_OPERAND = re.compile(
+    "and|or|not|case|when|then|else|between|symmetric|like|ilike|to|escape|from|zone|value"
+)
+"""Keywords within an expression that an operand follows."""
+
+
+class _Bracket(Enum):
+    """What an open parenthesis or square bracket belongs to."""
+
+    SUBSCRIPT = auto()
+    JSON_OBJECT = auto()
+    OTHER = auto()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _Place:
+    """Where `:name` is in the SQL."""
+
+    name: str
+    start: int
+    end: int
+    may_be_slice: bool
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -50,27 +80,42 @@ class Statement:
 
     pieces: tuple[str, ...]
     names: tuple[str, ...]
+    keyword: str
+    """Its first word, in lower case."""
 
     def numbered(self, numbers: tuple[int, ...]) -> str:
         """Write the SQL with `$n` for each parameter; `numbers` are in the order of `names`."""
         parts = [self.pieces[0]]
         for number, piece in zip(numbers, self.pieces[1:], strict=True):
-            parts += (f"${number}", piece)
+            space = " " if _WORD_END.match(parts[-1][-1:]) else ""  # LIMIT$1 is an identifier
+            parts += (f"{space}${number}", piece)
         return "".join(parts)
 
 
-def parse(sql: str) -> Statement:
-    """Find the parameters. Any text is taken; whether it is SQL is for PostgreSQL to say."""
-    pieces: list[str] = []
-    names: list[str] = []
-    piece_start = position = 0
+def parse(sql: str, given: Collection[str] = ()) -> Statement:
+    """Find the parameters. Any text is taken; whether it is SQL is for PostgreSQL to say.
+
+    `given` are the names that the request has values for.
+    """
+    tokens = list(_tokens(sql))
+    places = list(_places(tokens))
+    unused = set(given) - {place.name for place in places if not place.may_be_slice}
+    places = [place for place in places if not place.may_be_slice or place.name in unused]
+    starts = [0, *(place.end for place in places)]
+    ends = [*(place.start for place in places), len(sql)]
+    return Statement(
+        pieces=tuple(sql[start:end] for start, end in zip(starts, ends, strict=True)),
+        names=tuple(place.name for place in places),
+        keyword=next((token[0].lower() for token in tokens if token[0].isalpha()), ""),
+    )
+
+
+def _tokens(sql: str) -> Iterator[re.Match[str]]:
+    """All but comments and white space. Of a dollar quote, only the opening delimiter."""
+    position = 0
     while token := _TOKEN.match(sql, position):
         position = token.end()
-        if token["name"]:
-            pieces.append(sql[piece_start : token.start()])
-            names.append(token["name"])
-            piece_start = position
-        elif token["escaped"]:
+        if token["escaped"]:
             while more := _CONTINUED.match(sql, position):
                 position = more.end()
         elif token["comment"]:
@@ -78,7 +123,39 @@ def parse(sql: str) -> Statement:
         elif quote := token["dollar"]:
             end = sql.find(quote, position)
             position = len(sql) if end < 0 else end + len(quote)
-    return Statement(pieces=(*pieces, sql[piece_start:]), names=tuple(names))
+        if not (token[0].isspace() or token[0].startswith(("--", "/*"))):
+            yield token
+
+
+def _places(tokens: list[re.Match[str]]) -> Iterator[_Place]:
+    brackets = [_Bracket.OTHER]
+    previous = ""
+    for token in tokens:
+        text, name = token[0], token["name"]
+        if text in {"(", "["}:
+            brackets.append(_opened(text, previous))
+        elif text in {")", "]"} and len(brackets) > 1:
+            brackets.pop()
+        elif name:
+            may_be_syntax = name[0].isdecimal() and brackets[-1] is not _Bracket.OTHER
+            if not (may_be_syntax and _ends_operand(previous)):
+                may_be_slice = may_be_syntax and previous == "["
+                yield _Place(
+                    name=name, start=token.start(), end=token.end(), may_be_slice=may_be_slice
+                )
+        previous = text.strip().lower()
+
+
+def _opened(bracket: str, previous: str) -> _Bracket:
+    if bracket == "[" and previous != "array" and _OPERAND_END.match(previous[-1:]):
+        return _Bracket.SUBSCRIPT
+    if bracket == "(" and previous in {"json_object", "json_objectagg"}:
+        return _Bracket.JSON_OBJECT
+    return _Bracket.OTHER
+
+
+def _ends_operand(token: str) -> bool:
+    return bool(_OPERAND_END.match(token[-1:])) and not _BEFORE_OPERAND.fullmatch(token)
 
 
 def _comment_end(sql: str, position: int) -> int:

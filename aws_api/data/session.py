@@ -18,6 +18,7 @@ from psycopg.pq import ConnStatus, ExecStatus, TransactionStatus
 from psycopg.pq.abc import PGresult
 
 from aws_api.data.binding import Query
+from aws_api.data.failures import rolled_back
 from aws_api.wire.errors import AwsError
 
 _SETTINGS = {
@@ -32,6 +33,8 @@ _ANSWER_S = 3.0
 """How long a statement that does nothing may take; after that the server counts as gone."""
 _CHUNK_ROWS = 64
 _CATALOG_BYTES = 2**30
+_COMMITS = frozenset({"commit", "end", "prepare"})
+"""In an aborted transaction PostgreSQL takes these for ROLLBACK, and reports no error."""
 _COPY = frozenset({ExecStatus.COPY_IN, ExecStatus.COPY_OUT, ExecStatus.COPY_BOTH})
 _ROWS = frozenset({ExecStatus.TUPLES_OK, ExecStatus.TUPLES_CHUNK})
 
@@ -132,21 +135,33 @@ class Session:
         """Run the query, whose statement is the one prepared last. Raises psycopg.Error.
 
         What only reads is cancelled when it has brought too much. What writes goes on to its end,
-        since AWS keeps what was written and refuses the answer alone.
+        since AWS keeps what was written and refuses the answer alone. So does any statement in a
+        transaction: cancelling it would abort the transaction, with all that was written before.
         """
+        stops = query.only_reads and not self.is_in_transaction
+        was_aborted = self.is_aborted
         self._pgconn.send_query_prepared(
             b"",
             [value.data for value in query.values],
             [int(value.binary) for value in query.values],
         )
         self._pgconn.set_chunked_rows_mode(_CHUNK_ROWS)
-        outcome = await self._wait(self._receive(limit_bytes, stops=query.only_reads))
-        if outcome.is_oversize and query.only_reads:
+        outcome = await self._wait(self._receive(limit_bytes, stops=stops))
+        if outcome.is_oversize and stops:
             await self.cancel()
             if not self.is_lost:
                 with suppress(psycopg.errors.QueryCanceled):
                     await self._wait(self._receive(0))
+        if was_aborted and query.statement.keyword in _COMMITS:
+            raise rolled_back()
         return outcome
+
+    async def commit(self) -> None:
+        """Commit the open transaction. Raises psycopg.Error, and AwsError if it was aborted."""
+        was_aborted = self.is_aborted
+        await self.command(b"COMMIT")
+        if was_aborted:
+            raise rolled_back()
 
     async def command(self, sql: bytes, *, within_s: float | None = None) -> None:
         """Run one of our own statements. Raises psycopg.Error, and TimeoutError after that time."""

@@ -51,7 +51,7 @@ class Transactions:
         """Begin to keep a transaction that is open in the session; return its id."""
         now = self._clock()
         transaction = Transaction(
-            id=secrets.token_urlsafe(48),
+            id=secrets.token_hex(32),  # AWS's CLI takes a leading "-" for an option
             resource_arn=resource_arn,
             secret_arn=secret_arn,
             session=session,

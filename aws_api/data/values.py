@@ -31,17 +31,23 @@ class Value:
     binary: bool = False
 
 
-def values_by_name(parameters: Iterable[Mapping[str, Any]]) -> dict[str, Value]:
-    """Read the `parameters` of a request, or one of its `parameterSets`."""
+def values_by_name(
+    parameters: Iterable[Mapping[str, Any]], *, strict: bool = False
+) -> dict[str, Value]:
+    """Read the `parameters` of a request, or one of its `parameterSets`.
+
+    A string without a type hint is text if `strict`, as on AWS; otherwise it has no type.
+    """
     values: dict[str, Value] = {}
     for parameter in parameters:
         name = parameter.get("name") or ""
-        if not name.isidentifier():
+        if not f"_{name}".isidentifier() or not name:
             message = f"Named parameter syntax is invalid, input: {name}"
             raise AwsError("ValidationException", message, status=400)
         if name in values:
             raise AwsError("BadRequestException", f"Duplicate parameter {name}")
-        values[name] = _value(name, parameter.get("value") or {}, parameter.get("typeHint"))
+        string_oid = _HINTED.get(parameter.get("typeHint") or "", TEXT if strict else UNKNOWN)
+        values[name] = _value(name, parameter.get("value") or {}, string_oid)
     return values
 
 
@@ -57,13 +63,12 @@ def encoded(text: str) -> bytes:
     return data
 
 
-def _value(name: str, field: Mapping[str, Any], hint: str | None) -> Value:
+def _value(name: str, field: Mapping[str, Any], string_oid: int) -> Value:
     match [member for member in field if field[member] is not None]:
         case ["isNull"] if field["isNull"]:
             return Value(type_oid=UNKNOWN, data=None)
         case ["stringValue"]:
-            type_oid = _HINTED.get(hint or "", UNKNOWN)
-            return Value(type_oid=type_oid, data=encoded(field["stringValue"]))
+            return Value(type_oid=string_oid, data=encoded(field["stringValue"]))
         case ["blobValue"]:
             return Value(type_oid=_BYTEA, data=bytes(field["blobValue"]), binary=True)
         case ["arrayValue"]:

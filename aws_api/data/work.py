@@ -35,7 +35,8 @@ async def run_statement(
 async def run_batch(session: Session, queries: Sequence[Query]) -> Answer:
     """Run all of them or none, and give the response of BatchExecuteStatement.
 
-    They differ in their values only. Raises psycopg.Error.
+    They differ in their values only. Rows that they return are discarded. Raises psycopg.Error
+    and AwsError.
     """
     begins = not session.is_in_transaction
     if begins:
@@ -48,7 +49,7 @@ async def run_batch(session: Session, queries: Sequence[Query]) -> Answer:
             kinds = query.kinds
         await session.run(query.typed_like(prepared), 0)
     if begins:
-        await session.command(b"COMMIT")
+        await session.commit()
     return {"updateResults": [{"generatedFields": []} for _ in queries]}
 
 

@@ -18,6 +18,8 @@ from aws_api.wire.results import expect_type, members, scalar, scalar_text
 from boreal.errors import Internal
 
 _REQUEST_ID = "x-amzn-RequestId"
+_SPARSE_LISTS = frozenset({"BooleanArray", "DoubleArray", "LongArray", "StringArray"})
+"""The Data API's arrays, whose elements may be null. botocore's shapes do not show `sparse`."""
 
 
 def answer(service: Service, operation: str, result: Mapping[str, Any], request_id: str) -> Answer:
@@ -117,7 +119,13 @@ def _document(shape: Shape, value: Any, path: str = "") -> Any:
             }
         case "list":
             expect_type(shape, value, path)
-            return [_document(shape.member, item, f"{path}[{i}]") for i, item in enumerate(value)]
+            allows_null = shape.name in _SPARSE_LISTS
+            return [
+                None
+                if item is None and allows_null
+                else _document(shape.member, item, f"{path}[{i}]")
+                for i, item in enumerate(value)
+            ]
         case "map":
             expect_type(shape, value, path)
             return {

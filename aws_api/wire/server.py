@@ -19,7 +19,7 @@ from aws_api.wire.model import Protocol, Service, addressed, service
 from aws_api.wire.requests import parse
 from aws_api.wire.signature import Caller, verify
 from boreal import logs
-from boreal.errors import Internal
+from boreal.errors import BadUsage, Internal
 
 Handler = Callable[[str, dict[str, Any], Caller], Awaitable[Mapping[str, Any]]]
 """One service: takes an operation, its parameters and who calls; gives the result's members.
@@ -35,6 +35,8 @@ CONNECTIONS: Final = web.AppKey("CONNECTIONS", dict[str, Any])
 """Under this, an application has the bounds of its connections, as aiohttp calls them."""
 _SERVER = "Server"
 """AWS's own says no more."""
+
+_DATA_API = "rds-data"
 
 _log = logs.Log()
 
@@ -60,9 +62,10 @@ def application(
 ) -> web.Application:
     """Serves `services`, by their names in a signature's scope: rds, rds-data, secretsmanager, sts.
 
-    `secret_of` gives the secret of an access key, or None; `clock` the time, with a zone. Only what
-    is signed properly reaches a handler, and only what its service's model allows. To be run by
-    `connections.Runner`, which answers in AWS's way even what is no HTTP.
+    `secret_of` gives the secret of an access key, or None, and raises BadUsage if it cannot
+    tell; `clock` gives the time, with a zone. Only what is signed properly reaches a handler, and
+    only what its service's model allows. To be run by `connections.Runner`, which answers in AWS's
+    way even what is no HTTP.
     """
     front = _Front(services, secret_of, clock, patience.body_s)
 
@@ -114,18 +117,26 @@ class _Front:
         request_id = str(uuid4())
         request = _head(incoming)
         asked = addressed(request)
+        may_have_committed = False
         try:
             request = replace(request, body=await _body(incoming, self._body_s))
-            caller = verify(request, self._secret_of, self._clock())
+            caller = verify(request, self._secret, self._clock())
             asked, handler = self._find(caller, request)
             call = parse(asked, request)
+            may_have_committed = asked.name == _DATA_API
             result = await handler(call.operation, call.parameters, caller)
             answer = answers.answer(asked, call.operation, result, request_id)
         except AwsError as error:
             answer = _failure(asked, error, request_id)
         except Exception as error:  # noqa: BLE001 - whatever it is, the client gets an answer
-            answer = _internal_failure(asked, error, request_id)
+            answer = _internal_failure(asked, error, request_id, retryable=not may_have_committed)
         return response(answer)
+
+    def _secret(self, access_key: str) -> str | None:
+        try:
+            return self._secret_of(access_key)
+        except BadUsage as error:
+            raise AwsError("InvalidAccessKeysFile", error.message, status=403) from error
 
     def _find(self, caller: Caller, request: Request) -> tuple[Service, Handler]:
         found = self._services.get(caller.service)
@@ -192,9 +203,20 @@ def _failure(asked: Service, error: AwsError, request_id: str) -> Answer:
         return _internal_failure(asked, internal, request_id)
 
 
-def _internal_failure(asked: Service, error: Exception, request_id: str) -> Answer:
-    """What happened, the log tells; the client gets the id to ask for."""
+def _internal_failure(
+    asked: Service, error: Exception, request_id: str, *, retryable: bool = True
+) -> Answer:
+    """What happened, the log tells; the client gets the id to ask for.
+
+    SDKs repeat a request after status 500, which would run a committed statement again.
+    """
     _log.error("a call failed", service=asked.name, request_id=request_id, exc_info=error)
     message = "The request processing has failed because of an unknown error."
     told = AwsError("InternalFailure", message, status=500)
+    if not retryable:
+        message += (
+            " The statement may have been committed: check before you repeat it."
+            f" The service's log has the cause under request id {request_id}."
+        )
+        told = AwsError("DatabaseErrorException", message, status=400)
     return answers.failure(asked, told, request_id)

@@ -7,14 +7,14 @@ hang up, is `YES` or the reason why not, which PostgreSQL tells its log and not 
 from __future__ import annotations
 
 import asyncio
-import json
 from collections.abc import Callable
 from datetime import UTC, datetime
 from pathlib import Path
 
 from boreal import logs
+from boreal.access_keys import AccessKeys
 from boreal.engine import Account
-from boreal.errors import BadUsage, BorealError, InvalidToken
+from boreal.errors import BorealError, InvalidToken
 from compute_node.config import ComputeConfig
 from compute_node.postgres.sockets import listen_for
 
@@ -28,36 +28,6 @@ Check = Callable[[str, str], None]
 """Of a token and the role it is for: raises BorealError if it does not let that in."""
 
 _log = logs.Log()
-
-
-class AccessKeys:
-    """The access keys in a file, as it is now: JSON, {ACCESSKEYID: SECRET, ...}."""
-
-    def __init__(self, path: Path) -> None:
-        self._path = path
-        self._read_at: tuple[int, ...] = ()
-        self._secrets: dict[str, str] = {}
-
-    def secret_of(self, access_key: str) -> str | None:
-        """The secret of an access key, None for an unknown one; BadUsage if the file says none."""
-        try:
-            about = self._path.stat()
-            version = (about.st_ino, about.st_size, about.st_mtime_ns)
-            if version != self._read_at:
-                self._secrets = _secrets(json.loads(self._path.read_text()))
-                self._read_at = version
-        except (OSError, ValueError) as error:
-            why = error.strerror if isinstance(error, OSError) else "it is no such JSON"
-            raise BadUsage(f"the access keys in {self._path} cannot be read: {why}") from None
-        return self._secrets.get(access_key)
-
-
-def _secrets(content: object) -> dict[str, str]:
-    if not isinstance(content, dict) or not all(
-        isinstance(secret, str) and secret for secret in content.values()
-    ):
-        raise ValueError
-    return content
 
 
 def checker(config: ComputeConfig) -> Check:

@@ -50,11 +50,14 @@ def now() -> datetime:
 
 @asynccontextmanager
 async def serving(
-    handler: Handler, clock: Callable[[], datetime] = now, patience: Patience = PATIENT
+    handler: Handler,
+    clock: Callable[[], datetime] = now,
+    patience: Patience = PATIENT,
+    secret_of: Callable[[str], str | None] = {ACCESS_KEY: SECRET}.get,
 ) -> AsyncIterator[str]:
     """Within it, `handler` serves all four services at the URL that is given."""
     services = dict.fromkeys(("rds", "rds-data", "secretsmanager", "sts"), handler)
-    runner = Runner(application(services, {ACCESS_KEY: SECRET}.get, clock, patience))
+    runner = Runner(application(services, secret_of, clock, patience))
     await runner.setup()
     try:
         await web.TCPSite(runner, "127.0.0.1", 0).start()

@@ -46,7 +46,15 @@ from tests.support.stock_postgres import stock_postgres
         ("SELECT 1 /* :a /* :b */ :c */, :d", ["d"]),
         ("SELECT 4*/* :a */:b", ["b"]),
         ("SELECT a[1:2], a[:n], a[1:n], a[1 : n]", ["n", "n"]),
-        ("SELECT :1, : a, ?, @:a", ["a"]),
+        ("SELECT :1, : a, ?, @:a", ["1", "a"]),
+        ("SELECT :0, :10::int, f(:2), x=:3 LIMIT :4", ["0", "10", "2", "3", "4"]),
+        ("SELECT a[1 :2], a[i:2], a[f(x):2], a[b[1]:2], a[:2], a[1:2][3:4], value[1:2]", []),
+        ('SELECT a["i":2], a[1/* c */:2], a[$$1$$:2]', []),
+        ("SELECT ARRAY[:1, :2], array [[:3], [:4]]", ["1", "2", "3", "4"]),
+        ("SELECT a[1 + :1], a[(:2)], a[1: :3], a[1::4]", ["1", "2", "3", "4"]),
+        ("SELECT a[CASE WHEN b THEN :1 ELSE :2 END:3]", ["1", "2"]),
+        ("SELECT json_object('a':1, k:2, 'b': :3, 'c' VALUE :4)", ["3", "4"]),
+        ("SELECT DISTINCT ON (a) :1", ["1"]),
         ("SELECT '12:30:00'::time, now() AT TIME ZONE 'x:y'", []),
         ("SELECT ':a", []),
         ("SELECT $$ :a", []),
@@ -62,6 +70,21 @@ def test_names(sql: str, names: list[str]) -> None:
         assert rest.startswith(piece)
         rest = rest[len(piece) + len(name) + 1 :]
     assert not rest
+
+
+@pytest.mark.parametrize(
+    ("sql", "sent"),
+    [
+        ("SELECT a[:1], :2", b"SELECT a[$1], $2"),
+        ("SELECT a[:1::2]", b"SELECT a[$1:$2]"),
+        ("SELECT a[:1:2]", b"SELECT a[$1:2]"),
+        ("SELECT a[:2], a[1:2], :1, :2", b"SELECT a[:2], a[1:2], $1, $2"),
+        ("SELECT a[:3] LIMIT:1", b"SELECT a[:3] LIMIT $1"),
+    ],
+)
+def test_numbered_parameters_beside_slices(sql: str, sent: bytes) -> None:
+    values = values_by_name([_string("1", "a"), _string("2", "b")])
+    assert bind(parse(sql, values), values).sql == sent
 
 
 def test_a_name_that_is_there_twice_is_one_parameter() -> None:

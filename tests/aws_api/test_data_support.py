@@ -10,25 +10,16 @@ from contextlib import asynccontextmanager
 from typing import Any
 
 import pytest
-from botocore.loaders import Loader
-from botocore.model import ServiceModel
 
 from aws_api.data.api import DataApi
 from aws_api.data.limits import Limits
 from aws_api.data.pool import Target
+from aws_api.wire import answers
 from aws_api.wire.errors import AwsError
+from aws_api.wire.model import service
 from tests.support.stock_postgres import StockPostgres
 
-_MODEL = ServiceModel(Loader().load_service_model("rds-data", "service-2"))
 _MEMBERS = {str: "stringValue", bool: "booleanValue", int: "longValue", float: "doubleValue"}
-_MEMBER_TYPES = {
-    "string": str,
-    "boolean": bool,
-    "integer": int,
-    "long": int,
-    "double": float,
-    "blob": bytes,
-}
 
 
 def parameter(name: str, value: object, hint: str | None = None) -> dict[str, Any]:
@@ -61,7 +52,7 @@ class DataClient:
 
     async def call(self, operation: str, **parameters: Any) -> Mapping[str, Any]:
         answer = await self.api(operation, self.arns | parameters, None)
-        _check(answer, _MODEL.operation_model(operation).output_shape, operation)
+        answers.answer(service("rds-data"), operation, answer, "id")  # raises if it cannot be sent
         return answer
 
     async def execute(self, sql: str, *parameters: Any, **options: Any) -> Mapping[str, Any]:
@@ -84,7 +75,9 @@ class DataClient:
 
 
 @asynccontextmanager
-async def data_client(server: StockPostgres, **limits: Any) -> AsyncIterator[DataClient]:
+async def data_client(
+    server: StockPostgres, *, strict: bool = False, **limits: Any
+) -> AsyncIterator[DataClient]:
     """An API of its own, closed at the end. A database `nowhere` leads to no server."""
 
     async def databases(resource_arn: str, secret_arn: str, database: str) -> Target:
@@ -95,22 +88,8 @@ async def data_client(server: StockPostgres, **limits: Any) -> AsyncIterator[Dat
         return Target(dsn=dsn, name=secret_arn)
 
     clock = Clock()
-    api = DataApi(databases, limits=Limits(**limits), clock=clock)
+    api = DataApi(databases, limits=Limits(**limits), clock=clock, strict=lambda: strict)
     try:
         yield DataClient(api, clock)
     finally:
         await api.close()
-
-
-def _check(value: Any, shape: Any, where: str) -> None:
-    """What the model doesn't have, boto3 would leave out without a word."""
-    if shape.type_name == "structure":
-        assert set(value) <= set(shape.members), where
-        for name, member in value.items():
-            _check(member, shape.members[name], f"{where}.{name}")
-    elif shape.type_name == "list":
-        for element in value:
-            if element is not None:
-                _check(element, shape.member, f"{where}[]")
-    else:
-        assert type(value) is _MEMBER_TYPES[shape.type_name], where

@@ -26,6 +26,10 @@ _ABORTED = (
 def server() -> Iterator[StockPostgres]:
     with stock_postgres() as server:
         server.run("CREATE TABLE items (id int PRIMARY KEY)")
+        server.run(
+            "CREATE FUNCTION put(n int) RETURNS int LANGUAGE sql"
+            " AS 'INSERT INTO items VALUES (n) RETURNING id'"
+        )
         yield server
 
 
@@ -79,8 +83,9 @@ async def test_an_error_aborts_it(client: DataClient) -> None:
     for value in (2, "2"):
         refusal = await client.refusal(_ADD, parameter("id", value), transactionId=transaction_id)
         assert refusal == ("DatabaseErrorException", _ABORTED)
-    answer = await client.call("CommitTransaction", transactionId=transaction_id)
-    assert answer == {"transactionStatus": "Rollback Complete"}
+    code, message = await _refused(client, "CommitTransaction", transaction_id)
+    assert code == "DatabaseErrorException"
+    assert "was rolled back" in message
     assert await _ids(client) == []
 
 
@@ -232,3 +237,35 @@ async def test_a_batch_in_a_transaction_with_values_of_several_types(client: Dat
     assert await _ids(client) == []
     await client.call("CommitTransaction", **options)
     assert await _ids(client) == [1, 2, 3, 4]
+
+
+@pytest.mark.parametrize("in_transaction", [False, True])
+async def test_a_batch_that_returns_rows_keeps_its_writes(
+    client: DataClient, in_transaction: bool
+) -> None:
+    options = {"transactionId": await client.begin()} if in_transaction else {}
+    sql = "SELECT put(g), repeat('x', 1000) FROM generate_series(1, 5000) g"
+    await client.call("BatchExecuteStatement", sql=sql, parameterSets=[[]], **options)
+    if in_transaction:
+        await client.call("CommitTransaction", **options)
+    assert await client.row("SELECT count(*) FROM items") == [5000]
+
+
+async def test_an_oversize_result_does_not_abort_it(client: DataClient) -> None:
+    options = {"transactionId": await client.begin()}
+    await client.execute(_ADD, parameter("id", 1), **options)
+    sql = "SELECT repeat('x', 1000) FROM generate_series(1, 30000)"
+    assert (await client.refusal(sql, **options))[0] == "UnsupportedResultException"
+    await client.call("CommitTransaction", **options)
+    assert await _ids(client) == [1]
+
+
+@pytest.mark.parametrize("sql", ["COMMIT", "/* rollback */ end", "PREPARE TRANSACTION 'a'"])
+async def test_a_commit_by_sql_after_an_error_is_an_error(client: DataClient, sql: str) -> None:
+    options = {"transactionId": await client.begin()}
+    await client.refusal("SELECT 1 / 0", **options)
+    assert "was rolled back" in (await client.refusal(sql, **options))[1]
+
+
+async def test_an_id_cannot_be_taken_for_an_option(client: DataClient) -> None:
+    assert (await client.begin()).isalnum()

@@ -74,6 +74,16 @@ async def client(server: StockPostgres) -> AsyncIterator[DataClient]:
         ("'glad'::mood", {"stringValue": "glad"}),
         ("pg_advisory_unlock_all()", {"stringValue": ""}),
         ("ARRAY[1,NULL,3]", {"arrayValue": {"longValues": [1, None, 3]}}),
+        ("ARRAY[NULL,true]", {"arrayValue": {"booleanValues": [None, True]}}),
+        ("ARRAY[NULL::float8]", {"arrayValue": {"doubleValues": [None]}}),
+        ("ARRAY[[NULL::int]]", {"arrayValue": {"arrayValues": [{"longValues": [None]}]}}),
+        ("int4range(1, 5)", {"stringValue": "[1,5)"}),
+        ("'empty'::daterange", {"stringValue": "empty"}),
+        ("tstzrange('2026-01-01 01:00+01', NULL)", {"stringValue": '["2026-01-01 00:00:00+00",)'}),
+        ("'{[1,2),[4,5)}'::int8multirange", {"stringValue": "{[1,2),[4,5)}"}),
+        ("ARRAY[numrange(1, 2), NULL]", {"arrayValue": {"stringValues": ["[1,2)", None]}}),
+        ("ARRAY['glad'::mood]", {"arrayValue": {"stringValues": ["glad"]}}),
+        ("ARRAY['[1, 2]'::jsonb]", {"arrayValue": {"stringValues": ["[1,2]"]}}),
         ("ARRAY[true,false]", {"arrayValue": {"booleanValues": [True, False]}}),
         ("ARRAY[0.5::float8]", {"arrayValue": {"doubleValues": [0.5]}}),
         ("ARRAY[0.50]", {"arrayValue": {"stringValues": ["0.50"]}}),
@@ -104,6 +114,7 @@ async def test_results(client: DataClient, expression: str, field: dict[str, Any
     [
         ("interval '1 day'", "The result contains the unsupported data type INTERVAL."),
         ("point '(1,2)'", "The result contains the unsupported data type POINT."),
+        ("ARRAY['a'::bytea]", "The result contains the unsupported data type _BYTEA."),
         ("1::money", "The result contains the unsupported data type MONEY."),
         ("ROW(1,2)", "The result contains the unsupported data type RECORD."),
         ("'r'::\"char\"", 'The result contains the unsupported data type "CHAR".'),
@@ -140,6 +151,8 @@ async def test_result_set_options(
     ("expression", "given", "expected"),
     [
         (":a", parameter("a", "x"), "x"),
+        (":1", parameter("1", "x"), "x"),
+        ("(ARRAY[7,8])[:1]", parameter("1", 2), 8),
         (":a", parameter("a", None), None),
         (":a", parameter("a", 5), 5),
         (":a", parameter("a", 2.5), 2.5),
@@ -254,3 +267,15 @@ async def test_json_is_one_text_without_metadata(client: DataClient) -> None:
     assert json.loads(empty["formattedRecords"]) == []
     code, _ = await client.refusal("SELECT 1 AS a, 2 AS a", formatRecordsAs="JSON")
     assert code == "BadRequestException"
+
+
+async def test_in_strict_mode_a_string_is_text(server: StockPostgres) -> None:
+    key = "11111111-2222-3333-4444-555555555555"
+    sql = "SELECT count(*) FROM orders WHERE key = :a"
+    async with data_client(server, strict=True) as client:
+        code, message = await client.refusal(sql, parameter("a", key))
+        assert code == "DatabaseErrorException"
+        assert message.startswith("ERROR: operator does not exist: uuid = text")
+        assert await client.row(sql, parameter("a", key, "UUID")) == [1]
+        assert await client.row(f"{sql}::uuid", parameter("a", key)) == [1]
+        assert await client.row(sql, parameter("a", None)) == [0]

@@ -133,8 +133,11 @@ async def test_a_fault_of_ours_tells_nothing_of_the_inside(
         with pytest.raises(ClientError) as raised:
             await call(url, service)
     told = raised.value.response
-    assert told["Error"]["Code"] == "InternalFailure"
-    assert told["ResponseMetadata"]["HTTPStatusCode"] == 500
+    # After 500 the SDK would repeat a statement that may have been committed.
+    may_have_committed = service == "rds-data" and not isinstance(fault, AwsError)
+    assert (told["Error"]["Code"], told["ResponseMetadata"]["HTTPStatusCode"]) == (
+        ("DatabaseErrorException", 400) if may_have_committed else ("InternalFailure", 500)
+    )
     assert "inside" not in str(told)
     logged = json.loads(capsys.readouterr().err.splitlines()[-1])
     assert logged["request_id"] == told["ResponseMetadata"]["RequestId"]

@@ -15,12 +15,13 @@ from pathlib import Path
 import psycopg
 import pytest
 
+from boreal.access_keys import AccessKeys
 from boreal.engine import Account
 from boreal.errors import BadUsage, InvalidToken
 from boreal.types import InstanceName
 from compute_node.config import ComputeConfig
 from compute_node.postgres.configuration import write_access
-from compute_node.postgres.logins import YES, AccessKeys, Logins, checker
+from compute_node.postgres.logins import YES, Logins, checker
 from tests.support.patience import PATIENCE_S
 from tests.support.prepared_postgres import PreparedPostgres, prepared_postgres
 from tests.test_iam_token import ADDRESS, KEY, ROLE, SECRET, made
