@@ -14,15 +14,16 @@ from typing import NoReturn
 
 from boreal import logs
 from boreal.errors import BadUsage, BorealError, Failed, MalformedRequest, Refused, UnknownOutcome
-from boreal.lateness import stretched_s
+from boreal.lateness import Patience, stretched_s
 from boreal.rpc import compute_pb2, compute_pb2_grpc, control_pb2
 from boreal.rpc.edge import calling, open_channel, volume_ref
 from boreal.settings import Chosen
-from boreal.types import InstanceName, Lsn, VolumeId
+from boreal.types import InstanceName, Lsn, VolumeId, format_lsn, record_end_before
 from control_plane import wire
 from control_plane.change_signal import Pulse
 from control_plane.cluster.coordinator import Coordinator
 from control_plane.cluster.events import Event, EventKind
+from control_plane.cluster.moves import NOTHING_LATER_S
 from control_plane.cluster.state import ControlState, InstanceMember, StorageMember
 from control_plane.cluster.view import MoveView, Point, Wanted
 from control_plane.settings import change_settings
@@ -216,6 +217,7 @@ class ClusterService:
         wanted = Wanted(lsn=Lsn(request.lsn), unix_us=request.unix_us)
         if bool(wanted.lsn) == bool(wanted.unix_us):
             raise BadUsage("a backtrack goes to a time or to an LSN")
+        await self._check_within_wal(wanted.lsn)
         last = self._coordinator.state.current.last_event
         move = self._coordinator.begin_move(wanted)
         try:
@@ -245,6 +247,8 @@ class ClusterService:
         # Its settings, too: a PostgreSQL replays no log of one that allowed more connections.
         self._chosen.change(source._chosen.settings)
         move = self._coordinator.begin_as(source.state.current, wanted)
+        # Only now: an instance of a cluster without a move would create an empty volume meanwhile.
+        await source._check_within_wal(wanted.lsn)
         async with asyncio.timeout(_BACKTRACK_S):
             while self.state.current.volume is None and self.state.current.move is not None:
                 await self._pulse.wait()
@@ -253,6 +257,27 @@ class ClusterService:
             *_, last = self.state.events_after(0)
             raise BadUsage(f"no cluster was made: {last.message.removeprefix('given up: ')}")
         return branch.point
+
+    async def _check_within_wal(self, lsn: Lsn) -> None:
+        """Raise BadUsage for an LSN past the end of this cluster's WAL.
+
+        Storage nodes report their position with a delay, so the newest LSNs are waited for.
+        """
+        patience = Patience(NOTHING_LATER_S)
+        # With no report yet the end is unknown, and the move itself waits or fails.
+        while 0 < (end := self._wal_end()) < record_end_before(lsn):
+            if patience.is_over():
+                raise BadUsage(
+                    f"{format_lsn(lsn)} is past the end of the WAL, which is at {format_lsn(end)}; "
+                    "name an earlier LSN, such as a result of pg_current_wal_flush_lsn(), or a time"
+                )
+            await asyncio.sleep(TICK_S)
+
+    def _wal_end(self) -> Lsn:
+        """The furthest position that a storage node reported; 0 if none did."""
+        volume = self.state.current.volume
+        copies = (copy for report in self._storage.values() for copy in report.segments)
+        return Lsn(max((copy.scl for copy in copies if copy.volume_id == volume), default=0))
 
     async def take_bundle(self) -> None:
         """Have the writer take a bundle. Whoever begins as the cluster is now replays the log since

@@ -55,7 +55,10 @@ def clone(
         point = await remote.create_cluster(name, source, moment)
         return f"{name} begins as {source or FIRST} at {format_lsn(point.lsn)}"
 
-    return _make(first, name, make, port, pause_after_s, reporter)
+    # A time or an LSN may be refused, and the control plane cannot then forget a cluster whose
+    # instance already reports.
+    start_early = not (moment.lsn or moment.unix_us)
+    return _make(first, name, make, port, pause_after_s, reporter, start_early=start_early)
 
 
 def create(
@@ -96,6 +99,7 @@ def _make(
     reporter: Reporter,
     *,
     served: bool = True,
+    start_early: bool = True,
 ) -> ClusterConfig:
     """`make` has the control plane know of it, and says what to tell."""
     if not control_plane_runs(first):
@@ -111,7 +115,7 @@ def _make(
                 config = cluster.another(first, name, port, pause_after_s, served=served)
                 config.save()
             begins = Start(config, processes, reporter)
-            if served:
+            if served and start_early:
                 begins.begin()  # its instance takes as long to start as its volume to be made
             began = time.monotonic()
             told = asyncio.run(_ask(config, make))
@@ -121,6 +125,8 @@ def _make(
             raise
         reporter.phase(told, time.monotonic() - began)
         if served:
+            if not start_early:
+                begins.begin()
             begins.await_served()
     return config
 

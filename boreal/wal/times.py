@@ -1,14 +1,17 @@
 """From a time to the place in the log that belongs to it, by the times at which transactions ended.
 
-PostgreSQL stops at the same place for its `recovery_target_time`: before the first transaction that
-ended later. What was acknowledged before that time is in, for whoever writes a later time into the
-log does so later. Transactions are not strictly in the order of their times: each takes its time a
-moment before its record gets its place.
+The state of a time ends right after the last transaction that ended, or was prepared, by then.
+PostgreSQL's `recovery_target_time` goes on until the next one ends, and so replays what that one
+does irrevocably before its commit: DROP DATABASE marks the database invalid and deletes its files.
+
+What was acknowledged before that time is in, for whoever writes a later time into the log does so
+later. Transactions are not strictly in the order of their times: each takes its time a moment
+before its record gets its place.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from typing import Final, NamedTuple
 
 from boreal.types import PAGE_BYTES, Lsn
@@ -24,9 +27,14 @@ _POSTGRES_EPOCH_US: Final = 946_684_800_000_000
 _SEARCHED_BYTES: Final = 16 * PAGE_BYTES
 """So much log is read in order rather than divided further."""
 _READ_BYTES: Final = 32 * PAGE_BYTES
-_ENDS: Final = frozenset(
-    (XactInfo.COMMIT, XactInfo.ABORT, XactInfo.COMMIT_PREPARED, XactInfo.ABORT_PREPARED)
-)
+_TIME_OFFSETS: Final[Mapping[int, int]] = {
+    XactInfo.COMMIT: 0,
+    XactInfo.ABORT: 0,
+    XactInfo.COMMIT_PREPARED: 0,
+    XactInfo.ABORT_PREPARED: 0,
+    XactInfo.PREPARE: 16,
+}
+"""Of `xact_time`, or `prepared_at`, in the record's main data (access/xact.h)."""
 
 Read = Callable[[Lsn, Lsn], bytes]
 """The log's bytes from one LSN to another."""
@@ -36,18 +44,21 @@ class Before(NamedTuple):
     """Where the state of a time ends."""
 
     lsn: Lsn
-    """A record's end: no transaction that ended later lies below."""
+    """The end of the record of the last transaction that ended, or was prepared, by then."""
+    same_until: Lsn
+    """A record's end, at or after `lsn`: no transaction ends in between."""
     log_goes_on: bool
     """One that ended later follows."""
 
 
 def ended_at(record: RawRecord) -> int | None:
-    """When the transaction ended of which this record tells it, in Unix µs; None: it does not."""
+    """When this record's transaction ended or was prepared, in Unix µs; None for other records."""
     _, _, _, info, rmgr, _ = RECORD_HEADER.unpack_from(record.raw)
-    if rmgr != Rmgr.XACT or info & INFO_MASK & XACT_OPERATION_MASK not in _ENDS:
+    offset = _TIME_OFFSETS.get(info & INFO_MASK & XACT_OPERATION_MASK)
+    if rmgr != Rmgr.XACT or offset is None:
         return None
     data = parse_record(record.raw, record.start, record.end).main_data
-    return int.from_bytes(data[:8], "little", signed=True) + _POSTGRES_EPOCH_US
+    return int.from_bytes(data[offset : offset + 8], "little", signed=True) + _POSTGRES_EPOCH_US
 
 
 def before(read: Read, start: Lsn, end: Lsn, unix_us: int) -> Before | None:
@@ -64,13 +75,15 @@ def before(read: Read, start: Lsn, end: Lsn, unix_us: int) -> Before | None:
         else:
             high = middle
     last: Lsn | None = None
+    same_until = low
     for record in _records(read, low, end):
         time_us = ended_at(record)
         if time_us is not None and time_us > unix_us:
-            return None if last is None else Before(last, log_goes_on=True)
-        if time_us is not None or last is not None:
+            return None if last is None else Before(last, same_until, log_goes_on=True)
+        if time_us is not None:
             last = record.end
-    return None if last is None else Before(last, log_goes_on=False)
+        same_until = record.end
+    return None if last is None else Before(last, same_until, log_goes_on=False)
 
 
 def _ended(read: Read, start: Lsn, end: Lsn) -> Iterator[int]:

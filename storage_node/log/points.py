@@ -57,7 +57,10 @@ def find_point(segment: Segment, wanted: Wanted) -> Point:
             found = times.before(log.read, state.start, end, wanted.unix_us)
             if found is None:
                 raise _too_old(segment)
-            end, goes_on = found
+            # Replay cannot stop before the oldest bundle's end, which has the same commits if no
+            # transaction ended in between.
+            end = Lsn(min(max(found.lsn, bundles.oldest.end), found.same_until))
+            goes_on = found.log_goes_on
     finally:
         log.close()
     try:

@@ -96,6 +96,25 @@ def test_there_and_back_under_load(cluster: LocalCluster) -> None:
     assert "0  pages differ" in cluster.boreal("verify", timeout_s=PATIENCE_S)
 
 
+@pytest.mark.timeout(900)
+def test_before_drop_database(cluster: LocalCluster) -> None:
+    """DROP DATABASE invalidates the database and deletes its files before it commits."""
+    dsn = cluster.dsn.removesuffix("postgres") + "shop"
+    cluster.query("create database shop")
+    cluster.query("create table orders as select generate_series(1, 1000) n", dsn)
+    before = time.time()
+    cluster.query("drop database shop with (force)")
+    backtrack(cluster, text(before))
+    assert cluster.query("select count(*) from orders", dsn) == [(1000,)]
+    cluster.query("drop database shop with (force)")
+
+
+def test_an_lsn_past_the_end_of_the_wal_is_refused(cluster: LocalCluster) -> None:
+    told = cluster.boreal("clone", "future", "--at=FF/1000000", check=False)
+    assert "is past the end of the WAL" in told
+    assert "future" not in cluster.boreal("clusters")
+
+
 @pytest.mark.long
 @pytest.mark.timeout(3600)
 def test_a_hundred_times(cluster: LocalCluster) -> None:

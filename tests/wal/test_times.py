@@ -22,6 +22,7 @@ from tests.support.wal_builder import WalBuilder, body
 NOON_US = 1_766_232_000_000_000
 _POSTGRES_EPOCH_US = 946_684_800_000_000
 FILLING = body(b"\0" * 200)
+KINDS = (XactInfo.COMMIT, XactInfo.ABORT, XactInfo.COMMIT_PREPARED, XactInfo.PREPARE)
 
 
 class Log:
@@ -31,15 +32,18 @@ class Log:
         random.seed(seed)
         builder = WalBuilder()
         self.start = builder.start
-        self.ends: list[tuple[int, Lsn]] = []
-        """When each transaction ended, and where the record before it does."""
+        self.ends: list[tuple[int, Lsn, Lsn]] = []
+        """When each transaction ended, where the record before it ends, and where its own does."""
         for number in range(transactions):
             for _ in range(random.randint(1, fillings)):
                 builder.add(Rmgr.LOGICALMSG, 0, FILLING)
             time_us = NOON_US + number * 1_000_000
-            kind = random.choice((XactInfo.COMMIT, XactInfo.ABORT, XactInfo.COMMIT_PREPARED))
-            self.ends.append((time_us, builder.end))
-            builder.add(Rmgr.XACT, kind, body(struct.pack("<q", time_us - _POSTGRES_EPOCH_US)))
+            kind = random.choice(KINDS)
+            layout = "<16xq" if kind is XactInfo.PREPARE else "<q"
+            previous_end = builder.end
+            builder.add(Rmgr.XACT, kind, body(struct.pack(layout, time_us - _POSTGRES_EPOCH_US)))
+            self.ends.append((time_us, previous_end, builder.end))
+        builder.add(Rmgr.LOGICALMSG, 0, FILLING)
         self.end = builder.end
         self.data = bytes(builder.data)
         self.read_bytes = 0
@@ -54,8 +58,9 @@ class Log:
     def expected(self, unix_us: int) -> Before | None:
         if unix_us < self.ends[0][0]:
             return None
-        later = next((lsn for time_us, lsn in self.ends if time_us > unix_us), None)
-        return Before(self.end, log_goes_on=False) if later is None else Before(later, True)
+        last = max(end for time_us, _, end in self.ends if time_us <= unix_us)
+        later = next((lsn for time_us, lsn, _ in self.ends if time_us > unix_us), None)
+        return Before(last, later or self.end, log_goes_on=later is not None)
 
 
 @pytest.mark.parametrize("transactions", [1, 2, 50])
@@ -79,6 +84,7 @@ def test_a_long_transaction_in_between() -> None:
     builder = WalBuilder()
     first = struct.pack("<q", NOON_US - _POSTGRES_EPOCH_US)
     builder.add(Rmgr.XACT, XactInfo.COMMIT, body(first))
+    committed = builder.end
     for _ in range(20_000):
         builder.add(Rmgr.LOGICALMSG, 0, FILLING)
     last = builder.end
@@ -92,7 +98,7 @@ def test_a_long_transaction_in_between() -> None:
         return data[start - builder.start : end - builder.start]
 
     found = before(reading, builder.start, builder.end, NOON_US + 30_000_000)
-    assert found == Before(last, log_goes_on=True)
+    assert found == Before(committed, last, log_goes_on=True)
     assert read < 3 * len(data)
 
 
@@ -108,4 +114,5 @@ def test_postgres_own_log() -> None:
         return data[begin - start : end - start]
 
     assert before(read, start, log.end, times[0] - 1) is None
-    assert before(read, start, log.end, max(times)) == Before(log.end, log_goes_on=False)
+    last = max(raw.end for raw in RecordStream(start).feed(data) if ended_at(raw) is not None)
+    assert before(read, start, log.end, max(times)) == Before(last, log.end, log_goes_on=False)
