@@ -2,29 +2,27 @@
 
 from __future__ import annotations
 
-import json
+import asyncio
 import secrets
 import string
 import uuid
 from collections.abc import Callable, Coroutine, Mapping
 from dataclasses import replace
 from datetime import timedelta
-from typing import Any, Final
-
-import psycopg
+from typing import Any, Final, TypeVar
 
 from aws_api import secret_filters, vault
-from aws_api.rds import master
 from aws_api.rds.describe import at, tags
 from aws_api.rds.desk import Desk
-from aws_api.records import Cluster, Secret
-from aws_api.vault import CURRENT, PENDING
+from aws_api.records import Secret
+from aws_api.secret_rotation import Rotation
+from aws_api.vault import CURRENT
 from aws_api.wire.errors import AwsError
-from boreal.errors import BorealError
-from boreal.local.cluster import FIRST
 
 Parameters = Mapping[str, Any]
+_T = TypeVar("_T")
 
+_ROTATION_CHECK_S: Final = 10
 _RECOVERY_DAYS: Final = 30
 _RECOVERY_RANGE: Final = range(7, 31)
 _BATCH: Final = 20
@@ -34,6 +32,9 @@ _UNTRUE: Final = {
     "AddReplicaRegions": "there are no other regions.",
     "CrossAccountPrimaryARN": "there are no other accounts.",
     "Type": "nobody else manages secrets here.",
+    "RotationLambdaARN": "there is no Lambda. Boreal itself rotates the secrets of master users.",
+    "ExternalSecretRotationMetadata": "nobody else manages secrets here.",
+    "ExternalSecretRotationRoleArn": "nobody else manages secrets here.",
 }
 """What would be ignored."""
 
@@ -44,6 +45,7 @@ class SecretsManager:
     def __init__(self, desk: Desk) -> None:
         self._desk = desk
         self._records = desk.records
+        self._rotation = Rotation(desk)
         self._calls: dict[str, Callable[[Parameters], Coroutine[Any, Any, dict[str, Any]]]] = {
             "GetSecretValue": self._get_value,
             "BatchGetSecretValue": self._get_values,
@@ -58,6 +60,7 @@ class SecretsManager:
             "UpdateSecretVersionStage": self._move_stage,
             "GetResourcePolicy": self._policy,
             "RotateSecret": self._rotate,
+            "CancelRotateSecret": self._cancel_rotation,
             "TagResource": self._tag,
             "UntagResource": self._untag,
             "GetRandomPassword": self._random_password,
@@ -72,6 +75,12 @@ class SecretsManager:
         if call is None:
             raise AwsError("InvalidRequestException", f"Boreal has no {operation}.")
         return await call(parameters)
+
+    async def rotate_on_schedule(self) -> None:
+        """Run the rotation schedules until cancelled."""
+        while True:
+            await self._rotation.rotate_due()
+            await asyncio.sleep(_ROTATION_CHECK_S)
 
     def _forget_deleted(self) -> None:
         now = self._desk.clock()
@@ -139,9 +148,7 @@ class SecretsManager:
         if secret.tags:
             shown["Tags"] = tags(secret.tags)
         if secret.cluster:
-            shown |= {"RotationEnabled": True, "OwningService": "rds"}
-            shown["RotationRules"] = {"AutomaticallyAfterDays": secret.rotate_after_days}
-            shown["LastRotatedDate"] = at(secret.rotated_at)
+            shown |= {"OwningService": "rds", **self._rotation.describe(secret)}
         if secret.deleted_at:
             shown["DeletedDate"] = at(secret.deleted_at)
         return shown
@@ -156,11 +163,7 @@ class SecretsManager:
         deleted = parameters.get("IncludePlannedDeletion", False)
         there = [each for each in self._records.every(Secret) if deleted or not each.deleted_at]
         found = secret_filters.chosen(there, self._desk.region, parameters)
-        token = parameters.get("NextToken", "0") or "0"
-        if not token.isdecimal():
-            raise AwsError("InvalidNextTokenException", "The NextToken value is invalid.")
-        end = int(token) + parameters.get("MaxResults", most)
-        return found[int(token) : end], {"NextToken": str(end)} if end < len(found) else {}
+        return _paged(found, parameters, most)
 
     async def _list(self, parameters: Parameters) -> dict[str, Any]:
         found, more = self._page(parameters, _LISTED)
@@ -174,19 +177,17 @@ class SecretsManager:
     async def _versions(self, parameters: Parameters) -> dict[str, Any]:
         secret = vault.find(self._records, parameters["SecretId"])
         old = parameters.get("IncludeDeprecated", False)
-        return {
-            "ARN": secret.arn,
-            "Name": secret.name,
-            "Versions": [
-                {
-                    "VersionId": name,
-                    "VersionStages": each["stages"],
-                    "CreatedDate": at(each["created_at"]),
-                }
-                for name, each in secret.versions.items()
-                if each["stages"] or old
-            ],
-        }
+        versions = [
+            {
+                "VersionId": name,
+                "VersionStages": each["stages"],
+                "CreatedDate": at(each["created_at"]),
+            }
+            for name, each in secret.versions.items()
+            if each["stages"] or old
+        ]
+        page, more = _paged(versions, parameters, _LISTED)
+        return {"ARN": secret.arn, "Name": secret.name, "Versions": page, **more}
 
     # --- writing ---------------------------------------------------------------------------------
 
@@ -314,46 +315,35 @@ class SecretsManager:
         return {"ARN": secret.arn, "Name": secret.name}
 
     async def _rotate(self, parameters: Parameters) -> dict[str, Any]:
-        """Give the master user another password. Open sessions go on."""
+        """RotateSecret: set the schedule, and rotate now unless told not to."""
+        _check_true(parameters)
+        secret = self._managed(parameters)
+        rules, immediately = (
+            parameters.get("RotationRules"),
+            parameters.get("RotateImmediately", True),
+        )
+        if rules or not immediately or secret.rotation_enabled is False:
+            self._rotation.enable(secret, rules)
+        answer = {"ARN": secret.arn, "Name": secret.name}
+        if not immediately:
+            return answer
+        version = await self._rotation.rotate(secret.name, parameters.get("ClientRequestToken"))
+        return {**answer, "VersionId": version}
+
+    async def _cancel_rotation(self, parameters: Parameters) -> dict[str, Any]:
         secret = self._living(parameters)
-        owner = self._records.get(Cluster, secret.cluster) if secret.cluster else None
-        if owner is None:
+        self._change(secret, rotation_enabled=False)
+        return {"ARN": secret.arn, "Name": secret.name}
+
+    def _managed(self, parameters: Parameters) -> Secret:
+        secret = self._living(parameters)
+        if not secret.cluster:
             raise AwsError(
                 "InvalidRequestException",
                 "No Lambda rotation function ARN is associated with this secret. Boreal rotates "
                 "the secrets of master users only.",
             )
-        secret, version = self._with_next(secret, owner, parameters.get("ClientRequestToken"))
-        answer = {"ARN": secret.arn, "Name": secret.name, "VersionId": version}
-        former = vault.current(secret, CURRENT)
-        if version == former:
-            return answer  # the call is repeated
-        password = json.loads(secret.versions[version]["value"])["password"]
-        if self._desk.instances_of(owner.name) or owner.home == FIRST:
-            try:
-                await master.change_password(self._desk, owner, password)
-            except (BorealError, OSError, psycopg.Error) as error:
-                raise AwsError("InvalidRequestException", f"It was not rotated: {error}") from error
-        else:
-            self._records.put(replace(owner, password=password))
-        rotated = vault.with_stage(secret, CURRENT, former, version)
-        rotated = vault.with_stage(rotated, PENDING, version, None)
-        rules, now = parameters.get("RotationRules", {}), self._desk.clock()
-        days = rules.get("AutomaticallyAfterDays", secret.rotate_after_days)
-        self._records.put(replace(rotated, changed_at=now, rotated_at=now, rotate_after_days=days))
-        return answer
-
-    def _with_next(self, secret: Secret, owner: Cluster, token: str | None) -> tuple[Secret, str]:
-        """With a version that has the next password, and its id. It is kept before PostgreSQL is
-        told, or an interruption in between would leave nobody who knows it.
-        """
-        version = vault.current(secret, PENDING) or token or str(uuid.uuid4())
-        if version not in secret.versions:
-            value = {"username": owner.master_username, "password": master.new_password()}
-            now, stages = self._desk.clock(), (PENDING,)
-            secret = vault.with_value(secret, json.dumps(value), now, token=version, stages=stages)
-            self._records.put(secret)
-        return secret, version
+        return secret
 
     async def _tag(self, parameters: Parameters) -> dict[str, Any]:
         secret = self._living(parameters)
@@ -397,6 +387,15 @@ class SecretsManager:
         letters += [secrets.choice(all_of_them) for _ in range(length - len(letters))]
         secrets.SystemRandom().shuffle(letters)
         return {"RandomPassword": "".join(letters)}
+
+
+def _paged(found: list[_T], parameters: Parameters, most: int) -> tuple[list[_T], dict[str, str]]:
+    """One page, and the token for the next. The service model keeps MaxResults above 0."""
+    token = parameters.get("NextToken", "0") or "0"
+    if not token.isdecimal():
+        raise AwsError("InvalidNextTokenException", "The NextToken value is invalid.")
+    end = int(token) + parameters.get("MaxResults", most)
+    return found[int(token) : end], {"NextToken": str(end)} if end < len(found) else {}
 
 
 def _value(secret: Secret, parameters: Parameters) -> dict[str, Any]:

@@ -142,11 +142,12 @@ def put_managed(records: Records, region: str, cluster: Cluster, password: str, 
         f"rds!cluster-{uuid.uuid4()}",
         now,
         cluster=cluster.name,
+        rotate_after_days=7,
         description="The password of the master user of a DB cluster: " + cluster.name,
         tags={"aws:rds:primaryDBClusterArn": names.arn(region, "cluster", cluster.name)},
     )
     value = json.dumps({"username": cluster.master_username, "password": password})
-    records.put(replace(with_value(secret, value, now), rotated_at=now, rotate_after_days=7))
+    records.put(replace(with_value(secret, value, now), rotated_at=now))
     return secret.arn
 
 

@@ -8,12 +8,18 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator
+from dataclasses import replace
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from aws_api import secret_schedule
+from aws_api.records import Cluster
+from aws_api.secret_rotation import Rotation
 from aws_api.secrets_manager import SecretsManager
+from aws_api.vault import put_managed
 from aws_api.wire.errors import AwsError
 from tests.aws_api.desks import desk
 
@@ -25,9 +31,23 @@ class Vault:
 
     def __init__(self, directory: Path) -> None:
         self.now = 1_000_000.0
-        made = desk(directory, lambda: self.now)
-        self.records = made.records
-        self._service = SecretsManager(made)
+        self._directory = directory
+        self._start()
+
+    def _start(self) -> None:
+        self._desk = desk(self._directory, lambda: self.now)
+        self.records = self._desk.records
+        self._service = SecretsManager(self._desk)
+
+    def restart_at(self, moment: datetime) -> None:
+        """Start the service again at that time, and let it rotate what is due."""
+        self.records.close()
+        self.now = moment.timestamp()
+        self._start()
+        asyncio.run(Rotation(self._desk).rotate_due())
+
+    def password(self, arn: str) -> str:
+        return str(self("GetSecretValue", SecretId=arn)["SecretString"])
 
     def __call__(self, operation: str, **parameters: Any) -> dict[str, Any]:
         self.now += 1
@@ -149,3 +169,114 @@ def test_a_batch_is_of_names_or_of_a_filter(vault: Vault) -> None:
 def test_what_would_be_untrue_is_refused(vault: Vault) -> None:
     for untrue in ({"KmsKeyId": "alias/mine"}, {"AddReplicaRegions": [{"Region": "eu-north-1"}]}):
         assert vault.refusal("CreateSecret", Name="one", **untrue) == "InvalidParameterException"
+
+
+def test_versions_come_in_pages(vault: Vault) -> None:
+    vault("CreateSecret", Name="one")
+    for token in TOKENS:
+        vault("PutSecretValue", SecretId="one", SecretString=token, ClientRequestToken=token)
+    asked = {"SecretId": "one", "IncludeDeprecated": True, "MaxResults": 2}
+    page = vault("ListSecretVersionIds", **asked)
+    rest = vault("ListSecretVersionIds", **asked, NextToken=page["NextToken"])
+    assert tuple(each["VersionId"] for each in page["Versions"] + rest["Versions"]) == TOKENS
+    assert "NextToken" not in rest
+
+
+@pytest.fixture
+def managed(vault: Vault) -> str:
+    """The ARN of a master user's secret. The cluster has no instance, so nothing must run."""
+    cluster = Cluster(
+        name="app",
+        home="app",
+        resource_id="cluster-1",
+        created_at=vault.now,
+        status="available",
+        master_username="dbadmin",
+    )
+    arn = put_managed(vault.records, "us-west-2", cluster, "the-first", vault.now)
+    vault.records.put(replace(cluster, secret=arn))
+    return arn
+
+
+@pytest.mark.parametrize(
+    "rules",
+    [
+        {"AutomaticallyAfterDays": 30},
+        {"ScheduleExpression": "rate(4 hours)"},
+        {"ScheduleExpression": "cron(0 4 1 * ? *)", "Duration": "3h"},
+    ],
+)
+def test_a_schedule_runs_after_a_restart_and_not_before_its_time(
+    vault: Vault, managed: str, rules: dict[str, Any]
+) -> None:
+    first = vault.password(managed)
+    vault("RotateSecret", SecretId=managed, RotationRules=rules, RotateImmediately=False)
+    told = vault("DescribeSecret", SecretId=managed)
+    assert (told["RotationEnabled"], told["RotationRules"]) == (True, rules)
+    due = told["NextRotationDate"]
+    vault.restart_at(due - timedelta(minutes=1))
+    assert vault.password(managed) == first
+    vault.restart_at(due)
+    second = vault.password(managed)
+    assert second != first
+    told = vault("DescribeSecret", SecretId=managed)
+    assert told["LastRotatedDate"] == due < told["NextRotationDate"]
+    vault.restart_at(due + timedelta(minutes=1))
+    assert vault.password(managed) == second
+
+
+def test_weekly_rotation_can_be_cancelled(vault: Vault, managed: str) -> None:
+    first = vault.password(managed)
+    told = vault("DescribeSecret", SecretId=managed)
+    assert told["RotationRules"] == {"AutomaticallyAfterDays": 7}
+    vault("CancelRotateSecret", SecretId=managed)
+    vault.restart_at(told["NextRotationDate"])
+    told = vault("DescribeSecret", SecretId=managed)
+    assert (told["RotationEnabled"], told.get("NextRotationDate")) == (False, None)
+    assert vault.password(managed) == first
+    vault("RotateSecret", SecretId=managed)
+    assert vault.password(managed) != first
+    assert vault("DescribeSecret", SecretId=managed)["RotationEnabled"]
+
+
+@pytest.mark.parametrize(
+    ("expression", "due"),
+    [
+        ("rate(1 day)", "2026-12-27 00:00"),
+        ("rate(12 hours)", "2026-12-26 21:00"),
+        ("cron(0 /8 * * ? *)", "2026-12-26 16:00"),
+        ("cron(0 2/10 * * ? *)", "2026-12-26 12:00"),
+        ("cron(0 8 ? * MON-FRI *)", "2026-12-28 08:00"),
+        ("cron(0 8 ? * 1 *)", "2026-12-27 08:00"),
+        ("cron(0 16 1,15 * ? *)", "2027-01-01 16:00"),
+        ("cron(0 1 ? 2/3 SUN#2 *)", "2027-02-14 01:00"),
+        ("cron(0 17 L FEB ? *)", "2027-02-28 17:00"),
+        ("cron(0 0 ? JAN SUNL *)", "2027-01-31 00:00"),
+    ],
+)
+def test_when_a_rotation_is_due(expression: str, due: str) -> None:
+    saturday = datetime(2026, 12, 26, 9, 30, tzinfo=UTC).timestamp()
+    found = secret_schedule.parse({"ScheduleExpression": expression}).next_after(saturday)
+    assert found == datetime.fromisoformat(f"{due}Z").timestamp()
+
+
+@pytest.mark.parametrize(
+    "rules",
+    [
+        {"ScheduleExpression": "rate(1 hour)"},
+        {"ScheduleExpression": "rate(0 days)"},
+        {"ScheduleExpression": "weekly"},
+        {"ScheduleExpression": "cron(0 8 * * *)"},
+        {"ScheduleExpression": "cron(0 * * * ? *)"},
+        {"ScheduleExpression": "cron(0 25 * * ? *)"},
+        {"ScheduleExpression": "cron(0 8 30 FEB ? *)"},
+        {"ScheduleExpression": "cron(0 22 * * ? *)", "Duration": "3h"},
+        {"ScheduleExpression": "rate(1 day)", "AutomaticallyAfterDays": 1},
+    ],
+)
+def test_invalid_rules_change_nothing(vault: Vault, managed: str, rules: dict[str, Any]) -> None:
+    before = vault("DescribeSecret", SecretId=managed)
+    assert vault.refusal("RotateSecret", SecretId=managed, RotationRules=rules) == (
+        "InvalidParameterException"
+    )
+    assert vault("DescribeSecret", SecretId=managed) == before

@@ -193,3 +193,12 @@ def test_no_pattern_of_a_model_searches_for_long(name: str) -> None:
             for text in ("a" * 60 + "\0", "1" * 60 + "\0", "a-" * 30 + "\0", "arn:" + "a" * 60):
                 with suppress(Unacceptable):
                     check(shape, text, "x")
+
+
+@pytest.mark.parametrize("size", [0, -1, 101])
+@pytest.mark.parametrize(
+    "operation", ["ListSecrets", "BatchGetSecretValue", "ListSecretVersionIds"]
+)
+def test_a_page_of_secrets_has_a_bounded_size(operation: str, size: int) -> None:
+    with pytest.raises(AwsError, match="MaxResults"):
+        secret(operation, {"MaxResults": size})

@@ -1,0 +1,151 @@
+"""Rotation of master users' passwords, on request and on schedule.
+
+The time of the next rotation is computed from the secret's record, so a restart loses nothing, and
+a rotation that was missed meanwhile happens once.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import uuid
+from collections import defaultdict
+from collections.abc import Mapping
+from dataclasses import replace
+from typing import Any
+
+import psycopg
+
+from aws_api import secret_schedule, vault
+from aws_api.rds import master
+from aws_api.rds.describe import at
+from aws_api.rds.desk import AVAILABLE, Desk
+from aws_api.records import Cluster, Secret
+from aws_api.vault import CURRENT, PENDING
+from aws_api.wire.errors import AwsError
+from boreal import logs
+from boreal.errors import BorealError
+from boreal.local.cluster import FIRST
+
+_log = logs.Log()
+
+
+class Rotation:
+    """Rotates the secrets that RDS manages. One rotation of a secret runs at a time."""
+
+    def __init__(self, desk: Desk) -> None:
+        self._desk = desk
+        self._records = desk.records
+        self._locks: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
+
+    def describe(self, secret: Secret) -> dict[str, Any]:
+        """The members of DescribeSecret that are about rotation."""
+        enabled = self._is_enabled(secret)
+        shown: dict[str, Any] = {
+            "RotationEnabled": enabled,
+            "LastRotatedDate": at(secret.rotated_at),
+        }
+        if enabled or secret.rotation_rules:
+            shown["RotationRules"] = _rules(secret)
+        if enabled:
+            shown["NextRotationDate"] = at(_due_at(secret))
+        return shown
+
+    def enable(self, secret: Secret, rules: Mapping[str, Any] | None) -> None:
+        """Rotate it by these rules from now on; None: by those it has. AwsError if invalid."""
+        rules = rules or _rules(secret)
+        secret_schedule.parse(rules)
+        if self._is_enabled(secret) and rules == _rules(secret):
+            return  # repeating a call must not postpone the rotation
+        now = self._desk.clock()
+        self._records.put(
+            replace(
+                secret,
+                rotation_rules=rules,
+                rotation_enabled=True,
+                scheduled_at=now,
+                changed_at=now,
+            )
+        )
+
+    async def rotate_due(self) -> None:
+        """Rotate what is due. What fails, or whose cluster is stopped or busy, stays due."""
+        for name in [each.name for each in self._records.every(Secret) if each.cluster]:
+            async with self._locks[name]:
+                secret = self._records.get(Secret, name)
+                if secret is None or not self._is_due(secret):
+                    continue
+                try:
+                    await self._rotate(secret, None)
+                except AwsError as error:
+                    _log.warning("a scheduled rotation failed", secret=name, why=error.message)
+
+    async def rotate(self, name: str, token: str | None) -> str:
+        """Give the master user another password; return its version. Open sessions go on."""
+        async with self._locks[name]:
+            return await self._rotate(vault.find(self._records, name), token)
+
+    def _is_enabled(self, secret: Secret) -> bool:
+        if secret.rotation_enabled is not None:
+            return secret.rotation_enabled
+        # A cluster in containers was given its password in a file, which its clients still read.
+        return not self._desk.fleet.master_password
+
+    def _is_due(self, secret: Secret) -> bool:
+        owner = self._records.get(Cluster, secret.cluster)
+        return (
+            owner is not None
+            and owner.status == AVAILABLE
+            and self._is_enabled(secret)
+            and _due_at(secret) <= self._desk.clock()
+        )
+
+    async def _rotate(self, secret: Secret, token: str | None) -> str:
+        owner = self._records.get(Cluster, secret.cluster)
+        if owner is None:
+            raise _not_rotated(f"DB cluster {secret.cluster} is deleted")
+        runs = bool(self._desk.instances_of(owner.name)) or owner.home == FIRST
+        if runs and owner.password:  # which would overwrite the new one
+            raise _not_rotated(f"the password of {owner.name} is still being set; try again")
+        secret, version = self._with_next(secret, owner, token)
+        if version != vault.current(secret, PENDING):
+            return version  # the call is repeated
+        password = json.loads(secret.versions[version]["value"])["password"]
+        if runs:
+            try:
+                await master.change_password(self._desk, owner, password)
+            except (BorealError, OSError, psycopg.Error) as error:
+                raise _not_rotated(str(error)) from error
+        else:
+            self._records.put(replace(owner, password=password))
+        secret = vault.find(self._records, secret.name)  # it may have been changed meanwhile
+        secret = vault.with_stage(secret, CURRENT, vault.current(secret, CURRENT), version)
+        secret = vault.with_stage(secret, PENDING, version, None)
+        now = self._desk.clock()
+        self._records.put(replace(secret, changed_at=now, rotated_at=now))
+        return version
+
+    def _with_next(self, secret: Secret, owner: Cluster, token: str | None) -> tuple[Secret, str]:
+        """With a version that has the next password, and its id. It is kept before PostgreSQL is
+        told, or an interruption in between would leave nobody who knows it.
+        """
+        version = vault.current(secret, PENDING) or token or str(uuid.uuid4())
+        if version not in secret.versions:
+            value = {"username": owner.master_username, "password": master.new_password()}
+            now, stages = self._desk.clock(), (PENDING,)
+            secret = vault.with_value(secret, json.dumps(value), now, token=version, stages=stages)
+            self._records.put(secret)
+        return secret, version
+
+
+def _rules(secret: Secret) -> Mapping[str, Any]:
+    return secret.rotation_rules or {"AutomaticallyAfterDays": secret.rotate_after_days}
+
+
+def _due_at(secret: Secret) -> float:
+    schedule = secret_schedule.parse(_rules(secret))
+    return schedule.next_after(max(secret.rotated_at, secret.scheduled_at))
+
+
+def _not_rotated(reason: str) -> AwsError:
+    return AwsError("InvalidRequestException", f"It was not rotated: {reason}")
