@@ -16,7 +16,7 @@ import struct
 from contextlib import AbstractAsyncContextManager, suppress
 from dataclasses import dataclass
 from enum import Enum
-from typing import Protocol
+from typing import Protocol, cast
 
 import psycopg
 
@@ -133,6 +133,7 @@ _HOLDS_THE_LOCK = """pid in (
     select held.pid from locks held join locks wanted on held.what is not distinct from wanted.what
     where held.granted and not wanted.granted and wanted.pid = %s::int)"""
 _HAS_AN_OLD_SNAPSHOT = "%s::oid in (0, datid) and age(backend_xmin) >= age(%s::text::xid)"
+_USES_THE_DATABASE = "pid in (select pid from pg_locks where database = %s::oid)"
 _USES_THE_RELATION = (
     "pid in (select pid from pg_locks where database = %s::oid and relation = %s::oid)"
 )
@@ -178,6 +179,8 @@ class Conflicts:
         if conflict is Conflict.PIN:
             # Who has a page pinned, PostgreSQL does not tell; it is one of those at that relation.
             relation = await self._relation(session, claim)
+            if relation is None:
+                return await _end_those(session, _USES_THE_DATABASE, claim.database)
             return await _end_those(session, _USES_THE_RELATION, claim.database, relation)
         if claim.horizon is None:
             return []
@@ -193,19 +196,27 @@ class Conflicts:
             at = end
         return None
 
-    async def _relation(self, session: Connection, claim: Claim) -> int:
-        """The OID of a relation, which another database's sessions cannot tell."""
+    async def _relation(self, session: Connection, claim: Claim) -> int | None:
+        """The OID of a relation, which only a session in its database can look up.
+
+        None: there can be none, for the database refuses connections, or its name is not UTF-8.
+        """
         if claim.database == 0:
             return await _number(
                 session, "select pg_filenode_relation(1664, %s::oid)::oid", claim.relation
             )
         asked = await session.execute(
-            "select datname from pg_database where oid = %s::oid", [claim.database]
+            "select namesend(datname) from pg_database where oid = %s::oid and datallowconn",
+            [claim.database],
         )
-        name = await asked.fetchone()
-        if name is None:
-            return 0
-        async with self._server.connect(str(name[0])) as connection:
+        row = await asked.fetchone()
+        if row is None:
+            return None
+        try:
+            name = cast("bytes", row[0]).decode()
+        except UnicodeDecodeError:  # psycopg sends every connection parameter as UTF-8
+            return None
+        async with self._server.connect(name) as connection:
             return await _number(
                 connection, "select pg_filenode_relation(0, %s::oid)::oid", claim.relation
             )

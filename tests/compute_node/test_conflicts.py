@@ -174,3 +174,40 @@ async def test_who_is_in_the_way_ends(
     await settings.execute("alter system reset all")
     await settings.execute("select pg_reload_conf()")
     await settings.close()
+
+
+@pytest.mark.parametrize(
+    ("database", "change"),
+    [
+        ("latin", r"datname = convert_from('\x636166e9', 'LATIN1')"),
+        ("closed", "datallowconn = false"),
+    ],
+)
+async def test_a_pin_in_a_database_that_the_agent_cannot_connect_to(
+    servers: tuple[StockPostgres, StockStandby], database: str, change: str
+) -> None:
+    pair, case = Pair(*servers), _CASES["a page in use"]
+    run = pair.primary.run
+    run(f"create database {database} template template0 encoding 'LATIN1' locale 'C'")
+    run("create table c as select 1 as i", "vacuum c", database=database)
+    async with asyncio.timeout(PATIENCE_S):
+        while await pair.replayed() < pair.durable:
+            await asyncio.sleep(0.005)
+    async with pair.connect(database) as idle, pair.connect(database) as resting:
+        for statement in case.idle:
+            await idle.execute(statement)
+        rename = f"update pg_database set {change} where datname = '{database}'"
+        run(rename, *case.change, database=database)
+        await pair.replay_stands_still()
+        end, conflicts = pair.durable, Conflicts(pair, pair)
+        async with asyncio.timeout(PATIENCE_S):
+            while await pair.replayed() < end:
+                await conflicts.end()
+                await asyncio.sleep(0.005)
+        with pytest.raises(psycopg.OperationalError):
+            await idle.execute("commit")
+        await resting.execute("select 1")
+    settings = await pair.session()
+    await settings.execute("alter system reset all")
+    await settings.execute("select pg_reload_conf()")
+    await settings.close()
