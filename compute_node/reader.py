@@ -50,6 +50,8 @@ class Reader:
         self._usage = Usage(parts.postgres, self._follower.report_now)
         self._sight = Sight(parts.fleet)
         self._epoch = parts.fleet.epoch
+        self._oldest_xmin = 0
+        """PostgreSQL's last feedback. It stands while the walreceiver changes timelines."""
         self.takes_clients = False
 
     @property
@@ -115,6 +117,8 @@ class Reader:
     def _take_reports(self) -> None:
         for standby in self._parts.feed.standbys:
             self._lag.replay(standby.applied)
+            if standby.oldest_xmin is not None:
+                self._oldest_xmin = standby.oldest_xmin
 
     async def _pass_on(self) -> NoReturn:
         """Tell the writer at once what a commit there waits for: that it was replayed here."""
@@ -162,11 +166,10 @@ class Reader:
         asked = self._parts.pages.reads.oldest_read
         # Before its first report PostgreSQL is somewhere past where it began to replay.
         floor = max(replayed, self._parts.restored_redo)
-        standbys = self._parts.feed.standbys if self._usage.in_use else ()
         return Progress(
             replay=replayed,
             floor=floor if asked is None else min(floor, asked),
-            oldest_xmin=max((s.oldest_xmin for s in standbys), default=0),
+            oldest_xmin=self._oldest_xmin if self._usage.in_use else 0,
             lag_us=self.lag_us,
         )
 

@@ -27,6 +27,9 @@ was sent something, then at growing intervals until it has replayed all of it.""
 LAST_ASK_S = 0.5
 STARTUP_TIMEOUT_S = 10.0
 
+_PAGE_TIMELINE_AT = 4
+"""xlp_tli of XLogPageHeaderData (access/xlog_internal.h)."""
+
 _START = re.compile(
     r'START_REPLICATION(?: SLOT "?\w+"?)?(?: PHYSICAL)? ([0-9A-F]+/[0-9A-F]+)(?: TIMELINE (\d+))?',
     re.IGNORECASE,
@@ -71,8 +74,8 @@ class StandbyProgress:
     written: Lsn
     flushed: Lsn
     applied: Lsn
-    oldest_xmin: int
-    """From hot_standby_feedback, as a 64-bit transaction id; 0 if not reported."""
+    oldest_xmin: int | None
+    """From hot_standby_feedback, as a 64-bit transaction id; 0: none; None: not reported yet."""
 
 
 # --- timelines, pure ---------------------------------------------------------------------------
@@ -94,6 +97,20 @@ def timeline_history(timelines: Sequence[TimelineStart], timeline: Timeline) -> 
         for ancestor, following in pairwise(timelines)
         if following.timeline <= timeline
     )
+
+
+def label_first_page(data: bytes, start: Lsn, timeline: TimelineStart) -> bytes:
+    """The WAL from `start` on, with `timeline` in the header of the page where that begins.
+
+    A promotion continues a page that names an earlier timeline. A standby that starts from a
+    bundle's own WAL (foreword.py) has read pages of the later one by then, and knows of no other:
+    it would refuse that page for ever (XLogReaderValidatePageHeader, xlogreader.c; ReadRecord,
+    xlogrecovery.c). Any other standby accepts either, and no checksum covers a page's header.
+    """
+    at = timeline.start - timeline.start % PAGE_BYTES + _PAGE_TIMELINE_AT - start
+    if not 0 <= at <= len(data) - 4:
+        return data
+    return data[:at] + timeline.timeline.to_bytes(4, "little") + data[at + 4 :]
 
 
 class _Asks:
@@ -251,7 +268,7 @@ class FeedSession:
             written=Lsn(0),
             flushed=Lsn(0),
             applied=Lsn(0),
-            oldest_xmin=0,
+            oldest_xmin=None,
         )
         sender = asyncio.ensure_future(self._send_wal(start, timeline))
         try:
@@ -285,6 +302,7 @@ class FeedSession:
     async def _send_wal(self, position: Lsn, timeline: Timeline) -> TimelineStart:
         """Send WAL as the ceiling rises, until the timeline ends; say what follows it."""
         source, asks = self._source, _Asks()
+        streamed = next(each for each in source.timelines() if each.timeline == timeline)
         while True:
             following = timeline_after(source.timelines(), timeline)
             if following is not None and position >= following.start:
@@ -297,6 +315,7 @@ class FeedSession:
                 await self._wait_beyond(position, asks)
                 continue
             data = await source.read(position, _message_end(position, ceiling))
+            data = label_first_page(data, position, streamed)
             self._writer.write(protocol.xlog_data(position, ceiling, _now_us(), data))
             position = Lsn(position + len(data))
             asks.begin()

@@ -25,7 +25,7 @@ _MOST = 16 * 1024 * 1024
 """So many subtransactions are told of; they take 64 MiB then."""
 _MOST_OTHERS = 1024
 """A standby has room for 65 a session (TOTAL_MAX_CACHED_SUBXIDS, procarray.c). There are that many
-only if a prepared transaction is older than a crash that cut off others."""
+only if a prepared transaction is older than crashes that cut off many other transactions."""
 _FILES_HELD = 4
 
 _UNFINISHED = tuple(
@@ -43,7 +43,7 @@ class Family(NamedTuple):
     subtransactions: dict[int, list[int]]
     """By the running transaction they belong to; also those that were aborted by themselves."""
     others: list[int]
-    """Unfinished ones that belong to none, as far as is known."""
+    """Unfinished ones that have no parent, as far as is known."""
 
 
 def find_subtransactions(path: Path, first: int, end: int, running: Collection[int]) -> Family:
@@ -98,12 +98,12 @@ class _Search:
                 top = self._top(parent)
             if top:
                 subtransactions[top].append(xid)
-            else:
+                self._count += 1
+            elif not parent:  # else its transaction has ended, or a crash cut it off
                 orphans.append(xid)
         if orphans:
             unfinished = set(self._unfinished(first, first + len(parents))) - self._running
             self._family.others.extend(sorted(unfinished.intersection(orphans)))
-        self._count += len(parents) - len(orphans)
         if self._count > _MOST:
             raise NotNow(
                 f"more than {_MOST} subtransactions are open; a bundle waits for their end"

@@ -17,6 +17,7 @@ import psycopg
 import pytest
 
 from boreal.errors import NotNow
+from boreal.quorum import TimelineStart
 from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Lsn, Timeline
 from boreal.waiting import wait_until
 from boreal.wal import Rmgr, WalDecoder
@@ -24,6 +25,7 @@ from boreal.wal.rmgr import XactInfo, XlogInfo
 from compute_node.bundles import bundle
 from compute_node.bundles.files import read_settled
 from compute_node.feed.foreword import Running, write_foreword
+from compute_node.feed.session import label_first_page
 from compute_node.postgres import control_file
 from compute_node.postgres.subtransactions import find_subtransactions
 from tests.compute_node.stock_standby import StockStandby
@@ -92,6 +94,24 @@ def test_it_ends_at_the_redo_point_behind_the_same_record(before: int, redo: int
     assert records[-1].end in {redo, redo - 24, redo - 40}
 
 
+@pytest.mark.parametrize(
+    ("start", "size_bytes", "changed"),
+    [
+        (SEGMENT, 3 * PAGE_BYTES, [PAGE_BYTES + 4]),
+        (SEGMENT + PAGE_BYTES, 100, [4]),
+        (SEGMENT, PAGE_BYTES, []),
+        (SEGMENT + PAGE_BYTES + 24, 2 * PAGE_BYTES, []),
+    ],
+)
+def test_the_page_where_a_timeline_begins_is_sent_with_its_number(
+    start: int, size_bytes: int, changed: list[int]
+) -> None:
+    third = TimelineStart(Timeline(3), Lsn(SEGMENT + PAGE_BYTES + 800))
+    sent = label_first_page(bytes(size_bytes), Lsn(start), third)
+    assert len(sent) == size_bytes
+    assert {at: byte for at, byte in enumerate(sent) if byte} == dict.fromkeys(changed, 3)
+
+
 # --- whose subtransactions ------------------------------------------------------------------------
 
 
@@ -116,11 +136,11 @@ def test_unfinished_ones_are_found_with_their_transaction(tmp_path: Path) -> Non
     write_files(
         tmp_path,
         {100, 101, 102, 104, 9000, far + 5, 2 * far + 7},
-        # 103 was aborted by itself; 99 and 105 belong to one that has ended.
+        # 103 was aborted by itself; 99, 105 and 9000 belong to one that has ended.
         {101: 100, 102: 101, 103: 100, 99: 98, 105: 98, 9000: 98, far + 5: 102},
     )
     found = find_subtransactions(tmp_path, 100, 3 * far, [100])
-    assert found == ({100: [101, 102, 103, far + 5]}, [104, 9000, 2 * far + 7])
+    assert found == ({100: [101, 102, 103, far + 5]}, [104, 2 * far + 7])
     assert find_subtransactions(tmp_path, 102, 104, [100]) == ({100: [102, 103]}, [])
 
 

@@ -133,7 +133,7 @@ class StandbyReader:
         return max((s.applied for s in self.feed.standbys), default=Lsn(0))
 
     def progress(self) -> Progress:
-        xmin = max((s.oldest_xmin for s in self.feed.standbys), default=0)
+        xmin = max((s.oldest_xmin or 0 for s in self.feed.standbys), default=0)
         return Progress(replay=self.replayed, floor=self.replayed, oldest_xmin=xmin, lag_us=0)
 
 
