@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Collection, Coroutine
 from contextlib import suppress
 from typing import Any
 
@@ -13,7 +13,7 @@ import psycopg
 from boreal import logs
 from boreal.errors import StaleEpoch
 from boreal.quorum import RecoveryPlan
-from boreal.types import Epoch, format_lsn
+from boreal.types import Epoch, InstanceName, format_lsn
 from compute_node.bundles.slot_loading import load_slots
 from compute_node.bundles.unlogged_keeping import bring_back
 from compute_node.life import LifeState
@@ -71,11 +71,14 @@ class _Watch:
         self._last = now
 
 
-async def promote(parts: Parts, epoch: Epoch, orders: Orders, spawn: Spawn) -> Writer:
+async def promote(
+    parts: Parts, epoch: Epoch, orders: Orders, spawn: Spawn, readers: Collection[InstanceName] = ()
+) -> Writer:
     """Take the volume over under `epoch`; return the writer, which serves by then.
 
-    `spawn` runs what goes on for as long as the instance is the writer. Raises StaleEpoch if a
-    newer epoch took the volume meanwhile.
+    `spawn` runs what goes on for as long as the instance is the writer. `readers` are the other
+    instances that may have queries running. Raises StaleEpoch if a newer epoch took the volume
+    meanwhile.
     """
     watch, former = _Watch(), FormerLease(orders)
     parts.fleet.raise_epoch(epoch)
@@ -96,6 +99,7 @@ async def promote(parts: Parts, epoch: Epoch, orders: Orders, spawn: Spawn) -> W
     writer = Writer(parts, plan, await connecting, stored)
     spawn(writer.run(), "writer")
     parts.pages.reads.become_writer(plan.end)
+    await writer.hold_vacuum_for(readers)
     watch.lap("stream")
     await unlogged  # from here on PostgreSQL may ask for it
     watch.lap("unlogged")

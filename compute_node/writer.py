@@ -5,12 +5,14 @@ taken, floors raised, the lease is kept.
 from __future__ import annotations
 
 import asyncio
+import time
+from collections.abc import Collection
 from typing import NoReturn
 
 from boreal import logs
 from boreal.errors import Internal, Unreachable
 from boreal.quorum import SIX_WAY, DurabilityTracker, RecoveryPlan
-from boreal.types import Lsn, Timeline, format_lsn
+from boreal.types import InstanceName, Lsn, Timeline, format_lsn
 from boreal.waiting import until_beat_s
 from compute_node.bundles.slot_keeping import SlotKeeper
 from compute_node.bundles.taking import Bundling
@@ -28,6 +30,16 @@ from compute_node.shipping.shipper import Shipper, storage_addresses
 _FLOORS_S = 0.25
 _LEASE_S = 0.25
 """How often the lease is renewed; it lasts much longer (boreal.quorum.lease)."""
+_HOLD_POLL_S = 0.002
+_HOLD_WITHIN_S = 5.0
+
+_OLDEST_UNFROZEN = """
+    select next - (next - datfrozenxid::text::bigint) % 4294967296 as oldest
+    from pg_database, cast(pg_snapshot_xmax(pg_current_snapshot())::text as bigint) as next
+    where datconnlimit <> -2 order by oldest limit 1"""
+"""As a 64-bit transaction id. No snapshot is older, and vacuum removes nothing while it is held.
+(-2 marks a database whose DROP was interrupted: it is never vacuumed again.)"""
+_IS_HELD = "select from pg_replication_slots where slot_name = %s and xmin is not null"
 
 _log = logs.Log()
 
@@ -121,6 +133,25 @@ class Writer:
         finally:
             self.publisher.close()
         raise Internal("the writer's duties ended for no reason")
+
+    async def hold_vacuum_for(self, readers: Collection[InstanceName]) -> None:
+        """Keep all dead rows until these readers have reported what their snapshots need.
+
+        To be called while `run` runs and before the promotion: autovacuum starts with that, and
+        sessions that were open already may prune pages at once.
+        """
+        if not readers:
+            return
+        session = await self._parts.postgres.session()
+        ((oldest,),) = await (await session.execute(_OLDEST_UNFROZEN)).fetchall()
+        self.publisher.await_readers(readers, int(str(oldest)))
+        self._stream.send_feedback(self.publisher.oldest_xmin())
+        deadline = time.monotonic() + _HOLD_WITHIN_S
+        while not (await session.execute(_IS_HELD, (SLOT,))).rowcount:
+            if time.monotonic() > deadline:  # a writer matters more than the readers' queries
+                _log.warning("vacuum is not held back yet; queries on readers may be cancelled")
+                return
+            await asyncio.sleep(_HOLD_POLL_S)
 
     def serve(self) -> None:
         """The former writer serves nobody any more: acknowledge commits, under our own lease."""

@@ -337,8 +337,11 @@ class _Connection(asyncio.Protocol):
         """Remember `oldest_xmin`, and report it if a copy is on and it is another than before."""
         self._oldest_xmin = oldest_xmin
         if self._copying and oldest_xmin != self._told_xmin:
-            self._told_xmin = oldest_xmin
             now_us = protocol.postgres_time_us(time.time())
+            # A slot's xmin goes back only by way of none (PhysicalReplicationSlotNewXmin).
+            if 0 < oldest_xmin < self._told_xmin:
+                self._transport.write(protocol.hot_standby_feedback(0, now_us))
+            self._told_xmin = oldest_xmin
             self._transport.write(protocol.hot_standby_feedback(oldest_xmin, now_us))
 
     def _tick(self) -> None:

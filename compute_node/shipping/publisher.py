@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import random
 import time
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Iterable
 from dataclasses import dataclass
 from typing import NamedTuple, Protocol
 
@@ -137,6 +137,10 @@ class Publisher:
         self._vdl = start
         self._ends = RecordEnds(start)
         self._heard: dict[InstanceName, _Heard] = {}
+        self._awaited: set[InstanceName] = set()
+        """Readers of the former writer that have not reported yet ..."""
+        self._awaited_xmin = 0
+        """... and what stands in for their xmin."""
         self._applied = Applied()
         self._streams: dict[InstanceName, _Stream] = {}
         self._newest = compute_pb2.LogPiece()
@@ -181,8 +185,15 @@ class Publisher:
             return Lsn(0)
         return min((Lsn(report.floor_lsn) for report in self._recent()), default=None)
 
+    def await_readers(self, readers: Iterable[InstanceName], xmin: int) -> None:
+        """Assume that these readers need `xmin` until all have reported, for at most `HEARD_S`."""
+        self._awaited = set(readers) - self._heard.keys()
+        self._awaited_xmin = xmin
+
     def oldest_xmin(self) -> int:
-        """The oldest transaction that a reader's queries still see, as 64 bits; 0: none."""
+        """The oldest transaction that a reader's queries may still see, as 64 bits; 0: none."""
+        if self._awaited and self._clock() - self._began_at < HEARD_S:
+            return self._awaited_xmin
         return min((r.oldest_xmin for r in self._recent() if r.oldest_xmin), default=0)
 
     def applied(self, vdl: Lsn) -> Lsn:
@@ -269,6 +280,7 @@ class Publisher:
         now = self._clock()
         stream.report = report
         self._heard[stream.instance] = _Heard(report, now)
+        self._awaited.discard(stream.instance)
         if not self._blocked.concerns(stream.instance, now):  # else commits would wait for it
             self._applied.hear(
                 stream.instance,

@@ -337,6 +337,27 @@ async def test_floors_and_transactions_of_readers_count_until_they_are_silent_fo
         assert (publisher.floor(), publisher.oldest_xmin()) == (None, 0)
 
 
+async def test_readers_of_the_former_writer_hold_back_vacuum_until_all_have_reported() -> None:
+    writer = LiveWriter(WrittenLog())
+    writer.publisher.await_readers(["db-2", "db-3"], 3)
+    async with writer.serving(), following(writer, report(oldest_xmin=900)):
+        await until(lambda: writer.reports == 1)
+        assert writer.publisher.oldest_xmin() == 3
+        async with following(writer, report(instance="db-3")):
+            await until(lambda: writer.reports == 2)
+            assert writer.publisher.oldest_xmin() == 900
+
+
+def test_a_reader_that_never_returns_holds_back_vacuum_for_a_bounded_time() -> None:
+    clock = Clock()
+    publisher = LiveWriter(WrittenLog(), clock=clock).publisher
+    publisher.await_readers(["db-2"], 3)
+    clock.now += HEARD_S - 1
+    assert publisher.oldest_xmin() == 3
+    clock.now += 1
+    assert publisher.oldest_xmin() == 0
+
+
 async def test_what_readers_have_applied() -> None:
     """What a commit with remote_apply waits for; whoever waits is woken by each report."""
     clock = Clock()

@@ -164,6 +164,8 @@ async def test_what_readers_still_see_is_kept_by_the_slot(primary: StockPostgres
             newer = int(primary.run("SELECT pg_current_xact_id()::text::int8")[0][0])
             stream.send_feedback(newer)
             await keeps(str(newer))
+            stream.send_feedback(oldest)  # of another reader, which lags
+            await keeps(str(oldest))
             stream.send_feedback(0)
             await keeps("")
 
