@@ -7,14 +7,18 @@ heartbeats. What Boreal itself depends on nobody may change: `refusal` says why.
 from __future__ import annotations
 
 import json
-import tempfile
+import re
 from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from types import MappingProxyType
 
+from boreal import formulas
 from boreal.engine import Engine
-from boreal.errors import BadUsage, CorruptData, ProcessFailed
+from boreal.errors import BadUsage, CorruptData
 from boreal.files import write_atomic
+from boreal.local.size import Size
+from boreal.memory import memory_limit_bytes
+from boreal.trial_start import Setting, trial_start
 
 FILE = "settings.json"
 """In the control plane's directory."""
@@ -24,6 +28,29 @@ MOST = 400
 """PostgreSQL has some 360, and extensions add theirs."""
 MOST_CHARACTERS = 8192
 """Of one value."""
+FORCE_SSL = "rds.force_ssl"
+LOGICAL_REPLICATION = "rds.logical_replication"
+LEAST: Mapping[str, int] = MappingProxyType(
+    {
+        "max_connections": 100,
+        "max_worker_processes": 8,
+        "max_wal_senders": 10,
+        "max_locks_per_transaction": 64,
+        "max_replication_slots": 10,
+    }
+)
+"""Every volume begins with these, and a standby needs as much as the writer before it had. Too few
+slots would leave none for the one by which the log gets to storage."""
+
+_IDENTIFIER = r"[a-z_\x80-\U0010ffff][a-z0-9_\x80-\U0010ffff]{0,62}"
+_NAME = re.compile(rf"{_IDENTIFIER}(\.{_IDENTIFIER})?")
+"""What postgresql.conf can hold (guc-file.l), which is less than SET and `postgres -c` take."""
+_BOOLEANS = ("0", "1", "off", "on", "false", "true", "no", "yes")
+_ESCAPES = str.maketrans({"\\": "\\\\", "'": "''", "\n": "\\n", "\r": "\\r"})
+_ALWAYS_PRELOADED = ("pg_stat_statements", "pg_prewarm")
+_MIB = 1024 * 1024
+_TYPICAL_SIZE = Size(cpus=2, memory_mib=16_384)
+"""For formulas that are checked where there is no instance: db.r6g.large."""
 
 _ADDRESSES = "clients reach every instance at the endpoints, which must find it"
 _LOCAL_FILES = "the local files are a cache; durability is the storage nodes' work"
@@ -34,6 +61,8 @@ _PLACES = "an instance's files are where Boreal lays them out"
 _COMMITS = "commits wait for four of six storage nodes by it"
 _HOLES = "it would hide damage, or make some"
 _OWN = "Boreal keeps connections for its own sessions"
+_LOGINS = "Boreal's own sessions could not log in, or not in time"
+_DIRECTIVE = "it is a directive to read other files, not a setting"
 
 _KEPT: Mapping[str, str] = MappingProxyType(
     {
@@ -63,6 +92,8 @@ _KEPT: Mapping[str, str] = MappingProxyType(
         **dict.fromkeys(("allow_system_table_mods", "allow_in_place_tablespaces"), _HOLES),
         "superuser_reserved_connections": _OWN,
         "reserved_connections": _OWN,
+        **dict.fromkeys(("db_user_namespace", "pre_auth_delay", "post_auth_delay"), _LOGINS),
+        **dict.fromkeys(("include", "include_dir", "include_if_exists"), _DIRECTIVE),
         "rds.extensions": "drivers tell Aurora by it",
     }
 )
@@ -71,6 +102,12 @@ _KEPT_BEGINNINGS = MappingProxyType({"recovery_target": _REPLAY, "ssl": _TLS, "d
 
 def refusal(name: str) -> str | None:
     """Why nobody may change this setting; None: who likes may."""
+    name = name.lower()  # PostgreSQL ignores the case of names
+    if not (_NAME.fullmatch(name) and name.isprintable()):
+        return (
+            "postgresql.conf takes only names of letters, digits and underscores with at most one "
+            "dot, such as app.jwt_secret"
+        )
     if reason := _KEPT.get(name):
         return reason
     return next((why for start, why in _KEPT_BEGINNINGS.items() if name.startswith(start)), None)
@@ -96,23 +133,66 @@ def admit(chosen: Mapping[str, str]) -> None:
             raise BadUsage(
                 f"the value of {name} is no line of at most {MOST_CHARACTERS} characters"
             )
+        if name.lower() in {FORCE_SSL, LOGICAL_REPLICATION} and value.lower() not in _BOOLEANS:
+            raise BadUsage(f'parameter "{name}" requires a Boolean value: 0 or 1, not {value!r}')
 
 
-def check(engine: Engine, chosen: Mapping[str, str]) -> None:
-    """Have PostgreSQL itself look at them: BadUsage, with its words, if it would not start."""
-    if not chosen:
-        return
+def render(settings: Mapping[str, str]) -> str:
+    """The text of a postgresql.conf from which PostgreSQL reads exactly these values."""
+    return "".join(f"{name} = '{value.translate(_ESCAPES)}'\n" for name, value in settings.items())
+
+
+def preloaded(engine: Engine, asked: str) -> list[str]:
+    """The entries of shared_preload_libraries: those of every instance, then those asked for."""
+    always = [name for name in _ALWAYS_PRELOADED if name in engine.extensions]
+    return [*always, *filter(None, (asked,))]
+
+
+def _by_themselves(engine: Engine, chosen: Mapping[str, str]) -> str:
+    return render({**chosen, PRELOADED: ", ".join(preloaded(engine, chosen.get(PRELOADED, "")))})
+
+
+def catalog(engine: Engine) -> Mapping[str, Setting]:
+    """The settings that this PostgreSQL and its common extensions have, by name."""
+    return trial_start(engine, _by_themselves(engine, {}))
+
+
+def evaluated(engine: Engine, chosen: Mapping[str, str], size: Size) -> dict[str, str]:
+    """These, with each formula replaced by its value for an instance of that size."""
+    values = dict(chosen)
+    for name, value in chosen.items():
+        known = catalog(engine).get(name) if formulas.is_formula(value) else None
+        if known is not None and known.kind in {"integer", "real"}:
+            memory_bytes = size.memory_mib * _MIB
+            if name == "shared_buffers":  # it is allocated, and a class may exceed the machine
+                memory_bytes = min(memory_bytes, memory_limit_bytes())
+            cpus = max(round(size.cpus), 1)
+            number = formulas.evaluate(value, memory_bytes=memory_bytes, cpus=cpus)
+            values[name] = str(max(number, LEAST.get(name, number)))
+    return values
+
+
+def check(
+    engine: Engine,
+    chosen: Mapping[str, str],
+    size: Size = _TYPICAL_SIZE,
+    file_of: Callable[[Mapping[str, str]], str] | None = None,
+) -> Mapping[str, Setting]:
+    """Start a PostgreSQL with these; return all its settings. BadUsage, with why, if they are bad.
+
+    An instance passes its size, and `file_of`, which makes the very file that it will write.
+    """
+    admit(chosen)
     _check_preloaded(engine, chosen.get(PRELOADED, ""))
-    with tempfile.TemporaryDirectory(prefix="boreal-settings-") as scratch:
-        directory = Path(scratch)
-        (directory / "postgresql.conf").touch()
-        for path in (directory, directory / "postgresql.conf"):
-            engine.account.own(path)
-        pairs = [word for name, value in chosen.items() for word in ("-c", f"{name}={value}")]
-        try:
-            engine.run("postgres", "-D", scratch, *pairs, "-C", next(iter(chosen)))
-        except ProcessFailed as error:
-            raise BadUsage(_in_its_words(error.message)) from None
+    values = evaluated(engine, chosen, size)
+    found = trial_start(engine, file_of(values) if file_of else _by_themselves(engine, values))
+    for name, least in LEAST.items():
+        if int(found[name].value) < least:
+            raise BadUsage(
+                f"{name} cannot be lowered to {found[name].value}: a cluster needs {least}. It can "
+                "only be raised"
+            )
+    return found
 
 
 def _check_preloaded(engine: Engine, libraries: str) -> None:
@@ -125,13 +205,6 @@ def _check_preloaded(engine: Engine, libraries: str) -> None:
             )
 
 
-def _in_its_words(output: str) -> str:
-    """What PostgreSQL said, without time and process."""
-    said = [line.partition(":  ") for line in output.splitlines()]
-    words = [text for head, _, text in said if head.endswith(("FATAL", "ERROR", "HINT", "DETAIL"))]
-    return ". ".join(each.rstrip(".") for each in words) or output
-
-
 class Chosen:
     """The settings of one cluster, in a file. A change is durable when it returns."""
 
@@ -141,7 +214,7 @@ class Chosen:
         self._keep = keep
         try:
             content = json.loads(self._path.read_text())
-            self._settings = {str(name): str(value) for name, value in content.items()}
+            self._settings = {str(name).lower(): str(value) for name, value in content.items()}
         except FileNotFoundError:
             self._settings = {}
         except (ValueError, AttributeError) as error:
@@ -152,13 +225,18 @@ class Chosen:
         """By name."""
         return self._settings
 
-    def change(self, chosen: Mapping[str, str], reset: Iterable[str] = ()) -> None:
-        """Set some, and forget others."""
-        gone = set(reset)
+    def after(self, chosen: Mapping[str, str], reset: Iterable[str] = ()) -> dict[str, str]:
+        """The settings as that change would leave them."""
+        gone = {name.strip().lower() for name in reset}
         settled = {name: value for name, value in self._settings.items() if name not in gone}
-        settled |= chosen
+        settled |= {name.lower(): value for name, value in chosen.items()}
         if len(settled) > MOST:
             raise BadUsage(f"a cluster keeps at most {MOST} settings; reset some")
+        return settled
+
+    def change(self, chosen: Mapping[str, str], reset: Iterable[str] = ()) -> None:
+        """Set some, and forget others."""
+        settled = self.after(chosen, reset)
         if settled != self._settings:
             content = json.dumps(settled, indent=2, sort_keys=True) + "\n"
             self._keep(content.encode())

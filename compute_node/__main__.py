@@ -23,6 +23,7 @@ from boreal.rpc import compute_pb2_grpc
 from boreal.rpc.edge import listen, make_server
 from boreal.rpc.health import add_health
 from boreal.rpc.options import identity_options, take_identity
+from boreal.settings import parse
 from boreal.types import InstanceName
 from compute_node import module, shim
 from compute_node.agent import Agent
@@ -155,7 +156,6 @@ def main(
     """Run one compute node: a PostgreSQL on a Boreal volume."""
     logs.configure(name)
     try:
-        pairs = [item.partition("=") for item in setting]
         config = ComputeConfig(
             name=InstanceName(name),
             data_dir=data_dir.absolute(),
@@ -173,7 +173,7 @@ def main(
             cache_bytes=cache_size,
             takes_handovers=not no_handover,
             shared_handover_dir=handover_dir.absolute() if handover_dir else None,
-            settings=tuple((key, value) for key, _, value in pairs),
+            settings=tuple(parse(setting).items()),
             access_keys=access_keys.absolute() if access_keys else None,
             known_as=known_as,
             tls_dir=tls_dir.absolute() if tls_dir else None,

@@ -18,6 +18,7 @@ from boreal import logs
 from boreal.engine import Account
 from boreal.errors import BadUsage
 from boreal.local.size import Size, read_size
+from boreal.memory import memory_limit_bytes
 from boreal.waiting import until_beat_s
 from compute_node.config import ComputeConfig
 from compute_node.postgres.server import Postgres
@@ -43,7 +44,7 @@ class Capacity:
         self._budget = config.page_socket.with_suffix(".budget")
         self._budget.write_bytes(bytes(2 * _WORD_BYTES))
         account.own(self._budget)
-        self._machine_mib = psutil.virtual_memory().total // _MIB
+        self._machine_mib = memory_limit_bytes() // _MIB
         self._size: Size | None = None
 
     async def keep(self, postgres: Postgres) -> NoReturn:

@@ -13,8 +13,9 @@ import psutil
 from boreal.engine import Engine
 from boreal.errors import BadUsage, CorruptData
 from boreal.local.size import read_size
+from boreal.memory import memory_limit_bytes
 from boreal.rpc.identity import AUTHORITY_FILE, PUBLIC_CERTIFICATE_FILE, PUBLIC_KEY_FILE
-from boreal.settings import PRELOADED
+from boreal.settings import PRELOADED, preloaded, refusal, render
 from compute_node.config import ADMIN, LOCALE, SHIPPER_NAME, ComputeConfig
 from compute_node.postgres import control_file, warmth
 from compute_node.postgres.catalog import IAM_USERS
@@ -26,10 +27,10 @@ _LEAST_BUFFERS_MIB, _MOST_BUFFERS_MIB = 128, 8192
 
 
 def shared_buffers_mib(memory_bytes: int) -> int:
-    """A sixteenth of the machine's memory: several instances may share it, and the kernel caches
-    the local files as well."""
-    sixteenth = memory_bytes // 16 // (1024 * 1024)
-    return min(max(sixteenth, _LEAST_BUFFERS_MIB), _MOST_BUFFERS_MIB)
+    """A sixteenth of the memory: several instances may share it, and the kernel caches the local
+    files as well. At least 128 MiB, unless that is over a quarter of it."""
+    memory_mib = memory_bytes // (1024 * 1024)
+    return min(max(memory_mib // 16, _LEAST_BUFFERS_MIB), _MOST_BUFFERS_MIB, memory_mib // 4)
 
 
 def _socket_dirs(config: ComputeConfig) -> tuple[Path, ...]:
@@ -42,13 +43,13 @@ def _preloaded(config: ComputeConfig, engine: Engine, asked: str) -> str:
     Our module comes first: its hooks are then the innermost, right around PostgreSQL's own work.
     """
     ours = [f'"{config.module}"'] if config.module else []
-    ours += [name for name in ("pg_stat_statements", warmth.EXTENSION) if name in engine.extensions]
-    return ", ".join((*ours, *filter(None, (asked,))))
+    return ", ".join((*ours, *preloaded(engine, asked)))
 
 
-def _settings(config: ComputeConfig, engine: Engine) -> dict[str, str]:
-    asked = dict(config.settings)
-    buffers_mib = shared_buffers_mib(psutil.virtual_memory().total)
+def settings_of(config: ComputeConfig, engine: Engine) -> dict[str, str]:
+    """All that postgresql.conf says. What Boreal depends on is as here, whatever `config` asks."""
+    asked = {name.lower(): value for name, value in config.settings if refusal(name) is None}
+    buffers_mib = shared_buffers_mib(memory_limit_bytes())
     with suppress(BadUsage):  # `Capacity` says what is wrong with the file
         if size := read_size(config.data_dir):
             buffers_mib = min(buffers_mib, size.buffers_mib)
@@ -164,15 +165,13 @@ def write_settings(
 
     The log may have told it then of a writer that allowed for more than the bundle knows of.
     """
-    settings = _settings(config, engine)
+    settings = settings_of(config, engine)
     here = needed(config.pgdata)
     for name in {*here, *former}:
         least = max(here.get(name, 0), former.get(name, 0))
-        if int(settings.get(name, "0"), 0) < least:
+        if int(settings[name]) < least:  # `user_settings` has made these plain decimal numbers
             settings[name] = str(least)
-    quoted = {name: value.replace("'", "''") for name, value in settings.items()}
-    lines = "".join(f"{name} = '{value}'\n" for name, value in quoted.items())
-    _write(config.pgdata / "postgresql.conf", lines, engine)
+    _write(config.pgdata / "postgresql.conf", render(settings), engine)
 
 
 def write_as_writer(config: ComputeConfig, engine: Engine) -> None:
@@ -205,10 +204,13 @@ def write_access(config: ComputeConfig, engine: Engine, *, clients: bool) -> Non
 
 
 def _write(path: Path, text: str, engine: Engine) -> None:
-    path.touch(mode=0o600)
-    path.chmod(0o600)
-    path.write_text(text)
-    engine.account.own(path)
+    """Atomically: PostgreSQL's processes may be reading the file for an earlier reload."""
+    draft = path.with_name(f"{path.name}.new")
+    draft.touch(mode=0o600)
+    draft.chmod(0o600)
+    draft.write_text(text, encoding="utf-8", errors="surrogateescape")
+    engine.account.own(draft)
+    draft.replace(path)
 
 
 def prepare_directories(config: ComputeConfig, engine: Engine) -> None:

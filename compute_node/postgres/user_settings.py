@@ -1,70 +1,227 @@
-"""PostgreSQL's settings as users chose them, on their way into one instance."""
+"""PostgreSQL's settings as users chose them, on their way into one instance.
+
+There are two routes: the control plane's settings for the whole cluster, and the instance's own
+`--setting`. Both end here, and nothing reaches postgresql.conf without a trial start of that file.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+import asyncio
+from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
+
+import psutil
 
 from boreal import logs
 from boreal.engine import Engine
-from boreal.errors import BadUsage
+from boreal.errors import BadUsage, NotNow, ProcessFailed
+from boreal.formulas import is_formula
+from boreal.local.size import Size, read_size
+from boreal.memory import memory_limit_bytes
 from boreal.rpc import compute_pb2
-from boreal.settings import admit, check
+from boreal.settings import FORCE_SSL, LEAST, check, evaluated, render
+from boreal.trial_start import Setting
+from compute_node.config import ComputeConfig, Settings
+from compute_node.postgres.configuration import needed, settings_of
 from compute_node.postgres.server import Postgres
 
 _log = logs.Log()
 
+_COMPARED = (*LEAST, "max_prepared_transactions")
 _STANDING = """
-    select name, current_setting(name), context = 'postmaster', pending_restart, short_desc
-    from pg_catalog.pg_settings where name = any(%s::text[]) order by name
+    select lower(name), setting, current_setting(name), context = 'postmaster', short_desc
+    from pg_catalog.pg_settings where lower(name) = any(%s::text[])
 """
 
 
-def accepted(engine: Engine, chosen: Mapping[str, str]) -> dict[str, str]:
-    """Those that PostgreSQL starts with. The others are left out, and logged as errors.
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Verdict:
+    """What an instance makes of the settings that it was given."""
 
-    They were looked at when they were chosen, but perhaps by another PostgreSQL, or by none. A
+    accepted: Mapping[str, str] = field(default_factory=dict)
+    """As they are written: with formulas evaluated."""
+    problems: Mapping[str, str] = field(default_factory=dict)
+    """Why the others are left out, by name."""
+    found: Mapping[str, Setting] = field(default_factory=dict)
+    """All settings of a PostgreSQL that starts with the accepted ones; empty if not known."""
+
+
+def judge(config: ComputeConfig, engine: Engine, wanted: Mapping[str, str]) -> Verdict:
+    """Accept as many as PostgreSQL starts with. ProcessFailed if that cannot be tried. Blocks.
+
+    They may have been stored unchecked, or checked by another PostgreSQL on another machine. A
     database that lacks a setting is better than no database.
     """
-    try:
-        check(engine, chosen)
-    except BadUsage:
-        return {name: value for name, value in chosen.items() if _is_good(engine, name, value)}
-    return dict(chosen)
+    verdict = Verdict()
+    problems: dict[str, str] = {}
+    batches = [list(wanted)]
+    while batches:  # by halves, so that one bad setting among many takes few trials
+        names = batches.pop()
+        try:
+            verdict = _try(config, engine, {**verdict.accepted, **{n: wanted[n] for n in names}})
+        except BadUsage as error:
+            if len(names) > 1:
+                batches += [names[len(names) // 2 :], names[: len(names) // 2]]
+            else:
+                problems |= dict.fromkeys(names, error.message)
+    return replace(verdict, problems=problems)
 
 
-def _is_good(engine: Engine, name: str, value: str) -> bool:
-    try:
-        check(engine, {name: value})
-    except BadUsage as error:
-        _log.error("a setting is left out", setting=name, value=value, why=error.message)
-        return False
-    return True
+def _try(config: ComputeConfig, engine: Engine, wanted: Mapping[str, str]) -> Verdict:
+    def file_of(values: Mapping[str, str]) -> str:
+        return render(settings_of(replace(config, settings=tuple(values.items())), engine))
+
+    size = _size(config)
+    found = check(engine, wanted, size, file_of)
+    enforced = FORCE_SSL in found and config.tls_dir is not None
+    if not enforced and wanted.get(FORCE_SSL, "0").lower() in {"1", "on", "true", "yes"}:
+        raise BadUsage(f"{FORCE_SSL} needs TLS and Boreal's module, and {config.name} lacks one")
+    # The agent compares these with the control file's, so it takes them as PostgreSQL parsed them.
+    parsed = {name: found[name].value for name in _COMPARED if name in wanted}
+    return Verdict(accepted=evaluated(engine, wanted, size) | parsed, found=found)
+
+
+def _size(config: ComputeConfig) -> Size:
+    """Its instance class, or else its container's or its machine's size."""
+    with suppress(BadUsage):  # `Capacity` says what is wrong with the file
+        if size := read_size(config.data_dir):
+            return size
+    return Size(cpus=psutil.cpu_count() or 1, memory_mib=memory_limit_bytes() // (1024 * 1024))
+
+
+class UserSettings:
+    """The users' settings of one instance, through all its lives."""
+
+    def __init__(self, config: ComputeConfig, engine: Engine) -> None:
+        self._config = config
+        self._engine = engine
+        self._chosen: Mapping[str, str] | None = None
+        """As the control plane told them last."""
+        self._verdict = Verdict()
+        self._taking = asyncio.Lock()
+
+    @property
+    def accepted(self) -> Settings:
+        """Those to be written to postgresql.conf."""
+        return tuple(self._verdict.accepted.items())
+
+    async def take(self, chosen: Mapping[str, str]) -> None:
+        """Take the cluster's settings. Those that cannot be are left out, and logged as errors."""
+        async with self._taking:
+            if chosen != self._chosen:
+                self._verdict, self._chosen = await self._judge(chosen), dict(chosen)
+                for name, why in self._verdict.problems.items():
+                    _log.error("a setting is left out", setting=name, why=why)
+
+    async def _judge(self, chosen: Mapping[str, str]) -> Verdict:
+        given = (*self._config.settings, *chosen.items())
+        wanted = {name.lower(): value for name, value in given}
+        if not wanted and not self.accepted:
+            return Verdict()  # most clusters have none, and start without a trial
+        try:
+            return await asyncio.to_thread(judge, self._config, self._engine, wanted)
+        except ProcessFailed as error:
+            # Keep what was accepted. TLS stays required: a bad value of that one stops no start.
+            kept = {**self._verdict.accepted, **{n: v for n, v in wanted.items() if n == FORCE_SSL}}
+            others = [name for name, value in wanted.items() if kept.get(name) != value]
+            return Verdict(accepted=kept, problems=dict.fromkeys(others, error.message))
+
+    async def describe(
+        self, postgres: Postgres | None, proposed: Mapping[str, str], names: Collection[str]
+    ) -> list[compute_pb2.SettingState]:
+        """How things would stand with `names` as the cluster's settings, valued as `proposed`.
+
+        It lists those, and any other that has a problem or awaits a restart. BadUsage if a value
+        that is new here cannot be. NotNow after that check, if there is no `postgres` to ask.
+        """
+        async with self._taking:
+            known, verdict = self._chosen, self._verdict
+        if known is None:
+            raise NotNow(f"{self._config.name} has not heard from the control plane yet")
+        chosen = {name: known[name] for name in names if name in known} | dict(proposed)
+        if chosen != known:
+            verdict = await self._judge(chosen)
+        least = needed(self._config.pgdata)
+        problems = {**verdict.problems, **_lowered(chosen, verdict, least)}
+        for name, why in problems.items():
+            if name in chosen and chosen[name] != known.get(name):
+                raise BadUsage(why)
+        if postgres is None:
+            raise NotNow(f"{self._config.name} does not serve yet")
+        after = await self._after_restart(postgres, verdict, least)
+        states = {name: compute_pb2.SettingState(name=name) for name in problems}
+        if asked := [*chosen, *after]:
+            async with postgres.connect() as connection:
+                rows = await (await connection.execute(_STANDING, (asked,))).fetchall()
+            for row, now, shown, static, description in rows:
+                name = str(row)
+                states[name] = compute_pb2.SettingState(
+                    name=name,
+                    value=str(shown),
+                    needs_restart=bool(static),
+                    awaits_restart=bool(static) and after.get(name, now) != now,
+                    description=str(description),
+                )
+        return [states[name] for name in sorted(states)]
+
+    async def _after_restart(
+        self, postgres: Postgres, verdict: Verdict, least: Mapping[str, int]
+    ) -> dict[str, str]:
+        """The values after a restart of those that were set or reset since PostgreSQL started."""
+        changed = {name for name, _ in set(postgres.started_with) ^ verdict.accepted.items()}
+        if not changed:
+            return {}
+        found = verdict.found
+        if not found:
+            with suppress(ProcessFailed):
+                arguments = (self._config, self._engine, verdict.accepted)
+                found = (await asyncio.to_thread(judge, *arguments)).found
+        after = {name: found[name].value for name in changed & found.keys()}
+        return after | {n: str(max(int(after[n]), least[n])) for n in after.keys() & least}
+
+
+def _lowered(
+    chosen: Mapping[str, str], verdict: Verdict, least: Mapping[str, int]
+) -> dict[str, str]:
+    """Those below what the log needs, with why. A formula may be: instances differ in size."""
+    return {
+        name: f"{name} cannot be lowered to {verdict.accepted[name]}: readers replay what a writer "
+        f"did that had {least[name]}, and must hold as much. It can only be raised"
+        for name in chosen.keys() & verdict.accepted.keys() & least.keys()
+        if int(verdict.accepted[name]) < least[name] and not is_formula(chosen[name])
+    }
+
+
+def accepted(engine: Engine, chosen: Mapping[str, str]) -> dict[str, str]:
+    """Those that PostgreSQL starts with. The others are left out, and logged as errors."""
+    good: dict[str, str] = {}
+    for name, value in chosen.items():
+        try:
+            found = check(engine, {name: value})
+        except BadUsage as error:
+            _log.error("a setting is left out", setting=name, why=error.message)
+        else:
+            good[name] = found[name].value if name in _COMPARED else value
+    return good
+
+
+def propose(engine: Engine, proposed: Mapping[str, str], least: Mapping[str, int]) -> None:
+    """BadUsage, with the reason, if these cannot be."""
+    if proposed:
+        found = check(engine, proposed)
+        verdict = Verdict(accepted={name: found[name].value for name in proposed.keys() & least})
+        for why in _lowered(proposed, verdict, least).values():
+            raise BadUsage(why)
 
 
 async def describe(postgres: Postgres, names: Sequence[str]) -> list[compute_pb2.SettingState]:
     """How these stand in a PostgreSQL that runs."""
+    query = "select name, context = 'postmaster', pending_restart from pg_settings"
     async with postgres.connect() as connection:
-        rows = await (await connection.execute(_STANDING, (list(names),))).fetchall()
+        rows = await (await connection.execute(query)).fetchall()
     return [
-        compute_pb2.SettingState(
-            name=str(name),
-            value=str(value),
-            needs_restart=bool(needs),
-            awaits_restart=bool(awaits),
-            description=str(description),
-        )
-        for name, value, needs, awaits, description in rows
+        compute_pb2.SettingState(name=str(name), needs_restart=bool(a), awaits_restart=bool(b))
+        for name, a, b in rows
+        if name in names
     ]
-
-
-def propose(engine: Engine, proposed: Mapping[str, str], needed: Mapping[str, int]) -> None:
-    """BadUsage, with the reason, if these cannot be. `needed`: see `control_file.needed`."""
-    admit(proposed)
-    check(engine, proposed)
-    for name, least in needed.items():
-        value = proposed.get(name)
-        if value is not None and int(value, 0) < least:
-            raise BadUsage(
-                f"{name} cannot be lowered to {value}: readers replay what a writer did that had "
-                f"{least}, and must hold as much. It can only be raised"
-            )

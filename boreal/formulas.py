@@ -1,0 +1,71 @@
+"""RDS's formulas for numeric settings, such as `LEAST({DBInstanceClassMemory/9531392},5000)`."""
+
+from __future__ import annotations
+
+import ast
+import math
+import operator
+import re
+from collections.abc import Callable, Mapping
+from typing import Final
+
+from boreal.errors import BadUsage
+
+_MOST_CHARACTERS: Final = 256
+_START: Final = re.compile(r"\s*(\$?\{|[a-z]+\s*\(|DBInstance)", re.IGNORECASE)
+_ALPHABET: Final = re.compile(r"[\w\s{}(),.*/+$-]*", re.ASCII)
+_AS_PYTHON: Final = str.maketrans("{}", "()", "$")
+_OPERATORS: Final[Mapping[type[ast.operator], Callable[[float, float], float]]] = {
+    ast.Add: operator.add,
+    ast.Sub: operator.sub,
+    ast.Mult: operator.mul,
+    ast.Div: lambda dividend, divisor: math.trunc(dividend / divisor),  # as RDS divides
+}
+_FUNCTIONS: Final[Mapping[str, Callable[[list[float]], float]]] = {
+    "greatest": max,
+    "least": min,
+    "sum": sum,
+    "log": lambda arguments: math.log2(*arguments),
+}
+
+
+def is_formula(value: str) -> bool:
+    """Whether the value of a numeric setting is meant as a formula. No number looks like one."""
+    return _START.match(value) is not None
+
+
+def evaluate(formula: str, *, memory_bytes: int, cpus: int) -> int:
+    """Its value for an instance of that size. BadUsage if it has none."""
+    variables = {"dbinstanceclassmemory": memory_bytes, "dbinstancevcpu": cpus}
+    try:
+        return math.trunc(_value(_parse(formula), variables))
+    except (SyntaxError, ValueError, TypeError, LookupError, ArithmeticError):
+        raise BadUsage(
+            f"the formula {formula!r} cannot be evaluated. Use up to {_MOST_CHARACTERS} characters "
+            "of numbers, + - * /, DBInstanceClassMemory, DBInstanceVCPU, GREATEST, LEAST, SUM and "
+            "log, and do not divide by 0"
+        ) from None
+
+
+def _parse(formula: str) -> ast.expr:
+    if len(formula) > _MOST_CHARACTERS or not _ALPHABET.fullmatch(formula):
+        raise ValueError(formula)
+    if re.search(r"\d[a-z_]", formula, re.IGNORECASE):  # a unit, or one of Python's notations
+        raise ValueError(formula)
+    return ast.parse(formula.translate(_AS_PYTHON).strip().lower(), mode="eval").body
+
+
+def _value(node: ast.expr, variables: Mapping[str, int]) -> float:
+    match node:
+        case ast.Constant(value=int() | float() as number):
+            return number
+        case ast.Name(id=name):
+            return variables[name]
+        case ast.UnaryOp(op=ast.USub(), operand=operand):
+            return -_value(operand, variables)
+        case ast.BinOp(left=left, op=sign, right=right):
+            return _OPERATORS[type(sign)](_value(left, variables), _value(right, variables))
+        case ast.Call(func=ast.Name(id=name), args=[_, *_] as arguments, keywords=[]):
+            return _FUNCTIONS[name]([_value(each, variables) for each in arguments])
+        case _:
+            raise ValueError(ast.dump(node))
