@@ -46,7 +46,8 @@ _DIFFERENCES = {
     **dict.fromkeys(("tcp_keepalives_idle", "tcp_keepalives_interval"), "lost clients hold locks"),
     "tcp_keepalives_count": "the same",
     "application_name": "who asks",
-    "rds.extensions": "Aurora's, by our module",
+    **dict.fromkeys(("rds.extensions", "rds.force_ssl"), "Aurora's, by our module"),
+    "rds.logical_replication": "the same",
     "shared_preload_libraries": "our module; pg_stat_statements as Aurora has it; pg_prewarm",
     **{
         f"pg_prewarm.{each}": "an instance is warm again soon after a restart"
