@@ -15,6 +15,8 @@ PostgreSQL as old as the last checkpoint), and a `pg_recvlogical` gets again wha
 subscriber says by itself where it is, and gets nothing twice.
 
 A slot whose client stays away is given up once it would keep more than `KEPT_FOR_SLOTS_MIB` of log.
+That goes for physical and temporary slots as well. They are not stored, so they hold no log on the
+storage nodes, but they do in the writer's pg_wal.
 """
 
 from __future__ import annotations
@@ -29,6 +31,7 @@ from boreal import logs
 from boreal.errors import BorealError, NotNow
 from boreal.quorum import RecoveryPlan
 from boreal.types import WAL_SEGMENT_BYTES, Lsn, Timeline, format_lsn, parse_lsn, wal_file_name
+from compute_node.config import SLOT
 from compute_node.parts import Parts
 from compute_node.postgres import slots
 from compute_node.postgres.server import Connection
@@ -45,8 +48,18 @@ _INVALIDATED_WITHIN_S = 30.0
 _CONFIRMED = """
     select slot_name::text, confirmed_flush_lsn::text from pg_replication_slots
     where slot_type = 'logical' and not temporary and confirmed_flush_lsn is not null"""
+_BEHIND = """
+    select slot_name::text from pg_replication_slots
+    where restart_lsn < %s::pg_lsn and slot_name <> %s order by 1"""
 
 _log = logs.Log()
+
+
+async def slots_behind(session: Connection, segment: int) -> list[str]:
+    """The users' slots, of any kind, that hold WAL from before this segment."""
+    start = format_lsn(Lsn(segment * WAL_SEGMENT_BYTES))
+    rows = await (await session.execute(_BEHIND, (start, SLOT))).fetchall()
+    return [str(name) for (name,) in rows]
 
 
 class SlotKeeper:
@@ -122,19 +135,22 @@ class SlotKeeper:
 
     async def _give_up_late_ones(self) -> None:
         oldest = max(0, self._durable() - KEPT_FOR_SLOTS_MIB * 1024 * 1024) // WAL_SEGMENT_BYTES
-        if self.floor is None or self.floor // WAL_SEGMENT_BYTES >= oldest:
+        if not oldest:
             return
-        _log.warning(
-            "replication slots are lost: their clients are too far behind",
-            needed=format_lsn(self.floor),
-            durable=format_lsn(self._durable()),
-            kept_mib=KEPT_FOR_SLOTS_MIB,
-        )
         try:
             async with asyncio.timeout(_INVALIDATED_WITHIN_S):
+                late = await slots_behind(await self._parts.postgres.session(), oldest)
+                if not late:
+                    return
+                _log.warning(
+                    "replication slots are lost: their clients are too far behind",
+                    slots=late,
+                    durable=format_lsn(self._durable()),
+                    kept_mib=KEPT_FOR_SLOTS_MIB,
+                )
                 await self._parts.postgres.load_shim(f"boreal.oldest_segment = '{oldest}'")
         except (TimeoutError, psycopg.Error) as error:
-            _log.warning("they are given up at the next look", why=str(error))
+            _log.warning("slots that are too far behind are given up later", why=str(error))
 
     async def save_confirmed(self) -> None:
         """Store how far clients are by now. Raises nothing: what is stored is right, if older."""

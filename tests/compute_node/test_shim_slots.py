@@ -17,6 +17,7 @@ import pytest
 
 from boreal.types import parse_lsn
 from boreal.waiting import wait_until
+from compute_node.bundles.slot_keeping import slots_behind
 from compute_node.postgres import slots
 from tests.support.handed_over import shim_library
 from tests.support.patience import PATIENCE_S
@@ -30,7 +31,8 @@ END_OF_LOG = "select pg_current_wal_flush_lsn()::text"
 @pytest.fixture(name="server")
 def _server() -> Iterator[StockPostgres]:
     with stock_postgres(
-        {"wal_level": "logical"}, environment={"LD_PRELOAD": str(shim_library())}
+        {"wal_level": "logical", "wal_keep_size": "0"},
+        environment={"LD_PRELOAD": str(shim_library())},
     ) as server:
         server.run(CREATE, "create table t (i int)", "create publication p for table t")
         yield server
@@ -66,6 +68,23 @@ def test_a_slot_that_is_given_up_says_why(server: StockPostgres) -> None:
     assert (restart, status) == (None, "lost")
     with pytest.raises(psycopg.Error, match="exceeded the maximum reserved size"):
         server.run("select pg_logical_slot_get_binary_changes('s', null, null)")
+
+
+async def test_slots_of_every_kind_stop_holding_wal(server: StockPostgres) -> None:
+    with server.connect() as user:
+        user.execute("select pg_create_physical_replication_slot('physical', true)")
+        user.execute("select pg_copy_physical_replication_slot('physical', 'copied')")
+        user.execute("select pg_create_physical_replication_slot('unused')")
+        server.run("insert into t values (1)", "select pg_switch_wal()", "insert into t values (2)")
+        user.execute("select pg_create_logical_replication_slot('temporary', 'pgoutput', true)")
+        server.run("select pg_switch_wal()", "insert into t values (3)")
+        async with await psycopg.AsyncConnection.connect(user.info.dsn, autocommit=True) as session:
+            assert await slots_behind(session, 1) == []
+            assert await slots_behind(session, 3) == ["copied", "physical", "s", "temporary"]
+            load(server, "boreal.oldest_segment = '3'")
+            assert await slots_behind(session, 3) == []
+    server.run("checkpoint")
+    assert not (server.data / "pg_wal" / "000000010000000000000001").exists()
 
 
 def test_who_takes_changes_confirms_them_before_the_end(server: StockPostgres) -> None:
