@@ -66,12 +66,24 @@ def order_to_wire(order: Order) -> control_pb2.Order:
     return wire
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ClusterIdentity:
+    """Which cluster an instance serves: ClusterIdentity of control.proto."""
+
+    id: str = ""
+    """Empty: the control plane is of a release that does not tell."""
+    inherited: bool = False
+    """Whether catalogs that record no cluster, as those of earlier releases, are another's."""
+
+
 class Orders:
     """The orders of one incarnation: the newest stands, what it replaced is void."""
 
     def __init__(self) -> None:
         self.current: Order | None = None
         """None: no word yet."""
+        self.cluster = ClusterIdentity()
+        """As the control plane told it with the standing order."""
         self._changed = asyncio.Event()
 
     def give(self, order: Order) -> None:

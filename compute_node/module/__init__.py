@@ -1,16 +1,20 @@
 """Our module in PostgreSQL: the rights that no GRANT can give, made safe to give.
 
-Preloaded by `shared_preload_libraries` into stock PostgreSQL 16, in seven parts.
+Preloaded by `shared_preload_libraries` into stock PostgreSQL 16, in nine parts.
 
 `commands.c`: what PostgreSQL keeps for superusers and members of `rds_superuser` may do here: event
-triggers, publications of all tables; and members of `rds_replication` may replicate. Nobody closes
-the database that Boreal works in, and the roles that carry rights stay.
+triggers, publications of all tables. Nobody closes the database that Boreal works in, and the roles
+that carry rights stay.
+
+`membership.c`: members of `rds_replication` have the attribute REPLICATION while they are members.
 
 `event_triggers.c`: users' event triggers never run as a superuser, or they would be a way to become
 one.
 
 `replication.c`: who may replicate gets logical replication only, and cannot pass for the storage
 whose answers let commits go.
+
+`subscriptions.c`: no subscription starts before a clone's inherited ones are disabled.
 
 `logins.c`: members of `rds_iam` log in with a token, over TLS.
 
@@ -39,7 +43,9 @@ _SOURCES = (
     "commands.c",
     "event_triggers.c",
     "logins.c",
+    "membership.c",
     "replication.c",
+    "subscriptions.c",
     "hot_pages.c",
     "index_scans.c",
 )

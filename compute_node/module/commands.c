@@ -2,9 +2,9 @@
  * Commands that PostgreSQL keeps for superusers, for members of rds_superuser as well.
  *
  * CREATE EVENT TRIGGER, and publications of all tables or of schemas, are run as a superuser and
- * then given to who made them; from then on the owner's rights are PostgreSQL's own. Members of
- * rds_replication get the attribute REPLICATION, which PostgreSQL does not inherit. rds_iam is granted
- * by a superuser, too: who could grant it on himself would be a member, and need a token to log in.
+ * then given to who made them; from then on the owner's rights are PostgreSQL's own. rds_iam is
+ * granted by a superuser, too: who could grant it on himself would be a member, and need a token
+ * to log in.
  *
  * And what would harm a cluster is refused, or done as it has to be done here.
  */
@@ -21,11 +21,9 @@
 #include "catalog/pg_publication.h"
 #include "commands/defrem.h"
 #include "commands/event_trigger.h"
-#include "commands/user.h"
 #include "miscadmin.h"
 #include "nodes/makefuncs.h"
 #include "parser/parse_func.h"
-#include "parser/parse_node.h"
 #include "tcop/utility.h"
 #include "utils/acl.h"
 #include "utils/lsyscache.h"
@@ -33,7 +31,6 @@
 #include "utils/syscache.h"
 
 #define MANAGERS "rds_superuser"
-#define REPLICATORS "rds_replication"
 #define OWN_DATABASE "postgres"
 
 Oid			commander;
@@ -50,12 +47,7 @@ is_manager(Oid role)
 
 /* --- who runs it ---------------------------------------------------------------------------- */
 
-typedef struct Identity {
-	Oid			user;
-	int			context;
-} Identity;
-
-static Identity
+Identity
 become_superuser(void)
 {
 	Identity	former;
@@ -67,7 +59,7 @@ become_superuser(void)
 }
 
 /* After an error PostgreSQL does this itself, with the transaction or its part. */
-static void
+void
 become(Identity former)
 {
 	SetUserIdAndSecContext(former.user, former.context);
@@ -272,45 +264,6 @@ with_waiting_commits(PlannedStmt *planned)
 	return copy;
 }
 
-/* Give `role` the attribute REPLICATION or take it, if it became or ceased to be a member. */
-static void
-follow_membership(Oid role, bool joined)
-{
-	Oid			replicators = get_role_oid(REPLICATORS, true);
-	AlterRoleStmt *alter;
-	Identity	former;
-
-	if (!OidIsValid(replicators) || superuser_arg(role) || has_rolreplication(role) == joined
-		|| is_member_of_role_nosuper(role, replicators) != joined)
-		return;
-	alter = makeNode(AlterRoleStmt);
-	alter->role = makeNode(RoleSpec);
-	alter->role->roletype = ROLESPEC_CSTRING;
-	alter->role->rolename = GetUserNameFromId(role, false);
-	alter->role->location = -1;
-	alter->options = list_make1(makeDefElem("isreplication", (Node *) makeBoolean(joined), -1));
-	alter->action = +1;
-	former = become_superuser();
-	AlterRole(make_parsestate(NULL), alter);
-	become(former);
-}
-
-static void
-follow_grant(const GrantRoleStmt *grant)
-{
-	ListCell   *granted, *grantee;
-
-	foreach(granted, grant->granted_roles) {
-		const char *name = ((AccessPriv *) lfirst(granted))->priv_name;
-
-		if (strcmp(name, REPLICATORS) != 0 && strcmp(name, MANAGERS) != 0)
-			continue;
-		CommandCounterIncrement();
-		foreach(grantee, grant->grantee_roles)
-			follow_membership(get_rolespec_oid(lfirst(grantee), false), grant->is_grant);
-	}
-}
-
 /* --- every command -------------------------------------------------------------------------- */
 
 static void
@@ -362,17 +315,24 @@ on_command(PlannedStmt *planned, const char *text, bool is_read_only,
 		return;
 	}
 	run(planned, text, is_read_only, context, parameters, environment, receiver, completion);
-	if (kind == T_GrantRoleStmt)
-		follow_grant((const GrantRoleStmt *) statement);
-	else if (kind == T_CreateRoleStmt) {
-		CommandCounterIncrement();
-		follow_membership(get_role_oid(((const CreateRoleStmt *) statement)->role, false), true);
-	}
+}
+
+static void
+on_any_command(PlannedStmt *planned, const char *text, bool is_read_only,
+			   ProcessUtilityContext context, ParamListInfo parameters,
+			   QueryEnvironment *environment, DestReceiver *receiver, QueryCompletion *completion)
+{
+	bool		follows = changes_membership(nodeTag(planned->utilityStmt));
+	Replicators before = follows ? list_replicators() : (Replicators) {0};
+
+	on_command(planned, text, is_read_only, context, parameters, environment, receiver, completion);
+	if (follows)
+		follow_membership(before);
 }
 
 void
 widen_commands(void)
 {
 	next_utility = ProcessUtility_hook;
-	ProcessUtility_hook = on_command;
+	ProcessUtility_hook = on_any_command;
 }

@@ -25,6 +25,7 @@ _PG_init(void)
 	guard_event_triggers();
 	ask_for_tokens();			/* before that: who has yet to prove who he is learns nothing else */
 	guard_replication();
+	hold_subscriptions();
 	widen_commands();
 	tell_hot_pages();
 	foresee_index_scans();

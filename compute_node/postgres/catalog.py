@@ -188,17 +188,7 @@ async def bring_up(server: Server, *, module: bool) -> None:
     _log.info("bringing the catalogs up to date", state=str(state))
     session = await server.session()
     await _run(session, role_sql())
-    rows = await (
-        await session.execute(
-            "select namesend(datname) from pg_database where datallowconn and datconnlimit <> -2"
-        )
-    ).fetchall()
-    for (raw,) in rows:
-        try:
-            name = cast("bytes", raw).decode()
-        except UnicodeDecodeError:
-            _log.warning("a database whose name is no UTF-8 is left as it is", database=repr(raw))
-            continue
+    for name in await open_databases(session):
         async with server.connect(name) as connection:
             await _run(connection, database_sql())
     # The template of databases that are to have nothing in them is closed to everybody.
@@ -207,6 +197,18 @@ async def bring_up(server: Server, *, module: bool) -> None:
         await _run(connection, database_sql())
     await session.execute("alter database template0 allow_connections false")
     await _run(session, volume_sql(state))
+
+
+async def open_databases(session: Connection, condition: str = "true") -> list[str]:
+    """The databases that we can connect to, of those whose row in pg_database meets `condition`."""
+    query = "select namesend(datname) from pg_database where datallowconn and datconnlimit <> -2"
+    names = []
+    for (raw,) in await (await session.execute(f"{query} and {condition}".encode())).fetchall():
+        try:
+            names.append(cast("bytes", raw).decode())
+        except UnicodeDecodeError:
+            _log.warning("a database whose name is no UTF-8 is left as it is", database=repr(raw))
+    return names
 
 
 async def _run(connection: Connection, statements: Iterable[str]) -> None:

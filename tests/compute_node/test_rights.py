@@ -7,6 +7,7 @@ never be able to do is in `test_ways_up`.
 from __future__ import annotations
 
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import psycopg
@@ -261,6 +262,85 @@ def test_a_role_made_as_a_member_replicates(master: Session) -> None:
     master.execute("revoke rds_superuser from born_member")  # which it is not
     assert attribute(master, "born_member")
     master.execute("drop role born_member")
+
+
+@pytest.fixture
+def team(postgres: PreparedPostgres, master: Session) -> Iterator[None]:
+    """`ann` is in `team`, which is in `department`, which is in rds_replication."""
+    master.execute("create role ann; create role team role ann; create role department role team")
+    master.execute("grant rds_replication to department")
+    assert attribute(master, "ann")
+    yield
+    with postgres.connect() as session:
+        session.execute("drop role if exists ann, team, department, lead, late")
+
+
+@pytest.mark.usefixtures("team")
+@pytest.mark.parametrize(
+    "statement",
+    [
+        "revoke team from ann",
+        "revoke department from team",
+        "revoke rds_replication from department",
+        "alter group team drop user ann",
+        "drop role team",
+        "drop role department, team",
+        "do $$ begin drop role department; end $$",
+        "revoke team from ann; grant rds_superuser to ann; revoke rds_superuser from ann",
+        (
+            "revoke team from ann; create role lead; grant team to lead with admin option;"
+            " grant lead to boreal; grant team to ann granted by lead; drop owned by lead"
+        ),
+        (
+            "revoke team from ann; create role lead; grant team to lead with admin option;"
+            " grant lead to boreal; grant team to ann granted by lead;"
+            " revoke team from lead cascade"
+        ),
+    ],
+)
+def test_replication_ends_with_the_membership(master: Session, statement: str) -> None:
+    master.execute(statement.encode())
+    assert not attribute(master, "ann")
+    assert attribute(master, MASTER)
+
+
+@pytest.mark.usefixtures("team")
+@pytest.mark.parametrize(
+    "statement",
+    [
+        "grant rds_replication to ann; drop role team",
+        "revoke admin option for team from ann",
+        "begin; drop role team; rollback",
+        "revoke team from ann; alter group team add user ann",
+        "revoke team from ann; create role lead in role rds_replication role ann",
+        "revoke team from ann; alter role ann replication; drop role team",
+    ],
+)
+def test_replication_stays_while_there_is_a_reason(master: Session, statement: str) -> None:
+    master.execute(statement.encode())
+    assert attribute(master, "ann")
+
+
+@pytest.mark.usefixtures("team")
+@pytest.mark.parametrize(
+    ("first", "role"),
+    [("revoke rds_replication from ann", "ann"), ("create role late in role team", "late")],
+)
+def test_replication_ends_despite_a_concurrent_change(
+    master: Session, postgres: PreparedPostgres, first: str, role: str
+) -> None:
+    master.execute("grant rds_replication to ann")
+    with postgres.connect(user=MASTER) as second, ThreadPoolExecutor(1) as pool:
+        with master.transaction():
+            master.execute(first.encode())
+            revoked = pool.submit(second.execute, "revoke department from team")
+            wait_until(
+                lambda: one(master, "select count(*) from pg_locks where not granted") == 1,
+                timeout_s=PATIENCE_S,
+                otherwise=lambda: AssertionError("the second transaction does not wait"),
+            )
+        revoked.result()
+    assert not attribute(master, role)
 
 
 def test_he_makes_slots_and_subscriptions(master: Session, postgres: PreparedPostgres) -> None:

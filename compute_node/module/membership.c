@@ -1,0 +1,111 @@
+/*
+ * The attribute REPLICATION follows membership of rds_replication, direct or through other roles.
+ *
+ * PostgreSQL does not inherit attributes. So the members are listed before and after each command that
+ * can change a membership: roles that joined get the attribute, roles that left lose it. A role that
+ * got it by ALTER ROLE and never was a member keeps it.
+ */
+#include "module.h"
+
+#include "access/htup_details.h"
+#include "access/xact.h"
+#include "catalog/catalog.h"
+#include "catalog/pg_auth_members.h"
+#include "catalog/pg_authid.h"
+#include "commands/user.h"
+#include "miscadmin.h"
+#include "nodes/makefuncs.h"
+#include "parser/parse_node.h"
+#include "storage/lmgr.h"
+#include "utils/acl.h"
+#include "utils/catcache.h"
+#include "utils/syscache.h"
+
+enum { MEMBERS_LOCK = 1 };		/* a sub-object of the role that PostgreSQL itself never locks */
+
+/* `roles` and all their members. `grants` counts the rows of pg_auth_members that lead to them. */
+static List *
+with_members(List *roles, int *grants)
+{
+	for (int i = 0; i < list_length(roles); i++) {
+		CatCList   *rows = SearchSysCacheList1(AUTHMEMROLEMEM,
+											   ObjectIdGetDatum(list_nth_oid(roles, i)));
+
+		for (int n = 0; n < rows->n_members; n++) {
+			Form_pg_auth_members row = (Form_pg_auth_members) GETSTRUCT(&rows->members[n]->tuple);
+
+			roles = list_append_unique_oid(roles, row->member);
+		}
+		if (grants)
+			*grants += rows->n_members;
+		ReleaseSysCacheList(rows);
+	}
+	return roles;
+}
+
+Replicators
+list_replicators(void)
+{
+	Replicators found = {.group = get_role_oid(REPLICATORS, true)};
+
+	if (OidIsValid(found.group))
+		found.roles = with_members(list_make1_oid(found.group), &found.grants);
+	return found;
+}
+
+static void
+set_replication(Oid role, bool wanted)
+{
+	char	   *name = GetUserNameFromId(role, true);	/* NULL: it was dropped */
+	AlterRoleStmt *alter;
+	Identity	former;
+
+	if (!name || IsReservedName(name) || superuser_arg(role) || has_rolreplication(role) == wanted)
+		return;
+	alter = makeNode(AlterRoleStmt);
+	alter->role = makeNode(RoleSpec);
+	alter->role->roletype = ROLESPEC_CSTRING;
+	alter->role->rolename = name;
+	alter->role->location = -1;
+	alter->options = list_make1(makeDefElem("isreplication", (Node *) makeBoolean(wanted), -1));
+	alter->action = +1;
+	former = become_superuser();
+	AlterRole(make_parsestate(NULL), alter);
+	become(former);
+}
+
+bool
+changes_membership(NodeTag kind)
+{
+	/* AlterRoleStmt is also ALTER GROUP; DROP OWNED revokes what the role has granted. */
+	return kind == T_GrantRoleStmt || kind == T_CreateRoleStmt || kind == T_AlterRoleStmt
+		|| kind == T_DropRoleStmt || kind == T_DropOwnedStmt;
+}
+
+void
+follow_membership(Replicators before)
+{
+	Replicators after;
+	List	   *left;
+	ListCell   *cell;
+
+	CommandCounterIncrement();
+	after = list_replicators();
+	if (!OidIsValid(before.group)
+		|| (after.grants == before.grants && equal(after.roles, before.roles)))
+		return;
+
+	/*
+	 * One such transaction at a time, until it ends: two that each revoke one of a role's two
+	 * memberships would otherwise both see the other one remain.
+	 */
+	LockSharedObject(AuthIdRelationId, before.group, MEMBERS_LOCK, ExclusiveLock);
+	after = list_replicators();
+
+	/* With their members of now: one may have joined while we waited. */
+	left = with_members(list_difference_oid(before.roles, after.roles), NULL);
+	foreach(cell, list_difference_oid(left, after.roles))
+		set_replication(lfirst_oid(cell), false);
+	foreach(cell, list_difference_oid(after.roles, before.roles))
+		set_replication(lfirst_oid(cell), true);
+}
