@@ -20,7 +20,7 @@ from boreal.engine import Engine
 from boreal.errors import BorealError, Moved, NotNow, NotWriter, ProcessFailed
 from boreal.rpc import compute_pb2, control_pb2, control_pb2_grpc
 from boreal.rpc.edge import calling, open_channel, volume_ref
-from boreal.types import VolumeId
+from boreal.types import InstanceName, VolumeId
 from compute_node.bundles.choice import BundleChoice
 from compute_node.bundles.create_volume import create_volume
 from compute_node.config import ComputeConfig, Settings
@@ -173,6 +173,7 @@ class Agent:
         if self._instance:
             await self._instance.set_members(answer.members)
             self._instance.writer_at(self._writer_address())
+            self._instance.other_readers = self._other_readers()
         await self._take_settings(dict(answer.settings))
         if request.status.incarnation == self._life.identity:  # else it is for a life that ended
             self._orders.give(order_from_wire(answer.order))
@@ -203,6 +204,14 @@ class Agent:
         writers = [each for each in self._instances if each.alive and writing(each.status)]
         newest = max(writers, key=lambda each: each.status.volume.epoch, default=None)
         return newest.address if newest else None
+
+    def _other_readers(self) -> frozenset[InstanceName]:
+        """Silent ones too: a reader's queries run on while its agent cannot report."""
+        return frozenset(
+            InstanceName(each.status.instance)
+            for each in self._instances
+            if each.status.state == compute_pb2.READER and each.status.instance != self._config.name
+        )
 
     async def _tell_postgres(self) -> NoReturn:
         """Keep up what aurora_replica_status() shows."""
@@ -327,6 +336,7 @@ class Agent:
                 self._reporting.news,
             )
             instance.writer_at(self._writer_address())
+            instance.other_readers = self._other_readers()
             if self._stopping.is_set():
                 return
             await self._live_on(instance)

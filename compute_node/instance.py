@@ -25,7 +25,7 @@ from boreal.errors import (
     StaleEpoch,
 )
 from boreal.rpc import control_pb2
-from boreal.types import Epoch, Lsn, Timeline
+from boreal.types import Epoch, InstanceName, Lsn, Timeline
 from compute_node.bundles.choice import BundleChoice
 from compute_node.bundles.restoring import restore
 from compute_node.bundles.unlogged_keeping import clean_end, keep, worth_keeping
@@ -92,6 +92,8 @@ class Instance:
         self._fenced: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._parts: Parts | None = None
         self._writer_address: str | None = None
+        self.other_readers: frozenset[InstanceName] = frozenset()
+        """As the control plane last told. A promotion holds back vacuum for their snapshots."""
         self._settings = config.settings
         self.hot_pages = HotPages(config, self._postgres, life, lambda: self._writer_address)
         self.statistics = Statistics(self._postgres)
@@ -404,7 +406,7 @@ class Instance:
         orders: Orders,
         spawn: Spawn,
     ) -> None:
-        self.writer = await promote(parts, epoch, orders, spawn)
+        self.writer = await promote(parts, epoch, orders, spawn, self.other_readers)
 
     async def _make_way(self, lease: Lease) -> None:
         """Let another instance write: nothing that was acknowledged or is under way gets lost."""
