@@ -87,11 +87,11 @@ class Fleet(ABC):
         """Where clients find the writer, and the readers at another address."""
 
     @abstractmethod
-    def addresses(self) -> tuple[str, str]:
-        """Of the writer and of the readers, as clients know them; all clusters have the same."""
+    def addresses(self, home: str) -> tuple[str, str]:
+        """Of the writer and of the readers, as clients know them."""
 
     @abstractmethod
-    def address_of(self, member: str) -> str:
+    def address_of(self, home: str, member: str) -> str:
         """Of one instance; empty: it has none of its own."""
 
     @abstractmethod
@@ -171,7 +171,9 @@ class Fleet(ABC):
 
     # --- what takes processes of one's own; where there are none `refusals` has the calls ---------
 
-    def found(self, home: str, source: str, moment: Moment, port: int | None) -> None:
+    def found(
+        self, home: str, source: str, moment: Moment, port: int | None, *, encrypt: bool = False
+    ) -> None:
         """Make a cluster without instances; nothing if it is there. With a `source` it begins as
         that one was.
         """
@@ -183,6 +185,14 @@ class Fleet(ABC):
 
     def resize(self, home: str, name: str, size: Size) -> None:
         """Bound what an instance uses, at once."""
+        raise self._not_here()
+
+    def custom_addresses(self, home: str) -> Sequence[str]:
+        """Those that its custom endpoints can have."""
+        raise self._not_here()
+
+    def check_port(self, port: int) -> None:
+        """BadUsage if a new cluster cannot have it."""
         raise self._not_here()
 
     def lead(self, home: str, custom: Mapping[str, Selection]) -> None:

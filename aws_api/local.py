@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
@@ -12,16 +13,18 @@ from boreal.command import clusters, instances, lifecycle
 from boreal.command.moment import Moment
 from boreal.command.reporter import Silent
 from boreal.engine import Engine, find_engine
+from boreal.errors import BadUsage
 from boreal.local import cluster
-from boreal.local.cluster import HOST, INSTANCE_HOSTS, READER_HOST, ClusterConfig
+from boreal.local.cluster import ClusterConfig
 from boreal.local.custom_endpoints import Selection, write_selections
-from boreal.local.ports import is_free
+from boreal.local.hosts import Hosts
+from boreal.local.ports import PORTS_VARIABLE, is_free
 from boreal.local.processes import LocalProcesses
 from boreal.local.size import Size, write_size
-from boreal.types import InstanceName
 from boreal.waiting import wait_until
 
 _QUIET = Silent()
+_AURORA_PORT = 5432
 _PORT_BOUND_S = 3.0
 """The endpoints look twice a second whether a cluster is gone, and then let go of its port."""
 
@@ -40,13 +43,28 @@ class Local(Fleet):
         """The writer endpoint's."""
         return self.place(home).postgres_port
 
-    def addresses(self) -> tuple[str, str]:
+    def addresses(self, home: str) -> tuple[str, str]:
         """Of the loopback interface."""
-        return HOST, READER_HOST
+        hosts = self._hosts(home)
+        return hosts.writer, hosts.reader
 
-    def address_of(self, member: str) -> str:
+    def address_of(self, home: str, member: str) -> str:
         """Of the loopback interface, too."""
-        return INSTANCE_HOSTS[InstanceName(member)]
+        return self._hosts(home).instances[member]
+
+    def custom_addresses(self, home: str) -> Sequence[str]:
+        """In its own network."""
+        return self._hosts(home).custom
+
+    def _hosts(self, home: str) -> Hosts:
+        try:
+            return self.place(home).hosts
+        except BadUsage:  # a cluster that failed or was dropped is still described
+            return Hosts()
+
+    def check_port(self, port: int) -> None:
+        """One that is taken at localhost will do, if it is free in another loopback network."""
+        cluster.network_for(cluster.load(self._data_dir), port)
 
     def dsn(self, home: str) -> str:
         """As `boreal dsn` prints it."""
@@ -68,17 +86,35 @@ class Local(Fleet):
             if self.knows(home):
                 clusters.drop(first, home, _QUIET)
             return
-        port = cluster.load(directory).postgres_port
+        config = cluster.load(directory)
         clusters.drop(first, home, _QUIET)
         with suppress(TimeoutError):  # somebody else has it already
-            wait_until(lambda: is_free(port), timeout_s=_PORT_BOUND_S, otherwise=TimeoutError)
+            wait_until(
+                lambda: is_free(config.postgres_port, config.hosts.writer),
+                timeout_s=_PORT_BOUND_S,
+                otherwise=TimeoutError,
+            )
 
     # --- processes -------------------------------------------------------------------------------
 
-    def found(self, home: str, source: str, moment: Moment, port: int | None) -> None:
+    def found(
+        self, home: str, source: str, moment: Moment, port: int | None, *, encrypt: bool = False
+    ) -> None:
         """Make its directory, and have the control plane know of it."""
         if home not in {path.name for path in cluster.others(self._data_dir)}:
-            clusters.found(cluster.load(self._data_dir), home, source, moment, port)
+            port = port or self._default_port()
+            clusters.found(
+                cluster.load(self._data_dir), home, source, moment, port, encrypt=encrypt
+            )
+
+    def _default_port(self) -> int | None:
+        """Aurora's, if it is free at localhost and the user has not named a range of ports."""
+        if os.environ.get(PORTS_VARIABLE):
+            return None
+        with suppress(BadUsage):  # taken at every address
+            if cluster.network_for(cluster.load(self._data_dir), _AURORA_PORT) == 0:
+                return _AURORA_PORT
+        return None
 
     def add_instance(self, home: str, tier: int, size: Size) -> str:
         """As `boreal add-reader`."""

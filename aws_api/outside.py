@@ -102,11 +102,11 @@ class Outside(Fleet):
         """As it was told."""
         return self._doors.port
 
-    def addresses(self) -> tuple[str, str]:
+    def addresses(self, home: str) -> tuple[str, str]:
         """As they were told."""
         return self._doors.writer, self._doors.readers
 
-    def address_of(self, member: str) -> str:
+    def address_of(self, home: str, member: str) -> str:
         """Clients reach the endpoints only."""
         return ""
 

@@ -129,6 +129,19 @@ def _checked(_context: click.Context, _option: click.Parameter, value: Sequence[
     callback=_checked,
     help="What such tokens may be for.  [default: anything]",
 )
+@click.option(
+    "--encrypt",
+    is_flag=True,
+    help="If this instance creates the volume, require that it is encrypted at rest. The storage "
+    "nodes need a master key.",
+)
+@click.option(
+    "--loopback-network",
+    metavar="N",
+    type=click.IntRange(0, 255),
+    default=0,
+    help="Of a local cluster whose endpoints have the addresses 127.N.x.y.",
+)
 @identity_options
 def main(
     name: str,
@@ -150,6 +163,8 @@ def main(
     setting: tuple[str, ...],
     access_keys: Path | None,
     known_as: tuple[str, ...],
+    encrypt: bool,
+    loopback_network: int,
     tls_dir: Path | None,
     insecure: bool,
 ) -> None:
@@ -176,6 +191,8 @@ def main(
             settings=tuple(parse(setting).items()),
             access_keys=access_keys.absolute() if access_keys else None,
             known_as=known_as,
+            encrypt=encrypt,
+            loopback_network=loopback_network,
             tls_dir=tls_dir.absolute() if tls_dir else None,
         )
         if identity := take_identity(config.tls_dir, insecure=insecure):

@@ -215,7 +215,7 @@ class Agent:
 
     async def _tell_postgres(self) -> NoReturn:
         """Keep up what aurora_replica_status() shows."""
-        file = ReplicaStatusFile(self._config.pgdata, self._engine)
+        file = ReplicaStatusFile(self._config.pgdata, self._engine, self._config.loopback_network)
         while True:
             if self._life.state in _SERVING:
                 age_s = time.monotonic() - self.told_at

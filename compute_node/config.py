@@ -68,6 +68,10 @@ class ComputeConfig:
 
     access_keys: Path | None = None
     """A JSON object: access keys and their secrets, which sign tokens; None: there are none."""
+    encrypt: bool = False
+    """Whether a volume that this instance creates must be encrypted at rest."""
+    loopback_network: int = 0
+    """N, where a local cluster's endpoints have the addresses 127.N.x.y."""
     known_as: tuple[str, ...] = ()
     """HOST:PORT, by which clients know the cluster and its instances; none: any will do."""
 

@@ -206,6 +206,12 @@ def run(
     help="Log that may wait for the page index before the writer is slowed, in MiB.",
 )
 @key_options
+@click.option(
+    "--encrypt-on-request",
+    is_flag=True,
+    help="Encrypt only the volumes that are created as encrypted. The master key is not read "
+    "before the first of them.",
+)
 @identity_options
 def main(
     name: str,
@@ -227,6 +233,7 @@ def main(
     index_lag_mib: int,
     master_key: Path | None,
     master_key_command: str | None,
+    encrypt_on_request: bool,
     tls_dir: Path | None,
     insecure: bool,
 ) -> None:
@@ -252,7 +259,7 @@ def main(
         history_s=history_seconds or math.inf,
         pressure=Pressure(soft_bytes=index_lag_mib << 20),
         tls_dir=tls_dir.absolute() if tls_dir else None,
-        keys=keys_of(master_key, master_key_command),
+        keys=keys_of(master_key, master_key_command, on_request=encrypt_on_request),
     )
     run(config, None if log_only else process.starter(config), insecure=insecure)
 

@@ -41,9 +41,9 @@ class VolumeLayout:
         """The volume's id."""
         return self.root.name.removeprefix(_SCRATCH)
 
-    def new_vault(self) -> Vault:
-        """For a volume that is about to be made: encrypted if the node has a master key."""
-        return self.keys.new_vault(self.root, self.volume)
+    def new_vault(self, *, required: bool = False) -> Vault:
+        """For a volume about to be made: encrypted if it or the node requires that."""
+        return self.keys.new_vault(self.root, self.volume, required=required)
 
     def vault(self, *, sealed: bool) -> Vault:
         """What opens its files, by what its state file says. VolumeLocked, CorruptData."""
@@ -120,7 +120,7 @@ class StorageConfig:
     tls_dir: Path | None = None
     """Who the node's processes are (boreal.rpc.identity); None: unencrypted."""
     keys: Keys = field(default_factory=Keys)
-    """With a master key every volume made from now on is encrypted on the disk."""
+    """The master key, and which new volumes are encrypted under it."""
 
     def address(self, port: int) -> str:
         """HOST:PORT by which others reach one of its ports."""

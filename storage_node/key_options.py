@@ -29,6 +29,9 @@ def key_options(command: Callable[..., Any]) -> Callable[..., Any]:
     return file(printed(command))
 
 
-def keys_of(master_key: Path | None, master_key_command: str | None) -> Keys:
+def keys_of(
+    master_key: Path | None, master_key_command: str | None, *, on_request: bool = False
+) -> Keys:
     """The keys that the options lead to."""
-    return Keys(file=master_key.absolute() if master_key else None, command=master_key_command)
+    file = master_key.absolute() if master_key else None
+    return Keys(file=file, command=master_key_command, on_request=on_request)

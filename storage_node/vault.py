@@ -157,6 +157,8 @@ class Keys:
     """Holds 32 bytes as hex or base64."""
     command: str | None = None
     """Prints them. It is run as it is, without a shell."""
+    on_request: bool = False
+    """Encrypt only the volumes that require it. The key need not exist before the first one."""
 
     def __bool__(self) -> bool:
         """Whether there is a master key."""
@@ -175,7 +177,7 @@ class Keys:
 
     def check(self) -> None:
         """Raise BadUsage if there should be a master key, and it cannot be had."""
-        if self:
+        if self and not self.on_request:
             _ = self._master
 
     @property
@@ -183,9 +185,17 @@ class Keys:
         """By which people can tell one master key from another."""
         return _derived(self._master, b"name")[:4].hex()
 
-    def new_vault(self, directory: Path, volume: str) -> Vault:
-        """For a volume to be made in `directory`: it gets a key file there if it is encrypted."""
-        if not self:
+    def new_vault(self, directory: Path, volume: str, *, required: bool = False) -> Vault:
+        """For a volume to be made in `directory`: it gets a key file there if it is encrypted.
+
+        VolumeLocked if encryption is `required` and the node has no master key.
+        """
+        if required and not self:
+            raise VolumeLocked(
+                f"volume {volume} must be encrypted, and this storage node has no master key: "
+                "start it with --master-key or --master-key-command"
+            )
+        if not required and (not self or self.on_request):
             return PLAIN
         data_key = os.urandom(KEY_BYTES)
         nonce = os.urandom(_NONCE_BYTES)

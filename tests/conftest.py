@@ -31,6 +31,7 @@ def pytest_configure() -> None:
     cluster would take.
     """
     worker = os.environ.get("PYTEST_XDIST_WORKER", "").removeprefix("gw")
+    os.environ.setdefault(PORTS_VARIABLE, "10000-32767")  # and no cluster takes port 5432
     if worker:  # whatever it has inherited from the process that starts the workers
         lowest = 10_000 + _PORTS_A_WORKER * (int(worker) % 7)
         os.environ[PORTS_VARIABLE] = f"{lowest}-{lowest + _PORTS_A_WORKER - 1}"

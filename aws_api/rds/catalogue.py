@@ -75,7 +75,7 @@ async def orderable(desk: Desk, parameters: Parameters) -> dict[str, Any]:
                 "MultiAZCapable": False,
                 "ReadReplicaCapable": True,
                 "Vpc": True,
-                "SupportsStorageEncryption": desk.encrypted(),
+                "SupportsStorageEncryption": desk.fleet.makes_instances or desk.encrypted(),
                 "StorageType": "aurora",
                 "SupportsIAMDatabaseAuthentication": True,
                 "SupportsPerformanceInsights": False,

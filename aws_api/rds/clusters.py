@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import re
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import replace
 from typing import Any, Final
 
@@ -22,7 +23,6 @@ from aws_api.wire.errors import AwsError
 from boreal.command.moment import Moment
 from boreal.errors import BorealError, UnknownOutcome, Unreachable
 from boreal.local.cluster import FIRST, MASTER_USER
-from boreal.local.ports import is_free
 
 Parameters = Mapping[str, Any]
 
@@ -44,12 +44,26 @@ _HANDLED: Final = frozenset(
         *("MasterUserSecretKmsKeyId",),
     }
 )
+_ENDPOINT_WITHIN_S: Final = 10.0
 _SETTLED: Final = frozenset({AVAILABLE, "stopped", FAILED})
 
 
 async def shown(desk: Desk, record: Cluster) -> dict[str, Any]:
     """As answers have it."""
+    if record.status == "creating":
+        await _await_endpoint(desk, record)
     return describe.cluster(desk, record, await look(desk, record))
+
+
+async def _await_endpoint(desk: Desk, record: Cluster) -> None:
+    """Clients keep the address and port of the first answer; choosing them takes a moment."""
+    with suppress(TimeoutError):  # it is described without a port then
+        async with asyncio.timeout(_ENDPOINT_WITHIN_S):
+            while not (await look(desk, record)).port:
+                now = desk.records.get(Cluster, record.name)
+                if now is None or now.status != "creating":
+                    return
+                await asyncio.sleep(0.05)
 
 
 async def look(desk: Desk, record: Cluster) -> Seen:
@@ -87,12 +101,6 @@ def settled_flags(desk: Desk, kept: Mapping[str, Any]) -> dict[str, Any]:
         raise AwsError(
             "InvalidParameterCombination",
             f"Cannot find version {kept['EngineVersion']} for {describe.ENGINE}",
-        )
-    if kept.get("StorageEncrypted") and not desk.encrypted():
-        raise AwsError(
-            "InvalidParameterCombination",
-            "StorageEncrypted would be untrue: the storage nodes do not encrypt what they keep. "
-            "Make another cluster with `boreal up --encrypt`, or leave this parameter out.",
         )
     if kept.get("KmsKeyId") and not kept.get("StorageEncrypted"):
         raise AwsError("InvalidParameterCombination", "KmsKeyId wants StorageEncrypted.")
@@ -139,7 +147,7 @@ async def create(desk: Desk, parameters: Parameters) -> dict[str, Any]:
     username = master.check_username(parameters["MasterUsername"])
     record = new_record(desk, parameters, kept, username)
     record = replace(record, database=parameters.get("DatabaseName", ""))
-    port = free_port(parameters)
+    port = free_port(desk, parameters)
     begin(desk, with_password(desk, record, parameters), port)
     return {"DBCluster": await shown(desk, desk.cluster(record.name))}
 
@@ -170,12 +178,25 @@ def with_password(desk: Desk, record: Cluster, parameters: Parameters) -> Cluste
     return replace(record, password=master.check_password(parameters["MasterUserPassword"]))
 
 
-def free_port(parameters: Parameters) -> int | None:
-    """The one that was asked for; AwsError if somebody else has it."""
+def free_port(desk: Desk, parameters: Parameters) -> int | None:
+    """The one that was asked for; AwsError if it cannot be had."""
     port = parameters.get("Port")
-    if port is not None and not is_free(port):
-        raise AwsError("InvalidParameterValue", f"Port {port} is taken. Leave it out, or free it.")
+    if port is not None:
+        try:
+            desk.fleet.check_port(port)
+        except BorealError as error:
+            raise AwsError("InvalidParameterValue", error.message) from error
     return port
+
+
+def check_encryption(desk: Desk, source: Cluster | Snapshot, kept: Mapping[str, Any]) -> None:
+    """AwsError if a copy of `source` is to be encrypted, and would share plain pages."""
+    if kept.get("KmsKeyId") and not (source.flags.get("StorageEncrypted") or desk.encrypted()):
+        raise AwsError(
+            "InvalidParameterCombination",
+            f"{source.name} is not encrypted, and a copy shares its pages. Leave KmsKeyId out, or "
+            "create a cluster with StorageEncrypted and move the data there with pg_dump.",
+        )
 
 
 def begin(desk: Desk, record: Cluster, port: int | None = None) -> None:
@@ -185,7 +206,14 @@ def begin(desk: Desk, record: Cluster, port: int | None = None) -> None:
 
     async def work() -> None:
         # An earlier life of this service may have done it.
-        await asyncio.to_thread(desk.fleet.found, record.home, record.source, moment, port)
+        await asyncio.to_thread(
+            desk.fleet.found,
+            record.home,
+            record.source,
+            moment,
+            port,
+            encrypt=record.flags["StorageEncrypted"],
+        )
         await asyncio.to_thread(desk.fleet.rest_after, record.home, _pause_s(record.flags))
         await apply_group(desk, record)
         desk.note(record, AVAILABLE)

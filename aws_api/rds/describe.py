@@ -31,7 +31,7 @@ def tags(given: Mapping[str, str]) -> list[dict[str, str]]:
 def cluster(desk: Desk, record: Cluster, seen: Seen) -> dict[str, Any]:
     """A DBCluster."""
     flags = record.flags
-    writer, reader = desk.fleet.addresses()
+    writer, reader = desk.fleet.addresses(record.home)
     oldest = seen.oldest_at or at(record.created_at)
     instances = [each for each in desk.instances_of(record.name) if each.member]
     groups = flags.get("VpcSecurityGroupIds", ())
@@ -144,7 +144,7 @@ def instance(desk: Desk, record: Instance, owner: Cluster, seen: Seen) -> dict[s
         "TagList": tags(record.tags),
         **{key: value for key, value in record.flags.items() if key != "DBParameterGroupName"},
     }
-    if address := record.member and desk.fleet.address_of(record.member):
+    if address := record.member and desk.fleet.address_of(owner.home, record.member):
         shown["Endpoint"] = {"Address": address, "Port": seen.port, "HostedZoneId": "Z0LOCALHOST"}
     return shown
 

@@ -13,7 +13,8 @@ from aws_api.rds.filters import wanted, with_identifier
 from aws_api.rds.tagging import given_tags
 from aws_api.records import Cluster, Endpoint
 from aws_api.wire.errors import AwsError
-from boreal.local.custom_endpoints import CUSTOM_HOSTS, Selection
+from boreal.local.custom_endpoints import Selection
+from boreal.local.hosts import CUSTOM_ENDPOINTS
 
 Parameters = Mapping[str, Any]
 
@@ -33,11 +34,13 @@ async def create(desk: Desk, parameters: Parameters) -> dict[str, Any]:
     name = names.settle(_NAME, parameters[_NAME])
     if desk.records.get(Endpoint, name):
         raise AwsError("DBClusterEndpointAlreadyExistsFault", f"Endpoint {name} already exists.")
-    free = set(CUSTOM_HOSTS) - {each.address for each in desk.endpoints_of(owner.name)}
+    free = set(desk.fleet.custom_addresses(owner.home)) - {
+        each.address for each in desk.endpoints_of(owner.name)
+    }
     if not free:
         raise AwsError(
             "DBClusterEndpointQuotaExceededFault",
-            f"A cluster has {len(CUSTOM_HOSTS)} custom endpoints at the most.",
+            f"A cluster has {CUSTOM_ENDPOINTS} custom endpoints at the most.",
         )
     record = Endpoint(
         name=name,
@@ -136,7 +139,7 @@ def _lead(desk: Desk, owner: Cluster) -> None:
 
 
 def _all_of(desk: Desk, owner: Cluster) -> Iterator[dict[str, Any]]:
-    for address, kind in zip(desk.fleet.addresses(), ("WRITER", "READER"), strict=True):
+    for address, kind in zip(desk.fleet.addresses(owner.home), ("WRITER", "READER"), strict=True):
         yield _head(owner.name, address, kind)
     for each in desk.endpoints_of(owner.name):
         yield _shown(desk, each)

@@ -13,6 +13,7 @@ from aws_api.rds import describe, flags
 from aws_api.rds.clusters import begin as begin_cluster
 from aws_api.rds.clusters import (
     check_data,
+    check_encryption,
     check_new,
     check_state,
     free_port,
@@ -57,6 +58,7 @@ async def copy(desk: Desk, parameters: Parameters) -> dict[str, Any]:
     encrypted = {}
     if parameters.get("KmsKeyId"):
         given = {"StorageEncrypted": True, "KmsKeyId": parameters["KmsKeyId"]}
+        check_encryption(desk, source, given)
         encrypted = settled_flags(desk, given)
     name = names.settle(identifiers[1], parameters[identifiers[1]])
     check_new(desk, name)
@@ -170,7 +172,7 @@ async def restore(desk: Desk, parameters: Parameters) -> dict[str, Any]:
     source = desk.snapshot(parameters["SnapshotIdentifier"])
     if source.status != AVAILABLE:
         raise AwsError("InvalidDBClusterSnapshotStateFault", f"{source.name} is {source.status}.")
-    port = free_port(parameters)
+    port = free_port(desk, parameters)
     record = _of(desk, parameters, kept, source)
     begin_cluster(desk, record, port)
     return {"DBCluster": await shown(desk, record)}
@@ -197,7 +199,7 @@ async def restore_to_time(desk: Desk, parameters: Parameters) -> dict[str, Any]:
         )
     if to:
         await _check_restorable(desk, source, to)
-    port = free_port(parameters)
+    port = free_port(desk, parameters)
     record = _of(desk, parameters, kept, source)
     record = replace(record, as_of=to.timestamp() if to else 0.0)
     begin_cluster(desk, record, port)
@@ -230,5 +232,8 @@ def _of(
 ) -> Cluster:
     """It has the users and passwords of its source."""
     inherited = {name: source.flags[name] for name in _INHERITED if name in source.flags}
+    check_encryption(desk, source, kept)
+    if kept.get("KmsKeyId"):
+        kept = {**kept, "StorageEncrypted": True}
     record = new_record(desk, parameters, kept, source.master_username)
     return replace(record, source=source.home, flags={**record.flags, **inherited, **kept})

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from boreal.local.cluster import COMMAND, INSTANCE_HOSTS, READER_HOST, ClusterConfig
-from boreal.local.custom_endpoints import CUSTOM_HOSTS
+from boreal.local.cluster import COMMAND, ClusterConfig, load, others
+from boreal.local.hosts import Hosts
 
 
 def certify(config: ClusterConfig) -> None:
@@ -16,5 +16,8 @@ def certify(config: ClusterConfig) -> None:
         return
     from boreal.certificates import LOCAL_NAMES, issue  # takes a tenth of a second
 
-    hosts = (*LOCAL_NAMES, *INSTANCE_HOSTS.values(), READER_HOST, *CUSTOM_HOSTS)
+    # Instances of the same name share a certificate, whatever their cluster.
+    networks = {0, config.network, *(load(path).network for path in others(config.fleet))}
+    addresses = [host for network in sorted(networks) for host in Hosts(network).every]
+    hosts = tuple(dict.fromkeys((*LOCAL_NAMES, *addresses)))
     issue(config.tls_dir, (COMMAND, *config.names), server_names=hosts, soon_is_good=True)

@@ -22,6 +22,7 @@ from boreal.errors import BadUsage, Refused
 from boreal.lateness import Patience
 from boreal.local import cluster
 from boreal.local.cluster import FIRST, ClusterConfig
+from boreal.local.master_key import ensure_master_key
 from boreal.local.processes import LocalProcesses
 from boreal.rpc import control_pb2
 from boreal.types import format_lsn
@@ -62,7 +63,13 @@ def clone(
 
 
 def create(
-    first: ClusterConfig, name: str, port: int | None, pause_after_s: int, reporter: Reporter
+    first: ClusterConfig,
+    name: str,
+    port: int | None,
+    pause_after_s: int,
+    reporter: Reporter,
+    *,
+    encrypt: bool = False,
 ) -> ClusterConfig:
     """Make a cluster with a new database; return when it serves SQL. BadUsage."""
 
@@ -70,11 +77,17 @@ def create(
         await remote.create_empty_cluster(name)
         return f"{name} is known"
 
-    return _make(first, name, make, port, pause_after_s, reporter)
+    return _make(first, name, make, port, pause_after_s, reporter, encrypt=encrypt)
 
 
 def found(
-    first: ClusterConfig, name: str, source: str, moment: Moment, port: int | None
+    first: ClusterConfig,
+    name: str,
+    source: str,
+    moment: Moment,
+    port: int | None,
+    *,
+    encrypt: bool = False,
 ) -> ClusterConfig:
     """Make a cluster without instances, which begins as `source` was; with none named, its first
     instance makes a new database. BadUsage.
@@ -87,7 +100,7 @@ def found(
             await remote.create_empty_cluster(name)
         return f"{name} is known"
 
-    return _make(first, name, make, port, 0, Silent(), served=False)
+    return _make(first, name, make, port, 0, Silent(), served=False, encrypt=encrypt and not source)
 
 
 def _make(
@@ -100,6 +113,7 @@ def _make(
     *,
     served: bool = True,
     start_early: bool = True,
+    encrypt: bool = False,
 ) -> ClusterConfig:
     """`make` has the control plane know of it, and says what to tell."""
     if not control_plane_runs(first):
@@ -112,7 +126,13 @@ def _make(
             raise BadUsage(f"there is a cluster {name} already; `boreal drop {name}` deletes it")
         try:
             with _settling(first):
-                config = cluster.another(first, name, port, pause_after_s, served=served)
+                if encrypt:
+                    ensure_master_key(first.master_key_file, first.fleet)
+                config = cluster.another(
+                    first, name, port, pause_after_s, served=served, encrypt=encrypt
+                )
+                if served and config.network:  # its user would look for it at localhost
+                    raise BadUsage(f"port {port} is taken; choose another --port, or leave it out")
                 config.save()
             begins = Start(config, processes, reporter)
             if served and start_early:

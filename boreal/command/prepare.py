@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import secrets
 import shlex
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -12,10 +11,10 @@ from boreal.command.certify import certify
 from boreal.command.process_commands import ports_of
 from boreal.command.reporter import Reporter
 from boreal.errors import BadUsage
-from boreal.files import write_atomic
 from boreal.installation import settle
 from boreal.local import cluster, ports
 from boreal.local.cluster import ENDPOINTS, ClusterConfig
+from boreal.local.master_key import ensure_master_key
 from boreal.local.processes import LocalProcesses
 from boreal.waiting import wait_until
 
@@ -109,7 +108,7 @@ def _master_key(options: UpOptions, before: ClusterConfig | None) -> str:
     if before and wanted and not before.encrypted:
         raise BadUsage(
             "this cluster is not encrypted on its disks, and that stays so. Make another one with "
-            "--encrypt, and bring the data there with pg_dump"
+            "`boreal create NAME --encrypt`, and bring the data there with pg_dump"
         )
     if options.master_key is not None:
         if not options.master_key.is_file():
@@ -122,9 +121,7 @@ def _master_key(options: UpOptions, before: ClusterConfig | None) -> str:
         return before.master_key
     if not wanted:
         return ""
-    file = options.data_dir / cluster.MASTER_KEY
-    if not file.exists():  # else it is of a start that did not come so far as to save anything
-        write_atomic(file, secrets.token_hex(32) + "\n")
+    ensure_master_key(options.data_dir / cluster.MASTER_KEY, options.data_dir)
     return cluster.MASTER_KEY
 
 

@@ -13,14 +13,11 @@ from boreal.local.cluster import (
     CONTROL,
     ENDPOINTS,
     HOST,
-    INSTANCE_HOSTS,
-    READER_HOST,
     ZONES,
     ClusterConfig,
     InstanceEntry,
     StorageEntry,
 )
-from boreal.local.custom_endpoints import CUSTOM_HOSTS
 from boreal.local.process_record import look
 
 _AS_MODULE = ("-P", "-m")
@@ -150,13 +147,15 @@ def _storage_options(config: ClusterConfig, entry: StorageEntry) -> tuple[str, .
         *((f"--retain-log-mib={config.retain_log_mib}",) if config.retain_log_mib else ()),
         *_history_option(config.history_bytes),
         *((f"--history-seconds={config.history_s}",) if config.history_s else ()),
-        *key_option(config),
+        f"--master-key={config.master_key_file}",
+        *(() if config.encrypted else ("--encrypt-on-request",)),
     )
 
 
 def key_option(config: ClusterConfig) -> tuple[str, ...]:
     """How whatever opens a storage node's files is told the master key, if there is one."""
-    return (f"--master-key={config.master_key_file}",) if config.encrypted else ()
+    has_key = config.encrypted or config.master_key_file.exists()
+    return (f"--master-key={config.master_key_file}",) if has_key else ()
 
 
 def _history_option(history_bytes: int | None) -> tuple[str, ...]:
@@ -182,6 +181,8 @@ def _compute_options(config: ClusterConfig, entry: InstanceEntry) -> tuple[str, 
         f"--postgres={config.postgres}",
         *_cluster_option(config),
         *((f"--cache-size={config.cache_bytes}",) if config.cache_bytes else ()),
+        *(("--encrypt",) if config.encrypt else ()),
+        *((f"--loopback-network={config.network}",) if config.network else ()),
         f"--access-keys={keys_file(config.fleet)}",
         *(f"--known-as={address}" for address in _addresses(config, entry)),
     )
@@ -189,7 +190,20 @@ def _compute_options(config: ClusterConfig, entry: InstanceEntry) -> tuple[str, 
 
 def _addresses(config: ClusterConfig, entry: InstanceEntry) -> list[str]:
     """All by which clients may know the instance: a token is for one of them."""
-    hosts = ("localhost", HOST, READER_HOST, INSTANCE_HOSTS[entry.name])
-    ports = (config.postgres_port, config.reader_port, entry.postgres_port)
-    custom = [f"{host}:{config.postgres_port}" for host in CUSTOM_HOSTS]
-    return [f"{host}:{port}" for host in hosts for port in ports] + custom
+    own = config.hosts
+    # In another network than 0, localhost at these ports is another cluster.
+    hosts = (
+        *(() if config.network else ("localhost",)),
+        own.writer,
+        own.reader,
+        own.instances[entry.name],
+    )
+    return [
+        *(
+            f"{host}:{port}"
+            for host in hosts
+            for port in (config.postgres_port, config.reader_port)
+        ),
+        *(f"{host}:{entry.postgres_port}" for host in dict.fromkeys((*hosts, "localhost", HOST))),
+        *(f"{host}:{config.postgres_port}" for host in own.custom),
+    ]

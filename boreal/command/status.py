@@ -170,8 +170,8 @@ def _endpoints(found: Gathered) -> Json:
     readers = [name for name in taking if found.instances[name].state == compute_pb2.READER]
     writer_at, reader_at = None, None
     if isinstance(found.place, ClusterConfig):
-        writer_at = f"{HOST}:{found.place.postgres_port}"
-        reader_at = f"{HOST}:{found.place.reader_port}"
+        writer_at = f"{found.place.hosts.writer}:{found.place.postgres_port}"
+        reader_at = f"{found.place.hosts.writer}:{found.place.reader_port}"
     return {
         **_process(found, ENDPOINTS),
         "writer": {"address": writer_at, "instances": writers},

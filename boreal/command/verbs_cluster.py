@@ -12,6 +12,7 @@ from boreal.command.size import Size
 from boreal.errors import BadUsage
 from boreal.installation import POSTGRES_HELP, SYSTEM
 from boreal.local import cluster
+from boreal.local.hosts import MAX_INSTANCES
 
 
 @click.command()
@@ -31,7 +32,7 @@ from boreal.local import cluster
 )
 @click.option(
     "--readers",
-    type=click.IntRange(0, cluster.MAX_INSTANCES - 1),
+    type=click.IntRange(0, MAX_INSTANCES - 1),
     help="Have at least so many readers; none is taken away.  [default: as before]",
 )
 @click.option(

@@ -69,7 +69,10 @@ def history(data_dir: Path, as_json: bool) -> None:
 @click.argument("name")
 @_PORT
 @_PAUSE
-def create(data_dir: Path, name: str, port: int | None, pause_after: int) -> None:
+@click.option(
+    "--encrypt", is_flag=True, help="Encrypt its volume, and those of its clones, at rest."
+)
+def create(data_dir: Path, name: str, port: int | None, pause_after: int, encrypt: bool) -> None:
     """Make another cluster with a new, empty database; return when it serves SQL.
 
     Prints its connection string; every verb about a cluster takes --cluster NAME.
@@ -77,7 +80,9 @@ def create(data_dir: Path, name: str, port: int | None, pause_after: int) -> Non
     from boreal.command.clusters import create as run
     from boreal.command.summary import Terminal
 
-    click.echo(run(cluster.load(data_dir), name, port, pause_after, Terminal()).dsn)
+    click.echo(
+        run(cluster.load(data_dir), name, port, pause_after, Terminal(), encrypt=encrypt).dsn
+    )
 
 
 @click.command()

@@ -8,6 +8,7 @@ import click
 
 from boreal.command.frame import cluster_option, place_of
 from boreal.local import cluster
+from boreal.local.hosts import MAX_INSTANCES
 
 
 @click.command()
@@ -61,7 +62,7 @@ def failover(data_dir: Path, target: str) -> None:
 @cluster_option
 @click.option(
     "--readers",
-    type=click.IntRange(0, cluster.MAX_INSTANCES - 1),
+    type=click.IntRange(0, MAX_INSTANCES - 1),
     default=0,
     show_default=True,
     help="Wait for so many readers, too.",

@@ -44,7 +44,7 @@ def _client(name: str, does: str) -> click.Command:
         program = str(client_program(name))
         environment = {
             **os.environ,
-            "PGHOST": cluster.HOST,
+            "PGHOST": cluster.HOST if instance else config.hosts.writer,
             "PGPORT": str(port),
             "PGUSER": cluster.MASTER_USER,
             "PGDATABASE": cluster.DATABASE,

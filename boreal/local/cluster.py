@@ -7,7 +7,8 @@ import os
 import re
 import secrets
 import shlex
-from collections.abc import Container
+import zlib
+from collections.abc import Collection, Container
 from dataclasses import asdict, dataclass, fields, replace
 from pathlib import Path
 from typing import Any, TypeVar
@@ -15,6 +16,7 @@ from typing import Any, TypeVar
 from boreal.errors import BadUsage
 from boreal.files import write_atomic
 from boreal.installation import BUNDLED
+from boreal.local.hosts import MAX_INSTANCES, OWN_NETWORKS, Hosts
 from boreal.local.ports import HIGHEST_PORT, LOOPBACK, free_ports, is_free
 from boreal.types import InstanceName, NodeName
 
@@ -35,20 +37,13 @@ ENDPOINTS = "endpoints"
 """The name of the process that listens where clients connect."""
 
 MASTER_KEY = "master-key"
-"""The file of the master key that `boreal up --encrypt` makes."""
+"""The file of the master key, made for the first encrypted volume."""
 ENGINE = "engine"
 """The directory of what all instances run."""
 
 ZONES = {"sn-1": "a", "sn-2": "a", "sn-3": "b", "sn-4": "b", "sn-5": "c", "sn-6": "c"}
 _FIRST_OF_ZONE = frozenset({"sn-1", "sn-3", "sn-5"})
-MAX_INSTANCES = 16
-"""A writer and fifteen readers: as many as Aurora has."""
 INSTANCE_NAMES = tuple(InstanceName(f"db-{number}") for number in range(1, MAX_INSTANCES + 1))
-INSTANCE_HOSTS = {name: f"127.0.16.{number}" for number, name in enumerate(INSTANCE_NAMES, 1)}
-"""At these addresses the endpoints' ports lead to one instance, whatever its role. All clusters of
-a machine share them, for their ports differ."""
-READER_HOST = "127.0.16.128"
-"""At this address the writer endpoint's port leads to the readers: AWS has one port for both."""
 DEFAULT_TIER = 1
 LAST_TIER = 15
 
@@ -57,7 +52,16 @@ FIRST = "main"
 CLUSTERS = "clusters"
 """Where the others are that the storage nodes of a cluster serve, a directory for each."""
 _NAME = re.compile(r"[a-z][a-z0-9-]{0,30}")
-_OWN = ("name", "postgres_port", "reader_port", "pause_after_s", "stopped", "compute")
+_OWN = (
+    "name",
+    "postgres_port",
+    "reader_port",
+    "pause_after_s",
+    "stopped",
+    "compute",
+    "network",
+    "encrypt",
+)
 """What the file of such a cluster says; all else is said by the first one's."""
 _NOT_IN_PATHS = re.compile(r"""[\s:,'"\\]""")
 """LD_PRELOAD ends a path at a space or a colon; libpq's strings have more of the kind."""
@@ -153,17 +157,26 @@ class ClusterConfig:
     as all did before there was a choice."""
     master_key: str = ""
     """The file with the key under which its storage nodes encrypt what they keep, in the cluster's
-    directory unless the path says otherwise; empty: they don't."""
+    directory unless the path says otherwise; empty: they encrypt only volumes that require it."""
+    encrypt: bool = False
+    """Whether the volume that its first instance creates must be encrypted."""
+    network: int = 0
+    """Of its endpoints' addresses (boreal.local.hosts)."""
+
+    @property
+    def hosts(self) -> Hosts:
+        """The addresses of its endpoints."""
+        return Hosts(self.network)
 
     @property
     def encrypted(self) -> bool:
-        """Whether its storage nodes encrypt what they keep."""
+        """Whether its storage nodes encrypt every volume."""
         return bool(self.master_key)
 
     @property
     def master_key_file(self) -> Path:
-        """The file of an encrypted cluster's master key."""
-        return self.fleet / self.master_key
+        """The file of the master key. It need not exist while no volume is encrypted."""
+        return self.fleet / (self.master_key or MASTER_KEY)
 
     @property
     def fleet(self) -> Path:
@@ -207,19 +220,19 @@ class ClusterConfig:
     @property
     def dsn(self) -> str:
         """The connection string of the master user at the writer endpoint."""
-        return self._dsn_at(self.postgres_port)
+        return self._dsn_at(self.hosts.writer, self.postgres_port)
 
     @property
     def reader_dsn(self) -> str:
         """The connection string of the master user at the reader endpoint."""
-        return self._dsn_at(self.reader_port)
+        return self._dsn_at(self.hosts.writer, self.reader_port)
 
     def instance_dsn(self, name: str) -> str:
         """The connection string at one instance; BadUsage for an unknown name."""
-        return self._dsn_at(self.instance(name).postgres_port)
+        return self._dsn_at(HOST, self.instance(name).postgres_port)
 
-    def _dsn_at(self, port: int) -> str:
-        return f"postgresql://{MASTER_USER}:{self.master_password}@{HOST}:{port}/{DATABASE}"
+    def _dsn_at(self, host: str, port: int) -> str:
+        return f"postgresql://{MASTER_USER}:{self.master_password}@{host}:{port}/{DATABASE}"
 
     def instance(self, name: str) -> InstanceEntry:
         """The instance of that name; BadUsage, with the names there are, if there is none."""
@@ -338,12 +351,30 @@ def create(
     return with_instance(config)
 
 
-def reader_port_for(postgres_port: int) -> int:
+def reader_port_for(postgres_port: int, avoid: Collection[int] = ()) -> int:
     """The reader endpoint's port next to that of the writer endpoint; any where it is taken."""
     following = postgres_port + 1
-    if following <= HIGHEST_PORT and is_free(following):
+    if following <= HIGHEST_PORT and following not in avoid and is_free(following):
         return following
-    return free_ports(1, avoid=[postgres_port])[0]
+    return free_ports(1, avoid=[postgres_port, *avoid])[0]
+
+
+def network_for(first: ClusterConfig, port: int) -> int:
+    """A loopback network, 0 if possible, where a new cluster can have `port`. BadUsage."""
+    there = [first, *(load(path) for path in others(first.fleet))]
+    taken = {each.network for each in there if port in {each.postgres_port, each.reader_port}}
+    if any(port in internal_ports(each) for each in there):
+        taken.add(0)
+    # Each fleet begins elsewhere, or it would take the addresses of another fleet that is down.
+    start = zlib.crc32(os.fsencode(first.fleet)) % len(OWN_NETWORKS)
+    candidates: list[int] = [0, *OWN_NETWORKS[start:], *OWN_NETWORKS[:start]]
+    for network in candidates:
+        if network not in taken and is_free(port, Hosts(network).writer):
+            return network
+    raise BadUsage(
+        f"port {port} cannot be had at any loopback address: another program listens there on all "
+        "of them, or it is a privileged port. Choose another one"
+    )
 
 
 def directory_of(data_dir: Path, name: str) -> Path:
@@ -380,6 +411,7 @@ def another(
     pause_after_s: int = 0,
     *,
     served: bool = True,
+    encrypt: bool = False,
 ) -> ClusterConfig:
     """Settle ports for a cluster of one instance on the same storage nodes, or without any: then it
     is not `served`. Writes nothing."""
@@ -391,13 +423,16 @@ def another(
             for port in candidates
             if not taken & {port, port + 1} and is_free(port) and is_free(port + 1)
         )
+    network = network_for(first, postgres_port)
     config = replace(
         first,
         data_dir=directory_of(first.data_dir, name),
         fleet_dir=first.data_dir,
         name=name,
         postgres_port=postgres_port,
-        reader_port=reader_port_for(postgres_port),
+        reader_port=reader_port_for(postgres_port, avoid=taken),
+        network=network,
+        encrypt=encrypt,
         pause_after_s=pause_after_s,
         stopped=False,
         compute=(),

@@ -15,8 +15,6 @@ from typing import Final
 from boreal.errors import BadUsage
 from boreal.files import write_atomic
 
-CUSTOM_HOSTS: Final = tuple(f"127.0.16.{number}" for number in range(129, 134))
-"""Five, as a cluster of Aurora has at the most. They are served at the writer endpoint's port."""
 FILE: Final = "custom-endpoints.json"
 
 

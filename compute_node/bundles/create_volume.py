@@ -157,6 +157,7 @@ async def create_volume(
         await fleet.create_volume(
             system_identifier=cluster.system_identifier,
             start=start,
+            encrypted=config.encrypt,
         )
         pages = await asyncio.to_thread(lambda: list(base_pages(cluster.path)))  # some 25 MB
         await fleet.import_pages(cluster.end, lambda: pages)

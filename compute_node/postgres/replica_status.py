@@ -24,9 +24,9 @@ from pathlib import Path
 from uuid import UUID
 
 from boreal.engine import Engine
-from boreal.local.cluster import HOST, INSTANCE_HOSTS
+from boreal.local.cluster import HOST
+from boreal.local.hosts import Hosts
 from boreal.rpc import compute_pb2, control_pb2
-from boreal.types import InstanceName
 from compute_node.postgres.pgdata import AGENT_DIRECTORY
 
 FILE = f"{AGENT_DIRECTORY}/replica_status.json"
@@ -96,7 +96,8 @@ class ReplicaStatusFile:
     with its PGDATA. While there is none, the function gives no rows.
     """
 
-    def __init__(self, pgdata: Path, engine: Engine) -> None:
+    def __init__(self, pgdata: Path, engine: Engine, network: int = 0) -> None:
+        self._network = network
         self._path = pgdata / FILE
         self._draft = self._path.with_suffix(".part")
         self._engine = engine
@@ -112,7 +113,9 @@ class ReplicaStatusFile:
 
         OSError if the directory is gone: PGDATA is being rebuilt.
         """
-        content = json.dumps(replica_status(instances, own, datetime.now(UTC), age_s=age_s))
+        now = datetime.now(UTC)
+        rows = replica_status(instances, own, now, age_s=age_s, network=self._network)
+        content = json.dumps(rows)
         if not self._path.parent.is_dir():
             self._path.parent.mkdir(mode=0o700)
             self._engine.account.own(self._path.parent)
@@ -134,6 +137,7 @@ def replica_status(
     now: datetime,
     *,
     age_s: float = 0.0,
+    network: int = 0,
 ) -> list[Row]:
     """A row for each instance, by name. `own` is newer than what the others know of this one.
 
@@ -150,7 +154,7 @@ def replica_status(
     return [
         {
             **dict.fromkeys(_COLUMNS),
-            "host": _host(told[name]) if name in told else None,
+            "host": _host(told[name], network) if name in told else None,
             "server_id": name,
             "is_current": name in present,
             "last_transport_error": 0,
@@ -165,11 +169,11 @@ def replica_status(
     ]
 
 
-def _host(instance: control_pb2.InstanceStatus) -> str | None:
+def _host(instance: control_pb2.InstanceStatus, network: int) -> str | None:
     """By which clients reach an instance at the endpoints' port; None: only by other ports."""
     host = instance.address.rpartition(":")[0]
     if host == HOST:
-        return INSTANCE_HOSTS.get(InstanceName(instance.status.instance))
+        return Hosts(network).instances.get(instance.status.instance)
     return host or None
 
 

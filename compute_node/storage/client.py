@@ -13,7 +13,14 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from boreal.errors import CorruptData, Internal, MalformedRequest, UnknownCall, UnknownOutcome
+from boreal.errors import (
+    CorruptData,
+    Internal,
+    MalformedRequest,
+    UnknownCall,
+    UnknownOutcome,
+    VolumeMismatch,
+)
 from boreal.quorum import Lineage, SegmentState
 from boreal.rpc import common_pb2, storage_pb2, storage_pb2_grpc
 from boreal.rpc.edge import (
@@ -170,15 +177,22 @@ class StorageClient:
         *,
         system_identifier: int,
         start: Lsn,
+        encrypted: bool = False,
     ) -> SegmentPosition:
         """Make the node's segment of a new volume; idempotent for equal arguments."""
         request = storage_pb2.CreateVolumeRequest(
             volume=volume_ref(*on),
             system_identifier=system_identifier,
             start_lsn=start,
+            encrypted=encrypted,
         )
         with calling(self.name, "CreateVolume"):
-            return _position(await self._log.CreateVolume(request, timeout=self._deadlines.call_s))
+            made = await self._log.CreateVolume(request, timeout=self._deadlines.call_s)
+        if encrypted and not made.encrypted:  # an older release ignores the field
+            raise VolumeMismatch(
+                f"{self.name} cannot encrypt single volumes: upgrade and restart it"
+            )
+        return _position(made)
 
     async def drop_volume(self, on: VolumeEpoch) -> None:
         """Remove the node's segment; idempotent."""

@@ -330,7 +330,7 @@ class Fleet:
         )
 
     async def create_volume(
-        self, *, system_identifier: int, start: Lsn
+        self, *, system_identifier: int, start: Lsn, encrypted: bool = False
     ) -> dict[NodeName, SegmentPosition]:
         """Make the segments of a new volume whose log starts at `start`, a WAL segment boundary.
 
@@ -342,6 +342,7 @@ class Fleet:
                 self._on,
                 system_identifier=system_identifier,
                 start=start,
+                encrypted=encrypted,
             ),
             needed=self._rule.write,
         )

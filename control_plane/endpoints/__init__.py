@@ -19,7 +19,7 @@ While nobody can take a client of the writer's, or of the readers', endpoint, it
 within bounds, for the routing to change (`server`).
 
 On one machine the same two ports lead to one instance each at addresses of their own
-(`boreal.local.cluster.INSTANCE_HOSTS`), for drivers that know instances by host and have one port
+(`boreal.local.hosts`), for drivers that know instances by host and have one port
 for all. Nobody waits there for an instance that is away.
 
 `choice` and `greeting` are pure; `directory` keeps what is known of the instances, `watch` learns

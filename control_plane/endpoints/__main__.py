@@ -17,6 +17,7 @@ import uvloop
 from boreal import logs
 from boreal.errors import BadUsage, BorealError
 from boreal.local.cluster import ENDPOINTS, ENVIRONMENT_PREFIX, HOST
+from boreal.local.hosts import Hosts
 from boreal.metrics import served
 from boreal.rpc.edge import listen as listen_grpc
 from boreal.rpc.edge import make_server
@@ -56,7 +57,7 @@ async def serve(
             for endpoint, port in ports.items()
         ]
         if host == HOST:
-            entrances += by_address(ports[Endpoint.WRITER], ports.values(), others, opened)
+            entrances += by_address(Hosts(), ports[Endpoint.WRITER], ports.values(), others, opened)
         endpoints = Endpoints(limits, identity.public_context() if identity else None)
         for number in (signal.SIGTERM, signal.SIGINT):
             loop.add_signal_handler(number, endpoints.stop)

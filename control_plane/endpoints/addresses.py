@@ -13,8 +13,8 @@ from pathlib import Path
 
 from boreal import logs
 from boreal.errors import BadUsage
-from boreal.local.cluster import INSTANCE_HOSTS, READER_HOST
-from boreal.local.custom_endpoints import CUSTOM_HOSTS, Selection, read_selection
+from boreal.local.custom_endpoints import Selection, read_selection
+from boreal.local.hosts import Hosts
 from control_plane.endpoints.choice import Endpoint
 from control_plane.endpoints.server import Entrance, listen
 
@@ -22,23 +22,23 @@ _log = logs.Log()
 
 
 def by_address(
-    writer_port: int, ports: Collection[int], data_dir: Path | None, opened: ExitStack
+    hosts: Hosts, writer_port: int, ports: Collection[int], data_dir: Path | None, opened: ExitStack
 ) -> Iterator[Entrance]:
     """Entrances to each instance at all `ports`. At the writer's port also to the readers, and to
     the custom endpoints of the cluster in `data_dir`.
     """
     wanted: list[tuple[str, int, Endpoint, Callable[[], Selection] | None]] = [
-        (READER_HOST, writer_port, Endpoint.READER, None)
+        (hosts.reader, writer_port, Endpoint.READER, None)
     ]
     wanted += [
         (host, port, Endpoint.INSTANCE, partial(Selection, instances=(instance,)))
-        for instance, host in INSTANCE_HOSTS.items()
+        for instance, host in hosts.instances.items()
         for port in ports
     ]
     if data_dir:
         wanted += [
             (host, writer_port, Endpoint.CUSTOM, partial(_custom, data_dir, host))
-            for host in CUSTOM_HOSTS
+            for host in hosts.custom
         ]
     for host, port, endpoint, among in wanted:
         try:

@@ -21,7 +21,7 @@ from boreal import logs
 from boreal.command.process_commands import command_line
 from boreal.errors import BorealError
 from boreal.local import cluster
-from boreal.local.cluster import HOST, ClusterConfig
+from boreal.local.cluster import ClusterConfig
 from boreal.local.processes import LocalProcesses
 from boreal.rpc.identity import Identity
 from control_plane.endpoints.addresses import by_address
@@ -154,10 +154,15 @@ def _entrances(config: ClusterConfig) -> Iterator[list[Entrance]]:
     with ExitStack() as opened:
         yield [
             *(
-                Entrance(listener=opened.enter_context(listen(HOST, port)), endpoint=endpoint)
+                Entrance(
+                    listener=opened.enter_context(listen(config.hosts.writer, port)),
+                    endpoint=endpoint,
+                )
                 for endpoint, port in ports.items()
             ),
-            *by_address(config.postgres_port, [config.postgres_port], config.data_dir, opened),
+            *by_address(
+                config.hosts, config.postgres_port, [config.postgres_port], config.data_dir, opened
+            ),
         ]
 
 

@@ -64,7 +64,7 @@ class BranchDirectory:
         with telling_disk_full():
             shutil.rmtree(scratch.root, ignore_errors=True)
             scratch.log.mkdir(parents=True)
-            self._vault = scratch.new_vault()
+            self._vault = scratch.new_vault(required=self._parent.facts.encrypted)
             manifest = self._parent.bundles.share(bundle_end, scratch.bundles, self._vault)
         return _needed_from(manifest)
 
@@ -79,6 +79,7 @@ class BranchDirectory:
             start=lineage.entries[0].start,
             base=Base(self._parent_id, pages_from) if parent.facts.pages else None,
             pages=parent.facts.pages,
+            encrypted=parent.facts.encrypted,
         )
         state = SegmentState.branched(lineage, start)
         said = encode_state(facts, state, joining=False, sealed=self._vault.sealed)

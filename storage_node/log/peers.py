@@ -113,9 +113,10 @@ class Peers:
         except BorealError:
             return {}
 
-    async def system_identifier(self, name: NodeName, volume: VolumeId, epoch: Epoch) -> int:
-        """PostgreSQL's, of a volume that a peer holds."""
-        return (await self._position(name, volume, epoch)).system_identifier
+    async def origin(self, name: NodeName, volume: VolumeId, epoch: Epoch) -> tuple[int, bool]:
+        """The system identifier of a volume that a peer holds, and whether it must be encrypted."""
+        position = await self._position(name, volume, epoch)
+        return position.system_identifier, position.encrypted
 
     async def log(
         self, name: NodeName, volume: VolumeId, epoch: Epoch, start: Lsn, end: Lsn

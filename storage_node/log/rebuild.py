@@ -110,8 +110,10 @@ class Rebuild:
                 )
         start = wal_segment_start(oldest_asked_for(index))
         newest = max(others.values(), key=lambda other: other.position)
+        system_identifier, encrypted = await self._peers.origin(source, volume, epoch)
         facts = VolumeFacts(
-            system_identifier=await self._peers.system_identifier(source, volume, epoch),
+            system_identifier=system_identifier,
+            encrypted=encrypted,
             start=newest.lineage.entries[0].start,
         )
         own = replace(newest, promised=newest.lineage.last.epoch, start=start, scl=start, vdl=start)

@@ -166,7 +166,7 @@ class Segment:
             shutil.rmtree(scratch.root, ignore_errors=True)
             scratch.log.mkdir(parents=True)
             BundleStore.create(scratch.bundles)
-        sealed = scratch.new_vault().sealed
+        sealed = scratch.new_vault(required=facts.encrypted).sealed
         write_durably(scratch.state, encode_state(facts, state, joining=joining, sealed=sealed))
         scratch.root.rename(layout.root)
         sync_directory(layout.root.parent)

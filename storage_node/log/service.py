@@ -43,6 +43,7 @@ def position_of(node: NodeName, segment: Segment) -> storage_pb2.Position:
         vdl=state.vdl,
         system_identifier=segment.facts.system_identifier,
         retired_lsn=segment.shared.retired if segment.facts.pages else 0,
+        encrypted=segment.facts.encrypted,
     )
 
 
@@ -74,7 +75,9 @@ class StorageLogService(storage_pb2_grpc.StorageLogServicer):
     ) -> storage_pb2.Position:
         """Make a volume's segment."""
         facts = VolumeFacts(
-            system_identifier=request.system_identifier, start=Lsn(request.start_lsn)
+            system_identifier=request.system_identifier,
+            start=Lsn(request.start_lsn),
+            encrypted=request.encrypted,
         )
         volume = check_volume_id(request.volume.volume_id)
         segment = self._volumes.create(volume, epoch_of(request.volume), facts)

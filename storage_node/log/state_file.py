@@ -38,6 +38,8 @@ class VolumeFacts:
     """None: it has all its pages itself."""
     pages: bool = True
     """False: it has none, only log."""
+    encrypted: bool = False
+    """Whether every copy must be encrypted. A node may also encrypt a copy that need not be."""
 
 
 class StoredState(NamedTuple):
@@ -66,6 +68,7 @@ def encode_state(facts: VolumeFacts, state: SegmentState, *, joining: bool, seal
         "joining": joining,
         "base": facts.base,
         "pages": facts.pages,
+        **({"encrypted": True} if facts.encrypted else {}),
     }
     body = json.dumps({"format": _SEALED_FORMAT, "sealed": fields} if sealed else fields).encode()
     return b"%08x %s\n" % (value(body), body)
@@ -90,6 +93,7 @@ def read_state(path: Path) -> StoredState:
                 start=Lsn(fields["start"]),
                 base=Base(*base) if base else None,
                 pages=fields.get("pages", True),
+                encrypted=fields.get("encrypted", False),
             ),
             promised=Epoch(fields["promised"]),
             lineage=Lineage.of(fields["lineage"]),

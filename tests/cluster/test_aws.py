@@ -19,7 +19,6 @@ import pytest
 from botocore.exceptions import ClientError
 from psycopg.conninfo import make_conninfo
 
-from aws_api.disk import is_encrypted
 from aws_api.local import Local
 from bench.ledger import SCHEMA, Ack, LedgerClient
 from boreal.local.processes import LocalProcesses
@@ -32,7 +31,8 @@ CREATE = (
     "rds create-db-cluster --db-cluster-identifier prod-app --engine aurora-postgresql "
     "--engine-version 16.3 --serverless-v2-scaling-configuration MinCapacity=0.5,MaxCapacity=16 "
     "--master-username dbadmin --manage-master-user-password --vpc-security-group-ids sg-0abc123 "
-    "--db-subnet-group-name prod-private --backup-retention-period 14 --deletion-protection"
+    "--db-subnet-group-name prod-private --storage-encrypted --kms-key-id alias/aurora "
+    "--backup-retention-period 14 --deletion-protection"
 )
 INSTANCE = (
     "rds create-db-instance --db-instance-identifier prod-app-{role} --db-cluster-identifier "
@@ -276,9 +276,6 @@ def test_what_would_be_untrue_is_refused(
     for flag in ("--enable-performance-insights", "--domain d-1", "--iops 1000"):
         with pytest.raises(AssertionError, match="InvalidParameterCombination"):
             account.aws(CREATE.replace("prod-app", "other") + f" {flag}")
-    if not is_encrypted(cluster.directory):
-        with pytest.raises(AssertionError, match="do not encrypt"):
-            account.aws(CREATE.replace("prod-app", "other") + " --storage-encrypted")
     with pytest.raises(ClientError, match="disable deletion protection"):
         rds.delete_db_cluster(DBClusterIdentifier="prod-app", SkipFinalSnapshot=True)
     assert names(rds) == ["main", "prod-app"]

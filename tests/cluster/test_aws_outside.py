@@ -30,7 +30,8 @@ from aws_api.outside import Doors, Outside
 from aws_api.rds.adoption import adopt
 from aws_api.records import Secret
 from aws_api.secrets_manager import SecretsManager
-from boreal.local.cluster import HOST, MASTER_USER, READER_HOST
+from boreal.local.cluster import HOST, MASTER_USER
+from boreal.local.hosts import Hosts
 from boreal.rpc.identity import Identity
 from tests.aws_api.desks import desk
 from tests.cluster.local import BOREAL, LocalCluster, until
@@ -64,7 +65,7 @@ def account(cluster: LocalCluster, tmp_path_factory: pytest.TempPathFactory) -> 
         "CONTROL": config.control_address,
         "TLS_DIR": config.command_tls_dir,
         "WRITER": f"{HOST}:{config.postgres_port}",
-        "READERS": READER_HOST,
+        "READERS": Hosts().reader,
         "ENDPOINT": f"localhost:{config.postgres_port}",
         "PASSWORD_FILE": config.password_file,
         "ENGINE_DIR": config.engine_dir,
@@ -116,7 +117,7 @@ def test_it_tells_what_is_there(account: Account, rds: Any, cluster: LocalCluste
         f"main-{name}": name == cluster.writer_name() for name in cluster.instances
     }
     endpoints = (found["Endpoint"], found["ReaderEndpoint"], found["Port"])
-    assert endpoints == (HOST, READER_HOST, cluster.config.postgres_port)
+    assert endpoints == (HOST, Hosts().reader, cluster.config.postgres_port)
     assert "Endpoint" not in rds.describe_db_instances()["DBInstances"][0]
     assert account.aws("rds describe-events --duration 1440")["Events"]
 
@@ -218,7 +219,7 @@ def test_an_interrupted_rotation_is_completed(
     doors = Doors(
         control=config.control_address,
         writer=HOST,
-        readers=READER_HOST,
+        readers=Hosts().reader,
         port=config.postgres_port,
         endpoint=(HOST, config.postgres_port),
     )

@@ -21,7 +21,8 @@ from typing import Any
 import psycopg
 import pytest
 
-from boreal.local.cluster import HOST, INSTANCE_HOSTS
+from boreal.local.cluster import HOST
+from boreal.local.hosts import Hosts
 from boreal.rpc import control_pb2
 from boreal.types import InstanceName
 from tests.support.endpoints_process import (
@@ -130,10 +131,10 @@ async def test_each_instance_has_an_address_of_its_own(
     async with endpoints(tmp_path, one.route(writer=True), two.route()) as (process, _routings):
         for name in ("db-1", "db-2"):
             for reader in (False, True):
-                host = INSTANCE_HOSTS[InstanceName(name)]
+                host = Hosts().instances[InstanceName(name)]
                 assert await process.instance(reader=reader, host=host) == name
         with pytest.raises(psycopg.OperationalError, match="takes no connections now"):
-            await process.connect(host=INSTANCE_HOSTS[InstanceName("db-3")])
+            await process.connect(host=Hosts().instances[InstanceName("db-3")])
         assert not [one for one in process.events() if one["event"] == "connections wait"]
 
 
@@ -142,7 +143,7 @@ async def test_the_endpoints_serve_without_those_addresses(
 ) -> None:
     (port,) = free_ports(1)
     argument = f"--writer-port={port}"
-    with socket.create_server((INSTANCE_HOSTS[InstanceName("db-1")], port)):
+    with socket.create_server((Hosts().instances[InstanceName("db-1")], port)):
         route = instances[0].route(writer=True)
         async with endpoints(tmp_path, route, arguments=(argument,)) as (process, _routings):
             await process.logged("not every instance has its address")

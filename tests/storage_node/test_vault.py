@@ -136,3 +136,17 @@ def test_why_there_is_no_master_key_is_said(keys: Keys, why: str) -> None:
     with pytest.raises(BadUsage, match=why) as caught:
         keys.check()
     assert "secret" not in caught.value.message
+
+
+def test_on_request_the_key_is_needed_only_by_a_volume_that_requires_it(tmp_path):
+    keys = Keys(file=tmp_path / "master", on_request=True)
+    keys.check()
+    assert not keys.new_vault(tmp_path, "plain").sealed
+    (tmp_path / "master").write_text("ab" * 32)
+    assert not keys.new_vault(tmp_path, "plain").sealed
+    assert keys.new_vault(tmp_path, "secret", required=True).sealed
+
+
+def test_a_node_without_a_key_refuses_a_volume_that_must_be_encrypted(tmp_path):
+    with pytest.raises(VolumeLocked, match="must be encrypted"):
+        Keys().new_vault(tmp_path, "secret", required=True)
