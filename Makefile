@@ -111,7 +111,7 @@ wheels: setup      ## what the image needs of PyPI, for builds without one (Linu
 # 127.0.16.128 clients find the readers, too, at the writer's port: AWS has one port for both.
 secrets: setup     ## what the containers must not share with others, made once
 	@test -d $(SECRETS) || mkdir -m 0700 $(SECRETS)
-	@test -e $(SECRETS)/master-password || $(BIN)/python -c 'import secrets; print(secrets.token_urlsafe(18))' > $(SECRETS)/master-password
+	@test -e $(SECRETS)/master-password || $(BIN)/python -c 'import secrets; print(secrets.token_hex(16))' > $(SECRETS)/master-password
 	@chmod 0444 $(SECRETS)/master-password
 	@$(BIN)/boreal certificates $(SECRETS)/tls $(addprefix --name=,$(CONTAINERS) boreal) --server-name=127.0.16.128
 	@$(BIN)/boreal aws-keys $(SECRETS) --url=https://localhost:$${BOREAL_AWS_PORT:-7300} --authority=$(SECRETS)/tls/ca.crt

@@ -346,7 +346,7 @@ def create(
         endpoints_metrics_port=next(ports),
         storage=storage,
         compute=(),
-        master_password=secrets.token_urlsafe(18),
+        master_password=secrets.token_hex(16),
     )
     return with_instance(config)
 
