@@ -113,6 +113,13 @@ class Remote:
             )
         return answer.settings
 
+    async def pending_restart(self) -> Sequence[str]:
+        """The instances whose settings a restart would change."""
+        request = control_pb2.ChangeSettingsRequest(cluster=self.cluster)
+        with calling(CONTROL, "ChangeSettings"):
+            answer = await self._control().ChangeSettings(request, timeout=stretched_s(_DEADLINE_S))
+        return answer.pending_restart
+
     async def events(self, after: int = 0) -> Sequence[control_pb2.Event]:
         """What happened after the event of that id, oldest first."""
         request = control_pb2.ListEventsRequest(after=after, cluster=self.cluster)

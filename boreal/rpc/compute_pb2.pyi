@@ -717,6 +717,7 @@ class SettingState(_message.Message):
     NEEDS_RESTART_FIELD_NUMBER: _builtins.int
     AWAITS_RESTART_FIELD_NUMBER: _builtins.int
     DESCRIPTION_FIELD_NUMBER: _builtins.int
+    PROBLEM_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     value: _builtins.str
     """in force"""
@@ -726,6 +727,8 @@ class SettingState(_message.Message):
     """and there is one"""
     description: _builtins.str
     """PostgreSQL's own words"""
+    problem: _builtins.str
+    """why the chosen value is not in force; empty if it is"""
     def __init__(
         self,
         *,
@@ -734,10 +737,11 @@ class SettingState(_message.Message):
         needs_restart: _builtins.bool = ...,
         awaits_restart: _builtins.bool = ...,
         description: _builtins.str = ...,
+        problem: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["awaits_restart", b"awaits_restart", "description", b"description", "name", b"name", "needs_restart", b"needs_restart", "value", b"value"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["awaits_restart", b"awaits_restart", "description", b"description", "name", b"name", "needs_restart", b"needs_restart", "problem", b"problem", "value", b"value"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -1300,16 +1300,22 @@ class ChangeSettingsResponse(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     SETTINGS_FIELD_NUMBER: _builtins.int
+    PENDING_RESTART_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def settings(self) -> _containers.RepeatedCompositeFieldContainer[Global___ChosenSetting]: ...
+    @_builtins.property
+    def pending_restart(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """instances that a restart would change, also by a reset"""
+
     def __init__(
         self,
         *,
         settings: _abc.Iterable[Global___ChosenSetting] | None = ...,
+        pending_restart: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["settings", b"settings"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["pending_restart", b"pending_restart", "settings", b"settings"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1322,8 +1328,11 @@ class ChosenSetting(_message.Message):
     NAME_FIELD_NUMBER: _builtins.int
     VALUE_FIELD_NUMBER: _builtins.int
     AWAITING_RESTART_FIELD_NUMBER: _builtins.int
+    PROBLEM_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     value: _builtins.str
+    problem: _builtins.str
+    """why an instance does not have this value; empty if all do"""
     @_builtins.property
     def awaiting_restart(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """instances that take it with their next start only"""
@@ -1334,10 +1343,11 @@ class ChosenSetting(_message.Message):
         name: _builtins.str = ...,
         value: _builtins.str = ...,
         awaiting_restart: _abc.Iterable[_builtins.str] | None = ...,
+        problem: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["awaiting_restart", b"awaiting_restart", "name", b"name", "value", b"value"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["awaiting_restart", b"awaiting_restart", "name", b"name", "problem", b"problem", "value", b"value"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
