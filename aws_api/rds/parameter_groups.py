@@ -7,27 +7,48 @@ must be able to take over, so all have the same settings.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Coroutine, Mapping
+from collections.abc import Callable, Collection, Coroutine, Mapping
 from dataclasses import dataclass, replace
-from functools import cache
 from typing import Any, Final
 
-from aws_api.fleet import Fleet
 from aws_api.names import plain
 from aws_api.rds import describe
 from aws_api.rds.desk import Desk
 from aws_api.rds.tagging import given_tags
 from aws_api.records import Cluster, Group, Instance
 from aws_api.wire.errors import AwsError
-from boreal.errors import BorealError
-from boreal.settings import refusal
+from boreal import logs, settings
+from boreal.engine import Engine
+from boreal.errors import BadUsage, BorealError
+from boreal.trial_start import Setting
 
 Parameters = Mapping[str, Any]
 Call = Callable[[Desk, Parameters], Coroutine[Any, Any, dict[str, Any]]]
 
-_STATIC: Final = ("postmaster", "internal")
 _DEFAULT: Final = "default."
 _DEFAULT_NAME: Final = f"{_DEFAULT}{describe.FAMILY}"
+_IMMEDIATE: Final = "immediate"
+_PENDING_REBOOT: Final = "pending-reboot"
+_DATA_TYPES: Final = {"bool": "boolean", "real": "float", "enum": "string"}
+"""RDS's names, where they are not PostgreSQL's."""
+_OF_THE_MODULE: Final = {
+    name: Setting(
+        name=name,
+        value=default,
+        context=context,
+        kind="bool",
+        default=default,
+        allowed="0,1",
+        description=description,
+    )
+    for name, context, default, description in (
+        (settings.FORCE_SSL, "sighup", "0", "Refuses connections without TLS."),
+        (settings.LOGICAL_REPLICATION, "postmaster", "1", "Logical replication is always on."),
+    )
+}
+"""Instances have these by Boreal's module (compute_node/module/rds_settings.c)."""
+
+_log = logs.Log()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -47,47 +68,20 @@ CLUSTER: Final = _Kind(
 INSTANCE: Final = _Kind(prefix="parameters", noun="DBParameterGroup", arn="pg")
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Setting:
-    """What PostgreSQL says of one of its settings."""
-
-    name: str
-    context: str
-    kind: str
-    default: str
-    allowed: str
-    description: str
-
-
-@cache
-def known(fleet: Fleet) -> Mapping[str, Setting]:
-    """All that the installed PostgreSQL has, by name."""
-    found = {}
-    for line in fleet.describe_settings().splitlines():
-        fields = line.split("\t")
-        if len(fields) < 8:
-            continue
-        name, context, _, kind, default, least, most, description = fields[:8]
-        found[name] = Setting(
-            name=name,
-            context=context.lower(),
-            kind=kind.lower(),
-            default=default,
-            allowed=f"{least}-{most}" if least or most else "",
-            description=description,
-        )
-    return found
-
-
 async def apply_group(desk: Desk, record: Cluster) -> None:
-    """Give a cluster the settings of its group, and none that it had from another one."""
-    name = record.flags.get("DBClusterParameterGroupName")
-    if not name:
+    """Give a cluster the settings of its group, and none that it had from another one.
+
+    A restored cluster or a clone begins with its source's settings. If it names no group it has the
+    default one, so it loses those that a group sets.
+    """
+    name = plain(record.flags.get("DBClusterParameterGroupName", ""))
+    if not name and not (record.source and record.status == "creating"):
         return
-    chosen = {} if name.startswith(_DEFAULT) else _find(desk, CLUSTER, name).values
+    chosen = _find(desk, CLUSTER, name).values if name not in {"", _DEFAULT_NAME} else {}
     ours = {each for group in desk.records.every(Group) for each in group.values}
     gone = sorted(ours - chosen.keys())
-    await asyncio.to_thread(desk.fleet.change_settings, record.home, chosen, gone)
+    if chosen or gone:
+        await asyncio.to_thread(desk.fleet.change_settings, record.home, chosen, gone)
 
 
 def _find(desk: Desk, kind: _Kind, given: str) -> Group:
@@ -95,6 +89,10 @@ def _find(desk: Desk, kind: _Kind, given: str) -> Group:
     if found is None:
         raise _missing(kind, plain(given))
     return found
+
+
+def _find_or_default(desk: Desk, kind: _Kind, given: str) -> Group:
+    return _default(kind) if plain(given) == _DEFAULT_NAME else _find(desk, kind, given)
 
 
 def check_group(desk: Desk, kind: _Kind, given: str, code: str) -> None:
@@ -160,20 +158,17 @@ class ParameterGroups:
                 )
         if parameters["DBParameterGroupFamily"] != describe.FAMILY:
             raise AwsError("InvalidParameterValue", f"Boreal's family is {describe.FAMILY}.")
-        return self._keep(
-            desk, parameters[self._name], parameters["Description"], given_tags(parameters), {}
-        )
+        name, description = parameters[self._name], parameters["Description"]
+        return self._keep(desk, name, description, given_tags(parameters), _default(self._kind))
 
     async def _copy(self, desk: Desk, parameters: Parameters) -> dict[str, Any]:
         noun = self._kind.noun
-        source = plain(parameters[f"Source{noun}Identifier"])
-        values = {} if source == _DEFAULT_NAME else _find(desk, self._kind, source).values
         return self._keep(
             desk,
             parameters[f"Target{noun}Identifier"],
             parameters[f"Target{noun}Description"],
             given_tags(parameters),
-            values,
+            _find_or_default(desk, self._kind, parameters[f"Source{noun}Identifier"]),
         )
 
     def _keep(
@@ -182,21 +177,15 @@ class ParameterGroups:
         given: str,
         description: str,
         tags: Mapping[str, str],
-        values: Mapping[str, str],
+        source: Group,
     ) -> dict[str, Any]:
-        """As a new group."""
+        """As a new group, with the parameters of `source`."""
         name = given.lower()
         if name.startswith(_DEFAULT) or desk.records.get(Group, self._record(name)):
             raise AwsError(
                 "DBParameterGroupAlreadyExistsFault", f"Parameter group {name} already exists"
             )
-        made = Group(
-            name=self._record(name),
-            family=describe.FAMILY,
-            description=description,
-            values=values,
-            tags=tags,
-        )
+        made = replace(source, name=self._record(name), description=description, tags=tags)
         desk.records.put(made)
         return {self._kind.noun: _shown(desk, self._kind, made)}
 
@@ -219,26 +208,39 @@ class ParameterGroups:
         return {}
 
     async def _modify(self, desk: Desk, parameters: Parameters) -> dict[str, Any]:
-        chosen = {
-            each["ParameterName"].lower(): each.get("ParameterValue", "")
-            for each in parameters["Parameters"]
-        }
-        await _change(desk, self._kind, parameters[self._name], chosen, ())
+        group = _find(desk, self._kind, parameters[self._name])
+        if parameters["Parameters"] and self._kind is INSTANCE:
+            raise AwsError(
+                "InvalidParameterCombination",
+                "All instances of a Boreal cluster have the same settings: change them in its "
+                "DBClusterParameterGroup.",
+            )
+        chosen, methods = {}, {}
+        for each in parameters["Parameters"]:
+            name = _name_of(each)
+            chosen[name] = each.get("ParameterValue", "")
+            methods[name] = each.get("ApplyMethod", "")
+            if methods[name] not in {"", _IMMEDIATE, _PENDING_REBOOT}:
+                raise AwsError(
+                    "InvalidParameterValue",
+                    f"The ApplyMethod of {name} is {_IMMEDIATE} or {_PENDING_REBOOT}, not "
+                    f"{methods[name]!r}.",
+                )
+        await desk.do(lambda: _check(desk.fleet.engine(), group, chosen))
+        await _change(desk, self._kind, parameters[self._name], chosen, methods, ())
         return {self._name: plain(parameters[self._name])}
 
     async def _reset(self, desk: Desk, parameters: Parameters) -> dict[str, Any]:
         found = _find(desk, self._kind, parameters[self._name])
-        named = {each["ParameterName"].lower() for each in parameters.get("Parameters", ())}
+        named = {_name_of(each) for each in parameters.get("Parameters", ())}
         gone = set(found.values) if parameters.get("ResetAllParameters") else named
-        await _change(desk, self._kind, parameters[self._name], {}, sorted(gone))
+        await _change(desk, self._kind, parameters[self._name], {}, {}, gone & found.values.keys())
         return {self._name: plain(parameters[self._name])}
 
     async def _settings(self, desk: Desk, parameters: Parameters) -> dict[str, Any]:
-        name = plain(parameters[self._name])
-        is_default = name.startswith(_DEFAULT)
-        group = _default(self._kind) if is_default else _find(desk, self._kind, name)
-        there = await asyncio.to_thread(known, desk.fleet)
-        shown = [_setting(each, group.values.get(each.name)) for each in there.values()]
+        group = _find_or_default(desk, self._kind, parameters[self._name])
+        known = await desk.do(lambda: _known(desk.fleet.engine(), group.values))
+        shown = [_parameter(known[name], group) for name in sorted(known)]
         source = parameters.get("Source")
         return {"Parameters": [each for each in shown if source in {None, each["Source"]}]}
 
@@ -248,7 +250,33 @@ def _users(desk: Desk, flag: str, name: str) -> list[str]:
         *desk.records.every(Cluster),
         *desk.records.every(Instance),
     ]
-    return [each.name for each in owners if each.flags.get(flag) == name]
+    return [each.name for each in owners if plain(each.flags.get(flag, "")) == name]
+
+
+def _name_of(parameter: Parameters) -> str:
+    if not parameter.get("ParameterName"):
+        raise AwsError("InvalidParameterValue", "Each parameter needs a ParameterName.")
+    return str(parameter["ParameterName"]).lower()
+
+
+def _known(engine: Engine, values: Mapping[str, str]) -> Mapping[str, Setting]:
+    """The parameters of a group with these values: the libraries that it preloads add theirs."""
+    libraries = {name: value for name, value in values.items() if name == settings.PRELOADED}
+    try:
+        return {**settings.check(engine, libraries), **_OF_THE_MODULE}
+    except BadUsage:  # a check of the value itself reports that
+        return {**settings.catalog(engine), **_OF_THE_MODULE}
+
+
+def _check(engine: Engine, group: Group, chosen: Mapping[str, str]) -> None:
+    """BadUsage if the group cannot have these, whether or not a cluster uses it.
+
+    Its other values play no part: a bad one that is stored must not stand in the way of a change.
+    """
+    libraries = {name: value for name, value in group.values.items() if name == settings.PRELOADED}
+    settings.check(engine, {**libraries, **chosen})
+    if unknown := sorted(chosen.keys() - _known(engine, {**libraries, **chosen}).keys()):
+        raise BadUsage(f"{unknown[0]} cannot be changed: PostgreSQL has no such setting.")
 
 
 async def _change(
@@ -256,43 +284,48 @@ async def _change(
     kind: _Kind,
     given: str,
     chosen: Mapping[str, str],
-    gone: tuple[str, ...] | list[str],
+    methods: Mapping[str, str],
+    gone: Collection[str],
 ) -> None:
+    """Change the group and its clusters: all of them, or none."""
     group = _find(desk, kind, given)
-    if chosen and kind is INSTANCE:
-        raise AwsError(
-            "InvalidParameterCombination",
-            "All instances of a Boreal cluster have the same settings: change them in its "
-            "DBClusterParameterGroup.",
-        )
-    there = await asyncio.to_thread(known, desk.fleet)
-    for name in chosen:
-        why = "PostgreSQL has no such setting" if name not in there else refusal(name)
-        if why:
-            raise AwsError("InvalidParameterValue", f"{name} cannot be changed: {why}.")
-    values = {name: value for name, value in group.values.items() if name not in gone}
-    desk.records.put(replace(group, values={**values, **chosen}))
+    values = {name: value for name, value in {**group.values, **chosen}.items() if name not in gone}
+    methods = {name: how for name, how in {**group.apply_methods, **methods}.items() if how}
+    kept = {name: methods[name] for name in values if name in methods}
+    desk.records.put(replace(group, values=values, apply_methods=kept))
+    users = _users(desk, f"{kind.noun}Name", plain(given)) if chosen or gone else []
+    changed: list[str] = []
     try:
-        for home in [
-            desk.cluster(name).home for name in _users(desk, f"{kind.noun}Name", plain(given))
-        ]:
-            await asyncio.to_thread(desk.fleet.change_settings, home, chosen, gone)
+        for home in [desk.cluster(name).home for name in users]:
+            await asyncio.to_thread(desk.fleet.change_settings, home, chosen, sorted(gone))
+            changed.append(home)
     except BorealError as error:
         desk.records.put(group)
+        for home in changed:
+            await _undo(desk, home, group, {*chosen, *gone})
         raise AwsError("InvalidParameterValue", error.message) from error
 
 
-def _setting(setting: Setting, chosen: str | None) -> dict[str, Any]:
-    static = setting.context in _STATIC
+async def _undo(desk: Desk, home: str, group: Group, names: set[str]) -> None:
+    former = {name: value for name, value in group.values.items() if name in names}
+    try:
+        await asyncio.to_thread(desk.fleet.change_settings, home, former, sorted(names - {*former}))
+    except BorealError as error:
+        _log.error("a cluster keeps a change that was refused", cluster=home, why=error.message)
+
+
+def _parameter(setting: Setting, group: Group) -> dict[str, Any]:
+    """Value and ApplyMethod are as they were given: Terraform compares them with its own."""
+    usual_method = _PENDING_REBOOT if setting.is_static else _IMMEDIATE
     shown = {
         "ParameterName": setting.name,
         "Description": setting.description,
-        "Source": "user" if chosen is not None else "engine-default",
-        "ApplyType": "static" if static else "dynamic",
-        "ApplyMethod": "pending-reboot" if static else "immediate",
-        "DataType": setting.kind,
+        "Source": "user" if setting.name in group.values else "engine-default",
+        "ApplyType": "static" if setting.is_static else "dynamic",
+        "ApplyMethod": group.apply_methods.get(setting.name, usual_method),
+        "DataType": _DATA_TYPES.get(setting.kind, setting.kind),
         "AllowedValues": setting.allowed,
-        "IsModifiable": setting.context != "internal" and refusal(setting.name) is None,
-        "ParameterValue": setting.default if chosen is None else chosen,
+        "IsModifiable": setting.context != "internal" and settings.refusal(setting.name) is None,
+        "ParameterValue": group.values.get(setting.name, setting.default),
     }
     return {key: value for key, value in shown.items() if value != ""}

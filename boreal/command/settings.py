@@ -24,6 +24,13 @@ async def change(
         return await of_control_plane(remote.change_settings(chosen, reset), place)
 
 
+async def pending_restart(place: Place) -> frozenset[str]:
+    """The instances whose settings a restart would change. A paused cluster stays paused."""
+    async with connect(place) as remote:
+        found = await remote.change_settings({}, ())
+    return frozenset(name for each in found for name in each.awaiting_restart)
+
+
 def look_at(data_dir: Path, postgres: str, chosen: Mapping[str, str]) -> None:
     """BadUsage if these settings cannot be, before anything is started."""
     admit(chosen)

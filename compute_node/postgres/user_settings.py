@@ -136,16 +136,16 @@ class UserSettings:
         that is new here cannot be. NotNow after that check, if there is no `postgres` to ask.
         """
         async with self._taking:
-            known, verdict = self._chosen, self._verdict
+            known, present = self._chosen, self._verdict
         if known is None:
             raise NotNow(f"{self._config.name} has not heard from the control plane yet")
         chosen = {name: known[name] for name in names if name in known} | dict(proposed)
-        if chosen != known:
-            verdict = await self._judge(chosen)
+        verdict = present if chosen == known else await self._judge(chosen)
         least = needed(self._config.pgdata)
         problems = {**verdict.problems, **_lowered(chosen, verdict, least)}
         for name, why in problems.items():
-            if name in chosen and chosen[name] != known.get(name):
+            displaced = name in present.accepted and name not in verdict.accepted
+            if name in chosen and (displaced or chosen[name] != known.get(name)):
                 raise BadUsage(why)
         if postgres is None:
             raise NotNow(f"{self._config.name} does not serve yet")
