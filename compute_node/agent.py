@@ -17,21 +17,20 @@ import psycopg
 
 from boreal import logs
 from boreal.engine import Engine
-from boreal.errors import BorealError, Moved, NotNow, NotWriter, ProcessFailed
+from boreal.errors import BorealError, Moved, NotWriter, ProcessFailed
 from boreal.rpc import compute_pb2, control_pb2, control_pb2_grpc
 from boreal.rpc.edge import calling, open_channel, volume_ref
 from boreal.types import InstanceName, VolumeId
 from compute_node.bundles.choice import BundleChoice
 from compute_node.bundles.create_volume import create_volume
-from compute_node.config import ComputeConfig, Settings
+from compute_node.config import ComputeConfig
 from compute_node.instance import Instance
 from compute_node.life import Life, LifeState
 from compute_node.orders import Order, OrderKind, Orders, order_from_wire, order_to_wire
-from compute_node.postgres.configuration import needed
 from compute_node.postgres.injection import DiskFault, Fault, ReplicaFailure, injected
 from compute_node.postgres.orphans import end_leftover
 from compute_node.postgres.replica_status import ReplicaStatusFile
-from compute_node.postgres.user_settings import accepted, describe, propose
+from compute_node.postgres.user_settings import UserSettings
 from compute_node.reporting import Reporting
 from compute_node.shipping.publisher import Publisher
 from compute_node.status import status_of, writing
@@ -72,11 +71,7 @@ class Agent:
         self._bundles = (VolumeId(""), BundleChoice())
         """Of the volume served last."""
         self._members: Sequence[control_pb2.StorageNode] = ()
-        self._chosen: dict[str, str] = {}
-        """PostgreSQL's settings as the control plane told them last."""
-        self._accepted: dict[str, str] = {}
-        """Those of them that PostgreSQL takes."""
-        self._accepting = asyncio.Lock()
+        self._settings = UserSettings(config, engine)
         self._instances: Sequence[control_pb2.InstanceStatus] = ()
         self._others_changed = asyncio.Event()
         self.told_at = time.monotonic()
@@ -174,30 +169,18 @@ class Agent:
             await self._instance.set_members(answer.members)
             self._instance.writer_at(self._writer_address())
             self._instance.other_readers = self._other_readers()
-        await self._take_settings(dict(answer.settings))
+        await self._settings.take(dict(answer.settings))
+        if self._instance:
+            self._instance.configure(self._settings.accepted)
         if request.status.incarnation == self._life.identity:  # else it is for a life that ended
             self._orders.give(order_from_wire(answer.order))
-
-    async def _take_settings(self, chosen: dict[str, str]) -> None:
-        async with self._accepting:
-            if chosen != self._chosen:
-                self._accepted = await asyncio.to_thread(accepted, self._engine, chosen)
-                self._chosen = chosen
-                if self._instance:
-                    self._instance.configure(self._settings)
-
-    @property
-    def _settings(self) -> Settings:
-        return (*self._config.settings, *self._accepted.items())
 
     async def describe_settings(
         self, proposed: Mapping[str, str], names: Collection[str]
     ) -> list[compute_pb2.SettingState]:
         """How settings stand here, once those proposed were looked at; BadUsage if one is wrong."""
-        await asyncio.to_thread(propose, self._engine, proposed, needed(self._config.pgdata))
-        if self._instance is None or not self.takes_clients:
-            raise NotNow(f"{self._config.name} does not serve yet")
-        return await describe(self._instance.postgres, sorted({*proposed, *names}))
+        postgres = self._instance.postgres if self._instance and self.takes_clients else None
+        return await self._settings.describe(postgres, proposed, names)
 
     def _writer_address(self) -> str | None:
         """Of the writer's agent; of two that say they write, the older one was deposed."""
@@ -327,7 +310,7 @@ class Agent:
             await fleet.set_members(self._members)
             self.lives += 1
             instance = self._instance = Instance(
-                replace(self._config, settings=self._settings),
+                replace(self._config, settings=self._settings.accepted),
                 self._engine,
                 self._shim,
                 fleet,

@@ -1,6 +1,6 @@
 """Our module in PostgreSQL: the rights that no GRANT can give, made safe to give.
 
-Preloaded by `shared_preload_libraries` into stock PostgreSQL 16, in nine parts.
+Preloaded by `shared_preload_libraries` into stock PostgreSQL 16, in ten parts.
 
 `commands.c`: what PostgreSQL keeps for superusers and members of `rds_superuser` may do here: event
 triggers, publications of all tables. Nobody closes the database that Boreal works in, and the roles
@@ -21,6 +21,8 @@ whose answers let commits go.
 `hot_pages.c`: which pages are in shared buffers, and the reading of such a list.
 
 `index_scans.c`: an index scan that waits for pages hints at those it will want next.
+
+`rds_settings.c`: the settings `rds.force_ssl` and `rds.logical_replication`.
 
 `module.c`: the setting by which AWS's driver wrappers recognise Aurora.
 
@@ -48,6 +50,7 @@ _SOURCES = (
     "subscriptions.c",
     "hot_pages.c",
     "index_scans.c",
+    "rds_settings.c",
 )
 
 SOCKET_VARIABLE = "BOREAL_LOGIN_SOCKET"

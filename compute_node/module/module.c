@@ -26,6 +26,7 @@ _PG_init(void)
 	ask_for_tokens();			/* before that: who has yet to prove who he is learns nothing else */
 	guard_replication();
 	hold_subscriptions();
+	define_rds_settings();		/* after those, so that it refuses a login before they ask for more */
 	widen_commands();
 	tell_hot_pages();
 	foresee_index_scans();

@@ -25,6 +25,7 @@ typedef struct Replicators {
 extern Oid	commander;
 
 extern void ask_for_tokens(void);
+extern void define_rds_settings(void);
 extern void foresee_index_scans(void);
 extern void guard_event_triggers(void);
 extern void guard_replication(void);
