@@ -39,12 +39,23 @@ class KVStub:
                 request_serializer=boreal_dot_rpc_dot_etcd__pb2.TxnRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_etcd__pb2.TxnResponse.FromString,
                 _registered_method=True)
+        self.Compact = channel.unary_unary(
+                '/etcdserverpb.KV/Compact',
+                request_serializer=boreal_dot_rpc_dot_etcd__pb2.CompactionRequest.SerializeToString,
+                response_deserializer=boreal_dot_rpc_dot_etcd__pb2.CompactionResponse.FromString,
+                _registered_method=True)
 
 
 class KVServicer:
     """Missing associated documentation comment in .proto file."""
 
     def Txn(self, request, context):
+        """Missing associated documentation comment in .proto file."""
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def Compact(self, request, context):
         """Missing associated documentation comment in .proto file."""
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -57,6 +68,11 @@ def add_KVServicer_to_server(servicer, server):
                     servicer.Txn,
                     request_deserializer=boreal_dot_rpc_dot_etcd__pb2.TxnRequest.FromString,
                     response_serializer=boreal_dot_rpc_dot_etcd__pb2.TxnResponse.SerializeToString,
+            ),
+            'Compact': grpc.unary_unary_rpc_method_handler(
+                    servicer.Compact,
+                    request_deserializer=boreal_dot_rpc_dot_etcd__pb2.CompactionRequest.FromString,
+                    response_serializer=boreal_dot_rpc_dot_etcd__pb2.CompactionResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -86,6 +102,148 @@ class KV:
             '/etcdserverpb.KV/Txn',
             boreal_dot_rpc_dot_etcd__pb2.TxnRequest.SerializeToString,
             boreal_dot_rpc_dot_etcd__pb2.TxnResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def Compact(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/etcdserverpb.KV/Compact',
+            boreal_dot_rpc_dot_etcd__pb2.CompactionRequest.SerializeToString,
+            boreal_dot_rpc_dot_etcd__pb2.CompactionResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+
+class MaintenanceStub:
+    """Missing associated documentation comment in .proto file."""
+
+    def __init__(self, channel):
+        """Constructor.
+
+        Args:
+            channel: A grpc.Channel.
+        """
+        self.Alarm = channel.unary_unary(
+                '/etcdserverpb.Maintenance/Alarm',
+                request_serializer=boreal_dot_rpc_dot_etcd__pb2.AlarmRequest.SerializeToString,
+                response_deserializer=boreal_dot_rpc_dot_etcd__pb2.AlarmResponse.FromString,
+                _registered_method=True)
+        self.Defragment = channel.unary_unary(
+                '/etcdserverpb.Maintenance/Defragment',
+                request_serializer=boreal_dot_rpc_dot_etcd__pb2.DefragmentRequest.SerializeToString,
+                response_deserializer=boreal_dot_rpc_dot_etcd__pb2.DefragmentResponse.FromString,
+                _registered_method=True)
+
+
+class MaintenanceServicer:
+    """Missing associated documentation comment in .proto file."""
+
+    def Alarm(self, request, context):
+        """Missing associated documentation comment in .proto file."""
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def Defragment(self, request, context):
+        """Missing associated documentation comment in .proto file."""
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+
+def add_MaintenanceServicer_to_server(servicer, server):
+    rpc_method_handlers = {
+            'Alarm': grpc.unary_unary_rpc_method_handler(
+                    servicer.Alarm,
+                    request_deserializer=boreal_dot_rpc_dot_etcd__pb2.AlarmRequest.FromString,
+                    response_serializer=boreal_dot_rpc_dot_etcd__pb2.AlarmResponse.SerializeToString,
+            ),
+            'Defragment': grpc.unary_unary_rpc_method_handler(
+                    servicer.Defragment,
+                    request_deserializer=boreal_dot_rpc_dot_etcd__pb2.DefragmentRequest.FromString,
+                    response_serializer=boreal_dot_rpc_dot_etcd__pb2.DefragmentResponse.SerializeToString,
+            ),
+    }
+    generic_handler = grpc.method_handlers_generic_handler(
+            'etcdserverpb.Maintenance', rpc_method_handlers)
+    server.add_generic_rpc_handlers((generic_handler,))
+    server.add_registered_method_handlers('etcdserverpb.Maintenance', rpc_method_handlers)
+
+
+ # This class is part of an EXPERIMENTAL API.
+class Maintenance:
+    """Missing associated documentation comment in .proto file."""
+
+    @staticmethod
+    def Alarm(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/etcdserverpb.Maintenance/Alarm',
+            boreal_dot_rpc_dot_etcd__pb2.AlarmRequest.SerializeToString,
+            boreal_dot_rpc_dot_etcd__pb2.AlarmResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def Defragment(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/etcdserverpb.Maintenance/Defragment',
+            boreal_dot_rpc_dot_etcd__pb2.DefragmentRequest.SerializeToString,
+            boreal_dot_rpc_dot_etcd__pb2.DefragmentResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -34,11 +34,13 @@ class KVStub:
     @_typing.overload
     def __new__(cls, channel: _aio.Channel) -> KVAsyncStub: ...
     Txn: _grpc.UnaryUnaryMultiCallable[_etcd_pb2.TxnRequest, _etcd_pb2.TxnResponse]
+    Compact: _grpc.UnaryUnaryMultiCallable[_etcd_pb2.CompactionRequest, _etcd_pb2.CompactionResponse]
 
 @_typing.type_check_only
 class KVAsyncStub(KVStub):
     def __init__(self, channel: _aio.Channel) -> None: ...
     Txn: _aio.UnaryUnaryMultiCallable[_etcd_pb2.TxnRequest, _etcd_pb2.TxnResponse]  # type: ignore[assignment]
+    Compact: _aio.UnaryUnaryMultiCallable[_etcd_pb2.CompactionRequest, _etcd_pb2.CompactionResponse]  # type: ignore[assignment]
 
 class KVServicer(metaclass=_abc_1.ABCMeta):
     @_abc_1.abstractmethod
@@ -48,7 +50,45 @@ class KVServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_etcd_pb2.TxnResponse, _abc.Awaitable[_etcd_pb2.TxnResponse]]: ...
 
+    @_abc_1.abstractmethod
+    def Compact(
+        self,
+        request: _etcd_pb2.CompactionRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_etcd_pb2.CompactionResponse, _abc.Awaitable[_etcd_pb2.CompactionResponse]]: ...
+
 def add_KVServicer_to_server(servicer: KVServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...
+
+class MaintenanceStub:
+    @_typing.overload
+    def __new__(cls, channel: _grpc.Channel) -> _Self: ...
+    @_typing.overload
+    def __new__(cls, channel: _aio.Channel) -> MaintenanceAsyncStub: ...
+    Alarm: _grpc.UnaryUnaryMultiCallable[_etcd_pb2.AlarmRequest, _etcd_pb2.AlarmResponse]
+    Defragment: _grpc.UnaryUnaryMultiCallable[_etcd_pb2.DefragmentRequest, _etcd_pb2.DefragmentResponse]
+
+@_typing.type_check_only
+class MaintenanceAsyncStub(MaintenanceStub):
+    def __init__(self, channel: _aio.Channel) -> None: ...
+    Alarm: _aio.UnaryUnaryMultiCallable[_etcd_pb2.AlarmRequest, _etcd_pb2.AlarmResponse]  # type: ignore[assignment]
+    Defragment: _aio.UnaryUnaryMultiCallable[_etcd_pb2.DefragmentRequest, _etcd_pb2.DefragmentResponse]  # type: ignore[assignment]
+
+class MaintenanceServicer(metaclass=_abc_1.ABCMeta):
+    @_abc_1.abstractmethod
+    def Alarm(
+        self,
+        request: _etcd_pb2.AlarmRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_etcd_pb2.AlarmResponse, _abc.Awaitable[_etcd_pb2.AlarmResponse]]: ...
+
+    @_abc_1.abstractmethod
+    def Defragment(
+        self,
+        request: _etcd_pb2.DefragmentRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_etcd_pb2.DefragmentResponse, _abc.Awaitable[_etcd_pb2.DefragmentResponse]]: ...
+
+def add_MaintenanceServicer_to_server(servicer: MaintenanceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...
 
 class LeaseStub:
     @_typing.overload

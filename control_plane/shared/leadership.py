@@ -16,7 +16,7 @@ from boreal import logs
 from boreal.errors import BorealError
 from boreal.rpc import etcd_pb2
 from control_plane.shared.etcd import Etcd, EtcdAddress
-from control_plane.shared.shared_shelf import everything
+from control_plane.shared.shared_shelf import has_state
 
 TTL_S: Final = 2
 """etcd grants no shorter lease with its own defaults. So long nobody leads after a leader died."""
@@ -110,10 +110,8 @@ def attempt(
     found = etcd.transact(etcd_pb2.TxnRequest(compare=[free], failure=[glance]))
     if not found.succeeded:
         return _behind(_leader(found), found)
-    if founder not in {"", name}:
-        kept = etcd.transact(everything(address.prefix, count_only=True))
-        if not kept.responses[0].response_range.count:
-            return StandBy(f"{founder} is to begin")
+    if founder not in {"", name} and not has_state(etcd, address.prefix):
+        return StandBy(f"{founder} is to begin")
     lease = etcd.grant(TTL_S)
     put = etcd_pb2.RequestOp(
         request_put=etcd_pb2.PutRequest(key=key, value=name.encode(), lease=lease)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import shutil
 import sqlite3
 import zlib
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import closing
 from pathlib import Path
 from typing import Final
@@ -20,6 +20,9 @@ MOST_BYTES: Final = 1_400_000
 """etcd takes requests of 1.5 MiB, with its own defaults."""
 _AT_ONCE: Final = 50
 """Changes in a transaction; etcd takes 128, with its own defaults."""
+_COMPACT_AFTER_BYTES: Final = 2 << 20
+_LEAST_CHANGE_BYTES: Final = 16 << 10
+"""What a change counts for at least: there is a compaction after 128 changes at the latest."""
 _FILES: Final = "files/"  # the next key in order begins with "files0"
 STORE: Final = "control.db"
 _QUICK: Final = 1
@@ -28,11 +31,11 @@ _QUICK: Final = 1
 _log = logs.Log()
 
 
-def everything(prefix: str, *, count_only: bool = False) -> etcd_pb2.TxnRequest:
-    """Asks for all files that are kept, or how many."""
-    first = f"{prefix}{_FILES}".encode()
-    found = etcd_pb2.RangeRequest(key=first, range_end=first[:-1] + b"0", count_only=count_only)
-    return etcd_pb2.TxnRequest(success=[etcd_pb2.RequestOp(request_range=found)])
+def has_state(etcd: Etcd, prefix: str) -> bool:
+    """Whether the first cluster's store is there, which is the last file to be moved in."""
+    store = etcd_pb2.RangeRequest(key=f"{prefix}{_FILES}{STORE}".encode(), count_only=True)
+    answer = etcd.transact(etcd_pb2.TxnRequest(success=[etcd_pb2.RequestOp(request_range=store)]))
+    return answer.responses[0].response_range.count > 0
 
 
 class SharedShelf:
@@ -51,23 +54,27 @@ class SharedShelf:
     ) -> None:
         """`on_lost` is called when it is not known any more what is kept: start anew then."""
         self._etcd = etcd
-        self._root = prefix
         self._prefix = f"{prefix}{_FILES}"
         self._guard = guard
         self._on_lost = on_lost
         self._kept: dict[str, tuple[int, bytes]] = {}
         """Revision and content of each file."""
+        self._compact_to = 0
+        """The revision at the last compaction: the next one leaves what came after it."""
+        self._written_bytes = 0
+        """Since then."""
 
     def fill(self, directory: Path, former: Path) -> None:
         """Make the directory what is kept. If nothing is yet, begin with the files that a control
         plane had by itself in `former`, if there are any."""
         shutil.rmtree(directory, ignore_errors=True)
         directory.mkdir(parents=True)
-        answer = self._etcd.transact(everything(self._root))
-        for found in answer.responses[0].response_range.kvs:
+        first = self._prefix.encode()
+        files, self._compact_to = self._etcd.read_range(first, first[:-1] + b"0")
+        for found in files:
             name = found.key.decode().removeprefix(self._prefix)
             self._kept[name] = found.mod_revision, found.value
-        if not self._kept:
+        if STORE not in self._kept:
             self._adopt(former)
         for name, (_, packed) in self._kept.items():
             path = directory / name
@@ -101,29 +108,34 @@ class SharedShelf:
 
     def move(self, source: Path, target: Path) -> None:
         """See `Shelf`."""
-        self._change(
-            {
-                key: value
-                for name in self._below(source)
-                for key, value in (
-                    (name, None),
-                    (str(target / Path(name).relative_to(source)), self._kept[name][1]),
-                )
-            }
+        # The store last: where this takes several transactions, the cluster moves with it.
+        names = sorted(self._below(source), key=lambda name: Path(name).name == STORE)
+        self._change_in_batches(
+            {name: None, str(target / Path(name).relative_to(source)): self._kept[name][1]}
+            for name in names
         )
 
     def remove(self, directory: Path) -> None:
         """See `Shelf`."""
-        self._change(dict.fromkeys(self._below(directory)))
+        self._change_in_batches({name: None} for name in self._below(directory))
 
     def clear(self) -> None:
         """Keep nothing any more. If it is interrupted, some of it may be left."""
-        names = list(self._kept)
-        for first in range(0, len(names), _AT_ONCE):
-            self._change(dict.fromkeys(names[first : first + _AT_ONCE]))
+        self._change_in_batches({name: None} for name in list(self._kept))
 
     def _below(self, directory: Path) -> list[str]:
         return [name for name in self._kept if Path(name).is_relative_to(directory)]
+
+    def _change_in_batches(self, steps: Iterable[Mapping[str, bytes | None]]) -> None:
+        """In one transaction if etcd takes it, else in several. Each step is atomic."""
+        batch: dict[str, bytes | None] = {}
+        for step in steps:
+            if batch and (len(batch) >= _AT_ONCE or _size(batch) + _size(step) > MOST_BYTES):
+                self._change(batch)
+                batch = {}
+            batch |= step
+        if batch:
+            self._change(batch)
 
     def _change(self, changes: Mapping[str, bytes | None]) -> None:
         try:
@@ -149,6 +161,17 @@ class SharedShelf:
                 del self._kept[name]
             else:
                 self._kept[name] = revisions[name], value
+        self._written_bytes += max(_size(changes), _LEAST_CHANGE_BYTES)
+        if self._written_bytes >= _COMPACT_AFTER_BYTES:
+            self._compact(answer.header.revision)
+
+    def _compact(self, now: int) -> None:
+        """With its defaults etcd keeps every version of every file until it is full."""
+        try:
+            self._etcd.compact(self._compact_to)
+        except BorealError as error:  # the change itself is durable
+            _log.warning("etcd was not compacted", why=error.message)
+        self._compact_to, self._written_bytes = now, 0
 
     def _request(self, changes: Mapping[str, bytes | None]) -> etcd_pb2.TxnRequest:
         request = etcd_pb2.TxnRequest(compare=[self._guard])
@@ -165,6 +188,10 @@ class SharedShelf:
                     etcd_pb2.PutRequest(key=key, value=value)
                 )
         return request
+
+
+def _size(changes: Mapping[str, bytes | None]) -> int:
+    return sum(len(value) for value in changes.values() if value)
 
 
 def _content(path: Path) -> bytes:

@@ -7,25 +7,28 @@ killed; the cluster's members are played.
 from __future__ import annotations
 
 import asyncio
+import os
 import shutil
 import signal
+import sqlite3
 import sys
-from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack, asynccontextmanager
+from collections.abc import AsyncIterator, Iterator
+from contextlib import AsyncExitStack, asynccontextmanager, closing, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
+import grpc
 import pytest
 
-from boreal.errors import BadUsage, Refused
-from boreal.rpc import compute_pb2, control_pb2, control_pb2_grpc, etcd_pb2
+from boreal.errors import BadUsage, Refused, Unreachable
+from boreal.rpc import compute_pb2, control_pb2, control_pb2_grpc, etcd_pb2, etcd_pb2_grpc
 from boreal.rpc.edge import open_channel
 from boreal.waiting import wait_until
 from control_plane.shared import etcd as etcd_client
 from control_plane.shared.bring_back import bring_back
 from control_plane.shared.etcd import EtcdAddress
 from control_plane.shared.leadership import Leadership, attempt
-from control_plane.shared.shared_shelf import SharedShelf
+from control_plane.shared.shared_shelf import MOST_BYTES, STORE, SharedShelf
 from tests.control_plane.members import Members, ordered, until
 from tests.control_plane.test_control_process import answers, control_process
 from tests.support.patience import PATIENCE_S
@@ -43,13 +46,14 @@ class Etcd:
     peer: int
     process: Process | None = None
 
-    async def start(self) -> None:
+    async def start(self, *options: str) -> None:
         client, peer = (f"http://127.0.0.1:{port}" for port in (self.client, self.peer))
         self.process = await asyncio.create_subprocess_exec(
             *("etcd", f"--data-dir={self.directory}", "--log-level=error"),
             *(f"--listen-client-urls={client}", f"--advertise-client-urls={client}"),
             *(f"--listen-peer-urls={peer}", f"--initial-advertise-peer-urls={peer}"),
             f"--initial-cluster=default={peer}",
+            *options,
         )
 
     async def kill(self) -> None:
@@ -257,6 +261,98 @@ async def test_a_change_that_is_asked_for_twice_is_made_once(tmp_path: Path, etc
         shelf.put(Path("d/b"), b"5")
     assert lost
     leader.resign()
+
+
+def client_of(etcd: Etcd) -> etcd_client.Etcd:
+    client = etcd_client.Etcd(EtcdAddress.parse(f"etcd://127.0.0.1:{etcd.client}"), None)
+
+    def is_up() -> bool:
+        try:
+            client.transact(etcd_pb2.TxnRequest())
+        except Unreachable:
+            return False
+        return True
+
+    wait_until(is_up, timeout_s=PATIENCE_S, otherwise=lambda: AssertionError("etcd is not up"))
+    return client
+
+
+@contextmanager
+def leading(etcd: Etcd, directory: Path, former: Path | None = None) -> Iterator[SharedShelf]:
+    address, client = EtcdAddress.parse(f"etcd://127.0.0.1:{etcd.client}"), client_of(etcd)
+    leader = attempt(address, lambda: client_of(etcd), client, "me", "")
+    assert isinstance(leader, Leadership)
+    lost: list[str] = []
+    leader.keep(lost.append)
+    try:
+        shelf = SharedShelf(client, address.prefix, leader.guard, lost.append)
+        shelf.fill(directory, former or directory / "nothing")
+        yield shelf
+    finally:
+        leader.resign()
+    assert not lost
+
+
+def put(key: bytes, value: bytes) -> etcd_pb2.TxnRequest:
+    operation = etcd_pb2.RequestOp(request_put=etcd_pb2.PutRequest(key=key, value=value))
+    return etcd_pb2.TxnRequest(success=[operation])
+
+
+@needs_etcd
+async def test_a_state_beyond_one_reply_and_one_transaction(tmp_path: Path, etcd: Etcd) -> None:
+    files = {f"big-{number}": os.urandom(MOST_BYTES - 1000) for number in range(4)}
+    files |= {f"small-{number}": b"%d" % number for number in range(70)}
+    with leading(etcd, tmp_path / "one") as shelf:
+        for name, content in files.items():
+            shelf.put(Path("a", name), content)
+        shelf.move(Path("a"), Path("b"))
+    with leading(etcd, tmp_path / "two"):
+        assert {name: (tmp_path / "two/b" / name).read_bytes() for name in files} == files
+        assert not (tmp_path / "two/a").exists()
+
+
+@needs_etcd
+async def test_old_versions_are_compacted(tmp_path: Path, etcd: Etcd) -> None:
+    with leading(etcd, tmp_path / "one") as shelf:
+        for _ in range(8):
+            shelf.put(Path(STORE), os.urandom(1 << 20))
+    early = etcd_pb2.RequestOp(request_range=etcd_pb2.RangeRequest(key=b"any", revision=4))
+    with pytest.raises(BadUsage, match="has been compacted"):
+        client_of(etcd).transact(etcd_pb2.TxnRequest(success=[early]))
+
+
+@needs_etcd
+async def test_a_full_etcd_is_freed_or_the_remedy_is_named(tmp_path: Path) -> None:
+    etcd = Etcd(tmp_path / "etcd", *free_ports(2))
+    await etcd.start(f"--quota-backend-bytes={4 << 20}", "--backend-batch-limit=1")
+    try:
+        with leading(etcd, tmp_path / "one") as shelf:
+            shelf.put(Path(STORE), b"kept")
+        with grpc.insecure_channel(f"127.0.0.1:{etcd.client}") as channel:
+            never_compacts = etcd_pb2_grpc.KVStub(channel)
+            with pytest.raises(grpc.RpcError, match="space exceeded"):
+                [never_compacts.Txn(put(b"other", bytes(1 << 18))) for _ in range(100)]
+        with leading(etcd, tmp_path / "two") as shelf:
+            assert (tmp_path / "two" / STORE).read_bytes() == b"kept"
+            for _ in range(12):
+                shelf.put(Path(STORE), os.urandom(1 << 19))
+        client = client_of(etcd)
+        with pytest.raises(BadUsage, match=r"is full.*--quota-backend-bytes.*alarm disarm"):
+            [client.transact(put(b"%d" % number, bytes(1 << 20))) for number in range(100)]
+    finally:
+        await etcd.kill()
+
+
+@needs_etcd
+async def test_an_interrupted_move_into_etcd_is_completed(tmp_path: Path, etcd: Etcd) -> None:
+    former = tmp_path / "former"
+    former.mkdir()
+    with closing(sqlite3.connect(former / STORE)) as store:
+        store.execute("CREATE TABLE kept (one)")
+    with leading(etcd, tmp_path / "one") as shelf:
+        shelf.put(Path("clusters/dev/snapshot"), b"")
+    with leading(etcd, tmp_path / "two", former):
+        assert (tmp_path / "two" / STORE).exists()
 
 
 @pytest.mark.parametrize(
