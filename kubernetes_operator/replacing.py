@@ -9,7 +9,7 @@ from typing import Final, NoReturn
 from boreal import logs
 from boreal.errors import BorealError
 from kubernetes_operator.kubernetes import Namespace
-from kubernetes_operator.lost_machines import Lost, lost
+from kubernetes_operator.lost_machines import Lost, is_excused, lost
 
 _LOOK_S: Final = 10.0
 
@@ -18,10 +18,21 @@ _log = logs.Log()
 
 async def replace_lost(namespace: Namespace, after_s: int) -> NoReturn:
     """Look for machines that have been away for so long, until cancelled."""
+    started_at = datetime.now(UTC)
+    excused_at: dict[str, datetime] = {}
     while True:
         await asyncio.sleep(_LOOK_S)
         try:
-            for each in lost(await namespace.pods(), datetime.now(UTC), after_s):
+            pods, now = await namespace.pods(), datetime.now(UTC)
+            # A pod tells since when it waits, but only why it waits now. A machine that reboots at
+            # the end of a long drain must not count as away for all that time.
+            excused_at = {
+                (name := pod["metadata"]["name"]): (
+                    now if is_excused(pod) else excused_at.get(name, started_at)
+                )
+                for pod in pods
+            }
+            for each in lost(pods, now, after_s, excused_at):
                 await _make_again(namespace, each)
         except BorealError as error:
             _log.warning("what a lost machine had stays where it was", why=error.message)

@@ -81,6 +81,26 @@ def test_while_too_few_others_are_whole_nothing_is_given_up() -> None:
         {"metadata": {"deletionTimestamp": JUST_NOW}},
         {"conditions": [unscheduled(ELSEWHERE, JUST_NOW)]},
         {"conditions": [unscheduled(FULL)]},
+        *(
+            {"conditions": [unscheduled(f"0/3 nodes are available: 1 {why}, 2 node(s) {others}.")]}
+            for others in (
+                "had volume node affinity conflict",
+                "didn't match PersistentVolume's node affinity",
+            )
+            for why in (
+                "node(s) were unschedulable",
+                "node(s) had untolerated taint {node.kubernetes.io/unschedulable: }",
+                "node(s) had untolerated taint {node.kubernetes.io/disk-pressure: }",
+                "node(s) had untolerated taint {maintenance: true}",
+                "Insufficient memory",
+            )
+        ),
+        {
+            "metadata": {"deletionTimestamp": LONG_AGO},
+            "conditions": [
+                {"type": "DisruptionTarget", "status": "True", "reason": "EvictionByEvictionAPI"}
+            ],
+        },
         {},
     ],
 )
@@ -92,3 +112,16 @@ def test_others_are_no_business_of_ours() -> None:
     instance = pod("db-1", "compute", metadata={"deletionTimestamp": LONG_AGO})
     stranger = pod("sn-6", "storage", metadata={"deletionTimestamp": LONG_AGO, "labels": {}})
     assert names(storage(5, instance, stranger)) == []
+
+
+def test_the_time_of_a_drain_does_not_count_for_a_machine_that_is_away_afterwards() -> None:
+    away = ELSEWHERE.replace("taint", "taint {node.kubernetes.io/not-ready: }")
+    pods = storage(5, pod("sn-6", "storage", ready=False, conditions=[unscheduled(away)]))
+    assert not lost(pods, NOW, 3600, {"sn-6": datetime.fromisoformat(JUST_NOW)})
+    assert lost(pods, NOW, 3600, {"sn-6": datetime.fromisoformat(LONG_AGO)})
+
+
+def test_a_pod_that_is_ending_is_no_copy_to_rely_on() -> None:
+    ending = pod("sn-5", "storage", metadata={"deletionTimestamp": JUST_NOW})
+    waiting = pod("sn-6", "storage", ready=False, conditions=[unscheduled(ELSEWHERE)])
+    assert names(storage(3, ending, waiting)) == []
