@@ -15,7 +15,7 @@ from typing import Any, Final
 
 from boreal import logs
 from boreal.errors import BadUsage
-from boreal.files import sync_directory
+from boreal.files import sync_directory, write_atomic
 from boreal.local.cluster import FIRST, check_name
 from boreal.types import VolumeId
 from control_plane.claims import Claims
@@ -24,7 +24,13 @@ from control_plane.cluster_service import ClusterService
 from control_plane.shelf import OwnDisk, Shelf
 
 MOST: Final = 100
-"""A storage node has room for the files of some 120 volumes (`map_bytes` in storage_node)."""
+"""Clusters, without snapshots. Each volume costs every storage node open files and address space
+(`map_bytes` in storage_node)."""
+MOST_SNAPSHOTS: Final = 300
+"""Counted apart, so that daily snapshots never keep a user from making a cluster."""
+_OWNER: Final = "owner"
+"""A file beside the store of a cluster that was made with an owner, which it names."""
+_OWNER_CHARACTERS: Final = 200
 _SNAPSHOT: Final = "snapshot"
 """A file beside the store of a cluster that is one."""
 
@@ -79,15 +85,28 @@ class Clusters:
         """Whether no instance is ever to serve it."""
         return (self._others / name / _SNAPSHOT).exists()
 
-    def add(self, name: str, *, snapshot: bool = False) -> ClusterService:
+    def owner(self, name: str) -> str:
+        """Who manages it, as was said when it was made; empty if nobody was named."""
+        try:
+            return (self._others / name / _OWNER).read_text()
+        except FileNotFoundError:
+            return ""
+
+    def add(self, name: str, *, snapshot: bool = False, owner: str = "") -> ClusterService:
         """Another cluster, without a volume. BadUsage: the name is taken, or is none."""
         check_name(name)
         if name in self._services:
             raise BadUsage(f"there is a cluster {name} already")
-        if len(self._services) >= MOST:
-            raise BadUsage(f"there are {MOST} clusters, and that is the most; drop some")
+        kind, most = ("snapshots", MOST_SNAPSHOTS) if snapshot else ("clusters", MOST)
+        if sum(self.is_snapshot(each) == snapshot for each in self._services) >= most:
+            raise BadUsage(f"there are {most} {kind}, and that is the most; drop some")
+        if len(owner) > _OWNER_CHARACTERS:
+            raise BadUsage(f"an owner has at most {_OWNER_CHARACTERS} characters")
         directory = self._others / name
         directory.mkdir(parents=True)
+        if owner:
+            self._shelf.put((directory / _OWNER).relative_to(self._data_dir), owner.encode())
+            write_atomic(directory / _OWNER, owner)
         if snapshot:
             self._shelf.put((directory / _SNAPSHOT).relative_to(self._data_dir), b"")
             (directory / _SNAPSHOT).touch()

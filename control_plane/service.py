@@ -108,7 +108,7 @@ class ControlService(control_pb2_grpc.ControlServicer):
         if request.empty:
             if request.source or request.lsn or request.unix_us or request.snapshot:
                 raise BadUsage("an empty cluster begins as no other one")
-            self._clusters.add(request.name)
+            self._clusters.add(request.name, owner=request.owner)
             return control_pb2.CreateClusterResponse()
         if request.lsn and request.unix_us:
             raise BadUsage("a state is that of a time or of an LSN, not of both")
@@ -117,7 +117,7 @@ class ControlService(control_pb2_grpc.ControlServicer):
         if not (wanted.lsn or wanted.unix_us):
             await source.take_bundle()
         # Nothing is waited for between the two: its instance may be there, and would make a volume.
-        made = self._clusters.add(request.name, snapshot=request.snapshot)
+        made = self._clusters.add(request.name, snapshot=request.snapshot, owner=request.owner)
         try:
             point = await made.begin_as(source, wanted)
         except BadUsage:
@@ -148,6 +148,7 @@ class ControlService(control_pb2_grpc.ControlServicer):
         for name, service in self._clusters:
             summary = service.summary(name, homes)
             summary.snapshot = self._clusters.is_snapshot(name)
+            summary.owner = self._clusters.owner(name)
             summaries.append(summary)
         return control_pb2.ListClustersResponse(clusters=summaries)
 

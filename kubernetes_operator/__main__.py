@@ -21,10 +21,10 @@ from boreal.rpc.identity import Identity
 from boreal.rpc.options import identity_options, take_identity
 from kubernetes_operator.follower import Follower
 from kubernetes_operator.kubernetes import namespace as open_namespace
+from kubernetes_operator.ownership import Resource
 from kubernetes_operator.replacing import replace_lost
 from kubernetes_operator.reported import ready
-from kubernetes_operator.wanted import GROUP, PLURAL, VERSION, Wanted, read
-from kubernetes_operator.workloads import Object
+from kubernetes_operator.wanted import GROUP, PLURAL, VERSION, read
 
 _LOOK_S = 5.0
 _SOON_S = 1.0
@@ -56,41 +56,43 @@ def handlers(follower: Follower) -> kopf.OperatorRegistry:
     @kopf.on.update(*resource, field="spec", registry=registry)
     @kopf.timer(*resource, interval=_LOOK_S, registry=registry)
     async def follow(body: kopf.Body, patch: kopf.Patch, **_: Any) -> None:
-        now, before = datetime.now(UTC), body.status
+        found = _resource(body)
         try:
-            wanted = _wanted(body)
-            await follower.follow(wanted, _owner(body))
-            status = await follower.report(wanted, before, now)
+            wanted = read(found.name, body.spec, found.created_at, begun=found.has_had_cluster)
+            if not await follower.follow(wanted, found):
+                return
+            status = await follower.report(wanted, body.status, datetime.now(UTC))
         except BorealError as error:
-            why = "Refused" if isinstance(error, _REFUSALS) else error.code
-            failed = {"conditions": [ready(why, error.message, before, now)]}
-            patch.status.update(_changed(failed, before))
+            _tell(error, "Refused", body, patch)
             _again(error)
-        patch.status.update(_changed(status, before))
+        patch.status.update(_changed(status, body.status))
 
     @kopf.on.delete(*resource, registry=registry)
-    async def drop(body: kopf.Body, **_: Any) -> None:
+    async def drop(body: kopf.Body, patch: kopf.Patch, **_: Any) -> None:
+        # The rest of the spec may be refused, and yet an earlier version of it made a cluster.
         try:
-            wanted = _wanted(body)
-        except BadUsage:
-            return  # so nothing was ever made
-        try:
-            await follower.drop(wanted, _owner(body))
-        except _REFUSALS as error:  # its instances are ending
-            raise kopf.TemporaryError(error.message, delay=_SOON_S) from error
+            await follower.drop(_resource(body), body.spec.get("lastSnapshot", ""))
         except BorealError as error:
-            _again(error)
+            _tell(error, "Deleting", body, patch)
+            raise kopf.TemporaryError(error.message, delay=_SOON_S) from error
 
     return registry
 
 
-def _wanted(body: kopf.Body) -> Wanted:
-    made_at = datetime.fromisoformat(body.metadata["creationTimestamp"])
-    return read(str(body.metadata["name"]), body.spec, made_at)
+def _resource(body: kopf.Body) -> Resource:
+    return Resource(
+        name=str(body.metadata["name"]),
+        reference=dict(kopf.build_owner_reference(body)),
+        created_at=datetime.fromisoformat(body.metadata["creationTimestamp"]),
+        status=body.status,
+    )
 
 
-def _owner(body: kopf.Body) -> Object:
-    return dict(kopf.build_owner_reference(body))
+def _tell(error: BorealError, refused: str, body: kopf.Body, patch: kopf.Patch) -> None:
+    """Put the error into the resource's status; `refused` is the reason given for a refusal."""
+    why = refused if isinstance(error, _REFUSALS) else error.code
+    failed = {"conditions": [ready(why, error.message, body.status, datetime.now(UTC))]}
+    patch.status.update(_changed(failed, body.status))
 
 
 def _changed(status: dict[str, Any], before: Any) -> dict[str, Any]:

@@ -69,6 +69,10 @@ class Namespace:
         )
         await _answer(f"apply {name}", applied)
 
+    async def instances(self, name: str) -> Object | None:
+        """A StatefulSet, if it is there."""
+        return await self._find("apps/v1", "StatefulSet", name)
+
     async def delete_instances(self, name: str) -> None:
         """Delete a StatefulSet; its pods end in their own time."""
         await self.delete("apps/v1", "StatefulSet", name)

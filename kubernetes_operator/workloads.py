@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from copy import deepcopy
 from dataclasses import dataclass
 from typing import Any
@@ -15,6 +16,8 @@ NAME = "app.kubernetes.io/name"
 COMPONENT = "app.kubernetes.io/component"
 _OTHERS = "boreal-cluster"
 """The name of endpoints other than the first cluster's. Its Services must not lead to them."""
+_EXPANDED = re.compile(r"\$(?=[$(])")
+"""In a container's arguments Kubernetes replaces $(NAME) by a variable, and $$ by $."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -43,6 +46,12 @@ def instances_name(cluster: str) -> str:
     return f"{cluster}-db"
 
 
+def is_instance(pod: Object, cluster: str) -> bool:
+    """Whether the pod is one of the cluster's instances."""
+    labels = pod["metadata"].get("labels") or {}
+    return (labels.get(LABEL), labels.get(COMPONENT)) == (cluster, "compute")
+
+
 def beyond(instance: str, wanted: Wanted) -> bool:
     """Whether an instance is one more than there are to be."""
     return int(instance.rpartition("-")[2]) > wanted.instances
@@ -61,7 +70,8 @@ def workloads(wanted: Wanted, first: First, owner: Object) -> list[Object]:
 def _instances(wanted: Wanted, first: Object, owner: Object) -> Object:
     template = _template(wanted, first)
     container = template["spec"]["containers"][0]
-    container["args"] += [f"--setting={name}={value}" for name, value in wanted.settings.items()]
+    options = (f"--setting={name}={value}" for name, value in wanted.settings.items())
+    container["args"] += [_EXPANDED.sub("$$", option) for option in options]
     container["resources"] |= wanted.resources
     labels = template["metadata"]["labels"]
     return {

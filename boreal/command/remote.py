@@ -129,7 +129,7 @@ class Remote:
             ).events
 
     async def create_cluster(
-        self, name: str, source: str, moment: Moment, *, snapshot: bool = False
+        self, name: str, source: str, moment: Moment, *, snapshot: bool = False, owner: str = ""
     ) -> control_pb2.CreateClusterResponse:
         """Make a cluster that begins as another one was; it has no instance yet, or never will."""
         request = control_pb2.CreateClusterRequest(
@@ -138,15 +138,16 @@ class Remote:
             lsn=moment.lsn or 0,
             unix_us=moment.unix_us,
             snapshot=snapshot,
+            owner=owner,
         )
         with calling(CONTROL, "CreateCluster"):
             return await self._control().CreateCluster(
                 request, timeout=stretched_s(_BACKTRACK_DEADLINE_S)
             )
 
-    async def create_empty_cluster(self, name: str) -> None:
+    async def create_empty_cluster(self, name: str, *, owner: str = "") -> None:
         """Make a cluster whose first instance will make its database."""
-        request = control_pb2.CreateClusterRequest(name=name, empty=True)
+        request = control_pb2.CreateClusterRequest(name=name, empty=True, owner=owner)
         with calling(CONTROL, "CreateCluster"):
             await self._control().CreateCluster(request, timeout=stretched_s(_SETTINGS_DEADLINE_S))
 

@@ -933,6 +933,7 @@ class CreateClusterRequest(_message.Message):
     UNIX_US_FIELD_NUMBER: _builtins.int
     SNAPSHOT_FIELD_NUMBER: _builtins.int
     EMPTY_FIELD_NUMBER: _builtins.int
+    OWNER_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     source: _builtins.str
     """the cluster whose state it is"""
@@ -943,6 +944,8 @@ class CreateClusterRequest(_message.Message):
     """it is to stay as it is: no instance ever serves it"""
     empty: _builtins.bool
     """a new database, which its first instance makes; then none of 2 to 5"""
+    owner: _builtins.str
+    """who manages it, for ClusterSummary to tell; up to 200 characters"""
     def __init__(
         self,
         *,
@@ -952,10 +955,11 @@ class CreateClusterRequest(_message.Message):
         unix_us: _builtins.int = ...,
         snapshot: _builtins.bool = ...,
         empty: _builtins.bool = ...,
+        owner: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["empty", b"empty", "lsn", b"lsn", "name", b"name", "snapshot", b"snapshot", "source", b"source", "unix_us", b"unix_us"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["empty", b"empty", "lsn", b"lsn", "name", b"name", "owner", b"owner", "snapshot", b"snapshot", "source", b"source", "unix_us", b"unix_us"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1065,6 +1069,7 @@ class ClusterSummary(_message.Message):
     SOURCE_FIELD_NUMBER: _builtins.int
     LSN_FIELD_NUMBER: _builtins.int
     SNAPSHOT_FIELD_NUMBER: _builtins.int
+    OWNER_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     volume_id: _builtins.str
     writer: _builtins.str
@@ -1077,6 +1082,8 @@ class ClusterSummary(_message.Message):
     lsn: _builtins.int
     """... of this LSN"""
     snapshot: _builtins.bool
+    owner: _builtins.str
+    """as given when it was made"""
     def __init__(
         self,
         *,
@@ -1088,10 +1095,11 @@ class ClusterSummary(_message.Message):
         source: _builtins.str = ...,
         lsn: _builtins.int = ...,
         snapshot: _builtins.bool = ...,
+        owner: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["instances", b"instances", "lsn", b"lsn", "made_unix_ms", b"made_unix_ms", "name", b"name", "snapshot", b"snapshot", "source", b"source", "volume_id", b"volume_id", "writer", b"writer"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["instances", b"instances", "lsn", b"lsn", "made_unix_ms", b"made_unix_ms", "name", b"name", "owner", b"owner", "snapshot", b"snapshot", "source", b"source", "volume_id", b"volume_id", "writer", b"writer"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -86,6 +86,17 @@ def test_what_a_resource_says_of_its_instances_is_heeded(manifests: Manifests) -
     assert "BOREAL_CLUSTER" not in str(before)
 
 
+def test_kubernetes_expands_nothing_in_a_setting(manifests: Manifests) -> None:
+    asked = wanted(settings={"app.text": "$user $(BOREAL_NAME) $$"})
+    instances: Object = workloads(asked, first(manifests), OWNER)[0]
+    (container,) = instances["spec"]["template"]["spec"]["containers"]
+    assert container["args"][-1] == "--setting=app.text=$user $$(BOREAL_NAME) $$$"
+
+
+def test_a_clone_that_exists_needs_no_readable_time() -> None:
+    assert read("dev", {"from": {"cluster": "main", "at": "soon"}}, NOW, begun=True).moment is None
+
+
 def test_how_long_ago_is_counted_from_the_resource_on() -> None:
     clone = wanted(**{"from": {"cluster": "main", "at": "10 minutes ago"}})
     assert clone.source == "main"
@@ -100,6 +111,12 @@ def test_how_long_ago_is_counted_from_the_resource_on() -> None:
         ("Dev", {}, "name"),
         ("dev", {"from": {"at": "14:05"}}, "from.cluster"),
         ("dev", {"from": {"cluster": "main", "at": "soon"}}, "no moment"),
+        ("dev", {"settings": {"synchronous_standby_names": ""}}, "`settings`: synchronous_standby"),
+        ("dev", {"settings": {" FSync ": "off"}}, "fsync cannot be changed"),
+        ("dev", {"settings": {"fsync=off #": ""}}, "no name of a setting"),
+        ("dev", {"settings": {"work_mem": "1MB\nfsync=off"}}, "no line"),
+        ("dev", {"lastSnapshot": "Final_1"}, "`lastSnapshot`"),
+        ("dev", {"lastSnapshot": "dev"}, "`lastSnapshot`"),
     ],
 )
 def test_a_resource_that_makes_no_sense_is_refused(name: str, spec: Object, why: str) -> None:
