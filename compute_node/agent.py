@@ -26,7 +26,14 @@ from compute_node.bundles.create_volume import create_volume
 from compute_node.config import ComputeConfig
 from compute_node.instance import Instance
 from compute_node.life import Life, LifeState
-from compute_node.orders import Order, OrderKind, Orders, order_from_wire, order_to_wire
+from compute_node.orders import (
+    ClusterIdentity,
+    Order,
+    OrderKind,
+    Orders,
+    order_from_wire,
+    order_to_wire,
+)
 from compute_node.postgres.injection import DiskFault, Fault, ReplicaFailure, injected
 from compute_node.postgres.orphans import end_leftover
 from compute_node.postgres.replica_status import ReplicaStatusFile
@@ -173,6 +180,8 @@ class Agent:
         if self._instance:
             self._instance.configure(self._settings.accepted)
         if request.status.incarnation == self._life.identity:  # else it is for a life that ended
+            told = answer.identity
+            self._orders.cluster = ClusterIdentity(id=told.id, inherited=told.inherited)
             self._orders.give(order_from_wire(answer.order))
 
     async def describe_settings(

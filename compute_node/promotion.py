@@ -19,7 +19,7 @@ from compute_node.bundles.unlogged_keeping import bring_back
 from compute_node.life import LifeState
 from compute_node.orders import Orders
 from compute_node.parts import Parts
-from compute_node.postgres import catalog
+from compute_node.postgres import catalog, subscriptions
 from compute_node.postgres.conflicts import Conflicts
 from compute_node.postgres.server import query_lsn
 from compute_node.storage.recovery import recover
@@ -103,11 +103,13 @@ async def promote(
     watch.lap("stream")
     await unlogged  # from here on PostgreSQL may ask for it
     watch.lap("unlogged")
+    subscriptions.hold(parts.config.pgdata, account)
     await parts.postgres.promote()
     watch.lap("promotion")
     await former.ended()
     watch.lap("former_lease")
     writer.serve()
+    await subscriptions.release(parts.postgres, parts.config.pgdata, orders.cluster)
     await catalog.bring_up(parts.postgres, module=parts.config.module is not None)
     watch.lap("catalog")
     parts.admit_clients()

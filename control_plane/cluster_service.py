@@ -117,6 +117,7 @@ class ClusterService:
             members=self.members(),
             instances=self._instances(),
             settings=self._chosen.settings,
+            identity=wire.identity(self.state.current),
         )
 
     async def _news(

@@ -11,8 +11,9 @@ from boreal.rpc.edge import lineage_from_wire, lineage_to_wire, volume_ref
 from boreal.types import Epoch, InstanceName, Lsn, NodeName, VolumeId
 from control_plane.cluster.events import Event, EventKind
 from control_plane.cluster.instance_reports import InstanceReport
+from control_plane.cluster.moves import is_inherited
 from control_plane.cluster.routing import Route
-from control_plane.cluster.state import InstanceMember, StorageMember
+from control_plane.cluster.state import DurableState, InstanceMember, StorageMember
 from control_plane.cluster.view import (
     InstanceState,
     MoveView,
@@ -206,6 +207,12 @@ def order(standing: Order) -> control_pb2.Order:
     if standing.volume is not None and standing.epoch is not None:
         wire.volume.CopyFrom(volume_ref(standing.volume, standing.epoch))
     return wire
+
+
+def identity(durable: DurableState) -> control_pb2.ClusterIdentity:
+    """What tells the cluster from its parent and its clones."""
+    first_volume = durable.reigns[0][0] if durable.reigns else ""
+    return control_pb2.ClusterIdentity(id=first_volume, inherited=is_inherited(durable))
 
 
 def routing(routes: Iterable[Route], lost: Iterable[InstanceName]) -> control_pb2.Routing:

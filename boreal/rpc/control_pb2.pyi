@@ -465,6 +465,7 @@ class ComputeHeartbeatResponse(_message.Message):
     MEMBERS_FIELD_NUMBER: _builtins.int
     INSTANCES_FIELD_NUMBER: _builtins.int
     SETTINGS_FIELD_NUMBER: _builtins.int
+    IDENTITY_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def order(self) -> Global___Order: ...
     @_builtins.property
@@ -477,6 +478,8 @@ class ComputeHeartbeatResponse(_message.Message):
     def settings(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
         """PostgreSQL's, as users chose them"""
 
+    @_builtins.property
+    def identity(self) -> Global___ClusterIdentity: ...
     def __init__(
         self,
         *,
@@ -484,14 +487,43 @@ class ComputeHeartbeatResponse(_message.Message):
         members: _abc.Iterable[Global___StorageNode] | None = ...,
         instances: _abc.Iterable[Global___InstanceStatus] | None = ...,
         settings: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
+        identity: Global___ClusterIdentity | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["order", b"order"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["identity", b"identity", "order", b"order"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["instances", b"instances", "members", b"members", "order", b"order", "settings", b"settings"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["identity", b"identity", "instances", b"instances", "members", b"members", "order", b"order", "settings", b"settings"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ComputeHeartbeatResponse: _TypeAlias = ComputeHeartbeatResponse  # noqa: Y015
+
+@_typing.final
+class ClusterIdentity(_message.Message):
+    """By this a writer tells whether the subscriptions in its catalogs are another cluster's."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ID_FIELD_NUMBER: _builtins.int
+    INHERITED_FIELD_NUMBER: _builtins.int
+    id: _builtins.str
+    """of the cluster's first volume: backtracks keep it, a clone has another"""
+    inherited: _builtins.bool
+    """The appointed writer finds a state of the cluster's parent, on which no writer of this cluster
+    has served. It decides where the catalogs record no id, as those of earlier releases.
+    """
+    def __init__(
+        self,
+        *,
+        id: _builtins.str = ...,
+        inherited: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["id", b"id", "inherited", b"inherited"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ClusterIdentity: _TypeAlias = ClusterIdentity  # noqa: Y015
 
 @_typing.final
 class Order(_message.Message):

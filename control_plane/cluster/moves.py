@@ -77,6 +77,23 @@ def parent_of(durable: DurableState, wanted: Wanted, now_ms: int) -> VolumeId:
     return parent
 
 
+def is_inherited(durable: DurableState) -> bool:
+    """Whether the state that the appointed writer finds is still that of the cluster's parent.
+
+    It is on a clone's first volume, and after a backtrack to before the clone was made, until a
+    writer has served there.
+    """
+    if durable.volume is None or any(each.outcome is Outcome.SERVED for each in durable.formers):
+        return False
+    first, present = (
+        durable.branches.get(durable.reigns[0][0]),
+        durable.branches.get(durable.volume),
+    )
+    if first is None or first.point is None or present is None:
+        return False
+    return not _begins_after(present, first.point.lsn)
+
+
 def _begins_after(branch: Branch, lsn: Lsn) -> bool:
     return branch.point is not None and lsn < branch.point.lsn
 

@@ -21,10 +21,13 @@ import psycopg
 import pytest
 
 from compute_node.config import ADMIN, DATABASE
+from compute_node.postgres.slots import KEPT_FOR_SLOTS_MIB
+from tests.cluster.clones import clone
 from tests.cluster.local import LocalCluster, RecordingClient, check_ledgers, until
 from tests.cluster.roles import await_new_life, settled
 from tests.support.patience import PATIENCE_S
 from tests.support.ports import free_ports
+from tests.support.prepared_postgres import prepared_postgres
 from tests.support.stock_postgres import StockPostgres, stock_postgres
 
 READERS = 1
@@ -164,6 +167,40 @@ def test_a_subscription_here_misses_nothing(cluster: LocalCluster) -> None:
         administer(cluster, "drop subscription orders")
 
 
+def test_a_clone_leaves_its_parents_slot_alone(cluster: LocalCluster) -> None:
+    """The cases are in tests/compute_node/test_subscriptions.py."""
+    with prepared_postgres({"wal_level": "logical"}) as publisher, publisher.connect() as there:
+        there.execute("create table sent (n int); create publication sent for table sent")
+        there.execute("create role feeder login replication password 'known'")
+        there.execute("grant select on sent to feeder")
+        publisher.let_in("local all feeder scram-sha-256")
+        source = f"host={publisher.socket_directory} dbname=postgres user=feeder password=known"
+        cluster.query("create table sent (n int)")
+        cluster.query(f"create subscription taken connection '{source}' publication sent")
+
+        def send(*receivers: LocalCluster) -> None:
+            there.execute("insert into sent select coalesce(max(n), 0) + 1 from sent")
+            last = there.execute("select max(n) from sent").fetchall()
+            until(
+                lambda: all(each.query("select max(n) from sent") == last for each in receivers),
+                PATIENCE_S,
+                "the row to arrive",
+            )
+
+        state = "select subname::text, subenabled, subslotname::text from pg_subscription"
+        send(cluster)
+        with clone(cluster, "subscriber") as dev:
+            assert dev.query(state) == [("taken", False, None)]
+            dev.query("drop subscription taken")
+            dev.query(f"create subscription own connection '{source}' publication sent")
+            dev.kill_cold()
+            assert dev.query(state) == [("own", True, "own")]
+            send(cluster, dev)
+            dev.query("drop subscription own")
+        assert cluster.query(state) == [("taken", True, "taken")]
+        cluster.query("drop subscription taken")
+
+
 def order(publisher: StockPostgres, count: int) -> None:
     """So many transactions."""
     with publisher.connect() as session:
@@ -194,6 +231,16 @@ def test_log_that_no_instance_has_comes_from_storage(cluster: LocalCluster) -> N
     rows = [INSERTED.search(bytes(data) + b"\n") for (data,) in cluster.query(changes)]
     assert [row.groups() for row in rows if row] == [(b"old", b"1"), (b"old", b"2")]
     cluster.query("select pg_drop_replication_slot('old')")
+
+
+@pytest.mark.long  # in short: tests/compute_node/test_shim_slots.py
+def test_a_physical_slot_holds_a_bounded_amount_of_wal(cluster: LocalCluster) -> None:
+    cluster.query("select pg_create_physical_replication_slot('idle', true)")
+    begin_segments(cluster, KEPT_FOR_SLOTS_MIB // 16 + 2)
+    status = "select wal_status from pg_replication_slots where slot_name = 'idle'"
+    until(lambda: cluster.query(status) == [("lost",)], PATIENCE_S, "the slot to be lost")
+    cluster.query("select pg_drop_replication_slot('idle')")
+    cluster.query("insert into ledger values ('physical', 1)")
 
 
 def begin_segments(cluster: LocalCluster, count: int) -> None:

@@ -16,7 +16,9 @@ import pytest
 
 from boreal.errors import BadUsage, Internal, Refused
 from boreal.quorum import Lineage
+from boreal.rpc.control_pb2 import ClusterIdentity
 from boreal.types import Epoch, InstanceName, Lsn, NodeName, VolumeId
+from control_plane import wire
 from control_plane.cluster import events, schema
 from control_plane.cluster.branches import DEEPEST, LEFT_KEPT
 from control_plane.cluster.events import Event, EventKind
@@ -222,6 +224,28 @@ def test_a_move_step_by_step(writing: ControlState, path: Path) -> None:
     again = ControlState.open(path)
     assert again.current == before
     again.close()
+
+
+@pytest.mark.parametrize(("lsn", "inherited"), [(99, True), (100, True), (101, False)])
+def test_a_clone_inherits_until_it_served_and_after_a_backtrack_to_its_parents_state(
+    state: ControlState, lsn: int, *, inherited: bool
+) -> None:
+    enter(state, 1, "another cluster's")
+    assert wire.identity(state.current) == ClusterIdentity(id="branch-1", inherited=True)
+    state.appoint_writer(VolumeId("branch-1"), appointment(5, "second"))
+    assert not wire.identity(state.current).inherited
+    state.begin_move(move(2, "branch-1"))
+    state.settle_point(replace(POINT, lsn=Lsn(lsn)))
+    state.leave_volume()
+    state.enter_volume(2000)
+    for epoch in (4, 5):  # the first one is killed before it serves
+        state.appoint_writer(VolumeId("branch-2"), appointment(epoch, f"after {epoch}"))
+        assert wire.identity(state.current) == ClusterIdentity(id="branch-1", inherited=inherited)
+
+
+def test_a_backtrack_inherits_nothing(writing: ControlState) -> None:
+    enter(writing, 1)
+    assert wire.identity(writing.current) == ClusterIdentity(id=VOLUME)
 
 
 def test_a_move_that_is_given_up_leaves_all_as_it_was(writing: ControlState) -> None:
