@@ -11,6 +11,7 @@ from pathlib import Path
 from rich.console import Console
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeElapsedColumn
 from rich.table import Table
+from rich.text import Text
 
 from boreal.command.process_commands import key_option, storage_names
 from boreal.command.remote import connect
@@ -19,9 +20,14 @@ from boreal.local.cluster import ClusterConfig, load
 from boreal.rpc import compute_pb2
 from boreal.types import Fork, format_lsn
 
-_REMEDY = (
-    "Of what was not compared nothing is known: it need not be wrong. `boreal status` shows which "
-    "storage nodes are away or behind; once they are back, run `boreal verify` again."
+_UNKNOWN = "Of what was not compared nothing is known: it need not be wrong."
+_NODE_REMEDY = (
+    "`boreal status` shows which storage nodes are away or behind; once they are back, run "
+    "`boreal verify` again."
+)
+_DATABASE_REMEDY = (
+    "PostgreSQL did not let a database's catalogs be read, for the reason above; once it does, run "
+    "`boreal verify` again."
 )
 
 
@@ -29,6 +35,7 @@ async def verify(config: ClusterConfig, nodes: Sequence[str], console: Console) 
     """Run it, show it, and return how often pages differ or could not be compared."""
     began = time.monotonic()
     summary: compute_pb2.VerifySummary | None = None
+    remedies: set[str] = set()
     async with connect(config) as remote:
         writer = await remote.writer()
         with _progress(console) as progress:
@@ -39,16 +46,17 @@ async def verify(config: ClusterConfig, nodes: Sequence[str], console: Console) 
                         done, total = event.progress.pages_done, event.progress.pages_total
                         progress.update(task, completed=done, total=total)
                     case "difference":
-                        progress.console.print(_difference(event.difference), style="red")
+                        progress.console.print(Text(_difference(event.difference), "red"))
                     case "not_compared":
-                        progress.console.print(_not_compared(event.not_compared), style="yellow")
+                        progress.console.print(Text(_not_compared(event.not_compared), "yellow"))
+                        remedies.add(_NODE_REMEDY if event.not_compared.node else _DATABASE_REMEDY)
                     case "summary":
                         summary = event.summary
     if summary is None:
         raise Internal("the writer ended the comparison without a result")
     console.print(_totals(summary, time.monotonic() - began))
     if summary.not_compared:
-        console.print(_REMEDY, style="yellow")
+        console.print(_UNKNOWN, *sorted(remedies), style="yellow")
     return summary.differences + summary.not_compared
 
 

@@ -9,11 +9,14 @@ chose for the whole cluster reaches it, too.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Mapping
 from pathlib import Path
 from types import MappingProxyType
+from urllib.parse import quote, urlencode
 
 import psycopg
+from psycopg import pq
 
 from boreal import logs
 from compute_node.config import ADMIN, DATABASE
@@ -95,6 +98,35 @@ async def open_session(
         # Not to stay: nobody could copy the template, as CREATE DATABASE does.
         await connection.close()
         connection = await _connect(host, port, application, database)
+    return connection
+
+
+async def open_raw_session(
+    *, host: Path | str, port: int, application: str, database: bytes
+) -> Connection:
+    """Open a superuser's session in autocommit mode that converts no text: it returns bytes.
+
+    A database's name is in the encoding of the database it was created from, which need not be
+    UTF-8. psycopg takes only UTF-8 for it, so libpq is called directly. OperationalError.
+    """
+    parameters = {
+        "host": str(host),
+        "port": port,
+        "user": ADMIN,
+        "dbname": database,
+        "application_name": application,
+        "client_encoding": "SQL_ASCII",
+        "options": OPTIONS,
+    }
+    uri = f"postgresql://?{urlencode(parameters, quote_via=quote)}"
+    raw = await asyncio.to_thread(pq.PGconn.connect, uri.encode())
+    if raw.status != pq.ConnStatus.OK:
+        message = raw.error_message.decode(errors="backslashreplace")
+        raw.finish()
+        raise psycopg.OperationalError(message)
+    raw.nonblocking = 1
+    connection: Connection = psycopg.AsyncConnection(raw)
+    await connection.set_autocommit(True)
     return connection
 
 

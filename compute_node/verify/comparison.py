@@ -32,7 +32,7 @@ from boreal.rpc.edge import fork_to_wire
 from boreal.types import PAGE_BYTES, BlockNumber, Lsn, NodeName, RelationFork
 from compute_node.storage.fleet import Fleet
 from compute_node.verify.compare import Comparer, PageFault, differences, disagreements, read_local
-from compute_node.verify.nodes import VerifyNodes, split_by_majority
+from compute_node.verify.nodes import RETRY_S, VerifyNodes, split_by_majority
 from compute_node.verify.targets import Piece, Run, Target, local_blocks
 
 _ATTEMPTS = 3
@@ -331,10 +331,11 @@ async def comparison(
     checkpoint: Callable[[], Coroutine[Any, Any, Lsn]],
     fleet: Fleet,
     names: Sequence[NodeName],
+    retry_s: float = RETRY_S,
 ) -> AsyncIterator[Verification]:
     """A verification with all it needs, for as long as it lasts. No name: every node."""
     async with AsyncExitStack() as stack:
-        nodes = VerifyNodes(fleet, names)
+        nodes = VerifyNodes(fleet, names, retry_s)
         stack.push_async_callback(nodes.close)
         comparers = []
         for _ in range(_COMPARERS):

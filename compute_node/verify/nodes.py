@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from typing import TypeVar
@@ -16,6 +15,7 @@ from boreal.errors import (
     NotMaterializable,
     Unreachable,
 )
+from boreal.lateness import Patience, stretched_s
 from boreal.types import BlockNumber, Lsn, NodeName, RelationFork
 from compute_node.storage.client import Deadlines, StorageClient, VolumeEpoch
 from compute_node.storage.fleet import Fleet
@@ -24,6 +24,10 @@ _T = TypeVar("_T")
 _CALL_S = 60.0
 _INDEX_S = 600.0
 """How long a node may take until its index has come to the LSN that is compared at."""
+RETRY_S = 10.0
+"""How long a node that gives no answer is asked again; up to ten times as long on a busy machine,
+where one attempt to connect often times out."""
+_RETRY_PAUSE_S = 0.2
 
 
 def split_by_majority(
@@ -45,12 +49,13 @@ def split_by_majority(
 class VerifyNodes:
     """The nodes under comparison, over connections of their own: queries don't queue behind it.
 
-    A node that gives no answer, or refuses whatever it is asked, is `lost`: it is not asked again,
-    and of what was still to come nothing is known. An error about one page or LSN only answers the
-    one question.
+    A node that gives no answer for `retry_s`, or refuses whatever it is asked, is `lost`: it is not
+    asked again, and of what was still to come nothing is known. An error about one page or LSN only
+    answers the one question.
     """
 
-    def __init__(self, fleet: Fleet, names: Iterable[NodeName]) -> None:
+    def __init__(self, fleet: Fleet, names: Iterable[NodeName], retry_s: float) -> None:
+        self._retry_s = retry_s
         self._on = VolumeEpoch(fleet.volume, fleet.epoch)
         members = {name: client.addresses for name, client in fleet.with_pages.items()}
         self._clients: dict[NodeName, StorageClient] = {}
@@ -85,7 +90,7 @@ class VerifyNodes:
                 count,
                 lsn=lsn,
                 lineage_epoch=self._on.epoch,
-                within_s=_CALL_S,
+                within_s=stretched_s(_CALL_S),
             ),
         )
 
@@ -97,7 +102,11 @@ class VerifyNodes:
         return await self._ask(
             name,
             lambda: client.digest_pages(
-                self._on, ranges, lsn=lsn, lineage_epoch=self._on.epoch, within_s=_CALL_S
+                self._on,
+                ranges,
+                lsn=lsn,
+                lineage_epoch=self._on.epoch,
+                within_s=stretched_s(_CALL_S),
             ),
         )
 
@@ -107,19 +116,24 @@ class VerifyNodes:
         return await self._ask(
             name,
             lambda: client.list_relations(
-                self._on, lsn=lsn, lineage_epoch=self._on.epoch, within_s=_CALL_S
+                self._on, lsn=lsn, lineage_epoch=self._on.epoch, within_s=stretched_s(_CALL_S)
             ),
         )
 
     async def _ask(self, name: NodeName, call: Callable[[], Awaitable[_T]]) -> _T | BorealError:
-        deadline = time.monotonic() + _INDEX_S
+        indexing = Patience(_INDEX_S)
+        failing: Patience | None = None
         while True:
             try:
                 return await call()
             except (CorruptData, NotMaterializable, BelowLogStart) as error:
                 return error
             except BorealError as error:
-                if isinstance(error, NotIndexedYet) and time.monotonic() < deadline:
-                    continue
-                self.lost.setdefault(name, error)
-                return error
+                if isinstance(error, NotIndexedYet):
+                    waiting, failing = indexing, None
+                else:
+                    waiting = failing = failing or Patience(self._retry_s)
+                if not error.retryable or name in self.lost or waiting.is_over():
+                    self.lost.setdefault(name, error)
+                    return error
+            await asyncio.sleep(_RETRY_PAUSE_S)

@@ -26,8 +26,7 @@ from boreal.rpc import compute_pb2, control_pb2
 from boreal.rpc.edge import error_to_wire, expected, use_identity
 from boreal.rpc.identity import Identity
 from boreal.types import Epoch, Lsn, NodeName, VolumeId
-from compute_node.config import DATABASE
-from compute_node.postgres.own_session import open_session
+from compute_node.postgres.own_session import open_raw_session, open_session
 from compute_node.postgres.server import Connection, make_durable
 from compute_node.storage.fleet import Fleet
 from compute_node.verify.comparison import (
@@ -43,6 +42,7 @@ EVENT, FAILURE = b"E", b"F"
 """The kinds of frames."""
 
 _T = TypeVar("_T")
+_APPLICATION = "boreal_verify"
 _NICENESS = 5
 """Commits first."""
 _RUNS_A_NODE = 2
@@ -102,16 +102,18 @@ class _Postgres:
             raise ProcessFailed("PostgreSQL does not run; verify again once it does") from error
 
     @asynccontextmanager
-    async def connect(self, database: str) -> AsyncIterator[Connection]:
-        """A superuser's connection."""
-        async with await open_session(
-            host=self._directory, port=self._port, application="boreal_verify", database=database
+    async def connect(self, database: bytes) -> AsyncIterator[Connection]:
+        """A superuser's connection that returns text as bytes."""
+        async with await open_raw_session(
+            host=self._directory, port=self._port, application=_APPLICATION, database=database
         ) as connection:
             yield connection
 
     async def checkpoint(self) -> Lsn:
         """Bring its pages to its files; an LSN up to which the log of them is durable."""
-        async with self.connect(DATABASE) as connection:
+        async with await open_session(
+            host=self._directory, port=self._port, application=_APPLICATION
+        ) as connection:
             await connection.execute("checkpoint")
             return await make_durable(connection)
 

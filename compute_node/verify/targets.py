@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import NamedTuple
+from typing import NamedTuple, cast
 
 import psycopg
 
@@ -19,13 +19,18 @@ from compute_node.config import DATABASE
 from compute_node.postgres import pgdata
 from compute_node.postgres.server import Connection
 
-Connect = Callable[[str], AbstractAsyncContextManager[Connection]]
-"""A superuser's connection to the database of that name."""
+Connect = Callable[[bytes], AbstractAsyncContextManager[Connection]]
+"""A superuser's connection to the database of that name, which returns text as bytes: names in
+the catalogs can be in any encoding."""
 
 RUN_BLOCKS = 128
 """1 MiB: one message of GetPages, where it is all one relation's."""
 
-_DATABASES = "select oid::int8, datname::text from pg_database where datallowconn order by datname"
+# -2 is DATCONNLIMIT_INVALID_DB (pg_database.h): DROP DATABASE was interrupted.
+_DATABASES = """
+select oid::int8, datname::text from pg_database
+ where datallowconn and datconnlimit <> -2 order by datname
+"""
 _RELATIONS = """
 select quote_ident(n.nspname) || '.' || quote_ident(c.relname), pg_relation_filenode(c.oid)::int8,
        c.relisshared, c.relpersistence::text, coalesce(h.prosrc, ''), c.relkind::text
@@ -93,19 +98,24 @@ async def catalogued(connect: Connect, path: Path) -> tuple[list[Target], dict[s
             found += await _of_database(connect, path, oid, name)
         except psycopg.Error as error:
             if oid in await _databases(connect):
-                silent[name] = str(error).strip()
+                silent[_text(name)] = str(error).strip()
     # A shared relation is in every database's catalogs.
     return list({target.fork: target for target in reversed(found)}.values())[::-1], silent
 
 
-async def _databases(connect: Connect) -> dict[int, str]:
-    """Those that take connections."""
-    async with connect(DATABASE) as connection:
+async def _databases(connect: Connect) -> dict[int, bytes]:
+    """Those that take connections. The forks of the others are compared as orphans."""
+    async with connect(DATABASE.encode()) as connection:
         rows = await (await connection.execute(_DATABASES)).fetchall()
-    return {int(str(oid)): str(name) for oid, name in rows}
+    return {int(str(oid)): cast("bytes", name) for oid, name in rows}
 
 
-async def _of_database(connect: Connect, path: Path, oid: int, database: str) -> list[Target]:
+def _text(value: object) -> str:
+    """A value for people, with an escape for each byte that is not UTF-8."""
+    return value.decode(errors="backslashreplace") if isinstance(value, bytes) else str(value)
+
+
+async def _of_database(connect: Connect, path: Path, oid: int, database: bytes) -> list[Target]:
     async with connect(database) as connection:  # no longer: it would keep others from dropping it
         rows = await (await connection.execute(_RELATIONS)).fetchall()
     found = []
@@ -113,13 +123,19 @@ async def _of_database(connect: Connect, path: Path, oid: int, database: str) ->
         name, number, is_shared, persistence, handler, relkind = row
         tablespace = pgdata.GLOBAL_TABLESPACE if is_shared else pgdata.DEFAULT_TABLESPACE
         # Of an unlogged relation only the init fork is in the log.
-        for kept in (Fork.INIT,) if persistence == "u" else (Fork.MAIN, Fork.VM):
+        for kept in (Fork.INIT,) if _text(persistence) == "u" else (Fork.MAIN, Fork.VM):
             fork = RelationFork(tablespace, 0 if is_shared else oid, int(str(number)), kept)
             blocks = local_blocks(path, fork)
             if blocks is not None:
-                kind = _kind(kept, str(handler), str(relkind))
+                kind = _kind(kept, _text(handler), _text(relkind))
                 found.append(
-                    Target(database=database, name=str(name), fork=fork, kind=kind, blocks=blocks)
+                    Target(
+                        database=_text(database),
+                        name=_text(name),
+                        fork=fork,
+                        kind=kind,
+                        blocks=blocks,
+                    )
                 )
     return found
 

@@ -11,9 +11,11 @@ import subprocess
 from pathlib import Path
 
 import lmdb
+import psycopg
 import pytest
 
 from boreal.types import PAGE_BYTES, parse_lsn
+from compute_node.config import ADMIN, DATABASE
 from storage_node.index.imported_pages import map_bytes, pack_page, unpack_page
 from tests.cluster.local import BOREAL, LocalCluster, until
 from tests.support.patience import PATIENCE_S
@@ -33,6 +35,12 @@ def verify(cluster: LocalCluster, *arguments: str) -> tuple[int, str]:
         check=False,
     )
     return done.returncode, done.stdout + done.stderr
+
+
+def superuser_session(cluster: LocalCluster) -> psycopg.Connection:
+    lines = (cluster.pgdata(cluster.writer_name()) / "postmaster.pid").read_text().splitlines()
+    port, host = lines[3:5]
+    return psycopg.connect(host=host, port=port, user=ADMIN, dbname=DATABASE, autocommit=True)
 
 
 def volume(cluster: LocalCluster) -> Path:
@@ -66,6 +74,26 @@ def test_a_sound_cluster(cluster: LocalCluster) -> None:
     assert " 0  pages differ" in text
     assert re.search(r"\d+\.\d  seconds: [\d,]+ pages/s", text)
     assert re.search(r"[1-9]\d*  forks that no catalog names", text)  # template0's
+
+
+def test_odd_names_and_a_half_dropped_database(cluster: LocalCluster) -> None:
+    """Names are stored as they were typed: here, in Latin-1."""
+    cluster.query("create database ascii template template0 encoding 'SQL_ASCII' locale 'C'")
+    cluster.query("create database half")
+    with cluster.connect(dbname="ascii", client_encoding="SQL_ASCII") as session:
+        session.execute(b'create table "t\xe9" as select 1 as one')
+        session.execute(b'create database "caf\xe9 a=b&%" template template0')
+        try:
+            with superuser_session(cluster) as admin:
+                # As DROP DATABASE leaves it when it is interrupted.
+                admin.execute("update pg_database set datconnlimit = -2 where datname = 'half'")
+            code, text = verify(cluster)
+        finally:
+            session.execute(b'drop database "caf\xe9 a=b&%"')
+            cluster.query("drop database half")
+    cluster.query("drop database ascii")
+    assert code == 0, text
+    assert re.search(r"\b4  databases", text), text  # with postgres and template1
 
 
 @pytest.mark.long

@@ -89,6 +89,21 @@ async def test_what_was_not_compared_is_no_difference_and_no_success(
     assert "run `boreal verify` again" in text
 
 
+async def test_storage_nodes_are_not_blamed_for_a_database_and_names_are_no_markup(
+    config: cluster.ClusterConfig, agent: Agent
+) -> None:
+    closed = compute_pb2.NotCompared(database="[/shop]", reason="its catalogs cannot be read")
+    agent.events = [
+        compute_pb2.VerifyEvent(not_compared=closed),
+        compute_pb2.VerifyEvent(summary=compute_pb2.VerifySummary(pages=10, not_compared=1)),
+    ]
+    result = await verify(config)
+    text = " ".join(result.output.split())
+    assert result.exit_code == 1
+    assert "[/shop]: its catalogs cannot be read" in text
+    assert "away or behind" not in text
+
+
 async def test_verify_wants_the_writer_and_an_end(
     config: cluster.ClusterConfig, agents: list[Agent]
 ) -> None:

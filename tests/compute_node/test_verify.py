@@ -6,6 +6,7 @@ files in a directory. (Whole clusters are verified in tests/cluster.)
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
@@ -13,7 +14,14 @@ from pathlib import Path
 import psycopg
 import pytest
 
-from boreal.errors import BorealError, CorruptData, NotMaterializable, UnknownOutcome, Unreachable
+from boreal.errors import (
+    BorealError,
+    CorruptData,
+    NotMaterializable,
+    NotNow,
+    UnknownOutcome,
+    Unreachable,
+)
 from boreal.pages import PageKind
 from boreal.types import PAGE_BYTES, Epoch, Fork, Lsn, NodeName, RelationFork, VolumeId
 from compute_node.postgres.server import Connection
@@ -37,6 +45,7 @@ from compute_node.verify.targets import (
 from tests.compute_node.digest_node import DigestNode
 from tests.compute_node.fleet_node import running
 from tests.compute_node.heap_pages import heap_page
+from tests.support.patience import PATIENCE_S
 from tests.support.stock_postgres import stock_postgres
 
 NAMES = tuple(NodeName(f"sn-{n}") for n in range(1, 7))
@@ -59,6 +68,7 @@ class World:
         self.path = path
         self.nodes = [DigestNode(name) for name in NAMES]
         self.checkpoints = 0
+        self.retry_s = 0.0
         self.unknown: set[tuple[str, str]] = set()
         self.targets = [target(TABLE, 300), target(SMALL, 3)]
         for node in self.nodes:
@@ -82,7 +92,7 @@ class World:
             stack.push_async_callback(fleet.close)
             await fleet.set_members(members)
             yield await stack.enter_async_context(
-                comparison(self.path, self.checkpoint, fleet, names)
+                comparison(self.path, self.checkpoint, fleet, names, self.retry_s)
             )
 
     async def compare(self) -> list[tuple[str, str, int]]:
@@ -194,6 +204,22 @@ async def test_a_node_that_does_not_answer_is_lost_and_does_not_differ(
     assert world.lost == {NAMES[3]}
 
 
+@pytest.mark.parametrize("failure", [Unreachable, UnknownOutcome, NotNow])
+async def test_a_node_that_is_only_slow_is_compared(
+    world: World, failure: type[BorealError]
+) -> None:
+    slow = world.nodes[3]
+    slow.failure = failure("no answer")
+    slow.pages[SMALL][2] = PAGE
+    world.retry_s = PATIENCE_S
+    comparing = asyncio.create_task(world.compare())
+    while len(slow.calls) < 2 and not comparing.done():
+        await asyncio.sleep(0.01)
+    slow.failure = None
+    assert await comparing == [(NAMES[3], "t9", 2)]
+    assert (world.lost, world.unknown) == (set(), set())
+
+
 async def test_pages_a_node_cannot_make_are_not_compared_and_do_not_differ(world: World) -> None:
     world.nodes[4].failure = NotMaterializable("no redo for that")
     world.nodes[2].pages[SMALL][2] = PAGE
@@ -246,9 +272,12 @@ async def test_pages_are_judged_as_their_handler_makes_them_whatever_its_name() 
         )
 
         @asynccontextmanager
-        async def connect(database: str) -> AsyncIterator[Connection]:
-            dsn = f"host={server.socket_directory} port=5432 user=postgres dbname={database}"
-            async with await psycopg.AsyncConnection.connect(dsn, autocommit=True) as connection:
+        async def connect(database: bytes) -> AsyncIterator[Connection]:
+            async with await psycopg.AsyncConnection.connect(
+                f"host={server.socket_directory} port=5432 user=postgres client_encoding=SQL_ASCII",
+                dbname=database.decode(),
+                autocommit=True,
+            ) as connection:
                 yield connection
 
         found, silent = await catalogued(connect, server.data)

@@ -10,13 +10,13 @@ from collections.abc import AsyncIterator, Iterator
 from contextlib import aclosing, asynccontextmanager
 from pathlib import Path
 
-import psycopg
 import pytest
 
 from boreal.errors import ProcessFailed, Unreachable
 from boreal.rpc import compute_pb2, control_pb2
 from boreal.types import PAGE_BYTES, Epoch, Fork, NodeName, RelationFork, VolumeId
-from compute_node.config import ADMIN, DATABASE
+from compute_node.config import DATABASE
+from compute_node.postgres.own_session import open_raw_session
 from compute_node.postgres.pgdata import relation_files
 from compute_node.postgres.server import Connection
 from compute_node.verify.process import Wanted
@@ -100,16 +100,12 @@ class Sessions:
         self._before = before
 
     @asynccontextmanager
-    async def connect(self, database: str) -> AsyncIterator[Connection]:
-        if statement := self._before.pop(database, None):
+    async def connect(self, database: bytes) -> AsyncIterator[Connection]:
+        if statement := self._before.pop(database.decode(), None):
             with self._postgres.connect() as other:
                 other.execute(statement.encode())
-        async with await psycopg.AsyncConnection.connect(
-            host=str(self._postgres.socket_directory),
-            port=5432,
-            user=ADMIN,
-            dbname=database,
-            autocommit=True,
+        async with await open_raw_session(
+            host=self._postgres.socket_directory, port=5432, application="test", database=database
         ) as connection:
             yield connection
 
