@@ -14,7 +14,7 @@ from typing import Any, NoReturn
 
 import yaml
 
-from boreal.command.duration import SPAN, seconds
+from boreal.command.duration import parse_seconds
 from boreal.errors import BadUsage
 
 MAX_CHARACTERS = 100_000
@@ -113,11 +113,12 @@ class Value:
 
     def duration_s(self, least_s: float, most_s: float) -> float:
         """A span of time in these bounds."""
-        span = re.fullmatch(SPAN, self.text() if isinstance(self.node, yaml.ScalarNode) else "")
-        if span is None:
-            self.refuse(f"{self._shown()} is no duration; write 500 milliseconds as 0.5s, or 10s")
-        if not least_s <= (found := seconds(span)) <= most_s:
-            self.refuse(f"{span[0]} is out of bounds; {least_s:g}s to {most_s:g}s will do")
+        try:
+            found = parse_seconds(self.text() if isinstance(self.node, yaml.ScalarNode) else "")
+        except ValueError as error:
+            self.refuse(f"{self._shown()} is no duration: {error}; write 500ms, 10s or 1m30s")
+        if not least_s <= found <= most_s:
+            self.refuse(f"{self.text()} is out of bounds; {least_s:g}s to {most_s:g}s will do")
         return found
 
     def items(self) -> list[Value]:

@@ -101,6 +101,13 @@ def on_command_line(context: click.Context, option: str) -> bool:
     return context.get_parameter_source(option) is ParameterSource.COMMANDLINE
 
 
+def not_empty(context: click.Context, option: click.Parameter, value: str | None) -> str | None:
+    """Refuse an option that was given as '': an unset shell variable must not mean the default."""
+    if value == "" and on_command_line(context, option.name or ""):
+        raise click.BadParameter("it is empty; give a name, or leave the option out")
+    return value
+
+
 def place_of(data_dir: Path) -> Place:
     """The cluster that is meant: one elsewhere if its control plane was named. A --data-dir on the
     command line counts more than what the environment says.
@@ -132,6 +139,7 @@ def cluster_option(verb: Callable[..., Any]) -> Callable[..., Any]:
         "cluster_name",
         default="",
         metavar="NAME",
+        callback=not_empty,
         help="One that `boreal clone` made.  [default: the first one]",
     )
     return data_dir_option(option(run))

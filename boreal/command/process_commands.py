@@ -159,7 +159,8 @@ def key_option(config: ClusterConfig) -> tuple[str, ...]:
 
 
 def _history_option(history_bytes: int | None) -> tuple[str, ...]:
-    return () if history_bytes is None else (f"--history-mib={history_bytes >> 20}",)
+    # Rounded up: it is the least that is kept.
+    return () if history_bytes is None else (f"--history-mib={-(-history_bytes // 2**20)}",)
 
 
 def _cluster_option(config: ClusterConfig) -> tuple[str, ...]:

@@ -7,8 +7,8 @@ from pathlib import Path
 import click
 
 from boreal.command.duration import Duration
-from boreal.command.frame import agrees, cluster_option, data_dir_option, was_named
-from boreal.command.size import Size
+from boreal.command.frame import agrees, cluster_option, data_dir_option, not_empty, was_named
+from boreal.command.size import Mebibytes, Size
 from boreal.errors import BadUsage
 from boreal.installation import POSTGRES_HELP, SYSTEM
 from boreal.local import cluster
@@ -18,7 +18,12 @@ from boreal.local.hosts import MAX_INSTANCES
 @click.command()
 @data_dir_option
 @click.option(
-    "--cluster", "name", default="", metavar="NAME", help="Start one that `boreal clone` made."
+    "--cluster",
+    "name",
+    default="",
+    metavar="NAME",
+    callback=not_empty,
+    help="Start one that `boreal clone` made.",
 )
 @click.option(
     "--port",
@@ -37,7 +42,7 @@ from boreal.local.hosts import MAX_INSTANCES
 )
 @click.option(
     "--retain-log-mib",
-    type=click.IntRange(1),
+    type=Mebibytes(),
     help="How much log a storage node keeps that nobody needs; for nodes started from now on.",
 )
 @click.option(
@@ -171,9 +176,9 @@ def down(context: click.Context, data_dir: Path) -> None:
     if take_down(data_dir, terminal):
         terminal.phase("down", terminal.elapsed_s)
     elif was_named(context, "data_dir") and not is_vacant(data_dir):
-        raise BadUsage(
-            f"there is no cluster in {data_dir}, and nothing was stopped; is the name right?"
-        )
+        # No failure: clean-up scripts run this whether or not a cluster was ever made.
+        warning = f"there is no cluster in {data_dir}, and nothing was stopped; is the name right?"
+        click.secho(f"warning: {warning}", fg="yellow", err=True)
     else:
         click.echo(f"there is no cluster in {data_dir}: nothing to stop")
 

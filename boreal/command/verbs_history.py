@@ -6,32 +6,40 @@ from pathlib import Path
 
 import click
 
-from boreal.command.frame import agrees, cluster_option, data_dir_option, place_of
+from boreal.command.duration import Duration
+from boreal.command.frame import agrees, cluster_option, data_dir_option, not_empty, place_of
+from boreal.command.moment import FORMS, Moment, When
 from boreal.errors import BadUsage
 from boreal.local import cluster
 
 _PAUSE_S = 300
-_WHEN = (
-    "'14:05', '2026-12-20 14:05:07', '10 minutes ago', or an LSN. Local time, unless it says "
-    "otherwise."
-)
+_WHEN = f"{FORMS}. Local time, unless it says otherwise."
 
 _PORT = click.option("--port", type=click.IntRange(1, 65534), help="The writer endpoint's.")
 _PAUSE = click.option(
     "--pause-after",
-    type=click.IntRange(0),
+    type=Duration(bare_seconds=True),
     default=_PAUSE_S,
     show_default=True,
-    metavar="SECONDS",
+    metavar="TIME",
     help="Stop its PostgreSQL once nobody has been connected for so long; the next connection "
-    "starts it again. 0: never stop it.",
+    "starts it again. 10min, 1h, or a number of seconds; 0 or never: never stop it.",
 )
+_FROM = click.option(
+    "--from",
+    "source",
+    default="",
+    metavar="CLUSTER",
+    callback=not_empty,
+    help="[default: the first one]",
+)
+_AT = click.option("--at", "moment", type=When(), help=f"{_WHEN}  [default: now]")
 
 
 @click.command()
 @cluster_option
-@click.option("--to", "moment", required=True, metavar="WHEN", help=_WHEN)
-def backtrack(data_dir: Path, moment: str) -> None:
+@click.option("--to", "moment", required=True, type=When(), help=_WHEN)
+def backtrack(data_dir: Path, moment: Moment) -> None:
     """Bring the cluster to a state it had before, or forward again; return when SQL is served.
 
     All that was committed by then is there, and nothing later. Sessions end. What was committed
@@ -41,7 +49,7 @@ def backtrack(data_dir: Path, moment: str) -> None:
 
     from boreal.command.backtrack import run
 
-    for line in asyncio.run(run(place_of(data_dir), moment)):
+    for line in asyncio.run(run(place_of(data_dir), str(moment))):
         click.echo(line)
 
 
@@ -88,15 +96,15 @@ def create(data_dir: Path, name: str, port: int | None, pause_after: int, encryp
 @click.command()
 @data_dir_option
 @click.argument("name")
-@click.option("--from", "source", default="", metavar="CLUSTER", help="[default: the first one]")
-@click.option("--at", "moment", metavar="WHEN", help=f"{_WHEN}  [default: now]")
+@_FROM
+@_AT
 @_PORT
 @_PAUSE
 def clone(
     data_dir: Path,
     name: str,
     source: str,
-    moment: str | None,
+    moment: Moment | None,
     port: int | None,
     pause_after: int,
 ) -> None:
@@ -106,14 +114,12 @@ def clone(
     every verb about a cluster takes --cluster NAME.
     """
     import asyncio
-    from datetime import UTC, datetime
 
     from boreal.command.clusters import branch
     from boreal.command.clusters import clone as run
-    from boreal.command.moment import Moment, parse
     from boreal.command.summary import Terminal
 
-    wanted = parse(moment, datetime.now(UTC).astimezone()) if moment else Moment()
+    wanted = moment or Moment()
     place = place_of(data_dir)
     if isinstance(place, cluster.ClusterConfig):
         click.echo(run(place, name, source, wanted, port, pause_after, Terminal()).dsn)
@@ -125,8 +131,8 @@ def clone(
 @click.command()
 @data_dir_option
 @click.argument("name")
-@click.option("--to", "moment", metavar="WHEN", help=_WHEN)
-@click.option("--snapshot", metavar="NAME", help="What `boreal snapshot` kept.")
+@click.option("--to", "moment", type=When(), help=_WHEN)
+@click.option("--snapshot", metavar="NAME", callback=not_empty, help="What `boreal snapshot` kept.")
 @_PORT
 @_PAUSE
 @click.pass_context
@@ -134,7 +140,7 @@ def restore(
     context: click.Context,
     data_dir: Path,
     name: str,
-    moment: str | None,
+    moment: Moment | None,
     snapshot: str | None,
     port: int | None,
     pause_after: int,
@@ -156,20 +162,18 @@ def restore(
 @click.command()
 @data_dir_option
 @click.argument("name")
-@click.option("--from", "source", default="", metavar="CLUSTER", help="[default: the first one]")
-@click.option("--at", "moment", metavar="WHEN", help=f"{_WHEN}  [default: now]")
-def snapshot(data_dir: Path, name: str, source: str, moment: str | None) -> None:
+@_FROM
+@_AT
+def snapshot(data_dir: Path, name: str, source: str, moment: Moment | None) -> None:
     """Keep a state until it is dropped; `boreal restore --snapshot` makes a cluster of it.
 
     Costs no more than what is changed from then on.
     """
     import asyncio
-    from datetime import UTC, datetime
 
     from boreal.command.clusters import branch
-    from boreal.command.moment import Moment, parse
 
-    wanted = parse(moment, datetime.now(UTC).astimezone()) if moment else Moment()
+    wanted = moment or Moment()
     click.echo(asyncio.run(branch(place_of(data_dir), name, source, wanted, snapshot=True)))
 
 

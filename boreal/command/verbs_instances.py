@@ -6,7 +6,8 @@ from pathlib import Path
 
 import click
 
-from boreal.command.frame import cluster_option, place_of
+from boreal.command.duration import Timeout
+from boreal.command.frame import cluster_option, not_empty, place_of
 from boreal.local import cluster
 from boreal.local.hosts import MAX_INSTANCES
 
@@ -42,7 +43,13 @@ def remove_reader(data_dir: Path, name: str) -> None:
 
 @click.command()
 @cluster_option
-@click.option("--target", default="", metavar="NAME", help="The instance that is to be the writer.")
+@click.option(
+    "--target",
+    default="",
+    metavar="NAME",
+    callback=not_empty,
+    help="The instance that is to be the writer.",
+)
 def failover(data_dir: Path, target: str) -> None:
     """Make another instance the writer, losing nothing; return when it serves.
 
@@ -70,8 +77,8 @@ def failover(data_dir: Path, target: str) -> None:
 @click.option(
     "--timeout",
     "timeout_s",
-    type=click.FloatRange(0),
-    help="In seconds.  [default: 180, and longer on a busy machine]",
+    type=Timeout(),
+    help="5min, or a number of seconds.  [default: 180, and longer on a busy machine]",
 )
 def wait(data_dir: Path, readers: int, timeout_s: float | None) -> None:
     """Return when SQL is served: there is a writer that takes clients."""

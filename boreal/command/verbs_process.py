@@ -6,6 +6,7 @@ from pathlib import Path
 
 import click
 
+from boreal.command.duration import Timeout
 from boreal.command.frame import Told, cluster_option
 from boreal.errors import BadUsage
 from boreal.local import cluster
@@ -126,7 +127,14 @@ def restart(data_dir: Path, name: str, cold: bool) -> None:
 @click.command()
 @click.argument("address", metavar="HOST:PORT")
 @click.option("--ready", is_flag=True, help="Whether it does its work, not only whether it lives.")
-@click.option("--timeout", "timeout_s", type=click.FloatRange(0), default=5, show_default=True)
+@click.option(
+    "--timeout",
+    "timeout_s",
+    type=Timeout(),
+    default=5,
+    show_default=True,
+    help="500ms, or a number of seconds.",
+)
 def health(address: str, ready: bool, timeout_s: float) -> None:
     """Ask one process how it is, by gRPC's health protocol: the probe of containers.
 

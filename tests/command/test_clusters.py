@@ -7,6 +7,7 @@ Method: the real command against a control plane of our own.
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
@@ -133,3 +134,33 @@ def test_what_cannot_be_meant_is_refused(
     assert result.exit_code == 2
     assert why in result.output
     assert not (config.data_dir / cluster.CLUSTERS).exists()
+
+
+@pytest.mark.parametrize(
+    "arguments",
+    [
+        ("clone", "dev", "--at="),
+        ("clone", "dev", "--from="),
+        ("clone", "dev", "--pause-after=1M"),
+        ("snapshot", "kept", "--at=12/25"),
+        ("restore", "dev", "--to="),
+        ("restore", "dev", "--snapshot="),
+        ("backtrack", "--to=14:05", "--cluster="),
+        ("up", "--history-size=512"),
+        ("up", "--window=1M"),
+    ],
+)
+def test_ambiguous_input_is_refused_before_anything_is_done(
+    tmp_path: Path, arguments: tuple[str, ...]
+) -> None:
+    result = boreal(tmp_path, *arguments)
+    assert result.exit_code == 2
+    assert re.search("is empty|is no (moment|size|duration)", result.stderr)
+    assert not list(tmp_path.iterdir())
+
+
+def test_what_was_understood_goes_to_standard_error(tmp_path: Path) -> None:
+    result = boreal(tmp_path, "clone", "dev", "--at=2026-12-01T08:00Z", "--pause-after=300")
+    assert "--at '2026-12-01T08:00Z' means 2026-12-01 08:00:00+00:00" in result.stderr
+    assert "--pause-after '300' means 5 minutes" in result.stderr
+    assert not result.stdout

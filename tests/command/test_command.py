@@ -127,10 +127,10 @@ def test_down_says_that_there_is_no_cluster(tmp_path: Path) -> None:
     assert result.exit_code == 0
     assert "nothing to stop" in result.output
     mistyped = boreal(tmp_path / "nowhere", "down")
-    assert mistyped.exit_code == 2
-    assert "there is no cluster" in mistyped.output
+    assert mistyped.exit_code == 0
+    assert "warning: there is no cluster" in mistyped.stderr
     (tmp_path / "letter.txt").touch()
-    assert boreal(tmp_path, "down").exit_code == 2
+    assert boreal(tmp_path, "down").exit_code == 0
     assert [path.name for path in tmp_path.iterdir()] == ["letter.txt"]
 
 
