@@ -114,11 +114,16 @@ def check(files: tuple[str, ...]) -> None:
     for name in files:
         try:
             experiment = shelf.read(name)
-        except BorealError as error:
+        except (BorealError, OSError) as error:
             wrong += 1
-            click.echo(error.message, err=True)
+            click.echo(str(error), err=True)
         else:
             click.echo(f"{name}: {experiment.duration_s:g} s, good")
+            for load in experiment.loads:
+                if "file" in load.options:
+                    click.echo(
+                        f"{name}: workload {load.name} runs {load.options['file']}", err=True
+                    )
     if wrong:
         raise SystemExit(1)
 

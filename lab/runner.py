@@ -120,9 +120,9 @@ class _Loads:
         self._dsn = dsn
         self._workloads = [workload(load, seed) for load in loads]
         self._all = [
-            (PgbenchClients if isinstance(each, Pgbench) else Clients)(
-                each, dsn, clients=load.clients, rate=load.rate, clock=clock
-            )
+            PgbenchClients(each, dsn, clients=load.clients, rate=load.rate, clock=clock)
+            if isinstance(each, Pgbench)
+            else Clients(each, dsn, clients=load.clients, rate=load.rate, clock=clock)
             for each, load in zip(self._workloads, loads, strict=True)
         ]
         self._running: list[Clients | PgbenchClients] = []

@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 
 from boreal.errors import BadUsage
 from lab import runner
 from lab.document import MAX_CHARACTERS, suggestion
-from lab.experiment import Experiment, parse
+from lab.experiment import Experiment, Load, parse
+from lab.text_file import read_text
+from lab.workloads import KINDS
 
 _SHIPPED = Path(__file__).with_name("experiments")
+_MAX_BYTES = 4 * MAX_CHARACTERS
 
 
 def names() -> list[str]:
@@ -30,21 +34,27 @@ def read(name: str) -> Experiment:
     if name in names():
         content, source = text(name), name
     elif path.is_file():
-        content, source = _content(path), name
+        content, source = read_text(path, _MAX_BYTES), name
     else:
         raise BadUsage(
             f"{name} is neither a file nor an experiment that comes with Boreal; "
             f"{suggestion(path.stem, names())}"
         )
     experiment = parse(content, source, path.stem, runner.WORDS)
-    for load in experiment.loads:
+    loads = tuple(_with_file_located(load, path.parent) for load in experiment.loads)
+    for load in loads:
         runner.workload(load, seed=1)  # only it knows its options
-    return experiment
+    return replace(experiment, loads=loads)
 
 
-def _content(path: Path) -> str:
-    try:
-        with path.open(encoding="utf-8") as file:
-            return file.read(MAX_CHARACTERS + 1)
-    except UnicodeDecodeError as error:
-        raise BadUsage(f"{path} is no text: {error}") from error
+def _with_file_located(load: Load, directory: Path) -> Load:
+    """Find a workload's `file`: in the experiment's `directory`, else in the current one."""
+    file = load.options.get("file")
+    if not isinstance(file, str) or "file" not in KINDS[load.kind].OPTIONS:
+        return load
+    places = dict.fromkeys((directory / file, Path(file)))
+    found = next((path for path in places if path.is_file()), None)
+    if found is None:
+        tried = " or ".join(dict.fromkeys(str(path.absolute()) for path in places))
+        raise BadUsage(f"{load.place}: workload {load.name}: there is no file {tried}")
+    return replace(load, options={**load.options, "file": str(found)})

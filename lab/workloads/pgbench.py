@@ -18,12 +18,13 @@ from psycopg.conninfo import conninfo_to_dict, make_conninfo
 from boreal.command.summary import client_program
 from lab.history import Operation, Outcome
 from lab.workloads.script import Script
-from lab.workloads.workload import Workload
 
 _ROUND_S = 2
 """A client of pgbench that lost its session makes no other. So pgbench is run again and again."""
 _PATIENCE_S = 10.0
 _RETRY_S = 0.2
+_SCRIPT = "script.pgbench"
+"""A copy of the user's file in plain UTF-8: pgbench would send a byte order mark to the server."""
 
 
 class Pgbench(Script):
@@ -37,7 +38,7 @@ class PgbenchClients:
 
     def __init__(
         self,
-        workload: Workload,
+        workload: Script,
         dsn: str,
         *,
         clients: int,
@@ -57,7 +58,7 @@ class PgbenchClients:
         self._command = [
             str(client_program("pgbench")),
             *("--no-vacuum", "--log", f"--time={_ROUND_S}", f"--client={clients}"),
-            f"--file={Path(workload.options['file']).absolute()}@1",  # the last @ is the weight's
+            f"--file={_SCRIPT}",
             *([f"--rate={rate}"] if rate else []),
             make_conninfo("", **where),
         ]
@@ -94,6 +95,7 @@ class PgbenchClients:
 
     def _round(self, scratch: str, number: int) -> str:
         """Run it once; what went wrong."""
+        Path(scratch, _SCRIPT).write_bytes(self._workload.statements)
         try:
             done = subprocess.run(
                 self._command,

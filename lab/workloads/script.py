@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from random import Random
 from types import MappingProxyType
 
 from boreal.errors import BadUsage
+from lab.text_file import read_text
 from lab.workloads.workload import Session, Step, Workload
+
+_MAX_BYTES = 64 * 1024 * 1024
+_NO_STATEMENT = re.compile(r"(?:[\s;]++|--[^\r\n]*+|/\*.*?\*/)*+", re.DOTALL)
 
 
 class Script(Workload):
@@ -19,10 +24,14 @@ class Script(Workload):
 
     def __init__(self, *, name: str, options: Mapping[str, object], seed: int) -> None:
         super().__init__(name=name, options=options, seed=seed)
+        path = Path(self.options["file"])
         try:
-            self._statements = Path(self.options["file"]).read_bytes()
-        except OSError as error:
+            text = read_text(path, _MAX_BYTES)
+        except (OSError, ValueError) as error:
             raise BadUsage(f"workload {name}: its `file` can't be read: {error}") from error
+        if _NO_STATEMENT.fullmatch(text):
+            raise BadUsage(f"workload {name}: {path} is empty; write an SQL statement into it")
+        self.statements = text.encode()
 
     def _create(self, session: Session) -> None:
         """What the script needs is the user's to make."""
@@ -31,7 +40,7 @@ class Script(Workload):
         return [("script", self.options["file"])]
 
     def _do(self, session: Session, step: Step) -> Step:
-        session.execute(self._statements)
+        session.execute(self.statements)
         return step
 
     def _state(self, _session: Session) -> Sequence[Step]:

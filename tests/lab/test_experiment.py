@@ -13,7 +13,7 @@ import pytest
 from boreal.errors import BadUsage
 from lab import shelf
 from lab.experiment import Action, Deed, Expected, Experiment, parse
-from lab.runner import WORDS
+from lab.runner import WORDS, workload
 
 _BEGINNING = """\
 duration: 30s
@@ -153,3 +153,58 @@ def test_text_stays_text() -> None:
     (load,) = found.loads
     assert load.name == "no"
     assert load.options == {"a": "12:30", "b": "yes", "c": "2024-01-01", "d": "7"}
+
+
+def _with_script(directory: Path, kind: str = "script") -> str:
+    """An experiment in `directory` that runs load.sql, saved with a byte order mark."""
+    directory.mkdir(exist_ok=True)
+    workloads = f"workloads:\n  {kind}: {{options: {{file: load.sql}}}}\n"
+    text = f"duration: 1m30s\n{workloads}expectations: [pages-agree]\n"
+    (directory / "mine.yaml").write_text(text, encoding="utf-8-sig")
+    return str(directory / "mine.yaml")
+
+
+def _statements(name: str) -> bytes:
+    (load,) = shelf.read(name).loads
+    return workload(load, seed=1).statements
+
+
+def test_a_script_is_found_beside_the_experiment_and_else_in_the_current_directory(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    name = _with_script(Path("lab"))
+    with pytest.raises(BadUsage, match=r"line 3: .*/lab/load.sql or .*/load.sql"):
+        shelf.read(name)
+    Path("load.sql").write_text("select 1")
+    assert _statements(name) == b"select 1"
+    Path("lab/load.sql").write_text("select 2")
+    assert _statements(name) == b"select 2"
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+def test_a_script_reaches_the_server_without_its_byte_order_mark(
+    tmp_path: Path, encoding: str
+) -> None:
+    text = "/* a */ select 'é' /* b */"
+    (tmp_path / "load.sql").write_text(text, encoding=encoding)
+    assert _statements(_with_script(tmp_path)) == text.encode()
+
+
+@pytest.mark.parametrize("kind", ["script", "pgbench"])
+@pytest.mark.parametrize(
+    ("content", "said"),
+    [
+        (b"", "is empty"),
+        (b"\xef\xbb\xbf\r\n", "is empty"),
+        (b"-- select 1;\n/* later\n*/ ;", "is empty"),
+        (b"select 1;\nselect '\xe9'", "load.sql, line 2: .* UTF-8"),
+        ("select 1".encode("utf-16-le"), "load.sql, line 1: .* UTF-8"),
+    ],
+)
+def test_a_script_that_cannot_run_is_refused(
+    tmp_path: Path, kind: str, content: bytes, said: str
+) -> None:
+    (tmp_path / "load.sql").write_bytes(content)
+    with pytest.raises(BadUsage, match=said):
+        shelf.read(_with_script(tmp_path, kind))

@@ -182,7 +182,7 @@ def test_pgbench_goes_on_after_it_lost_its_sessions(
     postgres: StockPostgres, tmp_path: Path
 ) -> None:
     file = tmp_path / "my@load"
-    file.write_text("\\set n random(1, 9)\ninsert into drawn values (:n);\n")
+    file.write_text("\\set n random(1, 9)\ninsert into drawn values (:n);\n", encoding="utf-8-sig")
     workload = make("pgbench", file=str(file))
     clients = PgbenchClients(workload, dsn(postgres), clients=2, rate=50, clock=clock)
     end = (
