@@ -23,13 +23,14 @@ _FOLLOW_POLL_S = 0.1
 def logs(data_dir: Path, name: str, follow: bool, lines: int) -> None:
     """Show the end of a process's log."""
     from boreal.command.process_commands import check_name
+    from boreal.local import log_files
     from boreal.local.processes import LocalProcesses
 
     processes = LocalProcesses(data_dir)
     path = processes.log_path(check_name(cluster.load(data_dir), name))
     if not path.exists():
         raise BadUsage(f"{name} has no log yet ({path}); `boreal up` starts the cluster")
-    position = path.stat().st_size
+    position = log_files.extent(path).stop
     for line in processes.last_lines(name, lines):
         click.echo(line)
     if follow:
@@ -39,10 +40,12 @@ def logs(data_dir: Path, name: str, follow: bool, lines: int) -> None:
 def _follow(path: Path, position: int) -> None:
     import time
 
-    with path.open("rb") as log:
-        log.seek(position)
-        while True:
-            click.echo(log.read(), nl=False)
+    from boreal.local import log_files
+
+    while True:
+        content, position = log_files.read(path, position)
+        click.echo(content, nl=False)
+        if not content:
             time.sleep(_FOLLOW_POLL_S)
 
 

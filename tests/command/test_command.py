@@ -28,7 +28,7 @@ from boreal.command.process_commands import command_line, listed, ports_of
 from boreal.command.reporter import Silent
 from boreal.errors import BadUsage, ProcessFailed
 from boreal.installation import BUNDLED, bundled
-from boreal.local import cluster, ports
+from boreal.local import cluster, log_files, ports
 from boreal.local.processes import LocalProcesses
 from boreal.waiting import wait_until
 from tests.command.kit import boreal
@@ -250,6 +250,10 @@ async def test_logs_follows(config: cluster.ClusterConfig, processes: LocalProce
             with path.open("a") as log:
                 log.write("after\n")
             assert await reader.stdout.readline() == b"after\n"
+            while not log_files.rotate(path, limit_bytes=1):  # not while the reader has its lock
+                await asyncio.sleep(0.01)
+            path.write_text("later\n")
+            assert await reader.stdout.readline() == b"later\n"
     finally:
         reader.terminate()
         await reader.communicate()
