@@ -15,11 +15,13 @@ import tempfile
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager
+from datetime import UTC, datetime
 from pathlib import Path
 
 import psycopg
 import pytest
 
+from boreal.local.cluster import directory_of
 from compute_node.config import ADMIN, DATABASE
 from compute_node.postgres.slots import KEPT_FOR_SLOTS_MIB
 from tests.cluster.clones import clone
@@ -37,6 +39,10 @@ pytestmark = pytest.mark.timeout(1800)
 
 LEDGER = "create table ledger (client text, n int, primary key (client, n))"
 ROWS = "select client, n from ledger order by 1, 2"
+SENT = "select n from sent order by n"
+SUBSCRIPTIONS = (
+    "select subname::text, subenabled, subslotname::text from pg_subscription order by 1"
+)
 INSERTED = re.compile(rb"N\x00\x02t....(\w+)t....(\d+)\n", re.DOTALL)
 """A row as pgoutput sends it, of a text and a number; `pg_recvlogical` ends each message's line."""
 
@@ -167,38 +173,66 @@ def test_a_subscription_here_misses_nothing(cluster: LocalCluster) -> None:
         administer(cluster, "drop subscription orders")
 
 
-def test_a_clone_leaves_its_parents_slot_alone(cluster: LocalCluster) -> None:
-    """The cases are in tests/compute_node/test_subscriptions.py."""
-    with prepared_postgres({"wal_level": "logical"}) as publisher, publisher.connect() as there:
-        there.execute("create table sent (n int); create publication sent for table sent")
-        there.execute("create role feeder login replication password 'known'")
-        there.execute("grant select on sent to feeder")
+@contextmanager
+def subscribed(cluster: LocalCluster) -> Iterator[tuple[StockPostgres, str]]:
+    """The publisher of the cluster's subscription `taken`, and how to connect to it."""
+    with prepared_postgres({"wal_level": "logical"}) as publisher:
+        publisher.run(
+            "create table sent (n int); create publication sent for table sent",
+            "create role feeder login replication password 'known'",
+            "grant select on sent to feeder",
+        )
         publisher.let_in("local all feeder scram-sha-256")
         source = f"host={publisher.socket_directory} dbname=postgres user=feeder password=known"
         cluster.query("create table sent (n int)")
         cluster.query(f"create subscription taken connection '{source}' publication sent")
-
-        def send(*receivers: LocalCluster) -> None:
-            there.execute("insert into sent select coalesce(max(n), 0) + 1 from sent")
-            last = there.execute("select max(n) from sent").fetchall()
-            until(
-                lambda: all(each.query("select max(n) from sent") == last for each in receivers),
-                PATIENCE_S,
-                "the row to arrive",
-            )
-
-        state = "select subname::text, subenabled, subslotname::text from pg_subscription"
-        send(cluster)
-        with clone(cluster, "subscriber") as dev:
-            assert dev.query(state) == [("taken", False, None)]
-            dev.query("drop subscription taken")
-            dev.query(f"create subscription own connection '{source}' publication sent")
-            dev.kill_cold()
-            assert dev.query(state) == [("own", True, "own")]
-            send(cluster, dev)
-            dev.query("drop subscription own")
-        assert cluster.query(state) == [("taken", True, "taken")]
+        send(publisher, cluster)
+        yield publisher, source
+        send(publisher, cluster)
+        assert cluster.query(SENT) == publisher.run(SENT)
         cluster.query("drop subscription taken")
+        cluster.query("drop table sent")
+
+
+def send(publisher: StockPostgres, receiver: LocalCluster) -> None:
+    last = publisher.run("insert into sent select coalesce(max(n), 0) + 1 from sent returning n")
+    until(lambda: receiver.query(SENT)[-1:] == last, PATIENCE_S, "the row to arrive")
+
+
+def test_a_clone_leaves_its_parents_slot_alone(cluster: LocalCluster) -> None:
+    """More cases are in tests/compute_node/test_subscriptions.py."""
+    with subscribed(cluster), clone(cluster, "subscriber") as dev:
+        assert dev.query(SUBSCRIPTIONS) == [("taken", False, None)]
+        dev.query("drop subscription taken")
+
+
+@pytest.mark.long
+def test_a_clones_own_subscription_is_its_own_only(cluster: LocalCluster) -> None:
+    """It outlives a crash and a backtrack of the clone; a restore of the clone does not get it."""
+    own = [("own", True, "own"), ("taken", False, None)]
+    with subscribed(cluster) as (publisher, source):
+        before_the_clone = datetime.now(UTC)
+        send(publisher, cluster)
+        with clone(cluster, "subscriber") as dev:
+            dev.query(f"create subscription own connection '{source}' publication sent")
+            send(publisher, dev)
+            dev.kill_cold()
+            assert dev.query(SUBSCRIPTIONS) == own
+            subscribed_at = datetime.now(UTC)
+            send(publisher, dev)
+            dev.boreal("backtrack", f"--to={subscribed_at}")
+            assert dev.query(SUBSCRIPTIONS) == own
+            send(publisher, dev)
+
+            cluster.boreal("snapshot", "subscribed", "--from=subscriber")
+            cluster.boreal("restore", "restored", "--snapshot=subscribed")
+            restored = LocalCluster(directory_of(cluster.directory, "restored"))
+            assert restored.query(SUBSCRIPTIONS) == [("own", False, None), ("taken", False, None)]
+            for name in ("restored", "subscribed"):
+                cluster.boreal("drop", name, "--yes")
+
+            dev.boreal("backtrack", f"--to={before_the_clone}")
+            assert dev.query(SUBSCRIPTIONS) == [("taken", False, None)]
 
 
 def order(publisher: StockPostgres, count: int) -> None:
