@@ -8,6 +8,7 @@ sealed (storage_node.vault).
 
 from __future__ import annotations
 
+import mmap
 import os
 import shutil
 import struct
@@ -18,6 +19,7 @@ from typing import Any
 
 import google_crc32c
 import lmdb
+import psutil
 
 from boreal.errors import CorruptData, Internal, MalformedRequest, NotMaterializable
 from boreal.pages.layout import PageHeader, is_zero
@@ -36,15 +38,20 @@ _SEAL = struct.Struct("<IQQQ")
 
 _LEFT_OUT = b"-"
 """In place of a page."""
-_MOST_MAP_BYTES = 1 << 40
+_ADDRESS_SPACE_BYTES = 120 << 40
+"""Of Linux's 128 TiB a process, less what mappings of others leave unusable."""
 
 
 def map_bytes(directory: Path) -> int:
     """How much address space an LMDB file there gets: it cannot outgrow its disk.
 
-    A process has room for 128 TiB of them, and opens one or two for each volume.
+    A process opens one or two for each of hundreds of volumes. So each gets a 128th of the address
+    space that is left (960 GiB the first, 40 GiB the 400th), and at least room to double.
     """
-    return min(_MOST_MAP_BYTES, shutil.disk_usage(directory).total)
+    left = _ADDRESS_SPACE_BYTES - psutil.Process().memory_info().vms
+    present = sum(file.stat().st_size for file in directory.glob("data.mdb"))
+    wanted = min(max(left // 128, 2 * present), shutil.disk_usage(directory).total)
+    return wanted - wanted % mmap.PAGESIZE
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

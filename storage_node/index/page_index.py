@@ -23,6 +23,7 @@ memory belongs to the event loop's thread.
 from __future__ import annotations
 
 import asyncio
+import errno
 import shutil
 import struct
 from collections.abc import Callable, Iterator, Sequence
@@ -506,6 +507,8 @@ def _open(path: Path) -> Any:
     path.mkdir(parents=True, exist_ok=True)
     try:
         return lmdb.open(str(path), map_size=map_bytes(path), max_dbs=8)
+    except lmdb.MemoryError as error:  # no fault of the file, which must not be made anew for it
+        raise OSError(errno.ENOMEM, f"no address space for the page index in {path}") from error
     except lmdb.Error as error:
         _log.warning("page index does not open", path=str(path), error=str(error))
         return None
