@@ -23,6 +23,7 @@ from aws_api.data.api import DataApi
 from aws_api.fleet import Fleet
 from aws_api.local import Local
 from aws_api.outside import Doors, Outside
+from aws_api.rds import master, migration
 from aws_api.rds.adoption import keep_company
 from aws_api.rds.desk import Desk
 from aws_api.rds.service import Rds
@@ -99,6 +100,8 @@ async def serve(site: Site, fleet: Fleet, encrypted: Callable[[], bool]) -> None
         strict=lambda: site.strict or aws.is_strict(site.data_dir),
     )
     rds, data = Rds(desk), DataApi(partial(target, desk))
+    if records.outdated:
+        await asyncio.to_thread(migration.upgrade, desk)
     rds.resume()
     services: dict[str, Handler] = {
         "rds": rds,
@@ -112,6 +115,7 @@ async def serve(site: Site, fleet: Fleet, encrypted: Callable[[], bool]) -> None
     for number in (signal.SIGTERM, signal.SIGINT):
         asyncio.get_running_loop().add_signal_handler(number, ended.set)
     chores = [asyncio.create_task(rds.keep_backups())]
+    chores.append(asyncio.create_task(master.keep_passwords(desk)))
     if not fleet.makes_instances:
         chores.append(asyncio.create_task(keep_company(desk)))
     about = {"component": aws.NAME, "name": aws.NAME}

@@ -19,6 +19,7 @@ from boreal.command import clusters, instances, settings
 from boreal.command.history import history_of
 from boreal.command.moment import Moment
 from boreal.command.remote import Place, Remote, connect
+from boreal.command.reporter import Silent
 from boreal.engine import Engine
 from boreal.errors import BadUsage
 from boreal.local.cluster import FIRST
@@ -38,6 +39,7 @@ class Seen:
     """The instance that takes writes, or will once somebody connects; empty: none does."""
     serving: frozenset[str] = frozenset()
     """Those that take clients."""
+    volume: str = ""
     has_data: bool = False
     """Whether there is a database: its first instance makes it."""
     oldest_at: datetime | None = None
@@ -110,6 +112,7 @@ class Fleet(ABC):
             port=port,
             writer=found.writer if rests or found.writer in serving else "",
             serving=frozenset(serving),
+            volume=found.volume.volume_id,
             has_data=found.volume_ready,
             oldest_at=history_of(found).oldest_at,
         )
@@ -152,14 +155,17 @@ class Fleet(ABC):
         """Keep the present state of `source`."""
         asyncio.run(clusters.branch(self.place(FIRST), home, source, Moment(), snapshot=True))
 
+    def listing(self) -> dict[str, control_pb2.ClusterSummary]:
+        """All clusters and snapshots by name, whoever made them."""
+        return {each.name: each for each in asyncio.run(clusters.listed(self.place(FIRST)))}
+
     def knows(self, home: str) -> bool:
         """Whether there is a cluster or a snapshot of that name."""
-        known = asyncio.run(clusters.listed(self.place(FIRST)))
-        return any(each.name == home for each in known)
+        return home in self.listing()
 
-    @abstractmethod
-    def drop(self, home: str) -> None:
-        """Delete a cluster or a snapshot; nothing if it is gone."""
+    def drop_snapshot(self, home: str) -> None:
+        """Delete it. The caller has checked that it is its own."""
+        clusters.drop(self.place(FIRST), home, Silent())
 
     @abstractmethod
     def engine(self) -> Engine:
@@ -174,9 +180,17 @@ class Fleet(ABC):
     def found(
         self, home: str, source: str, moment: Moment, port: int | None, *, encrypt: bool = False
     ) -> None:
-        """Make a cluster without instances; nothing if it is there. With a `source` it begins as
-        that one was.
+        """Make a cluster without instances; nothing if this service has made it already. With a
+        `source` it begins as that one was. BadUsage if somebody else has the name.
         """
+        raise self._not_here()
+
+    def claim(self, home: str) -> None:
+        """Mark a cluster as made by this service."""
+        raise self._not_here()
+
+    def drop(self, home: str) -> None:
+        """Delete a cluster; nothing if it is gone, or if somebody else made it."""
         raise self._not_here()
 
     def add_instance(self, home: str, tier: int, size: Size) -> str:

@@ -14,12 +14,13 @@ from boreal.command.moment import Moment
 from boreal.command.reporter import Silent
 from boreal.engine import Engine, find_engine
 from boreal.errors import BadUsage
-from boreal.local import cluster
+from boreal.files import write_atomic
+from boreal.local import aws, cluster
 from boreal.local.cluster import ClusterConfig
 from boreal.local.custom_endpoints import Selection, write_selections
 from boreal.local.hosts import Hosts
 from boreal.local.ports import PORTS_VARIABLE, is_free
-from boreal.local.processes import LocalProcesses
+from boreal.local.processes import LocalProcesses, ProcessState
 from boreal.local.size import Size, write_size
 from boreal.waiting import wait_until
 
@@ -27,6 +28,16 @@ _QUIET = Silent()
 _AURORA_PORT = 5432
 _PORT_BOUND_S = 3.0
 """The endpoints look twice a second whether a cluster is gone, and then let go of its port."""
+_MARKER = Path(aws.NAME, "created-by-api")
+"""In the directory of a cluster that this service made."""
+
+
+def _is_ours(config: ClusterConfig) -> bool:
+    """Whether this service may use, change and delete the cluster.
+
+    Only this service makes clusters without instances. That covers a crash before the marker.
+    """
+    return not config.fleet_dir or not config.compute or (config.data_dir / _MARKER).exists()
 
 
 class Local(Fleet):
@@ -36,8 +47,19 @@ class Local(Fleet):
         self._data_dir = data_dir
 
     def place(self, home: str) -> ClusterConfig:
-        """The cluster of that name."""
-        return cluster.load(clusters.directory(self._data_dir, home))
+        """The cluster of that name. BadUsage if `boreal clone` or `boreal create` made it."""
+        config = cluster.load(clusters.directory(self._data_dir, home))
+        if not _is_ours(config):
+            raise BadUsage(
+                f"the cluster {home} was not made through the AWS API, which leaves it alone; "
+                "use the `boreal` command for it"
+            )
+        return config
+
+    def _config(self, home: str) -> ClusterConfig | None:
+        """Of the cluster of that name, whoever made it."""
+        directory = cluster.directory_of(self._data_dir, home)
+        return cluster.load(directory) if directory in cluster.others(self._data_dir) else None
 
     def port(self, home: str) -> int:
         """The writer endpoint's."""
@@ -79,15 +101,16 @@ class Local(Fleet):
         first = cluster.load(self._data_dir)
         return find_engine(first.engine_dir, first.postgres)
 
+    def knows(self, home: str) -> bool:
+        """A cluster that is being made has its directory before the control plane knows it."""
+        return self._config(home) is not None or super().knows(home)
+
     def drop(self, home: str) -> None:
-        """Delete it; nothing if it is gone. Another one may have its port."""
-        first, directory = cluster.load(self._data_dir), cluster.directory_of(self._data_dir, home)
-        if not directory.exists():
-            if self.knows(home):
-                clusters.drop(first, home, _QUIET)
+        """Return once another one can have its port."""
+        config = self._config(home)
+        if config is None or not _is_ours(config):
             return
-        config = cluster.load(directory)
-        clusters.drop(first, home, _QUIET)
+        clusters.drop(cluster.load(self._data_dir), home, _QUIET)
         with suppress(TimeoutError):  # somebody else has it already
             wait_until(
                 lambda: is_free(config.postgres_port, config.hosts.writer),
@@ -101,11 +124,22 @@ class Local(Fleet):
         self, home: str, source: str, moment: Moment, port: int | None, *, encrypt: bool = False
     ) -> None:
         """Make its directory, and have the control plane know of it."""
-        if home not in {path.name for path in cluster.others(self._data_dir)}:
+        if self._config(home) is not None and home not in self.listing():
+            self.drop(home)  # an earlier attempt was interrupted between the two
+        if self._config(home) is None:
             port = port or self._default_port()
             clusters.found(
                 cluster.load(self._data_dir), home, source, moment, port, encrypt=encrypt
             )
+        self.place(home)  # refuses somebody else's
+        self.claim(home)
+
+    def claim(self, home: str) -> None:
+        """By a file in its directory, which goes when the cluster is dropped."""
+        if config := self._config(home):
+            marker = config.data_dir / _MARKER
+            marker.parent.mkdir(exist_ok=True)
+            write_atomic(marker, "")
 
     def _default_port(self) -> int | None:
         """Aurora's, if it is free at localhost and the user has not named a range of ports."""
@@ -172,10 +206,14 @@ class Local(Fleet):
 
     def _rests(self, home: str) -> bool:
         config = self.place(home)
-        if not config.pause_after_s or config.stopped or not config.compute:
+        if not config.fleet_dir or config.stopped or not config.compute:
             return False
         processes = LocalProcesses(config.data_dir)
-        return not any(processes.status(name).alive for name in config.instance_names)
+        found = [processes.status(name) for name in config.instance_names]
+        if config.pause_after_s:
+            return not any(each.alive for each in found)
+        # `boreal up` leaves the instances of other clusters to the first client, too.
+        return all(each.state is ProcessState.STOPPED for each in found)
 
     def log_of(self, home: str, name: str) -> Path:
         """In the cluster's directory."""

@@ -39,7 +39,8 @@ def home_of(name: str) -> str:
 
 def plain(given: str) -> str:
     """An identifier, where its ARN may be given instead."""
-    return given.rpartition(":")[2].lower() if given.startswith("arn:") else given.lower()
+    # The identifier of an automated snapshot has a colon itself: `rds:app-2026-...`.
+    return (given.split(":", 6)[-1] if given.startswith("arn:") else given).lower()
 
 
 def resource_id(kind: str) -> str:

@@ -14,8 +14,7 @@ from typing import ClassVar, Final
 from psycopg.conninfo import make_conninfo
 
 from aws_api.fleet import Fleet, Refusal
-from boreal.command import clusters, remote
-from boreal.command.reporter import Silent
+from boreal.command import remote
 from boreal.engine import Engine, find_engine
 from boreal.local.cluster import DATABASE, FIRST, MASTER_USER
 from boreal.rpc.identity import AUTHORITY_FILE, Identity
@@ -120,11 +119,6 @@ class Outside(Fleet):
             trust = {"sslmode": "verify-ca", "sslrootcert": authority}
         host, port = self._doors.endpoint
         return make_conninfo(host=host, port=port, user=MASTER_USER, dbname=DATABASE, **trust)
-
-    def drop(self, home: str) -> None:
-        """Delete a snapshot."""
-        if self.knows(home):
-            clusters.drop(self.place(FIRST), home, Silent())
 
     def engine(self) -> Engine:
         """The PostgreSQL of this image, which is the instances' too."""

@@ -15,8 +15,8 @@ from typing import Any, Final, TypeVar
 
 from boreal.errors import BadUsage
 
-FORMAT: Final = 1
-"""Of the file; `pragma user_version` has it."""
+FORMAT: Final = 2
+"""Of the file; `pragma user_version` has it. `rds.migration` upgrades format 1."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -42,6 +42,14 @@ class Cluster:
     """... and as of when; 0: as it is now."""
     secret: str = ""
     """The ARN of the secret that holds the master user's password; empty: none does."""
+    needs_setup: bool = False
+    """Whether its first instance has yet to create the master user and `database`."""
+    set_up_at: float = 0.0
+    """When that was done. Earlier states lack them, so they are not offered for restores."""
+    password_volume: str = ""
+    """The volume on which the password was last set. A backtrack moves to another volume."""
+    keep_backups: bool = False
+    """Whether its automated snapshots outlive it."""
     flags: Mapping[str, Any] = field(default_factory=dict)
     """What was asked for, by its name in answers."""
     tags: Mapping[str, str] = field(default_factory=dict)
@@ -92,6 +100,11 @@ class Snapshot:
     automated: bool
     master_username: str
     secret: str = ""
+    password: str = ""
+    """The master user's when it was taken, if a secret held that."""
+    database: str = ""
+    volume: str = ""
+    """Tells it from a later snapshot of the same name; empty: not known yet."""
     flags: Mapping[str, Any] = field(default_factory=dict)
     tags: Mapping[str, str] = field(default_factory=dict)
 
@@ -106,6 +119,8 @@ class Backtrack:
     left_at: float
     asked_at: float
     status: str
+    volume: str = ""
+    """The cluster's, when it was asked for."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -162,7 +177,7 @@ class Records:
         path.touch(mode=0o600)
         self._file = sqlite3.connect(path, isolation_level=None)
         (version,) = self._file.execute("pragma user_version").fetchone()
-        if version not in {0, FORMAT}:
+        if version not in range(FORMAT + 1):
             raise BadUsage(
                 f"{path} has format {version}, and this version of Boreal knows {FORMAT}"
             )
@@ -171,7 +186,15 @@ class Records:
             "create table if not exists records"
             " (kind text, name text, body text not null, primary key (kind, name)) without rowid"
         )
+        self.outdated = 0 < version < FORMAT
+        """Whether the records still have to be migrated."""
+        if not self.outdated:
+            self.mark_migrated()
+
+    def mark_migrated(self) -> None:
+        """Note that all records have the present format."""
         self._file.execute(f"pragma user_version = {FORMAT}")
+        self.outdated = False
 
     def get(self, kind: type[_Kind], name: str) -> _Kind | None:
         """The one of that name."""

@@ -8,6 +8,7 @@ from psycopg.conninfo import make_conninfo
 
 from aws_api import names, vault
 from aws_api.data.pool import Target
+from aws_api.rds import master
 from aws_api.rds.desk import AVAILABLE, Desk
 from aws_api.records import Cluster
 from aws_api.wire.errors import AwsError
@@ -29,6 +30,7 @@ async def target(desk: Desk, resource_arn: str, secret_arn: str, database: str) 
         raise AwsError("DatabaseUnavailableException", f"{record.name} has no instance that runs.")
     if record.status not in {AVAILABLE, "failing-over", "backtracking", "modifying"}:
         raise AwsError("InvalidResourceStateException", f"{record.name} is {record.status}.")
+    await master.sync_password(desk, record.name)
     try:
         who = vault.credentials(desk.records, secret_arn)
     except AwsError as error:

@@ -9,8 +9,8 @@ from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Any
 
-from aws_api.rds import describe, flags
-from aws_api.rds.clusters import check_state, shown
+from aws_api.rds import describe, flags, master
+from aws_api.rds.clusters import check_state, look, shown
 from aws_api.rds.desk import AVAILABLE, Desk
 from aws_api.rds.filters import wanted
 from aws_api.records import Backtrack, Cluster
@@ -76,6 +76,17 @@ async def start(desk: Desk, parameters: Parameters) -> dict[str, Any]:
     return await _begin(desk, record, "starting", AVAILABLE, lambda: desk.fleet.start(record.home))
 
 
+def resume(desk: Desk, record: Cluster) -> None:
+    """Finish a stop or a start that was under way when this service ended."""
+    stops = record.status == "stopping"
+
+    async def work() -> None:
+        await asyncio.to_thread(desk.fleet.stop if stops else desk.fleet.start, record.home)
+        desk.note(record, "stopped" if stops else AVAILABLE)
+
+    desk.begin(record.name, work, lambda: desk.note(record, AVAILABLE))
+
+
 async def enable_http(desk: Desk, parameters: Parameters) -> dict[str, Any]:
     """EnableHttpEndpoint."""
     return _switch(desk, parameters, on=True)
@@ -114,7 +125,7 @@ async def backtrack(desk: Desk, parameters: Parameters) -> dict[str, Any]:
             "Backtrack is not enabled: give the DB cluster a BacktrackWindow.",
         )
     to: datetime = parameters["BacktrackTo"]
-    seen = await asyncio.to_thread(desk.fleet.look, record.home)
+    seen = await look(desk, record)
     oldest = seen.oldest_at or describe.at(record.created_at)
     if to < oldest and parameters.get("UseEarliestTimeOnPointInTimeUnavailable"):
         to = oldest
@@ -132,6 +143,7 @@ async def backtrack(desk: Desk, parameters: Parameters) -> dict[str, Any]:
         left_at=desk.clock(),
         asked_at=desk.clock(),
         status="applying",
+        volume=seen.volume,
     )
     desk.records.put(made)
 
@@ -142,6 +154,7 @@ async def backtrack(desk: Desk, parameters: Parameters) -> dict[str, Any]:
         except BadUsage as error:
             if "nothing to undo" not in error.message:  # it is in that state already
                 raise
+        await master.sync_password(desk, record.name, force=True)
         desk.records.put(replace(made, left_at=left_at, status="completed"))
         desk.note(record, AVAILABLE)
 
@@ -152,6 +165,18 @@ async def backtrack(desk: Desk, parameters: Parameters) -> dict[str, Any]:
     desk.note(record, "backtracking")
     desk.begin(record.name, work, failed)
     return _shown_backtrack(made)
+
+
+def resume_backtrack(desk: Desk, made: Backtrack) -> None:
+    """Find out whether it happened. To repeat it would undo what was written since."""
+
+    async def work() -> None:
+        home = desk.cluster(made.cluster).home
+        found = (await asyncio.to_thread(desk.fleet.listing)).get(home)
+        moved = found is not None and made.volume not in {"", found.volume_id}
+        desk.records.put(replace(made, status="completed" if moved else "failed"))
+
+    desk.begin(made.cluster, work, lambda: desk.records.put(replace(made, status="failed")))
 
 
 def _shown_backtrack(made: Backtrack) -> dict[str, Any]:

@@ -13,6 +13,12 @@ _RANGES: Final[Mapping[str, tuple[int, int]]] = {
     "BacktrackWindow": (0, 259_200),
     "Port": (1150, 65_535),
 }
+_INT: Final = 2**31 - 1
+_PAGE_SIZES: Final[Mapping[str, tuple[int, int]]] = {
+    "DescribeOrderableDBInstanceOptions": (20, 1000),
+    "DescribeDBLogFiles": (1, _INT),
+}
+"""Calls whose MaxRecords is not 20 to 100."""
 MOST_CAPACITY: Final = 256
 PAUSE_S: Final = range(300, 86_401)
 _HALF_HOUR: Final = 30
@@ -26,11 +32,22 @@ _DAYS: Final = ("mon", "tue", "wed", "thu", "fri", "sat", "sun")
 def settled(name: str, value: Any) -> Any:
     """The value as answers tell it. AwsError if AWS would not take it for that parameter."""
     if name in _RANGES:
-        least, most = _RANGES[name]
-        if not least <= value <= most:
-            raise _invalid(f"Invalid {name}: {value}. It must be between {least} and {most}.")
+        _check_range(name, value, *_RANGES[name])
     check = _CHECKS.get(name)
     return check(value) if check else value
+
+
+def check_counts(operation: str, parameters: Mapping[str, Any]) -> None:
+    """AwsError if a call that lists something asks for a number of entries that AWS refuses."""
+    page_sizes = _PAGE_SIZES.get(operation, (20, 100))
+    ranges = {"MaxRecords": page_sizes, "NumberOfLines": (0, _INT), "Duration": (0, _INT)}
+    for name, (least, most) in ranges.items():
+        _check_range(name, parameters.get(name, least), least, most)
+
+
+def _check_range(name: str, value: int, least: int, most: int) -> None:
+    if not least <= value <= most:
+        raise _invalid(f"Invalid {name}: {value}. It must be between {least} and {most}.")
 
 
 def _invalid(message: str) -> AwsError:

@@ -4,21 +4,21 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from typing import Any, Final
 
 from aws_api import names, vault
 from aws_api.fleet import Seen
-from aws_api.rds import bounds, describe, flags, master, sizes
+from aws_api.rds import bounds, describe, flags, master, ownership, sizes
 from aws_api.rds.bounds import PAUSE_S
 from aws_api.rds.desk import AVAILABLE, FAILED, Desk
 from aws_api.rds.filters import wanted, with_identifier
 from aws_api.rds.parameter_groups import CLUSTER, apply_group, check_group
 from aws_api.rds.sizes import SCALING
 from aws_api.rds.tagging import given_tags
-from aws_api.records import Cluster, Snapshot
+from aws_api.records import Backtrack, Cluster, Snapshot
 from aws_api.wire.errors import AwsError
 from boreal.command.moment import Moment
 from boreal.errors import BorealError, UnknownOutcome, Unreachable
@@ -69,11 +69,14 @@ async def _await_endpoint(desk: Desk, record: Cluster) -> None:
 async def look(desk: Desk, record: Cluster) -> Seen:
     """How the cluster is now; as far as is known, if that cannot be asked."""
     try:
-        return await asyncio.to_thread(desk.fleet.look, record.home)
+        seen = await asyncio.to_thread(desk.fleet.look, record.home)
     except (Unreachable, UnknownOutcome):  # it serves without its control plane, too
         return Seen(port=await asyncio.to_thread(desk.fleet.port, record.home))
     except BorealError:
         return Seen(port=0)
+    if seen.oldest_at is None:
+        return seen
+    return replace(seen, oldest_at=max(seen.oldest_at, describe.at(record.set_up_at)))
 
 
 def check_state(record: Cluster, *allowed: str) -> None:
@@ -114,13 +117,15 @@ def settled_flags(desk: Desk, kept: Mapping[str, Any]) -> dict[str, Any]:
     return dict(kept)
 
 
-def new_record(
+async def new_record(
     desk: Desk, parameters: Parameters, kept: Mapping[str, Any], master_username: str
 ) -> Cluster:
     """A DB cluster that is being made. AwsError if there is one of that name."""
     name = names.settle("DBClusterIdentifier", parameters["DBClusterIdentifier"])
     if name == FIRST or desk.records.get(Cluster, name):
         raise AwsError("DBClusterAlreadyExistsFault", f"DB Cluster {name} already exists")
+    settled = settled_flags(desk, kept)
+    await ownership.check_free(desk, names.home_of(name), "DBClusterAlreadyExistsFault")
     return Cluster(
         name=name,
         home=names.home_of(name),
@@ -128,7 +133,7 @@ def new_record(
         created_at=desk.clock(),
         status="creating",
         master_username=master_username,
-        flags={**DEFAULTS, **settled_flags(desk, kept)},
+        flags={**DEFAULTS, **settled},
         tags=given_tags(parameters),
     )
 
@@ -145,8 +150,8 @@ async def create(desk: Desk, parameters: Parameters) -> dict[str, Any]:
             "The parameter MasterUsername must be provided and must not be blank.",
         )
     username = master.check_username(parameters["MasterUsername"])
-    record = new_record(desk, parameters, kept, username)
-    record = replace(record, database=parameters.get("DatabaseName", ""))
+    record = await new_record(desk, parameters, kept, username)
+    record = replace(record, database=parameters.get("DatabaseName", ""), needs_setup=True)
     port = free_port(desk, parameters)
     begin(desk, with_password(desk, record, parameters), port)
     return {"DBCluster": await shown(desk, desk.cluster(record.name))}
@@ -258,6 +263,9 @@ async def modify(desk: Desk, parameters: Parameters) -> dict[str, Any]:
         sizes.check_possible(desk)
         kept[SCALING] = _merged(record.flags.get(SCALING, {}), kept[SCALING])
     changed = replace(record, flags={**record.flags, **kept})
+    if record.source and "MasterUserPassword" in parameters:
+        # At AWS a restored cluster has no secret, so scripts set its password without more ado.
+        parameters = {"ManageMasterUserPassword": False, **parameters}
     _check_password_change(record, parameters)
     manages = parameters.get("ManageMasterUserPassword") and not record.secret
     rotates = parameters.get("RotateMasterUserPassword")
@@ -366,49 +374,71 @@ async def delete(desk: Desk, parameters: Parameters) -> dict[str, Any]:
             "FinalDBSnapshotIdentifier is required unless SkipFinalSnapshot is specified, and only "
             "then.",
         )
+    keep_backups = not parameters.get("DeleteAutomatedBackups", True)
+    last = await _last_snapshots(desk, record, final, keep_backups=keep_backups)
+    record = replace(desk.cluster(record.name), status="deleting", keep_backups=keep_backups)
+    desk.records.put(record)
+    begin_end(desk, record, last)
+    return {"DBCluster": await shown(desk, record)}
+
+
+async def _last_snapshots(
+    desk: Desk, record: Cluster, final: str | None, *, keep_backups: bool
+) -> list[Snapshot]:
+    """The records of the final snapshot, and of a last automated one if those are to be kept."""
     if final:
         await check_data(desk, record)
-    kept = new_snapshot(desk, record, final) if final else None
-    desk.note(record, "deleting")
-    begin_end(desk, record, kept)
-    return {"DBCluster": await shown(desk, replace(record, status="deleting"))}
+    has_backup = keep_backups and (await look(desk, record)).has_data
+    last = [await new_snapshot(desk, record, final)] if final else []
+    if has_backup:
+        name = f"rds:{record.name}-{describe.at(desk.clock()):%Y-%m-%d-%H-%M-%S}"
+        try:
+            last.append(await new_snapshot(desk, record, name, automated=True))
+        except AwsError:
+            for each in last:
+                desk.records.drop(each)
+            raise
+    return last
 
 
-def begin_end(desk: Desk, record: Cluster, kept: Snapshot | None) -> None:
-    """Delete it, once `kept` is taken."""
+def begin_end(
+    desk: Desk, record: Cluster, last: Sequence[Snapshot], *, resumed: bool = False
+) -> None:
+    """Delete it, once the snapshots in `last` are taken. If one cannot be, the cluster stays."""
 
     async def work() -> None:
-        if kept:
-            if not await asyncio.to_thread(desk.fleet.knows, kept.home):
-                await asyncio.to_thread(desk.fleet.snapshot, kept.home, record.home)
-            desk.note(kept, AVAILABLE)
+        for each in last:
+            if not (resumed and await ownership.confirm_snapshot(desk, each, record.home)):
+                await ownership.take_snapshot(desk, each, record.home)
         await asyncio.to_thread(desk.fleet.drop, record.home)
-        for each in desk.records.every(Snapshot):
-            if each.automated and each.cluster_resource_id == record.resource_id:
-                await asyncio.to_thread(desk.fleet.drop, each.home)
-                desk.records.drop(each)
+        for each in [] if record.keep_backups else desk.backups_of(record.resource_id):
+            await ownership.drop_snapshot(desk, each)
         for endpoint in desk.endpoints_of(record.name):
             desk.records.drop(endpoint)
+        for backtrack in desk.records.every(Backtrack):
+            if backtrack.cluster == record.name:
+                desk.records.drop(backtrack)
         vault.drop_managed(desk.records, record)
         desk.records.drop(record)
 
     def failed() -> None:
         desk.note(record, FAILED)
-        taken = desk.records.get(Snapshot, kept.name) if kept else None
-        if taken and taken.status != AVAILABLE:
-            desk.note(taken, FAILED)
+        for each in last:
+            ownership.note_not_taken(desk, each)
 
     desk.begin(record.name, work, failed)
 
 
-def check_new(desk: Desk, name: str) -> None:
-    """AwsError if there is a snapshot of that name."""
+async def check_new(desk: Desk, name: str) -> None:
+    """AwsError if no snapshot can have that name."""
+    code = "DBClusterSnapshotAlreadyExistsFault"
     if desk.records.get(Snapshot, name):
         raise AwsError(
-            "DBClusterSnapshotAlreadyExistsFault",
+            code,
             f"Cannot create the cluster snapshot because one with the identifier {name} already "
             "exists.",
         )
+    await ownership.check_free(desk, snapshot_home(name), code)
 
 
 def snapshot_home(name: str) -> str:
@@ -416,7 +446,7 @@ def snapshot_home(name: str) -> str:
     return names.home_of(f"snapshot-{name.replace(':', '-')}")
 
 
-def new_snapshot(
+async def new_snapshot(
     desk: Desk,
     record: Cluster,
     given: str,
@@ -426,7 +456,7 @@ def new_snapshot(
 ) -> Snapshot:
     """The record of one that is to be taken. AwsError if there is one of that name."""
     name = given if automated else names.settle("DBClusterSnapshotIdentifier", given)
-    check_new(desk, name)
+    await check_new(desk, name)
     made = Snapshot(
         name=name,
         home=snapshot_home(name),
@@ -437,6 +467,8 @@ def new_snapshot(
         status="creating",
         automated=automated,
         master_username=record.master_username,
+        password=master.password_at(desk, record, desk.clock()),
+        database=record.database,
         flags=record.flags,
         tags=tags or (record.tags if record.flags["CopyTagsToSnapshot"] else {}),
     )

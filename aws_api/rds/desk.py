@@ -38,6 +38,12 @@ class Desk:
     """Whether the disk of the clusters is."""
     strict: Callable[[], bool] = lambda: False
     """Whether AWS's defaults hold. It can change between two calls."""
+    password_locks: defaultdict[str, asyncio.Lock] = field(
+        default_factory=lambda: defaultdict(asyncio.Lock)
+    )
+    """By cluster: held while its master user's password is set."""
+    password_checked_at: dict[str, float] = field(default_factory=dict)
+    """By cluster, in monotonic time: see `master.sync_password`."""
     _turns: defaultdict[str, asyncio.Lock] = field(
         default_factory=lambda: defaultdict(asyncio.Lock)
     )
@@ -97,6 +103,13 @@ class Desk:
     def has_data_api(self, record: Cluster) -> bool:
         """Whether the Data API is enabled: as the user chose, else unless in strict mode."""
         return bool(record.flags.get("HttpEndpointEnabled", not self.strict()))
+
+    def backups_of(self, resource_id: str) -> list[Snapshot]:
+        """The automated snapshots of a DB cluster, which may have been deleted."""
+        found = self.records.every(Snapshot)
+        return [
+            each for each in found if each.automated and each.cluster_resource_id == resource_id
+        ]
 
     def arn(self, kind: str, name: str) -> str:
         """Of something of ours."""

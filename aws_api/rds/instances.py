@@ -114,7 +114,7 @@ def begin(desk: Desk, record: Instance) -> None:
                 return
             desk.records.put(replace(now, member=member))
         owner = desk.cluster(record.cluster)  # he may have another password since
-        if owner.password:
+        if owner.password or owner.needs_setup:
             await master.prepare(desk, owner)
         endpoints.follow_instances(desk, owner)
         desk.note(record, AVAILABLE)

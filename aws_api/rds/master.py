@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import secrets
+import time
+from contextlib import suppress
 from dataclasses import replace
-from typing import Final
+from typing import Final, NoReturn
 
 import psycopg
 from psycopg import sql
@@ -15,13 +18,20 @@ from aws_api import vault
 from aws_api.rds.desk import Desk
 from aws_api.records import Cluster
 from aws_api.wire.errors import AwsError
+from boreal import logs
+from boreal.errors import BorealError, Unreachable
 from boreal.local.cluster import DATABASE, MASTER_USER
 
 _CONNECT_S: Final = 10
-_TAKEN: Final = ("postgres", "rdsadmin", "admin", "public", "user")
+_TAKEN: Final = ("rdsadmin", "boreal_admin", "admin", "public", "user", "none")
 _PASSWORD_LENGTH: Final = range(8, 42)
 _NOT_IN_PASSWORDS: Final = frozenset('/"@ ')
 _MANAGERS: Final = sql.Identifier("rds_superuser")
+_RECHECK_S: Final = 0.25
+"""Shorter than a writer takes to serve again after a backtrack, so no caller misses one."""
+_POLL_S: Final = 3.0
+
+_log = logs.Log()
 
 
 def check_username(name: str) -> str:
@@ -60,46 +70,137 @@ def new_password() -> str:
 async def prepare(desk: Desk, record: Cluster) -> None:
     """What a cluster was promised and its first instance can have: the master user, a database, a
     password. Each step may be repeated."""
-    async with await _connect(desk, record) as session:
-        if record.master_username != MASTER_USER:
-            await _make_master(session, record.master_username)
-        if record.password:
-            await _change(session, record.master_username, record.password)
-        if record.database and record.database != DATABASE:
-            await _make_database(session, record.database, record.master_username)
+    async with desk.password_locks[record.name]:
+        record = desk.cluster(record.name)  # a rotation may have come first
+        await _apply(desk, record, record.password)
     now = desk.records.get(Cluster, record.name)
-    if now is not None and now.password == record.password:
-        desk.records.put(replace(now, password=""))
+    if now is None:
+        return
+    if now.needs_setup:
+        now = replace(now, needs_setup=False, set_up_at=desk.clock())
+    desk.records.put(replace(now, password="") if now.password == record.password else now)
 
 
 async def change_password(desk: Desk, record: Cluster, password: str) -> None:
     """Give the master user another one. Open sessions go on."""
+    async with desk.password_locks[record.name]:
+        await _apply(desk, record, password)
+
+
+async def sync_password(desk: Desk, name: str, *, force: bool = False) -> None:
+    """Set the password of the cluster's secret again if the cluster was backtracked, by whatever
+    means, since it was last set: the catalog has the password of that earlier time.
+
+    A failure is logged, and the next call tries again.
+    """
+    record = desk.records.get(Cluster, name)
+    if record is None or not record.secret or record.password:
+        return
+    if not force and time.monotonic() - desk.password_checked_at.get(name, 0.0) < _RECHECK_S:
+        return
+    began = time.monotonic()
+    try:
+        volume = await _volume(desk, record)
+        if volume != record.password_volume:
+            await _set_again(desk, name, volume)
+    except (BorealError, AwsError, OSError, psycopg.Error) as error:
+        _log.warning("the master password may not be the secret's", cluster=name, why=str(error))
+        began = time.monotonic()
+    desk.password_checked_at[name] = began
+
+
+async def keep_passwords(desk: Desk) -> NoReturn:
+    """Call `sync_password` for clients that have read the secret before a `boreal backtrack`."""
+    while True:
+        await asyncio.sleep(_POLL_S)
+        if not any(each.secret for each in desk.records.every(Cluster)):
+            continue
+        try:
+            listing = await asyncio.to_thread(desk.fleet.listing)
+        except BorealError:
+            continue  # nothing is backtracked without the control plane
+        for each in desk.records.every(Cluster):
+            found = listing.get(each.home)
+            if found and found.writer and found.volume_id != each.password_volume:
+                await sync_password(desk, each.name)
+
+
+def password_at(desk: Desk, record: Cluster, unix_s: float) -> str:
+    """What the cluster's secret held at that time; empty: it is not known."""
+    return next((text for since, text in _history(desk, record) if since <= unix_s), "")
+
+
+def _history(desk: Desk, record: Cluster, *, pending: bool = False) -> list[tuple[float, str]]:
+    """The passwords in the cluster's secret and when each was stored, the newest first."""
+    versions = vault.find(desk.records, record.secret).versions.values() if record.secret else ()
+    found = []
+    for each in versions:
+        # Users can store other values in the secret.
+        with suppress(ValueError, KeyError, TypeError):
+            if pending or each["stages"] != [vault.PENDING]:
+                found.append((each["created_at"], str(json.loads(each["value"])["password"])))
+    return sorted(found, reverse=True)
+
+
+async def _set_again(desk: Desk, name: str, volume: str) -> None:
+    async with desk.password_locks[name]:
+        record = desk.cluster(name)
+        if volume == record.password_volume or not record.secret:
+            return
+        if not record.password_volume and len(_history(desk, record)) == 1:
+            desk.records.put(replace(record, password_volume=volume))  # it never had another
+        elif record.status != "stopped" and desk.instances_of(name):
+            await _apply(desk, record, vault.credentials(desk.records, record.secret)["password"])
+
+
+async def _volume(desk: Desk, record: Cluster) -> str:
+    found = (await asyncio.to_thread(desk.fleet.listing)).get(record.home)
+    return found.volume_id if found else ""
+
+
+async def _apply(desk: Desk, record: Cluster, password: str) -> None:
+    """Create what is missing, and set the password unless it is empty."""
+    name = record.master_username
+    volume = record.password_volume
+    with suppress(Unreachable):  # a cluster serves without its control plane, too
+        volume = await _volume(desk, record)
     async with await _connect(desk, record) as session:
-        await _change(session, record.master_username, password)
+        created = name != MASTER_USER and await _make_master(session, name)
+        # A database that the user has dropped stays dropped.
+        if (created or record.needs_setup) and record.database not in {"", DATABASE}:
+            await _make_database(session, record.database, name)
+        if password:
+            await _change(session, name, password)
+    if now := desk.records.get(Cluster, record.name):
+        desk.records.put(replace(now, password_volume=volume))
 
 
 async def _connect(desk: Desk, record: Cluster) -> psycopg.AsyncConnection[tuple[object, ...]]:
+    """As the role `boreal`. Where that is the master user, it may have any password that its secret
+    has held: after an interrupted rotation the pending one, after a backtrack an earlier one.
+    """
     dsn = await asyncio.to_thread(desk.fleet.dsn, record.home)
-    if not desk.fleet.master_password:
-        return await _open(dsn)
-    now, *pending = vault.passwords(desk.records, record.secret)
-    try:
-        return await _open(make_conninfo(dsn, password=now))
-    except psycopg.OperationalError:
-        if not pending:
-            raise
-    # A rotation that was interrupted came so far.
-    return await _open(make_conninfo(dsn, password=pending[0]))
+    known = _history(desk, record, pending=True) if record.master_username == MASTER_USER else []
+    candidates = [make_conninfo(dsn, password=password) for _, password in known]
+    *first, last = candidates if desk.fleet.master_password else [*candidates, dsn]
+    for each in first:
+        try:
+            return await _open(each)
+        except psycopg.OperationalError as error:
+            if "password authentication failed" not in str(error):
+                raise
+    return await _open(last)
 
 
 async def _open(dsn: str) -> psycopg.AsyncConnection[tuple[object, ...]]:
     return await psycopg.AsyncConnection.connect(dsn, autocommit=True, connect_timeout=_CONNECT_S)
 
 
-async def _make_master(session: psycopg.AsyncConnection[tuple[object, ...]], name: str) -> None:
+async def _make_master(session: psycopg.AsyncConnection[tuple[object, ...]], name: str) -> bool:
+    """Return whether it was missing."""
     found = await session.execute("select from pg_roles where rolname = %s", [name])
     if found.rowcount:
-        return
+        return False
     role = sql.Identifier(name)
     # So that who makes it may hand it databases.
     await session.execute("set createrole_self_grant = 'set, inherit'")
@@ -108,6 +209,7 @@ async def _make_master(session: psycopg.AsyncConnection[tuple[object, ...]], nam
     await session.execute(
         sql.SQL("alter database {} owner to {}").format(sql.Identifier(DATABASE), role)
     )
+    return True
 
 
 async def _change(

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping
-from datetime import UTC, datetime
 from typing import Any, Final, NoReturn
 
 from aws_api.rds import (
     actions,
     adoption,
+    backups,
+    bounds,
     catalogue,
     clusters,
     endpoints,
@@ -19,9 +20,8 @@ from aws_api.rds import (
 )
 from aws_api.rds.desk import AVAILABLE, FAILED, Desk
 from aws_api.rds.parameter_groups import CLUSTER, INSTANCE, Call, ParameterGroups
-from aws_api.records import Cluster, Instance, Snapshot
+from aws_api.records import Backtrack, Cluster, Instance, Snapshot
 from aws_api.wire.errors import AwsError
-from boreal import logs
 from boreal.local.cluster import FIRST
 
 CALLS: Final[Mapping[str, Call]] = {
@@ -46,6 +46,8 @@ CALLS: Final[Mapping[str, Call]] = {
     "DeleteDBClusterSnapshot": snapshots.delete,
     "CopyDBClusterSnapshot": snapshots.copy,
     "DescribeDBClusterSnapshotAttributes": snapshots.attributes,
+    "DescribeDBClusterAutomatedBackups": backups.every,
+    "DeleteDBClusterAutomatedBackup": backups.delete,
     "RestoreDBClusterFromSnapshot": snapshots.restore,
     "RestoreDBClusterToPointInTime": snapshots.restore_to_time,
     **ParameterGroups(CLUSTER).calls,
@@ -71,10 +73,8 @@ CALLS: Final[Mapping[str, Call]] = {
 }
 """Each is refused that is not here."""
 
-_DAY_S: Final = 86_400.0
+_MARKER_DIGITS: Final = 9
 _LOOK_S: Final = 600.0
-
-_log = logs.Log()
 
 
 class Rds:
@@ -92,6 +92,7 @@ class Rds:
             raise AwsError("InvalidAction", f"Boreal has no {operation}.")
         if refusal := self._desk.fleet.refusals.get(operation):
             raise AwsError(refusal.code, refusal.message)
+        bounds.check_counts(operation, parameters)
         return _page(await call(self._desk, parameters), parameters)
 
     def resume(self) -> None:
@@ -102,8 +103,18 @@ class Rds:
         for each in desk.records.every(Cluster):
             if each.status == "creating":
                 clusters.begin(desk, each)
+            elif each.status in {"stopping", "starting"}:
+                actions.resume(desk, each)
             elif each.status not in {AVAILABLE, FAILED, "stopped", "deleting"}:
                 desk.note(each, AVAILABLE)
+        for backtrack in desk.records.every(Backtrack):
+            if backtrack.status == "applying":
+                actions.resume_backtrack(desk, backtrack)
+        self._resume_instances()
+        self._resume_snapshots()
+
+    def _resume_instances(self) -> None:
+        desk = self._desk
         for instance in desk.records.every(Instance):
             if instance.status == "creating":
                 instances.begin(desk, instance)
@@ -113,7 +124,6 @@ class Rds:
                 instances.begin_resize(desk, instance)
             elif instance.status != FAILED:
                 desk.note(instance, AVAILABLE)
-        self._resume_snapshots()
 
     def _resume_snapshots(self) -> None:
         """And go on deleting clusters, some of which are to leave one."""
@@ -123,47 +133,22 @@ class Rds:
             for each in desk.records.every(Cluster)
             if each.status == "deleting"
         }
-        final: dict[str, Snapshot] = {}
+        last: dict[str, list[Snapshot]] = {key: [] for key in ending}
         for made in desk.records.every(Snapshot):
             if made.status == "deleting":
                 snapshots.begin_end(desk, made)
+            elif made.status == "creating" and made.cluster_resource_id in ending:
+                last[made.cluster_resource_id].append(made)
             elif made.status == "creating":
-                key = made.cluster_resource_id
-                if key in ending and key not in final and not made.automated:
-                    final[key] = made
-                else:
-                    snapshots.resume(desk, made)
+                snapshots.resume(desk, made)
         for key, each in ending.items():
-            clusters.begin_end(desk, each, final.get(key))
+            clusters.begin_end(desk, each, last[key], resumed=True)
 
     async def keep_backups(self) -> NoReturn:
         """Take a snapshot of each cluster a day, and delete those past its retention period."""
         while True:
-            for each in self._desk.records.every(Cluster):
-                if each.status == AVAILABLE and self._desk.instances_of(each.name):
-                    try:
-                        _back_up(self._desk, each)
-                    except AwsError as error:
-                        _log.error("no snapshot today", cluster=each.name, why=error.message)
+            await backups.maintain(self._desk)
             await asyncio.sleep(_LOOK_S)
-
-
-def _back_up(desk: Desk, record: Cluster) -> None:
-    now = desk.clock()
-    kept_s = record.flags["BackupRetentionPeriod"] * _DAY_S
-    ours = [
-        each
-        for each in desk.records.every(Snapshot)
-        if each.automated and each.cluster_resource_id == record.resource_id
-    ]
-    for each in ours:
-        if now - each.created_at > kept_s and each.status == AVAILABLE:
-            snapshots.begin_end(desk, each)
-    newest = max((each.created_at for each in ours), default=record.created_at)
-    if now - newest >= _DAY_S:
-        when = datetime.fromtimestamp(now, UTC)
-        name = f"rds:{record.name}-{when:%Y-%m-%d-%H-%M}"
-        snapshots.begin(desk, clusters.new_snapshot(desk, record, name, automated=True), record)
 
 
 def _page(answer: dict[str, Any], parameters: Mapping[str, Any]) -> dict[str, Any]:
@@ -172,7 +157,7 @@ def _page(answer: dict[str, Any], parameters: Mapping[str, Any]) -> dict[str, An
     if not {"MaxRecords", "Marker"} & parameters.keys() or len(lists) != 1:
         return answer
     marker = parameters.get("Marker", "0")
-    if not marker.isdecimal():
+    if not marker.isdecimal() or len(marker) > _MARKER_DIGITS:
         raise AwsError("InvalidParameterValue", f"Invalid marker: {marker}")
     start, most = int(marker), parameters.get("MaxRecords", 100)
     (key,) = lists

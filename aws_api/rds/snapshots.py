@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Mapping
 from dataclasses import replace
 from datetime import UTC, datetime
+from functools import partial
 from typing import Any, Final
 
-from aws_api import names
-from aws_api.rds import describe, flags
+from aws_api import names, vault
+from aws_api.rds import describe, flags, master, ownership
 from aws_api.rds.clusters import begin as begin_cluster
 from aws_api.rds.clusters import (
     check_data,
@@ -41,7 +41,7 @@ async def create(desk: Desk, parameters: Parameters) -> dict[str, Any]:
     record = desk.cluster(parameters["DBClusterIdentifier"])
     check_state(record, AVAILABLE, "stopped")
     await check_data(desk, record)
-    made = new_snapshot(
+    made = await new_snapshot(
         desk, record, parameters["DBClusterSnapshotIdentifier"], tags=given_tags(parameters)
     )
     begin(desk, made, record)
@@ -53,15 +53,14 @@ async def copy(desk: Desk, parameters: Parameters) -> dict[str, Any]:
     identifiers = ("SourceDBClusterSnapshotIdentifier", "TargetDBClusterSnapshotIdentifier")
     flags.taken(parameters, {}, (*identifiers, "KmsKeyId", "CopyTags", "Tags"))
     source = desk.snapshot(parameters[identifiers[0]])
-    if source.status != AVAILABLE:
-        raise AwsError("InvalidDBClusterSnapshotStateFault", f"{source.name} is {source.status}.")
+    await ownership.check_snapshot(desk, source)
     encrypted = {}
     if parameters.get("KmsKeyId"):
         given = {"StorageEncrypted": True, "KmsKeyId": parameters["KmsKeyId"]}
         check_encryption(desk, source, given)
         encrypted = settled_flags(desk, given)
     name = names.settle(identifiers[1], parameters[identifiers[1]])
-    check_new(desk, name)
+    await check_new(desk, name)
     made = replace(
         source,
         name=name,
@@ -69,6 +68,7 @@ async def copy(desk: Desk, parameters: Parameters) -> dict[str, Any]:
         created_at=desk.clock(),
         status="creating",
         automated=False,
+        volume="",
         flags={**source.flags, **encrypted},
         tags=given_tags(parameters) or (source.tags if parameters.get("CopyTags") else {}),
     )
@@ -90,20 +90,16 @@ async def attributes(desk: Desk, parameters: Parameters) -> dict[str, Any]:
 
 def begin(desk: Desk, made: Snapshot, source: Cluster | Snapshot) -> None:
     """Take it."""
-
-    async def work() -> None:
-        await asyncio.to_thread(desk.fleet.snapshot, made.home, source.home)
-        desk.note(made, AVAILABLE)
-
-    desk.begin(made.cluster, work, lambda: desk.note(made, FAILED))
+    take = partial(ownership.take_snapshot, desk, made, source.home)
+    desk.begin(made.cluster, take, partial(ownership.note_not_taken, desk, made))
 
 
 def resume(desk: Desk, made: Snapshot) -> None:
     """See whether it was taken before this service ended. Now would be too late."""
 
     async def work() -> None:
-        taken = await asyncio.to_thread(desk.fleet.knows, made.home)
-        desk.note(made, AVAILABLE if taken else FAILED)
+        if not await ownership.confirm_snapshot(desk, made):
+            ownership.note_not_taken(desk, made)
 
     desk.begin(made.cluster, work, lambda: desk.note(made, FAILED))
 
@@ -118,6 +114,7 @@ async def every(desk: Desk, parameters: Parameters) -> dict[str, Any]:
     of = names.plain(parameters.get("DBClusterIdentifier", ""))
     if kind in {"shared", "public", "awsbackup"}:
         found = []
+    found = await _as_stored(desk, found)
     return {
         "DBClusterSnapshots": [
             describe.snapshot(desk, each)
@@ -137,6 +134,23 @@ async def every(desk: Desk, parameters: Parameters) -> dict[str, Any]:
     }
 
 
+async def _as_stored(desk: Desk, records: list[Snapshot]) -> list[Snapshot]:
+    """With the status `failed` for those whose data was dropped by other means."""
+    try:
+        listing = await desk.do(desk.fleet.listing) if records else {}
+    except AwsError:  # the control plane is away
+        return records
+    return [
+        replace(each, status=FAILED)
+        if each.status == AVAILABLE
+        and not ownership.has_snapshot(listing, each)
+        # One that was deleted through this API meanwhile has not failed.
+        and desk.records.get(Snapshot, each.name) == each
+        else each
+        for each in records
+    ]
+
+
 async def delete(desk: Desk, parameters: Parameters) -> dict[str, Any]:
     """DeleteDBClusterSnapshot."""
     record = desk.snapshot(parameters["DBClusterSnapshotIdentifier"])
@@ -154,12 +168,8 @@ async def delete(desk: Desk, parameters: Parameters) -> dict[str, Any]:
 def begin_end(desk: Desk, record: Snapshot) -> None:
     """Delete it."""
     desk.note(record, "deleting")
-
-    async def work() -> None:
-        await asyncio.to_thread(desk.fleet.drop, record.home)
-        desk.records.drop(record)
-
-    desk.begin(record.cluster, work, lambda: desk.note(record, FAILED))
+    drop = partial(ownership.drop_snapshot, desk, record)
+    desk.begin(record.cluster, drop, lambda: desk.note(record, FAILED))
 
 
 # --- clusters of an earlier state ----------------------------------------------------------------
@@ -170,10 +180,9 @@ async def restore(desk: Desk, parameters: Parameters) -> dict[str, Any]:
     handled = _FOR_ALL | {"SnapshotIdentifier", "Engine", "DatabaseName"}
     kept = flags.taken(parameters, flags.CLUSTER_KEPT, handled)
     source = desk.snapshot(parameters["SnapshotIdentifier"])
-    if source.status != AVAILABLE:
-        raise AwsError("InvalidDBClusterSnapshotStateFault", f"{source.name} is {source.status}.")
+    await ownership.check_snapshot(desk, source)
     port = free_port(desk, parameters)
-    record = _of(desk, parameters, kept, source)
+    record = await _of(desk, parameters, kept, source, source.password)
     begin_cluster(desk, record, port)
     return {"DBCluster": await shown(desk, record)}
 
@@ -200,8 +209,9 @@ async def restore_to_time(desk: Desk, parameters: Parameters) -> dict[str, Any]:
     if to:
         await _check_restorable(desk, source, to)
     port = free_port(desk, parameters)
-    record = _of(desk, parameters, kept, source)
-    record = replace(record, as_of=to.timestamp() if to else 0.0)
+    as_of = to.timestamp() if to else 0.0
+    password = master.password_at(desk, source, as_of or desk.clock())
+    record = replace(await _of(desk, parameters, kept, source, password), as_of=as_of)
     begin_cluster(desk, record, port)
     return {"DBCluster": await shown(desk, record)}
 
@@ -227,13 +237,30 @@ async def _check_restorable(desk: Desk, source: Cluster, to: datetime) -> None:
         )
 
 
-def _of(
-    desk: Desk, parameters: Parameters, kept: Mapping[str, Any], source: Cluster | Snapshot
+async def _of(
+    desk: Desk,
+    parameters: Parameters,
+    kept: Mapping[str, Any],
+    source: Cluster | Snapshot,
+    password: str,
 ) -> Cluster:
-    """It has the users and passwords of its source."""
+    """It has the databases, users and passwords of its source. `password` is what the source's
+    secret held at that time, if anything: the new cluster gets a secret of its own with it.
+    """
     inherited = {name: source.flags[name] for name in _INHERITED if name in source.flags}
     check_encryption(desk, source, kept)
     if kept.get("KmsKeyId"):
         kept = {**kept, "StorageEncrypted": True}
-    record = new_record(desk, parameters, kept, source.master_username)
-    return replace(record, source=source.home, flags={**record.flags, **inherited, **kept})
+    record = await new_record(desk, parameters, kept, source.master_username)
+    database = parameters.get("DatabaseName") or source.database
+    record = replace(
+        record,
+        source=source.home,
+        database=database,
+        needs_setup=database != source.database,
+        flags={**record.flags, **inherited, **kept},
+    )
+    if not password:
+        return record
+    secret = vault.put_managed(desk.records, desk.region, record, password, desk.clock())
+    return replace(record, password=password, secret=secret)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from pathlib import Path
 
 import click
@@ -40,10 +41,10 @@ def aws_env(data_dir: Path, strict: bool | None) -> None:
     service = serve(config)
     if strict is not None:
         aws.set_strict(config.fleet, strict=strict)
-    if aws.is_strict(config.fleet):
-        click.echo(_STRICT, err=True)
-    elif strict is not None:
-        click.echo(_LENIENT, err=True)
+    is_strict = aws.is_strict(config.fleet)
+    # Only for people: scripts often evaluate both streams.
+    if (is_strict or strict is not None) and sys.stderr.isatty():
+        click.echo(_STRICT if is_strict else _LENIENT, err=True)
     click.echo(aws.exports(service.environment), nl=False)
 
 

@@ -7,16 +7,19 @@ told.
 from __future__ import annotations
 
 import asyncio
-from contextlib import suppress
 from dataclasses import replace
 from itertools import pairwise
 from pathlib import Path
 
+import pytest
+
+from aws_api.rds import backups
 from aws_api.rds.clusters import DEFAULTS
 from aws_api.rds.service import Rds
 from aws_api.records import Cluster, Instance, Snapshot
+from aws_api.wire.errors import AwsError
 from tests.aws_api.desks import desk
-from tests.aws_api.test_rds_resumed import Storage
+from tests.aws_api.test_rds_resumed import APP, LAST, Storage
 
 DAY_S = 86_400.0
 
@@ -42,11 +45,7 @@ def test_a_snapshot_a_day_is_kept_for_so_many_days(tmp_path: Path) -> None:
 
     async def look() -> None:
         """One round; the next one would come in ten minutes."""
-        rounds = asyncio.create_task(Rds(made).keep_backups())
-        await asyncio.sleep(0)
-        rounds.cancel()
-        with suppress(asyncio.CancelledError):
-            await rounds
+        await backups.maintain(made)
         await made.finish()
 
     async def month() -> None:
@@ -62,4 +61,58 @@ def test_a_snapshot_a_day_is_kept_for_so_many_days(tmp_path: Path) -> None:
     assert now - kept[0] <= 14 * DAY_S
     told = [word for word, *_ in storage.told]
     assert (told.count("snapshot"), told.count("drop")) == (30, 15)
+    made.records.close()
+
+
+@pytest.mark.parametrize("end", ["with the cluster", "expiry", "by hand"])
+def test_automated_backups_can_outlive_their_cluster(tmp_path: Path, end: str) -> None:
+    now = 10.0
+    storage = Storage(tmp_path, "app", "snapshot-last")
+    made = replace(desk(tmp_path, lambda: now), fleet=storage)
+    made.records.put(replace(APP, status="available"))
+    made.records.put(replace(LAST, name="rds:app-daily", automated=True, status="available"))
+
+    async def call(operation, **parameters):
+        answer = await Rds(made)(operation, parameters, None)
+        await made.finish()
+        return answer
+
+    async def run() -> None:
+        nonlocal now
+        keep = end != "with the cluster"
+        await call(
+            "DeleteDBCluster",
+            DBClusterIdentifier="app",
+            SkipFinalSnapshot=True,
+            DeleteAutomatedBackups=not keep,
+        )
+        await backups.maintain(made)
+        kept = (await call("DescribeDBClusterSnapshots"))["DBClusterSnapshots"]
+        assert [each["Status"] for each in kept] == ["available"] * 2 * keep
+        retained = await call("DescribeDBClusterAutomatedBackups")
+        assert len(retained["DBClusterAutomatedBackups"]) == keep
+        for each in kept:
+            arn = each["DBClusterSnapshotArn"]
+            by_filter = [{"Name": "db-cluster-snapshot-id", "Values": [arn]}]
+            for asked in ({"DBClusterSnapshotIdentifier": arn}, {"Filters": by_filter}):
+                found = await call("DescribeDBClusterSnapshots", **asked)
+                assert found["DBClusterSnapshots"] == [each]
+            assert await call("ListTagsForResource", ResourceName=arn) == {"TagList": []}
+        if end == "by hand":
+            await call("DeleteDBClusterAutomatedBackup", DbClusterResourceId=APP.resource_id)
+        elif end == "expiry":
+            now += DAY_S + 1
+            await backups.maintain(made)
+            await made.finish()
+
+    asyncio.run(run())
+    assert (made.records.every(Snapshot), storage.there) == ([], {})
+    made.records.close()
+
+
+@pytest.mark.parametrize("count", [-1, 0, 19, 101])
+def test_a_page_size_that_aws_refuses_is_refused(tmp_path: Path, count: int) -> None:
+    made = desk(tmp_path, lambda: 0.0)
+    with pytest.raises(AwsError, match="between 20 and 100"):
+        asyncio.run(Rds(made)("DescribeDBClusterSnapshots", {"MaxRecords": count}, None))
     made.records.close()

@@ -40,9 +40,9 @@ def test_it_is_all_there_after_a_restart(tmp_path: Path) -> None:
 def test_a_file_of_a_later_version_is_refused(tmp_path: Path) -> None:
     path = tmp_path / "records.sqlite"
     with sqlite3.connect(path) as file:
-        file.execute("pragma user_version = 2")
+        file.execute("pragma user_version = 3")
     file.close()
-    with pytest.raises(BadUsage, match="format 2"):
+    with pytest.raises(BadUsage, match="format 3"):
         Records(path)
 
 

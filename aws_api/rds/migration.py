@@ -1,0 +1,38 @@
+"""The upgrade of the records from format 1. It can be interrupted and repeated.
+
+Format 1 did not mark the clusters that the API made, and lost `DatabaseName` in snapshots, restores
+and clones.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from aws_api.rds import ownership
+from aws_api.rds.desk import Desk
+from aws_api.records import Cluster, Snapshot
+from boreal.local.cluster import FIRST
+
+
+def upgrade(desk: Desk) -> None:
+    """Bring all records to the present format. Blocks. BorealError without the control plane."""
+    records: list[Cluster | Snapshot] = [
+        *desk.records.every(Cluster),
+        *desk.records.every(Snapshot),
+    ]
+    others = [each for each in records if each.home != FIRST]
+    listing = desk.fleet.listing() if others and desk.fleet.makes_instances else {}
+    databases: dict[str, str] = {}  # by home and by resource id; sources come first
+    for record in sorted(others, key=lambda each: each.created_at):
+        if isinstance(record, Snapshot):
+            database = databases.get(record.cluster_resource_id, "")
+            desk.records.put(replace(record, database=database))
+        else:
+            database = record.database or databases.get(record.source, "")
+            databases[record.resource_id] = database
+            desk.records.put(replace(record, database=database, needs_setup=bool(record.password)))
+            # Format 1 adopted a clone that had the name already.
+            if record.home in listing and not ownership.is_older(listing[record.home], record):
+                desk.fleet.claim(record.home)
+        databases[record.home] = database
+    desk.records.mark_migrated()
