@@ -24,19 +24,22 @@ def held(
     within_s: float,
     otherwise: Callable[[str], Exception],
     tell: Callable[[str], None] = lambda _: None,
+    shared: bool = False,
 ) -> Iterator[int]:
     """Hold the lock of that file, and yield its descriptor: who inherits that holds it, too.
 
     Raises `otherwise(pid of the holder)` if it is not to be had in time; a wait that people would
-    notice is told of before, by `tell(pid of the holder)`.
+    notice is told of before, by `tell(pid of the holder)`. A `shared` lock can have several
+    holders at once.
     """
+    mode = fcntl.LOCK_SH if shared else fcntl.LOCK_EX
     try:
-        file = _await(path, min(within_s, _UNNOTICED_S))
+        file = _await(path, mode, min(within_s, _UNNOTICED_S))
     except TimeoutError:
         if within_s:
             tell(_holder(path))
         try:
-            file = _await(path, within_s)
+            file = _await(path, mode, within_s)
         except TimeoutError:
             raise otherwise(_holder(path)) from None
     with file:
@@ -44,15 +47,15 @@ def held(
         yield file.fileno()
 
 
-def _await(path: Path, within_s: float) -> IO[bytes]:
-    return wait_until(lambda: _try(path), timeout_s=within_s, otherwise=TimeoutError)
+def _await(path: Path, mode: int, within_s: float) -> IO[bytes]:
+    return wait_until(lambda: _try(path, mode), timeout_s=within_s, otherwise=TimeoutError)
 
 
-def _try(path: Path) -> IO[bytes] | None:
+def _try(path: Path, mode: int) -> IO[bytes] | None:
     path.parent.mkdir(parents=True, exist_ok=True)
     file = path.open("ab", buffering=0)
     try:
-        fcntl.flock(file.fileno(), fcntl.LOCK_EX | fcntl.LOCK_NB)
+        fcntl.flock(file.fileno(), mode | fcntl.LOCK_NB)
     except BlockingIOError:
         file.close()
         return None

@@ -9,7 +9,9 @@ from grpc import aio
 
 from boreal.rpc import compute_pb2, compute_pb2_grpc
 from boreal.types import NodeName
+from compute_node import pausing
 from compute_node.agent import Agent
+from compute_node.postgres.activity import Activity
 from compute_node.verify.run import verify
 
 _Context = aio.ServicerContext[Any, Any]
@@ -56,6 +58,24 @@ class ComputeService(compute_pb2_grpc.ComputeServicer):
     ) -> compute_pb2.ListHotPagesResponse:
         """Tell a reader what is worth fetching."""
         return compute_pb2.ListHotPagesResponse(lines=await self._agent.writer.hot_pages.own())
+
+    async def GetActivity(
+        self, request: compute_pb2.GetActivityRequest, context: _Context
+    ) -> compute_pb2.Activity:
+        """Tell whether clients use this instance."""
+        now = await pausing.activity_of(self._agent.instance)
+        return compute_pb2.Activity(busy=now.busy, client_sessions=now.client_sessions)
+
+    async def PreparePause(
+        self, request_iterator: AsyncIterator[compute_pb2.Activity], context: _Context
+    ) -> AsyncIterator[compute_pb2.PreparePauseResponse]:
+        """Keep an idle instance ready to be stopped, until the caller ends the stream."""
+        async for request in request_iterator:
+            seen = Activity(busy=request.busy, client_sessions=request.client_sessions)
+            async with pausing.prepared(self._agent.instance, seen):
+                yield compute_pb2.PreparePauseResponse()
+                await anext(request_iterator, None)
+            return
 
     async def Verify(
         self, request: compute_pb2.VerifyRequest, context: _Context

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from datetime import UTC, datetime
 
 from boreal.command.moment import parse
+from boreal.command.pausing import resumed
 from boreal.command.remote import Place, connect, of_control_plane
 from boreal.types import format_lsn
 
@@ -13,7 +14,7 @@ from boreal.types import format_lsn
 async def run(place: Place, moment: str) -> Sequence[str]:
     """Bring the cluster there; what to tell of it."""
     wanted = parse(moment, datetime.now(UTC).astimezone())
-    async with connect(place) as remote:
+    async with resumed(place), connect(place) as remote:
         done = await of_control_plane(remote.backtrack(wanted), place)
     left = datetime.fromtimestamp(done.left_unix_us // 1_000_000, UTC).astimezone()
     left = left.replace(microsecond=done.left_unix_us % 1_000_000)

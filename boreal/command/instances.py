@@ -9,6 +9,7 @@ from pathlib import Path
 
 from boreal.command.certify import certify
 from boreal.command.interrupt import telling
+from boreal.command.pausing import kept_running, resumed
 from boreal.command.process_commands import command_line, control_plane_runs, lacking
 from boreal.command.remote import Place, Remote, connect, of_control_plane
 from boreal.command.reporter import Reporter, Silent
@@ -33,8 +34,7 @@ def add_reader(
     """Add an instance and return when it takes clients; of a cluster that is down, only add it."""
     reporter = reporter or Silent()
     processes = LocalProcesses(data_dir)
-    cluster.load(data_dir)  # is there one at all?
-    with processes.one_command_at_a_time():
+    with kept_running(cluster.load(data_dir)), processes.one_command_at_a_time():
         began = time.monotonic()
         before = cluster.load(data_dir)
         config = cluster.with_instance(before, tier)
@@ -71,8 +71,7 @@ def remove_reader(data_dir: Path, name: str, reporter: Reporter | None = None) -
     """
     reporter = reporter or Silent()
     processes = LocalProcesses(data_dir)
-    cluster.load(data_dir)  # is there one at all?
-    with processes.one_command_at_a_time():
+    with kept_running(cluster.load(data_dir)), processes.one_command_at_a_time():
         began = time.monotonic()
         config = cluster.load(data_dir)
         config.instance(name)
@@ -138,5 +137,5 @@ async def fail_over(place: Place, target: str) -> control_pb2.FailoverResponse:
     """Make `target`, or with none named the reader that is next, the writer."""
     if target and isinstance(place, ClusterConfig):
         place.instance(target)
-    async with connect(place) as remote:
+    async with resumed(place), connect(place) as remote:
         return await of_control_plane(remote.failover(target), place)

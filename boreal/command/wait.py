@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
+from boreal.command.pausing import resumed
 from boreal.command.process_commands import listed
 from boreal.command.remote import Place, connect, if_reachable
 from boreal.errors import ProcessFailed
@@ -23,7 +24,7 @@ async def await_served(place: Place, readers: int, within_s: float | None) -> st
     missing = "the control plane does not answer"
     patience = Patience(_USUALLY_S)
     try:
-        async with asyncio.timeout(within_s), connect(place) as remote:
+        async with asyncio.timeout(within_s), resumed(place), connect(place) as remote:
             while True:
                 status = await if_reachable(remote.cluster_status())
                 if status is not None:

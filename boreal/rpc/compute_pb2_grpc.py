@@ -64,6 +64,16 @@ class ComputeStub:
                 request_serializer=boreal_dot_rpc_dot_compute__pb2.ListHotPagesRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_compute__pb2.ListHotPagesResponse.FromString,
                 _registered_method=True)
+        self.GetActivity = channel.unary_unary(
+                '/boreal.Compute/GetActivity',
+                request_serializer=boreal_dot_rpc_dot_compute__pb2.GetActivityRequest.SerializeToString,
+                response_deserializer=boreal_dot_rpc_dot_compute__pb2.Activity.FromString,
+                _registered_method=True)
+        self.PreparePause = channel.stream_stream(
+                '/boreal.Compute/PreparePause',
+                request_serializer=boreal_dot_rpc_dot_compute__pb2.Activity.SerializeToString,
+                response_deserializer=boreal_dot_rpc_dot_compute__pb2.PreparePauseResponse.FromString,
+                _registered_method=True)
 
 
 class ComputeServicer:
@@ -114,6 +124,22 @@ class ComputeServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def GetActivity(self, request, context):
+        """Whether clients use this instance, however they connected. Asked before an auto-pause.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def PreparePause(self, request_iterator, context):
+        """Readies an idle instance to be stopped without a loss to its users. The caller sends the
+        activity it saw last. NotNow if that has changed, or if a stop would lose data. After the
+        response new connections are rejected, until the caller ends its side of the stream.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_ComputeServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -146,6 +172,16 @@ def add_ComputeServicer_to_server(servicer, server):
                     servicer.ListHotPages,
                     request_deserializer=boreal_dot_rpc_dot_compute__pb2.ListHotPagesRequest.FromString,
                     response_serializer=boreal_dot_rpc_dot_compute__pb2.ListHotPagesResponse.SerializeToString,
+            ),
+            'GetActivity': grpc.unary_unary_rpc_method_handler(
+                    servicer.GetActivity,
+                    request_deserializer=boreal_dot_rpc_dot_compute__pb2.GetActivityRequest.FromString,
+                    response_serializer=boreal_dot_rpc_dot_compute__pb2.Activity.SerializeToString,
+            ),
+            'PreparePause': grpc.stream_stream_rpc_method_handler(
+                    servicer.PreparePause,
+                    request_deserializer=boreal_dot_rpc_dot_compute__pb2.Activity.FromString,
+                    response_serializer=boreal_dot_rpc_dot_compute__pb2.PreparePauseResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -310,6 +346,60 @@ class Compute:
             '/boreal.Compute/ListHotPages',
             boreal_dot_rpc_dot_compute__pb2.ListHotPagesRequest.SerializeToString,
             boreal_dot_rpc_dot_compute__pb2.ListHotPagesResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def GetActivity(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/boreal.Compute/GetActivity',
+            boreal_dot_rpc_dot_compute__pb2.GetActivityRequest.SerializeToString,
+            boreal_dot_rpc_dot_compute__pb2.Activity.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def PreparePause(request_iterator,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.stream_stream(
+            request_iterator,
+            target,
+            '/boreal.Compute/PreparePause',
+            boreal_dot_rpc_dot_compute__pb2.Activity.SerializeToString,
+            boreal_dot_rpc_dot_compute__pb2.PreparePauseResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -53,6 +53,13 @@ class ComputeStub:
     """
     ListHotPages: _grpc.UnaryUnaryMultiCallable[_compute_pb2.ListHotPagesRequest, _compute_pb2.ListHotPagesResponse]
     """Which pages the writer has in shared buffers, for a reader's agent. NotWriter."""
+    GetActivity: _grpc.UnaryUnaryMultiCallable[_compute_pb2.GetActivityRequest, _compute_pb2.Activity]
+    """Whether clients use this instance, however they connected. Asked before an auto-pause."""
+    PreparePause: _grpc.StreamStreamMultiCallable[_compute_pb2.Activity, _compute_pb2.PreparePauseResponse]
+    """Readies an idle instance to be stopped without a loss to its users. The caller sends the
+    activity it saw last. NotNow if that has changed, or if a stop would lose data. After the
+    response new connections are rejected, until the caller ends its side of the stream.
+    """
 
 @_typing.type_check_only
 class ComputeAsyncStub(ComputeStub):
@@ -75,6 +82,13 @@ class ComputeAsyncStub(ComputeStub):
     """
     ListHotPages: _aio.UnaryUnaryMultiCallable[_compute_pb2.ListHotPagesRequest, _compute_pb2.ListHotPagesResponse]  # type: ignore[assignment]
     """Which pages the writer has in shared buffers, for a reader's agent. NotWriter."""
+    GetActivity: _aio.UnaryUnaryMultiCallable[_compute_pb2.GetActivityRequest, _compute_pb2.Activity]  # type: ignore[assignment]
+    """Whether clients use this instance, however they connected. Asked before an auto-pause."""
+    PreparePause: _aio.StreamStreamMultiCallable[_compute_pb2.Activity, _compute_pb2.PreparePauseResponse]  # type: ignore[assignment]
+    """Readies an idle instance to be stopped without a loss to its users. The caller sends the
+    activity it saw last. NotNow if that has changed, or if a stop would lose data. After the
+    response new connections are rejected, until the caller ends its side of the stream.
+    """
 
 class ComputeServicer(metaclass=_abc_1.ABCMeta):
     @_abc_1.abstractmethod
@@ -130,5 +144,24 @@ class ComputeServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_compute_pb2.ListHotPagesResponse, _abc.Awaitable[_compute_pb2.ListHotPagesResponse]]:
         """Which pages the writer has in shared buffers, for a reader's agent. NotWriter."""
+
+    @_abc_1.abstractmethod
+    def GetActivity(
+        self,
+        request: _compute_pb2.GetActivityRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_compute_pb2.Activity, _abc.Awaitable[_compute_pb2.Activity]]:
+        """Whether clients use this instance, however they connected. Asked before an auto-pause."""
+
+    @_abc_1.abstractmethod
+    def PreparePause(
+        self,
+        request_iterator: _MaybeAsyncIterator[_compute_pb2.Activity],
+        context: _ServicerContext,
+    ) -> _typing.Union[_abc.Iterator[_compute_pb2.PreparePauseResponse], _abc.AsyncIterator[_compute_pb2.PreparePauseResponse]]:
+        """Readies an idle instance to be stopped without a loss to its users. The caller sends the
+        activity it saw last. NotNow if that has changed, or if a stop would lose data. After the
+        response new connections are rejected, until the caller ends its side of the stream.
+        """
 
 def add_ComputeServicer_to_server(servicer: ComputeServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

@@ -18,7 +18,7 @@ from compute_node.config import ComputeConfig
 from compute_node.feed.log_source import LogSource, view_log
 from compute_node.kept.files import KeptFiles
 from compute_node.kept.record import open_account
-from compute_node.postgres import warmth
+from compute_node.postgres import saved_statistics, warmth
 from compute_node.postgres.configuration import needed, prepare_directories, write_configuration
 from compute_node.storage.client import BundleManifest
 from compute_node.storage.fleet import Fleet
@@ -38,6 +38,7 @@ async def restore(
     """
     former = needed(config.pgdata)
     warmth.put_aside(config)
+    saved_statistics.put_aside(config)
     kept = await in_thread(KeptFiles, config, fleet.volume)
     while True:
         await asyncio.to_thread(prepare_directories, config, engine)
@@ -68,6 +69,7 @@ async def _restore(
     kept_bytes = await kept.take_over(source, manifest.redo)
     await in_thread(kept.discard)
     open_account(config, engine.account)
+    saved_statistics.put_back(config, fleet.volume)
     write_configuration(config, engine, former)
     _log.info(
         "restored",

@@ -16,6 +16,7 @@ PATH = "global/pg_control"
 
 _VERSION = 1300
 _SHUT_DOWN = 1
+_SHUT_DOWN_IN_RECOVERY = 2
 _IN_ARCHIVE_RECOVERY = 5
 _VERSION_AT, _STATE_AT, _CHECKPOINT_AT, _REDO_AT, _TIMELINE_AT = 8, 16, 32, 40, 48
 _MINIMUM_AT, _CRC_AT = 136, 288
@@ -95,6 +96,14 @@ def as_standby(content: bytes, consistent: Lsn) -> bytes:
     changed = bytearray(content)
     struct.pack_into("<I", changed, _STATE_AT, _IN_ARCHIVE_RECOVERY)
     struct.pack_into("<QI", changed, _MINIMUM_AT, consistent, timeline)
+    return _sealed(changed)
+
+
+def as_shut_down_standby(content: bytes) -> bytes:
+    """A standby's control file after a clean shutdown. Replay is the same as after a crash."""
+    _check(content)
+    changed = bytearray(content)
+    struct.pack_into("<I", changed, _STATE_AT, _SHUT_DOWN_IN_RECOVERY)
     return _sealed(changed)
 
 

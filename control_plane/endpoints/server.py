@@ -115,6 +115,9 @@ class Endpoints:
         self._full = False
         self.on_waiting: Callable[[], None] = lambda: None
         """Called when a connection begins to wait for an instance; it must not wait."""
+        self.resumes = False
+        """Whether the cluster starts its instances for a connection that waits."""
+        self._held = False
         self.routed = False
         """Whether the control plane has told a routing yet. Read only."""
         self._greeting: set[Visitor] = set()
@@ -152,6 +155,16 @@ class Endpoints:
     def left_alone(self) -> None:
         """Serve by the last routing. But nobody could tell any more that somebody is not lost."""
         self._sessions.lost_are(frozenset())
+
+    @contextmanager
+    def holding(self) -> Iterator[None]:
+        """Within it new connections wait, and go to no instance."""
+        self._held = True
+        try:
+            yield
+        finally:
+            self._held = False
+            self._directory.tell()
 
     def stop(self) -> None:
         """Accept nobody any more, refuse who waits, hang up on who has said nothing yet."""
@@ -257,7 +270,7 @@ class Endpoints:
                 if self._stopping.is_set():
                     return _ENDS
                 route = self._directory.choose(visitor.endpoint, visitor.among)
-                if route is not None:
+                if route is not None and not self._held:
                     if not route.handover and self._sessions.full:
                         return _TOO_MANY_RELAYED
                     if await self._offered(visitor, route):
@@ -277,6 +290,8 @@ class Endpoints:
         Drivers that look for the new writer ask each instance again and again.
         """
         if visitor.among is None:
+            return False
+        if visitor.endpoint is Endpoint.INSTANCE and self.resumes:
             return False
         if visitor.endpoint is Endpoint.CUSTOM:  # its instances may be at rest, or change roles
             return not visitor.among.instances

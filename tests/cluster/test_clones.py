@@ -12,8 +12,7 @@ from pathlib import Path
 import pytest
 
 from boreal.local.cluster import directory_of
-from boreal.local.processes import LocalProcesses
-from tests.cluster.clones import clone, names, volumes, writers
+from tests.cluster.clones import clone, names, volumes
 from tests.cluster.local import LocalCluster, RecordingClient, check_ledgers, until
 from tests.support.patience import PATIENCE_S
 
@@ -74,22 +73,6 @@ def test_each_test_of_a_user_has_a_database_of_its_own(
     assert "2 passed" in run.stdout, run.stdout + run.stderr
     assert cluster.query("select n from prepared") == [(0,)]
     assert names(cluster) == ["main"]
-
-
-@pytest.mark.timeout(900)
-def test_a_clone_rests_until_somebody_connects(cluster: LocalCluster) -> None:
-    with clone(cluster, "dev", "--pause-after=1") as dev:
-        dev.query("create table kept as select 1 as n")
-        observed = cluster.directory / "clusters" / "dev.json"
-        until(observed.exists, PATIENCE_S, "Prometheus to be told")
-
-        def rests() -> bool:
-            return not any(LocalProcesses(dev.directory).status(n).alive for n in dev.config.names)
-
-        until(rests, PATIENCE_S, "its instance to stop")
-        until(lambda: not observed.exists(), PATIENCE_S, "Prometheus to be told that it rests")
-        assert {"dev": None}.items() <= writers(cluster).items()
-        assert dev.query("select n from kept") == [(1,)]
 
 
 @pytest.mark.timeout(900)
