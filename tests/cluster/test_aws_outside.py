@@ -236,7 +236,7 @@ def test_an_interrupted_rotation_is_completed(
     service = SecretsManager(made)
     answer = asyncio.run(service("RotateSecret", {"SecretId": secret.name}, None))
     assert answer["VersionId"] == "next"
-    assert vault.passwords(made.records, secret.name) == ["the-next-one"]
+    assert vault.credentials(made.records, secret.name)["password"] == "the-next-one"
     made.records.close()
 
 
