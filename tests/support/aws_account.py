@@ -21,26 +21,27 @@ class Account:
     """Somebody who ran `eval "$(boreal aws-env)"`, or sourced an `aws.env`."""
 
     def __init__(self, exports: str) -> None:
-        """`exports` are lines for a shell."""
-        words = shlex.split(exports)
-        self._told = dict(word.split("=", 1) for word in words if word != "export")
+        """`exports` are lines for a shell; notices among them are skipped."""
+        lines = [line for line in exports.splitlines() if line.startswith("export ")]
+        words = shlex.split(" ".join(lines))
+        self.variables = dict(word.split("=", 1) for word in words if word != "export")
 
     def client(self, service: str) -> Any:
         """Of boto3."""
         return boto3.client(
             service,
-            endpoint_url=self._told["AWS_ENDPOINT_URL"],
-            region_name=self._told["AWS_REGION"],
-            aws_access_key_id=self._told["AWS_ACCESS_KEY_ID"],
-            aws_secret_access_key=self._told["AWS_SECRET_ACCESS_KEY"],
-            verify=self._told.get("AWS_CA_BUNDLE"),
+            endpoint_url=self.variables["AWS_ENDPOINT_URL"],
+            region_name=self.variables["AWS_REGION"],
+            aws_access_key_id=self.variables["AWS_ACCESS_KEY_ID"],
+            aws_secret_access_key=self.variables["AWS_SECRET_ACCESS_KEY"],
+            verify=self.variables.get("AWS_CA_BUNDLE"),
         )
 
     def aws(self, command: str) -> Any:
         """What the command line prints. AssertionError if it fails."""
         done = subprocess.run(
             [_AWS, *shlex.split(command), "--output=json"],
-            env={**os.environ, **self._told},
+            env={**os.environ, **self.variables},
             capture_output=True,
             text=True,
             timeout=PATIENCE_S,
