@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import json
 import signal
 import ssl
 import sys
@@ -33,6 +32,7 @@ from aws_api.targets import target
 from aws_api.wire.connections import Runner
 from aws_api.wire.server import Handler, application
 from boreal import logs
+from boreal.access_keys import AccessKeys
 from boreal.errors import BadUsage, BorealError
 from boreal.local import aws, cluster
 from boreal.local.cluster import ENGINE, ENVIRONMENT_PREFIX
@@ -58,12 +58,6 @@ class Address(click.ParamType[tuple[str, int]]):
         if not host or not port.isdecimal():
             self.fail(f"{value!r} is not HOST:PORT", param, ctx)
         return host, int(port)
-
-
-def _secret_of(path: Path, access_key: str) -> str | None:
-    """Read anew each time: a key can be added or taken away at any moment."""
-    found = json.loads(path.read_text()).get(access_key)
-    return found if isinstance(found, str) else None
 
 
 def _is_encrypted(data_dir: Path) -> bool:
@@ -99,23 +93,27 @@ async def serve(site: Site, fleet: Fleet, encrypted: Callable[[], bool]) -> None
         encrypted=encrypted,
         strict=lambda: site.strict or aws.is_strict(site.data_dir),
     )
-    rds, data = Rds(desk), DataApi(partial(target, desk))
+    rds, data = Rds(desk), DataApi(partial(target, desk), strict=desk.strict)
+    secrets = SecretsManager(desk)
     if records.outdated:
         await asyncio.to_thread(migration.upgrade, desk)
     rds.resume()
     services: dict[str, Handler] = {
         "rds": rds,
         "rds-data": data,
-        "secretsmanager": SecretsManager(desk),
+        "secretsmanager": secrets,
         "sts": identity.answer,
     }
-    runner = Runner(application(services, partial(_secret_of, site.keys)))
+    runner = Runner(application(services, AccessKeys(site.keys).secret_of))
     await runner.setup()
     ended = asyncio.Event()
     for number in (signal.SIGTERM, signal.SIGINT):
         asyncio.get_running_loop().add_signal_handler(number, ended.set)
-    chores = [asyncio.create_task(rds.keep_backups())]
-    chores.append(asyncio.create_task(master.keep_passwords(desk)))
+    chores = [
+        asyncio.create_task(rds.keep_backups()),
+        asyncio.create_task(secrets.rotate_on_schedule()),
+        asyncio.create_task(master.keep_passwords(desk)),
+    ]
     if not fleet.makes_instances:
         chores.append(asyncio.create_task(keep_company(desk)))
     about = {"component": aws.NAME, "name": aws.NAME}

@@ -40,6 +40,8 @@ class Seen:
     serving: frozenset[str] = frozenset()
     """Those that take clients."""
     volume: str = ""
+    pending_restart: frozenset[str] = frozenset()
+    """Those whose settings a restart would change."""
     has_data: bool = False
     """Whether there is a database: its first instance makes it."""
     oldest_at: datetime | None = None
@@ -113,6 +115,7 @@ class Fleet(ABC):
             writer=found.writer if rests or found.writer in serving else "",
             serving=frozenset(serving),
             volume=found.volume.volume_id,
+            pending_restart=asyncio.run(settings.pending_restart(self.place(home))),
             has_data=found.volume_ready,
             oldest_at=history_of(found).oldest_at,
         )
@@ -170,10 +173,6 @@ class Fleet(ABC):
     @abstractmethod
     def engine(self) -> Engine:
         """The PostgreSQL that the instances run."""
-
-    def describe_settings(self) -> str:
-        """What PostgreSQL says of all its settings: a line each, of fields with tabs between."""
-        return self.engine().run("postgres", "--describe-config")
 
     # --- what takes processes of one's own; where there are none `refusals` has the calls ---------
 

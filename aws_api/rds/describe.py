@@ -94,9 +94,13 @@ def _member(instance: Instance, seen: Seen) -> dict[str, Any]:
     return {
         "DBInstanceIdentifier": instance.name,
         "IsClusterWriter": instance.member == seen.writer,
-        "DBClusterParameterGroupStatus": "in-sync",
+        "DBClusterParameterGroupStatus": _apply_status(instance, seen),
         "PromotionTier": instance.flags.get("PromotionTier", 1),
     }
+
+
+def _apply_status(instance: Instance, seen: Seen) -> str:
+    return "pending-reboot" if instance.member in seen.pending_restart else "in-sync"
 
 
 def instance(desk: Desk, record: Instance, owner: Cluster, seen: Seen) -> dict[str, Any]:
@@ -136,7 +140,7 @@ def instance(desk: Desk, record: Instance, owner: Cluster, seen: Seen) -> dict[s
                 "DBParameterGroupName": plain(
                     record.flags.get("DBParameterGroupName", f"default.{FAMILY}")
                 ),
-                "ParameterApplyStatus": "in-sync",
+                "ParameterApplyStatus": _apply_status(record, seen),
             }
         ],
         "DBSubnetGroup": subnet_group(desk, owner.flags.get("DBSubnetGroupName", "default")),

@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from boreal import access_keys
 from boreal.errors import BadUsage
 from boreal.files import write_atomic
 from boreal.local.cluster import HOST, ClusterConfig
@@ -69,13 +70,12 @@ def make_keys(path: Path) -> None:
 
 def first_key(path: Path) -> tuple[str, str]:
     """The first key pair in a file. FileNotFoundError; BadUsage if there is none in it."""
-    try:
-        access_key, secret_key = next(iter(json.loads(path.read_text()).items()))
-    except (ValueError, StopIteration, AttributeError) as error:
+    keys = access_keys.read(path)
+    if not keys:
         raise BadUsage(
             f'{path} has no key pair, {{"ACCESSKEYID": "SECRET"}}; remove it, and one is made'
-        ) from error
-    return str(access_key), str(secret_key)
+        )
+    return next(iter(keys.items()))
 
 
 def keys_file(fleet: Path) -> Path:
