@@ -28,13 +28,13 @@ FORMATS = sorted(path.name.removesuffix(".tar.xz") for path in RELEASED.glob("*.
 
 
 def with_ports(config: Any, ports: Iterator[int]) -> Any:
-    """A cluster.json of any release, with other ports."""
+    """A cluster.json or service.json of any release, with other ports."""
     if isinstance(config, list):
         return [with_ports(entry, ports) for entry in config]
     if not isinstance(config, dict):
         return config
     return {
-        name: next(ports) if name.endswith("_port") else with_ports(entry, ports)
+        name: next(ports) if name == "port" or name.endswith("_port") else with_ports(entry, ports)
         for name, entry in config.items()
     }
 
