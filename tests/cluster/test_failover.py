@@ -13,6 +13,7 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 
+import psutil
 import psycopg
 import pytest
 
@@ -31,7 +32,7 @@ from bench.ledger import (
 from boreal.local.processes import LocalProcesses
 from boreal.rpc import compute_pb2
 from tests.cluster.local import LocalCluster, until
-from tests.cluster.roles import await_replay, settled
+from tests.cluster.roles import await_answer, await_replay, settled
 from tests.support.patience import PATIENCE_S
 
 READERS = 1
@@ -118,6 +119,43 @@ def failovers_since(cluster: LocalCluster, count: int) -> list[str]:
     """What was told of failovers after the first `count` events."""
     kinds = [event["kind"] for event in cluster.events()[count:]]
     return [kind for kind in kinds if kind.startswith("failover")]
+
+
+@pytest.mark.parametrize("how", ["failover", pytest.param("kill", marks=pytest.mark.long)])
+def test_a_snapshot_on_another_reader_survives_the_new_writers_vacuum(
+    cluster: LocalCluster, how: str
+) -> None:
+    """The reader's agent is frozen meanwhile, so the new writer cannot have heard from it."""
+    former = settled(cluster).writer
+    reporting = next(name for name in cluster.reader_names() if name != _FIRST_TIER)
+    cluster.query(
+        "drop table if exists report; create table report as select generate_series(1, 1000) n"
+    )
+    await_replay(cluster)
+    count = "select count(*) from report"
+    held = "select xmin is not null from pg_replication_slots"
+    agent = psutil.Process(cluster.pid(reporting))
+    with cluster.connect(cluster.dsn_of(reporting)) as session:
+        session.execute("begin isolation level repeatable read")
+        assert session.execute(count).fetchone() == (1000,)
+        await_answer(cluster, held, [(True,)], cluster.dsn)
+        agent.suspend()
+        try:
+            if how == "kill":
+                cluster.boreal("kill", former)
+            else:
+                (target,) = set(cluster.instances) - {former, reporting}
+                cluster.boreal("failover", f"--target={target}")
+            cluster.query("delete from report")
+            cluster.query("vacuum report")
+            assert cluster.query("select pg_relation_size('report') > 0") == [(True,)]
+        finally:
+            agent.resume()
+        await_replay(cluster, reporting)
+        cluster.query("vacuum report")
+        await_replay(cluster, reporting)
+        assert session.execute(count).fetchone() == (1000,)
+    await_answer(cluster, held, [(False,)], cluster.dsn)
 
 
 # --- unplanned ------------------------------------------------------------------------------------
