@@ -24,8 +24,9 @@ _FIRST_XID, _PAST_LAST_XID = 3, 1 << 32
 _MOST = 16 * 1024 * 1024
 """So many subtransactions are told of; they take 64 MiB then."""
 _MOST_OTHERS = 1024
-"""A standby has room for 65 a session (TOTAL_MAX_CACHED_SUBXIDS, procarray.c). There are that many
-only if a prepared transaction is older than crashes that cut off many other transactions."""
+"""A standby has room for 65 a session (TOTAL_MAX_CACHED_SUBXIDS, procarray.c). Only the newest
+matter: a session has at most one whose parent is not recorded yet. The rest were cut off by a crash,
+before this writer began, and are in the range because a prepared transaction is older still."""
 _FILES_HELD = 4
 
 _UNFINISHED = tuple(
@@ -43,7 +44,7 @@ class Family(NamedTuple):
     subtransactions: dict[int, list[int]]
     """By the running transaction they belong to; also those that were aborted by themselves."""
     others: list[int]
-    """Unfinished ones that have no parent, as far as is known."""
+    """The newest unfinished ones that have no parent, as far as is known."""
 
 
 def find_subtransactions(path: Path, first: int, end: int, running: Collection[int]) -> Family:
@@ -58,11 +59,6 @@ def find_subtransactions(path: Path, first: int, end: int, running: Collection[i
         search.look(first, _PAST_LAST_XID)
         first = _FIRST_XID
     search.look(first, end)
-    if len(family.others) > _MOST_OTHERS:
-        raise NotNow(
-            f"{len(family.others)} transactions neither run nor have ended; a bundle waits until "
-            "the oldest prepared transaction is committed or rolled back"
-        )
     return family
 
 
@@ -88,6 +84,7 @@ class _Search:
                 self._family.others.extend(alone)
             else:
                 self._sort(low, memoryview(parents).cast("I")[low - base : high - base].tolist())
+            del self._family.others[:-_MOST_OTHERS]
 
     def _sort(self, first: int, parents: list[int]) -> None:
         tops, subtransactions = self._tops, self._family.subtransactions

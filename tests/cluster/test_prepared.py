@@ -7,6 +7,8 @@ right after a promotion begins in a WAL page that the timeline before it began.
 
 from __future__ import annotations
 
+from contextlib import closing
+
 import pytest
 
 from tests.cluster.clones import clone
@@ -51,7 +53,7 @@ def test_65_subtransactions_and_two_restarts(cluster: LocalCluster) -> None:
 def test_across_crashes_failovers_clones_and_backtracks(cluster: LocalCluster) -> None:
     counts = {"few": 3, "many": 65, "thousands": 5000, "undone": 200}
     prepare(cluster, counts)
-    with cluster.connect() as cut_off:
+    with closing(cluster.connect()) as cut_off:
         cut_off.execute(subtransactions("cut off", 3000))
         cluster.take_bundle()
         cluster.kill_cold()

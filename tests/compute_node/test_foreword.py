@@ -144,6 +144,12 @@ def test_unfinished_ones_are_found_with_their_transaction(tmp_path: Path) -> Non
     assert find_subtransactions(tmp_path, 102, 104, [100]) == ({100: [102, 103]}, [])
 
 
+def test_of_many_that_a_crash_cut_off_only_the_newest_may_be_running(tmp_path: Path) -> None:
+    write_files(tmp_path, {100, *range(200, 5000)}, {})
+    found = find_subtransactions(tmp_path, 100, 5000, [100])
+    assert found == ({}, list(range(5000 - 1024, 5000)))
+
+
 def test_xids_wrap_around(tmp_path: Path) -> None:
     last = (1 << 32) - 1
     write_files(tmp_path, {3, 4}, {3: last - 1})
