@@ -25,8 +25,8 @@ _MOST = 16 * 1024 * 1024
 """So many subtransactions are told of; they take 64 MiB then."""
 _MOST_OTHERS = 1024
 """A standby has room for 65 a session (TOTAL_MAX_CACHED_SUBXIDS, procarray.c). Only the newest
-matter: a session has at most one whose parent is not recorded yet. The rest were cut off by a crash,
-before this writer began, and are in the range because a prepared transaction is older still."""
+matter: a session has at most one whose parent is not recorded yet. The rest were cut off by a
+crash before this writer began, and are in the range because a prepared transaction is older."""
 _FILES_HELD = 4
 
 _UNFINISHED = tuple(

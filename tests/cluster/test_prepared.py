@@ -49,6 +49,19 @@ def test_65_subtransactions_and_two_restarts(cluster: LocalCluster) -> None:
 
 
 @pytest.mark.long
+def test_starts_from_a_bundle_that_is_several_timelines_old(cluster: LocalCluster) -> None:
+    prepare(cluster, {"a": 65})
+    cluster.boreal("restart", "db-1")
+    cluster.take_bundle()
+    for _ in range(3):
+        cluster.boreal("kill", "db-1")
+        check(cluster, {"a"}, {})
+    cluster.query("commit prepared 'a'")
+    cluster.kill_cold()
+    check(cluster, set(), {"a": 65})
+
+
+@pytest.mark.long
 @pytest.mark.timeout(900)
 def test_across_crashes_failovers_clones_and_backtracks(cluster: LocalCluster) -> None:
     counts = {"few": 3, "many": 65, "thousands": 5000, "undone": 200}
