@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 import asyncio
-from collections import defaultdict
 from collections.abc import Mapping, Sequence
 
 from boreal import logs
-from boreal.errors import BorealError, Refused
+from boreal.errors import BadUsage, BorealError, Refused
 from boreal.rpc import compute_pb2, compute_pb2_grpc, control_pb2
 from boreal.rpc.edge import calling, open_channel
 from boreal.settings import Chosen, admit
 
 _ANSWER_S = 20.0
+_LISTING_S = 5.0
+"""The RDS API lists settings to describe a cluster, which must not hang with one instance."""
 
 _log = logs.Log()
 
@@ -29,38 +30,50 @@ async def change_settings(
     Where no instance answers a value is believed, and left out by whoever finds it wrong.
     """
     admit(request.set)
-    names = {*chosen.settings, *request.set} - set(request.reset)
-    alive = [each for each in instances if each.alive]
-    answers = await asyncio.gather(*(_ask(each, request.set, sorted(names)) for each in alive))
+    settled = chosen.after(request.set, request.reset)
+    changes = bool(request.set or request.reset)
+    alive = {each.status.instance: each for each in instances if each.alive}
+    answers = await asyncio.gather(*(_ask(each, settled, changes) for each in alive.values()))
+    states = [(name, state) for name, found in zip(alive, answers, strict=True) for state in found]
+    problems = {state.name: state.problem for _, state in states if state.problem}
+    for name in {name.lower() for name in request.set} & problems.keys():
+        raise BadUsage(problems[name])  # the same bad value is stored already
     chosen.change(request.set, request.reset)
-    if request.set or request.reset:
+    if changes:
         _log.info("settings changed", set=dict(request.set), reset=list(request.reset))
-    awaiting: defaultdict[str, list[str]] = defaultdict(list)
-    for instance, found in zip(alive, answers, strict=True):
-        for state in found:
-            if state.awaits_restart or (state.needs_restart and state.name in request.set):
-                awaiting[state.name].append(instance.status.instance)
+    pending = [(instance, state.name) for instance, state in states if state.awaits_restart]
     return control_pb2.ChangeSettingsResponse(
         settings=[
-            control_pb2.ChosenSetting(name=name, value=value, awaiting_restart=awaiting[name])
+            control_pb2.ChosenSetting(
+                name=name,
+                value=value,
+                awaiting_restart=[instance for instance, each in pending if each == name],
+                problem=problems.get(name, ""),
+            )
             for name, value in sorted(chosen.settings.items())
-        ]
+        ],
+        pending_restart=sorted({instance for instance, _ in pending}),
     )
 
 
 async def _ask(
-    instance: control_pb2.InstanceStatus, proposed: Mapping[str, str], names: Sequence[str]
+    instance: control_pb2.InstanceStatus, settled: Mapping[str, str], changes: bool
 ) -> _Settings:
-    """How they stand there; nothing if it gives no answer."""
-    request = compute_pb2.DescribeSettingsRequest(proposed=proposed, names=names)
+    """How things would stand there with exactly these; nothing if it gives no answer.
+
+    It is told all values, for it may not have had the last change by a heartbeat yet.
+    """
+    request = compute_pb2.DescribeSettingsRequest(proposed=settled, names=sorted(settled))
     name = instance.status.instance
     async with open_channel(instance.address) as channel:
         stub = compute_pb2_grpc.ComputeStub(channel)
         try:
             with calling(name, "DescribeSettings"):
-                answer = await stub.DescribeSettings(request, timeout=_ANSWER_S)
+                answer = await stub.DescribeSettings(
+                    request, timeout=_ANSWER_S if changes else _LISTING_S
+                )
         except Refused as error:
-            if error.retryable:
+            if error.retryable or not changes:
                 return []
             raise
         except BorealError as error:

@@ -11,7 +11,7 @@ from boreal.engine import find_engine
 from boreal.local.cluster import CONTROL, ENGINE, ClusterConfig
 from boreal.local.processes import LocalProcesses
 from boreal.rpc import control_pb2
-from boreal.settings import Chosen, admit, check
+from boreal.settings import Chosen, check
 
 _COLUMNS = (Column("setting"), Column("value", wraps=True), Column("state", wraps=True))
 
@@ -27,13 +27,11 @@ async def change(
 async def pending_restart(place: Place) -> frozenset[str]:
     """The instances whose settings a restart would change. A paused cluster stays paused."""
     async with connect(place) as remote:
-        found = await remote.change_settings({}, ())
-    return frozenset(name for each in found for name in each.awaiting_restart)
+        return frozenset(await remote.pending_restart())
 
 
 def look_at(data_dir: Path, postgres: str, chosen: Mapping[str, str]) -> None:
     """BadUsage if these settings cannot be, before anything is started."""
-    admit(chosen)
     engine_dir = data_dir / ENGINE
     engine_dir.mkdir(exist_ok=True)
     check(find_engine(engine_dir, postgres), chosen)
@@ -61,14 +59,17 @@ def to_lines(settings: Sequence[control_pb2.ChosenSetting], width: int) -> list[
 
 
 def _state(setting: control_pb2.ChosenSetting) -> Cell:
+    if setting.problem:
+        return Cell(f"not in force: {setting.problem}", "red")
     if not setting.awaiting_restart:
         return Cell("in force")
     return Cell(f"after a restart of {', '.join(setting.awaiting_restart)}", "yellow")
 
 
-def to_json(settings: Sequence[control_pb2.ChosenSetting]) -> list[dict[str, object]]:
+def to_json(settings: Sequence[control_pb2.ChosenSetting]) -> Sequence[Mapping[str, object]]:
     """The settings that were chosen, for programs."""
     return [
         {"name": each.name, "value": each.value, "awaiting_restart": list(each.awaiting_restart)}
+        | ({"problem": each.problem} if each.problem else {})
         for each in settings
     ]

@@ -163,6 +163,8 @@ class UserSettings:
                     awaits_restart=bool(static) and after.get(name, now) != now,
                     description=str(description),
                 )
+        for name, why in problems.items():
+            states[name].problem = why
         return [states[name] for name in sorted(states)]
 
     async def _after_restart(

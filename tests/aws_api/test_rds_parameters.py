@@ -6,18 +6,24 @@ Method: parameters and filters by themselves, and calls about groups on records 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from aws_api.local import Local
 from aws_api.rds import flags
 from aws_api.rds.desk import Desk
 from aws_api.rds.filters import wanted, with_identifier
+from aws_api.rds.parameter_groups import apply_group
 from aws_api.rds.service import CALLS
+from aws_api.records import Cluster
 from aws_api.wire.errors import AwsError
+from boreal.engine import Engine
+from boreal.errors import BadUsage
 from tests.aws_api.desks import desk
+from tests.support.stock_postgres import laid_out
 
 TAKEN: list[tuple[str, Any]] = [
     ("BackupRetentionPeriod", 35),
@@ -113,3 +119,91 @@ def test_a_cluster_wants_a_group_that_is_there(made: Desk) -> None:
             MasterUserPassword="correct-horse",
             DBClusterParameterGroupName="none",
         )
+
+
+class Settled(Local):
+    """Clusters that are only their settings, with a real PostgreSQL to check values."""
+
+    def __init__(self, directory: Path) -> None:
+        super().__init__(directory)
+        self.settings: dict[str, dict[str, str]] = {}
+        self.refusing = ""
+
+    def engine(self) -> Engine:
+        return laid_out()
+
+    def change_settings(self, home: str, chosen: Mapping[str, str], reset: Sequence[str]) -> None:
+        if home == self.refusing:
+            raise BadUsage("it can only be raised")
+        kept = self.settings.get(home, {}).items()
+        self.settings[home] = {name: value for name, value in kept if name not in reset} | {
+            **chosen
+        }
+
+
+GROUP = {"DBClusterParameterGroupName": "MyGroup"}
+
+
+@pytest.fixture
+def fleet(made: Desk, tmp_path: Path) -> Settled:
+    made.fleet = settled = Settled(tmp_path)
+    family = {"DBParameterGroupFamily": "aurora-postgresql16"}
+    call(made, "CreateDBClusterParameterGroup", **GROUP, **family, Description="mine")
+    return settled
+
+
+def modify(at: Desk, values: dict[str, str], method: str = "immediate") -> None:
+    given = [
+        {"ParameterName": name, "ParameterValue": value, "ApplyMethod": method}
+        for name, value in values.items()
+    ]
+    call(at, "ModifyDBClusterParameterGroup", **GROUP, Parameters=given)
+
+
+def add_cluster(at: Desk, name: str, **fields: Any) -> Cluster:
+    usual = {"resource_id": name, "created_at": 0, "status": "creating", "master_username": "a"}
+    record = Cluster(name=name, home=name, **{**usual, **fields})
+    at.records.put(record)
+    return record
+
+
+def test_a_group_applies_and_shows_parameters_as_given(made: Desk, fleet: Settled) -> None:
+    values = {
+        "timezone": "Europe/Berlin",
+        "datestyle": "ISO, DMY",
+        "pg_stat_statements.track": "all",
+        "auto_explain.log_min_duration": "250",
+        "rds.force_ssl": "1",
+        "rds.logical_replication": "1",
+        "max_connections": "LEAST({DBInstanceClassMemory/9531392},5000)",
+    }
+    add_cluster(made, "app", flags=GROUP)
+    modify(made, values, "pending-reboot")
+    assert fleet.settings == {"app": values}
+    shown = call(made, "DescribeDBClusterParameters", **GROUP, Source="user")["Parameters"]
+    assert {each["ParameterName"]: each["ParameterValue"] for each in shown} == values
+    assert {each["ApplyMethod"] for each in shown} == {"pending-reboot"}
+    with pytest.raises(AwsError, match="app has it"):
+        call(made, "DeleteDBClusterParameterGroup", **GROUP)
+    fleet.settings["clone"] = {**values, "jit": "off"}
+    asyncio.run(apply_group(made, add_cluster(made, "clone", source="app")))
+    assert fleet.settings["clone"] == {"jit": "off"}
+
+
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [("work_mem", "nonsense"), ("work_mem", "{Memory/2}"), ("auto_explain.no", "1"), ("a.b", "1")],
+)
+@pytest.mark.usefixtures("fleet")
+def test_a_group_without_clusters_refuses_bad_values(made: Desk, name: str, value: str) -> None:
+    with pytest.raises(AwsError, match="InvalidParameterValue"):
+        modify(made, {name: value})
+    assert not call(made, "DescribeDBClusterParameters", **GROUP, Source="user")["Parameters"]
+
+
+def test_a_change_that_one_cluster_refuses_is_undone(made: Desk, fleet: Settled) -> None:
+    add_cluster(made, "a", flags=GROUP)
+    fleet.refusing = add_cluster(made, "b", flags=GROUP).home
+    with pytest.raises(AwsError, match="only be raised"):
+        modify(made, {"max_connections": "200"})
+    assert fleet.settings == {"a": {}}

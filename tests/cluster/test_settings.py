@@ -6,12 +6,18 @@ command changes settings of a cluster of real processes, of which one restarts b
 
 from __future__ import annotations
 
+import asyncio
 import json
 from collections.abc import Iterator
 from functools import partial
 
+import psycopg
 import pytest
 
+from boreal.command.frame import place_of
+from boreal.command.settings import pending_restart
+from boreal.local.cluster import CONTROL
+from boreal.settings import Chosen
 from tests.cluster.local import LocalCluster, local_cluster, until
 from tests.support.patience import PATIENCE_S
 from tests.support.stock_postgres import stock_postgres
@@ -92,6 +98,55 @@ def test_a_setting_reaches_every_instance(cluster: LocalCluster) -> None:
     refused = cluster.boreal("settings", "work_mem=20MB", "jit=perhaps", check=False)
     assert 'parameter "jit" requires a Boolean value' in refused
     assert cluster.query("show work_mem") == [("19MB",)]
+
+
+def test_force_ssl_refuses_plain_connections(cluster: LocalCluster) -> None:
+    def is_refused(dsn: str) -> bool:
+        try:
+            psycopg.connect(dsn, sslmode="disable").close()
+        except psycopg.OperationalError as error:
+            return "no encryption" in str(error)
+        return False
+
+    cluster.boreal("settings", "rds.force_ssl=1")
+    for dsn in (cluster.dsn, cluster.reader_dsn, *map(cluster.dsn_of, cluster.instances)):
+        until(partial(is_refused, dsn), PATIENCE_S, "a plain connection to be refused")
+        assert cluster.query("show rds.force_ssl", dsn) == [("on",)]
+    cluster.boreal("settings", "--reset=RDS.force_ssl")
+    until(lambda: not is_refused(cluster.dsn), PATIENCE_S, "a plain connection")
+
+
+def test_a_restart_is_pending_while_it_would_change_something(cluster: LocalCluster) -> None:
+    def pending(*changes: str) -> set[str]:
+        cluster.boreal("settings", *changes)
+        return set(asyncio.run(pending_restart(place_of(cluster.directory))))
+
+    assert pending("max_connections=0x64") == set()
+    assert pending("--reset=max_connections", "--reset=shared_preload_libraries") == {
+        *cluster.instances
+    }
+    assert pending("shared_preload_libraries=vector") == set()
+
+
+def test_bad_settings_are_left_out_by_either_route(cluster: LocalCluster) -> None:
+    """Stored by a release that did not check them, or given to the instance itself."""
+    good = {"app.path": "C:\\new\\", "work_mem": "{DBInstanceVCPU*0+2048}"}
+    bad = {"app.settings.jwt_secret": "abc", "include": "/nowhere", "jit": "perhaps"}
+    reader = cluster.reader_names()[0]
+    Chosen(cluster.directory / CONTROL).change({**bad, **good})
+    cluster.boreal("restart", CONTROL)
+    given = ("SYNCHRONOUS_standby_names=", "fsync=on", "max_prepared_transactions=0200")
+    cluster.restart_with(reader, *(f"--setting={each}" for each in given))
+    expected = {"app.path": good["app.path"], "work_mem": "2MB", "max_prepared_transactions": "128"}
+    expected |= {"synchronous_standby_names": "boreal_storage", "fsync": "off"}
+    for name, value in expected.items():
+        until(partial(_shows, cluster, reader, name, value), PATIENCE_S, name)
+    listed = json.loads(cluster.boreal("settings", "--json"))
+    assert {each["name"] for each in listed if "problem" in each} == bad.keys()
+    assert "Boolean" in cluster.boreal("settings", "jit=perhaps", check=False)
+    assert "one dot" in cluster.boreal("settings", "a.b.c=1", check=False)
+    cluster.boreal("settings", *(f"--reset={name}" for name in (*bad, *good)))
+    cluster.boreal("restart", reader)
 
 
 def test_two_phase_commit_outlives_a_failover(cluster: LocalCluster) -> None:
