@@ -34,7 +34,8 @@ async def change_settings(
     changes = bool(request.set or request.reset)
     alive = {each.status.instance: each for each in instances if each.alive}
     answers = await asyncio.gather(*(_ask(each, settled, changes) for each in alive.values()))
-    states = [(name, state) for name, found in zip(alive, answers, strict=True) for state in found]
+    told = {name: found for name, found in zip(alive, answers, strict=True) if found is not None}
+    states = [(name, state) for name, found in told.items() for state in found]
     problems = {state.name: state.problem for _, state in states if state.problem}
     for name in {name.lower() for name in request.set} & problems.keys():
         raise BadUsage(problems[name])  # the same bad value is stored already
@@ -48,7 +49,7 @@ async def change_settings(
                 name=name,
                 value=value,
                 awaiting_restart=[instance for instance, each in pending if each == name],
-                problem=problems.get(name, ""),
+                problem=problems.get(name, "" if told else "no instance has confirmed it yet"),
             )
             for name, value in sorted(chosen.settings.items())
         ],
@@ -58,8 +59,8 @@ async def change_settings(
 
 async def _ask(
     instance: control_pb2.InstanceStatus, settled: Mapping[str, str], changes: bool
-) -> _Settings:
-    """How things would stand there with exactly these; nothing if it gives no answer.
+) -> _Settings | None:
+    """How things would stand there with exactly these; None if it gives no answer.
 
     It is told all values, for it may not have had the last change by a heartbeat yet.
     """
@@ -74,9 +75,9 @@ async def _ask(
                 )
         except Refused as error:
             if error.retryable or not changes:
-                return []
+                return None
             raise
         except BorealError as error:
             _log.info("an instance does not tell its settings", instance=name, why=error.message)
-            return []
+            return None
     return list(answer.settings)

@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from boreal.command.grid import Cell, Column, Line, table
+from boreal.command.pausing import resumed
 from boreal.command.remote import Place, connect, of_control_plane
 from boreal.engine import find_engine
 from boreal.local.cluster import CONTROL, ENGINE, ClusterConfig
@@ -20,7 +21,7 @@ async def change(
     place: Place, chosen: Mapping[str, str], reset: Sequence[str] = ()
 ) -> Sequence[control_pb2.ChosenSetting]:
     """Have the control plane change some; return all there are then."""
-    async with connect(place) as remote:
+    async with resumed(place), connect(place) as remote:
         return await of_control_plane(remote.change_settings(chosen, reset), place)
 
 

@@ -7,7 +7,7 @@ There are two routes: the control plane's settings for the whole cluster, and th
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 
@@ -20,7 +20,7 @@ from boreal.formulas import is_formula
 from boreal.local.size import Size, read_size
 from boreal.memory import memory_limit_bytes
 from boreal.rpc import compute_pb2
-from boreal.settings import FORCE_SSL, LEAST, check, evaluated, render
+from boreal.settings import FORCE_SSL, LEAST, admit, check, evaluated, render
 from boreal.trial_start import Setting
 from compute_node.config import ComputeConfig, Settings
 from compute_node.postgres.configuration import needed, settings_of
@@ -28,6 +28,7 @@ from compute_node.postgres.server import Postgres
 
 _log = logs.Log()
 
+_WAIT_S = 0.1
 _COMPARED = (*LEAST, "max_prepared_transactions")
 _STANDING = """
     select lower(name), setting, current_setting(name), context = 'postmaster', short_desc
@@ -55,7 +56,12 @@ def judge(config: ComputeConfig, engine: Engine, wanted: Mapping[str, str]) -> V
     """
     verdict = Verdict()
     problems: dict[str, str] = {}
-    batches = [list(wanted)]
+    for name, value in wanted.items():
+        try:
+            admit({name: value})
+        except BadUsage as error:
+            problems[name] = error.message
+    batches = [[name for name in wanted if name not in problems]]
     while batches:  # by halves, so that one bad setting among many takes few trials
         names = batches.pop()
         try:
@@ -99,7 +105,7 @@ class UserSettings:
         self._chosen: Mapping[str, str] | None = None
         """As the control plane told them last."""
         self._verdict = Verdict()
-        self._taking = asyncio.Lock()
+        self._taking: asyncio.Task[None] | None = None
 
     @property
     def accepted(self) -> Settings:
@@ -107,12 +113,23 @@ class UserSettings:
         return tuple(self._verdict.accepted.items())
 
     async def take(self, chosen: Mapping[str, str]) -> None:
-        """Take the cluster's settings. Those that cannot be are left out, and logged as errors."""
-        async with self._taking:
-            if chosen != self._chosen:
-                self._verdict, self._chosen = await self._judge(chosen), dict(chosen)
-                for name, why in self._verdict.problems.items():
-                    _log.error("a setting is left out", setting=name, why=why)
+        """Take the cluster's settings. Those that cannot be are left out, and logged as errors.
+
+        Called for every heartbeat. The trials may outlast one, so they go on if the caller is
+        cancelled. Only the first settings are waited for in full: later orders must not be delayed.
+        """
+        if self._taking is not None and self._taking.done():
+            finished, self._taking = self._taking, None
+            finished.result()
+        if self._taking is None and chosen != self._chosen:
+            self._taking = asyncio.create_task(self._take(chosen), name="settings")
+        if self._taking is not None:
+            await asyncio.wait({self._taking}, timeout=None if self._chosen is None else _WAIT_S)
+
+    async def _take(self, chosen: Mapping[str, str]) -> None:
+        self._verdict, self._chosen = await self._judge(chosen), dict(chosen)
+        for name, why in self._verdict.problems.items():
+            _log.error("a setting is left out", setting=name, why=why)
 
     async def _judge(self, chosen: Mapping[str, str]) -> Verdict:
         given = (*self._config.settings, *chosen.items())
@@ -135,8 +152,9 @@ class UserSettings:
         It lists those, and any other that has a problem or awaits a restart. BadUsage if a value
         that is new here cannot be. NotNow after that check, if there is no `postgres` to ask.
         """
-        async with self._taking:
-            known, present = self._chosen, self._verdict
+        if self._taking is not None:
+            await asyncio.wait({self._taking})
+        known, present = self._chosen, self._verdict
         if known is None:
             raise NotNow(f"{self._config.name} has not heard from the control plane yet")
         chosen = {name: known[name] for name in names if name in known} | dict(proposed)
@@ -193,37 +211,3 @@ def _lowered(
         for name in chosen.keys() & verdict.accepted.keys() & least.keys()
         if int(verdict.accepted[name]) < least[name] and not is_formula(chosen[name])
     }
-
-
-def accepted(engine: Engine, chosen: Mapping[str, str]) -> dict[str, str]:
-    """Those that PostgreSQL starts with. The others are left out, and logged as errors."""
-    good: dict[str, str] = {}
-    for name, value in chosen.items():
-        try:
-            found = check(engine, {name: value})
-        except BadUsage as error:
-            _log.error("a setting is left out", setting=name, why=error.message)
-        else:
-            good[name] = found[name].value if name in _COMPARED else value
-    return good
-
-
-def propose(engine: Engine, proposed: Mapping[str, str], least: Mapping[str, int]) -> None:
-    """BadUsage, with the reason, if these cannot be."""
-    if proposed:
-        found = check(engine, proposed)
-        verdict = Verdict(accepted={name: found[name].value for name in proposed.keys() & least})
-        for why in _lowered(proposed, verdict, least).values():
-            raise BadUsage(why)
-
-
-async def describe(postgres: Postgres, names: Sequence[str]) -> list[compute_pb2.SettingState]:
-    """How these stand in a PostgreSQL that runs."""
-    query = "select name, context = 'postmaster', pending_restart from pg_settings"
-    async with postgres.connect() as connection:
-        rows = await (await connection.execute(query)).fetchall()
-    return [
-        compute_pb2.SettingState(name=str(name), needs_restart=bool(a), awaits_restart=bool(b))
-        for name, a, b in rows
-        if name in names
-    ]

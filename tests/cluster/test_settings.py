@@ -14,7 +14,6 @@ from functools import partial
 import psycopg
 import pytest
 
-from boreal.command.frame import place_of
 from boreal.command.settings import pending_restart
 from boreal.local.cluster import CONTROL
 from boreal.settings import Chosen
@@ -119,7 +118,7 @@ def test_force_ssl_refuses_plain_connections(cluster: LocalCluster) -> None:
 def test_a_restart_is_pending_while_it_would_change_something(cluster: LocalCluster) -> None:
     def pending(*changes: str) -> set[str]:
         cluster.boreal("settings", *changes)
-        return set(asyncio.run(pending_restart(place_of(cluster.directory))))
+        return set(asyncio.run(pending_restart(cluster.config)))
 
     assert pending("max_connections=0x64") == set()
     assert pending("--reset=max_connections", "--reset=shared_preload_libraries") == {
