@@ -35,7 +35,7 @@ $(STAMP): pyproject.toml
 	@echo "installing into $(VENV) ..."
 	@$(BIN)/pip install --quiet --disable-pip-version-check --editable '.[dev,kubernetes]'
 	@command -v cc >/dev/null || $(BIN)/pip install --quiet --disable-pip-version-check --editable '.[compiler]'
-	@# Once, here: else the nine processes of the first cluster would all do it at the same time.
+	@# Once, here: else the processes of the first cluster would all do it at the same time.
 	@$(BIN)/python -m compileall -q boreal storage_node compute_node control_plane
 	@touch $@
 
@@ -60,7 +60,7 @@ up: setup          ## start a cluster (ARGS="--port N --data-dir DIR")
 down: setup        ## stop it
 	@$(BIN)/boreal down $(ARGS)
 
-test: setup        ## every test, or some (ARGS="tests/quorum -k name")
+test: setup        ## the test suite, or part of it (ARGS="tests/quorum -k name")
 ifdef ARGS
 	@$(BIN)/python -m pytest $(ARGS)
 else
