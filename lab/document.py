@@ -99,7 +99,10 @@ class Value:
         """A number in these bounds."""
         found = self.plain()
         if isinstance(found, bool) or not isinstance(found, int | float):
-            self.refuse(f"{self._shown()} is no number; write one from {least:g} to {most:g}")
+            quotes = ", without quotes" if getattr(self.node, "style", None) else ""
+            self.refuse(
+                f"{self._shown()} is no number; write one from {least:g} to {most:g}{quotes}"
+            )
         if not least <= found <= most:
             self.refuse(f"{found} is out of bounds; {least:g} to {most:g} will do")
         return float(found)
@@ -170,12 +173,21 @@ def read(text: str, source: str) -> Value:
     except yaml.MarkedYAMLError as error:
         mark = error.problem_mark or error.context_mark
         line = f", line {mark.line + 1}" if mark else ""
-        raise BadUsage(f"{source}{line}: {error.problem or error.context}") from error
+        raise BadUsage(f"{source}{line}: {error.problem or error.context}{_hint(text)}") from error
     except yaml.YAMLError as error:
         raise BadUsage(f"{source} is no YAML: {error}") from error
     if node is None:
         raise BadUsage(f"{source} is empty; `boreal experiment show` has examples")
     return Value(source, node)
+
+
+def _hint(text: str) -> str:
+    """Name the first character that looks like a space and is none to YAML."""
+    for number, line in enumerate(text.splitlines(), 1):
+        if found := re.search(r"^ *\t|(?:^ *|:|-)\xa0", line):
+            what = "a tab" if found[0].endswith("\t") else "a no-break space"
+            return f"; line {number} has {what}, which must be a plain space"
+    return ""
 
 
 def suggestion(word: str, known: Collection[str]) -> str:

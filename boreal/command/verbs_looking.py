@@ -127,6 +127,7 @@ def verify(
 
     from rich.console import Console
 
+    from boreal.command.pausing import kept_running
     from boreal.command.process_commands import storage_names
     from boreal.command.verify import verify as run
     from boreal.command.verify import verify_offline
@@ -137,5 +138,6 @@ def verify(
     for node in nodes:
         if node not in storage_names():
             raise BadUsage(f"{node} is no storage node; they are {', '.join(storage_names())}")
-    if asyncio.run(run(config, nodes, Console())):
-        sys.exit(1)
+    with kept_running(config):
+        if asyncio.run(run(cluster.load(data_dir), nodes, Console())):
+            sys.exit(1)

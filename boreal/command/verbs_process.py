@@ -119,12 +119,18 @@ def restart(data_dir: Path, name: str, cold: bool) -> None:
     An instance does when it takes clients. The writer comes back as a reader if another instance
     took over meanwhile; clients notice less if `boreal failover` moved its role before.
     """
+    from contextlib import nullcontext
+
     from boreal.command.lifecycle import restart as run
-    from boreal.command.process_commands import check_name
+    from boreal.command.pausing import kept_running
+    from boreal.command.process_commands import check_name, is_instance
     from boreal.command.summary import Terminal
 
     config = cluster.load(data_dir)
-    run(config, check_name(config, name), Terminal(), cold=cold)
+    name = check_name(config, name)
+    # A reader of a paused cluster that started alone would become the writer.
+    with kept_running(config) if is_instance(name) else nullcontext():
+        run(cluster.load(data_dir), name, Terminal(), cold=cold)
 
 
 @click.command()

@@ -208,3 +208,16 @@ def test_a_script_that_cannot_run_is_refused(
     (tmp_path / "load.sql").write_bytes(content)
     with pytest.raises(BadUsage, match=said):
         shelf.read(_with_script(tmp_path, kind))
+
+
+@pytest.mark.parametrize(
+    ("cluster", "said"),
+    [
+        ("cluster:\n\treaders: 1", "line 2 has a tab"),
+        ("cluster:\xa0\n  readers: 1", "line 1 has a no-break space"),
+        ("cluster: {readers: '1'}", "without quotes"),
+    ],
+)
+def test_what_an_editor_hides_is_named(cluster: str, said: str) -> None:
+    with pytest.raises(BadUsage, match=said):
+        _parse(f"{cluster}\n{_BEGINNING}{_END}")
