@@ -12,6 +12,7 @@ from datetime import timedelta
 from typing import Any, Final, TypeVar
 
 from aws_api import secret_filters, vault
+from aws_api.rds import master
 from aws_api.rds.describe import at, tags
 from aws_api.rds.desk import Desk
 from aws_api.records import Secret
@@ -107,6 +108,7 @@ class SecretsManager:
     # --- reading ---------------------------------------------------------------------------------
 
     async def _get_value(self, parameters: Parameters) -> dict[str, Any]:
+        await master.sync_password(self._desk, self._living(parameters).cluster)
         return _value(self._living(parameters), parameters)
 
     async def _get_values(self, parameters: Parameters) -> dict[str, Any]:

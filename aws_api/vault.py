@@ -158,13 +158,6 @@ def drop_managed(records: Records, cluster: Cluster) -> None:
             records.drop(each)
 
 
-def passwords(records: Records, given: str) -> list[str]:
-    """Those that the master user may have: the current one, and the next if one is pending."""
-    secret = find(records, given)
-    versions = [current(secret, stage) for stage in (CURRENT, PENDING)]
-    return [json.loads(secret.versions[each]["value"])["password"] for each in versions if each]
-
-
 def credentials(records: Records, given: str) -> Mapping[str, str]:
     """Username and password in the current version. AwsError if there are none."""
     secret = find(records, given)
