@@ -18,6 +18,7 @@ from typing import ClassVar, TypeVar
 from boreal.command import clusters, instances, settings
 from boreal.command.history import history_of
 from boreal.command.moment import Moment
+from boreal.command.pausing import kept_running
 from boreal.command.remote import Place, Remote, connect
 from boreal.command.reporter import Silent
 from boreal.engine import Engine
@@ -137,22 +138,21 @@ class Fleet(ABC):
 
     def fail_over(self, home: str, target: str) -> None:
         """Make another instance the writer."""
-        self._wake(home)
         asyncio.run(instances.fail_over(self.place(home), target))
 
     def backtrack(self, home: str, moment: Moment) -> float:
         """Bring the cluster to an earlier state; when it was left, in Unix time."""
-        self._wake(home)
 
         async def call(remote: Remote) -> control_pb2.BacktrackResponse:
             return await remote.backtrack(moment)
 
-        return self._ask(home, call).left_unix_us / 1e6
+        with kept_running(self.place(home)):
+            return self._ask(home, call).left_unix_us / 1e6
 
     def change_settings(self, home: str, chosen: Mapping[str, str], reset: Sequence[str]) -> None:
         """Change PostgreSQL's settings on all its instances."""
-        self._wake(home)
-        asyncio.run(settings.change(self.place(home), chosen, reset))
+        with kept_running(self.place(home)):
+            asyncio.run(settings.change(self.place(home), chosen, reset))
 
     def snapshot(self, home: str, source: str) -> None:
         """Keep the present state of `source`."""
@@ -248,11 +248,6 @@ class Fleet(ABC):
     def _rests(self, home: str) -> bool:
         """Whether its instances wait for somebody to connect."""
         return False
-
-    def _wake(self, home: str) -> None:
-        """Return once it serves, if it rests."""
-        if self._rests(home):
-            self.start(home)
 
     def _status(self, home: str) -> control_pb2.ClusterStatus:
         async def call(remote: Remote) -> control_pb2.ClusterStatus:

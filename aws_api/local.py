@@ -11,6 +11,7 @@ from pathlib import Path
 from aws_api.fleet import Fleet, Member
 from boreal.command import clusters, instances, lifecycle
 from boreal.command.moment import Moment
+from boreal.command.pausing import is_paused, kept_running
 from boreal.command.reporter import Silent
 from boreal.engine import Engine, find_engine
 from boreal.errors import BadUsage
@@ -20,7 +21,7 @@ from boreal.local.cluster import ClusterConfig
 from boreal.local.custom_endpoints import Selection, write_selections
 from boreal.local.hosts import Hosts
 from boreal.local.ports import PORTS_VARIABLE, is_free
-from boreal.local.processes import LocalProcesses, ProcessState
+from boreal.local.processes import LocalProcesses
 from boreal.local.size import Size, write_size
 from boreal.waiting import wait_until
 
@@ -152,7 +153,6 @@ class Local(Fleet):
 
     def add_instance(self, home: str, tier: int, size: Size) -> str:
         """As `boreal add-reader`."""
-        self._wake(home)
         _, entry = instances.add_reader(self.place(home).data_dir, tier, _QUIET, size)
         return entry.name
 
@@ -168,21 +168,21 @@ class Local(Fleet):
 
     def remove_instance(self, home: str, name: str) -> None:
         """As `boreal remove-reader`, and what that refuses."""
-        self._wake(home)
         config = self.place(home)
         if name not in config.instance_names:
             return
         if len(config.compute) == 1:
             instances.remove_last(config.data_dir)
             return
-        if self._status(home).writer == name:
-            self.fail_over(home, "")
-        instances.remove_reader(config.data_dir, name, _QUIET)
+        with kept_running(config):
+            if self._status(home).writer == name:
+                self.fail_over(home, "")
+            instances.remove_reader(config.data_dir, name, _QUIET)
 
     def restart_instance(self, home: str, name: str) -> None:
         """As `boreal restart`."""
-        self._wake(home)
-        lifecycle.restart(self.place(home), name, _QUIET)
+        with kept_running(self.place(home)):
+            lifecycle.restart(self.place(home), name, _QUIET)
 
     def stop(self, home: str) -> None:
         """End their processes."""
@@ -205,15 +205,7 @@ class Local(Fleet):
                 replace(config, pause_after_s=seconds).save()
 
     def _rests(self, home: str) -> bool:
-        config = self.place(home)
-        if not config.fleet_dir or config.stopped or not config.compute:
-            return False
-        processes = LocalProcesses(config.data_dir)
-        found = [processes.status(name) for name in config.instance_names]
-        if config.pause_after_s:
-            return not any(each.alive for each in found)
-        # `boreal up` leaves the instances of other clusters to the first client, too.
-        return all(each.state is ProcessState.STOPPED for each in found)
+        return is_paused(self.place(home))
 
     def log_of(self, home: str, name: str) -> Path:
         """In the cluster's directory."""
