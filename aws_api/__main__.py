@@ -96,7 +96,7 @@ async def serve(site: Site, fleet: Fleet, encrypted: Callable[[], bool]) -> None
     rds, data = Rds(desk), DataApi(partial(target, desk), strict=desk.strict)
     secrets = SecretsManager(desk)
     if records.outdated:
-        await asyncio.to_thread(migration.upgrade, desk)
+        await migration.upgrade(desk)
     rds.resume()
     services: dict[str, Handler] = {
         "rds": rds,

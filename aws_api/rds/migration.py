@@ -6,6 +6,7 @@ and clones.
 
 from __future__ import annotations
 
+import asyncio
 from dataclasses import replace
 
 from aws_api.rds import ownership
@@ -14,14 +15,15 @@ from aws_api.records import Cluster, Snapshot
 from boreal.local.cluster import FIRST
 
 
-def upgrade(desk: Desk) -> None:
-    """Bring all records to the present format. Blocks. BorealError without the control plane."""
+async def upgrade(desk: Desk) -> None:
+    """Bring all records to the present format. BorealError without the control plane."""
     records: list[Cluster | Snapshot] = [
         *desk.records.every(Cluster),
         *desk.records.every(Snapshot),
     ]
     others = [each for each in records if each.home != FIRST]
-    listing = desk.fleet.listing() if others and desk.fleet.makes_instances else {}
+    claims = others and desk.fleet.makes_instances
+    listing = await asyncio.to_thread(desk.fleet.listing) if claims else {}
     databases: dict[str, str] = {}  # by home and by resource id; sources come first
     for record in sorted(others, key=lambda each: each.created_at):
         if isinstance(record, Snapshot):
@@ -33,6 +35,6 @@ def upgrade(desk: Desk) -> None:
             desk.records.put(replace(record, database=database, needs_setup=bool(record.password)))
             # Format 1 adopted a clone that had the name already.
             if record.home in listing and not ownership.is_older(listing[record.home], record):
-                desk.fleet.claim(record.home)
+                await asyncio.to_thread(desk.fleet.claim, record.home)
         databases[record.home] = database
     desk.records.mark_migrated()

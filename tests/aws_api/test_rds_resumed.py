@@ -153,7 +153,7 @@ def test_records_of_format_1_are_migrated(tmp_path: Path) -> None:
     storage.there["adopted"] = summary("adopted", made_unix_ms=8_000)
     made = replace(desk(tmp_path, lambda: 10.0), fleet=storage)
     assert made.records.outdated
-    migration.upgrade(made)
+    asyncio.run(migration.upgrade(made))
     assert storage.told == [("claim", "app"), ("claim", "restored")]
     assert made.cluster("restored").database == made.snapshot("last").database == "orders"
     made.records.close()
