@@ -16,6 +16,7 @@ from aws_api.rds.desk import Desk
 from aws_api.rds.tagging import given_tags
 from aws_api.records import Cluster, Group
 from aws_api.wire.errors import AwsError
+from boreal.local import log_files
 from boreal.rpc import control_pb2
 
 Parameters = Mapping[str, Any]
@@ -222,7 +223,7 @@ async def logs(desk: Desk, parameters: Parameters) -> dict[str, Any]:
             {
                 "LogFileName": _LOG,
                 "LastWritten": round(found.st_mtime * 1000),
-                "Size": found.st_size,
+                "Size": len(await asyncio.to_thread(log_files.extent, path)),
             }
         ]
     }
@@ -236,12 +237,12 @@ async def log_portion(desk: Desk, parameters: Parameters) -> dict[str, Any]:
     path = await _log_of(desk, parameters["DBInstanceIdentifier"])
     marker = parameters.get("Marker", "")
     lines = parameters.get("NumberOfLines")
-    size = path.stat().st_size
+    held = await asyncio.to_thread(log_files.extent, path)
     if marker and not marker.isdecimal():
         raise AwsError("InvalidParameterValue", f"{marker} is no marker of this file.")
-    start = int(marker) if marker else (max(0, size - _PORTION_BYTES) if lines else 0)
-    content = await asyncio.to_thread(_read, path, start)
-    end = start + len(content)
+    start = int(marker) if marker else (held.stop - _PORTION_BYTES if lines else 0)
+    content, end = await asyncio.to_thread(log_files.read, path, start, _PORTION_BYTES)
+    start = end - len(content)  # an offset that was rotated away reads from the oldest byte
     if lines:
         parts = content.splitlines(keepends=True)
         parts = parts[:lines] if marker else parts[-lines:]
@@ -250,11 +251,5 @@ async def log_portion(desk: Desk, parameters: Parameters) -> dict[str, Any]:
     return {
         "LogFileData": content.decode(errors="replace"),
         "Marker": str(end),
-        "AdditionalDataPending": end < size,
+        "AdditionalDataPending": end < held.stop,
     }
-
-
-def _read(path: Path, start: int) -> bytes:
-    with path.open("rb") as log:
-        log.seek(start)
-        return log.read(_PORTION_BYTES)
