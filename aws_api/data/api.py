@@ -72,9 +72,9 @@ class DataApi:
             case "BeginTransaction":
                 return await self._begin(parameters)
             case "CommitTransaction":
-                return await self._commit(parameters)
+                return await self._end(parameters, b"COMMIT")
             case "RollbackTransaction":
-                return await self._roll_back(parameters)
+                return await self._end(parameters, b"ROLLBACK")
         message = f"The {operation} operation isn't supported."
         raise AwsError("BadRequestException", message)
 
@@ -120,22 +120,20 @@ class DataApi:
         resource_arn, secret_arn = parameters["resourceArn"], parameters["secretArn"]
         return {"transactionId": self._transactions.add(resource_arn, secret_arn, session, pool)}
 
-    async def _commit(self, parameters: Mapping[str, Any]) -> Answer:
-        await self._end(parameters, Session.commit)
-        return {"transactionStatus": "Transaction Committed"}
-
-    async def _roll_back(self, parameters: Mapping[str, Any]) -> Answer:
-        await self._end(parameters, lambda session: session.command(b"ROLLBACK"))
-        return {"transactionStatus": "Rollback Complete"}
-
-    async def _end(
-        self, parameters: Mapping[str, Any], end: Callable[[Session], Awaitable[None]]
-    ) -> None:
+    async def _end(self, parameters: Mapping[str, Any], command: bytes) -> Answer:
         transaction = await self._taken(parameters)
         session = transaction.session
-        ending = Ending.ABORTED if session.is_aborted else Ending.ENDED
-        job = _job(end(session), lambda: self._transactions.end(transaction, ending))
-        await self._deadline.run(session, job)
+        # PostgreSQL rolls back when it is to commit what an error has aborted. AWS says
+        # "Transaction Committed" even so; nobody is to believe that of data that is not there.
+        commits = command == b"COMMIT" and not session.is_aborted
+        await self._deadline.run(
+            session,
+            _job(
+                session.command(command),
+                lambda: self._transactions.end(transaction, Ending.ENDED),
+            ),
+        )
+        return {"transactionStatus": "Transaction Committed" if commits else "Rollback Complete"}
 
     async def _in_session(
         self,

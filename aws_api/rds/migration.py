@@ -1,7 +1,7 @@
 """The upgrade of the records from format 1. It can be interrupted and repeated.
 
 Format 1 did not mark the clusters that the API made, and lost `DatabaseName` in snapshots, restores
-and clones.
+and clones. It did not run rotation schedules.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from dataclasses import replace
 
 from aws_api.rds import ownership
 from aws_api.rds.desk import Desk
-from aws_api.records import Cluster, Snapshot
+from aws_api.records import Cluster, Secret, Snapshot
 from boreal.local.cluster import FIRST
 
 
@@ -37,4 +37,8 @@ async def upgrade(desk: Desk) -> None:
             if record.home in listing and not ownership.is_older(listing[record.home], record):
                 await asyncio.to_thread(desk.fleet.claim, record.home)
         databases[record.home] = database
+    # Their schedules start now: an upgrade must not change the passwords of running applications.
+    for secret in desk.records.every(Secret):
+        if secret.cluster:
+            desk.records.put(replace(secret, scheduled_at=desk.clock()))
     desk.records.mark_migrated()

@@ -83,9 +83,8 @@ async def test_an_error_aborts_it(client: DataClient) -> None:
     for value in (2, "2"):
         refusal = await client.refusal(_ADD, parameter("id", value), transactionId=transaction_id)
         assert refusal == ("DatabaseErrorException", _ABORTED)
-    code, message = await _refused(client, "CommitTransaction", transaction_id)
-    assert code == "DatabaseErrorException"
-    assert "was rolled back" in message
+    answer = await client.call("CommitTransaction", transactionId=transaction_id)
+    assert answer == {"transactionStatus": "Rollback Complete"}
     assert await _ids(client) == []
 
 

@@ -20,7 +20,7 @@ from aws_api.rds import migration
 from aws_api.rds.clusters import DEFAULTS
 from aws_api.rds.desk import Desk
 from aws_api.rds.service import Rds
-from aws_api.records import Cluster, Records, Snapshot
+from aws_api.records import Cluster, Records, Secret, Snapshot
 from boreal.errors import BadUsage
 from boreal.rpc.control_pb2 import ClusterSummary
 from tests.aws_api.desks import desk
@@ -142,6 +142,7 @@ def test_records_of_format_1_are_migrated(tmp_path: Path) -> None:
     old = Records(tmp_path / "records.sqlite")
     old.put(app)
     old.put(LAST)
+    old.put(Secret(name="master", arn="", created_at=1.0, changed_at=1.0, cluster="app"))
     for name, source in (("restored", "snapshot-last"), ("adopted", "")):
         about = {"name": name, "home": name, "resource_id": name, "source": source}
         old.put(replace(APP, **about, created_at=9.0))
@@ -155,6 +156,7 @@ def test_records_of_format_1_are_migrated(tmp_path: Path) -> None:
     assert made.records.outdated
     asyncio.run(migration.upgrade(made))
     assert storage.told == [("claim", "app"), ("claim", "restored")]
+    assert made.records.get(Secret, "master").scheduled_at == 10.0
     assert made.cluster("restored").database == made.snapshot("last").database == "orders"
     made.records.close()
     again = Records(tmp_path / "records.sqlite")
