@@ -125,7 +125,7 @@ def test_a_snapshot_a_slot_and_a_prepared_transaction_span_the_boundaries(
     with cluster.connect(cluster.dsn_of("db-3")) as report:
         report.execute("begin isolation level repeatable read")
         assert report.execute(_BALANCE).fetchone() == (_ROWS, 0)
-        held = "select xmin is not null from pg_replication_slots"
+        held = "select bool_or(xmin is not null) from pg_replication_slots"
         await_answer(cluster, held, [(True,)], cluster.dsn)
         cluster.query(f"{subtransactions('across', 1200)} prepare transaction 'across'")
         add_one(cluster)
