@@ -27,6 +27,8 @@ from compute_node.postgres.slots import KEPT_FOR_SLOTS_MIB
 from tests.cluster.clones import clone
 from tests.cluster.local import LocalCluster, RecordingClient, check_ledgers, until
 from tests.cluster.roles import await_new_life, settled
+from tests.cluster.test_aws import available, deleted
+from tests.support.aws_account import Account
 from tests.support.patience import PATIENCE_S
 from tests.support.ports import free_ports
 from tests.support.prepared_postgres import prepared_postgres
@@ -204,6 +206,36 @@ def test_a_clone_leaves_its_parents_slot_alone(cluster: LocalCluster) -> None:
     with subscribed(cluster), clone(cluster, "subscriber") as dev:
         assert dev.query(SUBSCRIPTIONS) == [("taken", False, None)]
         dev.query("drop subscription taken")
+
+
+@pytest.mark.long
+def test_a_clone_by_the_aws_api_leaves_the_slot_alone_though_killed(cluster: LocalCluster) -> None:
+    rds = Account(cluster.boreal("aws-env")).client("rds")
+    with subscribed(cluster) as (publisher, _):
+        rds.restore_db_cluster_to_point_in_time(
+            DBClusterIdentifier="copy",
+            SourceDBClusterIdentifier="main",
+            RestoreType="copy-on-write",
+            UseLatestRestorableTime=True,
+        )
+        # The parent lets go of its slot, so a worker of the clone could take it.
+        cluster.query("alter subscription taken disable")
+        publisher.run("insert into sent values (100)")
+        rds.create_db_instance(
+            DBInstanceIdentifier="copy-1",
+            DBClusterIdentifier="copy",
+            DBInstanceClass="db.t4g.medium",
+            Engine="aurora-postgresql",
+        )
+        copy = LocalCluster(directory_of(cluster.directory, "copy"))
+        started = copy.pgdata() / "postmaster.pid"
+        until(started.exists, PATIENCE_S, "the clone's first start")
+        copy.boreal("kill", "db-1")
+        assert copy.query(SUBSCRIPTIONS) == [("taken", False, None)]
+        assert (100,) not in copy.query(SENT)
+        available(rds, "copy")
+        deleted(rds, "copy")
+        cluster.query("alter subscription taken enable")
 
 
 @pytest.mark.long
