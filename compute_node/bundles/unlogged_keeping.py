@@ -5,6 +5,9 @@ beside its files, and for its end the end of the log. It is as good a bundle as 
 that does not know of appendices lays the pieces out where PostgreSQL does not look.) What is kept
 goes as every bundle does, once there are newer ones.
 
+The instance also keeps hard links to the files. If it is the next writer itself, as after a restart
+or an auto-pause, it takes those: then nothing depends on how fast storage is.
+
 Invariant: what was kept is used only by the next writer, and only if the log ends where that clean
 stop ended. So nobody can have written since: a writer in between would be in the lineage, be it
 that nothing it wrote survived.
@@ -14,6 +17,7 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+import shutil
 import time
 from collections.abc import Sequence
 from dataclasses import replace
@@ -24,7 +28,7 @@ from boreal import logs
 from boreal.engine import Account
 from boreal.errors import BorealError, NoBundle, NotNow, OversizeRequest
 from boreal.quorum import RecoveryPlan
-from boreal.types import Lsn, format_lsn
+from boreal.types import Epoch, Lsn, VolumeId, format_lsn
 from compute_node.postgres import control_file, unlogged
 from compute_node.postgres.pgdata import AGENT_DIRECTORY
 from compute_node.storage.client import BundleFile, BundleManifest
@@ -38,6 +42,9 @@ what comes later is refused, or of no use."""
 _FETCH_WITHIN_S = 10.0
 _PIECE_BYTES = 16 * 1024 * 1024
 _PIECE = f"{AGENT_DIRECTORY}/unlogged.piece."
+_LOCAL = "unlogged"
+"""Beside PGDATA."""
+_BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 
 _log = logs.Log()
 
@@ -66,24 +73,35 @@ def clean_end(pgdata: Path, durable: Lsn) -> Lsn | None:
     return durable if checkpoint is not None and durable > checkpoint else None
 
 
+def _local_copy(pgdata: Path, volume: VolumeId, epoch: Epoch, end: Lsn) -> Path:
+    """Where the links of one clean stop are. The files are not synced, so a reboot voids them."""
+    return pgdata.with_name(_LOCAL) / f"{volume}-{epoch}-{end}-{_BOOT_ID.read_text().strip()}"
+
+
+def _discard_local(pgdata: Path) -> None:
+    shutil.rmtree(pgdata.with_name(_LOCAL), ignore_errors=True)
+
+
 # --- by who stops ---------------------------------------------------------------------------------
 
 
 async def keep(fleet: Fleet, pgdata: Path, end: Lsn) -> None:
     """Store the unlogged relations of a PostgreSQL that shut down at `end`. Raises nothing.
 
-    What fails costs their rows, as a crash does, and is logged as an error.
+    What fails costs their rows, as a crash does, unless this instance writes next. It is logged as
+    an error.
     """
     began = time.monotonic()
     try:
+        found = await asyncio.to_thread(unlogged.find, pgdata)
+        if not found.has_content:
+            return
+        check_size(found)
+        await asyncio.to_thread(_keep_local, fleet, pgdata, found, end)
         async with asyncio.timeout(_KEEP_WITHIN_S):
-            found = await asyncio.to_thread(unlogged.find, pgdata)
-            if not found.has_content:
-                return
-            check_size(found)
             await _store(fleet, end, await asyncio.to_thread(_pieces, pgdata, found))
     except TimeoutError:
-        _tell_loss(f"they could not be stored within {_KEEP_WITHIN_S:g} s")
+        _tell_loss(f"they were not stored within {_KEEP_WITHIN_S:g} s; only this instance has them")
     except (BorealError, OSError) as error:
         _tell_loss(str(error))
     else:
@@ -94,6 +112,14 @@ async def keep(fleet: Fleet, pgdata: Path, end: Lsn) -> None:
             files=len(found.files),
             took_ms=round((time.monotonic() - began) * 1000),
         )
+
+
+def _keep_local(fleet: Fleet, pgdata: Path, found: unlogged.Unlogged, end: Lsn) -> None:
+    _discard_local(pgdata)
+    try:
+        unlogged.link(pgdata, found, _local_copy(pgdata, fleet.volume, fleet.epoch, end))
+    except OSError as error:
+        _log.warning("unlogged tables are kept in storage only", why=str(error))
 
 
 def worth_keeping(pgdata: Path) -> bool:
@@ -179,6 +205,8 @@ async def bring_back(fleet: Fleet, pgdata: Path, plan: RecoveryPlan, account: Ac
     Raises nothing: without it, unlogged relations are empty.
     """
     began = time.monotonic()
+    if await asyncio.to_thread(_take_local, fleet.volume, pgdata, plan, account):
+        return
     try:
         async with asyncio.timeout(_FETCH_WITHIN_S):
             pieces = appendix(await fleet.latest_bundle(), plan)
@@ -196,3 +224,18 @@ async def bring_back(fleet: Fleet, pgdata: Path, plan: RecoveryPlan, account: Ac
             size_bytes=size_bytes,
             took_ms=round((time.monotonic() - began) * 1000),
         )
+
+
+def _take_local(volume: VolumeId, pgdata: Path, plan: RecoveryPlan, account: Account) -> bool:
+    """Stage this instance's own copy if it is of the stop that `plan` follows; whether it was."""
+    try:
+        for former in plan.lineage.entries[-2:-1]:
+            if (copy := _local_copy(pgdata, volume, former.epoch, plan.end)).is_dir():
+                unlogged.stage_linked(pgdata, copy, account)
+                _log.info("unlogged tables brought back from this instance's last stop")
+                return True
+    except OSError as error:
+        _log.warning("the local copy of unlogged tables is of no use", why=str(error))
+    finally:
+        _discard_local(pgdata)
+    return False

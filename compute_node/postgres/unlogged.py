@@ -122,6 +122,29 @@ def stage(pgdata: Path, pieces: Iterable[bytes], account: Account) -> int:
     return size_bytes
 
 
+def link(pgdata: Path, unlogged: Unlogged, directory: Path) -> None:
+    """Make `directory` of hard links to them, all or none. Their PostgreSQL has shut down."""
+    partial = directory.with_name(f"{directory.name}.part")
+    partial.mkdir(mode=0o700, parents=True)
+    for file in unlogged.files:
+        path = pgdata / file.path
+        if file.fork.fork is Fork.MAIN:
+            _forget_stamps(path)
+        target = partial / str(file.fork.database) / path.name
+        target.parent.mkdir(mode=0o700, exist_ok=True)
+        target.hardlink_to(path)
+    partial.rename(directory)
+
+
+def stage_linked(pgdata: Path, directory: Path, account: Account) -> None:
+    """Move what `link` made to where PLACE_COMMAND finds it."""
+    staged = pgdata / _STAGE
+    staged.parent.mkdir(mode=0o700, exist_ok=True)
+    for path in (staged.parent, directory, *directory.iterdir()):
+        account.own(path)
+    directory.rename(staged)
+
+
 def _unpack(packed: tarfile.TarFile, member: tarfile.TarInfo, directory: Path) -> int:
     content = packed.extractfile(member)
     if content is None or parse_relation_path(f"base/{member.name}") is None:

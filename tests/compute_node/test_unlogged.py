@@ -98,14 +98,18 @@ def test_all_of_it_is_there_after_a_promotion(primary: StockPostgres) -> None:
     assert stamps(relation) == {(0, 0)}
 
     half = len(archive) // 2
-    for pieces in ([archive[:half], archive[half:]], []):
+    account = primary.engine.account
+    for source in ("archive", "links", None):
         with stock_standby(primary) as standby:
             standby.start({"recovery_end_command": unlogged.PLACE_COMMAND})
-            if pieces:
-                staged = unlogged.stage(standby.data, pieces, standby.engine.account)
+            if source == "archive":
+                staged = unlogged.stage(standby.data, [archive[:half], archive[half:]], account)
                 assert staged == found.size_bytes
+            elif source == "links":
+                unlogged.link(primary.data, found, primary.data / "links")
+                unlogged.stage_linked(standby.data, primary.data / "links", account)
             standby.run("select pg_promote()")
-            if pieces:
+            if source:
                 assert content(standby) == expected
             else:
                 assert standby.run("select count(*) from u") == [(0,)]
