@@ -7,12 +7,14 @@ and clones. It did not run rotation schedules.
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Mapping
 from dataclasses import replace
 
 from aws_api.rds import ownership
-from aws_api.rds.desk import Desk
+from aws_api.rds.desk import FAILED, Desk
 from aws_api.records import Cluster, Secret, Snapshot
 from boreal.local.cluster import FIRST
+from boreal.rpc.control_pb2 import ClusterSummary
 
 
 async def upgrade(desk: Desk) -> None:
@@ -28,7 +30,8 @@ async def upgrade(desk: Desk) -> None:
     for record in sorted(others, key=lambda each: each.created_at):
         if isinstance(record, Snapshot):
             database = databases.get(record.cluster_resource_id, "")
-            desk.records.put(replace(record, database=database))
+            volume = _volume(record, listing) if claims else ""
+            desk.records.put(replace(record, database=database, volume=volume))
         else:
             database = record.database or databases.get(record.source, "")
             databases[record.resource_id] = database
@@ -42,3 +45,10 @@ async def upgrade(desk: Desk) -> None:
         if secret.cluster:
             desk.records.put(replace(secret, scheduled_at=desk.clock()))
     desk.records.mark_migrated()
+
+
+def _volume(record: Snapshot, listing: Mapping[str, ClusterSummary]) -> str:
+    """Tie the record to its data, so that no later snapshot of that name is taken for it."""
+    if record.status != FAILED and ownership.has_snapshot(listing, record):
+        return listing[record.home].volume_id
+    return "" if record.status == "creating" else ownership.NO_VOLUME

@@ -18,7 +18,8 @@ from aws_api.wire.errors import AwsError
 from boreal.errors import BadUsage
 from boreal.rpc.control_pb2 import ClusterSummary
 
-_NO_VOLUME: Final = "none"
+NO_VOLUME: Final = "none"
+"""As the volume of a snapshot that has no data."""
 _CLOCK_SKEW_S: Final = 5.0
 """In containers the control plane may run on another host."""
 
@@ -95,4 +96,4 @@ def note_not_taken(desk: Desk, record: Snapshot) -> None:
     """Mark it failed, unless it was taken. Nothing that has its name counts as its data then."""
     now = desk.records.get(Snapshot, record.name)
     if now is not None and now.status != AVAILABLE:
-        desk.records.put(replace(now, status=FAILED, volume=_NO_VOLUME))
+        desk.records.put(replace(now, status=FAILED, volume=NO_VOLUME))

@@ -150,7 +150,7 @@ def test_records_of_format_1_are_migrated(tmp_path: Path) -> None:
     with sqlite3.connect(tmp_path / "records.sqlite") as file:
         file.execute("pragma user_version = 1")
     file.close()
-    storage = Storage(tmp_path, "app", "restored")
+    storage = Storage(tmp_path, "app", "restored", "snapshot-last")
     storage.there["adopted"] = summary("adopted", made_unix_ms=8_000)
     made = replace(desk(tmp_path, lambda: 10.0), fleet=storage)
     assert made.records.outdated
@@ -158,6 +158,7 @@ def test_records_of_format_1_are_migrated(tmp_path: Path) -> None:
     assert storage.told == [("claim", "app"), ("claim", "restored")]
     assert made.records.get(Secret, "master").scheduled_at == 10.0
     assert made.cluster("restored").database == made.snapshot("last").database == "orders"
+    assert made.snapshot("last").volume == storage.there["snapshot-last"].volume_id
     made.records.close()
     again = Records(tmp_path / "records.sqlite")
     assert not again.outdated
