@@ -84,6 +84,14 @@ async def apply_group(desk: Desk, record: Cluster) -> None:
         await asyncio.to_thread(desk.fleet.change_settings, record.home, chosen, gone)
 
 
+async def attach_group(desk: Desk, record: Cluster) -> None:
+    """`apply_group` for a caller who waits: AwsError if the cluster refuses one of its values."""
+    try:
+        await apply_group(desk, record)
+    except BorealError as error:
+        raise AwsError("InvalidParameterValue", error.message) from error
+
+
 def _find(desk: Desk, kind: _Kind, given: str) -> Group:
     found = desk.records.get(Group, f"{kind.prefix}:{plain(given)}")
     if found is None:

@@ -16,7 +16,7 @@ from aws_api.local import Local
 from aws_api.rds import flags
 from aws_api.rds.desk import Desk
 from aws_api.rds.filters import wanted, with_identifier
-from aws_api.rds.parameter_groups import apply_group
+from aws_api.rds.parameter_groups import apply_group, attach_group
 from aws_api.rds.service import CALLS
 from aws_api.records import Cluster
 from aws_api.wire.errors import AwsError
@@ -207,3 +207,8 @@ def test_a_change_that_one_cluster_refuses_is_undone(made: Desk, fleet: Settled)
     with pytest.raises(AwsError, match="only be raised"):
         modify(made, {"max_connections": "200"})
     assert fleet.settings == {"a": {}}
+    fleet.refusing = ""
+    modify(made, {"max_connections": "200"})
+    fleet.refusing = "c"
+    with pytest.raises(AwsError, match="only be raised"):
+        asyncio.run(attach_group(made, add_cluster(made, "c", flags=GROUP)))

@@ -127,6 +127,7 @@ def test_a_restart_is_pending_while_it_would_change_something(cluster: LocalClus
     assert pending("shared_preload_libraries=vector") == set()
 
 
+@pytest.mark.long
 def test_bad_settings_are_left_out_by_either_route(cluster: LocalCluster) -> None:
     """Stored by a release that did not check them, or given to the instance itself."""
     good = {"app.path": "C:\\new\\", "work_mem": "{DBInstanceVCPU*0+2048}"}
