@@ -9,7 +9,7 @@ from __future__ import annotations
 import pytest
 
 from boreal.command.pausing import is_paused, kept_running
-from tests.cluster.clones import clone
+from tests.cluster.clones import clone, writers
 from tests.cluster.local import LocalCluster, until
 from tests.support.patience import PATIENCE_S
 
@@ -69,6 +69,23 @@ def test_what_the_endpoints_do_not_see_prevents_a_pause(cluster: LocalCluster) -
 
 
 @pytest.mark.long
+def test_replication_prevents_a_pause(cluster: LocalCluster) -> None:
+    cluster.query("create publication all_rows for table ledger")
+    with clone(cluster, "dev", "--pause-after=1") as dev:
+        with kept_running(dev.config):
+            started = dev.query(STARTED)
+            walsender = dev.connect(dev.config.instance_dsn("db-1"), replication="database")
+        with walsender:
+            cluster.query(OUTLAST_THE_TIMEOUT)
+            dev.query(f"create subscription feed connection '{cluster.dsn}' publication all_rows")
+        cluster.query(OUTLAST_THE_TIMEOUT)
+        assert dev.query(STARTED) == started
+        dev.query("drop subscription feed")
+        await_pause(dev)
+    cluster.query("drop publication all_rows")
+
+
+@pytest.mark.long
 def test_every_verb_works_on_a_paused_cluster(cluster: LocalCluster) -> None:
     with clone(cluster, "dev", "--pause-after=1") as dev:
 
@@ -87,9 +104,13 @@ def test_every_verb_works_on_a_paused_cluster(cluster: LocalCluster) -> None:
         cluster.boreal("drop", "kept", "--yes")
         assert is_paused(dev.config)
         assert "db-1 is the writer" in when_paused("wait")
+        assert "in force" in when_paused("settings", "work_mem=7MB")
+        assert "0  pages differ" in when_paused("verify")
         when_paused("add-reader")
         assert "db-2 is the writer" in when_paused("failover")
         assert "t" in when_paused("psql", "--instance=db-1", "-Atc", "select pg_is_in_recovery()")
+        when_paused("restart", "db-1")
+        assert writers(cluster)["dev"] in {"db-2", None}
         when_paused("remove-reader", "db-1")
         await_pause(dev)
         assert dev.query("select n from scratch") == [(7,)]
