@@ -101,7 +101,10 @@ def as_standby(content: bytes, consistent: Lsn) -> bytes:
 
 def as_shut_down_standby(content: bytes) -> bytes:
     """A standby's control file after a clean shutdown. Replay is the same as after a crash."""
-    _check(content)
+    if shut_down_at(content) is not None:
+        # A volume's first bundle. It has no minimum recovery point, so in any other state
+        # PostgreSQL would look for its checkpoint in pg_wal only (InitWalRecovery).
+        return content
     changed = bytearray(content)
     struct.pack_into("<I", changed, _STATE_AT, _SHUT_DOWN_IN_RECOVERY)
     return _sealed(changed)
