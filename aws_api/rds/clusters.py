@@ -15,7 +15,7 @@ from aws_api.rds import bounds, describe, flags, master, ownership, sizes
 from aws_api.rds.bounds import PAUSE_S
 from aws_api.rds.desk import AVAILABLE, FAILED, Desk
 from aws_api.rds.filters import wanted, with_identifier
-from aws_api.rds.parameter_groups import CLUSTER, apply_group, check_group
+from aws_api.rds.parameter_groups import CLUSTER, apply_group, attach_group, check_group
 from aws_api.rds.sizes import SCALING
 from aws_api.rds.tagging import given_tags
 from aws_api.records import Backtrack, Cluster, Snapshot
@@ -45,6 +45,7 @@ _HANDLED: Final = frozenset(
     }
 )
 _ENDPOINT_WITHIN_S: Final = 10.0
+_MODIFIED_WITHIN_S: Final = 20.0
 _SETTLED: Final = frozenset({AVAILABLE, "stopped", FAILED})
 
 
@@ -272,6 +273,9 @@ async def modify(desk: Desk, parameters: Parameters) -> dict[str, Any]:
     changes = "MasterUserPassword" in parameters or manages or rotates
     if changes and record.master_username == MASTER_USER:
         raise _unchanged(record)
+    if "DBClusterParameterGroupName" in kept and record.status == AVAILABLE:
+        await attach_group(desk, changed)
+        changed = replace(desk.cluster(record.name), flags=changed.flags)  # as it is by now
     if record.secret and parameters.get("ManageMasterUserPassword") is False:
         vault.drop_managed(desk.records, changed)
         changed = replace(changed, secret="")
@@ -279,7 +283,9 @@ async def modify(desk: Desk, parameters: Parameters) -> dict[str, Any]:
         asked = {"ManageMasterUserPassword": True} if rotates else parameters
         changed = with_password(desk, changed, asked)
     desk.records.put(changed)
-    desk.begin(record.name, lambda: _carry_out(desk, changed), lambda: None)
+    work = desk.begin(record.name, lambda: _carry_out(desk, changed), lambda: None)
+    # The status stays `available`, so clients have nothing else to wait for.
+    await asyncio.wait([work], timeout=_MODIFIED_WITHIN_S)
     return {"DBCluster": await shown(desk, changed)}
 
 

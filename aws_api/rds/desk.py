@@ -124,7 +124,7 @@ class Desk:
 
     def begin(
         self, cluster: str, work: Callable[[], Awaitable[None]], failed: Callable[[], None]
-    ) -> None:
+    ) -> asyncio.Task[None]:
         """Go on after the answer: one piece of work at a time for each cluster, in order.
 
         `failed` notes in the records that nothing came of it; why is in the log.
@@ -141,6 +141,7 @@ class Desk:
         task = asyncio.create_task(run())
         self._work.add(task)
         task.add_done_callback(self._work.discard)
+        return task
 
     async def finish(self) -> None:
         """Let what is under way come to its end."""
