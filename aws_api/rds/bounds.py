@@ -18,7 +18,7 @@ _PAGE_SIZES: Final[Mapping[str, tuple[int, int]]] = {
     "DescribeOrderableDBInstanceOptions": (20, 1000),
     "DescribeDBLogFiles": (1, _INT),
 }
-"""Calls whose MaxRecords is not 20 to 100."""
+"""Calls whose MaxRecords at AWS is not 20 to 100."""
 MOST_CAPACITY: Final = 256
 PAUSE_S: Final = range(300, 86_401)
 _HALF_HOUR: Final = 30
@@ -37,9 +37,11 @@ def settled(name: str, value: Any) -> Any:
     return check(value) if check else value
 
 
-def check_counts(operation: str, parameters: Mapping[str, Any]) -> None:
-    """AwsError if a call that lists something asks for a number of entries that AWS refuses."""
-    page_sizes = _PAGE_SIZES.get(operation, (20, 100))
+def check_counts(operation: str, parameters: Mapping[str, Any], *, strict: bool) -> None:
+    """AwsError if a listing asks for an impossible number of entries; if `strict`, for one that AWS
+    refuses.
+    """
+    page_sizes = _PAGE_SIZES.get(operation, (20, 100)) if strict else (1, _INT)
     ranges = {"MaxRecords": page_sizes, "NumberOfLines": (0, _INT), "Duration": (0, _INT)}
     for name, (least, most) in ranges.items():
         _check_range(name, parameters.get(name, least), least, most)

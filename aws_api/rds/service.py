@@ -92,7 +92,7 @@ class Rds:
             raise AwsError("InvalidAction", f"Boreal has no {operation}.")
         if refusal := self._desk.fleet.refusals.get(operation):
             raise AwsError(refusal.code, refusal.message)
-        bounds.check_counts(operation, parameters)
+        bounds.check_counts(operation, parameters, strict=self._desk.strict())
         return _page(await call(self._desk, parameters), parameters)
 
     def resume(self) -> None:

@@ -110,9 +110,16 @@ def test_automated_backups_can_outlive_their_cluster(tmp_path: Path, end: str) -
     made.records.close()
 
 
-@pytest.mark.parametrize("count", [-1, 0, 19, 101])
-def test_a_page_size_that_aws_refuses_is_refused(tmp_path: Path, count: int) -> None:
-    made = desk(tmp_path, lambda: 0.0)
-    with pytest.raises(AwsError, match="between 20 and 100"):
+@pytest.mark.parametrize(("count", "strict"), [(0, False), (-1, False), (19, True), (101, True)])
+def test_a_bad_page_size_is_refused(tmp_path, count, strict):
+    made = replace(desk(tmp_path, lambda: 0.0), strict=lambda: strict)
+    with pytest.raises(AwsError, match="Invalid MaxRecords"):
         asyncio.run(Rds(made)("DescribeDBClusterSnapshots", {"MaxRecords": count}, None))
+    made.records.close()
+
+
+def test_a_small_page_is_served_by_default(tmp_path):
+    made = desk(tmp_path, lambda: 0.0)
+    answer = asyncio.run(Rds(made)("DescribeDBClusterSnapshots", {"MaxRecords": 1}, None))
+    assert answer == {"DBClusterSnapshots": []}
     made.records.close()
