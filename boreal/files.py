@@ -1,8 +1,9 @@
-"""Small files that must be either the old or the new version, whatever happens meanwhile."""
+"""Files: atomic replacement of small ones, and the limit on open ones."""
 
 from __future__ import annotations
 
 import os
+import resource
 import secrets
 from pathlib import Path
 
@@ -33,3 +34,11 @@ def sync_directory(directory: Path) -> None:
         os.fsync(descriptor)
     finally:
         os.close(descriptor)
+
+
+def allow_open_files(count: int) -> None:
+    """Raise the soft limit of this process and its children to `count`, or to the hard limit."""
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    wanted = count if hard == resource.RLIM_INFINITY else min(count, hard)
+    if soft != resource.RLIM_INFINITY and soft < wanted:
+        resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))

@@ -17,6 +17,7 @@ import uvloop
 
 from boreal import logs
 from boreal.errors import BadUsage, BorealError
+from boreal.files import allow_open_files
 from boreal.local.cluster import ENVIRONMENT_PREFIX
 from boreal.metrics import served
 from boreal.rpc import storage_pb2_grpc
@@ -43,6 +44,9 @@ from storage_node.pressure import Pressure
 from storage_node.redo import compiled
 
 _GRACE_SECONDS = 0.5
+
+_OPEN_FILES = 65_536
+"""Each volume keeps several open; the usual soft limit of 1,024 is too low for hundreds."""
 
 _log = logs.Log()
 
@@ -240,6 +244,7 @@ def main(
     """Run a Boreal storage node."""
     from storage_node.pages import process
 
+    allow_open_files(_OPEN_FILES)
     config = StorageConfig(
         name=NodeName(name),
         zone=zone,

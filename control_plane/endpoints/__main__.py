@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import resource
 import signal
 import socket
 import sys
@@ -16,6 +15,7 @@ import uvloop
 
 from boreal import logs
 from boreal.errors import BadUsage, BorealError
+from boreal.files import allow_open_files
 from boreal.local.cluster import ENDPOINTS, ENVIRONMENT_PREFIX, HOST
 from boreal.local.hosts import Hosts
 from boreal.metrics import served
@@ -108,13 +108,6 @@ def _listen(host: str, port: int) -> socket.socket:
         raise BadUsage(f"cannot listen on {host}:{port}: {error.strerror or error}") from error
 
 
-def _allow_descriptors() -> None:
-    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    wanted = _DESCRIPTORS if hard == resource.RLIM_INFINITY else min(_DESCRIPTORS, hard)
-    if soft != resource.RLIM_INFINITY and soft < wanted:
-        resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
-
-
 _PORT = click.IntRange(1, 65535)
 
 
@@ -164,7 +157,7 @@ def main(
 ) -> None:
     """Run a cluster's endpoints: two ports that lead to whoever writes and reads."""
     logs.configure("endpoints")
-    _allow_descriptors()
+    allow_open_files(_DESCRIPTORS)
     ports = {Endpoint.WRITER: writer_port, Endpoint.READER: reader_port}
     limits = Limits(patience_s=patience, connections=max_waiting)
     try:
