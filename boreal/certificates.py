@@ -125,7 +125,8 @@ def issue(
             for home in homes:
                 _trust(authority, home)
             for leaf in stale:
-                _issue(authority, leaf, now)
+                only_names = _is_good(authority, leaf, good_until, any_names=True)
+                _issue(authority, leaf, now, _read_key(leaf.key) if only_names else None)
             return tuple(dict.fromkeys(leaf.name for leaf in stale))
     except OSError as error:
         raise BadUsage(
@@ -255,10 +256,14 @@ def _trust(authority: Authority, directory: Path) -> None:
         _write_certificate(directory / AUTHORITY_FILE, authority.certificate)
 
 
-def _issue(authority: Authority, leaf: _Leaf, now: datetime) -> None:
-    key = ec.generate_private_key(ec.SECP256R1())
-    # The key first: interrupted in between, the two do not fit, and the next call makes both anew.
-    _write_key(leaf.key, key)
+def _issue(
+    authority: Authority, leaf: _Leaf, now: datetime, key: ec.EllipticCurvePrivateKey | None
+) -> None:
+    """With the present `key` only one file changes, so no process can read a mismatched pair."""
+    if key is None:
+        key = ec.generate_private_key(ec.SECP256R1())
+        # The key first: interrupted in between, the two do not fit, and the next call makes both.
+        _write_key(leaf.key, key)
     _write_certificate(leaf.certificate, _sign(authority, key, leaf, now))
 
 

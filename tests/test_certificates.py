@@ -314,3 +314,13 @@ def test_both_ends_must_show_a_certificate(tmp_path: Path) -> None:
     assert identity.client_context().verify_mode is ssl.CERT_REQUIRED
     assert identity.client_context().check_hostname
     assert identity.public_context().verify_mode is ssl.CERT_NONE
+
+
+def test_a_further_name_keeps_the_key(tmp_path):
+    """Processes load the pair at any moment, also while a new cluster's addresses are added."""
+    issue(tmp_path, ["db-1"])
+    key, certificate = (tmp_path / "db-1" / name for name in ("server.key", "server.crt"))
+    before = key.read_bytes(), certificate.read_bytes()
+    assert issue(tmp_path, ["db-1"], server_names=(*LOCAL_NAMES, "127.7.0.1")) == ("db-1",)
+    assert key.read_bytes() == before[0]
+    assert certificate.read_bytes() != before[1]

@@ -20,8 +20,9 @@ from aws_api.rds.sizes import SCALING
 from aws_api.rds.tagging import given_tags
 from aws_api.records import Backtrack, Cluster, Snapshot
 from aws_api.wire.errors import AwsError
+from boreal import logs
 from boreal.command.moment import Moment
-from boreal.errors import BorealError, UnknownOutcome, Unreachable
+from boreal.errors import BadUsage, BorealError
 from boreal.local.cluster import FIRST, MASTER_USER
 
 Parameters = Mapping[str, Any]
@@ -48,6 +49,8 @@ _ENDPOINT_WITHIN_S: Final = 10.0
 _MODIFIED_WITHIN_S: Final = 20.0
 _SETTLED: Final = frozenset({AVAILABLE, "stopped", FAILED})
 
+_log = logs.Log()
+
 
 async def shown(desk: Desk, record: Cluster) -> dict[str, Any]:
     """As answers have it."""
@@ -71,10 +74,11 @@ async def look(desk: Desk, record: Cluster) -> Seen:
     """How the cluster is now; as far as is known, if that cannot be asked."""
     try:
         seen = await asyncio.to_thread(desk.fleet.look, record.home)
-    except (Unreachable, UnknownOutcome):  # it serves without its control plane, too
-        return Seen(port=await asyncio.to_thread(desk.fleet.port, record.home))
-    except BorealError:
+    except BadUsage:  # there is no such cluster, or it is somebody else's
         return Seen(port=0)
+    except BorealError as error:  # it serves without its control plane, too
+        _log.warning("the state of a cluster is not known", cluster=record.name, why=error.message)
+        return Seen(port=await asyncio.to_thread(desk.fleet.port, record.home))
     if seen.oldest_at is None:
         return seen
     return replace(seen, oldest_at=max(seen.oldest_at, describe.at(record.set_up_at)))
