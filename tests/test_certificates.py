@@ -169,6 +169,7 @@ def test_an_authority_that_ends_goes_on_under_the_same_key(tmp_path: Path) -> No
 
 
 def test_other_host_names_make_the_public_one_anew(tmp_path: Path) -> None:
+    """Not its key: processes load the pair at any moment, and must find that it fits."""
     made(tmp_path, "db-1")
     before = content(tmp_path)
     names = (*LOCAL_NAMES, "db.example.org", "10.1.2.3", "*.example.org")
@@ -176,7 +177,7 @@ def test_other_host_names_make_the_public_one_anew(tmp_path: Path) -> None:
     assert issue(tmp_path, ["db-1"], server_names=names, clock=lambda: _NOW) == ()
     after = content(tmp_path)
     changed = {path.name for path in after if after[path] != before[path]}
-    assert changed == {"server.crt", "server.key"}
+    assert changed == {"server.crt"}
     with pytest.raises(BadUsage, match="neither a host name"):
         issue(tmp_path / "new", ["db-1"], server_names=["zürich"])
     assert not (tmp_path / "new").exists()
@@ -314,13 +315,3 @@ def test_both_ends_must_show_a_certificate(tmp_path: Path) -> None:
     assert identity.client_context().verify_mode is ssl.CERT_REQUIRED
     assert identity.client_context().check_hostname
     assert identity.public_context().verify_mode is ssl.CERT_NONE
-
-
-def test_a_further_name_keeps_the_key(tmp_path):
-    """Processes load the pair at any moment, also while a new cluster's addresses are added."""
-    issue(tmp_path, ["db-1"])
-    key, certificate = (tmp_path / "db-1" / name for name in ("server.key", "server.crt"))
-    before = key.read_bytes(), certificate.read_bytes()
-    assert issue(tmp_path, ["db-1"], server_names=(*LOCAL_NAMES, "127.7.0.1")) == ("db-1",)
-    assert key.read_bytes() == before[0]
-    assert certificate.read_bytes() != before[1]
