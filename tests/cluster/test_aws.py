@@ -371,6 +371,7 @@ class Mark:
         )
 
 
+@pytest.mark.long
 def test_under_load_each_state_has_exactly_its_commits(
     account: Account,
     rds: Any,

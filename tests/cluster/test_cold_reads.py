@@ -118,6 +118,7 @@ def test_a_new_writer_fetches_what_was_hot_at_the_old_one(cluster: LocalCluster)
     settled(cluster)
 
 
+@pytest.mark.long
 def test_an_index_scan_by_far_lines_reads_on_whichever_node_freezes(cluster: LocalCluster) -> None:
     (reader,) = cluster.reader_names()
     cluster.boreal("restart", "sn-2")  # another test has killed it

@@ -153,6 +153,7 @@ def test_the_key_can_be_kept_elsewhere(encrypted: LocalCluster, tmp_path: Path) 
 
 
 @pytest.mark.timeout(900)
+@pytest.mark.long
 def test_a_released_volume_stays_as_it_is_beside_an_encrypted_one(
     released: tuple[str, LocalCluster],  # noqa: F811
 ) -> None:
@@ -185,6 +186,7 @@ def test_a_released_volume_stays_as_it_is_beside_an_encrypted_one(
 
 
 @pytest.mark.timeout(900)
+@pytest.mark.long
 def test_auroras_own_commands_run_as_they_are(encrypted: LocalCluster) -> None:
     account = Account(encrypted.boreal("aws-env"))
     account.aws(f"{CREATE} --storage-encrypted --kms-key-id alias/aurora")
