@@ -8,7 +8,7 @@ AGAINST ?= local
 PORT    ?= 54330
 VENV   := .venv
 # Lists what it met, over all its tests: one process.
-ORACLE := tests/storage_node/redo/test_oracle.py
+ORACLE := tests/redo/test_oracle.py
 BIN    := $(VENV)/bin
 STAMP  := $(VENV)/.installed
 LIBRARIES := $(VENV)/.compiled
@@ -40,13 +40,8 @@ $(STAMP): pyproject.toml
 	@touch $@
 
 # Once, here: else each new cluster would compile it.
-$(LIBRARIES): $(STAMP) $(wildcard boreal/native/*.[ch] compute_node/*/*.[ch] storage_node/*/*.[ch] storage_node/redo/compiled/*.[ch])
-	@$(BIN)/python -c 'from boreal import native; from boreal.compiling import PREPARED; \
-	  from compute_node import module, shim; from storage_node.log import quick_append; \
-	  from storage_node.redo import compiled; \
-	  shim.build(PREPARED); native.build(PREPARED); compiled.build(PREPARED); \
-	  quick_append.LIBRARY.build(PREPARED); \
-	  module.build_if_possible(PREPARED)'
+$(LIBRARIES): $(STAMP) $(wildcard boreal/engines/postgres/native/*.[ch] compute_node/*/*.[ch] storage_node/*/*.[ch] boreal/engines/postgres/redo/native/*.[ch])
+	@$(BIN)/python -c 'from boreal.engines.postgres import native; from boreal.compiling import PREPARED; from compute_node.engines.postgres import extension, shim; from storage_node.log import append_fast_path; from boreal.engines.postgres.redo import native as redo; shim.build(PREPARED); native.build(PREPARED); redo.build(PREPARED); append_fast_path.LIBRARY.build(PREPARED); extension.build_if_possible(PREPARED)'
 	@touch $@
 
 $(POSTGRESQL): deploy/postgresql/fetch.py $(STAMP)

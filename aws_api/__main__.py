@@ -31,12 +31,13 @@ from aws_api.secrets_manager import SecretsManager
 from aws_api.targets import target
 from aws_api.wire.connections import Runner
 from aws_api.wire.server import Handler, application
-from boreal import logs
 from boreal.access_keys import AccessKeys
 from boreal.errors import BadUsage, BorealError
 from boreal.local import aws, cluster
-from boreal.local.cluster import ENGINE, ENVIRONMENT_PREFIX
-from boreal.metrics import served
+from boreal.local.cluster import ENGINE
+from boreal.names import ENVIRONMENT_PREFIX
+from boreal.observability import logs
+from boreal.observability.metrics import served
 from boreal.rpc.options import identity_options, take_identity
 
 _RECORDS = "records.sqlite"

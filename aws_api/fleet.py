@@ -15,18 +15,18 @@ from pathlib import Path
 from types import MappingProxyType
 from typing import ClassVar, TypeVar
 
-from boreal.command import clusters, instances, settings
-from boreal.command.history import history_of
-from boreal.command.moment import Moment
-from boreal.command.pausing import kept_running
-from boreal.command.remote import Place, Remote, connect
-from boreal.command.reporter import Silent
-from boreal.engine import Engine
+from boreal.client.control import ControlClient, Place, connect
+from boreal.client.recovery_target import RecoveryTarget
+from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.errors import BadUsage
-from boreal.local.cluster import FIRST
+from boreal.instance_size import Size
 from boreal.local.custom_endpoints import Selection
-from boreal.local.size import Size
-from boreal.rpc import control_pb2
+from boreal.names import FIRST
+from boreal.rpc.generated import control_pb2
+from boreal_cli import clusters, instances, settings
+from boreal_cli.history import history_of
+from boreal_cli.pausing import kept_running
+from boreal_cli.reporter import Silent
 
 _T = TypeVar("_T")
 
@@ -131,7 +131,7 @@ class Fleet(ABC):
     def events(self, home: str) -> Sequence[control_pb2.Event]:
         """What happened to the cluster, oldest first."""
 
-        async def call(remote: Remote) -> Sequence[control_pb2.Event]:
+        async def call(remote: ControlClient) -> Sequence[control_pb2.Event]:
             return await remote.events()
 
         return self._ask(home, call)
@@ -140,10 +140,10 @@ class Fleet(ABC):
         """Make another instance the writer."""
         asyncio.run(instances.fail_over(self.place(home), target))
 
-    def backtrack(self, home: str, moment: Moment) -> float:
+    def backtrack(self, home: str, moment: RecoveryTarget) -> float:
         """Bring the cluster to an earlier state; when it was left, in Unix time."""
 
-        async def call(remote: Remote) -> control_pb2.BacktrackResponse:
+        async def call(remote: ControlClient) -> control_pb2.BacktrackResponse:
             return await remote.backtrack(moment)
 
         with kept_running(self.place(home)):
@@ -156,7 +156,9 @@ class Fleet(ABC):
 
     def snapshot(self, home: str, source: str) -> None:
         """Keep the present state of `source`."""
-        asyncio.run(clusters.branch(self.place(FIRST), home, source, Moment(), snapshot=True))
+        asyncio.run(
+            clusters.branch(self.place(FIRST), home, source, RecoveryTarget(), snapshot=True)
+        )
 
     def listing(self) -> dict[str, control_pb2.ClusterSummary]:
         """All clusters and snapshots by name, whoever made them."""
@@ -171,13 +173,19 @@ class Fleet(ABC):
         clusters.drop(self.place(FIRST), home, Silent())
 
     @abstractmethod
-    def engine(self) -> Engine:
+    def engine(self) -> PostgresBinaries:
         """The PostgreSQL that the instances run."""
 
     # --- what takes processes of one's own; where there are none `refusals` has the calls ---------
 
     def found(
-        self, home: str, source: str, moment: Moment, port: int | None, *, encrypt: bool = False
+        self,
+        home: str,
+        source: str,
+        moment: RecoveryTarget,
+        port: int | None,
+        *,
+        encrypt: bool = False,
     ) -> None:
         """Make a cluster without instances; nothing if this service has made it already. With a
         `source` it begins as that one was. BadUsage if somebody else has the name.
@@ -250,12 +258,12 @@ class Fleet(ABC):
         return False
 
     def _status(self, home: str) -> control_pb2.ClusterStatus:
-        async def call(remote: Remote) -> control_pb2.ClusterStatus:
+        async def call(remote: ControlClient) -> control_pb2.ClusterStatus:
             return await remote.cluster_status()
 
         return self._ask(home, call)
 
-    def _ask(self, home: str, call: Callable[[Remote], Awaitable[_T]]) -> _T:
+    def _ask(self, home: str, call: Callable[[ControlClient], Awaitable[_T]]) -> _T:
         place = self.place(home)
 
         async def ask() -> _T:

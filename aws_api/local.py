@@ -9,21 +9,21 @@ from dataclasses import replace
 from pathlib import Path
 
 from aws_api.fleet import Fleet, Member
-from boreal.command import clusters, instances, lifecycle
-from boreal.command.moment import Moment
-from boreal.command.pausing import is_paused, kept_running
-from boreal.command.reporter import Silent
-from boreal.engine import Engine, find_engine
+from boreal.client.recovery_target import RecoveryTarget
+from boreal.engines.postgres.binaries import PostgresBinaries, find_binaries
 from boreal.errors import BadUsage
 from boreal.files import write_atomic
+from boreal.instance_size import Size, write_size
 from boreal.local import aws, cluster
 from boreal.local.cluster import ClusterConfig
 from boreal.local.custom_endpoints import Selection, write_selections
-from boreal.local.hosts import Hosts
 from boreal.local.ports import PORTS_VARIABLE, is_free
 from boreal.local.processes import LocalProcesses
-from boreal.local.size import Size, write_size
+from boreal.loopback import Hosts
 from boreal.waiting import wait_until
+from boreal_cli import clusters, instances, lifecycle
+from boreal_cli.pausing import is_paused, kept_running
+from boreal_cli.reporter import Silent
 
 _QUIET = Silent()
 _AURORA_PORT = 5432
@@ -97,10 +97,10 @@ class Local(Fleet):
         """Those that are to be there."""
         return [Member(name=each.name, tier=each.tier) for each in self.place(home).compute]
 
-    def engine(self) -> Engine:
+    def engine(self) -> PostgresBinaries:
         """The PostgreSQL that the instances run."""
         first = cluster.load(self._data_dir)
-        return find_engine(first.engine_dir, first.postgres)
+        return find_binaries(first.engine_dir, first.postgres)
 
     def knows(self, home: str) -> bool:
         """A cluster that is being made has its directory before the control plane knows it."""
@@ -122,7 +122,13 @@ class Local(Fleet):
     # --- processes -------------------------------------------------------------------------------
 
     def found(
-        self, home: str, source: str, moment: Moment, port: int | None, *, encrypt: bool = False
+        self,
+        home: str,
+        source: str,
+        moment: RecoveryTarget,
+        port: int | None,
+        *,
+        encrypt: bool = False,
     ) -> None:
         """Make its directory, and have the control plane know of it."""
         if self._config(home) is not None and home not in self.listing():

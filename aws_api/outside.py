@@ -14,9 +14,9 @@ from typing import ClassVar, Final
 from psycopg.conninfo import make_conninfo
 
 from aws_api.fleet import Fleet, Refusal
-from boreal.command import remote
-from boreal.engine import Engine, find_engine
-from boreal.local.cluster import DATABASE, FIRST, MASTER_USER
+from boreal.client import control as remote
+from boreal.engines.postgres.binaries import PostgresBinaries, find_binaries
+from boreal.names import DATABASE, FIRST, MASTER_USER
 from boreal.rpc.identity import AUTHORITY_FILE, Identity
 
 _HERE: Final = "This cluster runs in containers, which this service does not start or end. "
@@ -89,9 +89,9 @@ class Outside(Fleet):
         self._identity = identity
         self._engine_dir = engine_dir
 
-    def place(self, home: str) -> remote.Outside:
+    def place(self, home: str) -> remote.RemoteCluster:
         """The control plane's address."""
-        return remote.Outside(
+        return remote.RemoteCluster(
             control_address=self._doors.control,
             name="" if home == FIRST else home,
             identity=self._identity,
@@ -120,6 +120,6 @@ class Outside(Fleet):
         host, port = self._doors.endpoint
         return make_conninfo(host=host, port=port, user=MASTER_USER, dbname=DATABASE, **trust)
 
-    def engine(self) -> Engine:
+    def engine(self) -> PostgresBinaries:
         """The PostgreSQL of this image, which is the instances' too."""
-        return find_engine(self._engine_dir)
+        return find_binaries(self._engine_dir)

@@ -23,9 +23,9 @@ from aws_api.rds.desk import AVAILABLE, Desk
 from aws_api.records import Cluster, Secret
 from aws_api.vault import CURRENT, PENDING
 from aws_api.wire.errors import AwsError
-from boreal import logs
 from boreal.errors import BorealError
-from boreal.local.cluster import FIRST
+from boreal.names import FIRST
+from boreal.observability import logs
 
 _log = logs.Log()
 

@@ -12,7 +12,7 @@ from aws_api.rds import master
 from aws_api.rds.desk import AVAILABLE, Desk
 from aws_api.records import Cluster
 from aws_api.wire.errors import AwsError
-from boreal.local.cluster import DATABASE
+from boreal.names import DATABASE
 
 
 async def target(desk: Desk, resource_arn: str, secret_arn: str, database: str) -> Target:

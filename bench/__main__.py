@@ -22,7 +22,7 @@ from bench.plan import BASELINE, BULK_SYSTEMS, Chore, Plan, Script, SystemName
 from bench.runner import BulkOutcome, Failure, Outcome, Runner, Undone
 from bench.systems import System
 from bench.workspace import make_workspace, require_disk
-from boreal.engine import Engine, find_engine
+from boreal.engines.postgres.binaries import PostgresBinaries, find_binaries
 from boreal.errors import BorealError
 
 _RESULTS = Path(__file__).parent / "results"
@@ -167,7 +167,7 @@ def _bench(plan: Plan, directory: Path, results: Path) -> bool:
             f"{plan.seconds} s + {len(plan.chores)} chores × {len(plan.bulk_systems)} systems): "
             f"about {plan.estimate_s() / 60:.0f} minutes, in {workspace}"
         )
-        engine = find_engine(workspace)
+        engine = find_binaries(workspace)
         facts["versions"] = machine.describe_versions(engine)
         with _started(plan, engine, workspace, display) as systems:
             runner = Runner(plan, systems, engine, display.show)
@@ -215,7 +215,7 @@ def _print_chores(
 
 @contextlib.contextmanager
 def _started(
-    plan: Plan, engine: Engine, workspace: Path, display: _Display
+    plan: Plan, engine: PostgresBinaries, workspace: Path, display: _Display
 ) -> Iterator[Mapping[SystemName, System]]:
     """All the systems, side by side; afterwards, whatever happened, none of their processes."""
     systems: dict[SystemName, System] = {}

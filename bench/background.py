@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Self
 
 from bench.load import Target
-from boreal.engine import Engine
+from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.errors import ProcessFailed
 
 _RUN_S = 3600
@@ -24,7 +24,7 @@ class Pgbench:
     """
 
     def __init__(
-        self, engine: Engine, target: Target, directory: Path, clients: int, rate: int = 0
+        self, engine: PostgresBinaries, target: Target, directory: Path, clients: int, rate: int = 0
     ) -> None:
         """`rate` is in transactions a second, 0 for as many as it can."""
         self._command = [

@@ -8,14 +8,14 @@ from pathlib import Path
 from bench.direct import PastTheEndpoint
 from bench.plan import SystemName
 from bench.systems import Boreal, StockAlone, StockQuorum, System
-from boreal.engine import Engine
+from boreal.engines.postgres.binaries import PostgresBinaries
 
 _OPTIONS = ("--insecure",)
 """As the others: their standbys are not shown certificates either."""
 
 
 def make_system(
-    name: SystemName, engine: Engine, directory: Path, made: Mapping[SystemName, System]
+    name: SystemName, engine: PostgresBinaries, directory: Path, made: Mapping[SystemName, System]
 ) -> System:
     """The system of that name; its data go to `directory`, which must not exist yet.
 

@@ -46,7 +46,7 @@ from bench.single import (
     write_result,
 )
 from bench.systems import Boreal
-from boreal.engine import Engine
+from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.errors import ProcessFailed
 from boreal.types import PAGE_BYTES
 
@@ -144,7 +144,7 @@ class Cold:
 
 
 def measure(
-    engine: Engine, boreal: Boreal, *, scale: int, lookups: int, chain: int, rounds: int
+    engine: PostgresBinaries, boreal: Boreal, *, scale: int, lookups: int, chain: int, rounds: int
 ) -> Cold:
     """Fill, scan, make chains, look up."""
     say(f"filling at scale {scale}")
@@ -186,12 +186,12 @@ def measure(
     )
 
 
-def _look_up(engine: Engine, boreal: Boreal, clients: int) -> float:
+def _look_up(engine: PostgresBinaries, boreal: Boreal, clients: int) -> float:
     cell = Cell(script=Script.LOOKUP, clients=clients)
     return round(load.run(engine, boreal.target, cell, _LOOKUPS_S, lambda: None).summary.tps)
 
 
-def _fresh(engine: Engine, boreal: Boreal, *, by_tcp: bool = False) -> Fresh:
+def _fresh(engine: PostgresBinaries, boreal: Boreal, *, by_tcp: bool = False) -> Fresh:
     _restart(boreal, by_tcp=by_tcp)
     cold_1 = _look_up(engine, boreal, 1)
     _restart(boreal, by_tcp=by_tcp)
@@ -203,7 +203,7 @@ def _fresh(engine: Engine, boreal: Boreal, *, by_tcp: bool = False) -> Fresh:
     return Fresh(scan=scan, cold_1=cold_1, cold_8=cold_8)
 
 
-def _round(engine: Engine, boreal: Boreal) -> Round:
+def _round(engine: PostgresBinaries, boreal: Boreal) -> Round:
     fresh = _fresh(engine, boreal)
     with _connect(boreal.target) as connection:  # the scan has brought the table; the index, too
         connection.execute("set enable_seqscan = off")

@@ -7,9 +7,9 @@ from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
 from typing import TypeVar
 
-from boreal.command.remote import Remote, connect, if_reachable
+from boreal.client.control import ControlClient, connect, if_reachable
 from boreal.local import cluster
-from boreal.rpc import compute_pb2, control_pb2
+from boreal.rpc.generated import compute_pb2, control_pb2
 
 _T = TypeVar("_T")
 
@@ -32,7 +32,7 @@ class Control:
         """A planned failover, to whoever would be chosen if no target is named."""
         return self._ask(lambda remote: remote.failover(target))
 
-    def _ask(self, question: Callable[[Remote], Awaitable[_T]]) -> _T:
+    def _ask(self, question: Callable[[ControlClient], Awaitable[_T]]) -> _T:
         async def ask() -> _T:
             async with connect(cluster.load(self._directory)) as remote:
                 return await question(remote)

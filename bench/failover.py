@@ -45,10 +45,10 @@ from bench.rounds import Found, Plan, Round, judge, summary
 from bench.session import Session
 from bench.single import DIRECTORY, RESULTS, boreal_alone, told_in_words, write_result
 from bench.systems import Boreal
-from boreal.engine import Engine
+from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.errors import BorealError, ProcessFailed
 from boreal.local import cluster
-from boreal.rpc import control_pb2
+from boreal.rpc.generated import control_pb2
 from boreal.waiting import wait_until
 
 _SERVED_S = 60.0
@@ -61,7 +61,7 @@ _WATCH_PATIENCE_S = 20.0
 class Experiment:
     """The rounds of one run on a running cluster."""
 
-    def __init__(self, engine: Engine, boreal: Boreal, plan: Plan) -> None:
+    def __init__(self, engine: PostgresBinaries, boreal: Boreal, plan: Plan) -> None:
         self._directory = boreal.directory
         self._control = Control(boreal.directory)
         self._plan = plan

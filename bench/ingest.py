@@ -20,8 +20,12 @@ from pathlib import Path
 
 import click
 
-from boreal import logs
-from boreal.native.scanner import scanner
+from boreal.engines.postgres.native.scanner import scanner
+from boreal.engines.postgres.redo.dispatch import NativeRedo
+from boreal.engines.postgres.redo.native import RedoRun
+from boreal.engines.postgres.wal import WalDecoder
+from boreal.engines.postgres.wal.touches import TouchDecoder
+from boreal.observability import logs
 from boreal.types import (
     PAGE_BYTES,
     Epoch,
@@ -33,19 +37,15 @@ from boreal.types import (
     parse_lsn,
     wal_segment_start,
 )
-from boreal.wal import WalDecoder
-from boreal.wal.touches import TouchDecoder
 from storage_node.config import VolumeLayout
 from storage_node.index.imported_pages import PageStore
 from storage_node.index.ingest import Ingest
 from storage_node.index.layer import LAYER_LOG_BYTES, OpenLayer
 from storage_node.index.page_index import PageIndex
 from storage_node.log.segment import Segment
-from storage_node.log.state_file import VolumeFacts
+from storage_node.log.state_file import VolumeMetadata
 from storage_node.log.volume_log import LogReader
 from storage_node.pages.materialize import Materializer
-from storage_node.redo.compiled import RedoRun
-from storage_node.redo.native import NativeRedo
 from tests.storage_node.recorded_run import read_relation_files
 from tests.support.stock_postgres import StockPostgres, stock_postgres
 
@@ -108,7 +108,7 @@ class _Volume:
     def __init__(self, home: Path, wal: PgbenchWal) -> None:
         self.wal = wal
         self.layout = VolumeLayout(root=home / "volume")
-        facts = VolumeFacts(system_identifier=1, start=wal.start)
+        facts = VolumeMetadata(system_identifier=1, start=wal.start)
         self.segment = Segment.create(self.layout, Epoch(1), facts)
         for at in range(0, len(wal.data), _APPEND_BYTES):
             piece = wal.data[at : at + _APPEND_BYTES]

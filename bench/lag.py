@@ -30,7 +30,7 @@ from bench.load import Target, parse_summary, percentile
 from bench.session import Session
 from bench.single import DIRECTORY, RESULTS, boreal_alone, say, told_in_words, write_result
 from bench.systems import Boreal
-from boreal.engine import Engine
+from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.errors import BorealError, Internal, ProcessFailed
 from boreal.local import cluster
 from boreal.waiting import wait_until
@@ -188,7 +188,13 @@ def parse_written(output: str) -> Written:
 
 
 def write_steadily(
-    engine: Engine, target: Target, directory: Path, *, rate: int, clients: int, seconds: float
+    engine: PostgresBinaries,
+    target: Target,
+    directory: Path,
+    *,
+    rate: int,
+    clients: int,
+    seconds: float,
 ) -> Written:
     """Run pgbench at `rate` commits a second."""
     script = directory / "beat.sql"
@@ -227,7 +233,7 @@ class Measured:
 
 
 def measure(
-    engine: Engine,
+    engine: PostgresBinaries,
     boreal: Boreal,
     *,
     readers: Sequence[str],

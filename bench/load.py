@@ -13,7 +13,7 @@ from pathlib import Path
 from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
 from bench.plan import Cell
-from boreal.engine import Engine
+from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.errors import Internal, ProcessFailed
 
 SAMPLING_RATE = 0.25
@@ -129,14 +129,14 @@ def percentile(ordered: Sequence[float], percent: float) -> float:
     return ordered[max(int(rank), 1) - 1]
 
 
-def fill(engine: Engine, target: Target, scale: int, deadline_s: float) -> None:
+def fill(engine: PostgresBinaries, target: Target, scale: int, deadline_s: float) -> None:
     """Make pgbench's tables."""
     command = [str(engine.tool("pgbench")), "--initialize", "--quiet", f"--scale={scale}"]
     _run(command, engine.environment(target.environment()), deadline_s, lambda: None)
 
 
 def run(
-    engine: Engine, target: Target, cell: Cell, seconds: int, on_tick: Callable[[], None]
+    engine: PostgresBinaries, target: Target, cell: Cell, seconds: int, on_tick: Callable[[], None]
 ) -> Load:
     """Run one load, calling `on_tick` several times a second. ProcessFailed if a client failed."""
     with tempfile.TemporaryDirectory(prefix="pgbench-") as scratch:

@@ -11,7 +11,7 @@ from pathlib import Path
 import psutil
 
 from bench.workspace import filesystem
-from boreal.engine import Engine
+from boreal.engines.postgres.binaries import PostgresBinaries
 
 
 def describe_machine(directory: Path) -> dict[str, object]:
@@ -26,7 +26,7 @@ def describe_machine(directory: Path) -> dict[str, object]:
     }
 
 
-def describe_versions(engine: Engine) -> dict[str, object]:
+def describe_versions(engine: PostgresBinaries) -> dict[str, object]:
     """Of everything that takes part."""
     return {
         "boreal": metadata.version("boreal"),

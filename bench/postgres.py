@@ -13,11 +13,11 @@ import psycopg
 
 from bench.load import Target
 from boreal import certificates
-from boreal.engine import Engine
+from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.errors import ProcessFailed
 from boreal.rpc.identity import PUBLIC_CERTIFICATE_FILE, PUBLIC_KEY_FILE
 from boreal.waiting import wait_until
-from compute_node.postgres.configuration import shared_buffers_mib
+from compute_node.engines.postgres.server.configuration import shared_buffers_mib
 
 SETTINGS: Mapping[str, str] = {
     # These two as Boreal has them: what is compared is the storage.
@@ -46,7 +46,9 @@ _STATEMENT_MS = 60_000
 class PostgresServer:
     """A data directory, which is the caller's to remove, and the postmaster that runs on it."""
 
-    def __init__(self, engine: Engine, directory: Path, *, port: int, password: str) -> None:
+    def __init__(
+        self, engine: PostgresBinaries, directory: Path, *, port: int, password: str
+    ) -> None:
         self._engine = engine
         self._directory = directory
         self._process: subprocess.Popen[bytes] | None = None

@@ -28,7 +28,7 @@ from bench.single import (
     write_result,
 )
 from bench.systems import Boreal
-from boreal.engine import Engine
+from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.errors import EngineError, ProcessFailed, UnknownOutcome, Unreachable
 from boreal.local import cluster, process_tree
 from boreal.waiting import wait_until
@@ -65,7 +65,7 @@ class Measured:
     """Of each instance: agent and PostgreSQL, what only they have (USS)."""
 
 
-def measure(engine: Engine, boreal: Boreal, *, scale: int, readers: int) -> Measured:
+def measure(engine: PostgresBinaries, boreal: Boreal, *, scale: int, readers: int) -> Measured:
     """Fill, then add so many readers."""
     say(f"filling at scale {scale}")
     load.fill(engine, boreal.target, scale, 300 + 60 * scale)

@@ -14,7 +14,7 @@ from bench.load import Load
 from bench.plan import Cell, Chore, Errand, Plan, SystemName, Turn
 from bench.postgres import is_encrypted, query
 from bench.systems import StorageState, System
-from boreal.engine import Engine
+from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.errors import BorealError
 from boreal.types import parse_lsn
 
@@ -127,7 +127,11 @@ class Runner:
     """Drives systems that have been started through a plan: one works, the others are paused."""
 
     def __init__(
-        self, plan: Plan, systems: Mapping[SystemName, System], engine: Engine, report: Report
+        self,
+        plan: Plan,
+        systems: Mapping[SystemName, System],
+        engine: PostgresBinaries,
+        report: Report,
     ) -> None:
         self._plan = plan
         self._systems = systems

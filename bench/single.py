@@ -16,7 +16,7 @@ import click
 from bench import machine, report
 from bench.systems import Boreal
 from bench.workspace import make_workspace, require_disk
-from boreal.engine import Engine, find_engine
+from boreal.engines.postgres.binaries import PostgresBinaries, find_binaries
 from boreal.errors import BorealError, ProcessFailed
 
 RESULTS = Path(__file__).parent / "results"
@@ -29,7 +29,7 @@ _DRAIN_S = 1800.0
 @contextlib.contextmanager
 def boreal_alone(
     directory: Path, options: Sequence[str] = ()
-) -> Iterator[tuple[Engine, Boreal, dict[str, object]]]:
+) -> Iterator[tuple[PostgresBinaries, Boreal, dict[str, object]]]:
     """A cluster started fresh, and the facts of the run; afterwards neither it nor its data."""
     require_disk(directory)
     facts: dict[str, object] = {
@@ -37,7 +37,7 @@ def boreal_alone(
         "machine": machine.describe_machine(directory),
     }
     with make_workspace(directory) as workspace:
-        engine = find_engine(workspace)
+        engine = find_binaries(workspace)
         facts["versions"] = machine.describe_versions(engine)
         boreal = Boreal(workspace / "boreal", options=options)
         try:

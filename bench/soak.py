@@ -28,7 +28,7 @@ import psutil
 from bench import load
 from bench.single import DIRECTORY, RESULTS, boreal_alone, say, told_in_words, write_result
 from bench.systems import Boreal
-from boreal.engine import Engine
+from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.errors import BorealError
 
 FLATNESS = 0.20
@@ -314,7 +314,7 @@ class Soaked:
     errors: list[str]
 
 
-def soak(engine: Engine, boreal: Boreal, plan: Plan) -> Soaked:
+def soak(engine: PostgresBinaries, boreal: Boreal, plan: Plan) -> Soaked:
     """Run pgbench until the time is over, however often that is, and sample meanwhile."""
     say(f"filling at scale {plan.scale}")
     load.fill(engine, boreal.target, plan.scale, 120 + 60 * plan.scale)
@@ -359,7 +359,7 @@ def soak(engine: Engine, boreal: Boreal, plan: Plan) -> Soaked:
 
 
 def _pgbench(
-    engine: Engine, boreal: Boreal, plan: Plan, seconds: int, on_tick: Callable[[], None]
+    engine: PostgresBinaries, boreal: Boreal, plan: Plan, seconds: int, on_tick: Callable[[], None]
 ) -> tuple[int, list[str]]:
     """One run of TPC-B, history emptied first; its exit code and what it said."""
     command = [

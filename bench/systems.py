@@ -23,19 +23,21 @@ import psutil
 from bench.accounting import Kind, Tree, standby_kind, writer_kind
 from bench.load import Target
 from bench.postgres import START_S, PostgresServer
-from boreal.command import status
-from boreal.command.process_commands import command_line
-from boreal.command.remote import command_identity, connect
-from boreal.engine import Engine
+from boreal.client.control import command_identity, connect
+from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.errors import BorealError, Internal, NotNow, ProcessFailed
 from boreal.local import cluster, process_tree
+from boreal.local.command_lines import command_line
 from boreal.local.ports import free_ports
 from boreal.local.processes import LocalProcesses
+from boreal.names import CACHE_RECORD, ENDPOINTS
 from boreal.quorum import SIX_WAY
-from boreal.rpc import control_pb2, storage_pb2, storage_pb2_grpc, via
+from boreal.rpc import via
 from boreal.rpc.edge import calling, open_channel
+from boreal.rpc.generated import control_pb2, storage_pb2, storage_pb2_grpc
 from boreal.rpc.identity import Identity
 from boreal.waiting import wait_until
+from boreal_cli import status
 
 _COMMAND_S = 180
 _SETTLE_S = 1800.0
@@ -126,7 +128,7 @@ class StockAlone(_Stock):
 
     title = "stock PostgreSQL alone, fsync"
 
-    def __init__(self, engine: Engine, directory: Path) -> None:
+    def __init__(self, engine: PostgresBinaries, directory: Path) -> None:
         directory.mkdir(mode=0o711)
         (port,) = free_ports(1)
         self._server = PostgresServer(
@@ -156,7 +158,7 @@ class StockQuorum(_Stock):
 
     title = "stock PostgreSQL, ANY 4 of 6 fsyncing standbys"
 
-    def __init__(self, engine: Engine, directory: Path) -> None:
+    def __init__(self, engine: PostgresBinaries, directory: Path) -> None:
         directory.mkdir(mode=0o711)
         names = ("primary", *_STANDBYS)
         password = _password()
@@ -350,7 +352,7 @@ class Boreal:
 
     def restart_by_tcp(self, name: str) -> None:
         """Start an instance cold, and have it reach storage as from another machine: with TLS."""
-        (self._directory / name / cluster.CACHE_RECORD).unlink(missing_ok=True)
+        (self._directory / name / CACHE_RECORD).unlink(missing_ok=True)
         words = command_line(cluster.load(self._directory), name)
         self._processes.restart(name, ("env", f"{via.VARIABLE}=localhost", *words))
         self.command("wait")
@@ -459,7 +461,7 @@ def _boreal_kinds(name: str) -> tuple[Kind, Callable[[str], Kind]]:
         return Kind.STORAGE_LOG, lambda _: Kind.STORAGE_PAGES
     if name.startswith("db-"):
         return Kind.AGENT, writer_kind
-    kind = Kind.ENDPOINTS if name == cluster.ENDPOINTS else Kind.CONTROL
+    kind = Kind.ENDPOINTS if name == ENDPOINTS else Kind.CONTROL
     return kind, lambda _: kind
 
 

@@ -18,10 +18,10 @@ from pathlib import Path
 
 import pytest
 
-from boreal.command.clusters import clone, drop
-from boreal.command.moment import Moment
-from boreal.command.reporter import Silent
+from boreal.client.recovery_target import RecoveryTarget
 from boreal.local import cluster
+from boreal_cli.clusters import clone, drop
+from boreal_cli.reporter import Silent
 
 
 @contextmanager
@@ -33,7 +33,9 @@ def cloned(data_dir: Path | None = None, source: str = "") -> Iterator[str]:
     told = os.environ.get("BOREAL_DATA_DIR")
     first = cluster.load(data_dir or (Path(told) if told else cluster.default_data_dir()))
     name = f"test-{secrets.token_hex(6)}"
-    made = clone(first, name, source, Moment(), port=None, pause_after_s=0, reporter=Silent())
+    made = clone(
+        first, name, source, RecoveryTarget(), port=None, pause_after_s=0, reporter=Silent()
+    )
     try:
         yield made.dsn
     finally:

@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable
 from typing import TypeVar
 
-from boreal.lateness import Patience
+from boreal.load_aware_timeout import LoadAwareTimeout
 
 _T = TypeVar("_T")
 
@@ -23,9 +23,9 @@ def wait_until(
 ) -> _T:
     """Return the first true value of `condition`; raise `otherwise()` once the bound has passed.
 
-    A late machine gets up to ten times as long (boreal/lateness.py).
+    A late machine gets up to ten times as long (boreal/load_aware_timeout.py).
     """
-    patience = Patience(timeout_s)
+    patience = LoadAwareTimeout(timeout_s)
     while not (value := condition()):
         if patience.is_over():
             raise otherwise()

@@ -13,21 +13,21 @@ from typing import Any
 import click
 import uvloop
 
-from boreal import logs
-from boreal.engine import find_engine
+from boreal.engines.postgres.binaries import find_binaries
+from boreal.engines.postgres.installation import POSTGRES_HELP, settle
+from boreal.engines.postgres.settings import parse
 from boreal.errors import BorealError
-from boreal.installation import POSTGRES_HELP, settle
-from boreal.local.cluster import ENVIRONMENT_PREFIX
-from boreal.metrics import served
-from boreal.rpc import compute_pb2_grpc
+from boreal.names import ENVIRONMENT_PREFIX
+from boreal.observability import logs
+from boreal.observability.metrics import served
 from boreal.rpc.edge import listen, make_server
+from boreal.rpc.generated import compute_pb2_grpc
 from boreal.rpc.health import add_health
 from boreal.rpc.options import identity_options, take_identity
-from boreal.settings import parse
 from boreal.types import InstanceName
-from compute_node import module, shim
 from compute_node.agent import Agent
 from compute_node.config import ComputeConfig
+from compute_node.engines.postgres import extension, shim
 from compute_node.metrics import agent_metrics, local_metrics
 from compute_node.service import ComputeService
 
@@ -38,8 +38,8 @@ async def serve(config: ComputeConfig) -> None:
     """Run the agent until SIGTERM or SIGINT."""
     config.data_dir.mkdir(parents=True, exist_ok=True)
     config.engine_dir.mkdir(parents=True, exist_ok=True)
-    engine = find_engine(config.engine_dir, config.postgres)
-    config = replace(config, module=module.build_if_possible(config.engine_dir))
+    engine = find_binaries(config.engine_dir, config.postgres)
+    config = replace(config, module=extension.build_if_possible(config.engine_dir))
     if config.access_keys and not config.known_as:
         _log.warning("tokens for any host and port let roles log in: there is no --known-as")
     agent = Agent(config, engine, shim.build(config.engine_dir))

@@ -15,17 +15,26 @@ from typing import NoReturn
 
 import psycopg
 
-from boreal import logs
-from boreal.engine import Engine
+from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.errors import BorealError, Moved, NotWriter, ProcessFailed
-from boreal.rpc import compute_pb2, control_pb2, control_pb2_grpc
+from boreal.observability import logs
 from boreal.rpc.edge import calling, open_channel, volume_ref
+from boreal.rpc.generated import compute_pb2, control_pb2, control_pb2_grpc
 from boreal.types import InstanceName, VolumeId
-from compute_node.bundles.choice import BundleChoice
-from compute_node.bundles.create_volume import create_volume
 from compute_node.config import ComputeConfig
+from compute_node.engines.postgres.bundles.choice import BundleChoice
+from compute_node.engines.postgres.bundles.create_volume import create_volume
+from compute_node.engines.postgres.server.injection import (
+    DiskFault,
+    Fault,
+    ReplicaFailure,
+    injected,
+)
+from compute_node.engines.postgres.server.orphans import end_leftover
+from compute_node.engines.postgres.server.replica_status import ReplicaStatusFile
+from compute_node.engines.postgres.server.user_settings import UserSettings
+from compute_node.incarnation import Incarnation, IncarnationState
 from compute_node.instance import Instance
-from compute_node.life import Life, LifeState
 from compute_node.orders import (
     ClusterIdentity,
     Order,
@@ -34,14 +43,10 @@ from compute_node.orders import (
     order_from_wire,
     order_to_wire,
 )
-from compute_node.postgres.injection import DiskFault, Fault, ReplicaFailure, injected
-from compute_node.postgres.orphans import end_leftover
-from compute_node.postgres.replica_status import ReplicaStatusFile
-from compute_node.postgres.user_settings import UserSettings
 from compute_node.reporting import Reporting
 from compute_node.shipping.publisher import Publisher
 from compute_node.status import status_of, writing
-from compute_node.storage.fleet import Fleet
+from compute_node.storage.volume_client import VolumeClient
 
 _log = logs.Log()
 
@@ -55,7 +60,7 @@ _FIRST_BACKOFF_S = 0.1
 _LAST_BACKOFF_S = 10.0
 _FORGIVEN_S = 30.0
 """A life that lasted so long did not fail at its start: the next one begins soon."""
-_SERVING = {LifeState.READER, LifeState.PROMOTING, LifeState.WRITER}
+_SERVING = {IncarnationState.READER, IncarnationState.PROMOTING, IncarnationState.WRITER}
 
 
 class Agent:
@@ -67,12 +72,12 @@ class Agent:
     former is left.
     """
 
-    def __init__(self, config: ComputeConfig, engine: Engine, shim: Path) -> None:
+    def __init__(self, config: ComputeConfig, engine: PostgresBinaries, shim: Path) -> None:
         self._config = config
         self._engine = engine
         self._shim = shim
         self._reporting = Reporting(config.control, self)
-        self._life = Life(self._reporting.news)
+        self._life = Incarnation(self._reporting.news)
         self._orders = Orders()
         self._instance: Instance | None = None
         self._bundles = (VolumeId(""), BundleChoice())
@@ -90,7 +95,7 @@ class Agent:
     @property
     def writer(self) -> Instance:
         """The instance, if it is the writer; NotWriter if not."""
-        if self._instance is None or self._life.state is not LifeState.WRITER:
+        if self._instance is None or self._life.state is not IncarnationState.WRITER:
             raise NotWriter(f"{self._config.name} is {self._life.state.value}, not the writer")
         return self._instance
 
@@ -100,7 +105,7 @@ class Agent:
         return self._instance is not None and self._instance.takes_clients
 
     @property
-    def state(self) -> LifeState:
+    def state(self) -> IncarnationState:
         """The state of the present life."""
         return self._life.state
 
@@ -138,7 +143,7 @@ class Agent:
             ]
             lives = group.create_task(self._keep_living(), name="lives")
             await self._stopping.wait()
-            if self._life.state not in {LifeState.READER, LifeState.WRITER}:
+            if self._life.state not in {IncarnationState.READER, IncarnationState.WRITER}:
                 lives.cancel()  # what is under way may wait for storage nodes without end
             await asyncio.wait({lives})
             for task in helpers:
@@ -254,7 +259,7 @@ class Agent:
                 failed = True
             # The new identity first: the control plane may wait for nothing else.
             await self._end_former()
-            self._life, self._orders = Life(self._reporting.news), Orders()
+            self._life, self._orders = Incarnation(self._reporting.news), Orders()
             self._reporting.news()
             if not failed or time.monotonic() - began > _FORGIVEN_S:
                 backoff_s = _FIRST_BACKOFF_S
@@ -282,7 +287,7 @@ class Agent:
             await self._serve(order)
 
     async def _create(self, order: Order) -> None:
-        self._life.become(LifeState.CREATING, f"ordered to create volume {order.volume}")
+        self._life.become(IncarnationState.CREATING, f"ordered to create volume {order.volume}")
         system_identifier = await create_volume(
             self._config, self._engine, order.volume, order.epoch, self._members
         )
@@ -312,7 +317,7 @@ class Agent:
                 return
 
     async def _serve(self, order: Order) -> None:
-        fleet = Fleet(order.volume, order.epoch)
+        fleet = VolumeClient(order.volume, order.epoch)
         if self._bundles[0] != order.volume:
             self._bundles = (order.volume, BundleChoice())
         try:

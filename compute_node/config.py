@@ -5,10 +5,10 @@ from __future__ import annotations
 from dataclasses import dataclass
 from pathlib import Path
 
-from boreal.installation import BUNDLED
+from boreal.engines.postgres.installation import BUNDLED
 from boreal.rpc.identity import AUTHORITY_FILE, PUBLIC_CERTIFICATE_FILE, PUBLIC_KEY_FILE
 from boreal.types import InstanceName
-from compute_node.shim import ClientTls
+from compute_node.engines.postgres.shim import ClientTls
 
 SLOT = "boreal"
 """The replication slot through which the writer's WAL leaves PostgreSQL."""
@@ -35,7 +35,7 @@ class ComputeConfig:
     name: InstanceName
     data_dir: Path
     engine_dir: Path
-    """The page shim, and the directory by which PostgreSQL is run (`boreal.engine`)."""
+    """The page shim, and the directory by which PostgreSQL is run (`binaries`)."""
     host: str
     """To listen on, for the agent and for PostgreSQL."""
     control: str
@@ -50,11 +50,11 @@ class ComputeConfig:
     tier: int = 1
     """Failover priority: 0 is appointed first, 15 last."""
     cache_bytes: int = 0
-    """Soft bound on the relation files in PGDATA (`compute_node.pages.cache`); 0: none."""
+    """Soft bound on the relation files in PGDATA (`pages.cache`); 0: none."""
     settings: Settings = ()
     """Further postgresql.conf settings."""
     module: Path | None = None
-    """Our module for PostgreSQL (compute_node.module); None: it could not be built."""
+    """Our module for PostgreSQL (extension); None: it could not be built."""
     metrics_port: int | None = None
     """HTTP: the agent's metrics; None: they are not served."""
     tls_dir: Path | None = None

@@ -5,13 +5,13 @@ from __future__ import annotations
 import asyncio
 import time
 
-from boreal import logs
-from boreal.lateness import Patience
+from boreal.load_aware_timeout import LoadAwareTimeout
+from boreal.observability import logs
 from boreal.types import format_lsn
 from compute_node.config import ADMIN, ComputeConfig
+from compute_node.engines.postgres.server import conflicts
+from compute_node.engines.postgres.server.server import Connection, Postgres, make_durable
 from compute_node.lease import Lease
-from compute_node.postgres import conflicts
-from compute_node.postgres.server import Connection, Postgres, make_durable
 
 _TRANSACTIONS_S = 1.0
 """So long transactions under way may take to end."""
@@ -70,7 +70,7 @@ async def part_with_subscribers(postgres: Postgres) -> None:
     if not await _count(session, _COUNT_SENDERS):
         return
     await postgres.load_shim("boreal.stop_senders = on")
-    patience = Patience(_SUBSCRIBERS_S)
+    patience = LoadAwareTimeout(_SUBSCRIBERS_S)
     while await _count(session, _COUNT_SENDERS):
         if patience.is_over():
             _log.info("a subscriber has not confirmed the last changes; it may get them again")

@@ -14,8 +14,7 @@ from typing import Any
 
 import psycopg
 
-from boreal import logs
-from boreal.engine import Engine
+from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.errors import (
     BorealError,
     Internal,
@@ -24,33 +23,34 @@ from boreal.errors import (
     ProcessFailed,
     StaleEpoch,
 )
-from boreal.rpc import control_pb2
+from boreal.observability import logs
+from boreal.rpc.generated import control_pb2
 from boreal.types import Epoch, InstanceName, Lsn, Timeline
-from compute_node.bundles.choice import BundleChoice
-from compute_node.bundles.restoring import restore
-from compute_node.bundles.unlogged_keeping import clean_end, keep, worth_keeping
 from compute_node.config import ComputeConfig, Settings
 from compute_node.draining import drain, part_with_subscribers
-from compute_node.feed.server import Feed
+from compute_node.engines.postgres.bundles.choice import BundleChoice
+from compute_node.engines.postgres.bundles.restoring import restore
+from compute_node.engines.postgres.bundles.unlogged_keeping import clean_end, keep, worth_keeping
+from compute_node.engines.postgres.pages.cache import BoundedCache, RelationFiles, keep_within
+from compute_node.engines.postgres.pages.direct import DirectConnections
+from compute_node.engines.postgres.pages.prefetch_planner import PrefetchPlanner
+from compute_node.engines.postgres.pages.service import PageService
+from compute_node.engines.postgres.pages.shared_prefetch_cache import Shelves
+from compute_node.engines.postgres.server.capacity import Capacity
+from compute_node.engines.postgres.server.hot_pages import HotPages
+from compute_node.engines.postgres.server.logins import Logins, checker
+from compute_node.engines.postgres.server.prewarm import Warming
+from compute_node.engines.postgres.server.server import Postgres
+from compute_node.engines.postgres.server.statistics import Statistics
+from compute_node.engines.postgres.walsender.server import Feed
+from compute_node.incarnation import Incarnation, IncarnationState
 from compute_node.lease import Lease
-from compute_node.life import Life, LifeState
 from compute_node.orders import Order, OrderKind, Orders
-from compute_node.pages.cache import BoundedCache, RelationFiles, keep_within
-from compute_node.pages.direct import Lines
-from compute_node.pages.foresight import Foresight
-from compute_node.pages.service import PageService
-from compute_node.pages.shelf import Shelves
 from compute_node.parts import Parts
-from compute_node.postgres.capacity import Capacity
-from compute_node.postgres.hot_pages import HotPages
-from compute_node.postgres.logins import Logins, checker
-from compute_node.postgres.server import Postgres
-from compute_node.postgres.statistics import Statistics
-from compute_node.postgres.warmth import Warming
 from compute_node.promotion import Spawn, promote
 from compute_node.reader import Reader
 from compute_node.shipping.shipper import storage_addresses
-from compute_node.storage.fleet import BundlePut, Fleet
+from compute_node.storage.volume_client import BundlePut, VolumeClient
 from compute_node.writer import Writer
 
 _log = logs.Log()
@@ -70,10 +70,10 @@ class Instance:
     def __init__(
         self,
         config: ComputeConfig,
-        engine: Engine,
+        engine: PostgresBinaries,
         shim: Path,
-        fleet: Fleet,
-        life: Life,
+        fleet: VolumeClient,
+        life: Incarnation,
         choice: BundleChoice,
         on_news: Callable[[], None],
     ) -> None:
@@ -81,7 +81,7 @@ class Instance:
         self._config = config
         self._engine = engine
         self._fleet = fleet
-        self._lines = Lines(fleet, config.name)
+        self._lines = DirectConnections(fleet, config.name)
         self._life = life
         self._choice = choice
         self._on_news = on_news
@@ -113,7 +113,7 @@ class Instance:
         return self._postgres
 
     @property
-    def fleet(self) -> Fleet:
+    def fleet(self) -> VolumeClient:
         """The volume's storage nodes."""
         return self._fleet
 
@@ -154,23 +154,23 @@ class Instance:
     @property
     def takes_clients(self) -> bool:
         """Whether clients are welcome."""
-        if self._life.state is LifeState.READER and self.reader:
+        if self._life.state is IncarnationState.READER and self.reader:
             return self.reader.takes_clients
-        return self._life.state is LifeState.WRITER
+        return self._life.state is IncarnationState.WRITER
 
     @property
     def cut_off(self) -> bool:
         """Whether it is known that too few storage nodes answer for a writer to do its work."""
         if self.writer:
             return self.writer.shipper.cut_off
-        if self._life.state is LifeState.PROMOTING:
+        if self._life.state is IncarnationState.PROMOTING:
             return False  # a reader's sight is not kept up any more
         return self.reader is not None and self.reader.cut_off
 
     @property
     def has_served(self) -> bool:
         """Whether it did what it was last told to: its bundle was as good as any."""
-        if self._life.state is LifeState.PROMOTING:
+        if self._life.state is IncarnationState.PROMOTING:
             return False
         return self.writer is not None or (self.reader is not None and self.reader.takes_clients)
 
@@ -207,7 +207,7 @@ class Instance:
 
     async def run(self, orders: Orders) -> None:
         """Live, and do as ordered."""
-        self._life.become(LifeState.RESTORING, "ordered to serve the volume")
+        self._life.become(IncarnationState.RESTORING, "ordered to serve the volume")
         try:
             async with asyncio.TaskGroup() as group, AsyncExitStack() as stack:
                 await self._serve(group, stack, orders)
@@ -245,7 +245,7 @@ class Instance:
         # Before PostgreSQL is consistent, for even that far it may not get under the old epoch.
         reading = spawn(reader.run(), "reader")
         await self._postgres.wait_ready()
-        self._life.become(LifeState.READER, "PostgreSQL is consistent")
+        self._life.become(IncarnationState.READER, "PostgreSQL is consistent")
         reader.consistent()
         spawn(self._postgres.watch_answers(), "answers")
         spawn(parts.capacity.keep(self._postgres), "capacity")
@@ -277,7 +277,7 @@ class Instance:
         )
         stack.push_async_callback(pages.close)
         shelves = Shelves(config.page_socket, self._engine.account, pages.losses)
-        foresight = Foresight(
+        foresight = PrefetchPlanner(
             config.pgdata, pages.ahead, shelves, redo=manifest.redo, end=manifest.end
         )
         stack.push_async_callback(foresight.close)
@@ -325,18 +325,18 @@ class Instance:
 
     async def _watch_postgres(self) -> None:
         code = await self._postgres.exited()
-        if self._life.state is not LifeState.STOPPING:
+        if self._life.state is not IncarnationState.STOPPING:
             raise ProcessFailed(f"PostgreSQL ended by itself with exit code {code}")
 
     async def _end(self) -> None:
-        if self._life.state is LifeState.WRITER:
+        if self._life.state is IncarnationState.WRITER:
             try:
                 async with asyncio.timeout(_FINAL_BUNDLE_S):
                     await self.take_bundle()
             except (TimeoutError, BorealError, OSError, psycopg.Error) as error:
                 _log.warning("stopping without a final bundle", reason=str(error))
             await self._part_with_subscribers()
-        self._life.become(LifeState.STOPPING, "asked to stop")
+        self._life.become(IncarnationState.STOPPING, "asked to stop")
         await self._shut_down()
 
     async def _part_with_subscribers(self) -> None:
@@ -376,7 +376,9 @@ class Instance:
             if order.kind is OrderKind.READ and promotion is None:
                 await reader.follow(order.epoch)
             elif order.kind is OrderKind.WRITE and promotion is None:
-                self._life.become(LifeState.PROMOTING, f"ordered to write under {order.epoch}")
+                self._life.become(
+                    IncarnationState.PROMOTING, f"ordered to write under {order.epoch}"
+                )
                 reading.cancel()
                 await asyncio.wait({reading})  # a reader takes over any newer epoch it hears of
                 promotion = spawn(self._become_writer(parts, order.epoch, orders, spawn), "promote")
@@ -410,7 +412,7 @@ class Instance:
 
     async def _make_way(self, lease: Lease) -> None:
         """Let another instance write: nothing that was acknowledged or is under way gets lost."""
-        self._life.become(LifeState.YIELDING, "ordered to make way for another writer")
+        self._life.become(IncarnationState.YIELDING, "ordered to make way for another writer")
         unlogged = False
         try:
             await drain(self._config, self._postgres, lease)
@@ -419,7 +421,7 @@ class Instance:
         except (BorealError, OSError, psycopg.Error, TimeoutError) as error:
             # What was acknowledged is durable; the next writer finds it without our help.
             _log.warning("making way without being drained", reason=str(error))
-        self._life.become(LifeState.STOPPING, "made way for another writer")
+        self._life.become(IncarnationState.STOPPING, "made way for another writer")
         if unlogged:
             await self._shut_down()
         else:

@@ -17,7 +17,7 @@ import os
 from collections.abc import Callable, Iterable
 from pathlib import Path
 
-from boreal.engine import Account
+from boreal.engines.postgres.binaries import Account
 from boreal.quorum import SIX_WAY
 from boreal.quorum.lease import held_until
 from boreal.types import Lsn

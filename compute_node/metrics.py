@@ -1,4 +1,5 @@
-"""A compute node's metrics: of the agent, its role, and its PostgreSQL. See boreal.metrics.
+"""A compute node's metrics: of the agent, its role, and its PostgreSQL. See
+boreal.observability.metrics.
 
 Counters of a role begin anew with each life, as they would with a new process; what only a writer
 has is there on the writer alone. `node` is a storage node's name, `reader` an instance's.
@@ -15,14 +16,14 @@ from pathlib import Path
 
 from prometheus_client import Metric
 
-from boreal.metrics import counter, counters, gauge, gauges, histogram, histograms
+from boreal.observability.metrics import counter, counters, gauge, gauges, histogram, histograms
 from boreal.types import NodeName
 from compute_node.agent import Agent
 from compute_node.config import ComputeConfig
+from compute_node.engines.postgres.pages.service import PagePath, PageService
+from compute_node.engines.postgres.server.statistics import EngineStatistics
+from compute_node.incarnation import IncarnationState
 from compute_node.instance import Instance
-from compute_node.life import LifeState
-from compute_node.pages.service import PagePath, PageService
-from compute_node.postgres.statistics import EngineStatistics
 from compute_node.reader import Reader
 from compute_node.shipping.shipper import LinkState
 from compute_node.storage.read_path import ReadPath
@@ -39,7 +40,7 @@ def agent_metrics(config: ComputeConfig, agent: Agent) -> Iterator[Metric]:
         "boreal_instance_state",
         "1 for the state the instance is in.",
         ("state",),
-        (((each.value,), each is state) for each in LifeState),
+        (((each.value,), each is state) for each in IncarnationState),
     )
     yield counter(
         "boreal_instance_lives_total",

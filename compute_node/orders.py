@@ -7,8 +7,8 @@ from dataclasses import dataclass
 from enum import Enum
 
 from boreal.errors import MalformedRequest
-from boreal.rpc import control_pb2
 from boreal.rpc.edge import volume_ref
+from boreal.rpc.generated import control_pb2
 from boreal.types import Epoch, VolumeId
 
 _NO_VOLUME = VolumeId("")

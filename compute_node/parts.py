@@ -4,20 +4,20 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from boreal.engine import Engine
+from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.types import Lsn
 from compute_node.config import ComputeConfig
-from compute_node.feed.log_source import LogSource
-from compute_node.feed.server import Feed
-from compute_node.kept.record import vouch
+from compute_node.engines.postgres.cache_reuse.record import vouch
+from compute_node.engines.postgres.pages.service import PageService
+from compute_node.engines.postgres.server.capacity import Capacity
+from compute_node.engines.postgres.server.hot_pages import HotPages
+from compute_node.engines.postgres.server.prewarm import Warming
+from compute_node.engines.postgres.server.server import Postgres
+from compute_node.engines.postgres.walsender.log_source import LogSource
+from compute_node.engines.postgres.walsender.server import Feed
+from compute_node.incarnation import Incarnation
 from compute_node.lease import Lease
-from compute_node.life import Life
-from compute_node.pages.service import PageService
-from compute_node.postgres.capacity import Capacity
-from compute_node.postgres.hot_pages import HotPages
-from compute_node.postgres.server import Postgres
-from compute_node.postgres.warmth import Warming
-from compute_node.storage.fleet import Fleet
+from compute_node.storage.volume_client import VolumeClient
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -25,9 +25,9 @@ class Parts:
     """One restored PostgreSQL and what serves it. All of it is the instance's to close."""
 
     config: ComputeConfig
-    engine: Engine
-    life: Life
-    fleet: Fleet
+    engine: PostgresBinaries
+    life: Incarnation
+    fleet: VolumeClient
     postgres: Postgres
     source: LogSource
     """The volume's log, as far as it is durable ..."""

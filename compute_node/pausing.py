@@ -10,10 +10,10 @@ import psutil
 import psycopg
 
 from boreal.errors import NotNow, OversizeRequest
-from compute_node.bundles.unlogged_keeping import check_size
+from compute_node.engines.postgres.bundles.unlogged_keeping import check_size
+from compute_node.engines.postgres.server import activity, sequences, unlogged
+from compute_node.engines.postgres.server.activity import Activity
 from compute_node.instance import Instance
-from compute_node.postgres import activity, sequences, unlogged
-from compute_node.postgres.activity import Activity
 
 
 async def activity_of(instance: Instance | None) -> Activity:

@@ -10,18 +10,18 @@ from typing import Any
 
 import psycopg
 
-from boreal import logs
 from boreal.errors import StaleEpoch
+from boreal.observability import logs
 from boreal.quorum import RecoveryPlan
 from boreal.types import Epoch, InstanceName, format_lsn
-from compute_node.bundles.slot_loading import load_slots
-from compute_node.bundles.unlogged_keeping import bring_back
-from compute_node.life import LifeState
+from compute_node.engines.postgres.bundles.slot_loading import load_slots
+from compute_node.engines.postgres.bundles.unlogged_keeping import bring_back
+from compute_node.engines.postgres.server import catalog, subscriptions
+from compute_node.engines.postgres.server.conflicts import Conflicts
+from compute_node.engines.postgres.server.server import query_lsn
+from compute_node.incarnation import IncarnationState
 from compute_node.orders import Orders
 from compute_node.parts import Parts
-from compute_node.postgres import catalog, subscriptions
-from compute_node.postgres.conflicts import Conflicts
-from compute_node.postgres.server import query_lsn
 from compute_node.storage.recovery import recover
 from compute_node.writer import Writer, connect_stream
 
@@ -113,7 +113,7 @@ async def promote(
     await catalog.bring_up(parts.postgres, module=parts.config.module is not None)
     watch.lap("catalog")
     parts.admit_clients()
-    parts.life.become(LifeState.WRITER, f"promoted at {format_lsn(plan.end)}")
+    parts.life.become(IncarnationState.WRITER, f"promoted at {format_lsn(plan.end)}")
     _log.info("promoted", epoch=epoch, end=format_lsn(plan.end), **watch.took_ms)
     return writer
 

@@ -9,19 +9,19 @@ from typing import NoReturn
 
 import psycopg
 
-from boreal import logs
 from boreal.errors import Internal
+from boreal.observability import logs
 from boreal.types import Epoch, Lsn, format_lsn
 from compute_node.config import SLOT
 from compute_node.draining import rehearse
-from compute_node.feed.follower import Follower, Progress
-from compute_node.feed.replay import ReplayLag
-from compute_node.kept.files import MAX_LOG_BYTES
+from compute_node.engines.postgres.cache_reuse.files import MAX_LOG_BYTES
+from compute_node.engines.postgres.server import catalog
+from compute_node.engines.postgres.server.client_sessions import Usage
+from compute_node.engines.postgres.server.server import Postgres
+from compute_node.engines.postgres.server.slots import has_new_mappings
+from compute_node.engines.postgres.walsender.follower import Follower, Progress
+from compute_node.engines.postgres.walsender.replay import ReplayLag
 from compute_node.parts import Parts
-from compute_node.postgres import catalog
-from compute_node.postgres.client_sessions import Usage
-from compute_node.postgres.server import Postgres
-from compute_node.postgres.slots import has_new_mappings
 from compute_node.storage.reach import Sight
 
 _LOOK_S = 0.02

@@ -7,10 +7,10 @@ from collections import deque
 from contextlib import suppress
 from typing import NoReturn, Protocol
 
-from boreal import logs
 from boreal.errors import BorealError
-from boreal.rpc import control_pb2, control_pb2_grpc
+from boreal.observability import logs
 from boreal.rpc.edge import open_channel
+from boreal.rpc.generated import control_pb2, control_pb2_grpc
 from boreal.rpc.near_calls import Caller
 
 _EVERY_S = 0.6

@@ -7,11 +7,11 @@ from typing import Any
 
 from grpc import aio
 
-from boreal.rpc import compute_pb2, compute_pb2_grpc
+from boreal.rpc.generated import compute_pb2, compute_pb2_grpc
 from boreal.types import NodeName
 from compute_node import pausing
 from compute_node.agent import Agent
-from compute_node.postgres.activity import Activity
+from compute_node.engines.postgres.server.activity import Activity
 from compute_node.verify.run import verify
 
 _Context = aio.ServicerContext[Any, Any]

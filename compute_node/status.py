@@ -4,20 +4,20 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from boreal.engine import Engine
-from boreal.rpc import compute_pb2
+from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.rpc.edge import volume_ref
+from boreal.rpc.generated import compute_pb2
 from compute_node.config import ComputeConfig
+from compute_node.incarnation import Incarnation
 from compute_node.instance import Instance
-from compute_node.life import Life
 from compute_node.shipping.publisher import FollowerStatus
 from compute_node.shipping.shipper import LinkReport
 
 
 def status_of(
     config: ComputeConfig,
-    engine: Engine,
-    life: Life,
+    engine: PostgresBinaries,
+    life: Incarnation,
     instance: Instance | None,
     *,
     links: bool = True,

@@ -9,21 +9,21 @@ import time
 from collections.abc import Collection
 from typing import NoReturn
 
-from boreal import logs
 from boreal.errors import Internal, Unreachable
+from boreal.observability import logs
 from boreal.quorum import SIX_WAY, DurabilityTracker, RecoveryPlan
 from boreal.types import InstanceName, Lsn, Timeline, format_lsn
 from boreal.waiting import until_beat_s
-from compute_node.bundles.slot_keeping import SlotKeeper
-from compute_node.bundles.taking import Bundling
 from compute_node.config import ADMIN, SHIPPER_NAME, SLOT, ComputeConfig
+from compute_node.engines.postgres.bundles.slot_keeping import SlotKeeper
+from compute_node.engines.postgres.bundles.taking import Bundling
+from compute_node.engines.postgres.pages.read_point import keep_read_point
+from compute_node.engines.postgres.server.replication_client import WalStream
+from compute_node.engines.postgres.server.slots import Slots
+from compute_node.incarnation import IncarnationState
 from compute_node.lease import Lease
-from compute_node.life import LifeState
-from compute_node.pages.read_point import keep_read_point
 from compute_node.parts import Parts
-from compute_node.postgres.replication_client import WalStream
-from compute_node.postgres.slots import Slots
-from compute_node.shipping.floors import Floors
+from compute_node.shipping.floors import GcHorizons
 from compute_node.shipping.publisher import Publisher
 from compute_node.shipping.shipper import Shipper, storage_addresses
 
@@ -87,7 +87,7 @@ class Writer:
             self.shipper.window,
             on_report=self._heed_readers,
         )
-        self._floors = Floors(start=plan.end, restored_redo=parts.restored_redo)
+        self._floors = GcHorizons(start=plan.end, restored_redo=parts.restored_redo)
         self.slots = SlotKeeper(
             parts,
             plan,
@@ -206,7 +206,7 @@ class Writer:
             await stream.stream(slot=SLOT, start=plan.end, timeline=ours.timeline, on_wal=on_wal)
             raise Internal("the writer's timeline ended while it was the writer")
         except Unreachable:
-            if self._parts.life.state is not LifeState.STOPPING:
+            if self._parts.life.state is not IncarnationState.STOPPING:
                 raise
         finally:
             relief.cancel()

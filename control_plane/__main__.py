@@ -17,22 +17,23 @@ from typing import Any
 import click
 import uvloop
 
-from boreal import logs
+from boreal.engines.postgres.settings import FILE as SETTINGS
+from boreal.engines.postgres.settings import Chosen
 from boreal.errors import BadUsage, BorealError
 from boreal.local import fork_server
-from boreal.local.cluster import CONTROL, ENVIRONMENT_PREFIX, directory_of
+from boreal.local.cluster import directory_of
 from boreal.local.processes import LocalProcesses, ProcessState
-from boreal.metrics import served
-from boreal.rpc import control_pb2_grpc
+from boreal.names import CONTROL, ENVIRONMENT_PREFIX
+from boreal.observability import logs
+from boreal.observability.metrics import served
 from boreal.rpc.edge import listen, make_server
+from boreal.rpc.generated import control_pb2_grpc
 from boreal.rpc.health import add_health
 from boreal.rpc.identity import Identity
 from boreal.rpc.options import identity_options, take_identity
 from boreal.rpc.via import detoured
-from boreal.settings import FILE as SETTINGS
-from boreal.settings import Chosen
 from boreal.types import VolumeId
-from control_plane.change_signal import Pulse
+from control_plane.change_signal import ChangeSignal
 from control_plane.cluster.coordinator import Coordinator, Elsewhere
 from control_plane.cluster.liveness import (
     FOLLOWING_UNHEARD_MS,
@@ -44,13 +45,13 @@ from control_plane.cluster.nodes import Nodes
 from control_plane.cluster.state import ControlState
 from control_plane.cluster_service import ClusterService
 from control_plane.clusters import Clusters
+from control_plane.ha.bring_back import bring_back
+from control_plane.ha.etcd import STATE_HELP, EtcdAddress
+from control_plane.ha.term import stand
 from control_plane.launcher import ClusterNames, Launcher, launch_others, rotate_logs
 from control_plane.metrics import ClusterMetrics
 from control_plane.service import ControlService
-from control_plane.shared.bring_back import bring_back
-from control_plane.shared.etcd import STATE_HELP, EtcdAddress
-from control_plane.shared.term import stand
-from control_plane.shelf import OwnDisk, Shelf
+from control_plane.state_backend import LocalBackend, StateBackend
 
 _GRACE_S = 0.5
 
@@ -86,7 +87,7 @@ async def serve(config: ControlConfig, identity: Identity | None) -> None:
         asyncio.get_running_loop().add_signal_handler(number, stopping.set)
     if config.state is None:
         config.data_dir.mkdir(parents=True, exist_ok=True)
-        await _serve(config, config.data_dir, OwnDisk(), stopping)
+        await _serve(config, config.data_dir, LocalBackend(), stopping)
         return
     async with _standing_by(config):
         term = await stand(config.state, identity, config.data_dir, stopping, config.founder)
@@ -106,16 +107,16 @@ def _standing_by(config: ControlConfig) -> AbstractAsyncContextManager[None]:
 async def _serve(
     config: ControlConfig,
     directory: Path,
-    shelf: Shelf,
+    shelf: StateBackend,
     stopping: asyncio.Event,
     unheard_ms: int = UNHEARD_MS,
 ) -> None:
     clock = AttentiveClock(time.monotonic)
-    fleet = Pulse()
+    fleet = ChangeSignal()
     nodes = Nodes(clock, _witness(config.launch, None))
 
     def open_cluster(store: Path, elsewhere: Callable[[], Elsewhere]) -> ClusterService:
-        pulse = Pulse(fleet)
+        pulse = ChangeSignal(fleet)
 
         def kept(name: str) -> Callable[[bytes], None]:
             return partial(shelf.put, (store / name).relative_to(directory))

@@ -5,10 +5,10 @@ from __future__ import annotations
 import asyncio
 
 
-class Pulse:
+class ChangeSignal:
     """Beats at each change. Look first, then wait: with no await between, no beat is missed."""
 
-    def __init__(self, wider: Pulse | None = None) -> None:
+    def __init__(self, wider: ChangeSignal | None = None) -> None:
         """`wider` beats with it: it is that of several."""
         self._beat = asyncio.Event()
         self._wider = wider

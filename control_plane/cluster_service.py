@@ -12,15 +12,15 @@ from collections.abc import AsyncIterator, Collection, Mapping
 from contextlib import suppress
 from typing import NoReturn
 
-from boreal import logs
+from boreal.engines.postgres.settings import Chosen
 from boreal.errors import BadUsage, BorealError, Failed, MalformedRequest, Refused, UnknownOutcome
-from boreal.lateness import Patience, stretched_s
-from boreal.rpc import compute_pb2, compute_pb2_grpc, control_pb2
+from boreal.load_aware_timeout import LoadAwareTimeout, stretched_s
+from boreal.observability import logs
 from boreal.rpc.edge import calling, open_channel, volume_ref
-from boreal.settings import Chosen
+from boreal.rpc.generated import compute_pb2, compute_pb2_grpc, control_pb2
 from boreal.types import InstanceName, Lsn, VolumeId, format_lsn, record_end_before
 from control_plane import wire
-from control_plane.change_signal import Pulse
+from control_plane.change_signal import ChangeSignal
 from control_plane.cluster.coordinator import Coordinator
 from control_plane.cluster.events import Event, EventKind
 from control_plane.cluster.moves import NOTHING_LATER_S
@@ -56,7 +56,7 @@ class ClusterService:
     `pulse` is to beat whenever the coordinator's outlook changed.
     """
 
-    def __init__(self, coordinator: Coordinator, pulse: Pulse, chosen: Chosen) -> None:
+    def __init__(self, coordinator: Coordinator, pulse: ChangeSignal, chosen: Chosen) -> None:
         self._coordinator = coordinator
         self._chosen = chosen
         self._pulse = pulse
@@ -264,7 +264,7 @@ class ClusterService:
 
         Storage nodes report their position with a delay, so the newest LSNs are waited for.
         """
-        patience = Patience(NOTHING_LATER_S)
+        patience = LoadAwareTimeout(NOTHING_LATER_S)
         # With no report yet the end is unknown, and the move itself waits or fails.
         while 0 < (end := self._wal_end()) < record_end_before(lsn):
             if patience.is_over():

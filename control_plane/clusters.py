@@ -13,15 +13,15 @@ from collections.abc import Callable, Coroutine, Iterator, Mapping
 from pathlib import Path
 from typing import Any, Final
 
-from boreal import logs
 from boreal.errors import BadUsage
 from boreal.files import sync_directory, write_atomic
-from boreal.local.cluster import FIRST, check_name
+from boreal.names import FIRST, check_name
+from boreal.observability import logs
 from boreal.types import VolumeId
 from control_plane.claims import Claims
 from control_plane.cluster.coordinator import Elsewhere
 from control_plane.cluster_service import ClusterService
-from control_plane.shelf import OwnDisk, Shelf
+from control_plane.state_backend import LocalBackend, StateBackend
 
 MOST: Final = 100
 """Clusters, without snapshots. Each volume costs every storage node open files and address space
@@ -45,11 +45,11 @@ class Clusters:
     """Every cluster there is. Owner of their services."""
 
     def __init__(
-        self, data_dir: Path, open_one: Open, spawn: Spawn, shelf: Shelf | None = None
+        self, data_dir: Path, open_one: Open, spawn: Spawn, shelf: StateBackend | None = None
     ) -> None:
         """`spawn` runs what is to go on until `close`."""
         self._data_dir = data_dir
-        self._shelf = shelf or OwnDisk()
+        self._shelf = shelf or LocalBackend()
         self._others = data_dir / "clusters"
         self._open_one = open_one
         self._spawn = spawn

@@ -19,12 +19,13 @@ from pathlib import Path
 from subprocess import SubprocessError
 from typing import Final, NoReturn
 
-from boreal import logs
 from boreal.errors import BorealError
 from boreal.local import cluster
 from boreal.local.aws import NAME as AWS
 from boreal.local.process_record import any_record
 from boreal.local.processes import LocalProcesses, ProcessState
+from boreal.names import ENDPOINTS
+from boreal.observability import logs
 
 LOOK_S = 1.0
 """Between two looks while all live: how soon a process is met that somebody else started. When one
@@ -81,7 +82,7 @@ class ClusterNames:
             except BorealError as error:
                 _log.error("cannot read which processes there are", error=error.message)
             else:
-                beside = () if config.fleet_dir else (cluster.ENDPOINTS, AWS)
+                beside = () if config.fleet_dir else (ENDPOINTS, AWS)
                 self._names = (*beside, *config.instance_names)
                 _log.info("watching processes", names=self._names)
         return self._names

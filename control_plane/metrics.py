@@ -1,4 +1,5 @@
-"""The control plane's metrics: the cluster as its members report it. See boreal.metrics.
+"""The control plane's metrics: the cluster as its members report it. See
+boreal.observability.metrics.
 
 `node` is a storage node's name, `name` an instance's. (`instance` is Prometheus' own label: whose
 scrape it was.)
@@ -11,9 +12,9 @@ from collections.abc import Callable, Iterator
 
 from prometheus_client import Metric
 
-from boreal.histogram import Durations
-from boreal.metrics import counters, gauge, gauges, histogram
-from boreal.rpc import compute_pb2, control_pb2
+from boreal.observability.histogram import Durations
+from boreal.observability.metrics import counters, gauge, gauges, histogram
+from boreal.rpc.generated import compute_pb2, control_pb2
 from control_plane.cluster.events import EventKind
 from control_plane.cluster.state import ControlState
 from control_plane.launcher import Launcher

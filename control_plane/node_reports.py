@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from boreal.errors import MalformedRequest
-from boreal.rpc import control_pb2
+from boreal.rpc.generated import control_pb2
 from control_plane import wire
 
 

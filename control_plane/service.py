@@ -11,11 +11,11 @@ from typing import Any, Final
 from grpc import aio
 
 from boreal.errors import BadUsage
-from boreal.rpc import control_pb2, control_pb2_grpc
+from boreal.rpc.generated import control_pb2, control_pb2_grpc
 from boreal.rpc.near_calls import answering
 from boreal.types import Lsn, VolumeId
 from control_plane import wire
-from control_plane.change_signal import Pulse
+from control_plane.change_signal import ChangeSignal
 from control_plane.claims import Claims
 from control_plane.cluster.nodes import Nodes
 from control_plane.cluster.view import Wanted
@@ -32,7 +32,7 @@ _Context = aio.ServicerContext[Any, Any]
 class ControlService(control_pb2_grpc.ControlServicer):
     """Control of control.proto."""
 
-    def __init__(self, clusters: Clusters, nodes: Nodes, pulse: Pulse) -> None:
+    def __init__(self, clusters: Clusters, nodes: Nodes, pulse: ChangeSignal) -> None:
         """`nodes` is what the clusters know of storage nodes; `pulse` beats with that of each."""
         self._clusters = clusters
         self._nodes = nodes

@@ -5,11 +5,11 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Mapping, Sequence
 
-from boreal import logs
+from boreal.engines.postgres.settings import Chosen, admit
 from boreal.errors import BadUsage, BorealError, Refused
-from boreal.rpc import compute_pb2, compute_pb2_grpc, control_pb2
+from boreal.observability import logs
 from boreal.rpc.edge import calling, open_channel
-from boreal.settings import Chosen, admit
+from boreal.rpc.generated import compute_pb2, compute_pb2_grpc, control_pb2
 
 _ANSWER_S = 20.0
 _LISTING_S = 5.0

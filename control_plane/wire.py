@@ -6,8 +6,8 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 
 from boreal.errors import MalformedRequest
-from boreal.rpc import compute_pb2, control_pb2
 from boreal.rpc.edge import lineage_from_wire, lineage_to_wire, volume_ref
+from boreal.rpc.generated import compute_pb2, control_pb2
 from boreal.types import Epoch, InstanceName, Lsn, NodeName, VolumeId
 from control_plane.cluster.events import Event, EventKind
 from control_plane.cluster.instance_reports import InstanceReport

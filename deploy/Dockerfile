@@ -31,9 +31,9 @@ RUN set -eu; \
     /opt/boreal/bin/pip install --quiet --no-index --no-deps --no-build-isolation .; \
     cd /; \
     /opt/boreal/bin/python3 -c 'from pathlib import Path; from boreal import native; \
-from boreal.compiling import PREPARED; from boreal.engine import find_engine; \
+from boreal.compiling import PREPARED; from boreal.engines.postgres.binaries import find_engine; \
 from compute_node import module, shim; from storage_node.log import quick_append; \
-from storage_node.redo import compiled; \
+from boreal.engines.postgres.redo import compiled; \
 engine = Path("/opt/boreal/engine"); native.build(PREPARED); compiled.build(PREPARED); \
 quick_append.LIBRARY.build(PREPARED); shim.build(engine); module.build(engine); find_engine(engine)'; \
     /opt/boreal/bin/pip uninstall --quiet --yes ziglang setuptools pip

@@ -11,12 +11,12 @@ from typing import Any, NoReturn
 import click
 import kopf
 
-from boreal import logs
-from boreal.command.duration import Duration
-from boreal.command.remote import Outside, connect
+from boreal.client.control import RemoteCluster, connect
+from boreal.client.durations import Duration
 from boreal.errors import BadUsage, BorealError, Refused
-from boreal.local.cluster import ENVIRONMENT_PREFIX
-from boreal.metrics import served
+from boreal.names import ENVIRONMENT_PREFIX
+from boreal.observability import logs
+from boreal.observability.metrics import served
 from boreal.rpc.identity import Identity
 from boreal.rpc.options import identity_options, take_identity
 from kubernetes_operator.follower import Follower
@@ -116,7 +116,7 @@ async def serve(
 
     What was on a machine that has been away for `replace_after_s` is made again; with 0 it is not.
     """
-    place = Outside(control_address=control, identity=identity)
+    place = RemoteCluster(control_address=control, identity=identity)
     about = {"component": "operator", "name": "operator"}
     async with (
         served(host, metrics_port, list, about=about),

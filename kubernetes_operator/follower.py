@@ -8,12 +8,12 @@ from collections import defaultdict, deque
 from datetime import datetime
 from typing import Any
 
-from boreal import logs
-from boreal.command.moment import Moment
-from boreal.command.remote import Remote
+from boreal.client.control import ControlClient
+from boreal.client.recovery_target import RecoveryTarget
 from boreal.errors import BadUsage, NotNow
-from boreal.local.cluster import FIRST
-from boreal.rpc import control_pb2
+from boreal.names import FIRST
+from boreal.observability import logs
+from boreal.rpc.generated import control_pb2
 from kubernetes_operator.kubernetes import Namespace
 from kubernetes_operator.ownership import (
     CLUSTER_ID,
@@ -36,7 +36,7 @@ _log = logs.Log()
 class Follower:
     """Raises BorealError; Refused and BadUsage where trying again will not help soon."""
 
-    def __init__(self, control: Remote, namespace: Namespace) -> None:
+    def __init__(self, control: ControlClient, namespace: Namespace) -> None:
         self._control = control
         self._namespace = namespace
         self._applied: dict[str, object] = {}
@@ -137,7 +137,7 @@ class Follower:
                 return
             await self._control.drop_cluster(snapshot)  # an attempt that was interrupted
         await self._control.create_cluster(
-            snapshot, name, Moment(), snapshot=True, owner=resource.owner
+            snapshot, name, RecoveryTarget(), snapshot=True, owner=resource.owner
         )
         _log.info("last snapshot taken", cluster=name, snapshot=snapshot)
 

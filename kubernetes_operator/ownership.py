@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Any, Final
 
-from boreal.rpc import control_pb2
+from boreal.rpc.generated import control_pb2
 from kubernetes_operator.workloads import LABEL, Object
 
 CLUSTER_ID: Final = "clusterId"

@@ -6,8 +6,8 @@ import asyncio
 from datetime import UTC, datetime
 from typing import Final, NoReturn
 
-from boreal import logs
 from boreal.errors import BorealError
+from boreal.observability import logs
 from kubernetes_operator.kubernetes import Namespace
 from kubernetes_operator.lost_machines import Lost, is_excused, lost
 

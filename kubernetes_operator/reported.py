@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from datetime import datetime
 from typing import Any
 
-from boreal.rpc import control_pb2
+from boreal.rpc.generated import control_pb2
 from kubernetes_operator.wanted import Wanted
 from kubernetes_operator.workloads import LABEL
 

@@ -7,10 +7,10 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Any
 
-from boreal import settings
-from boreal.command.moment import Moment, parse
+from boreal.client.recovery_target import RecoveryTarget, parse
+from boreal.engines.postgres import settings
 from boreal.errors import BadUsage
-from boreal.local.cluster import FIRST, check_name
+from boreal.names import FIRST, check_name
 
 GROUP = "boreal.dev"
 VERSION = "v1"
@@ -26,7 +26,7 @@ class Wanted:
     """0: it rests."""
     source: str
     """The cluster it begins as; empty: with a database of its own."""
-    moment: Moment | None
+    moment: RecoveryTarget | None
     """As of when. None: it has begun already, at a time that only an earlier release could read."""
     settings: Mapping[str, str]
     resources: Mapping[str, Any]
@@ -68,9 +68,9 @@ def check_last_snapshot(snapshot: str, cluster: str) -> None:
         raise BadUsage(f"`lastSnapshot`: {snapshot} is the name of a cluster; take another one")
 
 
-def _moment(at: str, made_at: datetime, *, begun: bool) -> Moment | None:
+def _moment(at: str, made_at: datetime, *, begun: bool) -> RecoveryTarget | None:
     try:
-        return parse(at, made_at) if at else Moment()
+        return parse(at, made_at) if at else RecoveryTarget()
     except BadUsage:
         if begun:
             return None

@@ -11,8 +11,8 @@ from pathlib import Path
 import click
 from rich.console import Console
 
-from boreal.command.frame import Verbs
 from boreal.errors import BadUsage, BorealError
+from boreal_cli.common import Verbs
 from lab import keeping, premises, runner, shelf
 from lab.result import Holds
 from lab.screen import Screen

@@ -14,7 +14,7 @@ from typing import Any, NoReturn
 
 import yaml
 
-from boreal.command.duration import parse_seconds
+from boreal.client.durations import parse_seconds
 from boreal.errors import BadUsage
 
 MAX_CHARACTERS = 100_000

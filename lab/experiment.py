@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 from enum import StrEnum
 from typing import Any
 
-from boreal.local.cluster import CONTROL, ENDPOINTS, INSTANCE_NAMES, ZONES
+from boreal.names import CONTROL, ENDPOINTS, INSTANCE_NAMES, ZONES
 from lab.checkers import Expectation
 from lab.document import Value, read, suggestion
 

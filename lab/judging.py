@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from boreal.rpc import compute_pb2
+from boreal.rpc.generated import compute_pb2
 from lab.checkers import EXPECTATIONS
 from lab.experiment import PAGES_AGREE, WHOLE_AGAIN, Expected
 from lab.history import Operation

@@ -11,14 +11,15 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from boreal import locks
-from boreal.command.lifecycle import bring_up, take_down
-from boreal.command.premises import demolish
-from boreal.command.prepare import UpOptions
 from boreal.errors import BadUsage
 from boreal.local import cluster
-from boreal.local.cluster import CONTROL, ClusterConfig, where_option
+from boreal.local.cluster import ClusterConfig, where_option
+from boreal.local.data_dir import demolish
 from boreal.local.ports import free_ports
 from boreal.local.processes import LocalProcesses
+from boreal.names import CONTROL
+from boreal_cli.lifecycle import bring_up, take_down
+from boreal_cli.prepare import UpOptions
 from lab.experiment import Experiment
 from lab.faults import network
 from lab.faults.journal import Journal

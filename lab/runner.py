@@ -14,7 +14,7 @@ from typing import Self
 import psycopg
 
 from boreal.errors import BadUsage, BorealError, ProcessFailed
-from boreal.lateness import Patience
+from boreal.load_aware_timeout import LoadAwareTimeout
 from lab import judging
 from lab.checkers import EXPECTATIONS
 from lab.experiment import PAGES_AGREE, WHOLE_AGAIN, Experiment, Load, Words
@@ -163,7 +163,7 @@ class _Loads:
         return [found for each in self._workloads if (found := self._last_read(each))]
 
     def _last_read(self, of: Workload) -> Operation | None:
-        patience = Patience(_LAST_READ_WITHIN_S)
+        patience = LoadAwareTimeout(_LAST_READ_WITHIN_S)
         while not patience.is_over():
             try:
                 with psycopg.connect(self._dsn, connect_timeout=_CONNECT_TIMEOUT_S) as session:
@@ -205,7 +205,7 @@ def _inflict(
 
 def _await_whole(ask: Callable[[], Told], within_s: float, lag_bytes: int = SMALL_LAG_BYTES) -> str:
     """Who is still missing after that time; nobody: the cluster is whole."""
-    patience = Patience(within_s)
+    patience = LoadAwareTimeout(within_s)
     while (missing := lacking(ask(), lag_bytes)) and not patience.is_over():
         time.sleep(_ROLES_S)
     return missing

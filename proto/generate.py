@@ -1,4 +1,5 @@
-"""Make boreal/rpc/*_pb2* from proto/*.proto; with --check, fail if they are out of date."""
+"""Make boreal/rpc/generated/*_pb2* from proto/*.proto; with --check, fail if they are out of
+date."""
 
 from __future__ import annotations
 
@@ -10,11 +11,11 @@ import tempfile
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
-STUBS = ROOT / "boreal" / "rpc"
+STUBS = ROOT / "boreal" / "rpc" / "generated"
 
 
 def generate(into: Path) -> None:
-    """Run protoc so that imports read `boreal.rpc.storage_pb2`."""
+    """Run protoc so that imports read `boreal.rpc.generated.storage_pb2`."""
     sources = sorted(str(path) for path in (ROOT / "proto").glob("*.proto"))
     plugins = Path(sys.executable).parent
     outputs = [f"--{kind}_out={into}" for kind in ("python", "grpc_python")]
@@ -24,7 +25,7 @@ def generate(into: Path) -> None:
             sys.executable,
             "-m",
             "grpc_tools.protoc",
-            f"-Iboreal/rpc={ROOT / 'proto'}",
+            f"-Iboreal/rpc/generated={ROOT / 'proto'}",
             *outputs,
             *sources,
         ],
@@ -40,7 +41,7 @@ def main() -> int:
         return 0
     with tempfile.TemporaryDirectory() as scratch:
         generate(Path(scratch))
-        fresh = sorted((Path(scratch) / "boreal" / "rpc").iterdir())
+        fresh = sorted((Path(scratch) / "boreal" / "rpc" / "generated").iterdir())
         stale = [
             path.name
             for path in fresh

@@ -15,33 +15,33 @@ from pathlib import Path
 import click
 import uvloop
 
-from boreal import logs
+from boreal.engines.postgres.redo import native
 from boreal.errors import BadUsage, BorealError
 from boreal.files import allow_open_files
-from boreal.local.cluster import ENVIRONMENT_PREFIX
-from boreal.metrics import served
-from boreal.rpc import storage_pb2_grpc
+from boreal.names import ENVIRONMENT_PREFIX
+from boreal.observability import logs
+from boreal.observability.metrics import served
 from boreal.rpc.edge import listen, make_server
+from boreal.rpc.generated import storage_pb2_grpc
 from boreal.rpc.health import add_health
 from boreal.rpc.options import identity_options, take_identity
 from boreal.types import NodeName
 from storage_node.config import HISTORY_BYTES, RETAIN_LOG_BYTES, StorageConfig
 from storage_node.key_options import key_options, keys_of
 from storage_node.log.append import AppendHandler
-from storage_node.log.append_lane import append_lane
+from storage_node.log.append_stream import append_lane
 from storage_node.log.branching import Branching
 from storage_node.log.catch_up import CatchUp
+from storage_node.log.detach_parent import TakeOver
 from storage_node.log.heartbeat import Heartbeat, Membership
+from storage_node.log.log_only_gc import PagesElsewhere
 from storage_node.log.metrics import log_metrics
 from storage_node.log.page_supervisor import PageProcess, PageSupervisor
-from storage_node.log.pages_elsewhere import PagesElsewhere
 from storage_node.log.rebuild import Rebuild
 from storage_node.log.service import BundlesService, StorageLogService
-from storage_node.log.take_over import TakeOver
 from storage_node.log.trim import LogTrimmer
 from storage_node.log.volumes import Volumes
 from storage_node.pressure import Pressure
-from storage_node.redo import compiled
 
 _GRACE_SECONDS = 0.5
 
@@ -138,7 +138,7 @@ def run(
     try:
         take_identity(config.tls_dir, insecure=insecure)
         config.keys.check()
-        compiled.library()  # the page process needs it: say here what is missing
+        native.library()  # the page process needs it: say here what is missing
         with only_process_of(config.data_dir):
             uvloop.run(serve(config, start_pages))
     except BorealError as error:

@@ -10,10 +10,10 @@ from typing import Any, Generic, TypeVar, cast
 
 from google.protobuf.message import DecodeError
 
-from boreal import logs
 from boreal.errors import BadUsage, BorealError, MalformedRequest
 from boreal.frames import MAX_FRAME_BYTES, FrameReader
-from boreal.rpc import lanes
+from boreal.observability import logs
+from boreal.rpc import framed_streams
 
 MAX_CONNECTIONS = 256
 
@@ -41,14 +41,14 @@ class FramedServer:
     def __init__(self, connect: Callable[[FramedServer], FramedConnection[Any]]) -> None:
         """`connect` makes the connection of a new peer."""
         self._connect = connect
-        self._listener: lanes.Listener | None = None
+        self._listener: framed_streams.Listener | None = None
         self.open: set[FramedConnection[Any]] = set()
         self.stopped = False
 
-    async def start(self, host: str, port: int, guests: lanes.Guests | None = None) -> int:
+    async def start(self, host: str, port: int, guests: framed_streams.Guests | None = None) -> int:
         """Listen, on any port if it is 0; the port. BadUsage if it is taken."""
         try:
-            self._listener = await lanes.listen(self.connection, host, port, guests)
+            self._listener = await framed_streams.listen(self.connection, host, port, guests)
         except OSError as error:
             raise BadUsage(f"cannot listen on {host}:{port}: {error.strerror or error}") from error
         return self._listener.port
@@ -91,7 +91,9 @@ class FramedConnection(asyncio.Protocol, ABC, Generic[_Request]):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """A peer has come."""
         self.transport = cast("asyncio.Transport", transport)
-        if self._server.stopped or not lanes.admit(transport):  # a handshake may outlast the stop
+        if self._server.stopped or not framed_streams.admit(
+            transport
+        ):  # a handshake may outlast the stop
             self.transport.abort()
             return
         if len(self._siblings) >= MAX_CONNECTIONS:

@@ -1,4 +1,4 @@
-"""How whatever opens a storage node's files is told the master key (storage_node.vault)."""
+"""How whatever opens a storage node's files is told the master key (storage_node.encryption)."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Any
 
 import click
 
-from storage_node.vault import Keys
+from storage_node.encryption import Keys
 
 
 def key_options(command: Callable[..., Any]) -> Callable[..., Any]:

@@ -15,8 +15,8 @@ import os
 from pathlib import Path
 from typing import Self
 
+from boreal.engines.postgres.native import mapped_address
 from boreal.errors import CorruptData
-from boreal.native import mapped_address
 from boreal.types import Epoch, Lsn
 
 _MAGIC = int.from_bytes(b"BOREALS1", "little")

@@ -19,6 +19,7 @@ import pytest
 
 from boreal.errors import BadUsage
 from boreal.local import cluster, ports
+from boreal.names import HOST, ZONES
 
 as_root = pytest.mark.skipif(os.geteuid() != 0, reason="about what root may not do")
 
@@ -30,7 +31,7 @@ def config(tmp_path: Path) -> cluster.ClusterConfig:
 
 @pytest.fixture
 def taken() -> Iterator[int]:
-    with socket.create_server((cluster.HOST, 0)) as server:
+    with socket.create_server((HOST, 0)) as server:
         yield server.getsockname()[1]
 
 
@@ -53,7 +54,7 @@ def test_every_port_and_password_is_its_own(config: cluster.ClusterConfig) -> No
     assert len(ports) == len(set(ports)) == 42
     ephemeral_from = int(Path("/proc/sys/net/ipv4/ip_local_port_range").read_text().split()[0])
     assert max(ports) < max(ephemeral_from, 11_000)
-    assert [(entry.name, entry.zone) for entry in config.storage] == list(cluster.ZONES.items())
+    assert [(entry.name, entry.zone) for entry in config.storage] == list(ZONES.items())
     assert {config.postgres_port, config.reader_port}.isdisjoint(ports)
     other = cluster.create(config.data_dir, postgres_port=5)
     assert other.master_password != config.master_password
@@ -115,7 +116,7 @@ def test_the_reader_endpoint_is_next_to_the_writer_endpoint(tmp_path: Path) -> N
     assert (config.postgres_port, config.reader_port) == (port, port + 1)
     assert f":{port}/" in config.dsn
     assert f":{port + 1}/" in config.reader_dsn
-    with socket.create_server((cluster.HOST, port + 1)):
+    with socket.create_server((HOST, port + 1)):
         assert ports.is_free(cluster.create(tmp_path, postgres_port=port).reader_port)
     assert cluster.reader_port_for(65_535) < 65_535
     assert cluster.create(tmp_path, postgres_port=port, reader_port=7).reader_port == 7
@@ -142,7 +143,7 @@ def test_prometheus_is_told_of_every_process(config: cluster.ClusterConfig) -> N
     who = [(each["labels"]["instance"], each["labels"]["component"]) for each in groups]
     assert len(who) == len(set(who)) == 2 + 2 * 6 + 3
     addresses = [address for each in groups for address in each["targets"]]
-    ports = {int(address.removeprefix(f"{cluster.HOST}:")) for address in addresses}
+    ports = {int(address.removeprefix(f"{HOST}:")) for address in addresses}
     assert len(ports) == len(who)
     assert {each["labels"].get("zone") for each in groups} == {None, "a", "b", "c"}
     cluster.with_readers(config, 3).save()

@@ -10,9 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from boreal import compiling, native
+from boreal import compiling
+from boreal.engines.postgres import native
 from boreal.errors import BadUsage
-from compute_node import module
+from compute_node.engines.postgres import extension
 
 
 @pytest.mark.skipif(util.find_spec("ziglang") is not None, reason="a compiler is in the venv")
@@ -20,8 +21,8 @@ def test_without_a_compiler(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> 
     monkeypatch.setenv("PATH", str(tmp_path))
     monkeypatch.setattr(compiling, "PREPARED", tmp_path)
     with pytest.raises(BadUsage, match="apt-get install gcc"):
-        module.build(tmp_path)
-    assert module.build_if_possible(tmp_path) is None
+        extension.build(tmp_path)
+    assert extension.build_if_possible(tmp_path) is None
     native.library.cache_clear()
     assert native.library() is None
     native.library.cache_clear()

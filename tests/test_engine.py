@@ -15,10 +15,10 @@ from pathlib import Path
 
 import pytest
 
-from boreal import engine
-from boreal.engine import Account, Engine, find_engine
+from boreal.engines.postgres import binaries
+from boreal.engines.postgres.binaries import Account, PostgresBinaries, find_binaries
+from boreal.engines.postgres.installation import locate
 from boreal.errors import BadUsage, ProcessFailed
-from boreal.installation import locate
 
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can run it as another account")
 
@@ -62,7 +62,7 @@ def put_postgres(home: Path, *, version: str = VERSION) -> Path:
 def test_it_is_run_through_links_where_the_account_can_follow_them(open_directory: Path) -> None:
     home = put_postgres(open_directory / "installed")
     (home / "bin" / "postgres").chmod(0o755)
-    found = find_engine(open_directory / "ours", str(home))
+    found = find_binaries(open_directory / "ours", str(home))
     assert (found.account, found.origin) == (Account.unprivileged(), str(home))
     assert (found.version, found.extensions) == ("16.99", ("vector",))
     assert found.home.is_relative_to(open_directory / "ours")
@@ -78,7 +78,7 @@ def test_it_is_copied_where_the_account_cannot_reach_it(
     open_directory: Path, closed_directory: Path
 ) -> None:
     home = put_postgres(closed_directory / "installed")
-    found = find_engine(open_directory / "below" / "ours", str(home))
+    found = find_binaries(open_directory / "below" / "ours", str(home))
     assert found.account.uid != 0
     # As the account, through the copy.
     assert found.run("postgres", "here") == f"{found.home}/bin/postgres here\n"
@@ -95,12 +95,12 @@ def test_it_is_copied_where_the_account_cannot_reach_it(
 
 def test_it_is_made_once_and_anew_for_another(open_directory: Path) -> None:
     home = put_postgres(open_directory / "installed")
-    first = find_engine(open_directory / "ours", str(home))
+    first = find_binaries(open_directory / "ours", str(home))
     (first.home / "mark").touch()
-    assert find_engine(open_directory / "ours", str(home)) == first
+    assert find_binaries(open_directory / "ours", str(home)) == first
     assert (first.home / "mark").exists()
     (home / "share" / "postgresql" / "extension" / "postgis.control").touch()
-    second = find_engine(open_directory / "ours", str(home))
+    second = find_binaries(open_directory / "ours", str(home))
     assert second.home != first.home
     assert second.extensions == ("postgis", "vector")
 
@@ -109,7 +109,7 @@ def test_it_is_made_once_and_anew_for_another(open_directory: Path) -> None:
 def test_a_directory_closed_to_the_account_is_bad_usage(closed_directory: Path) -> None:
     home = put_postgres(closed_directory / "installed")
     with pytest.raises(BadUsage, match="--data-dir"):
-        find_engine(closed_directory / "ours", str(home))
+        find_binaries(closed_directory / "ours", str(home))
 
 
 def test_of_two_that_make_it_at_once_the_first_wins(open_directory: Path) -> None:
@@ -117,14 +117,14 @@ def test_of_two_that_make_it_at_once_the_first_wins(open_directory: Path) -> Non
     directory = open_directory / "ours" / "postgresql"
     (directory.parent / f"{directory.name}.{os.getpid()}" / "rest").mkdir(parents=True)
     for text in ("first", "second"):
-        engine._make(directory, installed, {"bin/file": text}, linked=True)
+        binaries._make(directory, installed, {"bin/file": text}, linked=True)
     assert [path.name for path in directory.parent.iterdir()] == ["postgresql"]
     assert [path.read_text() for path in directory.rglob("file")] == ["first"]
     assert not list(directory.rglob("rest"))
 
 
 def test_the_one_that_comes_with_boreal(open_directory: Path) -> None:
-    found = find_engine(open_directory / "ours")
+    found = find_binaries(open_directory / "ours")
     assert found.run("postgres", "--version") == f"postgres (PostgreSQL) {found.version}\n"
     assert {"plpgsql", "vector"} <= {*found.extensions}
 
@@ -161,12 +161,12 @@ def test_root_runs_and_gives_files_to_another_account(tmp_path: Path) -> None:
 # --- running its programs -----------------------------------------------------------------------
 
 
-def scripted(directory: Path, script: str) -> Engine:
+def scripted(directory: Path, script: str) -> PostgresBinaries:
     (directory / "bin").mkdir()
     tool = directory / "bin" / "tool"
     tool.write_text(f"#!/bin/sh\n{script}\n")
     tool.chmod(0o755)
-    return Engine(home=directory, account=Account.unprivileged())
+    return PostgresBinaries(home=directory, account=Account.unprivileged())
 
 
 def test_programs_see_nothing_of_the_callers_settings(

@@ -14,13 +14,13 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from boreal.command.remote import Outside, connect, if_reachable
+from boreal.client.control import RemoteCluster, connect, if_reachable
 from boreal.errors import BorealError
-from boreal.local.cluster import HOST
-from boreal.rpc import control_pb2
+from boreal.names import HOST
+from boreal.rpc.generated import control_pb2
 from boreal.rpc.health import check
-from tests.support.patience import PATIENCE_S
 from tests.support.ports import free_ports
+from tests.support.waiting import TIMEOUT_S
 
 
 @contextmanager
@@ -54,7 +54,10 @@ async def test_a_node_registers_under_the_name_it_is_given(tmp_path: Path) -> No
             page_frames_port=page_frames,
         ),
     ):
-        async with asyncio.timeout(PATIENCE_S), connect(Outside(control_address=address)) as remote:
+        async with (
+            asyncio.timeout(TIMEOUT_S),
+            connect(RemoteCluster(control_address=address)) as remote,
+        ):
             found: control_pb2.ClusterStatus | None = None
             while found is None or not found.storage:
                 found = await if_reachable(remote.cluster_status())
@@ -64,14 +67,14 @@ async def test_a_node_registers_under_the_name_it_is_given(tmp_path: Path) -> No
             assert addresses.pages == f"localhost:{pages}"
             assert addresses.page_frames == f"localhost:{page_frames}"
             for asked in (address, addresses.log):
-                await check(asked, ready=False, within_s=PATIENCE_S)
+                await check(asked, ready=False, within_s=TIMEOUT_S)
             while not await ready(addresses.log):
                 await asyncio.sleep(0.05)
 
 
 async def ready(address: str) -> bool:
     try:
-        await check(address, ready=True, within_s=PATIENCE_S)
+        await check(address, ready=True, within_s=TIMEOUT_S)
     except BorealError:
         return False
     return True

@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from boreal.extensions import RULINGS, control_file, script
-from boreal.installation import bundled, wheel
+from boreal.engines.postgres.extensions import RULINGS, control_file, script
+from boreal.engines.postgres.installation import bundled, wheel
 
 _HARMLESS = ("ALTER", "COMMENT", "CREATE", "DROP", "GRANT", "REVOKE")
 """What defines things and calls none of them; but see CREATE TABLE AS."""

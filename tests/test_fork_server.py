@@ -21,8 +21,8 @@ from boreal.local import fork_server
 from boreal.local.process_tree import exists
 from boreal.local.processes import LocalProcesses
 from boreal.waiting import wait_until
-from tests.support.patience import PATIENCE_S
 from tests.support.ports import free_ports
+from tests.support.waiting import TIMEOUT_S
 
 _PARENT = """
 import sys
@@ -35,7 +35,7 @@ sys.stdin.read()
 
 
 def _wait(condition: Callable[[], bool]) -> None:
-    wait_until(condition, timeout_s=PATIENCE_S, otherwise=lambda: AssertionError("in vain"))
+    wait_until(condition, timeout_s=TIMEOUT_S, otherwise=lambda: AssertionError("in vain"))
 
 
 @pytest.fixture

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from boreal.histogram import Durations, Sizes
+from boreal.observability.histogram import Durations, Sizes
 
 
 @given(st.lists(st.integers(0, 2**40)))

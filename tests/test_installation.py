@@ -14,8 +14,16 @@ from pathlib import Path
 import psycopg
 import pytest
 
+from boreal.engines.postgres.installation import (
+    BUNDLED,
+    SYSTEM,
+    Installation,
+    bundled,
+    lay_out,
+    locate,
+    settle,
+)
 from boreal.errors import BadUsage
-from boreal.installation import BUNDLED, SYSTEM, Installation, bundled, lay_out, locate, settle
 from tests.support.packaged import package
 from tests.support.stock_postgres import stock_postgres
 

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 
 import pytest
 
-from boreal.lateness import Patience, counted_s, held_up_s, stretched_s
+from boreal.load_aware_timeout import LoadAwareTimeout, counted_s, held_up_s, stretched_s
 
 
 @dataclass
@@ -20,8 +20,8 @@ class Moment:
     held_up_s: float | None = 7.0
     worked_s: float = 0.0
 
-    def patience(self, bound_s: float) -> Patience:
-        return Patience(
+    def patience(self, bound_s: float) -> LoadAwareTimeout:
+        return LoadAwareTimeout(
             bound_s,
             lambda: self.worked_s,
             clock=lambda: self.now_s,

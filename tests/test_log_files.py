@@ -11,7 +11,7 @@ from pathlib import Path
 from boreal.local import cluster, log_files
 from boreal.local.processes import LocalProcesses
 from control_plane.launcher import rotate_logs
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 
 def test_a_reader_follows_across_rotations_and_old_files_go(tmp_path: Path) -> None:
@@ -59,7 +59,7 @@ async def test_the_control_plane_rotates_the_logs_of_every_cluster(tmp_path: Pat
     (clone / "cluster.json").touch()
     rotating = asyncio.create_task(rotate_logs(tmp_path))
     try:
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while not all(len(log_files.oldest_first(path)) == 2 for path in paths):
                 await asyncio.sleep(0.01)
     finally:

@@ -18,16 +18,16 @@ import pytest
 from prometheus_client import Metric
 from prometheus_client.openmetrics.parser import text_string_to_metric_families
 
-from boreal import metrics
 from boreal.certificates import issue
 from boreal.errors import BadUsage
-from boreal.histogram import Durations, Sizes
-from boreal.local.cluster import HOST
-from boreal.metrics import counter, gauge, gauges, histograms, served
+from boreal.names import HOST
+from boreal.observability import metrics
+from boreal.observability.histogram import Durations, Sizes
+from boreal.observability.metrics import counter, gauge, gauges, histograms, served
 from boreal.rpc.edge import use_identity
 from boreal.rpc.identity import Identity
-from tests.support.patience import PATIENCE_S
 from tests.support.ports import free_ports
+from tests.support.waiting import TIMEOUT_S
 
 ABOUT = {"component": "test", "name": "one"}
 
@@ -37,7 +37,7 @@ def scrape(port: int) -> dict[str, Metric]:
         f"http://{HOST}:{port}/metrics",
         headers={"Accept": "application/openmetrics-text; version=1.0.0"},
     )
-    with urllib.request.urlopen(request, timeout=PATIENCE_S) as answer:
+    with urllib.request.urlopen(request, timeout=TIMEOUT_S) as answer:
         text = answer.read().decode()
     families = text_string_to_metric_families(text)  # type: ignore[no-untyped-call]
     return {family.name: family for family in families}
@@ -77,7 +77,7 @@ async def test_a_scrape_reads_on_the_loop_and_aside_of_it(port: int) -> None:
 
 def status(port: int, path: str) -> int:
     try:
-        with urllib.request.urlopen(f"http://{HOST}:{port}{path}", timeout=PATIENCE_S) as answer:
+        with urllib.request.urlopen(f"http://{HOST}:{port}{path}", timeout=TIMEOUT_S) as answer:
             return int(answer.status)
     except urllib.error.HTTPError as error:
         return error.code

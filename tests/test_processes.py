@@ -27,7 +27,7 @@ from boreal.local.process_record import Record
 from boreal.local.process_tree import exists
 from boreal.local.processes import LocalProcesses, ProcessState
 from boreal.waiting import wait_until
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 PYTHON = (sys.executable, "-S", "-c")
 SLEEPER = (*PYTHON, "import time; print('ready', flush=True); time.sleep(60)")
@@ -64,7 +64,7 @@ def processes(tmp_path: Path) -> Iterator[LocalProcesses]:
 def await_ready(processes: LocalProcesses, name: str) -> None:
     wait_until(
         lambda: "ready" in processes.last_lines(name),
-        timeout_s=PATIENCE_S,
+        timeout_s=TIMEOUT_S,
         otherwise=lambda: AssertionError(f"{name} is not ready"),
     )
 
@@ -74,7 +74,7 @@ def await_family(pid: int) -> list[psutil.Process]:
     root = psutil.Process(pid)
     wait_until(
         lambda: len(root.children(recursive=True)) == 2,
-        timeout_s=PATIENCE_S,
+        timeout_s=TIMEOUT_S,
         otherwise=lambda: AssertionError("the family is not complete"),
     )
     return [root, *root.children(recursive=True)]
@@ -173,7 +173,7 @@ def test_revive_starts_only_what_died(processes: LocalProcesses) -> None:
     assert second not in {None, first}
     wait_until(
         lambda: psutil.Process(second).cmdline() == list(SLEEPER),
-        timeout_s=PATIENCE_S,
+        timeout_s=TIMEOUT_S,
         otherwise=lambda: AssertionError("it is another program"),
     )
     processes.stop("a")
@@ -194,7 +194,7 @@ def test_what_cannot_start_says_why(processes: LocalProcesses) -> None:
         processes.start("a", ("/no/such/program",))
     wait_until(
         lambda: not processes.status("a").alive,
-        timeout_s=PATIENCE_S,
+        timeout_s=TIMEOUT_S,
         otherwise=lambda: AssertionError("still alive"),
     )
     failure = processes.failure("a", "ended")

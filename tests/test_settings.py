@@ -9,10 +9,19 @@ from pathlib import Path
 
 import pytest
 
+from boreal.engines.postgres.formulas import evaluate
+from boreal.engines.postgres.settings import (
+    FILE,
+    MOST,
+    Chosen,
+    admit,
+    check,
+    evaluated,
+    parse,
+    refusal,
+)
 from boreal.errors import BadUsage, CorruptData
-from boreal.formulas import evaluate
-from boreal.local.size import Size
-from boreal.settings import FILE, MOST, Chosen, admit, check, evaluated, parse, refusal
+from boreal.instance_size import Size
 from tests.support.stock_postgres import laid_out
 
 

@@ -14,7 +14,7 @@ import pytest
 import uvloop
 
 from boreal.certificates import issue
-from boreal.local.cluster import HOST
+from boreal.names import HOST
 from boreal.rpc.identity import PEER_NAME, Identity
 from boreal.sockets import GIVE_UP_MS, notice_silence
 

@@ -15,7 +15,7 @@ from aws_api.rds.desk import AVAILABLE, Desk
 from aws_api.rds.filters import wanted
 from aws_api.records import Backtrack, Cluster
 from aws_api.wire.errors import AwsError
-from boreal.command.moment import Moment
+from boreal.client.recovery_target import RecoveryTarget
 from boreal.errors import BadUsage
 
 Parameters = Mapping[str, Any]
@@ -150,7 +150,9 @@ async def backtrack(desk: Desk, parameters: Parameters) -> dict[str, Any]:
     async def work() -> None:
         left_at = made.left_at
         try:
-            left_at = await asyncio.to_thread(desk.fleet.backtrack, record.home, Moment(at=to))
+            left_at = await asyncio.to_thread(
+                desk.fleet.backtrack, record.home, RecoveryTarget(at=to)
+            )
         except BadUsage as error:
             if "nothing to undo" not in error.message:  # it is in that state already
                 raise

@@ -12,9 +12,9 @@ from aws_api.fleet import Member
 from aws_api.rds import clusters
 from aws_api.rds.desk import AVAILABLE, Desk
 from aws_api.records import Cluster, Instance
-from boreal import logs
 from boreal.errors import BorealError
-from boreal.local.cluster import FIRST, MASTER_USER
+from boreal.names import FIRST, MASTER_USER
+from boreal.observability import logs
 
 _LOOK_S: Final = 5.0
 

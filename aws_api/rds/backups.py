@@ -11,7 +11,7 @@ from aws_api.rds.desk import AVAILABLE, FAILED, Desk
 from aws_api.rds.filters import wanted
 from aws_api.records import Cluster, Snapshot
 from aws_api.wire.errors import AwsError
-from boreal import logs
+from boreal.observability import logs
 
 _DAY_S: Final = 86_400.0
 _NOT_FOUND: Final = "DBClusterAutomatedBackupNotFoundFault"

@@ -20,10 +20,10 @@ from aws_api.rds.sizes import SCALING
 from aws_api.rds.tagging import given_tags
 from aws_api.records import Backtrack, Cluster, Snapshot
 from aws_api.wire.errors import AwsError
-from boreal import logs
-from boreal.command.moment import Moment
+from boreal.client.recovery_target import RecoveryTarget
 from boreal.errors import BadUsage, BorealError
-from boreal.local.cluster import FIRST, MASTER_USER
+from boreal.names import FIRST, MASTER_USER
+from boreal.observability import logs
 
 Parameters = Mapping[str, Any]
 
@@ -212,7 +212,7 @@ def check_encryption(desk: Desk, source: Cluster | Snapshot, kept: Mapping[str, 
 def begin(desk: Desk, record: Cluster, port: int | None = None) -> None:
     """Make the cluster of a record, which is kept from now on."""
     desk.records.put(record)
-    moment = Moment(at=describe.at(record.as_of) if record.as_of else None)
+    moment = RecoveryTarget(at=describe.at(record.as_of) if record.as_of else None)
 
     async def work() -> None:
         # An earlier life of this service may have done it.

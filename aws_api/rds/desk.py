@@ -14,8 +14,8 @@ from aws_api import names
 from aws_api.fleet import Fleet
 from aws_api.records import Cluster, Endpoint, Instance, Records, Snapshot
 from aws_api.wire.errors import AwsError
-from boreal import logs
 from boreal.errors import BorealError
+from boreal.observability import logs
 
 AVAILABLE: Final = "available"
 FAILED: Final = "failed"

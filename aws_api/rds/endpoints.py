@@ -14,7 +14,7 @@ from aws_api.rds.tagging import given_tags
 from aws_api.records import Cluster, Endpoint
 from aws_api.wire.errors import AwsError
 from boreal.local.custom_endpoints import Selection
-from boreal.local.hosts import CUSTOM_ENDPOINTS
+from boreal.names import CUSTOM_ENDPOINTS
 
 Parameters = Mapping[str, Any]
 

@@ -16,8 +16,7 @@ from aws_api.rds.parameter_groups import INSTANCE, check_group
 from aws_api.rds.tagging import given_tags
 from aws_api.records import Cluster, Instance
 from aws_api.wire.errors import AwsError
-from boreal.local.cluster import DEFAULT_TIER, FIRST, LAST_TIER
-from boreal.local.hosts import MAX_INSTANCES
+from boreal.names import DEFAULT_TIER, FIRST, LAST_TIER, MAX_INSTANCES
 
 Parameters = Mapping[str, Any]
 

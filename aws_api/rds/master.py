@@ -18,9 +18,9 @@ from aws_api import vault
 from aws_api.rds.desk import Desk
 from aws_api.records import Cluster
 from aws_api.wire.errors import AwsError
-from boreal import logs
 from boreal.errors import BorealError, Unreachable
-from boreal.local.cluster import DATABASE, MASTER_USER
+from boreal.names import DATABASE, MASTER_USER
+from boreal.observability import logs
 
 _CONNECT_S: Final = 10
 _TAKEN: Final = ("rdsadmin", "boreal_admin", "admin", "public", "user", "none")

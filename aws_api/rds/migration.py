@@ -13,8 +13,8 @@ from dataclasses import replace
 from aws_api.rds import ownership
 from aws_api.rds.desk import FAILED, Desk
 from aws_api.records import Cluster, Secret, Snapshot
-from boreal.local.cluster import FIRST
-from boreal.rpc.control_pb2 import ClusterSummary
+from boreal.names import FIRST
+from boreal.rpc.generated.control_pb2 import ClusterSummary
 
 
 async def upgrade(desk: Desk) -> None:

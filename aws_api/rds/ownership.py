@@ -16,7 +16,7 @@ from aws_api.rds.desk import AVAILABLE, FAILED, Desk
 from aws_api.records import Cluster, Snapshot
 from aws_api.wire.errors import AwsError
 from boreal.errors import BadUsage
-from boreal.rpc.control_pb2 import ClusterSummary
+from boreal.rpc.generated.control_pb2 import ClusterSummary
 
 NO_VOLUME: Final = "none"
 """As the volume of a snapshot that has no data."""

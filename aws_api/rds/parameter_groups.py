@@ -17,10 +17,11 @@ from aws_api.rds.desk import Desk
 from aws_api.rds.tagging import given_tags
 from aws_api.records import Cluster, Group, Instance
 from aws_api.wire.errors import AwsError
-from boreal import logs, settings
-from boreal.engine import Engine
+from boreal.engines.postgres import settings
+from boreal.engines.postgres.binaries import PostgresBinaries
+from boreal.engines.postgres.trial_start import Setting
 from boreal.errors import BadUsage, BorealError
-from boreal.trial_start import Setting
+from boreal.observability import logs
 
 Parameters = Mapping[str, Any]
 Call = Callable[[Desk, Parameters], Coroutine[Any, Any, dict[str, Any]]]
@@ -46,7 +47,7 @@ _OF_THE_MODULE: Final = {
         (settings.LOGICAL_REPLICATION, "postmaster", "1", "Logical replication is always on."),
     )
 }
-"""Instances have these by Boreal's module (compute_node/module/rds_settings.c)."""
+"""Instances have these by Boreal's module (extension/rds_settings.c)."""
 
 _log = logs.Log()
 
@@ -267,7 +268,7 @@ def _name_of(parameter: Parameters) -> str:
     return str(parameter["ParameterName"]).lower()
 
 
-def _known(engine: Engine, values: Mapping[str, str]) -> Mapping[str, Setting]:
+def _known(engine: PostgresBinaries, values: Mapping[str, str]) -> Mapping[str, Setting]:
     """The parameters of a group with these values: the libraries that it preloads add theirs."""
     libraries = {name: value for name, value in values.items() if name == settings.PRELOADED}
     try:
@@ -276,7 +277,7 @@ def _known(engine: Engine, values: Mapping[str, str]) -> Mapping[str, Setting]:
         return {**settings.catalog(engine), **_OF_THE_MODULE}
 
 
-def _check(engine: Engine, group: Group, chosen: Mapping[str, str]) -> None:
+def _check(engine: PostgresBinaries, group: Group, chosen: Mapping[str, str]) -> None:
     """BadUsage if the group cannot have these, whether or not a cluster uses it.
 
     Its other values play no part: a bad one that is stored must not stand in the way of a change.

@@ -22,7 +22,7 @@ from aws_api.rds.desk import AVAILABLE, FAILED, Desk
 from aws_api.rds.parameter_groups import CLUSTER, INSTANCE, Call, ParameterGroups
 from aws_api.records import Backtrack, Cluster, Instance, Snapshot
 from aws_api.wire.errors import AwsError
-from boreal.local.cluster import FIRST
+from boreal.names import FIRST
 
 CALLS: Final[Mapping[str, Call]] = {
     "CreateDBCluster": clusters.create,

@@ -10,7 +10,7 @@ from aws_api.rds.bounds import MOST_CAPACITY
 from aws_api.rds.desk import Desk
 from aws_api.records import Cluster, Instance
 from aws_api.wire.errors import AwsError
-from boreal.local.size import Size
+from boreal.instance_size import Size
 
 SERVERLESS: Final = "db.serverless"
 SCALING: Final = "ServerlessV2ScalingConfiguration"

@@ -14,7 +14,7 @@ from aws_api.wire import answers
 from aws_api.wire.errors import AwsError
 from aws_api.wire.model import service
 from aws_api.wire.server import CONNECTIONS, response
-from boreal import logs
+from boreal.observability import logs
 
 _log = logs.Log()
 

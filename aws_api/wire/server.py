@@ -18,8 +18,8 @@ from aws_api.wire.message import Answer, Request
 from aws_api.wire.model import Protocol, Service, addressed, service
 from aws_api.wire.requests import parse
 from aws_api.wire.signature import Caller, verify
-from boreal import logs
 from boreal.errors import BadUsage, Internal
+from boreal.observability import logs
 
 Handler = Callable[[str, dict[str, Any], Caller], Awaitable[Mapping[str, Any]]]
 """One service: takes an operation, its parameters and who calls; gives the result's members.

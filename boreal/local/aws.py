@@ -19,8 +19,9 @@ from typing import Final
 from boreal import access_keys
 from boreal.errors import BadUsage
 from boreal.files import write_atomic
-from boreal.local.cluster import HOST, ClusterConfig
+from boreal.local.cluster import ClusterConfig
 from boreal.local.ports import free_ports, is_free
+from boreal.names import HOST
 
 NAME: Final = "aws"
 """The process, and its directory in that of the cluster."""

@@ -13,45 +13,37 @@ from dataclasses import asdict, dataclass, fields, replace
 from pathlib import Path
 from typing import Any, TypeVar
 
+from boreal.engines.postgres.installation import BUNDLED
 from boreal.errors import BadUsage
 from boreal.files import write_atomic
-from boreal.installation import BUNDLED
-from boreal.local.hosts import MAX_INSTANCES, OWN_NETWORKS, Hosts
-from boreal.local.ports import HIGHEST_PORT, LOOPBACK, free_ports, is_free
+from boreal.local.ports import HIGHEST_PORT, free_ports, is_free
+from boreal.loopback import OWN_NETWORKS, Hosts
+from boreal.names import (
+    COMMAND,
+    CONTROL,
+    DATABASE,
+    DEFAULT_TIER,
+    ENDPOINTS,
+    FIRST,
+    HOST,
+    INSTANCE_NAMES,
+    MASTER_USER,
+    MAX_INSTANCES,
+    ZONES,
+    check_name,
+)
 from boreal.types import InstanceName, NodeName
 
-HOST = LOOPBACK
-ENVIRONMENT_PREFIX = "BOREAL"
-"""Every option of every process can be given in the environment: --tls-dir as BOREAL_TLS_DIR."""
 POSTGRES_PORT = 54320
 """The writer endpoint's; the reader endpoint's is the next one."""
-MASTER_USER = "boreal"
-DATABASE = "postgres"
-CACHE_RECORD = "cache-record"
-"""In an instance's directory. Without this file it starts with no pages (compute_node.kept)."""
-CONTROL = "control"
-"""The control plane's name as a process."""
-COMMAND = "boreal"
-"""The name under which the `boreal` command calls the processes."""
-ENDPOINTS = "endpoints"
-"""The name of the process that listens where clients connect."""
-
 MASTER_KEY = "master-key"
 """The file of the master key, made for the first encrypted volume."""
 ENGINE = "engine"
 """The directory of what all instances run."""
 
-ZONES = {"sn-1": "a", "sn-2": "a", "sn-3": "b", "sn-4": "b", "sn-5": "c", "sn-6": "c"}
 _FIRST_OF_ZONE = frozenset({"sn-1", "sn-3", "sn-5"})
-INSTANCE_NAMES = tuple(InstanceName(f"db-{number}") for number in range(1, MAX_INSTANCES + 1))
-DEFAULT_TIER = 1
-LAST_TIER = 15
-
-FIRST = "main"
-"""How the cluster of `boreal up` is called, where there are others."""
 CLUSTERS = "clusters"
 """Where the others are that the storage nodes of a cluster serve, a directory for each."""
-_NAME = re.compile(r"[a-z][a-z0-9-]{0,30}")
 _OWN = (
     "name",
     "postgres_port",
@@ -161,7 +153,7 @@ class ClusterConfig:
     encrypt: bool = False
     """Whether the volume that its first instance creates must be encrypted."""
     network: int = 0
-    """Of its endpoints' addresses (boreal.local.hosts)."""
+    """Of its endpoints' addresses (boreal.loopback)."""
 
     @property
     def hosts(self) -> Hosts:
@@ -385,14 +377,6 @@ def directory_of(data_dir: Path, name: str) -> Path:
         return data_dir
     check_name(name)
     return data_dir / CLUSTERS / name
-
-
-def check_name(name: str) -> None:
-    """Raise BadUsage for what can be no cluster's name."""
-    if not _NAME.fullmatch(name):
-        raise BadUsage(
-            f"{name[:80]!r} is no name for a cluster: small letters, digits and '-', at most 31"
-        )
 
 
 def others(data_dir: Path) -> list[Path]:

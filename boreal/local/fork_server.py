@@ -25,10 +25,10 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final, NoReturn
 
-from boreal.lateness import stretched_s
+from boreal.load_aware_timeout import stretched_s
 from boreal.local import detach
 from boreal.local.cluster import fleet_of
-from boreal.local.title import retitle
+from boreal.observability.process_title import retitle
 
 PROGRAMS: Final = ("storage_node", "compute_node", "control_plane.endpoints")
 """What it can become: `python -P -m` one of these."""

@@ -31,10 +31,11 @@ import psutil
 from boreal import locks
 from boreal.errors import BadUsage, ProcessFailed
 from boreal.files import write_atomic
-from boreal.lateness import Patience, stretched_s
+from boreal.load_aware_timeout import LoadAwareTimeout, stretched_s
 from boreal.local import fork_server, log_files, process_record, process_tree
-from boreal.local.cluster import ENVIRONMENT_PREFIX, where_option
+from boreal.local.cluster import where_option
 from boreal.local.process_record import ProcessState, ProcessStatus, Record
+from boreal.names import ENVIRONMENT_PREFIX
 
 __all__ = ["LocalProcesses", "ProcessState", "ProcessStatus"]
 
@@ -310,7 +311,7 @@ def _end(trees: Sequence[list[psutil.Process]], timeout_s: float) -> list[list[p
 
 
 def _await_end(processes: Sequence[psutil.Process], timeout_s: float) -> None:
-    patience = Patience(timeout_s)
+    patience = LoadAwareTimeout(timeout_s)
     while any(map(process_tree.exists, processes)) and not patience.is_over():
         time.sleep(0.01)
 

@@ -1,6 +1,6 @@
 """What is said on a direct line, between a PostgreSQL process and a storage node.
 
-The agent connects, and gives the connection to the process (`compute_node/shim/line.c`).
+The agent connects, and gives the connection to the process (`shim/line.c`).
 
 - A *near* line is a Unix socket. The agent opens it with the volume and the epoch.
 - A *far* line is TCP, to the port of GetPages. The process speaks TLS there, for `PROTOCOL`, and
@@ -27,7 +27,8 @@ import struct
 from typing import Final
 
 DOOR: Final = "/direct-1"
-"""Beside the lane of GetPages (`boreal.rpc.lanes`). Messages that change get another number.
+"""Beside the lane of GetPages (`boreal.rpc.framed_streams`). Messages that change get another
+number.
 At a new kind of request an older node hangs up, which costs time only."""
 PROTOCOL: Final = "boreal-direct-1"
 """Its name in TLS (ALPN, RFC 7301)."""

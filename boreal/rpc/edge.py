@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any
 import grpc
 from grpc import aio
 
-from boreal import errors, logs
+from boreal import errors
 from boreal.errors import (
     BadUsage,
     BorealError,
@@ -26,7 +26,8 @@ from boreal.errors import (
     Unreachable,
 )
 from boreal.memory import keep_freed
-from boreal.rpc import common_pb2
+from boreal.observability import logs
+from boreal.rpc.generated import common_pb2
 from boreal.rpc.identity import PEER_NAME, Identity
 from boreal.rpc.via import address_for
 from boreal.types import Epoch, Fork, RelationFork, VolumeId
@@ -36,7 +37,7 @@ MAX_MESSAGE_BYTES = 8 * 1024 * 1024
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Patience:
+class Keepalive:
     """With a peer that says nothing on a connection with a call under way."""
 
     ask_after_ms: int = 10_000
@@ -46,7 +47,7 @@ class Patience:
     may be some seconds late, and so is everyone who would have to connect to it anew."""
 
 
-PATIENT = Patience()
+DEFAULT_KEEPALIVE = Keepalive()
 
 _log = logs.Log()
 _ERROR_KEY = "boreal-error-bin"
@@ -207,7 +208,7 @@ class _ErrorInterceptor(_Interceptor):
         )
 
 
-def _options(patience: Patience) -> list[tuple[str, int | str]]:
+def _options(patience: Keepalive) -> list[tuple[str, int | str]]:
     """Of servers and channels. Each end asks for itself whether the other one is there.
 
     A peer behind a broken network hangs up on nobody. The kernel goes on with such a connection for
@@ -226,7 +227,7 @@ def _options(patience: Patience) -> list[tuple[str, int | str]]:
     ]
 
 
-def make_server(patience: Patience = PATIENT) -> aio.Server:
+def make_server(patience: Keepalive = DEFAULT_KEEPALIVE) -> aio.Server:
     """A gRPC server with our limits, whose handlers may raise BorealError.
 
     Every process of ours that moves much data has one: its memory is set up for that here.
@@ -280,7 +281,7 @@ def listen(server: aio.Server, address: str) -> int:
 
 
 def open_channel(
-    address: str, identity: Identity | None = None, patience: Patience = PATIENT
+    address: str, identity: Identity | None = None, patience: Keepalive = DEFAULT_KEEPALIVE
 ) -> aio.Channel:
     """A channel with our limits. It reconnects by itself; close it when done.
 

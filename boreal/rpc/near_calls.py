@@ -1,7 +1,8 @@
 """Calls that never cease, as heartbeats: by a Unix socket where the callee is on this machine.
 
 By gRPC each wakes a handful of threads at both ends, which was a quarter of an idle cluster's cost.
-The socket is a door beside the gRPC port (`boreal.rpc.lanes`), one for each method. A caller who
+The socket is a door beside the gRPC port (`boreal.rpc.framed_streams`), one for each method. A
+caller who
 finds none goes by gRPC. The handler is the same, and so are errors and cancellation.
 
 Each frame (`boreal.frames`) begins with the caller's number for the call, and with what follows: a
@@ -23,8 +24,9 @@ from google.protobuf.message import DecodeError, Message
 
 from boreal.errors import CorruptData, NotNow, OversizeRequest, UnknownOutcome
 from boreal.frames import FrameReader, frame
-from boreal.rpc import common_pb2, lanes
+from boreal.rpc import framed_streams
 from boreal.rpc.edge import MAX_MESSAGE_BYTES, calling, error_from_wire, error_to_wire, expected
+from boreal.rpc.generated import common_pb2
 
 MAX_CONNECTIONS: Final = 1024
 """To one door."""
@@ -165,7 +167,7 @@ class Caller(Generic[_Response]):
         async with self._in_turn:
             if self._near is None or self._near.transport.is_closing():
                 self._near, port, door = None, self._port, _door(self._method)
-                if port.isdecimal() and (near := lanes.reach(self._host, int(port), door)):
+                if port.isdecimal() and (near := framed_streams.reach(self._host, int(port), door)):
                     loop = asyncio.get_running_loop()
                     _, self._near = await loop.create_unix_connection(_Calling, sock=near)
             return self._near
@@ -194,7 +196,7 @@ async def answering(
         caller.say(call, what, message.SerializeToString())
 
     async with asyncio.TaskGroup() as tasks:
-        server = await lanes.listen_near(
+        server = await framed_streams.listen_near(
             lambda: _Called(lambda *call: tasks.create_task(respond(*call)), callers),
             host,
             port,
@@ -223,7 +225,7 @@ class _Called(_End):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
-        if len(self._callers) < MAX_CONNECTIONS and lanes.admit(transport):
+        if len(self._callers) < MAX_CONNECTIONS and framed_streams.admit(transport):
             self._callers.add(self)
         else:
             self.transport.abort()

@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 from time import monotonic
 
-from compute_node.postgres.injection import DiskFault
+from compute_node.engines.postgres.server.injection import DiskFault
 
 
 class Ailment:

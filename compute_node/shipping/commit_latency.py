@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import deque
 
-from boreal.histogram import Durations
+from boreal.observability.histogram import Durations
 from boreal.types import Lsn
 
 MOST_MARKS = 4096

@@ -7,7 +7,7 @@ from collections import deque
 from boreal.types import KEPT_BUNDLES, Lsn, record_end_before
 
 
-class Floors:
+class GcHorizons:
     """The writer's share in garbage collection. Pure.
 
     Invariant: neither floor shrinks; `pgmrpl` is a record's end, at or below the read point, the

@@ -12,7 +12,6 @@ from typing import Any, NoReturn, cast
 
 from google.protobuf.message import DecodeError
 
-from boreal import logs
 from boreal.errors import (
     BorealError,
     Internal,
@@ -24,8 +23,10 @@ from boreal.errors import (
     Unreachable,
 )
 from boreal.frames import FrameReader
-from boreal.histogram import Durations
-from boreal.rpc import edge, lanes, storage_pb2, storage_pb2_grpc
+from boreal.observability import logs
+from boreal.observability.histogram import Durations
+from boreal.rpc import edge, framed_streams
+from boreal.rpc.generated import storage_pb2, storage_pb2_grpc
 from boreal.types import Lsn, NodeName, format_lsn
 from boreal.waiting import until_beat_s
 from compute_node.shipping.ailment import Ailment
@@ -313,7 +314,7 @@ class StorageLink:
         lane = _Lane(name, self._on_response)
         try:
             async with asyncio.timeout(self._timing.connect_timeout_s):
-                await lanes.connect(lambda: lane, host, int(port))
+                await framed_streams.connect(lambda: lane, host, int(port))
         except (OSError, TimeoutError) as error:
             raise Unreachable(f"{name} cannot be reached at {host}:{port}: {error!r}") from error
         self._lane, self._under_way, self._told_vdl = lane, None, Lsn(0)

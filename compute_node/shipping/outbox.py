@@ -10,12 +10,13 @@ from dataclasses import dataclass
 
 from boreal.errors import StaleEpoch
 from boreal.frames import MAX_APPEND_BYTES, frame
-from boreal.histogram import Sizes
+from boreal.observability.histogram import Sizes
 from boreal.quorum import DurabilityTracker, Lineage
-from boreal.rpc import edge, storage_pb2
+from boreal.rpc import edge
+from boreal.rpc.generated import storage_pb2
 from boreal.types import Lsn, NodeName, VolumeId
-from compute_node.shipping.waves import Waves
-from compute_node.shipping.window import LogWindow
+from compute_node.shipping.group_commit import Waves
+from compute_node.shipping.wal_buffer import LogWindow
 
 SLACK_BYTES = MAX_APPEND_BYTES
 """Taken beyond `full`: whoever reads WAL can stop only after what is in its hands."""

@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator, Callable, Iterable
 from dataclasses import dataclass
 from typing import NamedTuple, Protocol
 
-from boreal import logs
+from boreal.engines.postgres.wal.boundaries import RecordEnds
 from boreal.errors import (
     MalformedRequest,
     NotNow,
@@ -17,9 +17,9 @@ from boreal.errors import (
     StaleEpoch,
     UnknownVolume,
 )
-from boreal.rpc import compute_pb2
+from boreal.observability import logs
+from boreal.rpc.generated import compute_pb2
 from boreal.types import Epoch, InstanceName, Lsn, VolumeId, format_lsn
-from boreal.wal.boundaries import RecordEnds
 from compute_node.shipping.applied import Applied
 
 MAX_PIECE_BYTES = 1024 * 1024

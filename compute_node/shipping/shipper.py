@@ -12,15 +12,16 @@ from collections.abc import Callable, Iterable
 from time import monotonic
 from typing import NoReturn
 
-from boreal import logs
 from boreal.errors import Internal, StaleEpoch
-from boreal.histogram import Durations, Sizes
+from boreal.observability import logs
+from boreal.observability.histogram import Durations, Sizes
 from boreal.quorum import SIX_WAY, DurabilityTracker, Lineage, lease
-from boreal.rpc import control_pb2
+from boreal.rpc.generated import control_pb2
 from boreal.types import Lsn, NodeName, VolumeId
-from compute_node.postgres.injection import DiskFault
+from compute_node.engines.postgres.server.injection import DiskFault
 from compute_node.shipping.ailment import Ailment
 from compute_node.shipping.commit_latency import CommitLatency
+from compute_node.shipping.group_commit import Waves
 from compute_node.shipping.link import (
     LinkReport,
     LinkState,
@@ -29,8 +30,7 @@ from compute_node.shipping.link import (
     StorageLink,
 )
 from compute_node.shipping.outbox import Outbox
-from compute_node.shipping.waves import Waves
-from compute_node.shipping.window import LogWindow
+from compute_node.shipping.wal_buffer import LogWindow
 
 __all__ = [
     "LinkReport",

@@ -1,7 +1,7 @@
 """One storage node as its callers see it: typed calls with deadlines that fail as BorealErrors.
 
 Protobuf and gRPC stop here. Which node to ask, and how many must answer, is
-`compute_node.storage.fleet`'s.
+`compute_node.storage.volume_client`'s.
 """
 
 from __future__ import annotations
@@ -22,7 +22,6 @@ from boreal.errors import (
     VolumeMismatch,
 )
 from boreal.quorum import Lineage, SegmentState
-from boreal.rpc import common_pb2, storage_pb2, storage_pb2_grpc
 from boreal.rpc.edge import (
     calling,
     fork_from_wire,
@@ -32,6 +31,7 @@ from boreal.rpc.edge import (
     open_channel,
     volume_ref,
 )
+from boreal.rpc.generated import common_pb2, storage_pb2, storage_pb2_grpc
 from boreal.types import (
     PAGE_BYTES,
     BlockNumber,
@@ -43,7 +43,7 @@ from boreal.types import (
     VolumeId,
     format_lsn,
 )
-from compute_node.storage.page_lane import PageLane
+from compute_node.storage.page_stream import PageLane
 
 MAX_PAGES_PER_CALL = 1024
 """GetPagesRequest.count, proto/storage.proto."""
@@ -277,7 +277,7 @@ class StorageClient:
         lineage_epoch: Epoch,
         within_s: float,
     ) -> bytes:
-        """`boreal.pages.digest_pages` of what `get_pages` would return for all the ranges in turn,
+        """`pages.digest_pages` of what `get_pages` would return for all the ranges in turn,
         each (fork, first block, count); MAX_PAGES_PER_CALL pages at most."""
         request = storage_pb2.DigestPagesRequest(
             volume=volume_ref(*on),

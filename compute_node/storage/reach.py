@@ -13,7 +13,7 @@ from typing import NoReturn
 
 from boreal.errors import StaleEpoch
 from boreal.quorum import SIX_WAY
-from compute_node.storage.fleet import Fleet
+from compute_node.storage.volume_client import VolumeClient
 
 _ASK_S = 1.0
 """For how long an answer is waited for: nodes that sync to a busy disk need tenths of it. Also how
@@ -28,7 +28,7 @@ nodes in the same moment has before it is replaced (LEASE_S, and CUT_OFF_S of th
 class Sight:
     """A reader's view of storage; `keep` runs beside its other duties."""
 
-    def __init__(self, fleet: Fleet, *, ask_s: float = _ASK_S) -> None:
+    def __init__(self, fleet: VolumeClient, *, ask_s: float = _ASK_S) -> None:
         self._fleet = fleet
         self._ask_s = ask_s
         self._seen_at = monotonic()

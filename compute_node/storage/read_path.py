@@ -15,7 +15,6 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass
 from typing import Generic, NamedTuple, TypeVar
 
-from boreal import logs
 from boreal.errors import (
     BelowLogStart,
     BeyondLog,
@@ -32,7 +31,8 @@ from boreal.errors import (
     UnknownVolume,
     Unreachable,
 )
-from boreal.histogram import Durations
+from boreal.observability import logs
+from boreal.observability.histogram import Durations
 from boreal.types import NodeName
 from compute_node.storage.client import StorageClient
 from compute_node.storage.patience import Outlook

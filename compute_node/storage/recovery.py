@@ -6,7 +6,7 @@ import asyncio
 import time
 from collections.abc import Callable, Mapping
 
-from boreal import logs
+from boreal.engines.postgres.wal import last_record_end
 from boreal.errors import (
     BorealError,
     CorruptData,
@@ -15,12 +15,12 @@ from boreal.errors import (
     UnknownOutcome,
     Unreachable,
 )
+from boreal.observability import logs
 from boreal.quorum import SIX_WAY, RecoveryPlan, SegmentState, choose_source, plan_recovery
 from boreal.quorum.lease import former_holds_until
 from boreal.types import PAGE_BYTES, Epoch, Lsn, NodeName, format_lsn
-from boreal.wal import last_record_end
 from compute_node.storage.client import SegmentPosition
-from compute_node.storage.fleet import MAX_READ_LOG_BYTES, Fleet
+from compute_node.storage.volume_client import MAX_READ_LOG_BYTES, VolumeClient
 
 _log = logs.Log()
 
@@ -30,7 +30,7 @@ _FIRST_TAIL_BYTES = 64 * 1024
 
 
 async def recover(
-    fleet: Fleet,
+    fleet: VolumeClient,
     epoch: Epoch,
     *,
     on_fenced: Callable[[float], None] | None = None,
@@ -57,7 +57,9 @@ async def recover(
     return plan
 
 
-async def _plan(fleet: Fleet, epoch: Epoch, answers: dict[NodeName, SegmentState]) -> RecoveryPlan:
+async def _plan(
+    fleet: VolumeClient, epoch: Epoch, answers: dict[NodeName, SegmentState]
+) -> RecoveryPlan:
     while True:
         try:
             source = choose_source(SIX_WAY, epoch, answers)
@@ -74,7 +76,7 @@ async def _plan(fleet: Fleet, epoch: Epoch, answers: dict[NodeName, SegmentState
             answers = _states(await _fence(fleet, epoch))
 
 
-async def _fence(fleet: Fleet, epoch: Epoch) -> dict[NodeName, SegmentPosition]:
+async def _fence(fleet: VolumeClient, epoch: Epoch) -> dict[NodeName, SegmentPosition]:
     while True:
         try:
             return await fleet.fence(epoch)
@@ -83,7 +85,7 @@ async def _fence(fleet: Fleet, epoch: Epoch) -> dict[NodeName, SegmentPosition]:
             await asyncio.sleep(_RETRY_S)
 
 
-async def find_log_end(fleet: Fleet, source: NodeName, state: SegmentState) -> Lsn:
+async def find_log_end(fleet: VolumeClient, source: NodeName, state: SegmentState) -> Lsn:
     """T: the end of the last complete record in `source`'s log.
 
     Looks at the log's tail, further back each time until a complete record is found: one record may
@@ -102,7 +104,7 @@ async def find_log_end(fleet: Fleet, source: NodeName, state: SegmentState) -> L
         tail *= 4
 
 
-async def _read(fleet: Fleet, source: NodeName, start: Lsn, end: Lsn) -> bytes:
+async def _read(fleet: VolumeClient, source: NodeName, start: Lsn, end: Lsn) -> bytes:
     pieces = range(start, end, MAX_READ_LOG_BYTES)
     return b"".join(
         [
@@ -112,7 +114,7 @@ async def _read(fleet: Fleet, source: NodeName, start: Lsn, end: Lsn) -> bytes:
     )
 
 
-async def _carry_out(fleet: Fleet, plan: RecoveryPlan) -> None:
+async def _carry_out(fleet: VolumeClient, plan: RecoveryPlan) -> None:
     """Adopt everywhere; wait until a write quorum holds the log up to its end.
 
     Nodes that are behind fill up from their peers by themselves once they adopted.

@@ -17,8 +17,8 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import BinaryIO, NamedTuple, Self
 
+from boreal.engines.postgres.pages import PageKind, is_zero, mask_page, page_lsn, same_page
 from boreal.errors import CorruptData, ProcessFailed
-from boreal.pages import PageKind, is_zero, mask_page, page_lsn, same_page
 from boreal.types import (
     PAGE_BYTES,
     RELATION_SEGMENT_BLOCKS,
@@ -27,7 +27,7 @@ from boreal.types import (
     RelationFork,
     format_lsn,
 )
-from compute_node.postgres import pgdata
+from compute_node.engines.postgres.server import pgdata
 
 _ZERO_PAGE = bytes(PAGE_BYTES)
 _NICENESS = 5

@@ -25,12 +25,12 @@ from itertools import chain
 from pathlib import Path
 from typing import Any
 
+from boreal.engines.postgres.pages import PageKind, digest_pages, page_lsn
 from boreal.errors import BorealError, CorruptData
-from boreal.pages import PageKind, digest_pages, page_lsn
-from boreal.rpc import compute_pb2
 from boreal.rpc.edge import fork_to_wire
+from boreal.rpc.generated import compute_pb2
 from boreal.types import PAGE_BYTES, BlockNumber, Lsn, NodeName, RelationFork
-from compute_node.storage.fleet import Fleet
+from compute_node.storage.volume_client import VolumeClient
 from compute_node.verify.compare import Comparer, PageFault, differences, disagreements, read_local
 from compute_node.verify.nodes import RETRY_S, VerifyNodes, split_by_majority
 from compute_node.verify.targets import Piece, Run, Target, local_blocks
@@ -329,7 +329,7 @@ def _blocks(count: int | None) -> str:
 async def comparison(
     path: Path,
     checkpoint: Callable[[], Coroutine[Any, Any, Lsn]],
-    fleet: Fleet,
+    fleet: VolumeClient,
     names: Sequence[NodeName],
     retry_s: float = RETRY_S,
 ) -> AsyncIterator[Verification]:

@@ -15,10 +15,10 @@ from boreal.errors import (
     NotMaterializable,
     Unreachable,
 )
-from boreal.lateness import Patience, stretched_s
+from boreal.load_aware_timeout import LoadAwareTimeout, stretched_s
 from boreal.types import BlockNumber, Lsn, NodeName, RelationFork
 from compute_node.storage.client import Deadlines, StorageClient, VolumeEpoch
-from compute_node.storage.fleet import Fleet
+from compute_node.storage.volume_client import VolumeClient
 
 _T = TypeVar("_T")
 _CALL_S = 60.0
@@ -54,7 +54,7 @@ class VerifyNodes:
     answers the one question.
     """
 
-    def __init__(self, fleet: Fleet, names: Iterable[NodeName], retry_s: float) -> None:
+    def __init__(self, fleet: VolumeClient, names: Iterable[NodeName], retry_s: float) -> None:
         self._retry_s = retry_s
         self._on = VolumeEpoch(fleet.volume, fleet.epoch)
         members = {name: client.addresses for name, client in fleet.with_pages.items()}
@@ -121,8 +121,8 @@ class VerifyNodes:
         )
 
     async def _ask(self, name: NodeName, call: Callable[[], Awaitable[_T]]) -> _T | BorealError:
-        indexing = Patience(_INDEX_S)
-        failing: Patience | None = None
+        indexing = LoadAwareTimeout(_INDEX_S)
+        failing: LoadAwareTimeout | None = None
         while True:
             try:
                 return await call()
@@ -132,7 +132,7 @@ class VerifyNodes:
                 if isinstance(error, NotIndexedYet):
                     waiting, failing = indexing, None
                 else:
-                    waiting = failing = failing or Patience(self._retry_s)
+                    waiting = failing = failing or LoadAwareTimeout(self._retry_s)
                 if not error.retryable or name in self.lost or waiting.is_over():
                     self.lost.setdefault(name, error)
                     return error

@@ -19,16 +19,16 @@ from typing import BinaryIO, NamedTuple, Self, TypeVar
 
 import uvloop
 
-from boreal import logs
 from boreal.errors import ProcessFailed
 from boreal.frames import frame
-from boreal.rpc import compute_pb2, control_pb2
+from boreal.observability import logs
 from boreal.rpc.edge import error_to_wire, expected, use_identity
+from boreal.rpc.generated import compute_pb2, control_pb2
 from boreal.rpc.identity import Identity
 from boreal.types import Epoch, Lsn, NodeName, VolumeId
-from compute_node.postgres.own_session import open_raw_session, open_session
-from compute_node.postgres.server import Connection, make_durable
-from compute_node.storage.fleet import Fleet
+from compute_node.engines.postgres.server.own_session import open_raw_session, open_session
+from compute_node.engines.postgres.server.server import Connection, make_durable
+from compute_node.storage.volume_client import VolumeClient
 from compute_node.verify.comparison import (
     Difference,
     Finding,
@@ -121,7 +121,7 @@ class _Postgres:
 async def compare(wanted: Wanted) -> AsyncIterator[compute_pb2.VerifyEvent]:
     """Compare every page of every relation; the events as the agent's Verify gives them."""
     postgres = _Postgres(wanted.pgdata)
-    fleet = Fleet(wanted.volume, wanted.epoch)
+    fleet = VolumeClient(wanted.volume, wanted.epoch)
     try:
         await fleet.set_members(wanted.members)
         async with comparison(

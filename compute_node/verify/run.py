@@ -14,8 +14,8 @@ from contextlib import aclosing, asynccontextmanager
 
 from boreal.errors import ProcessFailed
 from boreal.frames import FrameReader
-from boreal.rpc import common_pb2, compute_pb2
 from boreal.rpc.edge import error_from_wire, identity_directory
+from boreal.rpc.generated import common_pb2, compute_pb2
 from boreal.types import NodeName
 from compute_node.instance import Instance
 from compute_node.verify.process import FAILURE, Wanted

@@ -13,11 +13,11 @@ from typing import NamedTuple, cast
 
 import psycopg
 
-from boreal.pages import PageKind
+from boreal.engines.postgres.pages import PageKind
 from boreal.types import PAGE_BYTES, RELATION_SEGMENT_BLOCKS, Fork, RelationFork
 from compute_node.config import DATABASE
-from compute_node.postgres import pgdata
-from compute_node.postgres.server import Connection
+from compute_node.engines.postgres.server import pgdata
+from compute_node.engines.postgres.server.server import Connection
 
 Connect = Callable[[bytes], AbstractAsyncContextManager[Connection]]
 """A superuser's connection to the database of that name, which returns text as bytes: names in

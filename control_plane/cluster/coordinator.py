@@ -6,8 +6,8 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from types import MappingProxyType
 
-from boreal import logs
 from boreal.errors import BadUsage, Internal
+from boreal.observability import logs
 from boreal.quorum import SIX_WAY
 from boreal.types import InstanceName, NodeName, VolumeId
 from control_plane.cluster import switchover

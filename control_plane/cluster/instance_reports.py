@@ -6,8 +6,8 @@ from collections import deque
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
-from boreal import logs
 from boreal.errors import MalformedRequest, Refused
+from boreal.observability import logs
 from boreal.types import Epoch, InstanceName, Lsn, VolumeId
 from control_plane.cluster.liveness import UNHEARD_MS, Clock, Presence, Witness
 from control_plane.cluster.routing import Place

@@ -2,7 +2,7 @@
 
 An endpoint accepts a client's connection, chooses an instance by its role, and hands the instance's
 PostgreSQL *the connection itself*: the descriptor, over a unix socket (`handover`,
-`compute_node/shim/connections.c`). From then on no byte passes through this process; it may even
+`shim/connections.c`). From then on no byte passes through this process; it may even
 die. So a query costs nothing here, and client addresses, pg_hba.conf and timeouts are PostgreSQL's.
 An unused copy of the connection is kept, by which the sessions of a writer that was deposed are
 ended (`sessions`). Where the two share no directory the connection is relayed (`relay`).
@@ -19,7 +19,7 @@ While nobody can take a client of the writer's, or of the readers', endpoint, it
 within bounds, for the routing to change (`server`).
 
 On one machine the same two ports lead to one instance each at addresses of their own
-(`boreal.local.hosts`), for drivers that know instances by host and have one port
+(`boreal.loopback`), for drivers that know instances by host and have one port
 for all. Nobody waits there for an instance that is away.
 
 `choice` and `greeting` are pure; `directory` keeps what is known of the instances, `watch` learns

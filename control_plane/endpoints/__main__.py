@@ -13,12 +13,12 @@ from pathlib import Path
 import click
 import uvloop
 
-from boreal import logs
 from boreal.errors import BadUsage, BorealError
 from boreal.files import allow_open_files
-from boreal.local.cluster import ENDPOINTS, ENVIRONMENT_PREFIX, HOST
-from boreal.local.hosts import Hosts
-from boreal.metrics import served
+from boreal.loopback import Hosts
+from boreal.names import ENDPOINTS, ENVIRONMENT_PREFIX, HOST
+from boreal.observability import logs
+from boreal.observability.metrics import served
 from boreal.rpc.edge import listen as listen_grpc
 from boreal.rpc.edge import make_server
 from boreal.rpc.health import add_health
@@ -26,8 +26,8 @@ from boreal.rpc.identity import Identity
 from boreal.rpc.options import identity_options, take_identity
 from control_plane.endpoints.addresses import by_address
 from control_plane.endpoints.choice import Endpoint
+from control_plane.endpoints.clone_endpoints import serve_others
 from control_plane.endpoints.metrics import endpoint_metrics
-from control_plane.endpoints.others import serve_others
 from control_plane.endpoints.server import Endpoints, Entrance, Limits, listen
 from control_plane.endpoints.watch import to_control_plane, watch
 

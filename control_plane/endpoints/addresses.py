@@ -11,10 +11,10 @@ from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
 
-from boreal import logs
 from boreal.errors import BadUsage
 from boreal.local.custom_endpoints import Selection, read_selection
-from boreal.local.hosts import Hosts
+from boreal.loopback import Hosts
+from boreal.observability import logs
 from control_plane.endpoints.choice import Endpoint
 from control_plane.endpoints.server import Entrance, listen
 

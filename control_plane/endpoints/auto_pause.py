@@ -12,15 +12,15 @@ from contextlib import AsyncExitStack, asynccontextmanager, contextmanager, supp
 from subprocess import SubprocessError
 from typing import Final, NoReturn
 
-from boreal import logs
-from boreal.command.pausing import is_paused, pause_lock, resume
 from boreal.errors import BorealError, NotNow
-from boreal.lateness import stretched_s
+from boreal.load_aware_timeout import stretched_s
 from boreal.local import cluster
 from boreal.local.cluster import ClusterConfig
 from boreal.local.processes import LocalProcesses
-from boreal.rpc import compute_pb2, compute_pb2_grpc
+from boreal.observability import logs
 from boreal.rpc.edge import calling, open_channel
+from boreal.rpc.generated import compute_pb2, compute_pb2_grpc
+from boreal_cli.pausing import is_paused, pause_lock, resume
 from control_plane.endpoints.choice import Routing
 from control_plane.endpoints.server import Endpoints
 

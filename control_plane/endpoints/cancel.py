@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterable
 
-from boreal import logs
+from boreal.observability import logs
 from boreal.rpc.via import host_for
 
 _WITHIN_S = 2.0

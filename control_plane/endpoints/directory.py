@@ -8,8 +8,8 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field, replace
 
-from boreal import logs
 from boreal.local.custom_endpoints import Selection
+from boreal.observability import logs
 from boreal.types import InstanceName
 from control_plane.endpoints.choice import Door, Endpoint, Route, choose, next_rested
 

@@ -6,7 +6,7 @@ import asyncio
 import socket
 import ssl
 
-from boreal import logs
+from boreal.observability import logs
 from control_plane.endpoints.greeting import GRANTED, HEAD_BYTES, refusal
 
 _WITHIN_S = 5.0

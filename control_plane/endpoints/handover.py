@@ -1,6 +1,6 @@
 """Handing a client's connection to an instance's PostgreSQL; the page shim takes it there.
 
-The protocol, and why a client never is with two, is told in `compute_node/shim/connections.c`.
+The protocol, and why a client never is with two, is told in `shim/connections.c`.
 """
 
 from __future__ import annotations

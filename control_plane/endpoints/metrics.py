@@ -1,4 +1,4 @@
-"""The endpoints' metrics. See boreal.metrics."""
+"""The endpoints' metrics. See boreal.observability.metrics."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from prometheus_client import Metric
 
-from boreal.metrics import counters, gauge, gauges, histograms
+from boreal.observability.metrics import counters, gauge, gauges, histograms
 from control_plane.endpoints.choice import Endpoint
 from control_plane.endpoints.server import Endpoints, Fate
 

@@ -11,9 +11,9 @@ from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field
 from enum import Enum
 
-from boreal import logs
-from boreal.histogram import Durations
 from boreal.local.custom_endpoints import Selection
+from boreal.observability import logs
+from boreal.observability.histogram import Durations
 from control_plane.endpoints.cancel import copy_to_all
 from control_plane.endpoints.choice import Endpoint, Route, Routing
 from control_plane.endpoints.directory import Directory

@@ -18,7 +18,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
 
-from boreal import logs
+from boreal.observability import logs
 from boreal.types import InstanceName
 from control_plane.endpoints.choice import Route
 from control_plane.endpoints.hangups import Hangups

@@ -8,15 +8,15 @@ from typing import Never
 
 from grpc import aio
 
-from boreal import logs
 from boreal.errors import BorealError, MalformedRequest
-from boreal.rpc import control_pb2, control_pb2_grpc
-from boreal.rpc.edge import Patience, calling, open_channel
+from boreal.observability import logs
+from boreal.rpc.edge import Keepalive, calling, open_channel
+from boreal.rpc.generated import control_pb2, control_pb2_grpc
 from boreal.types import InstanceName
 from control_plane.endpoints.choice import Route, Routing
 
 _RETRY_S = 0.1
-_PATIENCE = Patience(ask_after_ms=1000, give_up_after_ms=4000)
+_PATIENCE = Keepalive(ask_after_ms=1000, give_up_after_ms=4000)
 """The control plane has nothing to say for days, and may be back elsewhere when its machine is
 lost. To ask it anew costs one call, also if it was only late."""
 

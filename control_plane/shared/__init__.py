@@ -1,1 +1,1 @@
-"""Several control planes of one fleet: who leads, and what all must agree on, is kept by etcd."""
+"""Keeps `python -m control_plane.shared.member` working. The code is in `control_plane.ha`."""

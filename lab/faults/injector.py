@@ -6,7 +6,7 @@ import threading
 from collections.abc import Callable, Sequence
 
 from boreal.errors import BorealError, Refused, Unreachable
-from boreal.lateness import Patience
+from boreal.load_aware_timeout import LoadAwareTimeout
 from lab import standing
 from lab.experiment import OF_DISKS, OF_THE_NETWORK, READER, Action, Deed
 from lab.faults.journal import Journal, Remedy
@@ -105,7 +105,7 @@ class Injector:
 
     def _claim(self, planned: Planned) -> tuple[str, ...]:
         """Find whom to hit and write them down; nobody if there is nobody in time."""
-        patience = Patience(_SOMEBODY_TIMEOUT_S)
+        patience = LoadAwareTimeout(_SOMEBODY_TIMEOUT_S)
         action = planned.action
         while True:
             present = standing.standing(self._site.ask())
@@ -119,7 +119,7 @@ class Injector:
 
     def _fail_over(self, target: str) -> tuple[float, tuple[str, ...]]:
         """Have the writer's role moved: when, and who had it. Nobody if that is not to be had."""
-        patience = Patience(_SOMEBODY_TIMEOUT_S)
+        patience = LoadAwareTimeout(_SOMEBODY_TIMEOUT_S)
         refusal = "there is no writer that could yield"
         while True:
             former, began_s = standing.standing(self._site.ask()).writer, self._clock()

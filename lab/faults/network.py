@@ -7,10 +7,9 @@ import sys
 import time
 from collections.abc import Sequence
 
-from boreal.command import process_commands
 from boreal.errors import BadUsage, Internal
-from boreal.lateness import Patience
-from boreal.local import cluster
+from boreal.load_aware_timeout import LoadAwareTimeout
+from boreal.local import cluster, command_lines
 from boreal.local.cluster import ClusterConfig
 from boreal.local.processes import LocalProcesses
 from boreal.rpc.via import VARIABLE
@@ -26,7 +25,7 @@ _POLL_S = 0.05
 
 def command_line(config: ClusterConfig, name: str) -> tuple[str, ...]:
     """How a process is started, which finds the others by the proxy if there is one."""
-    words = process_commands.command_line(config, name)
+    words = command_lines.command_line(config, name)
     if not Weather(config.data_dir).exists:
         return words
     return ("env", f"{VARIABLE}={hosts(config)[name]}", *words)
@@ -46,7 +45,7 @@ def begin(config: ClusterConfig) -> None:
     Weather(config.data_dir).begin()
     words = (sys.executable, "-P", "-m", "lab.faults.proxy", str(config.data_dir))
     processes.restart(_PROXY, words)
-    patience = Patience(_READY_WITHIN_S)
+    patience = LoadAwareTimeout(_READY_WITHIN_S)
     while not _listens(config):
         if patience.is_over() or not processes.status(_PROXY).alive:
             raise processes.failure(_PROXY, "did not come to stand between the processes")

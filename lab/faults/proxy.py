@@ -22,7 +22,8 @@ from typing import Final
 import uvloop
 
 from boreal.local import cluster
-from boreal.local.cluster import CONTROL, ENDPOINTS, HOST, ClusterConfig
+from boreal.local.cluster import ClusterConfig
+from boreal.names import CONTROL, ENDPOINTS, HOST
 from lab.faults.weather import Weather, is_cut, lag_s
 
 _PIECE_BYTES: Final = 64 * 1024

@@ -6,7 +6,7 @@ import random
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 
-from boreal.local.cluster import ZONES
+from boreal.names import ZONES
 from lab.experiment import READER, STORAGE_NODE, WRITER, ZONE, ZONE_NAMES
 
 

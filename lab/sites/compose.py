@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from boreal.local.cluster import ENDPOINTS
+from boreal.names import ENDPOINTS
 from lab.sites.containers import Containers, run
 
 

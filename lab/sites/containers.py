@@ -19,10 +19,10 @@ from urllib.parse import quote
 from psycopg.conninfo import make_conninfo
 
 from boreal.errors import BadUsage, ProcessFailed
-from boreal.local.cluster import CONTROL, DATABASE, MASTER_USER
 from boreal.local.process_record import ProcessState
-from boreal.rpc import common_pb2, compute_pb2
+from boreal.names import CONTROL, DATABASE, MASTER_USER
 from boreal.rpc.edge import error_from_wire
+from boreal.rpc.generated import common_pb2, compute_pb2
 from lab.experiment import Deed, Experiment
 from lab.faults.journal import Remedy
 from lab.faults.schedule import Planned

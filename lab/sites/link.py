@@ -7,7 +7,7 @@ import threading
 from collections.abc import Callable, Coroutine
 from typing import Any, Self, TypeVar
 
-from boreal.command.remote import Remote, connect
+from boreal.client.control import ControlClient, connect
 from boreal.errors import Internal
 from boreal.local.cluster import ClusterConfig
 from lab.sites.site import Compared
@@ -26,7 +26,7 @@ class Link:
         self._thread = threading.Thread(target=lambda: asyncio.run(self._serve()), name="link")
         self._loop: asyncio.AbstractEventLoop
         self._over: asyncio.Event
-        self._remote: Remote
+        self._remote: ControlClient
 
     def __enter__(self) -> Self:
         self._thread.start()
@@ -38,7 +38,7 @@ class Link:
         self._loop.call_soon_threadsafe(self._over.set)
         self._thread.join()  # every call in it has a deadline
 
-    def call(self, question: Callable[[Remote], Coroutine[Any, Any, _T]]) -> _T:
+    def call(self, question: Callable[[ControlClient], Coroutine[Any, Any, _T]]) -> _T:
         """Its answer, from any thread."""
         return asyncio.run_coroutine_threadsafe(question(self._remote), self._loop).result()
 
@@ -49,7 +49,7 @@ class Link:
             await self._over.wait()
 
 
-async def compare(remote: Remote) -> Compared:
+async def compare(remote: ControlClient) -> Compared:
     """Storage's pages with the writer's."""
     differing: list[str] = []
     summary = None

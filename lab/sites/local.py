@@ -7,12 +7,13 @@ import threading
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 
-from boreal.command import status
-from boreal.command.reporter import Silent
-from boreal.command.starting import Start
 from boreal.errors import BadUsage
-from boreal.local.cluster import CONTROL, ClusterConfig
+from boreal.local.cluster import ClusterConfig
 from boreal.local.processes import LocalProcesses, ProcessState
+from boreal.names import CONTROL
+from boreal_cli import status
+from boreal_cli.reporter import Silent
+from boreal_cli.starting import Start
 from lab.experiment import OF_DISKS, OF_THE_NETWORK, Deed
 from lab.faults import bits, disks, network
 from lab.faults.journal import Remedy

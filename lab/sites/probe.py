@@ -13,15 +13,15 @@ import sys
 from dataclasses import replace
 from pathlib import Path
 
-from boreal.command import status
-from boreal.command.remote import Outside, Remote, connect
+from boreal.client.control import ControlClient, RemoteCluster, connect
 from boreal.errors import BorealError
 from boreal.rpc.edge import error_to_wire
 from boreal.rpc.identity import Identity
+from boreal_cli import status
 from lab.sites.link import compare
 
 
-async def _answer(place: Outside, remote: Remote, question: list[str]) -> object:
+async def _answer(place: RemoteCluster, remote: ControlClient, question: list[str]) -> object:
     match question:
         case ["failover", target]:
             return (await remote.failover(target)).writer
@@ -37,7 +37,7 @@ async def _answer(place: Outside, remote: Remote, question: list[str]) -> object
 
 async def _serve() -> None:
     identity = Identity.load(Path(os.environ["BOREAL_TLS_DIR"]))
-    place = Outside(control_address="control:7000", identity=identity)
+    place = RemoteCluster(control_address="control:7000", identity=identity)
     async with connect(place) as remote:
         while line := await asyncio.to_thread(sys.stdin.readline):
             try:

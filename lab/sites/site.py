@@ -7,7 +7,7 @@ from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import Protocol
 
-from boreal.rpc import compute_pb2
+from boreal.rpc.generated import compute_pb2
 from lab.faults.journal import Remedy
 from lab.faults.schedule import Planned
 from lab.standing import Told

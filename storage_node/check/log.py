@@ -8,16 +8,16 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from boreal.engines.postgres.wal import WalDecoder, last_record_end
 from boreal.errors import CorruptData, CorruptWal, IngestStopped
 from boreal.quorum import Lineage, TimelineStart
 from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Lsn, Timeline, format_lsn
-from boreal.wal import WalDecoder, last_record_end
 from storage_node.check.report import Report
+from storage_node.encryption import PLAIN, Vault
 from storage_node.log.sealed_file import SEALED_PAGE_BYTES, SealedPages
 from storage_node.log.segment_file import Sidecar, Tail, page_is_sound, sidecar_path
 from storage_node.log.tail import ProvenTail, SegmentImage, prove_tail
 from storage_node.log.volume_log import find_segments
-from storage_node.vault import PLAIN, Vault
 
 _CHUNK_PAGES = 64
 _PAGE_START = struct.Struct("<HHIQ")

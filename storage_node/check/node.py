@@ -28,10 +28,10 @@ from storage_node.check.log import check_log
 from storage_node.check.pages import check_pages
 from storage_node.check.report import Damage, Report, Watcher
 from storage_node.config import VolumeLayout
+from storage_node.encryption import PLAIN, Keys, Vault
 from storage_node.key_options import key_options, keys_of
 from storage_node.log.bundles import BundleStore
 from storage_node.log.state_file import read_state
-from storage_node.vault import PLAIN, Keys, Vault
 
 _DAMAGED, _NOT_CHECKED = 1, 2
 _MAX_SHOWN = 100

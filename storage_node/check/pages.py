@@ -11,12 +11,12 @@ from boreal.types import PAGE_BYTES, BlockNumber, Lsn, PageKey, format_lsn
 from storage_node.check.log import CheckedLog
 from storage_node.check.report import Report
 from storage_node.config import VolumeLayout
+from storage_node.encryption import PLAIN, Vault
 from storage_node.index.entries import PAGE_KEY_BYTES, page_of_key, start_of
 from storage_node.index.imported_pages import PageStore
 from storage_node.index.layer_file import SealedLayer, layer_path
 from storage_node.index.page_index import StoredIndex, stored_index
 from storage_node.log.state_file import Base
-from storage_node.vault import PLAIN, Vault
 
 _PROGRESS_PAGES = 1024
 _START = "start the node: it makes this layer again from its log"

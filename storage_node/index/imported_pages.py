@@ -3,7 +3,7 @@
 Kept in an LMDB of its own. While an import runs it is scratch; the import counts from the moment a
 small seal file is durable beside it, and nothing is written there afterwards. Each page is stored
 under a CRC-32C of its key and its bytes, which every read checks. Of an encrypted volume they are
-sealed (storage_node.vault).
+sealed (storage_node.encryption).
 """
 
 from __future__ import annotations
@@ -21,12 +21,12 @@ import google_crc32c
 import lmdb
 import psutil
 
+from boreal.engines.postgres.pages.layout import PageHeader, is_zero
 from boreal.errors import CorruptData, Internal, MalformedRequest, NotMaterializable
-from boreal.pages.layout import PageHeader, is_zero
 from boreal.types import PAGE_BYTES, BlockNumber, Lsn, PageKey, RelationFork
 from storage_node.disk import sync_directory
+from storage_node.encryption import PLAIN, Vault
 from storage_node.index.entries import fork_key, fork_of_key, page_key
-from storage_node.vault import PLAIN, Vault
 
 _PAGE_HEAD = struct.Struct("<IHH")
 """CRC, hole offset, hole length."""

@@ -11,9 +11,9 @@ import google_crc32c
 
 from boreal.types import Lsn, PageKey, RelationFork
 from storage_node.index.entries import PAGE_KEY_BYTES, fork_key, page_key
-from storage_node.index.facts import FACT_TABLES, FactView, Ground
 from storage_node.index.layer_file import SealedLayer
 from storage_node.index.map_clears import MapClears
+from storage_node.index.relation_metadata import FACT_TABLES, FactView, Ground
 from storage_node.index.stored_run import StoredRun
 from storage_node.index.versions import (
     Version,

@@ -13,14 +13,14 @@ from typing import Protocol
 
 import lmdb
 
-from boreal import logs
+from boreal.engines.postgres.native.scanner import scanner
+from boreal.engines.postgres.redo import Redo
+from boreal.engines.postgres.wal.touches import TouchDecoder
 from boreal.errors import BeyondLog, BorealError, IngestStopped, NotIndexedYet, UnknownVolume
-from boreal.native.scanner import scanner
+from boreal.observability import logs
 from boreal.types import Lsn, VolumeId, format_lsn
-from boreal.wal.touches import TouchDecoder
 from storage_node.index.page_index import PageIndex
 from storage_node.index.record_indexer import index_record
-from storage_node.redo import Redo
 from storage_node.shared_state import SharedState
 
 SLICE_S = 0.005

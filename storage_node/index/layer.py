@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
+from boreal.engines.postgres.wal.touches import NAMED, Scanned
 from boreal.types import Fork, Lsn, PageKey, RelationFork
-from boreal.wal.touches import NAMED, Scanned
 from storage_node.index.entries import Kind, page_key
-from storage_node.index.facts import Facts
 from storage_node.index.page_table import PageTable
+from storage_node.index.relation_metadata import Facts
 
 LAYER_LOG_BYTES: Final = 16 * 1024 * 1024
 LAYER_PAGES: Final = 65_536

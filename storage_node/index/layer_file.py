@@ -37,7 +37,7 @@ _BLOCK_HEAD = struct.Struct("<II")
 _ENTRY = struct.Struct("<Q")
 _SIDE_BY_SIDE: Final = 4
 """So many pages are found sooner by where they would be than by asking the filter for each."""
-_PAGES_A_BLOCK: Final = 64  # as in boreal/native/layer.c
+_PAGES_A_BLOCK: Final = 64  # as in boreal/engines/postgres/native/layer.c
 _FILTER_BITS_A_PAGE = 8
 SUFFIX: Final = ".layer"
 

@@ -10,12 +10,12 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Sequence
 
-from boreal.pages import visibility
+from boreal.engines.postgres.pages import visibility
 from storage_node.index.entries import Kind, start_of
 
 
 class MapClears:
-    """Plain records (boreal.wal.touches) that clear bits of one map page.
+    """Plain records (boreal.engines.postgres.wal.touches) that clear bits of one map page.
 
     Invariant: whatever a record that is in here clears on this page is in here. One that is not has
     to be read from the log.

@@ -4,9 +4,9 @@ and the stored versions of pages.
 A small log-structured store. What the log did since the last sealed layer is in memory
 (storage_node.index.layer) and is made again from the log after a restart; older log is covered by
 sealed layers (storage_node.index.layer_file), the oldest of which go when their pages have been
-stored (storage_node.pages.retire). In LMDB, synced with every commit:
+stored (storage_node.pages.garbage_collection). In LMDB, synced with every commit:
 
-    sizes, cuts, databases   what happened to whole forks (storage_node.index.facts)
+    sizes, cuts, databases   what happened to whole forks (storage_node.index.relation_metadata)
     versions                 pages (storage_node.index.versions)
     layers                   end -> begin: a layer counts once it is here
     points                   branch -> LSN: pages from there on are kept for that volume
@@ -35,17 +35,18 @@ from typing import Any, NamedTuple, TypeVar
 
 import lmdb
 
-from boreal import logs
 from boreal.errors import BelowLogStart, CorruptData
+from boreal.observability import logs
 from boreal.types import Lsn, RelationFork, VolumeId, format_lsn
 from storage_node.config import CHAIN_RECORDS, RETAIN_LOG_BYTES
-from storage_node.index.facts import Facts, initial_sizes
+from storage_node.encryption import PLAIN, Vault
 from storage_node.index.imported_pages import Imported, map_bytes
 from storage_node.index.index_view import ForkAt, IndexView
 from storage_node.index.layer import LAYER_LOG_BYTES, OpenLayer
 from storage_node.index.layer_file import SUFFIX, LayerImage, SealedLayer, layer_path
 from storage_node.index.page_table import LISTED
 from storage_node.index.recency import Recency
+from storage_node.index.relation_metadata import Facts, initial_sizes
 from storage_node.index.versions import (
     Version,
     delete_older,
@@ -53,7 +54,6 @@ from storage_node.index.versions import (
     opened,
     store,
 )
-from storage_node.vault import PLAIN, Vault
 
 _LEAST_LAYER_BYTES = 64 * 1024
 _LAYERS_RETAINED = 16
@@ -338,7 +338,8 @@ class PageIndex:
         self._lowest = lsn
 
     async def note_settled(self, lsn: Lsn) -> None:
-        """Pages are settled up to here (storage_node.pages.settle): remember it over a restart."""
+        """Pages are settled up to here (storage_node.pages.idle_materialization): remember it over
+        a restart."""
 
         def work() -> None:
             with self._environment.begin(write=True) as transaction:

@@ -1,4 +1,4 @@
-"""The entries of an open layer by page, kept by C (boreal/native/table.c).
+"""The entries of an open layer by page, kept by C (boreal/engines/postgres/native/table.c).
 
 Plain records get here without Python's seeing them. Keys and entries are those of
 storage_node.index.entries.
@@ -15,8 +15,8 @@ from functools import cache
 from types import SimpleNamespace
 from typing import Any, Final
 
-from boreal import native
-from boreal.wal.touches import Scanned
+from boreal.engines.postgres import native
+from boreal.engines.postgres.wal.touches import Scanned
 from storage_node.index.entries import PAGE_KEY_BYTES
 
 LISTED: Final = struct.Struct(f"<{PAGE_KEY_BYTES}s7xQ")
@@ -135,7 +135,7 @@ class PageTable:
 
     def clears(self, key: bytes, since: int = 0) -> tuple[array[int], array[int]]:
         """Of the plain records from `since` on that clear bits of this map page: their starts,
-        ascending, and what each clears (boreal.wal.touches.TOUCH)."""
+        ascending, and what each clears (boreal.engines.postgres.wal.touches.TOUCH)."""
         count = self._c.entries(self._table, key, since, 0, None, (c_uint64 * 1)())
         starts, cleared = _words(count), _words(count)
         if count:

@@ -16,7 +16,7 @@ from typing import Final
 
 import google_crc32c
 
-from boreal import native
+from boreal.engines.postgres import native
 from boreal.types import Lsn
 from storage_node.index.page_table import LISTED
 
@@ -27,7 +27,7 @@ _EXTENTS: Final = 4093
 
 
 def _slot_of(key: bytes) -> int:
-    """Where the mark is of the page with this key; as in boreal/native/layer.c."""
+    """Where the mark is of the page with this key; as in boreal/engines/postgres/native/layer.c."""
     crc: int = google_crc32c.value(key[:-1])
     return crc % _EXTENTS * _EXTENT_BLOCKS + key[-1]
 

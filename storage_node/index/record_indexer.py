@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from boreal.pages import visibility
-from boreal.types import Fork, PageKey, RelationFork
-from boreal.wal import (
+from boreal.engines.postgres.pages import visibility
+from boreal.engines.postgres.redo import Redo, Step
+from boreal.engines.postgres.wal import (
     DatabaseCopied,
     DatabaseCreated,
     Effect,
@@ -15,9 +15,9 @@ from boreal.wal import (
     WalRecord,
     effects,
 )
+from boreal.types import Fork, PageKey, RelationFork
 from storage_node.index.entries import Kind
 from storage_node.index.layer import OpenLayer
-from storage_node.redo import Redo, Step
 
 _KINDS = {Step.BASE: Kind.BASE, Step.CHANGE: Kind.CHANGE, Step.UNKNOWN: Kind.UNKNOWN}
 _KEPT_FORKS = (Fork.MAIN, Fork.VM, Fork.INIT)

@@ -10,7 +10,7 @@ import ctypes
 from array import array
 from collections.abc import Sequence
 
-from boreal import native
+from boreal.engines.postgres import native
 from boreal.types import PAGE_BYTES
 
 

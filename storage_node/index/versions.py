@@ -8,7 +8,7 @@ checked by every read.
 Where a page cannot be made (a record nobody here can redo, or damage) there is a refusal instead of
 a version: what rests on it is refused for the same reason, until the page's next base.
 
-Of an encrypted volume the values are sealed for their keys (storage_node.vault): `store` and
+Of an encrypted volume the values are sealed for their keys (storage_node.encryption): `store` and
 `Version` see to that, and a row as `version_row` makes it never gets to the disk as it is.
 """
 
@@ -25,10 +25,10 @@ import google_crc32c
 
 from boreal.errors import CorruptData, NotMaterializable
 from boreal.types import Lsn, PageKey, format_lsn
+from storage_node.encryption import PLAIN, Vault
 from storage_node.index.entries import FORK_KEY_BYTES, PAGE_KEY_BYTES
-from storage_node.index.facts import seek_last
 from storage_node.index.imported_pages import pack_page, sound_page
-from storage_node.vault import PLAIN, Vault
+from storage_node.index.relation_metadata import seek_last
 
 _LSN = struct.Struct(">Q")
 _PLACE = struct.Struct(f">{FORK_KEY_BYTES}xIQ")

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
-from boreal import logs
 from boreal.errors import BorealError, Internal
-from boreal.rpc import storage_pb2
+from boreal.observability import logs
 from boreal.rpc.edge import error_to_wire
-from storage_node.log.lending import Lending
+from boreal.rpc.generated import storage_pb2
+from storage_node.log.append_thread import Lending
 from storage_node.log.segment import Segment
 from storage_node.log.volumes import Volumes
 from storage_node.pressure import Pressure

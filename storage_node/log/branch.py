@@ -18,7 +18,7 @@ from typing import Final
 
 from boreal.errors import BelowLogStart
 from boreal.quorum import Lineage, SegmentState
-from boreal.rpc import storage_pb2
+from boreal.rpc.generated import storage_pb2
 from boreal.types import (
     WAL_SEGMENT_BYTES,
     Lsn,
@@ -28,12 +28,12 @@ from boreal.types import (
 )
 from storage_node.config import VolumeLayout
 from storage_node.disk import sync_directory, telling_disk_full, write_durably
+from storage_node.encryption import PLAIN, Vault
 from storage_node.log.sealed_reader import open_log
 from storage_node.log.segment import Segment
 from storage_node.log.segment_file import segment_suffix, sidecar_path
-from storage_node.log.state_file import Base, VolumeFacts, encode_state
+from storage_node.log.state_file import Base, VolumeMetadata, encode_state
 from storage_node.log.volume_log import create_file, find_segments, timeline_of
-from storage_node.vault import PLAIN, Vault
 
 _COPIED_BYTES: Final = 1024 * 1024
 
@@ -74,7 +74,7 @@ class BranchDirectory:
         start = wal_segment_start(pages_from)
         with telling_disk_full():
             self._take_log(start)
-        facts = VolumeFacts(
+        facts = VolumeMetadata(
             system_identifier=parent.facts.system_identifier,
             start=lineage.entries[0].start,
             base=Base(self._parent_id, pages_from) if parent.facts.pages else None,

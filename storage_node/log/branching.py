@@ -14,10 +14,9 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Final, NoReturn
 
-from boreal import logs
 from boreal.errors import BorealError, LineageNotAdopted, LogGap
+from boreal.observability import logs
 from boreal.quorum import Lineage
-from boreal.rpc import control_pb2, storage_pb2, storage_pb2_grpc
 from boreal.rpc.edge import (
     calling,
     error_to_wire,
@@ -26,11 +25,12 @@ from boreal.rpc.edge import (
     open_channel,
     volume_ref,
 )
+from boreal.rpc.generated import control_pb2, storage_pb2, storage_pb2_grpc
 from boreal.types import Lsn, VolumeId, format_lsn
 from storage_node.config import StorageConfig
 from storage_node.log.branch import BranchDirectory
+from storage_node.log.branch_point import Wanted, find_point
 from storage_node.log.heartbeat import Membership
-from storage_node.log.points import Wanted, find_point
 from storage_node.log.segment import Segment
 from storage_node.log.volumes import Volumes
 

@@ -5,7 +5,8 @@ contents of one bundle. `slots/newest` are the writer's replication slots, which
 Everything is synced before it is acknowledged and verified when it is read. Methods block on the
 disk: call them from a worker thread, never on the loop that acknowledges appends.
 
-Of an encrypted volume all of it is sealed, each file as one block (storage_node.vault), and the
+Of an encrypted volume all of it is sealed, each file as one block (storage_node.encryption), and
+the
 contents' names tell nothing of their hashes.
 """
 
@@ -26,10 +27,10 @@ from google.protobuf.message import DecodeError
 from google_crc32c import value
 
 from boreal.errors import CorruptData, MalformedRequest, NoBundle, OversizeRequest
-from boreal.rpc import storage_pb2
+from boreal.rpc.generated import storage_pb2
 from boreal.types import KEPT_BUNDLES, Lsn, format_lsn
 from storage_node.disk import sync_directory, write_durably
-from storage_node.vault import PLAIN, Vault
+from storage_node.encryption import PLAIN, Vault
 
 MAX_CONTENT_BYTES = 64 * 1024 * 1024
 """A content is held in memory on its way in and out. Larger files come in pieces."""

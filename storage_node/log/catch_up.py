@@ -16,8 +16,8 @@ from contextlib import aclosing, suppress
 from dataclasses import dataclass, field
 from itertools import count
 
-from boreal import logs
 from boreal.errors import BorealError, UnknownCall
+from boreal.observability import logs
 from boreal.quorum import Lineage, SegmentState
 from boreal.types import Lsn, NodeName, VolumeId
 from storage_node.log.heartbeat import Membership

@@ -10,14 +10,14 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import NoReturn
 
-from boreal import logs
 from boreal.errors import BorealError
-from boreal.rpc import control_pb2, control_pb2_grpc
+from boreal.observability import logs
 from boreal.rpc.edge import open_channel
+from boreal.rpc.generated import control_pb2, control_pb2_grpc
 from boreal.rpc.near_calls import Caller
 from boreal.types import NodeName, VolumeId
 from storage_node.config import StorageConfig
-from storage_node.log.told import Told
+from storage_node.log.heartbeat_delta import Told
 from storage_node.log.volumes import Volumes
 
 INTERVAL_SECONDS = 1.0

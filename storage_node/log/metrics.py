@@ -1,4 +1,4 @@
-"""The metrics of a storage node's log process. See boreal.metrics.
+"""The metrics of a storage node's log process. See boreal.observability.metrics.
 
 `volume` is the volume's id: a node holds few, most often one. The page process, which shares next
 to nothing with this one, has its own: storage_node.pages.metrics.
@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator
 
 from prometheus_client import Metric
 
-from boreal.metrics import counters, gauge, gauges, histograms
+from boreal.observability.metrics import counters, gauge, gauges, histograms
 from storage_node.config import StorageConfig
 from storage_node.log.page_supervisor import PageSupervisor
 from storage_node.log.volumes import Volumes

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable
 from typing import Protocol
 
-from boreal import logs
+from boreal.observability import logs
 from boreal.types import NodeName
 
 _FIRST_PAUSE_SECONDS = 0.5

@@ -16,8 +16,8 @@ from boreal.errors import (
     Unreachable,
 )
 from boreal.quorum import SegmentState
-from boreal.rpc import storage_pb2, storage_pb2_grpc
 from boreal.rpc.edge import calling, lineage_from_wire, open_channel, volume_ref
+from boreal.rpc.generated import storage_pb2, storage_pb2_grpc
 from boreal.types import Epoch, Lsn, NodeName, VolumeId
 from storage_node.log.heartbeat import Membership
 

@@ -18,17 +18,17 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
-from boreal import logs
 from boreal.errors import BorealError, NoBundle, UnknownOutcome, Unreachable
+from boreal.observability import logs
 from boreal.quorum import SIX_WAY, Bar, SegmentState
-from boreal.rpc import storage_pb2, storage_pb2_grpc
 from boreal.rpc.edge import calling, open_channel, volume_ref
+from boreal.rpc.generated import storage_pb2, storage_pb2_grpc
 from boreal.types import KEPT_BUNDLES, Epoch, NodeName, VolumeId, format_lsn, wal_segment_start
 from storage_node.config import StorageConfig
 from storage_node.log.heartbeat import Membership
 from storage_node.log.peers import Peers, oldest_asked_for
 from storage_node.log.segment import Segment
-from storage_node.log.state_file import VolumeFacts
+from storage_node.log.state_file import VolumeMetadata
 from storage_node.log.volumes import Volumes
 
 TICK_SECONDS: Final = 1.0
@@ -111,7 +111,7 @@ class Rebuild:
         start = wal_segment_start(oldest_asked_for(index))
         newest = max(others.values(), key=lambda other: other.position)
         system_identifier, encrypted = await self._peers.origin(source, volume, epoch)
-        facts = VolumeFacts(
+        facts = VolumeMetadata(
             system_identifier=system_identifier,
             encrypted=encrypted,
             start=newest.lineage.entries[0].start,

@@ -1,4 +1,4 @@
-"""One 16 MiB segment of the log of an encrypted volume (storage_node.vault).
+"""One 16 MiB segment of the log of an encrypted volume (storage_node.encryption).
 
     head       magic, the segment's first LSN; 4 KiB
     two tails  how far the segment is filled, and what the last, partial page holds; 12 KiB each
@@ -28,8 +28,8 @@ from typing import Final, NamedTuple, Self
 from boreal.errors import CorruptData, CorruptWal
 from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Lsn, Timeline, format_lsn, wal_file_name
 from storage_node.disk import sync_directory, write_all
+from storage_node.encryption import SEAL_BYTES, TAG_BYTES, Vault
 from storage_node.log.segment_file import SEGMENT_PAGES, ZEROS_AHEAD_BYTES
-from storage_node.vault import SEAL_BYTES, TAG_BYTES, Vault
 
 SEALED_PAGE_BYTES: Final = PAGE_BYTES + SEAL_BYTES
 PAGES_AT: Final = 28 * 1024

@@ -13,15 +13,15 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
+from boreal.engines.postgres.wal import WalRecord, record_at, whole_record
 from boreal.errors import CorruptData, CorruptWal
 from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Lsn, format_lsn
-from boreal.wal import WalRecord, record_at, whole_record
 from storage_node.config import VolumeLayout
+from storage_node.encryption import Vault
 from storage_node.log.sealed_file import SealedPages
 from storage_node.log.segment_file import SEGMENT_PAGES
 from storage_node.log.volume_log import LogReader, ReadSegment
 from storage_node.shared_state import SharedState
-from storage_node.vault import Vault
 
 _LOOKS: Final = 100
 """At a tail that is being written: each time another append was quicker."""

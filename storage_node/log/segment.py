@@ -23,7 +23,7 @@ from boreal.errors import (
     OversizeRequest,
 )
 from boreal.frames import MAX_APPEND_BYTES
-from boreal.histogram import Durations
+from boreal.observability.histogram import Durations
 from boreal.quorum import Accepted, Bar, Lineage, SegmentState
 from boreal.types import (
     PAGE_BYTES,
@@ -35,11 +35,11 @@ from boreal.types import (
 )
 from storage_node.config import VolumeLayout
 from storage_node.disk import disk_error, sync_directory, telling_disk_full, write_durably
+from storage_node.log.append_fast_path import Taken, quick_append
+from storage_node.log.append_thread import Lending
 from storage_node.log.bundles import BundleStore
-from storage_node.log.lending import Lending
-from storage_node.log.quick_append import Taken, quick_append
 from storage_node.log.sealed_reader import open_log
-from storage_node.log.state_file import VolumeFacts, encode_state, read_state
+from storage_node.log.state_file import VolumeMetadata, encode_state, read_state
 from storage_node.log.volume_log import VolumeLog
 from storage_node.pressure import Pressure
 from storage_node.shared_state import SharedState
@@ -143,7 +143,7 @@ class Segment:
         self.bundles = BundleStore(layout.bundles, self.vault)
 
     @classmethod
-    def create(cls, layout: VolumeLayout, epoch: Epoch, facts: VolumeFacts) -> Self:
+    def create(cls, layout: VolumeLayout, epoch: Epoch, facts: VolumeMetadata) -> Self:
         """Make the empty segment of a new volume. Durable; a crash leaves all of it or nothing."""
         if not 0 < facts.start < _MAX_START or facts.start % WAL_SEGMENT_BYTES:
             raise MalformedRequest(
@@ -152,14 +152,16 @@ class Segment:
         return cls._make(layout, facts, SegmentState.created(epoch, facts.start), joining=False)
 
     @classmethod
-    def create_joining(cls, layout: VolumeLayout, facts: VolumeFacts, state: SegmentState) -> Self:
+    def create_joining(
+        cls, layout: VolumeLayout, facts: VolumeMetadata, state: SegmentState
+    ) -> Self:
         """Begin to make a lost segment again, its log empty at `state.start`. Durable, as above."""
         empty = replace(state, scl=state.start, vdl=state.start)
         return cls._make(layout, facts, empty, joining=True)
 
     @classmethod
     def _make(
-        cls, layout: VolumeLayout, facts: VolumeFacts, state: SegmentState, *, joining: bool
+        cls, layout: VolumeLayout, facts: VolumeMetadata, state: SegmentState, *, joining: bool
     ) -> Self:
         scratch = layout.scratch
         with telling_disk_full():
@@ -520,7 +522,7 @@ class Segment:
         self._state = self._staged = state
         self._publish()
 
-    def _said(self, facts: VolumeFacts, state: SegmentState) -> bytes:
+    def _said(self, facts: VolumeMetadata, state: SegmentState) -> bytes:
         return encode_state(facts, state, joining=self.joining, sealed=self.vault.sealed)
 
     def _publish(self) -> None:

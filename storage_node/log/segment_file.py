@@ -28,8 +28,8 @@ from typing import NamedTuple, Self
 
 from google_crc32c import extend, value
 
+from boreal.engines.postgres.native import mapped_address
 from boreal.errors import CorruptData
-from boreal.native import mapped_address
 from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Lsn, Timeline, format_lsn, wal_file_name
 from storage_node.disk import sync_directory, write_all
 

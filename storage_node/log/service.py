@@ -12,15 +12,15 @@ from grpc import aio
 
 from boreal.errors import BeyondLog, BorealError, MalformedRequest, OversizeRequest
 from boreal.frames import MAX_APPEND_BYTES
-from boreal.rpc import storage_pb2, storage_pb2_grpc
-from boreal.rpc.common_pb2 import VolumeRef
 from boreal.rpc.edge import epoch_of, lineage_from_wire, lineage_to_wire
+from boreal.rpc.generated import storage_pb2, storage_pb2_grpc
+from boreal.rpc.generated.common_pb2 import VolumeRef
 from boreal.types import Lsn, NodeName, format_lsn
 from storage_node.config import check_volume_id
 from storage_node.log.append import AppendHandler
 from storage_node.log.bundles import IncomingContent
 from storage_node.log.segment import Segment
-from storage_node.log.state_file import VolumeFacts
+from storage_node.log.state_file import VolumeMetadata
 from storage_node.log.volumes import Volumes
 
 LOG_CHUNK_BYTES = 256 * 1024
@@ -74,7 +74,7 @@ class StorageLogService(storage_pb2_grpc.StorageLogServicer):
         self, request: storage_pb2.CreateVolumeRequest, _context: Context
     ) -> storage_pb2.Position:
         """Make a volume's segment."""
-        facts = VolumeFacts(
+        facts = VolumeMetadata(
             system_identifier=request.system_identifier,
             start=Lsn(request.start_lsn),
             encrypted=request.encrypted,

@@ -28,7 +28,7 @@ class Base(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class VolumeFacts:
+class VolumeMetadata:
     """What is settled about a volume, or this node's copy of it, at its creation."""
 
     system_identifier: int
@@ -45,7 +45,7 @@ class VolumeFacts:
 class StoredState(NamedTuple):
     """What the state file says. Where the log ends, the log itself says."""
 
-    facts: VolumeFacts
+    facts: VolumeMetadata
     promised: Epoch
     lineage: Lineage
     kept_from: Lsn
@@ -56,7 +56,9 @@ class StoredState(NamedTuple):
     """Whether it is encrypted."""
 
 
-def encode_state(facts: VolumeFacts, state: SegmentState, *, joining: bool, sealed: bool) -> bytes:
+def encode_state(
+    facts: VolumeMetadata, state: SegmentState, *, joining: bool, sealed: bool
+) -> bytes:
     """The content of a state file."""
     fields = {
         "system_identifier": facts.system_identifier,
@@ -88,7 +90,7 @@ def read_state(path: Path) -> StoredState:
         fields = said["sealed"] if sealed else said
         base = fields.get("base")
         return StoredState(
-            facts=VolumeFacts(
+            facts=VolumeMetadata(
                 system_identifier=fields["system_identifier"],
                 start=Lsn(fields["start"]),
                 base=Base(*base) if base else None,

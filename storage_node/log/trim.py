@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 from itertools import count
 
-from boreal import logs
 from boreal.errors import BorealError
+from boreal.observability import logs
 from boreal.types import VolumeId, format_lsn
 from storage_node.disk import sync_directory
 from storage_node.log.segment import Segment

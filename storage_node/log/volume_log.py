@@ -13,13 +13,14 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Protocol
 
-from boreal import logs
+from boreal.engines.postgres.wal import WalRecord, last_record_end, record_at, whole_record
 from boreal.errors import BelowLogStart, BeyondLog, CorruptData, CorruptWal
+from boreal.observability import logs
 from boreal.quorum import TimelineStart
 from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Lsn, Timeline, format_lsn, wal_segment_start
-from boreal.wal import WalRecord, last_record_end, record_at, whole_record
 from storage_node.config import VolumeLayout
 from storage_node.disk import sync_directory
+from storage_node.encryption import PLAIN, Vault
 from storage_node.log.sealed_file import SealedSegmentFile
 from storage_node.log.segment_file import (
     SEGMENT_PAGES,
@@ -31,7 +32,6 @@ from storage_node.log.segment_file import (
 )
 from storage_node.log.tail import SegmentImage, prove_tail
 from storage_node.shared_state import SharedState
-from storage_node.vault import PLAIN, Vault
 
 _WAL_FILE = re.compile(r"[0-9A-F]{24}")
 _SIDECAR = re.compile(r"[0-9A-F]{16}\.crc")

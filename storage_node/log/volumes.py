@@ -7,7 +7,6 @@ from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from pathlib import Path
 
-from boreal import logs
 from boreal.errors import (
     BorealError,
     CorruptData,
@@ -16,12 +15,13 @@ from boreal.errors import (
     UnknownVolume,
     VolumeMismatch,
 )
+from boreal.observability import logs
 from boreal.quorum import SegmentState
 from boreal.types import Epoch, VolumeId
 from storage_node.config import StorageConfig
 from storage_node.disk import sync_directory
 from storage_node.log.segment import Segment
-from storage_node.log.state_file import VolumeFacts
+from storage_node.log.state_file import VolumeMetadata
 
 _WITH = {True: "with its pages", False: "without pages"}
 
@@ -134,13 +134,13 @@ class Volumes:
         """Segments that are being made again."""
         return [(volume, segment) for volume, segment in self if segment.joining]
 
-    def begin_again(self, volume: VolumeId, facts: VolumeFacts, state: SegmentState) -> None:
+    def begin_again(self, volume: VolumeId, facts: VolumeMetadata, state: SegmentState) -> None:
         """Begin to make the segment of a lost volume."""
         layout = self._config.volume(volume)
         facts = replace(facts, pages=self._config.keeps_pages)
         self.add(volume, Segment.create_joining(layout, facts, state))
 
-    def create(self, volume: VolumeId, epoch: Epoch, facts: VolumeFacts) -> Segment:
+    def create(self, volume: VolumeId, epoch: Epoch, facts: VolumeMetadata) -> Segment:
         """Make a volume's segment, or find it made; VolumeMismatch if it was made differently."""
         layout = self._config.volume(volume)
         facts = replace(facts, pages=self._config.keeps_pages)

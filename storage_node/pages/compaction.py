@@ -1,5 +1,5 @@
 """A volume's work in the background: layers are sealed, long chains shortened, old log retired,
-and pages settled once the log is quiet (storage_node.pages.settle).
+and pages settled once the log is quiet (storage_node.pages.idle_materialization).
 
 One task seals, for the ingest may be waiting for that; another does the rest. They give way every
 two milliseconds or so to page reads and to the ingest. What they write goes to the disk in few,
@@ -19,16 +19,16 @@ from typing import Final
 
 import lmdb
 
-from boreal import logs
 from boreal.errors import BorealError, CorruptData, NotMaterializable
+from boreal.observability import logs
 from boreal.types import Lsn, VolumeId
 from storage_node.index.entries import page_of_key
 from storage_node.index.page_index import PageIndex
 from storage_node.index.versions import version_row
+from storage_node.pages.garbage_collection import Retirement
+from storage_node.pages.idle_materialization import QUIET_S, Settling
 from storage_node.pages.materialize import Materializer, Path
 from storage_node.pages.pacing import Turns
-from storage_node.pages.retire import Retirement
-from storage_node.pages.settle import QUIET_S, Settling
 from storage_node.shared_state import SharedState
 
 RECORDS_A_TURN: Final = 32
@@ -201,7 +201,8 @@ class Compaction:
 
     @property
     def unsettled(self) -> int:
-        """Layers with pages that wait for the log to be quiet (storage_node.pages.settle)."""
+        """Layers with pages that wait for the log to be quiet
+        (storage_node.pages.idle_materialization)."""
         return self._settling.unsettled
 
     async def _seal(self) -> bool:

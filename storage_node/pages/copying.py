@@ -14,8 +14,8 @@ from boreal.errors import (
     NotMaterializable,
     RedoFailed,
 )
-from boreal.rpc import storage_pb2, storage_pb2_grpc
 from boreal.rpc.edge import calling, fork_from_wire, fork_to_wire, open_channel
+from boreal.rpc.generated import storage_pb2, storage_pb2_grpc
 from boreal.threads import in_thread
 from boreal.types import PAGE_BYTES, Epoch, Fork, Lsn, RelationFork, format_lsn
 from storage_node.log.peers import oldest_asked_for

@@ -11,9 +11,9 @@ from contextlib import asynccontextmanager
 from functools import lru_cache
 from typing import Final, NamedTuple, cast
 
-from boreal import logs
 from boreal.errors import BorealError, MalformedRequest, StaleEpoch
-from boreal.rpc import lanes
+from boreal.observability import logs
+from boreal.rpc import framed_streams
 from boreal.rpc.direct import (
     DECLINED,
     DOOR,
@@ -68,13 +68,13 @@ class Tickets:
         return right if self._clock() < until else None
 
 
-class DirectLines:
+class DirectServer:
     """All lines of a node."""
 
     def __init__(self, volumes: PageVolumes, tickets: Tickets) -> None:
         self.volumes = volumes
         self.tickets = tickets
-        self.guests = lanes.Guests(PROTOCOL, lambda: _Line(self, far=True))
+        self.guests = framed_streams.Guests(PROTOCOL, lambda: _Line(self, far=True))
         """For the lane of GetPages: far lines come to its port."""
         self.opened: dict[_Line, None] = {}
         self.strangers: dict[_Line, None] = {}
@@ -84,7 +84,7 @@ class DirectLines:
     @asynccontextmanager
     async def serving(self, host: str, port: int) -> AsyncIterator[None]:
         """Near lines, too, if the lane at HOST:PORT is on loopback. At the end all are hung up."""
-        server = await lanes.listen_near(lambda: _Line(self, far=False), host, port, DOOR)
+        server = await framed_streams.listen_near(lambda: _Line(self, far=False), host, port, DOOR)
         try:
             yield
         finally:
@@ -100,14 +100,16 @@ class _Line(asyncio.Protocol):
 
     _transport: asyncio.Transport
 
-    def __init__(self, lines: DirectLines, *, far: bool) -> None:
+    def __init__(self, lines: DirectServer, *, far: bool) -> None:
         self._lines = lines
         self._far = far
         self._right: _Right | None = None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast("asyncio.Transport", transport)
-        if self._lines.closed or not lanes.admit(transport):  # a handshake may outlast the end
+        if self._lines.closed or not framed_streams.admit(
+            transport
+        ):  # a handshake may outlast the end
             self.hang_up()
         else:
             self._join(self._lines.strangers if self._far else self._lines.opened)

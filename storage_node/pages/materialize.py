@@ -6,10 +6,18 @@ from collections import OrderedDict
 from collections.abc import Callable, Sequence
 from time import monotonic
 
-from boreal import logs
+from boreal.engines.postgres.pages import visibility
+from boreal.engines.postgres.redo import Redo
+from boreal.engines.postgres.wal import (
+    BlockRef,
+    RelationTruncated,
+    VisibilityCleared,
+    WalRecord,
+    effects,
+)
 from boreal.errors import CorruptData, CorruptWal, NotMaterializable, RedoFailed
-from boreal.histogram import Durations, Sizes
-from boreal.pages import visibility
+from boreal.observability import logs
+from boreal.observability.histogram import Durations, Sizes
 from boreal.types import (
     PAGE_BYTES,
     BlockNumber,
@@ -19,20 +27,12 @@ from boreal.types import (
     RelationFork,
     format_lsn,
 )
-from boreal.wal import (
-    BlockRef,
-    RelationTruncated,
-    VisibilityCleared,
-    WalRecord,
-    effects,
-)
 from storage_node.index.entries import KIND_BITS, Kind, kind_of, page_key, start_of
-from storage_node.index.facts import Ground
 from storage_node.index.index_view import IndexView
 from storage_node.index.map_clears import MapClears
+from storage_node.index.relation_metadata import Ground
 from storage_node.index.stored_run import StoredRun
 from storage_node.index.versions import Version
-from storage_node.redo import Redo
 
 CACHED_PAGES = 1024
 """8 MiB a volume."""
@@ -49,7 +49,7 @@ _log = logs.Log()
 
 
 RedoRun = Callable[[bytearray, PageKey, Sequence[int], Lsn], tuple[int, Lsn]]
-"""storage_node.redo.compiled.RedoRun"""
+"""boreal.engines.postgres.redo.native.RedoRun"""
 
 
 class Path:

@@ -1,4 +1,4 @@
-"""The metrics of a storage node's page process. See boreal.metrics."""
+"""The metrics of a storage node's page process. See boreal.observability.metrics."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from stat import S_ISREG
 
 from prometheus_client import Metric
 
-from boreal.metrics import counters, gauges, histograms
+from boreal.observability.metrics import counters, gauges, histograms
 from storage_node.config import StorageConfig
 from storage_node.index.layer_file import SUFFIX
 from storage_node.pages.volume import IndexGauges, PageVolume

@@ -26,21 +26,21 @@ from pathlib import Path
 
 import uvloop
 
-from boreal import logs
-from boreal.local.title import retitle
-from boreal.metrics import served
-from boreal.rpc import storage_pb2_grpc
+from boreal.observability import logs
+from boreal.observability.metrics import served
+from boreal.observability.process_title import retitle
 from boreal.rpc.edge import listen, make_server
+from boreal.rpc.generated import storage_pb2_grpc
 from boreal.rpc.options import take_identity
 from boreal.types import NodeName
 from boreal.waiting import ends_within, process_end
 from storage_node.config import StorageConfig
-from storage_node.pages.direct import DirectLines, Tickets
-from storage_node.pages.lane import page_lane
+from storage_node.encryption import Keys
+from storage_node.pages.direct import DirectServer, Tickets
 from storage_node.pages.metrics import disk_metrics, page_metrics
+from storage_node.pages.page_stream import page_lane
 from storage_node.pages.service import PageService
 from storage_node.pages.volume import PageVolumes
-from storage_node.vault import Keys
 
 _STOP_S = 5.0
 _GRACE_S = 0.5
@@ -184,7 +184,7 @@ async def serve(config: StorageConfig, wake_ups: int) -> None:
     server = make_server()
     async with AsyncExitStack() as stack, asyncio.TaskGroup() as tasks:
         volumes = PageVolumes(config, tasks)
-        lines = DirectLines(volumes, Tickets())
+        lines = DirectServer(volumes, Tickets())
         service = PageService(volumes, lines.tickets)
         storage_pb2_grpc.add_StoragePagesServicer_to_server(service, server)
         listen(server, f"{config.host}:{config.pages_port}")

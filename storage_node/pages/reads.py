@@ -7,8 +7,8 @@ from collections.abc import Iterable
 from typing import Final
 
 from boreal.errors import MalformedRequest, OversizeRequest
-from boreal.rpc import common_pb2
 from boreal.rpc.edge import fork_from_wire
+from boreal.rpc.generated import common_pb2
 from boreal.types import PAGE_BYTES, Lsn, RelationFork
 from storage_node.pages.volume import PageVolume
 

@@ -1,4 +1,5 @@
-"""gRPC StoragePages: all but reads of pages, which come by a lane (storage_node.pages.lane)."""
+"""gRPC StoragePages: all but reads of pages, which come by a lane
+(storage_node.pages.page_stream)."""
 
 from __future__ import annotations
 
@@ -8,10 +9,10 @@ from typing import Any
 
 from grpc import aio
 
+from boreal.engines.postgres.pages import PagesDigest
 from boreal.errors import MalformedRequest
-from boreal.pages import PagesDigest
-from boreal.rpc import storage_pb2, storage_pb2_grpc
 from boreal.rpc.edge import epoch_of, fork_to_wire
+from boreal.rpc.generated import storage_pb2, storage_pb2_grpc
 from boreal.types import Epoch, Lsn
 from storage_node.config import check_volume_id
 from storage_node.pages.copying import copy_from_peer, exported, take_import, take_over

@@ -8,7 +8,8 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 
-from boreal import logs
+from boreal.engines.postgres.redo.dispatch import NativeRedo
+from boreal.engines.postgres.redo.native import RedoRun
 from boreal.errors import (
     BelowLogStart,
     BorealError,
@@ -19,7 +20,8 @@ from boreal.errors import (
     UnknownVolume,
     VolumeMismatch,
 )
-from boreal.histogram import Durations
+from boreal.observability import logs
+from boreal.observability.histogram import Durations
 from boreal.threads import in_thread
 from boreal.types import Epoch, Lsn, PageKey, RelationFork, VolumeId, format_lsn
 from storage_node.config import StorageConfig, VolumeLayout
@@ -30,10 +32,8 @@ from storage_node.index.stored_run import StoredRun
 from storage_node.log.sealed_reader import open_log
 from storage_node.log.state_file import read_state
 from storage_node.pages.compaction import Compaction
+from storage_node.pages.garbage_collection import Retirement
 from storage_node.pages.materialize import Materializer
-from storage_node.pages.retire import Retirement
-from storage_node.redo.compiled import RedoRun
-from storage_node.redo.native import NativeRedo
 from storage_node.shared_state import SharedState
 
 _PARENT_S = 30.0

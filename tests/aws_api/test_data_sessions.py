@@ -14,8 +14,8 @@ import pytest
 
 from boreal.waiting import wait_until
 from tests.aws_api.test_data_support import DataClient, data_client
-from tests.support.patience import PATIENCE_S
 from tests.support.stock_postgres import StockPostgres, stock_postgres
+from tests.support.waiting import TIMEOUT_S
 
 _OWN_SESSIONS = "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'rds-data-api'"
 
@@ -123,7 +123,7 @@ async def test_idle_sessions_end(server: StockPostgres, client: DataClient) -> N
     await client.api.sweep()
     wait_until(
         lambda: server.run(_OWN_SESSIONS) == [(0,)],
-        timeout_s=PATIENCE_S,
+        timeout_s=TIMEOUT_S,
         otherwise=lambda: AssertionError("the session goes on"),
     )
     assert await client.row("SELECT 1") == [1]

@@ -10,7 +10,7 @@ import pytest
 from aws_api import names
 from aws_api.rds import flags
 from aws_api.wire.errors import AwsError
-from boreal.local.cluster import check_name
+from boreal.names import check_name
 
 
 @pytest.mark.parametrize("given", ["a", "Prod-App", "a" * 63, "a-" * 31 + "b"])

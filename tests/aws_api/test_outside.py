@@ -17,11 +17,11 @@ from aws_api.outside import Doors, Outside
 from aws_api.rds.adoption import adopt, meet
 from aws_api.rds.desk import Desk
 from aws_api.rds.service import CALLS
-from boreal.local.cluster import FIRST, HOST
-from boreal.rpc import control_pb2, control_pb2_grpc
+from boreal.names import FIRST, HOST
 from boreal.rpc.edge import make_server
+from boreal.rpc.generated import control_pb2, control_pb2_grpc
 from tests.aws_api.desks import desk
-from tests.command.kit import Control
+from tests.cli.kit import Control
 from tests.support.ports import free_ports
 
 

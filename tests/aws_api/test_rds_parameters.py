@@ -20,7 +20,7 @@ from aws_api.rds.parameter_groups import apply_group, attach_group
 from aws_api.rds.service import CALLS
 from aws_api.records import Cluster
 from aws_api.wire.errors import AwsError
-from boreal.engine import Engine
+from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.errors import BadUsage
 from tests.aws_api.desks import desk
 from tests.support.stock_postgres import laid_out
@@ -114,7 +114,7 @@ def test_a_cluster_wants_a_group_that_is_there(made: Desk) -> None:
             made,
             "CreateDBCluster",
             DBClusterIdentifier="app",
-            Engine="aurora-postgresql",
+            PostgresBinaries="aurora-postgresql",
             MasterUsername="anna",
             MasterUserPassword="correct-horse",
             DBClusterParameterGroupName="none",
@@ -129,7 +129,7 @@ class Settled(Local):
         self.settings: dict[str, dict[str, str]] = {}
         self.refusing = ""
 
-    def engine(self) -> Engine:
+    def engine(self) -> PostgresBinaries:
         return laid_out()
 
     def change_settings(self, home: str, chosen: Mapping[str, str], reset: Sequence[str]) -> None:

@@ -22,7 +22,7 @@ from aws_api.rds.desk import Desk
 from aws_api.rds.service import Rds
 from aws_api.records import Cluster, Records, Secret, Snapshot
 from boreal.errors import BadUsage
-from boreal.rpc.control_pb2 import ClusterSummary
+from boreal.rpc.generated.control_pb2 import ClusterSummary
 from tests.aws_api.desks import desk
 
 

@@ -8,7 +8,7 @@ import pytest
 
 from aws_api.rds.sizes import of_class
 from boreal.errors import BadUsage
-from boreal.local.size import Size, read_size, write_size
+from boreal.instance_size import Size, read_size, write_size
 
 
 @pytest.mark.parametrize(

@@ -22,7 +22,7 @@ from bench.accounting import (
     standby_kind,
     writer_kind,
 )
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 PRIMARY = Tree(root_pid=10, root_kind=Kind.POSTGRES, child_kind=writer_kind)
 
@@ -124,6 +124,6 @@ def test_real_time_of_a_child_that_ended() -> None:
     tree = Tree(root_pid=os.getpid(), root_kind=Kind.AGENT, child_kind=lambda _: Kind.BACKENDS)
     before = attribute(process_table(), [tree])
     program = "import time\nwhile time.process_time() < 0.3: pass"
-    subprocess.run([sys.executable, "-c", program], check=True, timeout=PATIENCE_S)
+    subprocess.run([sys.executable, "-c", program], check=True, timeout=TIMEOUT_S)
     figures = spent(before, attribute(process_table(), [tree]))
     assert 0.25 < figures[Kind.POSTGRES] < 3  # what an agent's ended children are booked as

@@ -17,8 +17,8 @@ import pytest
 from bench.plan import BULK_SYSTEMS, Chore
 from boreal.errors import ProcessFailed
 from boreal.waiting import wait_until
-from compute_node.postgres.configuration import shared_buffers_mib
-from tests.support.patience import PATIENCE_S
+from compute_node.engines.postgres.server.configuration import shared_buffers_mib
+from tests.support.waiting import TIMEOUT_S
 
 pytestmark = pytest.mark.timeout(900)
 
@@ -52,7 +52,7 @@ def run(disk: Path, results: Path, *arguments: str) -> dict[str, Any]:
         text=True,
     ) as bench:
         try:
-            output, _ = bench.communicate(timeout=3 * PATIENCE_S)
+            output, _ = bench.communicate(timeout=3 * TIMEOUT_S)
         finally:
             bench.terminate()  # it then removes what it started; nothing if it has ended
     assert bench.returncode == 0, output
@@ -147,11 +147,11 @@ def test_an_interrupted_run_leaves_nothing(disk: Path) -> None:
             lambda: any(
                 "checkpoint_timeout=1d" in each.info["cmdline"] for each in processes_in(disk)
             ),
-            timeout_s=PATIENCE_S,
+            timeout_s=TIMEOUT_S,
             otherwise=lambda: ProcessFailed("no server was started"),
         )
         bench.send_signal(signal.SIGTERM)
-        _, stderr = bench.communicate(timeout=PATIENCE_S)
+        _, stderr = bench.communicate(timeout=TIMEOUT_S)
     assert bench.returncode == 1
     assert "interrupted" in stderr
     assert processes_in(disk) == []
@@ -163,7 +163,7 @@ def test_a_directory_in_memory_is_refused(tmp_path: Path) -> None:
         [*BENCH, "--dir=/dev/shm", f"--results={tmp_path}"],
         capture_output=True,
         text=True,
-        timeout=PATIENCE_S,
+        timeout=TIMEOUT_S,
         check=False,
     )
     assert done.returncode == 1

@@ -11,7 +11,7 @@ from tempfile import TemporaryDirectory
 import pytest
 
 from bench.cold import Latency
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 
 def test_latencies() -> None:
@@ -31,7 +31,7 @@ def test_it_measures(tmp_path: Path) -> None:
             ],
             capture_output=True,
             text=True,
-            timeout=PATIENCE_S,
+            timeout=TIMEOUT_S,
             check=False,
         )
         assert done.returncode == 0, done.stderr

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
 
@@ -27,7 +27,7 @@ def experiment(tmp_path: Path, name: str, *arguments: str) -> tuple[Any, str]:
             ],
             capture_output=True,
             text=True,
-            timeout=PATIENCE_S,
+            timeout=TIMEOUT_S,
             check=False,
         )
         assert done.returncode == 0, done.stdout + done.stderr

@@ -12,8 +12,8 @@ import pytest
 from bench.lag import Follower, Lag, Unseen, Written, parse_written
 from boreal.errors import Unreachable
 from boreal.waiting import wait_until
-from tests.support.patience import PATIENCE_S
 from tests.support.stock_postgres import stock_postgres
+from tests.support.waiting import TIMEOUT_S
 
 
 def test_every_row_is_new_once_whatever_the_order() -> None:
@@ -64,7 +64,7 @@ def test_a_follower_sees_what_is_written() -> None:
                 )
             wait_until(
                 lambda: follower.seen == 40,
-                timeout_s=PATIENCE_S,
+                timeout_s=TIMEOUT_S,
                 otherwise=lambda: AssertionError(f"{follower.seen} of 40 seen"),
             )
         lag = follower.lag()

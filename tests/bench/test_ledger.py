@@ -32,8 +32,8 @@ from boreal.errors import EngineError, ProcessFailed, UnknownOutcome, Unreachabl
 from boreal.types import Lsn
 from boreal.waiting import wait_until
 from tests.compute_node.stock_standby import stock_standby
-from tests.support.patience import PATIENCE_S
 from tests.support.stock_postgres import StockPostgres, stock_postgres
+from tests.support.waiting import TIMEOUT_S
 
 
 def ack(number: int, *, client: int = 0, timeline: int = 1, writer: str = "db-1") -> Ack:
@@ -153,26 +153,26 @@ def test_clients_go_on_after_a_freeze_and_a_crash(postgres: StockPostgres) -> No
         LedgerClient(dsn(postgres), 7, patience_s=0.2) as client,
         Watcher(dsn(postgres), "me", 7, patience_s=5, pause_s=0.001) as watcher,
     ):
-        assert client.wait_for(lambda each: each.number >= 5, PATIENCE_S)
+        assert client.wait_for(lambda each: each.number >= 5, TIMEOUT_S)
         frozen = everybody(postgres)
         for process in frozen:
             process.send_signal(signal.SIGSTOP)
         wait_until(
             lambda: client.failures,
-            timeout_s=PATIENCE_S,
+            timeout_s=TIMEOUT_S,
             otherwise=lambda: AssertionError("it never gave up"),
         )
         for process in reversed(frozen):
             process.send_signal(signal.SIGCONT)
         reached = len(client.acks)
-        assert client.wait_for(lambda each: each.number > reached, PATIENCE_S)
+        assert client.wait_for(lambda each: each.number > reached, TIMEOUT_S)
         postgres.stop(signal.SIGQUIT)
         postgres.start()
-        assert client.wait_for(lambda each: each.number > reached, PATIENCE_S)
+        assert client.wait_for(lambda each: each.number > reached, TIMEOUT_S)
         seen = len(watcher.sights)
         wait_until(
             lambda: len(watcher.sights) > seen,
-            timeout_s=PATIENCE_S,
+            timeout_s=TIMEOUT_S,
             otherwise=lambda: AssertionError("the watcher sees no more"),
         )
     rows = {
@@ -198,7 +198,7 @@ def test_a_reader_that_is_behind_is_waited_for(postgres: StockPostgres) -> None:
         standby.run("select pg_wal_replay_pause()")
         wait_until(
             lambda: standby.run("select pg_get_wal_replay_pause_state()") == [("paused",)],
-            timeout_s=PATIENCE_S,
+            timeout_s=TIMEOUT_S,
             otherwise=lambda: AssertionError("it goes on"),
         )
         postgres.run(insert.format(51, 60))

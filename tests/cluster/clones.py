@@ -8,16 +8,16 @@ from contextlib import contextmanager
 
 from boreal.local.cluster import directory_of
 from tests.cluster.local import LocalCluster
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 
 @contextmanager
 def clone(cluster: LocalCluster, name: str, *options: str) -> Iterator[LocalCluster]:
-    cluster.boreal("clone", name, *options, timeout_s=PATIENCE_S)
+    cluster.boreal("clone", name, *options, timeout_s=TIMEOUT_S)
     try:
         yield LocalCluster(directory_of(cluster.directory, name))
     finally:
-        cluster.boreal("drop", name, "--yes", timeout_s=PATIENCE_S)
+        cluster.boreal("drop", name, "--yes", timeout_s=TIMEOUT_S)
 
 
 def volumes(cluster: LocalCluster) -> list[int]:

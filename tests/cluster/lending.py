@@ -8,7 +8,7 @@ from boreal.local.process_record import ProcessState
 from boreal.local.processes import LocalProcesses
 from tests.cluster.local import LocalCluster, local_cluster
 from tests.cluster.roles import settled
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 _FIRST = "db-1"
 _LEFT = """
@@ -48,7 +48,7 @@ class Lender:
             cluster.up()
         settled(cluster)  # the module before may have ended one a moment ago
         if cluster.writer_name() != _FIRST:
-            cluster.boreal("failover", f"--target={_FIRST}", timeout_s=PATIENCE_S)
+            cluster.boreal("failover", f"--target={_FIRST}", timeout_s=TIMEOUT_S)
         for name in cluster.instances[readers + 1 :]:
             cluster.boreal("remove-reader", name)
         if len(cluster.instances) <= readers:

@@ -19,14 +19,15 @@ from typing import Any, Self, TypeVar
 import psutil
 import psycopg
 
-from boreal.command import status
-from boreal.command.remote import connect
-from boreal.engine import Engine, find_engine
+from boreal.client.control import connect
+from boreal.engines.postgres.binaries import PostgresBinaries, find_binaries
 from boreal.errors import NotWriter
 from boreal.local import cluster, ports
 from boreal.local.processes import LocalProcesses
-from boreal.rpc import compute_pb2
-from tests.support.patience import PATIENCE_S
+from boreal.names import CACHE_RECORD
+from boreal.rpc.generated import compute_pb2
+from boreal_cli import status
+from tests.support.waiting import TIMEOUT_S
 
 BOREAL = str(Path(sys.executable).with_name("boreal"))
 _T = TypeVar("_T")
@@ -40,7 +41,7 @@ class LocalCluster:
         self.directory = directory
         self.port = ports.free_ports(1)[0]
 
-    def boreal(self, *arguments: str, timeout_s: float = PATIENCE_S, check: bool = True) -> str:
+    def boreal(self, *arguments: str, timeout_s: float = TIMEOUT_S, check: bool = True) -> str:
         """Run one `boreal` command on this cluster; return what it printed."""
         verb, *rest = arguments
         done = subprocess.run(
@@ -58,7 +59,7 @@ class LocalCluster:
 
     def up(self, *options: str) -> None:
         """Start it, or what is missing of it."""
-        self.boreal("up", f"--port={self.port}", *options, timeout_s=PATIENCE_S)
+        self.boreal("up", f"--port={self.port}", *options, timeout_s=TIMEOUT_S)
 
     def status(self) -> dict[str, Any]:
         """What `boreal status --json` prints, without a process for each time a test asks."""
@@ -92,7 +93,7 @@ class LocalCluster:
     def query(self, statement: str, dsn: str | None = None) -> list[tuple[Any, ...]]:
         """Run one statement on a connection of its own, waiting for somebody who answers."""
         what = f"the cluster to answer {statement!r}"
-        return until(lambda: self._attempt(statement, dsn), PATIENCE_S, what)
+        return until(lambda: self._attempt(statement, dsn), TIMEOUT_S, what)
 
     def _attempt(self, statement: str, dsn: str | None) -> list[tuple[Any, ...]] | None:
         try:
@@ -111,7 +112,7 @@ class LocalCluster:
 
     def writer_name(self) -> str:
         """The writer at work, waited for if there is none."""
-        return until(lambda: self._writer() or None, PATIENCE_S, "a writer").instance
+        return until(lambda: self._writer() or None, TIMEOUT_S, "a writer").instance
 
     def reader_names(self) -> list[str]:
         """The instances that are not the writer at work."""
@@ -147,7 +148,7 @@ class LocalCluster:
 
     def kill_cold(self, instance: str = "db-1") -> None:
         """Kill an instance whose next life is to have every page from storage."""
-        (self.directory / instance / cluster.CACHE_RECORD).unlink(missing_ok=True)
+        (self.directory / instance / CACHE_RECORD).unlink(missing_ok=True)
         self.boreal("kill", instance)
 
     def restart_with(self, name: str, *options: str) -> None:
@@ -164,9 +165,9 @@ class LocalCluster:
         return [json.loads(line) for line in self.boreal("events", "--json").splitlines()]
 
     @property
-    def engine(self) -> Engine:
+    def engine(self) -> PostgresBinaries:
         """The PostgreSQL it runs."""
-        return find_engine(self.config.engine_dir, self.config.postgres)
+        return find_binaries(self.config.engine_dir, self.config.postgres)
 
     def pid(self, name: str) -> int:
         """The pid of a process of the cluster."""
@@ -211,7 +212,7 @@ def local_cluster(*options: str) -> Iterator[LocalCluster]:
         yield running
     finally:
         try:
-            running.boreal("down", timeout_s=PATIENCE_S)
+            running.boreal("down", timeout_s=TIMEOUT_S)
         finally:
             shutil.rmtree(directory)
 
@@ -266,10 +267,10 @@ class RecordingClient:
     def stop(self) -> None:
         """End after the commit under way."""
         self._stop.set()
-        self._thread.join(timeout=PATIENCE_S)
+        self._thread.join(timeout=TIMEOUT_S)
         assert not self._thread.is_alive(), "a commit still waits"
 
-    def progress(self, rows: int, timeout_s: float = PATIENCE_S) -> None:
+    def progress(self, rows: int, timeout_s: float = TIMEOUT_S) -> None:
         """Wait until so many more rows were acknowledged."""
         goal = len(self.ledger.acknowledged) + rows
         until(lambda: len(self.ledger.acknowledged) >= goal, timeout_s, f"{rows} more commits")

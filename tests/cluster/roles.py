@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import Any
 
 from bench.control import Control, is_reader, serving_writer
-from boreal.rpc import control_pb2
+from boreal.rpc.generated import control_pb2
 from tests.cluster.local import LocalCluster, until
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 
 def settled(cluster: LocalCluster) -> control_pb2.ClusterStatus:
@@ -21,7 +21,7 @@ def settled(cluster: LocalCluster) -> control_pb2.ClusterStatus:
         others = [name for name in cluster.instances if name != found.writer]
         return found if all(is_reader(found, name) for name in others) else None
 
-    return until(status, PATIENCE_S, "a writer, and all others its readers")
+    return until(status, TIMEOUT_S, "a writer, and all others its readers")
 
 
 def await_replay(cluster: LocalCluster, *names: str) -> None:
@@ -37,7 +37,7 @@ def await_answer(
 ) -> None:
     """Ask until the answer is this."""
     what = f"{expected} to be the answer to {question!r}"
-    until(lambda: cluster.query(question, dsn) == expected, PATIENCE_S, what)
+    until(lambda: cluster.query(question, dsn) == expected, TIMEOUT_S, what)
 
 
 def await_new_life(cluster: LocalCluster, name: str, former: str) -> None:
@@ -47,4 +47,4 @@ def await_new_life(cluster: LocalCluster, name: str, former: str) -> None:
         row = next(row for row in cluster.status()["compute"] if row["name"] == name)
         return row["incarnation"] not in (None, former) and row["takes_clients"]
 
-    until(lives_anew, PATIENCE_S, f"{name} to begin a new life")
+    until(lives_anew, TIMEOUT_S, f"{name} to begin a new life")

@@ -21,11 +21,11 @@ from psycopg.conninfo import make_conninfo
 
 from aws_api.local import Local
 from bench.ledger import SCHEMA, Ack, LedgerClient
+from boreal.instance_size import Size
 from boreal.local.processes import LocalProcesses
-from boreal.local.size import Size
 from tests.cluster.local import LocalCluster, until
 from tests.support.aws_account import Account
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 CREATE = (
     "rds create-db-cluster --db-cluster-identifier prod-app --engine aurora-postgresql "
@@ -68,7 +68,7 @@ def available(rds: Any, name: str) -> Any:
         assert "failed" not in states
         return found if states == {"available"} else None
 
-    return until(settled, PATIENCE_S, f"{name} to be available")
+    return until(settled, TIMEOUT_S, f"{name} to be available")
 
 
 def deleted(rds: Any, name: str) -> None:
@@ -76,7 +76,7 @@ def deleted(rds: Any, name: str) -> None:
     for each in described(rds, name)["DBClusterMembers"]:
         rds.delete_db_instance(DBInstanceIdentifier=each["DBInstanceIdentifier"])
     rds.delete_db_cluster(DBClusterIdentifier=name, SkipFinalSnapshot=True)
-    until(lambda: name not in names(rds), PATIENCE_S, f"{name} to be gone")
+    until(lambda: name not in names(rds), TIMEOUT_S, f"{name} to be gone")
 
 
 def names(rds: Any) -> list[str]:
@@ -162,7 +162,7 @@ def test_a_cluster_without_a_minimum_pauses_until_somebody_connects(
     assert scale(MaxCapacity=8) == 600  # what is left out stays
     home.rest_after("prod-app", 1)  # AWS's least is five minutes
     rests = lambda: not any(processes.status(name).alive for name in ("db-1", "db-2"))  # noqa: E731
-    until(rests, PATIENCE_S, "the instances to pause")
+    until(rests, TIMEOUT_S, "the instances to pause")
     members = described(rds, "prod-app")["DBClusterMembers"]
     assert [each["IsClusterWriter"] for each in members].count(True) == 1
     assert described(rds, "prod-app")["Status"] == "available"
@@ -188,7 +188,7 @@ def test_the_greatest_capacity_bounds_processor_time_and_memory(
         def minded() -> bool:
             return re.findall(r"Size\(.*\)", log.read_text())[-1:] == [str(size)]
 
-        until(minded, PATIENCE_S, f"the writer to have {size}")
+        until(minded, TIMEOUT_S, f"the writer to have {size}")
 
     home = Local(cluster.directory)
     ((writer,),) = ask("show cluster_name")
@@ -237,7 +237,7 @@ def test_a_custom_endpoint_leads_to_its_members(
         "--db-cluster-endpoint-identifier reports --endpoint-type any"
     )
     (address,) = described(rds, "prod-app")["CustomEndpoints"]
-    until(lambda: reached() == {"db-1", "db-2"}, PATIENCE_S, "both instances in turn")
+    until(lambda: reached() == {"db-1", "db-2"}, TIMEOUT_S, "both instances in turn")
     assert reached("select pg_is_in_recovery()", EndpointType="READER") == {True}
     assert reached(EndpointType="ANY", StaticMembers=["prod-app-writer"]) == {"db-1"}
     assert reached(ExcludedMembers=["prod-app-writer"]) == {"db-2"}
@@ -307,9 +307,9 @@ def test_earlier_states_come_back(
     rds.copy_db_cluster_snapshot(
         SourceDBClusterSnapshotIdentifier="daily", TargetDBClusterSnapshotIdentifier="copied"
     )
-    until(lambda: _snapshots(rds).get("copied") == "available", PATIENCE_S, "the copy")
+    until(lambda: _snapshots(rds).get("copied") == "available", TIMEOUT_S, "the copy")
     rds.delete_db_cluster_snapshot(DBClusterSnapshotIdentifier="daily")
-    until(lambda: "daily" not in _snapshots(rds), PATIENCE_S, "its original to be gone")
+    until(lambda: "daily" not in _snapshots(rds), TIMEOUT_S, "its original to be gone")
     ask("drop table kept")
     account.aws(
         "rds restore-db-cluster-from-snapshot --db-cluster-identifier of-snapshot "
@@ -399,7 +399,7 @@ def test_under_load_each_state_has_exactly_its_commits(
 
     def progress(client: LedgerClient) -> None:
         count = len(client.acks)
-        until(lambda: len(client.acks) > count + 50, PATIENCE_S, "commits")
+        until(lambda: len(client.acks) > count + 50, TIMEOUT_S, "commits")
 
     ask(SCHEMA)
     rds.modify_db_cluster(DBClusterIdentifier="prod-app", BacktrackWindow=3600)
@@ -476,7 +476,7 @@ def test_a_parameter_group_sets_what_postgresql_has(account: Account, rds: Any, 
         )
         return bool(found["records"] == [[{"stringValue": "12345"}]])
 
-    until(shown, PATIENCE_S, "the setting to be in force")
+    until(shown, TIMEOUT_S, "the setting to be in force")
     refused = {"ParameterName": "fsync", "ParameterValue": "off", "ApplyMethod": "immediate"}
     with pytest.raises(ClientError, match="fsync cannot be changed"):
         rds.modify_db_cluster_parameter_group(
@@ -542,7 +542,7 @@ def test_terraform_finds_what_it_set(rds: Any) -> None:
 
 def test_it_comes_back_with_the_cluster(cluster: LocalCluster, account: Account, rds: Any) -> None:
     cluster.boreal("kill", "aws")
-    until(lambda: _answers(rds), PATIENCE_S, "the service to answer again")
+    until(lambda: _answers(rds), TIMEOUT_S, "the service to answer again")
     assert "prod-app" in names(rds)
 
 

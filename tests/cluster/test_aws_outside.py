@@ -30,14 +30,14 @@ from aws_api.outside import Doors, Outside
 from aws_api.rds.adoption import adopt
 from aws_api.records import Secret
 from aws_api.secrets_manager import SecretsManager
-from boreal.local.cluster import HOST, MASTER_USER
-from boreal.local.hosts import Hosts
+from boreal.loopback import Hosts
+from boreal.names import HOST, MASTER_USER
 from boreal.rpc.identity import Identity
 from tests.aws_api.desks import desk
 from tests.cluster.local import BOREAL, LocalCluster, until
 from tests.support.aws_account import Account
-from tests.support.patience import PATIENCE_S
 from tests.support.ports import free_ports
+from tests.support.waiting import TIMEOUT_S
 
 READERS = 1
 ARN = "arn:aws:rds:us-west-2:111122223333:cluster:main"
@@ -55,7 +55,7 @@ def account(cluster: LocalCluster, tmp_path_factory: pytest.TempPathFactory) -> 
             f"--authority={config.tls_dir / 'ca.crt'}",
         ],
         check=True,
-        timeout=PATIENCE_S,
+        timeout=TIMEOUT_S,
     )
     settings = {
         "DATA_DIR": directory,
@@ -79,11 +79,11 @@ def account(cluster: LocalCluster, tmp_path_factory: pytest.TempPathFactory) -> 
             assert service.poll() is None
             return bool(_members(account.client("rds")))
 
-        until(knows, PATIENCE_S, "the service to know the cluster")
+        until(knows, TIMEOUT_S, "the service to know the cluster")
         yield account
     finally:
         service.terminate()
-        assert service.wait(PATIENCE_S) == 0
+        assert service.wait(TIMEOUT_S) == 0
 
 
 @pytest.fixture(scope="module")
@@ -108,7 +108,7 @@ def _available(rds: Any) -> Any:
         states = {each["DBInstanceStatus"] for each in rds.describe_db_instances()["DBInstances"]}
         return found if {found["Status"], *states} == {"available"} else None
 
-    return until(settled, PATIENCE_S, "main to be available")
+    return until(settled, TIMEOUT_S, "main to be available")
 
 
 def test_it_tells_what_is_there(account: Account, rds: Any, cluster: LocalCluster) -> None:
@@ -151,14 +151,14 @@ def test_states_are_kept_and_come_back(rds: Any, cluster: LocalCluster) -> None:
         found = rds.describe_db_cluster_snapshots()["DBClusterSnapshots"]
         return {each["DBClusterSnapshotIdentifier"]: each["Status"] for each in found}
 
-    until(lambda: snapshots() == {"kept": "available"}, PATIENCE_S, "the snapshot")
+    until(lambda: snapshots() == {"kept": "available"}, TIMEOUT_S, "the snapshot")
     assert "snapshot-kept" in cluster.boreal("clusters")
     cluster.query("drop table undone")
     rds.backtrack_db_cluster(DBClusterIdentifier="main", BacktrackTo=there)
     _available(rds)
     assert cluster.query("select n from undone") == [(1,)]
     rds.delete_db_cluster_snapshot(DBClusterSnapshotIdentifier="kept")
-    until(lambda: not snapshots(), PATIENCE_S, "the snapshot to be gone")
+    until(lambda: not snapshots(), TIMEOUT_S, "the snapshot to be gone")
     assert "snapshot-kept" not in cluster.boreal("clusters")
 
 
@@ -176,9 +176,9 @@ def test_a_parameter_group_sets_what_postgresql_has(rds: Any, cluster: LocalClus
             ("12345",)
         ]
 
-    until(shown, PATIENCE_S, "the setting to be in force")
+    until(shown, TIMEOUT_S, "the setting to be in force")
     rds.reset_db_cluster_parameter_group(**group, ResetAllParameters=True)
-    until(lambda: not shown(), PATIENCE_S, "it to be as before")
+    until(lambda: not shown(), TIMEOUT_S, "it to be as before")
 
 
 @pytest.fixture

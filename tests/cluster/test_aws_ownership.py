@@ -15,7 +15,7 @@ from botocore.exceptions import ClientError
 from tests.cluster.local import until
 from tests.cluster.test_aws import available, deleted, described
 from tests.support.aws_account import Account
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 ENGINE = {"Engine": "aurora-postgresql"}
 NEW = {**ENGINE, "MasterUsername": "postgres", "ManageMasterUserPassword": True}
@@ -52,7 +52,7 @@ def snapshots(rds):
 
 def snapshot(rds, name, source):
     rds.create_db_cluster_snapshot(DBClusterSnapshotIdentifier=name, DBClusterIdentifier=source)
-    until(lambda: snapshots(rds)[name] == "available", PATIENCE_S, "the snapshot")
+    until(lambda: snapshots(rds)[name] == "available", TIMEOUT_S, "the snapshot")
 
 
 def test_what_the_command_made_is_not_adopted_or_deleted(cluster, rds):
@@ -75,7 +75,7 @@ def test_what_the_command_made_is_not_adopted_or_deleted(cluster, rds):
         )
     deleted(rds, name)
     rds.delete_db_cluster_snapshot(DBClusterSnapshotIdentifier="y")
-    until(lambda: "y" not in snapshots(rds), PATIENCE_S, "its record to be gone")
+    until(lambda: "y" not in snapshots(rds), TIMEOUT_S, "its record to be gone")
 
     for taken in (name, "snapshot-y"):
         with pytest.raises(rds.exceptions.DBClusterAlreadyExistsFault):

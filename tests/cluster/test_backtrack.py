@@ -17,7 +17,7 @@ from typing import NamedTuple
 import pytest
 
 from tests.cluster.local import LocalCluster, RecordingClient, until
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 READERS = 1
 
@@ -42,7 +42,7 @@ def commits(cluster: LocalCluster, name: str, numbers: range) -> list[Commit]:
 
 def backtrack(cluster: LocalCluster, to: str) -> str:
     """Go there; return what undoes it."""
-    told = cluster.boreal("backtrack", f"--to={to}", timeout_s=PATIENCE_S)
+    told = cluster.boreal("backtrack", f"--to={to}", timeout_s=TIMEOUT_S)
     match = re.search(r"backtrack --to '([^']+)'", told)
     assert match is not None, told
     return match[1]
@@ -93,7 +93,7 @@ def test_there_and_back_under_load(cluster: LocalCluster) -> None:
         backtrack(cluster, undo)
         assert cluster.query("select to_regclass('precious') is null") == [(True,)]
     assert rows(cluster, name) == set(range(200))
-    assert "0  pages differ" in cluster.boreal("verify", timeout_s=PATIENCE_S)
+    assert "0  pages differ" in cluster.boreal("verify", timeout_s=TIMEOUT_S)
 
 
 @pytest.mark.timeout(900)
@@ -123,14 +123,14 @@ def test_a_hundred_times(cluster: LocalCluster) -> None:
     for stretch in range(6):
         done += commits(cluster, name, range(100 * stretch, 100 * (stretch + 1)))
         if stretch % 2:
-            cluster.boreal("failover", timeout_s=PATIENCE_S)
+            cluster.boreal("failover", timeout_s=TIMEOUT_S)
         else:
             cluster.take_bundle()
     with load(cluster):
         for unix_s in times_between(done, 100, seed=7):
             backtrack(cluster, text(unix_s))
             check_state(cluster, name, done, unix_s)
-    assert "0  pages differ" in cluster.boreal("verify", timeout_s=PATIENCE_S)
+    assert "0  pages differ" in cluster.boreal("verify", timeout_s=TIMEOUT_S)
 
 
 @pytest.mark.long
@@ -147,8 +147,8 @@ def test_a_storage_node_that_was_away_gets_the_state_too(cluster: LocalCluster) 
         nodes = cluster.status()["storage"]
         return all(node["scl"] and not node["failure"] for node in nodes)
 
-    until(whole, PATIENCE_S, "sn-2 to have its copy")
-    assert "0  pages differ" in cluster.boreal("verify", timeout_s=PATIENCE_S)
+    until(whole, TIMEOUT_S, "sn-2 to have its copy")
+    assert "0  pages differ" in cluster.boreal("verify", timeout_s=TIMEOUT_S)
 
 
 def test_a_state_that_is_not_kept_is_refused(cluster: LocalCluster) -> None:

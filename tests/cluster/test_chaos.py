@@ -22,7 +22,7 @@ import pytest
 
 from boreal.local.cluster import directory_of
 from tests.cluster.local import NODES, LocalCluster, RecordingClient, check_ledgers, until
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 _LONG = "BOREAL_CHAOS_SEEDS" in os.environ
 SEEDS = [int(seed) for seed in os.environ.get("BOREAL_CHAOS_SEEDS", "2").split(",")]
@@ -113,14 +113,14 @@ class Chaos:
             for each in self._clients
             for number in tuple(each.ledger.acknowledged)  # which grows
         }
-        self._cluster.boreal("clone", "chaos", timeout_s=PATIENCE_S)
+        self._cluster.boreal("clone", "chaos", timeout_s=TIMEOUT_S)
         clone = LocalCluster(directory_of(self._cluster.directory, "chaos"))
         assert acknowledged <= set(clone.query("select client, n from ledger"))
         ((lsn,),) = clone.query("select pg_current_wal_flush_lsn()::text")
         clone.query("drop table ledger")
-        clone.boreal("backtrack", f"--to={lsn}", timeout_s=PATIENCE_S)
+        clone.boreal("backtrack", f"--to={lsn}", timeout_s=TIMEOUT_S)
         assert acknowledged <= set(clone.query("select client, n from ledger"))
-        self._cluster.boreal("drop", "chaos", "--yes", timeout_s=PATIENCE_S)
+        self._cluster.boreal("drop", "chaos", "--yes", timeout_s=TIMEOUT_S)
         return "a clone was made, taken back and dropped"
 
 
@@ -133,11 +133,11 @@ def test_chaos(cluster: LocalCluster, seed: int) -> None:
     story, began = [], time.monotonic()
     with clients[0], clients[1]:
         for _ in range(STEPS):
-            clients[0].progress(pace.choice([0, 5, 40]), timeout_s=PATIENCE_S)
+            clients[0].progress(pace.choice([0, 5, 40]), timeout_s=TIMEOUT_S)
             story.append(f"{time.monotonic() - began:6.1f} s  {chaos.step()}")
         chaos.mend()
         for client in clients:
-            client.progress(10, timeout_s=PATIENCE_S)
+            client.progress(10, timeout_s=TIMEOUT_S)
     print("\n".join(story))
     check_ledgers(cluster, *clients)
 
@@ -145,5 +145,5 @@ def test_chaos(cluster: LocalCluster, seed: int) -> None:
         nodes = cluster.status()["storage"]
         return all(node["alive"] and node["lag_bytes"] == 0 for node in nodes)
 
-    until(agreed, PATIENCE_S, "the nodes to agree")
+    until(agreed, TIMEOUT_S, "the nodes to agree")
     assert " 0  pages differ" in cluster.boreal("verify")

@@ -14,7 +14,7 @@ import pytest
 from boreal.local.cluster import directory_of
 from tests.cluster.clones import clone, names, volumes
 from tests.cluster.local import LocalCluster, RecordingClient, check_ledgers, until
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 
 @pytest.mark.timeout(900)
@@ -28,21 +28,21 @@ def test_clones_go_their_own_ways(cluster: LocalCluster) -> None:
             assert acknowledged <= rows
             dev.query("insert into ledger values ('dev', 1)")
             assert "dev" in names(cluster)
-            cluster.boreal("snapshot", "kept", "--from=dev", timeout_s=PATIENCE_S)
+            cluster.boreal("snapshot", "kept", "--from=dev", timeout_s=TIMEOUT_S)
             dev.query("delete from ledger")
             dev.kill_cold()
             assert dev.query("select count(*) from ledger") == [(0,)]
         # What was cloned from it outlives it.
-        cluster.boreal("restore", "again", "--snapshot=kept", timeout_s=PATIENCE_S)
+        cluster.boreal("restore", "again", "--snapshot=kept", timeout_s=TIMEOUT_S)
         again = LocalCluster(directory_of(cluster.directory, "again"))
         cluster.boreal("drop", "kept", "--yes")
         assert again.query("select count(*) from ledger where client = 'dev'") == [(1,)]
-        cluster.boreal("drop", "again", "--yes", timeout_s=PATIENCE_S)
+        cluster.boreal("drop", "again", "--yes", timeout_s=TIMEOUT_S)
         client.progress(20)
     check_ledgers(cluster, client)
     assert cluster.query("select count(*) from ledger where client = 'dev'") == [(0,)]
     assert names(cluster) == ["main"]
-    until(lambda: volumes(cluster) == before, PATIENCE_S, "what was dropped to be deleted")
+    until(lambda: volumes(cluster) == before, TIMEOUT_S, "what was dropped to be deleted")
 
 
 _TESTS_OF_A_USER = """
@@ -86,7 +86,7 @@ def test_a_clone_has_settings_and_a_past_of_its_own(cluster: LocalCluster) -> No
         assert dev.query("show work_mem") == [("5MB",)]
         dev.query("create table kept as select 1 as n")
         boreal("settings", "work_mem=7MB")
-        until(lambda: dev.query("show work_mem") == [("7MB",)], PATIENCE_S, "it to be in force")
+        until(lambda: dev.query("show work_mem") == [("7MB",)], TIMEOUT_S, "it to be in force")
         assert cluster.query("show work_mem") == [("5MB",)]
         lsn = dev.query("select pg_current_wal_flush_lsn()::text")[0][0]
         dev.query("drop table kept")
@@ -99,13 +99,13 @@ def test_a_clone_has_settings_and_a_past_of_its_own(cluster: LocalCluster) -> No
 @pytest.mark.timeout(900)
 def test_an_empty_cluster_beside_the_first(cluster: LocalCluster) -> None:
     cluster.query("create table theirs as select 1 as n")
-    cluster.boreal("create", "fresh", timeout_s=PATIENCE_S)
+    cluster.boreal("create", "fresh", timeout_s=TIMEOUT_S)
     fresh = LocalCluster(directory_of(cluster.directory, "fresh"))
     assert fresh.query("select to_regclass('theirs') is null") == [(True,)]
     fresh.query("create table ours as select 2 as n")
     with clone(cluster, "of-fresh", "--from=fresh") as other:
         assert other.query("select n from ours") == [(2,)]
-    cluster.boreal("drop", "fresh", "--yes", timeout_s=PATIENCE_S)
+    cluster.boreal("drop", "fresh", "--yes", timeout_s=TIMEOUT_S)
     assert names(cluster) == ["main"]
 
 
@@ -121,7 +121,7 @@ def test_a_clone_is_looked_after_as_any_cluster(cluster: LocalCluster) -> None:
         assert "db-2 takes clients" in boreal("add-reader")
         assert "db-2 is the writer" in boreal("failover")
         boreal("restart", "--cold", "db-1")
-        until(lambda: "db-1  running" in boreal("status"), PATIENCE_S, "db-1 to be back")
+        until(lambda: "db-1  running" in boreal("status"), TIMEOUT_S, "db-1 to be back")
         boreal("down")
         assert "as postgres" not in boreal("up")
         assert dev.query("select n from kept") == [(1,)]
@@ -139,16 +139,16 @@ def test_what_a_dropped_original_held_is_freed(cluster: LocalCluster) -> None:
             "do $$ begin set synchronous_commit = off; for i in 1..3000 loop "
             "update churned set n = n + 1; commit; end loop; end $$"
         )
-        cluster.boreal("clone", "twig", "--from=twig-to-be", timeout_s=PATIENCE_S)
+        cluster.boreal("clone", "twig", "--from=twig-to-be", timeout_s=TIMEOUT_S)
     twig = LocalCluster(directory_of(cluster.directory, "twig"))
     alone = [count + 1 for count in before]
-    until(lambda: volumes(cluster) == alone, PATIENCE_S, "the clone to need no other volume")
+    until(lambda: volumes(cluster) == alone, TIMEOUT_S, "the clone to need no other volume")
     assert twig.query("select count(*), max(n) from kept") == [(1000, 1000)]
     assert "0  pages differ" in cluster.boreal("verify", "--cluster=twig")
     twig.boreal("restart", "--cold", "db-1")
     assert twig.query("select count(*) from kept") == [(1000,)]
-    cluster.boreal("drop", "twig", "--yes", timeout_s=PATIENCE_S)
-    until(lambda: volumes(cluster) == before, PATIENCE_S, "what was dropped to be deleted")
+    cluster.boreal("drop", "twig", "--yes", timeout_s=TIMEOUT_S)
+    until(lambda: volumes(cluster) == before, TIMEOUT_S, "what was dropped to be deleted")
 
 
 @pytest.mark.timeout(900)
@@ -161,7 +161,7 @@ def test_the_control_plane_starts_though_a_node_still_has_what_was_dropped(
     cluster.boreal("restart", "control")
     assert names(cluster) == ["main"]
     cluster.boreal("resume", "sn-6")
-    until(lambda: not left(cluster), PATIENCE_S, "what was dropped to be deleted")
+    until(lambda: not left(cluster), TIMEOUT_S, "what was dropped to be deleted")
 
 
 def left(cluster: LocalCluster) -> list[Path]:

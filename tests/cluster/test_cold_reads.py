@@ -10,13 +10,13 @@ from urllib.request import urlopen
 import psycopg
 import pytest
 
-from boreal.local.cluster import CACHE_RECORD
 from boreal.local.processes import LocalProcesses
+from boreal.names import CACHE_RECORD
 from boreal.rpc import via
 from compute_node.config import ADMIN
 from tests.cluster.local import NODES, LocalCluster, local_cluster, until
 from tests.cluster.roles import await_replay, settled
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 ROWS = 1500
 """Each on a page of its own."""
@@ -51,17 +51,17 @@ def local_share(cluster: LocalCluster, name: str, table: str) -> float:
 
 def metric(cluster: LocalCluster, instance: str, name: str) -> float:
     port = cluster.config.metrics_ports[instance]
-    with urlopen(f"http://127.0.0.1:{port}/metrics", timeout=PATIENCE_S) as answer:
+    with urlopen(f"http://127.0.0.1:{port}/metrics", timeout=TIMEOUT_S) as answer:
         return float(answer.read().decode().partition(f"\n{name} ")[2].split()[0])
 
 
 def test_a_new_reader_fetches_what_is_hot_and_nothing_else(cluster: LocalCluster) -> None:
     (reader,) = cluster.reader_names()
-    until(lambda: local_share(cluster, reader, "hot") >= 1 or None, PATIENCE_S, "the hot pages")
+    until(lambda: local_share(cluster, reader, "hot") >= 1 or None, TIMEOUT_S, "the hot pages")
     assert local_share(cluster, reader, "cold") == 0
     log = cluster.directory / "logs" / f"{reader}.log"
     life = cluster.instance_status(reader).incarnation
-    until(lambda: "hot pages are not fetched" in log.read_text() or None, PATIENCE_S, "café's turn")
+    until(lambda: "hot pages are not fetched" in log.read_text() or None, TIMEOUT_S, "café's turn")
     assert cluster.instance_status(reader).incarnation == life
 
 
@@ -109,12 +109,12 @@ def test_a_new_writer_fetches_what_was_hot_at_the_old_one(cluster: LocalCluster)
     cluster.query("select count(*) from cold")
     until(
         lambda: metric(cluster, reader, "boreal_reader_hot_pages") >= 2 * ROWS or None,
-        PATIENCE_S,
+        TIMEOUT_S,
         "a list",
     )
     assert local_share(cluster, reader, "cold") < 0.5
     cluster.boreal("failover")
-    until(lambda: local_share(cluster, reader, "cold") >= 1 or None, PATIENCE_S, "the hot pages")
+    until(lambda: local_share(cluster, reader, "cold") >= 1 or None, TIMEOUT_S, "the hot pages")
     settled(cluster)
 
 

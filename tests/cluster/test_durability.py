@@ -14,10 +14,10 @@ from concurrent.futures import ThreadPoolExecutor
 import google_crc32c
 import pytest
 
-from boreal.rpc import storage_pb2
+from boreal.rpc.generated import storage_pb2
 from boreal.types import parse_lsn
 from tests.cluster.local import NODES, LocalCluster, RecordingClient, check_ledgers, until
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 pytestmark = pytest.mark.timeout(900)
 
@@ -33,7 +33,7 @@ def all_caught_up(cluster: LocalCluster) -> bool:
 
 def test_a_lost_zone_goes_unnoticed_and_a_third_node_only_delays(cluster: LocalCluster) -> None:
     with cluster.pgbench("-i", "-q", "-s", "1") as initializing:
-        output = initializing.communicate(timeout=PATIENCE_S)[0]
+        output = initializing.communicate(timeout=TIMEOUT_S)[0]
         assert initializing.returncode == 0, output
     with (
         cluster.pgbench("-n", "-c", "4", "-T", "10", "-R", "50") as load,
@@ -52,16 +52,16 @@ def test_a_lost_zone_goes_unnoticed_and_a_third_node_only_delays(cluster: LocalC
             assert connection.execute("select count(*) from pgbench_branches").fetchone() == (1,)
         assert len(client.ledger.acknowledged) <= acknowledged + 1
         cluster.boreal("restart", "sn-3")
-        client.progress(20, timeout_s=PATIENCE_S)
+        client.progress(20, timeout_s=TIMEOUT_S)
         assert client.errors == []
         client.stop()
-        output = load.communicate(timeout=PATIENCE_S)[0]
+        output = load.communicate(timeout=TIMEOUT_S)[0]
     assert load.returncode == 0, output
     assert re.search(r"number of failed transactions: 0 ", output), output
 
     cluster.boreal("restart", "sn-1")
     cluster.boreal("restart", "sn-2")
-    until(lambda: all_caught_up(cluster), PATIENCE_S, "the nodes that were away to catch up")
+    until(lambda: all_caught_up(cluster), TIMEOUT_S, "the nodes that were away to catch up")
     check_ledgers(cluster, client)
 
 
@@ -83,7 +83,7 @@ def test_the_compute_node_holds_nothing_that_matters(
     assert cluster.status()["volume"]["epoch"] > epoch
     for node in nodes_down:
         cluster.boreal("restart", node)
-    until(lambda: all_caught_up(cluster), PATIENCE_S, "the nodes that were away to catch up")
+    until(lambda: all_caught_up(cluster), TIMEOUT_S, "the nodes that were away to catch up")
 
 
 def test_postgres_alone_dies(cluster: LocalCluster) -> None:
@@ -105,7 +105,7 @@ def test_everything_dies_at_once(cluster: LocalCluster) -> None:
         client.stop()
     cluster.up()
     check_ledgers(cluster, client)
-    until(lambda: all_caught_up(cluster), PATIENCE_S, "the nodes to agree")
+    until(lambda: all_caught_up(cluster), TIMEOUT_S, "the nodes to agree")
 
 
 def test_commits_wait_for_a_quorum_and_reads_go_on(cluster: LocalCluster) -> None:
@@ -122,10 +122,10 @@ def test_commits_wait_for_a_quorum_and_reads_go_on(cluster: LocalCluster) -> Non
             commit.result(timeout=2)
         assert reader.execute("select count(*) from ledger").fetchone() == before
         cluster.boreal("resume", "sn-4")
-        commit.result(timeout=PATIENCE_S)
+        commit.result(timeout=TIMEOUT_S)
         for node in ("sn-5", "sn-6"):
             cluster.boreal("resume", node)
-        until(lambda: all_caught_up(cluster), PATIENCE_S, "the paused nodes to catch up")
+        until(lambda: all_caught_up(cluster), TIMEOUT_S, "the paused nodes to catch up")
 
 
 def test_verify_finds_nothing(cluster: LocalCluster) -> None:
@@ -147,8 +147,8 @@ def test_a_bundle_waits_for_the_log_it_stands_on(cluster: LocalCluster) -> None:
             bundle.result(timeout=2)
         for node in ("sn-1", "sn-3", "sn-5"):
             cluster.boreal("resume", node)
-        commit.result(timeout=PATIENCE_S)
-        end = bundle.result(timeout=PATIENCE_S)
+        commit.result(timeout=TIMEOUT_S)
+        end = bundle.result(timeout=TIMEOUT_S)
     assert parse_lsn(before["volume"]["vdl"]) < end <= parse_lsn(cluster.status()["volume"]["vdl"])
 
 

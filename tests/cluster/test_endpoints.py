@@ -17,7 +17,7 @@ from boreal.local import process_tree
 from boreal.local.processes import LocalProcesses
 from tests.cluster.local import LocalCluster, RecordingClient, check_ledgers, until
 from tests.cluster.roles import await_answer, settled
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 READERS = 2
 
@@ -61,7 +61,7 @@ def test_nobody_is_in_between(cluster: LocalCluster) -> None:
     with cluster.connect() as session:
         former = LocalProcesses(cluster.directory).kill("endpoints")
         assert session.execute("select 1").fetchone() == (1,)
-        until(lambda: _answers(cluster), PATIENCE_S, "the endpoints to come back")
+        until(lambda: _answers(cluster), TIMEOUT_S, "the endpoints to come back")
         assert LocalProcesses(cluster.directory).status("endpoints").pid != former
         assert session.execute("select 1").fetchone() == (1,)
     assert who(cluster.dsn) == cluster.writer_name()
@@ -95,7 +95,7 @@ def test_a_statement_is_cancelled_through_them(cluster: LocalCluster, role: str)
         await_answer(cluster, sleeping, [(1,)], cluster.dsn_of(name))
         session.cancel()
         with pytest.raises(psycopg.errors.QueryCanceled):
-            asked.result(timeout=PATIENCE_S)
+            asked.result(timeout=TIMEOUT_S)
 
 
 def test_connections_wait_for_the_next_writer(cluster: LocalCluster) -> None:
@@ -103,9 +103,9 @@ def test_connections_wait_for_the_next_writer(cluster: LocalCluster) -> None:
     tree = process_tree.tree(postmaster(cluster.directory, before.writer))
     with ThreadPoolExecutor(_HELD_CLIENTS) as threads:
         inject(Kind.POSTGRES_KILLED, cluster.directory, before.writer)
-        until(lambda: not process_tree.exists(tree[0]), PATIENCE_S, "the writer to be gone")
+        until(lambda: not process_tree.exists(tree[0]), TIMEOUT_S, "the writer to be gone")
         held = [threads.submit(who, cluster.dsn, 60) for _ in range(_HELD_CLIENTS)]
-        answers = {each.result(timeout=PATIENCE_S) for each in held}
+        answers = {each.result(timeout=TIMEOUT_S) for each in held}
     after = settled(cluster)
     assert answers == {after.writer}
     assert after.writer != before.writer
@@ -138,7 +138,7 @@ def await_readers(cluster: LocalCluster, *names: str) -> None:
         except psycopg.OperationalError:
             return False  # a frozen instance that was not yet found to be so
 
-    until(leads, PATIENCE_S, f"the reader endpoint to lead to {names}")
+    until(leads, TIMEOUT_S, f"the reader endpoint to lead to {names}")
 
 
 def test_they_lead_on_without_a_control_plane(cluster: LocalCluster) -> None:

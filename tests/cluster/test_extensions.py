@@ -13,9 +13,9 @@ from typing import NamedTuple
 import psycopg
 import pytest
 
-from boreal.extensions import RULINGS
+from boreal.engines.postgres.extensions import RULINGS
 from tests.cluster.local import LocalCluster, until
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 READERS = 1
 
@@ -161,7 +161,7 @@ def same_on_reader(cluster: LocalCluster, right: dict[str, list[tuple[object, ..
     ((written,),) = cluster.query("select pg_current_wal_lsn()::text")
     replayed = f"select pg_last_wal_replay_lsn() >= '{written}'::pg_lsn"
     dsn = cluster.dsn_of(reader)
-    until(lambda: cluster.query(replayed, dsn) == [(True,)], PATIENCE_S, f"{reader} to catch up")
+    until(lambda: cluster.query(replayed, dsn) == [(True,)], TIMEOUT_S, f"{reader} to catch up")
     assert answers(cluster, dsn, _BY_INDEX) == right
     counts(cluster, dsn)
 
@@ -175,7 +175,7 @@ def counts(cluster: LocalCluster, dsn: str) -> None:
 
 @pytest.mark.long
 def test_storage_has_the_same_pages(cluster: LocalCluster) -> None:
-    assert " 0  pages differ" in cluster.boreal("verify", timeout_s=PATIENCE_S)
+    assert " 0  pages differ" in cluster.boreal("verify", timeout_s=TIMEOUT_S)
 
 
 def test_status_says_what_runs(cluster: LocalCluster) -> None:

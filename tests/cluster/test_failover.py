@@ -30,10 +30,10 @@ from bench.ledger import (
     stale,
 )
 from boreal.local.processes import LocalProcesses
-from boreal.rpc import compute_pb2
+from boreal.rpc.generated import compute_pb2
 from tests.cluster.local import LocalCluster, until
 from tests.cluster.roles import await_answer, await_replay, settled
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 READERS = 1
 
@@ -51,7 +51,7 @@ def _cluster(cluster: LocalCluster) -> Iterator[LocalCluster]:
     settled(cluster)
     yield cluster
     if cluster.writer_name() == _FIRST_TIER:
-        cluster.boreal("failover", timeout_s=PATIENCE_S)
+        cluster.boreal("failover", timeout_s=TIMEOUT_S)
     cluster.boreal("remove-reader", _FIRST_TIER)
 
 
@@ -76,7 +76,7 @@ class Observed:
             return by in {None, ack.writer} and ack.writer != other_than
 
         for client in self.clients:
-            assert client.wait_for(meant, PATIENCE_S), (
+            assert client.wait_for(meant, TIMEOUT_S), (
                 f"no commit acknowledged by {by or 'anybody'}; {client.last_failure}"
             )
 
@@ -111,7 +111,7 @@ def observed(cluster: LocalCluster) -> Iterator[Observed]:
         yield everybody
         settled(cluster)
         everybody.progress()
-        until(lambda: len(everybody.acks) > 10, PATIENCE_S, "enough commits to judge by")
+        until(lambda: len(everybody.acks) > 10, TIMEOUT_S, "enough commits to judge by")
     everybody.check()
 
 
@@ -209,7 +209,7 @@ def test_a_session_of_a_deposed_writer_ends(cluster: LocalCluster) -> None:
             clients.progress()
             undo()
             with pytest.raises(psycopg.OperationalError):
-                asked.result(timeout=PATIENCE_S)
+                asked.result(timeout=TIMEOUT_S)
 
 
 # --- planned --------------------------------------------------------------------------------------
@@ -244,9 +244,9 @@ def test_transactions_may_end_before_a_writer_is_moved(cluster: LocalCluster) ->
         work = threads.submit(
             working.execute, "insert into moved select 2 from pg_advisory_lock(7) returning n"
         )
-        until(lambda: _waits(cluster), PATIENCE_S, "the statement to run")
+        until(lambda: _waits(cluster), TIMEOUT_S, "the statement to run")
         Control(cluster.directory).fail_over()
-        assert work.result(timeout=PATIENCE_S).fetchall() == [(2,)]
+        assert work.result(timeout=TIMEOUT_S).fetchall() == [(2,)]
         with pytest.raises(psycopg.OperationalError):
             idle.execute("commit")
         idle.close()
@@ -279,7 +279,7 @@ def stopped_half_way(cluster: LocalCluster, writer: str) -> Iterator[str]:
         processes.pause(node)
     try:
         inject(Kind.POSTGRES_KILLED, cluster.directory, writer)
-        yield until(lambda: _promoting(cluster, writer), PATIENCE_S, "a reader to be appointed")
+        yield until(lambda: _promoting(cluster, writer), TIMEOUT_S, "a reader to be appointed")
     finally:
         for node in _NODES:
             processes.resume(node)
@@ -310,7 +310,7 @@ def test_a_failover_ends_without_the_control_plane(cluster: LocalCluster) -> Non
             cluster.boreal("kill", "control")
         until(
             lambda: cluster.instance_status(appointed).state == compute_pb2.WRITER,
-            PATIENCE_S,
+            TIMEOUT_S,
             f"{appointed} to serve",
         )
         cluster.query("create table if not exists by_itself ()", cluster.dsn_of(appointed))
@@ -354,11 +354,11 @@ def test_the_control_plane_dies_in_mid_move(cluster: LocalCluster) -> None:
         # It may be over before we look: then the control plane dies just after it.
         until(
             lambda: cluster.instance_status(before.writer).state != compute_pb2.WRITER,
-            PATIENCE_S,
+            TIMEOUT_S,
             "the writer to yield",
         )
         cluster.boreal("kill", "control")
         cluster.boreal("restart", "control")
-        asked.result(timeout=PATIENCE_S)
+        asked.result(timeout=TIMEOUT_S)
         after = settled(cluster)
         assert after.volume.epoch > before.volume.epoch

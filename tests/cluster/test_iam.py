@@ -18,7 +18,7 @@ import pytest
 from botocore import auth
 from psycopg import sql
 
-from boreal.local.cluster import HOST
+from boreal.names import HOST
 from tests.cluster.lending import Lender
 from tests.cluster.local import LocalCluster
 from tests.test_iam_token import KEY, SECRET, made

@@ -15,7 +15,7 @@ import pytest
 from boreal.local.cluster import directory_of
 from tests.cluster.clones import names, volumes
 from tests.cluster.local import BOREAL, LocalCluster, RecordingClient, check_ledgers, until
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 COMMAND = "the command"
 VICTIMS = (COMMAND, COMMAND, "control", "endpoints", "sn-1", "sn-4", "db-1")
@@ -37,7 +37,7 @@ def disturbed(cluster: LocalCluster, chance: random.Random, verb: str, *argument
             command.kill()
         else:
             cluster.boreal("kill", victim)
-        command.wait(PATIENCE_S)
+        command.wait(TIMEOUT_S)
     cluster.up()
 
 
@@ -64,4 +64,4 @@ def test_a_clone_is_whole_or_gone(cluster: LocalCluster, seed: int) -> None:
     check_ledgers(cluster, client)
     assert names(cluster) == ["main"]
     assert not dev.directory.exists()
-    until(lambda: volumes(cluster) == before, PATIENCE_S, "what was dropped to be deleted")
+    until(lambda: volumes(cluster) == before, TIMEOUT_S, "what was dropped to be deleted")

@@ -18,7 +18,7 @@ import psutil
 import pytest
 
 from tests.cluster.local import LocalCluster, RecordingClient, check_ledgers, until
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 READERS = 2
 
@@ -69,11 +69,11 @@ def _trouble(cluster: LocalCluster, after: int) -> list[str]:
 def test_who_is_starved_keeps_his_role_and_who_is_killed_loses_it(cluster: LocalCluster) -> None:
     writer, before = cluster.writer_name(), len(cluster.events())
     with starved(cluster), RecordingClient(cluster, "patient") as client:
-        client.progress(20, timeout_s=PATIENCE_S)
+        client.progress(20, timeout_s=TIMEOUT_S)
         assert _trouble(cluster, before) == []
-        cluster.boreal("kill", writer, timeout_s=PATIENCE_S)
-        until(lambda: _trouble(cluster, before), PATIENCE_S, "the writer to be missed")
-        client.progress(1, timeout_s=PATIENCE_S)
+        cluster.boreal("kill", writer, timeout_s=TIMEOUT_S)
+        until(lambda: _trouble(cluster, before), TIMEOUT_S, "the writer to be missed")
+        client.progress(1, timeout_s=TIMEOUT_S)
         client.stop()
         assert cluster.writer_name() != writer
     check_ledgers(cluster, client)

@@ -17,7 +17,7 @@ from tests.cluster.local import (
     local_cluster,
     until,
 )
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 
 def write_log(cluster: LocalCluster, size_mib: int) -> None:
@@ -48,7 +48,7 @@ def moved_past(cluster: LocalCluster, lsn: int) -> dict[str, int]:
         now = starts(cluster)
         return now if len(now) == len(NODES) and min(now.values()) > lsn else None
 
-    return until(moved, PATIENCE_S, "every node to drop log")
+    return until(moved, TIMEOUT_S, "every node to drop log")
 
 
 def scl(cluster: LocalCluster, name: str) -> int:
@@ -85,7 +85,7 @@ def test_log_is_dropped_once_nobody_needs_it_and_not_before() -> None:
             cluster.boreal("restart", "sn-4")
             until(
                 lambda: scl(cluster, "sn-4") > held + 6 * WAL_SEGMENT_BYTES,
-                PATIENCE_S,
+                TIMEOUT_S,
                 "sn-4 to return",
             )
             go_on(cluster, 4)

@@ -23,16 +23,16 @@ import pytest
 
 from boreal.local.cluster import directory_of
 from compute_node.config import ADMIN, DATABASE
-from compute_node.postgres.slots import KEPT_FOR_SLOTS_MIB
+from compute_node.engines.postgres.server.slots import KEPT_FOR_SLOTS_MIB
 from tests.cluster.clones import clone
 from tests.cluster.local import LocalCluster, RecordingClient, check_ledgers, until
 from tests.cluster.roles import await_new_life, settled
 from tests.cluster.test_aws import available, deleted
 from tests.support.aws_account import Account
-from tests.support.patience import PATIENCE_S
 from tests.support.ports import free_ports
 from tests.support.prepared_postgres import prepared_postgres
 from tests.support.stock_postgres import StockPostgres, stock_postgres
+from tests.support.waiting import TIMEOUT_S
 
 READERS = 1
 FAILOVERS = 25
@@ -111,18 +111,18 @@ def pg_recvlogical(cluster: LocalCluster, slot: str) -> Iterator[Received]:
             stderr=subprocess.DEVNULL,
         )
         try:
-            until(file.exists, PATIENCE_S, "pg_recvlogical to begin")
+            until(file.exists, TIMEOUT_S, "pg_recvlogical to begin")
             yield Received(file)
             assert process.poll() is None, "pg_recvlogical ended by itself"
         finally:
             process.terminate()
-            process.wait(PATIENCE_S)
+            process.wait(TIMEOUT_S)
 
 
 def await_equal(cluster: LocalCluster, stock: StockPostgres) -> list[tuple[str, int]]:
     """The rows that both have, once they do."""
     rows = cluster.query(ROWS)
-    until(lambda: stock.run(ROWS) == rows, PATIENCE_S, f"the {len(rows)} rows on the other side")
+    until(lambda: stock.run(ROWS) == rows, TIMEOUT_S, f"the {len(rows)} rows on the other side")
     return [(str(client), int(n)) for client, n in rows]
 
 
@@ -131,23 +131,23 @@ def test_subscribers_go_on_whoever_writes(cluster: LocalCluster, stock: StockPos
     execute(stock, f"create subscription follower connection '{cluster.dsn}' publication changes")
     with pg_recvlogical(cluster, "stream") as received:
         with RecordingClient(cluster, "a") as client:
-            client.progress(50, PATIENCE_S)
+            client.progress(50, TIMEOUT_S)
             cluster.boreal("failover")
-            client.progress(50, PATIENCE_S)
+            client.progress(50, TIMEOUT_S)
             settled(cluster)
             writer = cluster.writer_name()
             killed = kill(cluster, writer)
-            client.progress(50, PATIENCE_S)
+            client.progress(50, TIMEOUT_S)
             await_new_life(cluster, writer, killed)
         check_ledgers(cluster, client)
         rows = await_equal(cluster, stock)
-        until(lambda: set(received.rows()) == set(rows), PATIENCE_S, "all of them to be received")
-    cluster.boreal("down", timeout_s=PATIENCE_S)
+        until(lambda: set(received.rows()) == set(rows), TIMEOUT_S, "all of them to be received")
+    cluster.boreal("down", timeout_s=TIMEOUT_S)
     cluster.up()
     cluster.query("insert into ledger values ('b', 1)")
     assert ("b", 1) in await_equal(cluster, stock)
     with pg_recvlogical(cluster, "stream") as received:
-        until(lambda: ("b", 1) in received.rows(), PATIENCE_S, "the row after the stop")
+        until(lambda: ("b", 1) in received.rows(), TIMEOUT_S, "the row after the stop")
     execute(stock, "drop subscription follower")
 
 
@@ -171,7 +171,7 @@ def test_a_subscription_here_misses_nothing(cluster: LocalCluster) -> None:
         order(publisher, 500)
         await_new_life(cluster, writer, killed)
         count = "select count(*) from orders"
-        until(lambda: cluster.query(count) == [(1500,)], PATIENCE_S, "1500 orders")
+        until(lambda: cluster.query(count) == [(1500,)], TIMEOUT_S, "1500 orders")
         administer(cluster, "drop subscription orders")
 
 
@@ -198,7 +198,7 @@ def subscribed(cluster: LocalCluster) -> Iterator[tuple[StockPostgres, str]]:
 
 def send(publisher: StockPostgres, receiver: LocalCluster) -> None:
     last = publisher.run("insert into sent select coalesce(max(n), 0) + 1 from sent returning n")
-    until(lambda: receiver.query(SENT)[-1:] == last, PATIENCE_S, "the row to arrive")
+    until(lambda: receiver.query(SENT)[-1:] == last, TIMEOUT_S, "the row to arrive")
 
 
 def test_a_clone_leaves_its_parents_slot_alone(cluster: LocalCluster) -> None:
@@ -229,7 +229,7 @@ def test_a_clone_by_the_aws_api_leaves_the_slot_alone_though_killed(cluster: Loc
         )
         copy = LocalCluster(directory_of(cluster.directory, "copy"))
         started = copy.pgdata() / "postmaster.pid"
-        until(started.exists, PATIENCE_S, "the clone's first start")
+        until(started.exists, TIMEOUT_S, "the clone's first start")
         copy.boreal("kill", "db-1")
         assert copy.query(SUBSCRIPTIONS) == [("taken", False, None)]
         assert (100,) not in copy.query(SENT)
@@ -304,7 +304,7 @@ def test_a_physical_slot_holds_a_bounded_amount_of_wal(cluster: LocalCluster) ->
     cluster.query("select pg_create_physical_replication_slot('idle', true)")
     begin_segments(cluster, KEPT_FOR_SLOTS_MIB // 16 + 2)
     status = "select wal_status from pg_replication_slots where slot_name = 'idle'"
-    until(lambda: cluster.query(status) == [("lost",)], PATIENCE_S, "the slot to be lost")
+    until(lambda: cluster.query(status) == [("lost",)], TIMEOUT_S, "the slot to be lost")
     cluster.query("select pg_drop_replication_slot('idle')")
     cluster.query("insert into ledger values ('physical', 1)")
 
@@ -324,10 +324,10 @@ def test_a_planned_failover_sends_nothing_twice(cluster: LocalCluster) -> None:
     with pg_recvlogical(cluster, "once") as received:
         with RecordingClient(cluster, "once") as client:
             for _ in range(FAILOVERS):
-                client.progress(50, PATIENCE_S)
+                client.progress(50, TIMEOUT_S)
                 cluster.boreal("failover")
                 settled(cluster)
         rows = [row for row in cluster.query(ROWS) if row[0] == "once"]
-        until(lambda: set(received.rows()) >= set(rows), PATIENCE_S, "all of them to be received")
+        until(lambda: set(received.rows()) >= set(rows), TIMEOUT_S, "all of them to be received")
         twice = [row for row, times in Counter(received.rows()).items() if times > 1]
         assert not twice

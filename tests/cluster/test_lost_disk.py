@@ -11,7 +11,7 @@ import shutil
 import pytest
 
 from tests.cluster.local import LocalCluster, RecordingClient, check_ledgers, until
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 
 def lose_disk(cluster: LocalCluster, *nodes: str) -> None:
@@ -33,7 +33,7 @@ def failures(cluster: LocalCluster) -> dict[str, str]:
 
 
 def whole(cluster: LocalCluster) -> None:
-    until(lambda: not failures(cluster), PATIENCE_S, "all six copies to be whole")
+    until(lambda: not failures(cluster), TIMEOUT_S, "all six copies to be whole")
 
 
 @pytest.mark.timeout(900)
@@ -60,7 +60,7 @@ def test_two_lost_disks(cluster: LocalCluster) -> None:
     with RecordingClient(cluster, "lost disks") as client:
         client.progress(20)
         lose_disk(cluster, "sn-3", "sn-6")
-        until(lambda: "lost" in str(failures(cluster)), PATIENCE_S, "the loss to be noticed")
+        until(lambda: "lost" in str(failures(cluster)), TIMEOUT_S, "the loss to be noticed")
         client.progress(20)
         # Killed half-way: it goes on, or begins anew.
         cluster.boreal("kill", "sn-3")

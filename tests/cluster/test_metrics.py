@@ -20,8 +20,8 @@ from prometheus_client import Metric
 from prometheus_client.openmetrics.parser import text_string_to_metric_families
 
 from tests.cluster.local import LocalCluster, until
-from tests.support.patience import PATIENCE_S
 from tests.support.prometheus import DEPLOY, Prometheus, needed, prometheus, promtool
+from tests.support.waiting import TIMEOUT_S
 
 READERS = 1
 
@@ -51,7 +51,7 @@ def observed(
     with prometheus(folder, cluster.directory / _TARGETS) as running:
         until(
             lambda: running.values("sum(up) == 16") or None,
-            PATIENCE_S,
+            TIMEOUT_S,
             "a scrape of each of the processes",
         )
         _work(cluster)
@@ -71,11 +71,11 @@ def _work(cluster: LocalCluster) -> None:
     load = cluster.pgbench("--no-vacuum", "--client=2", "--time=3", f"--file={_script(cluster)}")
     until(
         lambda: cluster.instance_status(before).takes_clients or None,
-        PATIENCE_S,
+        TIMEOUT_S,
         "the former writer",
     )
     cluster.query("select count(*), sum(length(repeat)) from cold", cluster.dsn_of(before))
-    said, _ = load.communicate(timeout=PATIENCE_S)
+    said, _ = load.communicate(timeout=TIMEOUT_S)
     assert load.returncode == 0, said
 
 
@@ -97,7 +97,7 @@ def _targets(cluster: LocalCluster) -> list[dict[str, Any]]:
 
 def _scrape(address: str, accept: str = _OPENMETRICS) -> str:
     request = urllib.request.Request(f"http://{address}/metrics", headers={"Accept": accept})
-    with urllib.request.urlopen(request, timeout=PATIENCE_S) as answer:
+    with urllib.request.urlopen(request, timeout=TIMEOUT_S) as answer:
         assert answer.headers["Content-Type"].startswith(accept.split(";", maxsplit=1)[0])
         text: str = answer.read().decode()
     return text
@@ -194,7 +194,7 @@ def test_every_query_of_the_dashboard_returns_data(observed: Prometheus) -> None
         return not missing
 
     try:
-        until(look, PATIENCE_S, "data of every query")
+        until(look, TIMEOUT_S, "data of every query")
     except AssertionError:
         pytest.fail(f"no data of {missing}")
 
@@ -229,7 +229,7 @@ def test_alerts_are_sound_and_quiet_in_a_healthy_cluster(observed: Prometheus) -
     # Debian's promtool knows nothing of Kubernetes.
     for config in ("prometheus.yml", "compose.yml"):
         promtool("check", "config", "--syntax-only", DEPLOY / "prometheus" / config)
-    until(lambda: _evaluated(observed) or None, PATIENCE_S, "an evaluation of every rule")
+    until(lambda: _evaluated(observed) or None, TIMEOUT_S, "an evaluation of every rule")
     rules = [rule for group in observed.ask("rules")["groups"] for rule in group["rules"]]
     assert {rule["health"] for rule in rules} == {"ok"}, rules
     known = set(observed.ask("label/__name__/values"))
@@ -256,7 +256,7 @@ def test_a_lost_zone_is_told(cluster: LocalCluster, observed: Prometheus) -> Non
 
     expected = {"BorealZoneLost", "BorealStorageNodeAway", "BorealNoFurtherNode"}
     expected |= {"BorealLostRedundancy", "BorealProcessDown"}
-    until(lambda: expected <= pending() or None, PATIENCE_S, "alerts that tell of the zone")
+    until(lambda: expected <= pending() or None, TIMEOUT_S, "alerts that tell of the zone")
     zone = observed.ask("query", query="sum by (zone) (boreal_cluster_storage_alive) == 0")
     assert [each["metric"]["zone"] for each in zone["result"]] == ["a"]
 

@@ -8,24 +8,24 @@ from __future__ import annotations
 
 import pytest
 
-from boreal.command.pausing import is_paused, kept_running
+from boreal_cli.pausing import is_paused, kept_running
 from tests.cluster.clones import clone, writers
 from tests.cluster.local import LocalCluster, until
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 OUTLAST_THE_TIMEOUT = "select pg_sleep(3)"
 STARTED = "select pg_postmaster_start_time()"
 
 
 def await_pause(dev: LocalCluster) -> None:
-    until(lambda: is_paused(dev.config), PATIENCE_S, "the clone to pause")
+    until(lambda: is_paused(dev.config), TIMEOUT_S, "the clone to pause")
 
 
 def test_a_pause_cuts_no_session_and_keeps_what_a_restart_keeps(cluster: LocalCluster) -> None:
     with clone(cluster, "dev", "--pause-after=1") as dev:
         observed = cluster.directory / "clusters" / "dev.json"
         with kept_running(dev.config):
-            until(observed.exists, PATIENCE_S, "Prometheus to be told")
+            until(observed.exists, TIMEOUT_S, "Prometheus to be told")
             direct = dev.connect(dev.config.instance_dsn("db-1"))
         with direct:
             direct.execute("create table orders (id serial)")
@@ -36,7 +36,7 @@ def test_a_pause_cuts_no_session_and_keeps_what_a_restart_keeps(cluster: LocalCl
                 direct.execute("insert into orders default values")
                 direct.execute(OUTLAST_THE_TIMEOUT)
         await_pause(dev)
-        until(lambda: not observed.exists(), PATIENCE_S, "Prometheus to be told of the pause")
+        until(lambda: not observed.exists(), TIMEOUT_S, "Prometheus to be told of the pause")
 
         with dev.connect(host=dev.config.hosts.instances["db-1"]) as session:
             for query, expected in {

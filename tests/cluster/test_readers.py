@@ -18,7 +18,7 @@ import pytest
 
 from tests.cluster.local import LocalCluster, RecordingClient, check_ledgers, until
 from tests.cluster.roles import await_answer, await_new_life, await_replay, settled
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 READERS = 2
 
@@ -65,7 +65,7 @@ def _await_step(reader: psycopg.Connection[Any], number: int) -> None:
     def there() -> bool:
         return reader.execute("select max(n) from steps").fetchone() == (number,)
 
-    until(there, PATIENCE_S, f"commit {number}")
+    until(there, TIMEOUT_S, f"commit {number}")
 
 
 @pytest.mark.parametrize(
@@ -118,7 +118,7 @@ def test_a_reader_that_nobody_uses_holds_back_no_vacuum(cluster: LocalCluster) -
             visible, total = writer.execute(pages).fetchone() or (0, 0)
             return int(visible) == int(total) > 40
 
-    until(all_visible_at_once, PATIENCE_S, "vacuum to find all that was loaded just before")
+    until(all_visible_at_once, TIMEOUT_S, "vacuum to find all that was loaded just before")
 
 
 def test_what_a_query_on_a_reader_sees_is_not_vacuumed(cluster: LocalCluster) -> None:

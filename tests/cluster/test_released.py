@@ -20,8 +20,8 @@ import pytest
 from tests.cluster.clones import clone
 from tests.cluster.local import LocalCluster
 from tests.released.archive import unpack
-from tests.support.patience import PATIENCE_S
 from tests.support.ports import free_ports
+from tests.support.waiting import TIMEOUT_S
 
 RELEASED = Path(__file__).parents[1] / "released"
 FORMATS = sorted(path.name.removesuffix(".tar.xz") for path in RELEASED.glob("*.tar.xz"))
@@ -62,7 +62,7 @@ def answers(cluster: LocalCluster, name: str) -> str:
         ],
         stdout=subprocess.PIPE,
         text=True,
-        timeout=PATIENCE_S,
+        timeout=TIMEOUT_S,
         check=True,
     )
     return asked.stdout
@@ -77,17 +77,17 @@ def test_a_released_format_opens_whole(released: tuple[str, LocalCluster]) -> No
     name, cluster = released
     expected = (RELEASED / f"{name}.txt").read_text()
     try:
-        cluster.boreal("up", timeout_s=PATIENCE_S)
+        cluster.boreal("up", timeout_s=TIMEOUT_S)
         assert answers(cluster, name) == expected
         assert cluster.query("select pg_has_role('rds_superuser', 'usage')", shop(cluster)) == [
             (True,)
         ]
-        cluster.boreal("verify", timeout_s=PATIENCE_S)
+        cluster.boreal("verify", timeout_s=TIMEOUT_S)
         with clone(cluster, "dev") as dev:
             assert answers(dev, name) == expected
         before = cluster.query("select pg_current_wal_flush_lsn()::text")[0][0]
         cluster.query("drop schema public cascade", shop(cluster))
-        cluster.boreal("backtrack", f"--to={before}", timeout_s=PATIENCE_S)
+        cluster.boreal("backtrack", f"--to={before}", timeout_s=TIMEOUT_S)
         assert answers(cluster, name) == expected
     finally:
-        cluster.boreal("down", timeout_s=PATIENCE_S)
+        cluster.boreal("down", timeout_s=TIMEOUT_S)

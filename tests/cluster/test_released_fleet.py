@@ -21,8 +21,8 @@ from tests.cluster.local import LocalCluster, until
 from tests.cluster.test_released import RELEASED, answers, shop, with_ports
 from tests.released.encrypted import unpack_encrypted
 from tests.support.aws_account import Account
-from tests.support.patience import PATIENCE_S
 from tests.support.ports import free_ports
+from tests.support.waiting import TIMEOUT_S
 
 pytestmark = pytest.mark.long
 CLUSTERS = ("main", "dev", "orphan")
@@ -119,10 +119,10 @@ def test_the_aws_cluster_is_described_and_answers(fleet: Fleet) -> None:
         user=secret["username"],
         password=secret["password"],
         dbname="postgres",
-        connect_timeout=PATIENCE_S,
+        connect_timeout=TIMEOUT_S,
     ) as session:
         ((by_password,),) = session.execute(question)
-    app = until(available, PATIENCE_S, "app to be available")
+    app = until(available, TIMEOUT_S, "app to be available")
     (instance,) = rds.describe_db_instances(DBInstanceIdentifier="app-1")["DBInstances"]
     tags = rds.list_tags_for_resource(ResourceName=app["DBClusterArn"])["TagList"]
     group = rds.describe_db_cluster_parameters(DBClusterParameterGroupName="tuned", Source="user")

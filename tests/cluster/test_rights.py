@@ -12,12 +12,12 @@ from typing import LiteralString
 import psycopg
 import pytest
 
-from boreal.command.summary import client_program
 from boreal.errors import BorealError
+from boreal_cli.summary import client_program
 from compute_node.config import ADMIN, SLOT
 from tests.cluster.local import LocalCluster, until
-from tests.support.patience import PATIENCE_S
 from tests.support.prepared_postgres import prepared_postgres
+from tests.support.waiting import TIMEOUT_S
 
 pytestmark = pytest.mark.timeout(900)
 
@@ -79,7 +79,7 @@ def test_readers_failovers_and_starts_outlive_any_setting(cluster: LocalCluster)
     with cluster.connect() as session:
         session.execute("create database other")
         session.execute(HOSTILE.encode())
-    cluster.boreal("add-reader", timeout_s=PATIENCE_S)
+    cluster.boreal("add-reader", timeout_s=TIMEOUT_S)
     writer, (reader,) = cluster.writer_name(), cluster.reader_names()
     other = cluster.dsn.replace("/postgres", "/other")
     former = cluster.instance_status(reader).incarnation
@@ -88,15 +88,15 @@ def test_readers_failovers_and_starts_outlive_any_setting(cluster: LocalCluster)
         session.execute("alter database postgres allow_connections false")
     as_admin(cluster, writer, "alter database postgres allow_connections false")
     cluster.boreal("kill", reader)  # it comes back, and cannot open the database again ...
-    until(lambda: serves(cluster, reader, former), PATIENCE_S, "the reader to be back")
+    until(lambda: serves(cluster, reader, former), TIMEOUT_S, "the reader to be back")
     take_all_slots(cluster, reader)
     cluster.boreal("kill", writer)
-    until(lambda: cluster.writer_name() == reader, PATIENCE_S, "another writer")
+    until(lambda: cluster.writer_name() == reader, TIMEOUT_S, "another writer")
     assert cluster.query(PROMISED, other) == [(False, True, True, True)]  # ... but a writer does
 
     as_admin(cluster, reader, "alter role boreal password 'another'")
-    cluster.boreal("down", timeout_s=PATIENCE_S)
-    cluster.boreal("up", timeout_s=PATIENCE_S)
+    cluster.boreal("down", timeout_s=TIMEOUT_S)
+    cluster.boreal("up", timeout_s=TIMEOUT_S)
     writer = cluster.writer_name()
     password = (cluster.directory / "master-password").read_text().strip()
     as_admin(cluster, writer, f"alter role boreal password '{password}'")
@@ -110,7 +110,7 @@ def test_base_backups_are_refused_however_they_are_asked_for(cluster: LocalClust
         done = subprocess.run(
             [client_program("pg_basebackup"), "--pgdata=-", "--format=tar", "--wal-method=none",
              f"--dbname={cluster.dsn}?replication={kind}"],
-            capture_output=True, text=True, timeout=PATIENCE_S, check=False,
+            capture_output=True, text=True, timeout=TIMEOUT_S, check=False,
         )  # fmt: skip
         assert done.returncode != 0
         assert done.stdout == ""
@@ -121,7 +121,7 @@ def test_base_backups_are_refused_however_they_are_asked_for(cluster: LocalClust
 @pytest.mark.long  # its short form: test_logical
 def test_a_subscription_gets_each_change_once_over_a_failover(cluster: LocalCluster) -> None:
     if not cluster.reader_names():
-        cluster.boreal("add-reader", timeout_s=PATIENCE_S)
+        cluster.boreal("add-reader", timeout_s=TIMEOUT_S)
     with prepared_postgres({"wal_level": "logical"}) as publisher, publisher.connect() as there:
         there.execute("create table sent (i int primary key)")
         there.execute("create publication everything for all tables")
@@ -138,6 +138,6 @@ def test_a_subscription_gets_each_change_once_over_a_failover(cluster: LocalClus
             if number == 300:
                 cluster.boreal("kill", cluster.writer_name())
         counted = "select count(*), count(distinct i) from sent"
-        until(lambda: cluster.query(counted)[0][1] == 600, PATIENCE_S, "all changes")
+        until(lambda: cluster.query(counted)[0][1] == 600, TIMEOUT_S, "all changes")
         assert cluster.query(counted) == [(600, 600)]
         cluster.query("drop subscription taken")

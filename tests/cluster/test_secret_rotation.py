@@ -16,7 +16,7 @@ from aws_api.records import Records, Secret
 from tests.cluster.local import LocalCluster, until
 from tests.cluster.test_aws import available, deleted
 from tests.support.aws_account import Account
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 
 @pytest.mark.long
@@ -43,7 +43,7 @@ def test_a_missed_rotation_happens_after_a_restart(cluster: LocalCluster) -> Non
         assert secret
         records.put(replace(secret, rotated_at=1.0, scheduled_at=1.0))
     secrets = Account(cluster.boreal("aws-env")).client("secretsmanager")
-    until(lambda: password() != first or None, PATIENCE_S, "the rotation")
+    until(lambda: password() != first or None, TIMEOUT_S, "the rotation")
     where = {"host": found["Endpoint"], "port": found["Port"], "dbname": "postgres"}
     psycopg.connect(**where, user="dbadmin", password=password()).close()
     deleted(rds, "rotating")

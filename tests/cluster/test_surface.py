@@ -16,7 +16,7 @@ import pytest
 from boreal.local import cluster as clusters
 from boreal.types import PAGE_BYTES
 from tests.cluster.local import LocalCluster, RecordingClient, check_ledgers
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 pytestmark = pytest.mark.timeout(900)
 
@@ -167,7 +167,7 @@ def test_a_storage_nodes_log_is_postgres_wal(cluster: LocalCluster) -> None:
         [str(cluster.engine.tool("pg_waldump")), "--limit=5", str(newest)],
         capture_output=True,
         text=True,
-        timeout=PATIENCE_S,
+        timeout=TIMEOUT_S,
         check=False,
     )
     assert "rmgr:" in done.stdout, done.stderr

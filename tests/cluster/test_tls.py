@@ -29,8 +29,9 @@ from grpc import aio
 
 from boreal.certificates import issue
 from boreal.frames import FrameReader, frame
-from boreal.local.cluster import HOST
-from boreal.rpc import (
+from boreal.names import HOST
+from boreal.rpc.edge import volume_ref
+from boreal.rpc.generated import (
     compute_pb2,
     compute_pb2_grpc,
     control_pb2,
@@ -38,13 +39,12 @@ from boreal.rpc import (
     storage_pb2,
     storage_pb2_grpc,
 )
-from boreal.rpc.edge import volume_ref
 from boreal.rpc.identity import PEER_NAME, Identity
 from boreal.types import VolumeId
 from tests.cluster.lending import Lender
 from tests.cluster.local import LocalCluster, RecordingClient, check_ledgers, until
-from tests.support.patience import PATIENCE_S
 from tests.support.ports import free_ports
+from tests.support.waiting import TIMEOUT_S
 
 READERS = 1
 
@@ -80,19 +80,19 @@ class Intruder(Enum):
 Call = Callable[[aio.Channel], Awaitable[Any]]
 _EVERY_SERVICE: Mapping[str, Call] = {
     "Control": lambda channel: control_pb2_grpc.ControlStub(channel).GetStatus(
-        control_pb2.GetClusterStatusRequest(), timeout=PATIENCE_S
+        control_pb2.GetClusterStatusRequest(), timeout=TIMEOUT_S
     ),
     "Compute": lambda channel: compute_pb2_grpc.ComputeStub(channel).GetStatus(
-        compute_pb2.GetComputeStatusRequest(), timeout=PATIENCE_S
+        compute_pb2.GetComputeStatusRequest(), timeout=TIMEOUT_S
     ),
     "StorageLog": lambda channel: storage_pb2_grpc.StorageLogStub(channel).GetPosition(
-        storage_pb2.GetPositionRequest(), timeout=PATIENCE_S
+        storage_pb2.GetPositionRequest(), timeout=TIMEOUT_S
     ),
     "Bundles": lambda channel: storage_pb2_grpc.BundlesStub(channel).GetManifest(
-        storage_pb2.GetManifestRequest(), timeout=PATIENCE_S
+        storage_pb2.GetManifestRequest(), timeout=TIMEOUT_S
     ),
     "StoragePages": lambda channel: storage_pb2_grpc.StoragePagesStub(channel).GetIndexState(
-        storage_pb2.GetIndexStateRequest(), timeout=PATIENCE_S
+        storage_pb2.GetIndexStateRequest(), timeout=TIMEOUT_S
     ),
 }
 
@@ -186,7 +186,7 @@ def answer(port: int, request: bytes, context: ssl.SSLContext | None) -> bytes:
     frames, received = FrameReader("test"), b""
     with (
         suppress(ConnectionError, ssl.SSLError),
-        socket.create_connection((HOST, port), timeout=PATIENCE_S) as plain,
+        socket.create_connection((HOST, port), timeout=TIMEOUT_S) as plain,
     ):
         lane = context.wrap_socket(plain, server_hostname=PEER_NAME) if context else plain
         with lane:
@@ -238,7 +238,7 @@ def test_a_process_without_a_certificate_is_not_taken_in(
     try:
         until(
             lambda: '"heard": false' in said.read_text(),
-            PATIENCE_S,
+            TIMEOUT_S,
             "it to notice that nobody listens",
         )
         assert [node["name"] for node in cluster.status()["storage"]] == [

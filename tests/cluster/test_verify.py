@@ -18,7 +18,7 @@ from boreal.types import PAGE_BYTES, parse_lsn
 from compute_node.config import ADMIN, DATABASE
 from storage_node.index.imported_pages import map_bytes, pack_page, unpack_page
 from tests.cluster.local import BOREAL, LocalCluster, until
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 pytestmark = pytest.mark.timeout(900)
 NODE = "sn-2"
@@ -31,7 +31,7 @@ def verify(cluster: LocalCluster, *arguments: str) -> tuple[int, str]:
         [BOREAL, "verify", f"--data-dir={cluster.directory}", *arguments],
         capture_output=True,
         text=True,
-        timeout=PATIENCE_S,
+        timeout=TIMEOUT_S,
         check=False,
     )
     return done.returncode, done.stdout + done.stderr
@@ -118,7 +118,7 @@ def test_a_page_that_is_wrong_on_one_node(cluster: LocalCluster) -> None:
     change_an_imported_page(cluster)
     assert verify(cluster, "--offline", NODE)[0] == 0  # a right checksum
     cluster.boreal("restart", NODE)
-    until(lambda: caught_up(cluster), PATIENCE_S, "the node that was away to catch up")
+    until(lambda: caught_up(cluster), TIMEOUT_S, "the node that was away to catch up")
     code, text = verify(cluster)
     assert code == 1
     differing = [line for line in text.splitlines() if "differs" in line]

@@ -14,13 +14,13 @@ from pathlib import Path
 
 import pytest
 
-from boreal.engine import find_engine
+from boreal.engines.postgres.binaries import find_binaries
 from boreal.types import parse_lsn
 from tests.cluster.clones import clone
 from tests.cluster.local import LocalCluster, until
 from tests.cluster.roles import await_answer, await_replay, settled
 from tests.cluster.test_prepared import subtransactions
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
 
@@ -69,7 +69,7 @@ _BALANCE = "select count(*), sum(balance) from accounts"
 def _cluster() -> Iterator[LocalCluster]:
     directory = Path(tempfile.mkdtemp(prefix="boreal-test-", dir="/var/tmp"))
     directory.chmod(0o755)
-    initdb = find_engine(directory / "engine").tool("initdb")
+    initdb = find_binaries(directory / "engine").tool("initdb")
     initdb.rename(initdb.with_suffix(".stock"))
     initdb.write_text(_INITDB)
     initdb.chmod(0o755)
@@ -168,7 +168,7 @@ def test_freezing_truncates_the_commit_log_across_the_boundary(cluster: LocalClu
     add_one(cluster)
     cluster.query(_USE_UP_XIDS)
     last_file = cluster.pgdata(cluster.writer_name()) / "pg_xact" / "0FFF"
-    until(lambda: not last_file.exists(), PATIENCE_S, "autovacuum to freeze every database")
+    until(lambda: not last_file.exists(), TIMEOUT_S, "autovacuum to freeze every database")
     cluster.boreal("failover")
     check(cluster, 2)
     cluster.boreal("verify")

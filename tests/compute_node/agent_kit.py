@@ -21,12 +21,12 @@ import psutil
 import psycopg
 from grpc import aio
 
-from boreal.rpc import compute_pb2, control_pb2
 from boreal.rpc.edge import make_server, volume_ref
+from boreal.rpc.generated import compute_pb2, control_pb2
 from boreal.types import VolumeId
 from tests.storage_node.node_process import NodeProcess
-from tests.support.patience import PATIENCE_S
 from tests.support.ports import free_ports
+from tests.support.waiting import TIMEOUT_S
 
 VOLUME = VolumeId("agent-test")
 PASSWORD = "secret"
@@ -34,7 +34,7 @@ _T = TypeVar("_T")
 Connection = psycopg.AsyncConnection[tuple[Any, ...]]
 
 
-async def until(condition: Callable[[], _T], what: str, limit_s: float = PATIENCE_S) -> _T:
+async def until(condition: Callable[[], _T], what: str, limit_s: float = TIMEOUT_S) -> _T:
     """Wait for a condition; the value that made it true."""
     clock = asyncio.get_running_loop().time
     deadline = clock() + limit_s
@@ -193,7 +193,7 @@ class AgentProcess:
             password=PASSWORD,
             dbname="postgres",
             autocommit=True,
-            connect_timeout=PATIENCE_S,
+            connect_timeout=TIMEOUT_S,
             **options,
         )
 
@@ -230,20 +230,20 @@ class Cluster:
         """Order an instance."""
         self.control.order(name, control_pb2.Order.Kind.Value(kind), epoch, **more)
 
-    async def state(self, name: str, state: str, limit_s: float = PATIENCE_S) -> None:
+    async def state(self, name: str, state: str, limit_s: float = TIMEOUT_S) -> None:
         """Wait until it reports that it is in that state."""
         wanted = compute_pb2.ComputeState.Value(state)
         await until(
             lambda: self.control.status(name).state == wanted, f"{name} to be {state}", limit_s
         )
 
-    async def serves(self, name: str, limit_s: float = PATIENCE_S) -> None:
+    async def serves(self, name: str, limit_s: float = TIMEOUT_S) -> None:
         """Wait until it says that it takes clients."""
         await until(
             lambda: self.control.status(name).takes_clients, f"{name} to take clients", limit_s
         )
 
-    async def reborn(self, name: str, lives: int, limit_s: float = PATIENCE_S) -> None:
+    async def reborn(self, name: str, lives: int, limit_s: float = TIMEOUT_S) -> None:
         """Wait until it has reported so many lives."""
         await until(
             lambda: len(self.control.incarnations.get(name, [])) >= lives,

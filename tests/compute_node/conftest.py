@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 import uvloop
 
-from compute_node import shim
+from compute_node.engines.postgres import shim
 from tests.compute_node.shim_driver import Driver, build_fake_engine
 from tests.compute_node.shim_volume import stopped_original
 from tests.compute_node.shimmed import Original

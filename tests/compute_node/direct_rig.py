@@ -13,22 +13,23 @@ from typing import Any, cast
 import pytest
 
 from boreal.certificates import issue
-from boreal.engine import Account
-from boreal.rpc import control_pb2, lanes, storage_pb2_grpc, via
+from boreal.engines.postgres.binaries import Account
+from boreal.rpc import framed_streams, via
 from boreal.rpc.direct import DOOR, OPENING
 from boreal.rpc.edge import listen, make_server, use_identity
+from boreal.rpc.generated import control_pb2, storage_pb2_grpc
 from boreal.rpc.identity import Identity
 from boreal.types import PAGE_BYTES, BlockNumber, Epoch, InstanceName, Lsn, RelationFork, VolumeId
-from compute_node import shim
-from compute_node.pages import direct
-from compute_node.pages.direct import Lines
-from compute_node.pages.service import PageService
-from compute_node.shim.protocol import Run
-from compute_node.storage.fleet import Fleet
+from compute_node.engines.postgres import shim
+from compute_node.engines.postgres.pages import direct
+from compute_node.engines.postgres.pages.direct import DirectConnections
+from compute_node.engines.postgres.pages.service import PageService
+from compute_node.engines.postgres.shim.protocol import Run
+from compute_node.storage.volume_client import VolumeClient
 from storage_node.index.stored_run import StoredRun
 from storage_node.pages import service as node_service
-from storage_node.pages.direct import DirectLines, Tickets
-from storage_node.pages.lane import page_lane
+from storage_node.pages.direct import DirectServer, Tickets
+from storage_node.pages.page_stream import page_lane
 from storage_node.pages.volume import PageVolumes
 from tests.compute_node.shim_driver import Driver
 from tests.support.ports import free_ports
@@ -121,7 +122,7 @@ class Rig:
     driver: Driver
     service: PageService
     volume: Volume
-    fleet: Fleet
+    fleet: VolumeClient
     tickets: Tickets
     ports: list[int]
     """Nobody listens at the first."""
@@ -136,7 +137,9 @@ class Rig:
         return [page[0] for page in found]
 
     async def line(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-        ends = await asyncio.open_unix_connection(sock=lanes.reach(HOST, self.ports[1], DOOR))
+        ends = await asyncio.open_unix_connection(
+            sock=framed_streams.reach(HOST, self.ports[1], DOOR)
+        )
         ends[1].write(OPENING.pack(EPOCH, VOLUME.encode()))
         return ends
 
@@ -165,7 +168,7 @@ async def rigged(driver: Driver, *, far: bool) -> AsyncIterator[Rig]:
         listen(server, at := f"{HOST}:{grpc_port}")
         await server.start()
         stack.push_async_callback(server.stop, None)
-        fleet = Fleet(VOLUME, EPOCH)
+        fleet = VolumeClient(VOLUME, EPOCH)
         stack.push_async_callback(fleet.close)
         await fleet.set_members(
             control_pb2.StorageNode(
@@ -177,7 +180,7 @@ async def rigged(driver: Driver, *, far: bool) -> AsyncIterator[Rig]:
             for n, port in enumerate(ports)
         )
         for port in ports[1:]:
-            lines, lane = DirectLines(volumes, tickets), page_lane(volumes, tasks)
+            lines, lane = DirectServer(volumes, tickets), page_lane(volumes, tasks)
             await lane.start(HOST, port, lines.guests)
             stack.push_async_callback(lane.stop)
             await stack.enter_async_context(lines.serving(HOST, port))
@@ -185,7 +188,7 @@ async def rigged(driver: Driver, *, far: bool) -> AsyncIterator[Rig]:
             Lane(),
             socket=driver.socket_path,
             account=Account.current(),
-            lines=Lines(fleet, INSTANCE, spread=1),
+            lines=DirectConnections(fleet, INSTANCE, spread=1),
         )
         stack.push_async_callback(service.close)
         yield Rig(driver, service, volume, fleet, tickets, ports)

@@ -12,11 +12,11 @@ from typing import Any
 
 from boreal.errors import BorealError, CorruptData, NoBundle, UnknownCall
 from boreal.quorum import Lineage, SegmentState
-from boreal.rpc import control_pb2, storage_pb2, storage_pb2_grpc
 from boreal.rpc.edge import fork_from_wire, lineage_from_wire, lineage_to_wire, make_server
+from boreal.rpc.generated import control_pb2, storage_pb2, storage_pb2_grpc
 from boreal.types import PAGE_BYTES, Epoch, Lsn, NodeName, RelationFork
 from compute_node.storage.client import SegmentPosition
-from compute_node.storage.fleet import Fleet
+from compute_node.storage.volume_client import VolumeClient
 from tests.compute_node.fake_lane import FakeLane
 
 SYSTEM_IDENTIFIER = 7
@@ -269,7 +269,7 @@ async def running(*nodes: FleetNode) -> AsyncIterator[list[control_pb2.StorageNo
         yield [node.member for node in nodes]
 
 
-async def positions_of_all(fleet: Fleet) -> dict[NodeName, SegmentPosition]:
+async def positions_of_all(fleet: VolumeClient) -> dict[NodeName, SegmentPosition]:
     """Where every node stands; to be bounded by the caller.
 
     One that has just begun may have a port of which gRPC remembers that nobody was there.

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import struct
 
-from boreal.pages import HEADER_BYTES
+from boreal.engines.postgres.pages import HEADER_BYTES
 from boreal.types import PAGE_BYTES
 
 

@@ -14,18 +14,18 @@ from contextlib import asynccontextmanager
 from dataclasses import replace
 from typing import Any, NoReturn
 
+from boreal.engines.postgres.wal import Rmgr
 from boreal.quorum import Lineage
-from boreal.rpc import compute_pb2, compute_pb2_grpc
 from boreal.rpc.edge import make_server, volume_ref
+from boreal.rpc.generated import compute_pb2, compute_pb2_grpc
 from boreal.types import Epoch, InstanceName, Lsn, VolumeId
-from boreal.wal import Rmgr
-from compute_node.feed.follower import Follower, Progress
-from compute_node.feed.log_source import LogSource, view_log
+from compute_node.engines.postgres.walsender.follower import Follower, Progress
+from compute_node.engines.postgres.walsender.log_source import LogSource, view_log
 from compute_node.shipping.publisher import Publisher
-from compute_node.shipping.window import LogWindow
-from compute_node.storage.fleet import Fleet
+from compute_node.shipping.wal_buffer import LogWindow
+from compute_node.storage.volume_client import VolumeClient
 from tests.compute_node.fleet_node import LOG_START, FleetNode, positions_of_all, running
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 from tests.support.wal_builder import WalBuilder, body
 
 VOLUME = VolumeId("v")
@@ -34,7 +34,7 @@ WINDOW_BYTES = 32 * 1024 * 1024
 
 async def until(condition: Callable[[], bool]) -> None:
     """Wait for a condition."""
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while not condition():
             await asyncio.sleep(0.002)
 
@@ -167,7 +167,7 @@ class Storage:
 class LiveReader:
     """A reader: its source and its follower, with `poll` and `run` under way."""
 
-    def __init__(self, source: LogSource, fleet: Fleet, silence_s: float) -> None:
+    def __init__(self, source: LogSource, fleet: VolumeClient, silence_s: float) -> None:
         self._tasks: list[asyncio.Task[NoReturn]] = []
         self.source = source
         self.fleet = fleet
@@ -209,9 +209,9 @@ class LiveReader:
 @asynccontextmanager
 async def reading(storage: Storage, *, silence_s: float = 3.0) -> AsyncIterator[LiveReader]:
     """A reader of a volume, restored from a bundle at its beginning."""
-    fleet = Fleet(VOLUME, Epoch(1))
+    fleet = VolumeClient(VOLUME, Epoch(1))
     try:
-        async with asyncio.timeout(PATIENCE_S), running(*storage.nodes) as members:
+        async with asyncio.timeout(TIMEOUT_S), running(*storage.nodes) as members:
             await fleet.set_members(members)
             view = view_log(await positions_of_all(fleet))
             source = LogSource(fleet, view, durable=LOG_START)

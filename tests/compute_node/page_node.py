@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator
 
-from boreal.rpc import storage_pb2
+from boreal.rpc.generated import storage_pb2
 from boreal.types import PAGE_BYTES
 from tests.compute_node.fake_lane import FakeLane
 

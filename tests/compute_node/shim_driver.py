@@ -14,8 +14,8 @@ from typing import Any
 
 from boreal.compiling import compiler
 from boreal.types import PAGE_BYTES
-from compute_node import shim
-from compute_node.shim.protocol import (
+from compute_node.engines.postgres import shim
+from compute_node.engines.postgres.shim.protocol import (
     REQUEST_BYTES,
     Operation,
     Outcome,
@@ -23,7 +23,7 @@ from compute_node.shim.protocol import (
     answer,
     answer_pages,
 )
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 _FAKE_ENGINE = """
 #include <stdbool.h>
@@ -151,6 +151,6 @@ class Driver:
             },
             stdout=asyncio.subprocess.PIPE,
         )
-        output, _ = await asyncio.wait_for(process.communicate(), PATIENCE_S)
+        output, _ = await asyncio.wait_for(process.communicate(), TIMEOUT_S)
         assert process.returncode == 0
         return json.loads(output)

@@ -21,9 +21,9 @@ from typing import Any, LiteralString
 
 import psycopg
 
-from boreal.engine import Engine
+from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.errors import BorealError
-from boreal.local.cluster import HOST
+from boreal.names import HOST
 from boreal.types import (
     PAGE_BYTES,
     RELATION_SEGMENT_BLOCKS,
@@ -34,11 +34,11 @@ from boreal.types import (
     PageKey,
     RelationFork,
 )
-from compute_node import shim
+from compute_node.engines.postgres import shim
+from compute_node.engines.postgres.pages.service import PageService
+from compute_node.engines.postgres.shim.protocol import Run
 from compute_node.lease import Lease
-from compute_node.pages.service import PageService
-from compute_node.shim.protocol import Run
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 _RELATION = re.compile(r"(base/\d+|global)/(\d+)(_vm|_init)?(\.\d+)?")
 _SETTINGS = {
@@ -59,7 +59,7 @@ _SETTINGS = {
 class Original:
     """A stopped cluster in `data`; its account reaches what is put beside it in `home`."""
 
-    engine: Engine
+    engine: PostgresBinaries
     home: Path
     data: Path
 
@@ -207,7 +207,7 @@ class ShimmedPostgres:
                 cwd="/",
                 **self._engine.account.popen_arguments(),
             )
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while True:
                 if self._process.poll() is not None:
                     raise RuntimeError(f"PostgreSQL did not start:\n{self.log()}")
@@ -251,7 +251,7 @@ class ShimmedPostgres:
             user="postgres",
             dbname=database,
             autocommit=True,
-            connect_timeout=PATIENCE_S,
+            connect_timeout=TIMEOUT_S,
         )
 
     async def run(

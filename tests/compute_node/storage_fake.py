@@ -16,7 +16,8 @@ from grpc import aio
 from boreal.errors import BorealError
 from boreal.frames import FrameReader, frame
 from boreal.quorum import Lineage, SegmentState
-from boreal.rpc import edge, storage_pb2
+from boreal.rpc import edge
+from boreal.rpc.generated import storage_pb2
 from boreal.types import Epoch, Lsn, NodeName
 from compute_node.shipping.shipper import StorageAddress
 from tests.support.ports import free_ports

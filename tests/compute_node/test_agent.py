@@ -19,7 +19,7 @@ import pytest
 
 from boreal.local.process_tree import exists
 from tests.compute_node.agent_kit import AgentProcess, Cluster, Connection, cluster, until
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 
 async def rows(connection: Connection) -> list[int]:
@@ -152,7 +152,7 @@ async def a_new_incarnation_proves_that_nothing_of_the_former_runs(
         writer.postmaster.kill()
         await made.reborn(writer.name, lives + 1)
         # Killed it is; the kernel may be about to take it down.
-        await until(lambda: not exists(backend), "the backend to be gone", PATIENCE_S)
+        await until(lambda: not exists(backend), "the backend to be gone", TIMEOUT_S)
         with pytest.raises(psycopg.OperationalError):
             await working
     made.tell(writer.name, "WRITE", 4, former_gone=True)
@@ -161,7 +161,7 @@ async def a_new_incarnation_proves_that_nothing_of_the_former_runs(
     writer.stop()
     writer.start()
     await made.reborn(writer.name, lives + 2)
-    await until(lambda: not exists(postmaster), "the postmaster to be gone", PATIENCE_S)
+    await until(lambda: not exists(postmaster), "the postmaster to be gone", TIMEOUT_S)
     made.tell(writer.name, "WRITE", 5, former_gone=True)
     await made.state(writer.name, "WRITER")
 

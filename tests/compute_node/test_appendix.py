@@ -15,11 +15,16 @@ import pytest
 
 from boreal.errors import OversizeRequest
 from boreal.quorum import Lineage, RecoveryPlan
-from boreal.rpc import storage_pb2
+from boreal.rpc.generated import storage_pb2
 from boreal.types import KEPT_BUNDLES, Epoch, Lsn, NodeName, Timeline
-from compute_node.bundles.unlogged_keeping import MOST_BYTES, appendix, check_size, without_appendix
-from compute_node.postgres import pgdata
-from compute_node.postgres.unlogged import Unlogged
+from compute_node.engines.postgres.bundles.unlogged_keeping import (
+    MOST_BYTES,
+    appendix,
+    check_size,
+    without_appendix,
+)
+from compute_node.engines.postgres.server import pgdata
+from compute_node.engines.postgres.server.unlogged import Unlogged
 from compute_node.storage.client import BundleFile, BundleManifest
 from storage_node.log.bundles import BundleStore
 

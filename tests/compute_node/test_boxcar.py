@@ -8,9 +8,9 @@ from typing import Any
 
 from boreal.errors import NotMaterializable
 from boreal.types import BlockNumber, Fork, Lsn, RelationFork
-from compute_node.pages.boxcar import Boxcar
-from compute_node.pages.storage_reads import StorageReads
-from compute_node.shim.protocol import Run
+from compute_node.engines.postgres.pages.read_coalescer import Boxcar
+from compute_node.engines.postgres.pages.storage_reads import StorageReads
+from compute_node.engines.postgres.shim.protocol import Run
 
 HEAP = RelationFork(1663, 5, 16384, Fork.MAIN)
 BAD, HANGS = 13, 14

@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from boreal.engine import Account, Engine
+from boreal.engines.postgres.binaries import Account, PostgresBinaries
 from boreal.errors import CorruptData, QuorumUnavailable
 from boreal.types import (
     PAGE_BYTES,
@@ -27,15 +27,15 @@ from boreal.types import (
     Timeline,
     VolumeId,
 )
-from compute_node.bundles.bundle import Bundle, batches, restore
-from compute_node.bundles.files import PIECE_BYTES, collect_files
+from compute_node.engines.postgres.bundles.bundle import Bundle, batches, restore
+from compute_node.engines.postgres.bundles.files import PIECE_BYTES, collect_files
 from compute_node.storage.client import BundleFile, BundleManifest
-from compute_node.storage.fleet import DEFAULT_LIMITS, Fleet, FleetLimits
 from compute_node.storage.read_path import Patience
+from compute_node.storage.volume_client import DEFAULT_LIMITS, VolumeClient, VolumeClientLimits
 from tests.compute_node.fleet_node import LOG_START, FleetNode, running
 
 LIMITS = replace(DEFAULT_LIMITS, bulk=Patience(attempt_s=2.0, total_s=0.5))
-ENGINE = Engine(home=Path("/nowhere"), account=Account.current())
+ENGINE = PostgresBinaries(home=Path("/nowhere"), account=Account.current())
 PAGE = b"\x5a" * PAGE_BYTES
 HEAP = RelationFork(1663, 5, 16384, Fork.MAIN)
 REDO, END = Lsn(LOG_START + 100), Lsn(LOG_START + 500)
@@ -94,10 +94,10 @@ def target(tmp_path: Path) -> Path:
 
 @asynccontextmanager
 async def six(
-    limits: FleetLimits = LIMITS,
-) -> AsyncIterator[tuple[Fleet, list[FleetNode]]]:
+    limits: VolumeClientLimits = LIMITS,
+) -> AsyncIterator[tuple[VolumeClient, list[FleetNode]]]:
     nodes = [FleetNode(f"sn-{number}") for number in range(1, 7)]
-    fleet = Fleet(VolumeId("v"), Epoch(1), limits=limits)
+    fleet = VolumeClient(VolumeId("v"), Epoch(1), limits=limits)
     try:
         async with running(*nodes) as members:
             await fleet.set_members(members)

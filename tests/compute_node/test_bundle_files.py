@@ -12,7 +12,7 @@ import pytest
 
 from boreal.errors import NotNow
 from boreal.types import PAGE_BYTES
-from compute_node.bundles.files import (
+from compute_node.engines.postgres.bundles.files import (
     HELD_BYTES,
     MAPS_BYTES,
     PIECE_BYTES,

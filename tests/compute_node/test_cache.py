@@ -21,18 +21,23 @@ from pathlib import Path
 import psycopg
 import pytest
 
-from boreal.engine import Account
+from boreal.engines.postgres.binaries import Account
 from boreal.errors import NotNow
 from boreal.types import PAGE_BYTES, Lsn
-from compute_node import shim
-from compute_node.pages import cache
-from compute_node.pages.cache import BoundedCache, RelationFiles, settle_reader, settle_writer
-from compute_node.pages.invalidations import Losses
+from compute_node.engines.postgres import shim
+from compute_node.engines.postgres.pages import cache
+from compute_node.engines.postgres.pages.cache import (
+    BoundedCache,
+    RelationFiles,
+    settle_reader,
+    settle_writer,
+)
+from compute_node.engines.postgres.pages.invalidations import InvalidationCounter
 from compute_node.storage.client import IndexState
-from compute_node.storage.fleet import ANY_END
+from compute_node.storage.volume_client import ANY_END
 from tests.compute_node.shimmed import Original, ShimmedPostgres, shimmed_postgres
-from tests.support.patience import PATIENCE_S
 from tests.support.stock_postgres import StockPostgres, stock_postgres
+from tests.support.waiting import TIMEOUT_S
 
 MB = 1024 * 1024
 
@@ -130,7 +135,7 @@ def test_the_hand_goes_round_all_files(pgdata: Path) -> None:
 
 async def test_a_round_shrinks_to_the_bound_and_not_further(pgdata: Path) -> None:
     make(pgdata, "base/5/20001", 2048)
-    losses = Losses(pgdata / "pages", Account.current())
+    losses = InvalidationCounter(pgdata / "pages", Account.current())
     bounded = BoundedCache(RelationFiles(pgdata), losses, 8 * MB)
     settled = 0
 
@@ -217,12 +222,12 @@ async def test_only_who_may_have_changed_pages_is_waited_for(
         done, _ = await asyncio.wait([settling], timeout=1.0)
         assert bool(done) is not is_waited_for
         session.execute("COMMIT")
-    assert await asyncio.wait_for(settling, PATIENCE_S) >= before
+    assert await asyncio.wait_for(settling, TIMEOUT_S) >= before
 
 
 async def test_a_prepared_transaction_is_not_waited_for(stock: StockPostgres) -> None:
     stock.run("BEGIN", "INSERT INTO items VALUES (0)", "PREPARE TRANSACTION 'one'")
-    await asyncio.wait_for(settle(stock, Indexed()), PATIENCE_S)
+    await asyncio.wait_for(settle(stock, Indexed()), TIMEOUT_S)
     stock.run("ROLLBACK PREPARED 'one'")
 
 

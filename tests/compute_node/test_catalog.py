@@ -11,7 +11,14 @@ from typing import Any
 import pytest
 
 from boreal.errors import BadUsage
-from compute_node.postgres.catalog import State, bring_up, check, database_sql, role_sql, volume_sql
+from compute_node.engines.postgres.server.catalog import (
+    State,
+    bring_up,
+    check,
+    database_sql,
+    role_sql,
+    volume_sql,
+)
 from tests.support.own_sessions import own_sessions
 from tests.support.prepared_postgres import prepared_postgres
 from tests.support.stock_postgres import StockPostgres, stock_postgres

@@ -17,11 +17,11 @@ import psycopg
 import pytest
 
 from boreal.types import Lsn, parse_lsn
-from compute_node.postgres.conflicts import Conflicts
-from compute_node.postgres.server import Connection
+from compute_node.engines.postgres.server.conflicts import Conflicts
+from compute_node.engines.postgres.server.server import Connection
 from tests.compute_node.stock_standby import StockStandby, stock_standby
-from tests.support.patience import PATIENCE_S
 from tests.support.stock_postgres import StockPostgres, stock_postgres
+from tests.support.waiting import TIMEOUT_S
 
 _FOR_EVER = "max_standby_streaming_delay = -1\nhot_standby_feedback = off\n"
 
@@ -73,7 +73,7 @@ class Pair:
             "select count(*) from pg_stat_activity where backend_type = 'startup' and "
             "(wait_event_type in ('Lock', 'BufferPin') or wait_event = 'RecoveryConflictSnapshot')"
         )
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while (await (await (await self.session()).execute(waits)).fetchone()) != (1,):
                 await asyncio.sleep(0.01)
 
@@ -155,7 +155,7 @@ async def test_who_is_in_the_way_ends(
         await pair.replay_stands_still()
 
         end, conflicts = pair.durable, Conflicts(pair, pair)
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while await pair.replayed() < end:
                 await conflicts.end()
                 await asyncio.sleep(0.005)
@@ -190,7 +190,7 @@ async def test_a_pin_in_a_database_that_the_agent_cannot_connect_to(
     run = pair.primary.run
     run(f"create database {database} template template0 encoding 'LATIN1' locale 'C'")
     run("create table c as select 1 as i", "vacuum c", database=database)
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while await pair.replayed() < pair.durable:
             await asyncio.sleep(0.005)
     async with pair.connect(database) as idle, pair.connect(database) as resting:
@@ -200,7 +200,7 @@ async def test_a_pin_in_a_database_that_the_agent_cannot_connect_to(
         run(rename, *case.change, database=database)
         await pair.replay_stands_still()
         end, conflicts = pair.durable, Conflicts(pair, pair)
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while await pair.replayed() < end:
                 await conflicts.end()
                 await asyncio.sleep(0.005)

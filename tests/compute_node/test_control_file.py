@@ -18,10 +18,10 @@ from pathlib import Path
 import google_crc32c
 import pytest
 
-from boreal.engine import Engine, find_engine
+from boreal.engines.postgres.binaries import PostgresBinaries, find_binaries
 from boreal.errors import CorruptData, Internal
 from boreal.types import Lsn, format_lsn, parse_lsn
-from compute_node.postgres import control_file
+from compute_node.engines.postgres.server import control_file
 
 CONSISTENT = Lsn(0x3_4567_89A8)
 CRC_AT = 288
@@ -31,7 +31,7 @@ CRC_AT = 288
 class Cluster:
     """A data directory nobody has started."""
 
-    engine: Engine
+    engine: PostgresBinaries
     path: Path
     original: bytes
 
@@ -52,7 +52,7 @@ def cluster() -> Iterator[Cluster]:
     home = Path(tempfile.mkdtemp(prefix="boreal-control-", dir="/var/tmp"))
     try:
         home.chmod(0o755)
-        engine = find_engine(home / "engine")
+        engine = find_binaries(home / "engine")
         engine.account.own(home)
         path = home / "data"
         engine.run("initdb", f"--pgdata={path}", "--no-sync", "--auth=trust", "--no-instructions")

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from boreal.errors import BelowLogStart, CorruptData, StaleEpoch
-from boreal.rpc import lanes
+from boreal.rpc import framed_streams
 from boreal.rpc.direct import DECLINED, DOOR, MAX_LISTED, NOTICE_S, REQUEST, SERVED
 from boreal.types import PAGE_BYTES, Lsn
 from storage_node.pages.direct import MAX_LINES
@@ -29,7 +29,7 @@ from tests.compute_node.direct_rig import (
     rigged,
 )
 from tests.compute_node.shim_driver import Driver
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 near_only = pytest.mark.parametrize("rig", ["near"], indirect=True)
 
@@ -145,7 +145,7 @@ async def test_a_node_that_stops_in_an_answer_is_left(rig: Rig, said: bytes, die
                 assert server is not None
                 server.close()
 
-    server = await lanes.listen_near(Stopping, HOST, rig.ports[0], DOOR)
+    server = await framed_streams.listen_near(Stopping, HOST, rig.ports[0], DOOR)
     assert server is not None
     async with server:
         assert NODE in await rig.makers(SCATTERED, REPLAYED)
@@ -186,7 +186,7 @@ async def test_a_line_too_many_takes_the_place_of_the_oldest(rig: Rig) -> None:
 @near_only
 async def test_all_near_nodes_hear_that_pages_are_read(rig: Rig) -> None:
     assert rig.service.lines is not None
-    async with asyncio.timeout(PATIENCE_S), asyncio.TaskGroup() as tasks:
+    async with asyncio.timeout(TIMEOUT_S), asyncio.TaskGroup() as tasks:
         telling = tasks.create_task(rig.service.lines.give_notice(rig.service.direct))
         await rig.makers(range(500), REPLAYED)
         assert [await rig.volume.held_back.get() for _ in rig.ports[1:]] == [NOTICE_S] * 5

@@ -17,12 +17,12 @@ import pytest
 from boreal.certificates import issue
 from boreal.errors import StaleEpoch
 from boreal.frames import frame
-from boreal.rpc import storage_pb2
 from boreal.rpc.direct import NOTICE, OPENING, PROTOCOL, REQUEST, SERVED
 from boreal.rpc.edge import volume_ref
+from boreal.rpc.generated import storage_pb2
 from boreal.rpc.identity import PEER_NAME, Identity
 from boreal.types import PAGE_BYTES, Epoch, InstanceName, NodeName
-from compute_node.pages.direct import FAR_MISSES, Lines
+from compute_node.engines.postgres.pages.direct import FAR_MISSES, DirectConnections
 from storage_node.pages.direct import MAX_LINES, TICKET_S, Tickets
 from tests.compute_node.direct_rig import (
     AGENT,
@@ -126,7 +126,7 @@ async def test_small_turns_of_a_shared_scan_are_left_to_the_agent(rig: Rig) -> N
 
 async def test_an_instance_keeps_to_its_node_while_that_is_well(rig: Rig) -> None:
     async def node_of(instance: int) -> NodeName | None:
-        lines = Lines(rig.fleet, InstanceName(f"db-{instance}"), spread=1)
+        lines = DirectConnections(rig.fleet, InstanceName(f"db-{instance}"), spread=1)
         if (line := await lines.make(NodeName("sn-0"), FAR_MISSES)) is None:
             return None
         line.socket.close()

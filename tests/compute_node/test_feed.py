@@ -19,13 +19,17 @@ import pytest
 from boreal.errors import BelowLogStart, EngineError, Refused, Unreachable
 from boreal.quorum import Lineage, TimelineStart
 from boreal.types import PAGE_BYTES, Epoch, Lsn, Timeline, parse_lsn, wal_segment_start
-from compute_node.feed.server import Feed
-from compute_node.feed.session import MAX_DATA_BYTES, timeline_after, timeline_history
-from compute_node.postgres import protocol
-from compute_node.postgres.replication_client import TimelineEnd, WalStream
+from compute_node.engines.postgres.server import protocol
+from compute_node.engines.postgres.server.replication_client import TimelineEnd, WalStream
+from compute_node.engines.postgres.walsender.server import Feed
+from compute_node.engines.postgres.walsender.session import (
+    MAX_DATA_BYTES,
+    timeline_after,
+    timeline_history,
+)
 from tests.compute_node.stock_standby import FEED_PORT, StockStandby, stock_standby
-from tests.support.patience import PATIENCE_S
 from tests.support.stock_postgres import StockPostgres, stock_postgres
+from tests.support.waiting import TIMEOUT_S
 
 SLOT = "boreal"
 
@@ -72,7 +76,7 @@ class LogInMemory:
             )
 
 
-async def until(condition: Callable[[], bool], limit_s: float = PATIENCE_S) -> None:
+async def until(condition: Callable[[], bool], limit_s: float = TIMEOUT_S) -> None:
     """Wait for a condition that may block."""
     async with asyncio.timeout(limit_s):
         while not await asyncio.to_thread(condition):
@@ -198,7 +202,7 @@ async def check_what_is_awaited(primary: StockPostgres, log: LogInMemory, feed: 
     Once in a while that is also its answer to a question, and the feed cannot tell.
     """
     remote_apply = "SELECT set_config('synchronous_commit', 'remote_apply', false)"
-    deadline = time.monotonic() + PATIENCE_S
+    deadline = time.monotonic() + TIMEOUT_S
     feed.awaited.clear()
     while not feed.awaited.is_set():
         assert time.monotonic() < deadline
@@ -221,7 +225,7 @@ async def check_the_promotion(
     )
     await until(lambda: len(void) == 30)  # a standby passes on what it has, the void bytes too
     await asyncio.to_thread(chosen.run, "SELECT pg_promote()")
-    ended = await asyncio.wait_for(former, PATIENCE_S)
+    ended = await asyncio.wait_for(former, TIMEOUT_S)
     assert ended == TimelineEnd(next_timeline=Timeline(2), switch=switch)
     ours = asyncio.create_task(
         stream.stream(slot=SLOT, start=switch, timeline=Timeline(2), on_wal=log.on_wal)
@@ -307,7 +311,7 @@ async def test_a_timeline_is_streamed_to_its_end_then_the_next(tmp_path: Path) -
         await until(lambda: got == log.data[40:])
         # A promotion elsewhere ends a timeline at the very byte that was sent last.
         await log.set(durable=log.end, lineage=log.lineage.extended(Epoch(3), log.end))
-        ended = await asyncio.wait_for(rest, PATIENCE_S)
+        ended = await asyncio.wait_for(rest, TIMEOUT_S)
         assert ended == TimelineEnd(next_timeline=Timeline(3), switch=log.end)
         assert feed.standbys == ()
 
@@ -366,7 +370,7 @@ async def test_garbage_hurts_nobody_else(tmp_path: Path, garbage: bytes) -> None
     async with asking(small_log(), tmp_path) as (stream, _):
         reader, writer = await asyncio.open_unix_connection(str(tmp_path / ".s.PGSQL.1"))
         writer.write(garbage)
-        answer = await asyncio.wait_for(reader.read(), PATIENCE_S)
+        answer = await asyncio.wait_for(reader.read(), TIMEOUT_S)
         assert answer.startswith(b"E")
         writer.close()
         await stream.identify_system()
@@ -381,7 +385,7 @@ async def test_a_standby_is_asked_until_it_has_replayed_all(tmp_path: Path) -> N
         writer.write(protocol.startup({"user": "x", "replication": "true"}))
         writer.write(protocol.query("START_REPLICATION 0/44C TIMELINE 2"))
         asked = 0
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while asked < 3:
                 for kind, body in messages.feed(await reader.read(65536)):
                     if kind == protocol.COPY_DATA and body[0] == protocol.KEEPALIVE:
@@ -392,7 +396,7 @@ async def test_a_standby_is_asked_until_it_has_replayed_all(tmp_path: Path) -> N
         assert not feed.awaited.is_set(), "it was asked"
         for _ in range(2):  # the answer to what it was asked, and one more
             writer.write(protocol.standby_status(Lsn(1150), Lsn(1150), 0))
-        await asyncio.wait_for(feed.awaited.wait(), PATIENCE_S)
+        await asyncio.wait_for(feed.awaited.wait(), TIMEOUT_S)
     finally:
         writer.close()
         await feed.close()

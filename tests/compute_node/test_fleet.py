@@ -44,10 +44,10 @@ from boreal.types import (
     VolumeId,
 )
 from compute_node.storage.client import BundleFile, BundleManifest, Deadlines, PageRun
-from compute_node.storage.fleet import DEFAULT_LIMITS, MAX_READ_LOG_BYTES, Fleet
 from compute_node.storage.read_path import AVOID_S, PROBE_EVERY, NodeHealth, Patience, order_nodes
+from compute_node.storage.volume_client import DEFAULT_LIMITS, MAX_READ_LOG_BYTES, VolumeClient
 from tests.compute_node.fleet_node import LOG_START, SYSTEM_IDENTIFIER, FleetNode, running
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 HEAP = RelationFork(1663, 5, 16384, Fork.MAIN)
 LSN = Lsn(LOG_START + 100)
@@ -56,7 +56,7 @@ LIMITS = replace(
     pages=Patience(attempt_s=0.3, total_s=2.0),
     windows=Patience(attempt_s=0.3, total_s=2.0),
     bulk=Patience(attempt_s=0.5, total_s=2.0),
-    changes=Deadlines(call_s=2 * PATIENCE_S),  # who waits for a hung node waits for good
+    changes=Deadlines(call_s=2 * TIMEOUT_S),  # who waits for a hung node waits for good
 )
 
 
@@ -65,12 +65,12 @@ def page_of(number: int) -> bytes:
 
 
 @asynccontextmanager
-async def six(epoch: int = 1) -> AsyncIterator[tuple[Fleet, list[FleetNode]]]:
+async def six(epoch: int = 1) -> AsyncIterator[tuple[VolumeClient, list[FleetNode]]]:
     """A fleet of six nodes that hold five pages of HEAP."""
     nodes = [FleetNode(f"sn-{number}") for number in range(1, 7)]
     for node in nodes:
         node.pages[HEAP] = [page_of(number) for number in range(1, 6)]
-    fleet = Fleet(VolumeId("v"), Epoch(epoch), limits=LIMITS)
+    fleet = VolumeClient(VolumeId("v"), Epoch(epoch), limits=LIMITS)
     try:
         async with running(*nodes) as members:
             await fleet.set_members(members)
@@ -79,7 +79,7 @@ async def six(epoch: int = 1) -> AsyncIterator[tuple[Fleet, list[FleetNode]]]:
         await fleet.close()
 
 
-async def page_at(fleet: Fleet, block: int) -> bytes | None:
+async def page_at(fleet: VolumeClient, block: int) -> bytes | None:
     (page,) = await fleet.get_pages(HEAP, BlockNumber(block), 1, LSN)
     return page
 
@@ -240,7 +240,7 @@ async def test_a_short_log_is_corrupt() -> None:
 
 
 async def test_requests_out_of_range_are_refused() -> None:
-    fleet = Fleet(VolumeId("v"), Epoch(1), limits=LIMITS)
+    fleet = VolumeClient(VolumeId("v"), Epoch(1), limits=LIMITS)
     with pytest.raises(MalformedRequest):
         await fleet.get_pages(HEAP, BlockNumber(0), 0, LSN)
     with pytest.raises(OversizeRequest):
@@ -257,7 +257,7 @@ async def test_requests_out_of_range_are_refused() -> None:
 async def test_fence_and_adopt_take_four_and_wait_for_no_hung_node() -> None:
     async with six() as (fleet, nodes):
         nodes[0].hanging = nodes[5].hanging = True
-        fenced = await asyncio.wait_for(fleet.fence(Epoch(2)), PATIENCE_S)
+        fenced = await asyncio.wait_for(fleet.fence(Epoch(2)), TIMEOUT_S)
         assert set(fenced) == {"sn-2", "sn-3", "sn-4", "sn-5"}
         assert all(position.state.promised == 2 for position in fenced.values())
         assert fleet.epoch == 2
@@ -268,7 +268,7 @@ async def test_fence_and_adopt_take_four_and_wait_for_no_hung_node() -> None:
         assert len(adopted) >= 4
         assert all(position.state.lineage == lineage for position in adopted.values())
         # Those that were not waited for take it too.
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while not all(node.state.lineage == lineage for node in nodes):
                 await asyncio.sleep(0.005)
 
@@ -291,7 +291,7 @@ async def test_three_are_not_enough() -> None:
             node.failure = Internal(f"trouble on {node.name}")
         nodes[3].hanging = True
         with pytest.raises(QuorumUnavailable) as raised:
-            await asyncio.wait_for(fleet.fence(Epoch(2)), PATIENCE_S)
+            await asyncio.wait_for(fleet.fence(Epoch(2)), TIMEOUT_S)
         assert raised.value.details["needed"] == 4
         assert "trouble on sn-1" in raised.value.message
         nodes[3].hanging = False
@@ -303,7 +303,7 @@ async def test_a_superseded_writer_is_told_at_once() -> None:
         for node in (*nodes[:2], *nodes[3:]):
             node.hanging = True
         with pytest.raises(StaleEpoch) as raised:
-            await asyncio.wait_for(fleet.fence(Epoch(4)), PATIENCE_S)
+            await asyncio.wait_for(fleet.fence(Epoch(4)), TIMEOUT_S)
         assert raised.value.details["promised_epoch"] == 9
         for node in nodes:
             node.hanging = False
@@ -389,7 +389,7 @@ async def test_a_bundle_comes_back_and_unchanged_files_are_not_sent_again() -> N
         assert put.files_sent == 3 * len(put.nodes)
         assert await fleet.latest_bundle() == manifest
         assert await fleet.get_content(hashlib.sha256(big).digest()) == big
-        async with asyncio.timeout(PATIENCE_S):  # those not waited for
+        async with asyncio.timeout(TIMEOUT_S):  # those not waited for
             while not all(node.manifests for node in nodes):
                 await asyncio.sleep(0.005)
 

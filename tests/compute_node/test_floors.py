@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from boreal.types import KEPT_BUNDLES, PAGE_BYTES, WAL_SEGMENT_BYTES, Lsn
-from compute_node.shipping.floors import Floors
+from compute_node.shipping.floors import GcHorizons
 
 BASE = 9 * WAL_SEGMENT_BYTES + 100
 EVERYTHING = Lsn(1 << 62)
@@ -18,7 +18,7 @@ def lsn(number: int) -> Lsn:
 
 
 def test_nothing_is_told_while_a_node_has_not_been_heard_of() -> None:
-    floors = Floors(start=lsn(900), restored_redo=lsn(500))
+    floors = GcHorizons(start=lsn(900), restored_redo=lsn(500))
     floors.advance(None, None)
     assert (floors.pgmrpl, floors.read_point) == (0, lsn(900))
     floors.advance(lsn(950), None)
@@ -26,7 +26,7 @@ def test_nothing_is_told_while_a_node_has_not_been_heard_of() -> None:
 
 
 def test_a_node_that_is_away_holds_the_floor_and_not_the_read_point() -> None:
-    floors = Floors(start=lsn(900), restored_redo=lsn(500))
+    floors = GcHorizons(start=lsn(900), restored_redo=lsn(500))
     floors.advance(lsn(950), None)
     for redo in (1000, 1100, 1200, 1300):
         floors.bundle_stored(lsn(redo))
@@ -38,7 +38,7 @@ def test_a_node_that_is_away_holds_the_floor_and_not_the_read_point() -> None:
 
 
 def test_log_that_a_subscriber_lacks_is_kept() -> None:
-    floors = Floors(start=lsn(900), restored_redo=lsn(500))
+    floors = GcHorizons(start=lsn(900), restored_redo=lsn(500))
     for redo in (1000, 1100, 1200, 1300):
         floors.bundle_stored(lsn(redo))
         floors.raise_read_point(EVERYTHING)
@@ -49,7 +49,7 @@ def test_log_that_a_subscriber_lacks_is_kept() -> None:
 
 
 def test_after_a_restart_the_restored_bundle_holds_the_floor_until_it_is_forgotten() -> None:
-    floors = Floors(start=lsn(900), restored_redo=lsn(500))
+    floors = GcHorizons(start=lsn(900), restored_redo=lsn(500))
     told = []
     for redo in (1000, 1100, 1200):
         floors.bundle_stored(lsn(redo))
@@ -64,7 +64,7 @@ def test_after_a_restart_the_restored_bundle_holds_the_floor_until_it_is_forgott
 
 
 def test_the_writer_never_reads_before_its_own_beginning() -> None:
-    floors = Floors(start=lsn(900), restored_redo=lsn(500))
+    floors = GcHorizons(start=lsn(900), restored_redo=lsn(500))
     for redo in (600, 700, 800):  # cannot be, and would do no harm
         floors.bundle_stored(lsn(redo))
         floors.raise_read_point(EVERYTHING)
@@ -73,7 +73,7 @@ def test_the_writer_never_reads_before_its_own_beginning() -> None:
 
 
 def test_the_read_point_goes_as_far_as_storage_has_indexed() -> None:
-    floors = Floors(start=lsn(900), restored_redo=lsn(500))
+    floors = GcHorizons(start=lsn(900), restored_redo=lsn(500))
     assert not floors.wants_read_point, "nothing to ask storage for"
     for redo in (1000, 1100, 1200, 1300):
         floors.bundle_stored(lsn(redo))
@@ -91,14 +91,14 @@ def test_the_read_point_goes_as_far_as_storage_has_indexed() -> None:
 def test_floors_are_records_ends() -> None:
     """A checkpoint's redo may be where the next record begins, behind a page's header."""
     page = Lsn(10 * WAL_SEGMENT_BYTES + 3 * PAGE_BYTES)
-    floors = Floors(start=lsn(0), restored_redo=Lsn(page + 24))
+    floors = GcHorizons(start=lsn(0), restored_redo=Lsn(page + 24))
     floors.raise_read_point(EVERYTHING)
     floors.advance(Lsn(page + 500), None)
     assert (floors.pgmrpl, floors.read_point) == (page, page)
 
 
 def test_readers_hold_the_floor_and_not_the_read_point() -> None:
-    floors = Floors(start=lsn(900), restored_redo=lsn(500))
+    floors = GcHorizons(start=lsn(900), restored_redo=lsn(500))
     for redo in (1000, 1100, 1200, 1300):
         floors.bundle_stored(lsn(redo))
     floors.raise_read_point(EVERYTHING)
@@ -113,7 +113,7 @@ def test_readers_hold_the_floor_and_not_the_read_point() -> None:
 
 
 def test_a_reader_that_does_not_know_yet_holds_everything() -> None:
-    floors = Floors(start=lsn(900), restored_redo=lsn(500))
+    floors = GcHorizons(start=lsn(900), restored_redo=lsn(500))
     floors.advance(lsn(5000), Lsn(0))
     assert floors.pgmrpl == 0
 
@@ -125,7 +125,7 @@ _behind = st.one_of(st.none(), st.integers(-500, 100))
 def test_floors_only_grow_and_pass_nothing_that_may_be_wanted(
     steps: list[tuple[int, int | None, int | None, int]],
 ) -> None:
-    floors = Floors(start=lsn(600), restored_redo=lsn(500))
+    floors = GcHorizons(start=lsn(600), restored_redo=lsn(500))
     redos, durable = [500], 600
     for written, behind, reader_behind, index_behind in steps:
         before = (floors.pgmrpl, floors.read_point)

@@ -16,13 +16,13 @@ from hypothesis import strategies as st
 
 from boreal.errors import CorruptWal, Internal, StaleEpoch
 from boreal.quorum import Lineage
-from boreal.rpc import compute_pb2
+from boreal.rpc.generated import compute_pb2
 from boreal.types import Epoch, Lsn
-from compute_node.feed.follower import Progress
-from compute_node.feed.log_source import LIVE_BYTES
+from compute_node.engines.postgres.walsender.follower import Progress
+from compute_node.engines.postgres.walsender.log_source import LIVE_BYTES
 from tests.compute_node.fleet_node import LOG_START
 from tests.compute_node.live_log import LiveReader, LiveWriter, Storage, WrittenLog, reading, until
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 _MIB = 1024 * 1024
 
@@ -232,7 +232,7 @@ async def test_the_feed_is_woken_by_a_new_lineage() -> None:
         waiting = asyncio.create_task(reader.source.wait_beyond(log.end))
         await asyncio.sleep(0)
         storage.adopt(Lineage.of([(1, LOG_START), (2, log.end)]))
-        await asyncio.wait_for(waiting, PATIENCE_S)
+        await asyncio.wait_for(waiting, TIMEOUT_S)
         assert reader.source.epoch == 2
 
 

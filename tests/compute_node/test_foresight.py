@@ -14,15 +14,19 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from boreal.engine import Account
+from boreal.engines.postgres.binaries import Account
+from boreal.engines.postgres.wal import HeapInfo, Rmgr
 from boreal.types import PAGE_BYTES, BlockNumber, Fork, Lsn, PageKey, RelationFork
-from boreal.wal import HeapInfo, Rmgr
-from compute_node.pages.foresight import REDO_PAGES_AHEAD, REDO_PAGES_AT_ONCE, Foresight
-from compute_node.pages.invalidations import Losses
-from compute_node.pages.prefetch import CAPACITY_PAGES, MAX_FETCH, ReadAhead
-from compute_node.pages.shelf import Shelves
-from compute_node.shim.protocol import Operation, Run, ShimRequest
-from tests.support.patience import PATIENCE_S
+from compute_node.engines.postgres.pages.invalidations import InvalidationCounter
+from compute_node.engines.postgres.pages.prefetch import CAPACITY_PAGES, MAX_FETCH, ReadAhead
+from compute_node.engines.postgres.pages.prefetch_planner import (
+    REDO_PAGES_AHEAD,
+    REDO_PAGES_AT_ONCE,
+    PrefetchPlanner,
+)
+from compute_node.engines.postgres.pages.shared_prefetch_cache import Shelves
+from compute_node.engines.postgres.shim.protocol import Operation, Run, ShimRequest
+from tests.support.waiting import TIMEOUT_S
 from tests.support.wal_builder import WalBuilder, body
 
 HEAP = RelationFork(1663, 5, 16400, Fork.MAIN)
@@ -64,12 +68,12 @@ class Storage:
 @asynccontextmanager
 async def foreseeing(
     storage: Storage, redo: Lsn, pgdata: Path
-) -> AsyncIterator[tuple[Foresight, ReadAhead]]:
+) -> AsyncIterator[tuple[PrefetchPlanner, ReadAhead]]:
     """Its shelves are `pages.shelf-*` in `pgdata`."""
-    losses = Losses(pgdata / "pages", Account.current())
+    losses = InvalidationCounter(pgdata / "pages", Account.current())
     ahead = ReadAhead(storage.fetch, lambda: storage.losses)
     shelves = Shelves(pgdata / "pages", Account.current(), losses)
-    foresight = Foresight(pgdata, ahead, shelves, redo=redo, end=redo)
+    foresight = PrefetchPlanner(pgdata, ahead, shelves, redo=redo, end=redo)
     try:
         yield foresight, ahead
     finally:
@@ -92,7 +96,7 @@ def request(
 
 async def until_fetched(ahead: ReadAhead, *runs: Run) -> None:
     """Have it hand over these runs, which takes until they are here."""
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         for run in runs:
             while not await ahead.take(run):
                 await asyncio.sleep(0.001)
@@ -174,7 +178,7 @@ def lay_out(pgdata: Path, *forks: RelationFork) -> None:
 
 
 async def until(condition: Callable[[], bool]) -> None:
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while not condition():
             await asyncio.sleep(0.01)
 

@@ -16,21 +16,21 @@ from pathlib import Path
 import psycopg
 import pytest
 
+from boreal.engines.postgres.wal import Rmgr, WalDecoder
+from boreal.engines.postgres.wal.rmgr import XactInfo, XlogInfo
 from boreal.errors import NotNow
 from boreal.quorum import TimelineStart
 from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Lsn, Timeline
 from boreal.waiting import wait_until
-from boreal.wal import Rmgr, WalDecoder
-from boreal.wal.rmgr import XactInfo, XlogInfo
-from compute_node.bundles import bundle
-from compute_node.bundles.files import read_settled
-from compute_node.feed.foreword import Running, write_foreword
-from compute_node.feed.session import label_first_page
-from compute_node.postgres import control_file
-from compute_node.postgres.subtransactions import find_subtransactions
+from compute_node.engines.postgres.bundles import bundle
+from compute_node.engines.postgres.bundles.files import read_settled
+from compute_node.engines.postgres.server import control_file
+from compute_node.engines.postgres.server.subtransactions import find_subtransactions
+from compute_node.engines.postgres.walsender.session import label_first_page
+from compute_node.engines.postgres.walsender.subxact_preamble import Running, write_foreword
 from tests.compute_node.stock_standby import StockStandby
-from tests.support.patience import PATIENCE_S
 from tests.support.stock_postgres import StockPostgres, stock_postgres
+from tests.support.waiting import TIMEOUT_S
 
 ONE = Timeline(1)
 SEGMENT = 5 * WAL_SEGMENT_BYTES
@@ -227,14 +227,14 @@ async def test_a_standby_that_begins_among_many_subtransactions(primary: StockPo
             first.execute("commit")
             wait_until(
                 lambda: standby.run(counts) == [(250, 0)],
-                timeout_s=PATIENCE_S,
+                timeout_s=TIMEOUT_S,
                 otherwise=lambda: AssertionError(f"the standby reads {standby.run(counts)}"),
             )
             second.execute("rollback")
             primary.run("insert into other values (1)")
             wait_until(
                 lambda: standby.run(counts) == [(250, 1)],
-                timeout_s=PATIENCE_S,
+                timeout_s=TIMEOUT_S,
                 otherwise=lambda: AssertionError(f"the standby reads {standby.run(counts)}"),
             )
 

@@ -6,14 +6,17 @@ from pathlib import Path
 
 import pytest
 
-from boreal.engine import Account, Engine
+from boreal.engines.postgres.binaries import Account, PostgresBinaries
 from boreal.types import InstanceName
 from compute_node.config import ComputeConfig
-from compute_node.life import Life
-from compute_node.postgres.configuration import prepare_directories, write_configuration
+from compute_node.engines.postgres.server.configuration import (
+    prepare_directories,
+    write_configuration,
+)
+from compute_node.incarnation import Incarnation
 from compute_node.status import status_of
 
-ENGINE = Engine(home=Path("/nowhere"), account=Account.current())
+ENGINE = PostgresBinaries(home=Path("/nowhere"), account=Account.current())
 
 
 def config(home: Path, shared: Path | None = None, *, handovers: bool = True) -> ComputeConfig:
@@ -41,7 +44,7 @@ def prepared(told: ComputeConfig) -> str:
 
 
 def advertised(told: ComputeConfig) -> str:
-    return status_of(told, ENGINE, Life(lambda: None), None).handover
+    return status_of(told, ENGINE, Incarnation(lambda: None), None).handover
 
 
 def test_it_is_in_the_run_directory(tmp_path: Path) -> None:

@@ -17,12 +17,12 @@ from dataclasses import replace
 
 import pytest
 
-from boreal.rpc import control_pb2
+from boreal.rpc.generated import control_pb2
 from boreal.types import PAGE_BYTES, BlockNumber, Epoch, Fork, Lsn, NodeName, RelationFork, VolumeId
-from compute_node.storage.fleet import DEFAULT_LIMITS, Fleet
 from compute_node.storage.read_path import HedgeBudget, Hedging, NodeHealth, Patience
+from compute_node.storage.volume_client import DEFAULT_LIMITS, VolumeClient
 from tests.compute_node.fleet_node import FleetNode, running
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 HEAP = RelationFork(1663, 5, 16384, Fork.MAIN)
 LSN = Lsn(1000)
@@ -52,12 +52,14 @@ def node_process() -> Iterator[tuple[subprocess.Popen[str], control_pb2.StorageN
 
 
 @asynccontextmanager
-async def three() -> AsyncIterator[tuple[Fleet, dict[NodeName, subprocess.Popen[str]]]]:
+async def three() -> AsyncIterator[tuple[VolumeClient, dict[NodeName, subprocess.Popen[str]]]]:
     """Their attempts outlast the test: only a hedge gets a read away from a stopped node."""
     endless = Patience(
-        attempt_s=2 * PATIENCE_S, total_s=2 * PATIENCE_S, hedging=replace(HEDGING, burst=1024)
+        attempt_s=2 * TIMEOUT_S, total_s=2 * TIMEOUT_S, hedging=replace(HEDGING, burst=1024)
     )
-    fleet = Fleet(VolumeId("v"), Epoch(1), limits=replace(LIMITS, pages=endless, windows=endless))
+    fleet = VolumeClient(
+        VolumeId("v"), Epoch(1), limits=replace(LIMITS, pages=endless, windows=endless)
+    )
     with ExitStack() as stack:
         nodes = [stack.enter_context(node_process()) for _ in range(3)]
         try:
@@ -67,8 +69,8 @@ async def three() -> AsyncIterator[tuple[Fleet, dict[NodeName, subprocess.Popen[
             await fleet.close()
 
 
-async def read(fleet: Fleet, block: int, count: int = 1) -> None:
-    async with asyncio.timeout(PATIENCE_S):
+async def read(fleet: VolumeClient, block: int, count: int = 1) -> None:
+    async with asyncio.timeout(TIMEOUT_S):
         pages = await fleet.get_pages(HEAP, BlockNumber(block), count, LSN)
     numbers = range(block, block + count)
     assert pages == [bytes([number % 255 + 1]) * PAGE_BYTES for number in numbers]
@@ -88,7 +90,7 @@ async def test_a_stopped_node_does_not_show_in_the_tail(count: int) -> None:
         assert known.latency_s >= HEDGING.least_s
 
         processes[fastest].send_signal(signal.SIGCONT)
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while path.health(fastest).latency_s == known.latency_s:
                 await read(fleet, 1, count)  # a probe finds it well again
 
@@ -105,7 +107,7 @@ async def test_reads_under_way_on_a_node_that_stops_all_get_away() -> None:
 
 async def test_windows_under_way_together_go_to_several_nodes() -> None:
     nodes = [FleetNode(f"sn-{number}") for number in range(1, 4)]
-    fleet = Fleet(VolumeId("v"), Epoch(1), limits=LIMITS)
+    fleet = VolumeClient(VolumeId("v"), Epoch(1), limits=LIMITS)
     try:
         async with running(*nodes) as members:
             await fleet.set_members(members)
@@ -123,14 +125,14 @@ async def test_a_slow_node_goes_on_beside_the_next() -> None:
     nodes = [FleetNode(f"sn-{number}") for number in range(1, 3)]
     never = Hedging(first_s=0.1, share=0.0, burst=0)
     limits = replace(LIMITS, pages=Patience(attempt_s=2.0, total_s=30.0, hedging=never))
-    fleet = Fleet(VolumeId("v"), Epoch(1), limits=limits)
+    fleet = VolumeClient(VolumeId("v"), Epoch(1), limits=limits)
     try:
         async with running(*nodes) as members:
             await fleet.set_members(members)
             for node in nodes:
                 node.hanging = True
             reading = asyncio.ensure_future(fleet.get_pages(HEAP, BlockNumber(0), 1, LSN))
-            async with asyncio.timeout(PATIENCE_S):
+            async with asyncio.timeout(TIMEOUT_S):
                 while not nodes[0].calls:
                     await asyncio.sleep(0.005)
                 assert not nodes[1].calls
@@ -146,7 +148,7 @@ async def test_a_slow_node_goes_on_beside_the_next() -> None:
 
 async def test_an_answer_that_lost_is_cancelled() -> None:
     nodes = [FleetNode(f"sn-{number}") for number in range(1, 4)]
-    fleet = Fleet(VolumeId("v"), Epoch(1), limits=LIMITS)
+    fleet = VolumeClient(VolumeId("v"), Epoch(1), limits=LIMITS)
     try:
         async with running(*nodes) as members:
             await fleet.set_members(members)

@@ -12,7 +12,7 @@ from typing import LiteralString
 
 import pytest
 
-from compute_node import module
+from compute_node.engines.postgres import extension
 from tests.compute_node.shimmed import Original, ShimmedPostgres, shimmed_postgres
 
 _BY_INDEX = """SET enable_seqscan = off; SET enable_bitmapscan = off; SET enable_sort = off;
@@ -22,7 +22,7 @@ _JOINED = "SELECT id FROM generate_series(0, 28) g JOIN scattered ON kind = g"
 
 @pytest.fixture
 async def server(original: Original, library: Path) -> AsyncIterator[ShimmedPostgres]:
-    settings = {"shared_preload_libraries": str(module.build(library.parent))}
+    settings = {"shared_preload_libraries": str(extension.build(library.parent))}
     async with shimmed_postgres(original, library, "scans", settings=settings) as running:
         await running.run(_BY_INDEX, "EXPLAIN " + _JOINED)  # the catalogs
         yield running

@@ -15,14 +15,14 @@ from pathlib import Path
 import google_crc32c
 import pytest
 
-from boreal.engine import Account
+from boreal.engines.postgres.binaries import Account
 from boreal.errors import CorruptData
 from boreal.types import InstanceName, Lsn, VolumeId
-from compute_node import shim
 from compute_node.config import ComputeConfig
-from compute_node.kept.record import Span, claim, open_account, vouch
+from compute_node.engines.postgres import shim
+from compute_node.engines.postgres.cache_reuse.record import Span, claim, open_account, vouch
+from compute_node.engines.postgres.pages.invalidations import InvalidationCounter
 from compute_node.lease import Lease
-from compute_node.pages.invalidations import Losses
 from tests.compute_node.shim_driver import Driver
 
 VOLUME = VolumeId("vol-1")
@@ -41,7 +41,7 @@ def config(driver: Driver) -> ComputeConfig:
     control = struct.pack("<8xI28xQ240x", 1300, 800)
     control += struct.pack("<I", google_crc32c.value(control))
     (made.pgdata / "global" / "pg_control").write_bytes(control)
-    Losses(made.page_socket, Account.current()).close()
+    InvalidationCounter(made.page_socket, Account.current()).close()
     open_account(made, Account.current())
     vouch(made, VOLUME, Lsn(400))
     driver.variables[shim.SOCKET_VARIABLE] = str(made.page_socket)
@@ -84,7 +84,7 @@ async def test_half_a_page_spoils_them(driver: Driver, config: ComputeConfig) ->
 
 
 def test_so_does_half_an_eviction(config: ComputeConfig) -> None:
-    losses = Losses(config.page_socket, Account.current())
+    losses = InvalidationCounter(config.page_socket, Account.current())
     with closing(losses), losses.evicting(), pytest.raises(CorruptData, match="broken off"):
         claim(config, VOLUME)
 

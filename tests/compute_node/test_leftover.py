@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from compute_node.postgres.orphans import end_leftover
+from compute_node.engines.postgres.server.orphans import end_leftover
 
 
 @pytest.fixture

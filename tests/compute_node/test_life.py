@@ -11,22 +11,22 @@ import itertools
 import pytest
 
 from boreal.errors import Internal
-from compute_node.life import Life, LifeState
+from compute_node.incarnation import Incarnation, IncarnationState
 
-W, C, R = LifeState.WAITING, LifeState.CREATING, LifeState.RESTORING
+W, C, R = IncarnationState.WAITING, IncarnationState.CREATING, IncarnationState.RESTORING
 READER, P, WRITER, Y, S = (
-    LifeState.READER,
-    LifeState.PROMOTING,
-    LifeState.WRITER,
-    LifeState.YIELDING,
-    LifeState.STOPPING,
+    IncarnationState.READER,
+    IncarnationState.PROMOTING,
+    IncarnationState.WRITER,
+    IncarnationState.YIELDING,
+    IncarnationState.STOPPING,
 )
 
 ALLOWED = {
     *((W, C), (W, R), (C, W), (R, READER), (READER, P), (P, WRITER), (WRITER, Y)),
-    *((state, S) for state in LifeState if state is not S),
+    *((state, S) for state in IncarnationState if state is not S),
 }
-WAY_TO: dict[LifeState, tuple[LifeState, ...]] = {
+WAY_TO: dict[IncarnationState, tuple[IncarnationState, ...]] = {
     W: (),
     C: (C,),
     R: (R,),
@@ -38,8 +38,8 @@ WAY_TO: dict[LifeState, tuple[LifeState, ...]] = {
 }
 
 
-def life_at(state: LifeState) -> Life:
-    life = Life()
+def life_at(state: IncarnationState) -> Incarnation:
+    life = Incarnation()
     for step in WAY_TO[state]:
         life.become(step, "on the way")
     assert life.state is state
@@ -48,10 +48,10 @@ def life_at(state: LifeState) -> Life:
 
 @pytest.mark.parametrize(
     ("old", "new"),
-    list(itertools.product(LifeState, LifeState)),
+    list(itertools.product(IncarnationState, IncarnationState)),
     ids=lambda state: state.value,
 )
-def test_every_pair_of_states(old: LifeState, new: LifeState) -> None:
+def test_every_pair_of_states(old: IncarnationState, new: IncarnationState) -> None:
     life = life_at(old)
     if (old, new) in ALLOWED:
         life.become(new, "allowed")
@@ -63,7 +63,7 @@ def test_every_pair_of_states(old: LifeState, new: LifeState) -> None:
 
 
 def test_a_volume_may_be_made_in_several_attempts() -> None:
-    life = Life()
+    life = Incarnation()
     for _ in range(3):
         life.become(C, "first in the cluster")
         life.become(W, "a storage node is missing")
@@ -72,7 +72,7 @@ def test_a_volume_may_be_made_in_several_attempts() -> None:
 
 
 def test_a_writer_never_becomes_a_reader_again() -> None:
-    reached, edge = set[LifeState](), {WRITER}
+    reached, edge = set[IncarnationState](), {WRITER}
     while edge:
         reached |= edge
         edge = {new for old, new in ALLOWED if old in edge} - reached
@@ -80,7 +80,7 @@ def test_a_writer_never_becomes_a_reader_again() -> None:
 
 
 def test_no_two_lives_share_an_identity_and_none_changes_its_own() -> None:
-    lives = [Life() for _ in range(100)]
+    lives = [Incarnation() for _ in range(100)]
     identities = [life.identity for life in lives]
     assert len(set(identities)) == 100
     for life in lives:
@@ -89,8 +89,8 @@ def test_no_two_lives_share_an_identity_and_none_changes_its_own() -> None:
 
 
 def test_each_change_is_told_once_it_is_made() -> None:
-    seen: list[LifeState] = []
-    life = Life(lambda: seen.append(life.state))
+    seen: list[IncarnationState] = []
+    life = Incarnation(lambda: seen.append(life.state))
     for step in (R, READER, P, WRITER, Y, S):
         life.become(step, "on the way")
     assert seen == [R, READER, P, WRITER, Y, S]

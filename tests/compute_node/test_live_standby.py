@@ -16,25 +16,25 @@ from contextlib import asynccontextmanager
 from typing import Any
 
 from boreal.quorum import Lineage
-from boreal.rpc import storage_pb2
+from boreal.rpc.generated import storage_pb2
 from boreal.types import Epoch, InstanceName, Lsn, Timeline, parse_lsn
-from compute_node.feed.follower import Follower, Progress
-from compute_node.feed.log_source import LogSource, view_log
-from compute_node.feed.server import Feed
-from compute_node.postgres.replication_client import TimelineEnd, WalStream
-from compute_node.storage.fleet import Fleet
+from compute_node.engines.postgres.server.replication_client import TimelineEnd, WalStream
+from compute_node.engines.postgres.walsender.follower import Follower, Progress
+from compute_node.engines.postgres.walsender.log_source import LogSource, view_log
+from compute_node.engines.postgres.walsender.server import Feed
+from compute_node.storage.volume_client import VolumeClient
 from tests.compute_node.fleet_node import LOG_START, FleetNode, running
 from tests.compute_node.live_log import VOLUME, LiveWriter, WrittenLog
 from tests.compute_node.stock_standby import FEED_PORT, StockStandby, stock_standby
-from tests.support.patience import PATIENCE_S
 from tests.support.stock_postgres import StockPostgres, stock_postgres
+from tests.support.waiting import TIMEOUT_S
 
 SLOT = "boreal"
 
 
 async def until(condition: Callable[[], bool]) -> None:
     """Wait for a condition that may block."""
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while not await asyncio.to_thread(condition):
             await asyncio.sleep(0.01)
 
@@ -122,7 +122,9 @@ class RealWriter(LiveWriter):
 class StandbyReader:
     """A standby, its feed, source and follower."""
 
-    def __init__(self, standby: StockStandby, fleet: Fleet, source: LogSource, feed: Feed) -> None:
+    def __init__(
+        self, standby: StockStandby, fleet: VolumeClient, source: LogSource, feed: Feed
+    ) -> None:
         self.standby, self.fleet, self.source, self.feed = standby, fleet, source, feed
         self.follower = Follower(
             InstanceName(standby.socket_directory.name), VOLUME, source, self.progress
@@ -141,9 +143,9 @@ class StandbyReader:
 async def standing_by(
     standby: StockStandby, members: list[Any], durable: Lsn
 ) -> AsyncIterator[StandbyReader]:
-    fleet = Fleet(VOLUME, Epoch(1))
+    fleet = VolumeClient(VOLUME, Epoch(1))
     await fleet.set_members(members)
-    source = LogSource(fleet, view_log(await fleet.positions(within_s=PATIENCE_S)), durable=durable)
+    source = LogSource(fleet, view_log(await fleet.positions(within_s=TIMEOUT_S)), durable=durable)
     feed = await Feed.start(source, socket_dir=standby.socket_directory, port=FEED_PORT)
     reader = StandbyReader(standby, fleet, source, feed)
     tasks = [asyncio.create_task(source.poll()), asyncio.create_task(reader.follower.run())]
@@ -243,7 +245,7 @@ async def check_the_new_writer(
     )
     await until(lambda: successor.replayed == switch)
     await asyncio.to_thread(chosen.run, "SELECT pg_promote()")
-    ended = await asyncio.wait_for(former, PATIENCE_S)
+    ended = await asyncio.wait_for(former, TIMEOUT_S)
     assert ended == TimelineEnd(next_timeline=Timeline(2), switch=switch)
     await stream.close()
     writer = RealWriter(log, nodes, lineage=lineage, start=switch)

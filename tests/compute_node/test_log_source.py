@@ -16,9 +16,9 @@ import pytest
 from boreal.errors import BorealError, CorruptData, QuorumUnavailable, StaleEpoch, Unreachable
 from boreal.quorum import Lineage, SegmentState, TimelineStart
 from boreal.types import Epoch, Lsn, NodeName, Timeline, VolumeId
-from compute_node.feed.log_source import Held, LogSource, view_log
+from compute_node.engines.postgres.walsender.log_source import Held, LogSource, view_log
 from compute_node.storage.client import SegmentPosition
-from compute_node.storage.fleet import Fleet
+from compute_node.storage.volume_client import VolumeClient
 from tests.compute_node.fleet_node import (
     LOG_START,
     SYSTEM_IDENTIFIER,
@@ -26,7 +26,7 @@ from tests.compute_node.fleet_node import (
     positions_of_all,
     running,
 )
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 LOG = bytes(range(251)) * 20
 END = Lsn(LOG_START + len(LOG))
@@ -102,9 +102,9 @@ async def source_of(
     nodes = [FleetNode(f"sn-{number}") for number in range(1, 4)]
     for node in nodes:
         node.log, node.state = LOG, state(lineage, len(LOG))
-    fleet = Fleet(VolumeId("v"), Epoch(epoch or lineage.last.epoch))
+    fleet = VolumeClient(VolumeId("v"), Epoch(epoch or lineage.last.epoch))
     try:
-        async with asyncio.timeout(PATIENCE_S), running(*nodes) as members:
+        async with asyncio.timeout(TIMEOUT_S), running(*nodes) as members:
             await fleet.set_members(members)
             view = view_log(await positions_of_all(fleet))
             yield LogSource(fleet, view, durable=Lsn(LOG_START + durable)), nodes

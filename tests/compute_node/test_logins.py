@@ -16,14 +16,14 @@ import psycopg
 import pytest
 
 from boreal.access_keys import AccessKeys
-from boreal.engine import Account
+from boreal.engines.postgres.binaries import Account
 from boreal.errors import BadUsage, InvalidToken
 from boreal.types import InstanceName
 from compute_node.config import ComputeConfig
-from compute_node.postgres.configuration import write_access
-from compute_node.postgres.logins import YES, Logins, checker
-from tests.support.patience import PATIENCE_S
+from compute_node.engines.postgres.server.configuration import write_access
+from compute_node.engines.postgres.server.logins import YES, Logins, checker
 from tests.support.prepared_postgres import PreparedPostgres, prepared_postgres
+from tests.support.waiting import TIMEOUT_S
 from tests.test_iam_token import ADDRESS, KEY, ROLE, SECRET, made
 
 
@@ -66,7 +66,7 @@ async def answer(place: Path, *parts: bytes) -> bytes:
     """What is answered to a question that comes in these parts."""
     reader, writer = await asyncio.open_unix_connection(place)
     try:
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             for part in parts:
                 writer.write(part)
                 await writer.drain()

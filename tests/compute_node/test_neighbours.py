@@ -14,16 +14,16 @@ from pathlib import Path
 import pytest
 
 from boreal.types import PAGE_BYTES, BlockNumber, Fork, RelationFork
-from compute_node.pages.neighbours import (
+from compute_node.engines.postgres.pages.catalog_prefetch import (
     EVIDENCE,
     MAX_DATABASES,
     SMALL_BLOCKS,
+    CatalogPrefetch,
     ColdFork,
     Database,
-    Neighbours,
     cold_forks,
 )
-from compute_node.shim.protocol import Run
+from compute_node.engines.postgres.shim.protocol import Run
 
 TEMPLATE = Database(1663, 1)
 
@@ -35,13 +35,13 @@ def fork(relation: int, kind: Fork = Fork.MAIN, database: int = 1) -> RelationFo
 # --- when ----------------------------------------------------------------------------------------
 
 
-def due(neighbours: Neighbours, relations: range, losses: int = 0) -> list[int]:
+def due(neighbours: CatalogPrefetch, relations: range, losses: int = 0) -> list[int]:
     """At which of these misses the next stretch is to be looked for."""
     return [number for number in relations if neighbours.missed(fork(number), losses)]
 
 
 def test_a_catalogs_miss_begins_and_reading_on_goes_on() -> None:
-    neighbours = Neighbours()
+    neighbours = CatalogPrefetch()
     assert not neighbours.missed(fork(20_000), 0)
     assert neighbours.missed(fork(1259), 0)
     assert neighbours.after(TEMPLATE) is None
@@ -54,7 +54,7 @@ def test_a_catalogs_miss_begins_and_reading_on_goes_on() -> None:
 
 
 def test_who_reads_one_relation_again_and_again_does_not_go_through_them() -> None:
-    neighbours = Neighbours()
+    neighbours = CatalogPrefetch()
     assert neighbours.missed(fork(1259), 0)
     neighbours.found(TEMPLATE, fork(3000), 0)
     assert not any(neighbours.missed(fork(20_000), 0) for _ in range(1000))
@@ -62,7 +62,7 @@ def test_who_reads_one_relation_again_and_again_does_not_go_through_them() -> No
 
 @pytest.mark.parametrize("last", [None, fork(3000)])
 def test_after_a_loss_it_begins_again_once_it_is_worth_it(last: RelationFork | None) -> None:
-    neighbours = Neighbours()
+    neighbours = CatalogPrefetch()
     neighbours.missed(fork(1259), 0)
     neighbours.found(TEMPLATE, last, 0)
     assert due(neighbours, range(1000, 1040), losses=2) == [1000 + EVIDENCE - 1]
@@ -72,7 +72,7 @@ def test_after_a_loss_it_begins_again_once_it_is_worth_it(last: RelationFork | N
 
 
 def test_databases_are_told_apart_and_the_longest_known_makes_room() -> None:
-    neighbours = Neighbours()
+    neighbours = CatalogPrefetch()
     for database in range(1, MAX_DATABASES + 2):
         assert neighbours.missed(fork(1259, database=database), 0)
     assert not neighbours.missed(fork(1259, database=2), 0)

@@ -10,7 +10,7 @@ import asyncio
 import pytest
 
 from boreal.errors import MalformedRequest
-from boreal.rpc import control_pb2
+from boreal.rpc.generated import control_pb2
 from boreal.types import Epoch, VolumeId
 from compute_node.orders import Order, OrderKind, Orders, order_from_wire, order_to_wire
 

@@ -16,11 +16,16 @@ import psycopg
 import pytest
 
 from compute_node.config import ADMIN, DATABASE, MASTER
-from compute_node.postgres.own_session import PINNED, RESERVED, Connection, open_session
-from compute_node.postgres.replication_client import WalStream
-from compute_node.postgres.server import make_durable
-from tests.support.patience import PATIENCE_S
+from compute_node.engines.postgres.server.own_session import (
+    PINNED,
+    RESERVED,
+    Connection,
+    open_session,
+)
+from compute_node.engines.postgres.server.replication_client import WalStream
+from compute_node.engines.postgres.server.server import make_durable
 from tests.support.prepared_postgres import PreparedPostgres, prepared_postgres
+from tests.support.waiting import TIMEOUT_S
 
 CONNECTIONS = RESERVED + 4
 
@@ -103,7 +108,7 @@ async def test_no_setting_of_the_cluster_ends_what_ships_the_log() -> None:
         stream = await WalStream.connect(
             socket_dir=postgres.socket_directory, port=5432, user=ADMIN
         )
-        async with own(postgres) as session, asyncio.timeout(PATIENCE_S):
+        async with own(postgres) as session, asyncio.timeout(TIMEOUT_S):
             with postgres.connect(user=MASTER) as idle:
                 there = f"select count(*) from pg_stat_activity where pid = {idle.info.backend_pid}"
                 while await one(session, there):

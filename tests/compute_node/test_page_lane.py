@@ -23,12 +23,12 @@ from boreal.errors import (
     Unreachable,
 )
 from boreal.frames import MAX_FRAME_BYTES
-from boreal.rpc import common_pb2, storage_pb2
 from boreal.rpc.edge import error_to_wire
+from boreal.rpc.generated import common_pb2, storage_pb2
 from boreal.types import PAGE_BYTES, NodeName
-from compute_node.storage.page_lane import MAX_CALLS, PageLane
+from compute_node.storage.page_stream import MAX_CALLS, PageLane
 from tests.compute_node.fake_lane import FakeLane
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 
 def page(block: int) -> bytes:
@@ -89,7 +89,7 @@ def expected(first: int, count: int = 1) -> list[bytes | None]:
 
 
 async def until(condition: object) -> None:
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while not condition():  # type: ignore[operator]
             await asyncio.sleep(0.005)
 
@@ -105,15 +105,15 @@ def under_way(lane: PageLane) -> int:
 async def test_pages_come_as_they_are(count: int) -> None:
     async with serving() as (_node, lane):
         for first in (0, 1):
-            assert await lane.get_pages(ask(first, count), PATIENCE_S) == expected(first, count)
+            assert await lane.get_pages(ask(first, count), TIMEOUT_S) == expected(first, count)
         assert not under_way(lane)
 
 
 async def test_many_calls_share_a_connection_and_end_in_any_order() -> None:
     async with serving() as (node, lane):
-        held = asyncio.ensure_future(lane.get_pages(ask(node.HELD), PATIENCE_S))
+        held = asyncio.ensure_future(lane.get_pages(ask(node.HELD), TIMEOUT_S))
         numbers = range(200)
-        found = await asyncio.gather(*(lane.get_pages(ask(n, 3), PATIENCE_S) for n in numbers))
+        found = await asyncio.gather(*(lane.get_pages(ask(n, 3), TIMEOUT_S) for n in numbers))
         assert found == [expected(n, 3) for n in numbers]
         assert not held.done()
         node.released.set()
@@ -126,10 +126,10 @@ async def test_the_nodes_error_is_raised() -> None:
     async with serving() as (node, lane):
         node.failure = StaleEpoch("old", promised_epoch=7)
         with pytest.raises(StaleEpoch) as raised:
-            await lane.get_pages(ask(1), PATIENCE_S)
+            await lane.get_pages(ask(1), TIMEOUT_S)
         assert raised.value.details == {"promised_epoch": 7}
         node.failure = None
-        assert await lane.get_pages(ask(1), PATIENCE_S) == expected(1)
+        assert await lane.get_pages(ask(1), TIMEOUT_S) == expected(1)
 
 
 _WRONG = {
@@ -150,15 +150,15 @@ async def test_pages_that_were_not_asked_for_are_corrupt(images: dict[str, objec
     async with serving() as (node, lane):
         right, node.lane._get_pages = node.lane._get_pages, wrong
         with pytest.raises(CorruptData):
-            await lane.get_pages(ask(1), PATIENCE_S)
+            await lane.get_pages(ask(1), TIMEOUT_S)
         assert not under_way(lane)
         node.lane.peers[0]._get_pages = right
-        assert await lane.get_pages(ask(1), PATIENCE_S) == expected(1)
+        assert await lane.get_pages(ask(1), TIMEOUT_S) == expected(1)
 
 
 async def test_too_few_pages_are_corrupt() -> None:
     async with serving() as (node, lane):
-        calling = asyncio.ensure_future(lane.get_pages(ask(node.HELD, 5), PATIENCE_S))
+        calling = asyncio.ensure_future(lane.get_pages(ask(node.HELD, 5), TIMEOUT_S))
         await until(lambda: node.waiting)
         short = storage_pb2.PageAnswer(call=1, last=True)
         short.images.first_block = node.HELD
@@ -174,20 +174,20 @@ async def test_too_few_pages_are_corrupt() -> None:
 
 async def test_a_deadline_passes_and_the_node_is_told() -> None:
     async with serving() as (node, lane):
-        assert await lane.get_pages(ask(1), PATIENCE_S) == expected(1)  # it is connected
+        assert await lane.get_pages(ask(1), TIMEOUT_S) == expected(1)  # it is connected
         with pytest.raises(UnknownOutcome):
             await lane.get_pages(ask(node.HELD), 0.05)
         assert not under_way(lane)
         await until(lambda: node.lane.peers[0].cancelled == [2])
         await until(lambda: not node.waiting)
-        assert await lane.get_pages(ask(1), PATIENCE_S) == expected(1)
+        assert await lane.get_pages(ask(1), TIMEOUT_S) == expected(1)
         assert len(node.lane.peers) == 1  # over the same connection
 
 
 async def test_a_caller_that_is_cancelled_leaves_nothing() -> None:
     async with serving() as (node, lane):
         calling = [
-            asyncio.ensure_future(lane.get_pages(ask(node.HELD + n), PATIENCE_S)) for n in range(5)
+            asyncio.ensure_future(lane.get_pages(ask(node.HELD + n), TIMEOUT_S)) for n in range(5)
         ]
         await until(lambda: node.waiting == 5)
         for task in calling[1:]:
@@ -203,19 +203,19 @@ async def test_a_caller_that_is_cancelled_leaves_nothing() -> None:
 
 async def test_an_answer_that_nobody_waits_for_is_dropped() -> None:
     async with serving() as (node, lane):
-        assert await lane.get_pages(ask(1), PATIENCE_S) == expected(1)  # it is connected
+        assert await lane.get_pages(ask(1), TIMEOUT_S) == expected(1)  # it is connected
         with pytest.raises(UnknownOutcome):
             await lane.get_pages(ask(node.HELD), 0.01)
         late = storage_pb2.PageAnswer(call=2, last=True)
         late.images.exists.append(False)
         node.lane.peers[0].send(late)
-        assert await lane.get_pages(ask(1), PATIENCE_S) == expected(1)
+        assert await lane.get_pages(ask(1), TIMEOUT_S) == expected(1)
 
 
 async def test_a_caller_cancelled_while_it_connects_spoils_nothing() -> None:
     async with serving() as (_node, lane):
-        first = asyncio.ensure_future(lane.get_pages(ask(1), PATIENCE_S))
-        second = asyncio.ensure_future(lane.get_pages(ask(2), PATIENCE_S))
+        first = asyncio.ensure_future(lane.get_pages(ask(1), TIMEOUT_S))
+        second = asyncio.ensure_future(lane.get_pages(ask(2), TIMEOUT_S))
         await asyncio.sleep(0)
         first.cancel()
         assert await second == expected(2)
@@ -224,15 +224,15 @@ async def test_a_caller_cancelled_while_it_connects_spoils_nothing() -> None:
 async def test_more_calls_than_the_limit_are_refused() -> None:
     async with serving() as (node, lane):
         held = [
-            asyncio.ensure_future(lane.get_pages(ask(node.HELD), PATIENCE_S))
+            asyncio.ensure_future(lane.get_pages(ask(node.HELD), TIMEOUT_S))
             for _ in range(MAX_CALLS)
         ]
         await until(lambda: node.waiting == MAX_CALLS)
         with pytest.raises(NotNow):
-            await lane.get_pages(ask(1), PATIENCE_S)
+            await lane.get_pages(ask(1), TIMEOUT_S)
         node.released.set()
         await asyncio.gather(*held)
-        assert await lane.get_pages(ask(1), PATIENCE_S) == expected(1)
+        assert await lane.get_pages(ask(1), TIMEOUT_S) == expected(1)
 
 
 # --- nodes that go ------------------------------------------------------------------------------
@@ -240,9 +240,9 @@ async def test_more_calls_than_the_limit_are_refused() -> None:
 
 async def test_a_node_that_is_killed_and_comes_back_is_found_again() -> None:
     async with serving() as (node, lane):
-        assert await lane.get_pages(ask(1), PATIENCE_S) == expected(1)
+        assert await lane.get_pages(ask(1), TIMEOUT_S) == expected(1)
         calling = [
-            asyncio.ensure_future(lane.get_pages(ask(node.HELD), PATIENCE_S)) for _ in range(3)
+            asyncio.ensure_future(lane.get_pages(ask(node.HELD), TIMEOUT_S)) for _ in range(3)
         ]
         await until(lambda: node.waiting == 3)
         port = node.lane.port
@@ -250,9 +250,9 @@ async def test_a_node_that_is_killed_and_comes_back_is_found_again() -> None:
         for each in await asyncio.gather(*calling, return_exceptions=True):
             assert isinstance(each, UnknownOutcome)
         with pytest.raises(Unreachable):
-            await lane.get_pages(ask(1), PATIENCE_S)
+            await lane.get_pages(ask(1), TIMEOUT_S)
         await node.lane.start(port)
-        assert await lane.get_pages(ask(1), PATIENCE_S) == expected(1)
+        assert await lane.get_pages(ask(1), TIMEOUT_S) == expected(1)
         assert not under_way(lane)
 
 
@@ -262,7 +262,7 @@ async def test_a_node_that_is_killed_and_comes_back_is_found_again() -> None:
 async def test_an_address_where_nobody_is(address: str) -> None:
     lane = PageLane(NodeName("sn-1"), address)
     found = await asyncio.gather(
-        *(lane.get_pages(ask(1), PATIENCE_S) for _ in range(3)), return_exceptions=True
+        *(lane.get_pages(ask(1), TIMEOUT_S) for _ in range(3)), return_exceptions=True
     )
     assert all(isinstance(each, Unreachable) for each in found)
     await lane.close()
@@ -299,19 +299,19 @@ async def test_nonsense_ends_the_connection_and_the_next_call_makes_another(
 ) -> None:
     async with serving() as (node, lane):
         calling = [
-            asyncio.ensure_future(lane.get_pages(ask(node.HELD), PATIENCE_S)) for _ in range(2)
+            asyncio.ensure_future(lane.get_pages(ask(node.HELD), TIMEOUT_S)) for _ in range(2)
         ]
         await until(lambda: node.waiting == 2)
         node.lane.peers[0].transport.write(data)
         for each in await asyncio.gather(*calling, return_exceptions=True):
             assert isinstance(each, error)
-        assert await lane.get_pages(ask(1), PATIENCE_S) == expected(1)
+        assert await lane.get_pages(ask(1), TIMEOUT_S) == expected(1)
         assert len(node.lane.peers) == 2
 
 
 async def test_a_node_that_does_not_follow_says_why() -> None:
     async with serving() as (node, lane):
-        calling = asyncio.ensure_future(lane.get_pages(ask(node.HELD), PATIENCE_S))
+        calling = asyncio.ensure_future(lane.get_pages(ask(node.HELD), TIMEOUT_S))
         await until(lambda: node.waiting)
         wire = error_to_wire(NotNow("not in the mood"))
         node.lane.peers[0].send(storage_pb2.PageAnswer(call=0, error=wire, last=True))
@@ -321,35 +321,35 @@ async def test_a_node_that_does_not_follow_says_why() -> None:
 
 async def test_a_node_that_reads_nothing_is_not_written_to_without_end() -> None:
     async with serving() as (node, lane):
-        await lane.get_pages(ask(1), PATIENCE_S)
+        await lane.get_pages(ask(1), TIMEOUT_S)
         peer = node.lane.peers[0]
         peer.transport.pause_reading()
         connection = lane._connection
         assert connection is not None
         large = ask(1)
         large.volume.volume_id = "v" * 200_000
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while not connection._stuck:
                 with pytest.raises(UnknownOutcome):
                     await lane.get_pages(large, 0.0)
         with pytest.raises(NotNow):
-            await lane.get_pages(ask(1), PATIENCE_S)
+            await lane.get_pages(ask(1), TIMEOUT_S)
         assert not under_way(lane)
         peer.transport.resume_reading()
         await until(lambda: not connection._stuck)
-        assert await lane.get_pages(ask(1), PATIENCE_S) == expected(1)
+        assert await lane.get_pages(ask(1), TIMEOUT_S) == expected(1)
 
 
 async def test_closing_gives_calls_their_grace() -> None:
     async with serving() as (node, lane):
         calling = [
-            asyncio.ensure_future(lane.get_pages(ask(node.HELD), PATIENCE_S)) for _ in range(2)
+            asyncio.ensure_future(lane.get_pages(ask(node.HELD), TIMEOUT_S)) for _ in range(2)
         ]
         await until(lambda: node.waiting == 2)
-        closing = asyncio.create_task(lane.close(grace_s=PATIENCE_S))
+        closing = asyncio.create_task(lane.close(grace_s=TIMEOUT_S))
         await asyncio.sleep(0)
         with pytest.raises(Unreachable):
-            await lane.get_pages(ask(1), PATIENCE_S)
+            await lane.get_pages(ask(1), TIMEOUT_S)
         node.released.set()
         await closing
         assert await asyncio.gather(*calling) == [expected(node.HELD)] * 2
@@ -357,7 +357,7 @@ async def test_closing_gives_calls_their_grace() -> None:
 
 async def test_closing_without_grace_ends_calls() -> None:
     async with serving() as (node, lane):
-        calling = asyncio.ensure_future(lane.get_pages(ask(node.HELD), PATIENCE_S))
+        calling = asyncio.ensure_future(lane.get_pages(ask(node.HELD), TIMEOUT_S))
         await until(lambda: node.waiting)
         await lane.close()
         with pytest.raises(UnknownOutcome):

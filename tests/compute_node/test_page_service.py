@@ -22,14 +22,20 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from boreal.engine import Account
+from boreal.engines.postgres.binaries import Account
 from boreal.errors import BadUsage, BorealError, Internal, NotMaterializable, StaleEpoch
 from boreal.types import PAGE_BYTES, BlockNumber, Epoch, Fork, Lsn, PageKey, RelationFork
-from compute_node.pages.prefetch import MAX_FETCH
-from compute_node.pages.service import AHEAD_PAGES, PageService
-from compute_node.pages.storage_reads import MAX_UNDER_WAY, Cuts
-from compute_node.shim.protocol import MAX_WINDOW, Operation, Outcome, Run, ShimRequest
-from tests.support.patience import PATIENCE_S
+from compute_node.engines.postgres.pages.prefetch import MAX_FETCH
+from compute_node.engines.postgres.pages.service import AHEAD_PAGES, PageService
+from compute_node.engines.postgres.pages.storage_reads import MAX_UNDER_WAY, Truncations
+from compute_node.engines.postgres.shim.protocol import (
+    MAX_WINDOW,
+    Operation,
+    Outcome,
+    Run,
+    ShimRequest,
+)
+from tests.support.waiting import TIMEOUT_S
 
 HEAP = RelationFork(1663, 5, 16384, Fork.MAIN)
 OTHER = RelationFork(1664, 0, 1262, Fork.VM)
@@ -251,7 +257,7 @@ async def test_the_read_point_moves_past_reads_under_way(path: Path) -> None:
         service.reads.become_writer(Lsn(500))
         backend = await Backend.connect(path)
         asking = asyncio.create_task(backend.ask(in_recovery=False))
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while not source.asked:
                 await asyncio.sleep(0.005)
         service.reads.advance_read_point(Lsn(700))
@@ -340,7 +346,7 @@ async def test_pages_hinted_at_are_fetched_together_and_once(path: Path) -> None
         backend = await Backend.connect(path)
         for block in (7, 5, 6, 40, 7, 99, 103):
             backend.send(Operation.PREFETCH, block)
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while len(source.asked) < 3:
                 await asyncio.sleep(0.005)
         fetched = [
@@ -475,7 +481,7 @@ async def test_storage_is_asked_for_a_bounded_number_of_pages_at_a_time(path: Pa
     async with serving(path, source):
         backends = [await Backend.connect(path) for _ in range(MAX_UNDER_WAY + 20)]
         asking = [asyncio.create_task(backend.ask()) for backend in backends]
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while source.most_at_once < MAX_UNDER_WAY:
                 await asyncio.sleep(0.005)
         assert source.hanging is not None
@@ -491,7 +497,7 @@ async def test_replay_does_not_wait_for_queries(path: Path) -> None:
     async with serving(path, source):
         backends = [await Backend.connect(path) for _ in range(MAX_UNDER_WAY + 1)]
         asking = [asyncio.create_task(backend.ask()) for backend in backends]
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while source.most_at_once < MAX_UNDER_WAY:
                 await asyncio.sleep(0.005)
             replay = await Backend.connect(path)
@@ -515,7 +521,7 @@ async def test_a_backend_that_dies_leaves_no_request_behind(path: Path) -> None:
         backend = await Backend.connect(path)
         backend.writer.write(GOOD)
         tasks = len(asyncio.all_tasks())
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while not source.asked:
                 await asyncio.sleep(0.005)
             backend.writer.transport.abort()
@@ -528,7 +534,7 @@ async def test_closing_ends_what_is_under_way(path: Path) -> None:
     async with serving(path, source) as service:
         backend = await Backend.connect(path)
         backend.writer.write(GOOD)
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while not source.asked:
                 await asyncio.sleep(0.005)
             await service.close()
@@ -579,7 +585,7 @@ def test_a_request_survives_its_way(request: ShimRequest) -> None:
 def test_a_cut_hides_pages_until_the_read_point_has_passed_it(
     made: list[tuple[int, int]], read_point: int
 ) -> None:
-    cuts = Cuts()
+    cuts = Truncations()
     for block, lsn in made:
         cuts.record(PageKey(HEAP, BlockNumber(block)), Lsn(lsn))
     cuts.forget(Lsn(read_point))

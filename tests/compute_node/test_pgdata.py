@@ -14,7 +14,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from boreal.types import RELATION_SEGMENT_BLOCKS, Fork, RelationFork
-from compute_node.postgres.pgdata import (
+from compute_node.engines.postgres.server.pgdata import (
     DEFAULT_TABLESPACE,
     GLOBAL_TABLESPACE,
     RelationFile,

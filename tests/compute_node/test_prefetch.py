@@ -14,8 +14,8 @@ from typing import Any
 
 from boreal.errors import NotMaterializable
 from boreal.types import BlockNumber, Fork, Lsn, PageKey, RelationFork
-from compute_node.pages.prefetch import MAX_FETCH, ReadAhead
-from compute_node.shim.protocol import Run
+from compute_node.engines.postgres.pages.prefetch import MAX_FETCH, ReadAhead
+from compute_node.engines.postgres.shim.protocol import Run
 
 HEAP = RelationFork(1663, 5, 16384, Fork.MAIN)
 LSN = Lsn(1000)

@@ -16,14 +16,14 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from boreal.errors import BorealError, MalformedRequest, NotWriter, StaleEpoch, UnknownVolume
-from boreal.rpc import compute_pb2, compute_pb2_grpc
 from boreal.rpc.edge import calling, open_channel, volume_ref
+from boreal.rpc.generated import compute_pb2, compute_pb2_grpc
 from boreal.types import Lsn, VolumeId
 from compute_node.shipping.applied import SILENT_S
 from compute_node.shipping.publisher import BACKLOG_BYTES, HEARD_S, MAX_PIECE_BYTES, Publisher
 from tests.compute_node.fleet_node import LOG_START
 from tests.compute_node.live_log import VOLUME, LiveWriter, WrittenLog, report, until
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 _MIB = 1024 * 1024
 
@@ -65,7 +65,7 @@ async def following(
     writer: LiveWriter, first: compute_pb2.FollowerReport | None = None
 ) -> AsyncIterator[Stub]:
     first = report() if first is None else first
-    async with asyncio.timeout(PATIENCE_S), open_channel(writer.address) as channel:
+    async with asyncio.timeout(TIMEOUT_S), open_channel(writer.address) as channel:
         stub: Any = compute_pb2_grpc.ComputeStub(channel)
         call = stub.Follow()
         await call.write(first)

@@ -1,6 +1,6 @@
 """Goal: the writer reads pages only as of what storage can serve, and asks it only when due.
 
-Method: the rule on values; the duty on a Fleet, whose nodes behind real gRPC index in steps.
+Method: the rule on values; the duty on a VolumeClient, whose nodes behind real gRPC index in steps.
 """
 
 # ruff: noqa: N802 - the methods are named as the calls are
@@ -13,15 +13,15 @@ from typing import Any
 import pytest
 
 from boreal.errors import StaleEpoch
-from boreal.rpc import storage_pb2
+from boreal.rpc.generated import storage_pb2
 from boreal.types import Epoch, Lsn, NodeName, VolumeId
-from compute_node.pages import read_point
-from compute_node.pages.read_point import indexed_by_enough, keep_read_point
-from compute_node.shipping.floors import Floors
+from compute_node.engines.postgres.pages import read_point
+from compute_node.engines.postgres.pages.read_point import indexed_by_enough, keep_read_point
+from compute_node.shipping.floors import GcHorizons
 from compute_node.storage.client import IndexState
-from compute_node.storage.fleet import Fleet
+from compute_node.storage.volume_client import VolumeClient
 from tests.compute_node.fleet_node import LOG_START, FleetNode, running
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 
 @pytest.mark.parametrize(
@@ -74,9 +74,9 @@ class Pages:
 async def test_the_read_point_waits_for_the_index(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(read_point, "_CHECK_S", 0.001)
     nodes = [IndexingNode(f"sn-{number}") for number in range(1, 7)]
-    floors, pages = Floors(start=LOG_START, restored_redo=LOG_START), Pages()
+    floors, pages = GcHorizons(start=LOG_START, restored_redo=LOG_START), Pages()
     due = Lsn(LOG_START + 2000)
-    fleet = Fleet(VolumeId("v"), Epoch(1))
+    fleet = VolumeClient(VolumeId("v"), Epoch(1))
 
     async def asked_again() -> None:
         """Return after all nodes have answered a question that begins now."""
@@ -84,7 +84,7 @@ async def test_the_read_point_waits_for_the_index(monkeypatch: pytest.MonkeyPatc
         while any(len(node.calls) < n + 2 for node, n in zip(nodes, counts, strict=True)):
             await asyncio.sleep(0.001)
 
-    async with asyncio.timeout(PATIENCE_S), running(*nodes) as members:
+    async with asyncio.timeout(TIMEOUT_S), running(*nodes) as members:
         await fleet.set_members(members)
         keeping = asyncio.create_task(keep_read_point(floors, fleet, pages))
         await asyncio.wait({keeping}, timeout=0.1)

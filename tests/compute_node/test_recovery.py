@@ -27,13 +27,13 @@ from boreal.errors import (
 )
 from boreal.quorum import SIX_WAY, Lineage, SegmentState
 from boreal.quorum.lease import LEASE_S
-from boreal.rpc import storage_pb2
+from boreal.rpc.generated import storage_pb2
 from boreal.types import PAGE_BYTES, Epoch, Lsn, NodeName, VolumeId
 from compute_node.storage.client import Deadlines
-from compute_node.storage.fleet import DEFAULT_LIMITS, Fleet
 from compute_node.storage.recovery import find_log_end, recover
+from compute_node.storage.volume_client import DEFAULT_LIMITS, VolumeClient
 from tests.compute_node.fleet_node import LOG_START, FleetNode, running
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 from tests.support.wal_builder import WalBuilder, body
 
 LIMITS = replace(DEFAULT_LIMITS, changes=Deadlines(call_s=1.0))
@@ -90,11 +90,11 @@ class LogNode(FleetNode):
 
 
 @asynccontextmanager
-async def six(epoch: int = 2) -> AsyncIterator[tuple[Fleet, list[LogNode]]]:
+async def six(epoch: int = 2) -> AsyncIterator[tuple[VolumeClient, list[LogNode]]]:
     nodes = [LogNode(f"sn-{number}") for number in range(1, 7)]
-    fleet = Fleet(VolumeId("v"), Epoch(epoch), limits=LIMITS)
+    fleet = VolumeClient(VolumeId("v"), Epoch(epoch), limits=LIMITS)
     try:
-        async with asyncio.timeout(PATIENCE_S), running(*nodes) as members:
+        async with asyncio.timeout(TIMEOUT_S), running(*nodes) as members:
             await fleet.set_members(members)
             yield fleet, nodes
     finally:

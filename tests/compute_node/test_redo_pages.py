@@ -11,9 +11,9 @@ import struct
 
 import pytest
 
+from boreal.engines.postgres.wal import HeapInfo, Rmgr, VisibilityCleared, effects
 from boreal.types import BlockNumber, Fork, Lsn, PageKey, RelationFork
-from boreal.wal import HeapInfo, Rmgr, VisibilityCleared, effects
-from compute_node.pages.redo_pages import NamedPage, RedoPages
+from compute_node.engines.postgres.pages.redo_pages import NamedPage, RedoPages
 from tests.support.exercised import ExercisedLog, exercised_log
 from tests.support.wal_builder import WalBuilder, body
 

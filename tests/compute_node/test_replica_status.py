@@ -15,10 +15,14 @@ import psycopg
 import pytest
 from aws_advanced_python_wrapper.database_dialect import AuroraPgDialect
 
-from boreal.local.cluster import HOST
-from boreal.rpc import common_pb2, compute_pb2, control_pb2
+from boreal.names import HOST
+from boreal.rpc.generated import common_pb2, compute_pb2, control_pb2
 from compute_node.config import ADMIN, MASTER
-from compute_node.postgres.replica_status import FILE, ReplicaStatusFile, replica_status
+from compute_node.engines.postgres.server.replica_status import (
+    FILE,
+    ReplicaStatusFile,
+    replica_status,
+)
 from tests.support.prepared_postgres import PreparedPostgres, prepared_postgres
 
 NOW = datetime(2026, 11, 23, 3, 30, tzinfo=UTC)

@@ -14,10 +14,10 @@ import pytest
 
 from boreal.errors import EngineError, MalformedRequest, OversizeRequest, StaleEpoch, Unreachable
 from boreal.types import Lsn, Timeline, parse_lsn, wal_segment_start
-from compute_node.postgres import protocol
-from compute_node.postgres.replication_client import WalStream
-from tests.support.patience import PATIENCE_S
+from compute_node.engines.postgres.server import protocol
+from compute_node.engines.postgres.server.replication_client import WalStream
 from tests.support.stock_postgres import StockPostgres, stock_postgres
+from tests.support.waiting import TIMEOUT_S
 
 SLOT = "boreal"
 
@@ -31,7 +31,7 @@ def primary() -> Iterator[StockPostgres]:
 
 @asynccontextmanager
 async def stream_of(primary: StockPostgres) -> AsyncIterator[WalStream]:
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         # The walsender of the stream before may still hold the slot.
         while primary.run("SELECT 1 FROM pg_stat_activity WHERE backend_type = 'walsender'"):
             await asyncio.sleep(0.01)
@@ -62,7 +62,7 @@ class Collector:
         self._grew.set()
 
     async def reached(self, lsn: Lsn) -> None:
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while self.end < lsn:
                 self._grew.clear()
                 await self._grew.wait()
@@ -140,7 +140,7 @@ async def test_a_commit_waits_for_the_status(primary: StockPostgres) -> None:
                         done, _ = await asyncio.wait({commit}, timeout=0.3)
                         assert not done, "acknowledged before it was applied"
                         stream.send_applied(collector.end)
-                    await asyncio.wait_for(commit, PATIENCE_S)
+                    await asyncio.wait_for(commit, TIMEOUT_S)
     finally:
         primary.run("ALTER SYSTEM RESET synchronous_standby_names", "SELECT pg_reload_conf()")
 
@@ -151,7 +151,7 @@ async def test_what_readers_still_see_is_kept_by_the_slot(primary: StockPostgres
         return str(primary.run(query.replace("%s", f"'{SLOT}'"))[0][0])
 
     async def keeps(xmin: str) -> None:
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while await asyncio.to_thread(kept) != xmin:
                 await asyncio.sleep(0.01)
 

@@ -14,8 +14,8 @@ from contextlib import asynccontextmanager
 from typing import Any
 
 from boreal.errors import MalformedRequest, NotNow
-from boreal.rpc import control_pb2
 from boreal.rpc.edge import make_server
+from boreal.rpc.generated import control_pb2
 from compute_node.reporting import Reporting
 from tests.compute_node.agent_kit import add_control, until
 from tests.support.ports import free_ports

@@ -15,8 +15,8 @@ import pytest
 
 from boreal.waiting import wait_until
 from compute_node.config import MASTER
-from tests.support.patience import PATIENCE_S
 from tests.support.prepared_postgres import PreparedPostgres, prepared_postgres
+from tests.support.waiting import TIMEOUT_S
 
 Session = psycopg.Connection[tuple[Any, ...]]
 
@@ -336,7 +336,7 @@ def test_replication_ends_despite_a_concurrent_change(
             revoked = pool.submit(second.execute, "revoke department from team")
             wait_until(
                 lambda: one(master, "select count(*) from pg_locks where not granted") == 1,
-                timeout_s=PATIENCE_S,
+                timeout_s=TIMEOUT_S,
                 otherwise=lambda: AssertionError("the second transaction does not wait"),
             )
         revoked.result()
@@ -376,7 +376,7 @@ def test_changes_reach_his_subscription(master: Session, postgres: PreparedPostg
             there.execute("insert into sent values (2)")
             wait_until(
                 lambda: one(master, "select count(*) from sent") == 2,
-                timeout_s=PATIENCE_S,
+                timeout_s=TIMEOUT_S,
                 otherwise=lambda: AssertionError("the changes do not arrive"),
             )
         finally:

@@ -15,10 +15,10 @@ import psycopg
 import pytest
 
 from compute_node.config import ADMIN
-from compute_node.postgres import client_sessions
-from compute_node.postgres.client_sessions import Sessions, Usage
-from tests.support.patience import PATIENCE_S
+from compute_node.engines.postgres.server import client_sessions
+from compute_node.engines.postgres.server.client_sessions import Sessions, Usage
 from tests.support.stock_postgres import StockPostgres, stock_postgres
+from tests.support.waiting import TIMEOUT_S
 
 
 def test_a_process_counts_until_it_is_known_to_serve_nobody() -> None:
@@ -60,7 +60,7 @@ async def connect(stock: StockPostgres, user: str) -> psycopg.AsyncConnection[An
 
 
 async def until(condition: Callable[[], bool]) -> None:
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while not condition():
             await asyncio.sleep(0.01)
 

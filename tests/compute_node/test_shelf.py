@@ -11,10 +11,10 @@ from collections.abc import Iterator
 
 import pytest
 
-from boreal.engine import Account
+from boreal.engines.postgres.binaries import Account
 from boreal.types import PAGE_BYTES, BlockNumber, Fork, PageKey, RelationFork
-from compute_node.pages.invalidations import SHELVES, Losses
-from compute_node.pages.shelf import Shelves
+from compute_node.engines.postgres.pages.invalidations import SHELVES, InvalidationCounter
+from compute_node.engines.postgres.pages.shared_prefetch_cache import Shelves
 from tests.compute_node.shim_driver import Driver, agent, page_of
 
 _READ = """
@@ -24,8 +24,8 @@ result = [pread(fd, 8192, block * 8192)[:16] for block in {blocks}]
 
 
 @pytest.fixture
-def losses(driver: Driver) -> Iterator[Losses]:
-    losses = Losses(driver.socket_path, Account.current())
+def losses(driver: Driver) -> Iterator[InvalidationCounter]:
+    losses = InvalidationCounter(driver.socket_path, Account.current())
     yield losses
     losses.close()
 
@@ -39,7 +39,7 @@ def shelved(block: int) -> bytes:
     return b"shelf%03d" % block * (PAGE_BYTES // 8)
 
 
-def lay_out(driver: Driver, losses: Losses, database: int, *blocks: int) -> None:
+def lay_out(driver: Driver, losses: InvalidationCounter, database: int, *blocks: int) -> None:
     """Some of relation 100, between pages of others; block 7 is one of zeros."""
     shelves = Shelves(driver.socket_path, Account.current(), losses)
     pages: dict[PageKey, bytes | None] = {}
@@ -57,7 +57,9 @@ def read(database: int, blocks: list[int]) -> str:
     return _READ.format(database=database, blocks=blocks)
 
 
-async def test_what_is_on_the_shelf_is_not_asked_for(driver: Driver, losses: Losses) -> None:
+async def test_what_is_on_the_shelf_is_not_asked_for(
+    driver: Driver, losses: InvalidationCounter
+) -> None:
     path = driver.relation("base/5/100", 20)
     lay_out(driver, losses, 5, 0, 3, 7, 12)
     async with agent(driver.socket_path) as requests:
@@ -70,7 +72,9 @@ async def test_what_is_on_the_shelf_is_not_asked_for(driver: Driver, losses: Los
         assert [request.key.block for request in requests] == [5]
 
 
-async def test_after_a_loss_the_shelf_is_not_used(driver: Driver, losses: Losses) -> None:
+async def test_after_a_loss_the_shelf_is_not_used(
+    driver: Driver, losses: InvalidationCounter
+) -> None:
     driver.relation("base/5/100", 20)
     lay_out(driver, losses, 5, 0, 1, 2)
     async with agent(driver.socket_path) as requests:
@@ -83,7 +87,7 @@ async def test_after_a_loss_the_shelf_is_not_used(driver: Driver, losses: Losses
     assert [request.key.block for request in requests] == [1]
 
 
-async def test_a_newer_shelf_takes_its_place(driver: Driver, losses: Losses) -> None:
+async def test_a_newer_shelf_takes_its_place(driver: Driver, losses: InvalidationCounter) -> None:
     other = 5 + SHELVES
     for database in (5, 6, other):
         (driver.data / "base" / str(database)).mkdir(exist_ok=True)
@@ -98,10 +102,12 @@ async def test_a_newer_shelf_takes_its_place(driver: Driver, losses: Losses) -> 
     assert len(requests) == 2
 
 
-def test_what_a_predecessor_left_is_gone_and_void(driver: Driver, losses: Losses) -> None:
+def test_what_a_predecessor_left_is_gone_and_void(
+    driver: Driver, losses: InvalidationCounter
+) -> None:
     lay_out(driver, losses, 5, 0)
     before = losses.count()
-    again = Losses(driver.socket_path, Account.current())
+    again = InvalidationCounter(driver.socket_path, Account.current())
     Shelves(driver.socket_path, Account.current(), again)
     assert again.count() > before
     assert not list(driver.socket_path.parent.glob("*.shelf-*"))

@@ -15,18 +15,24 @@ from collections.abc import Iterator
 
 import pytest
 
-from boreal.engine import Account
+from boreal.engines.postgres.binaries import Account
 from boreal.types import PAGE_BYTES
-from compute_node import shim
-from compute_node.pages.invalidations import Losses
-from compute_node.shim.protocol import Operation, Outcome, ShimRequest, answer, answer_pages
+from compute_node.engines.postgres import shim
+from compute_node.engines.postgres.pages.invalidations import InvalidationCounter
+from compute_node.engines.postgres.shim.protocol import (
+    Operation,
+    Outcome,
+    ShimRequest,
+    answer,
+    answer_pages,
+)
 from tests.compute_node.shim_driver import Driver, agent, give_page, page_of
 
 
 @pytest.fixture
-def counted(driver: Driver) -> Iterator[Losses]:
+def counted(driver: Driver) -> Iterator[InvalidationCounter]:
     """The file of losses, without which the shim reads nothing ahead."""
-    losses = Losses(driver.socket_path, Account.current())
+    losses = InvalidationCounter(driver.socket_path, Account.current())
     yield losses
     losses.close()
 
@@ -45,7 +51,7 @@ result = all([right(b) for b in {blocks}])
 
 @pytest.mark.parametrize("flags", ["os.O_RDWR", "os.O_RDONLY"])
 async def test_a_sequential_reader_gets_growing_windows_up_to_the_end(
-    driver: Driver, counted: Losses, flags: str
+    driver: Driver, counted: InvalidationCounter, flags: str
 ) -> None:
     path = driver.relation("base/5/100", 300)
     async with agent(driver.socket_path) as requests:
@@ -58,7 +64,9 @@ async def test_a_sequential_reader_gets_growing_windows_up_to_the_end(
     assert path.read_bytes() == (stored if flags == "os.O_RDWR" else bytes(len(stored)))
 
 
-async def test_pages_that_wait_are_not_in_the_file(driver: Driver, counted: Losses) -> None:
+async def test_pages_that_wait_are_not_in_the_file(
+    driver: Driver, counted: InvalidationCounter
+) -> None:
     path = driver.relation("base/5/100", 20)
     async with agent(driver.socket_path) as requests:
         assert await driver.run(_SCAN.format(flags="os.O_RDWR", blocks="range(8)"))
@@ -66,7 +74,9 @@ async def test_pages_that_wait_are_not_in_the_file(driver: Driver, counted: Loss
     assert path.read_bytes() == b"".join(map(page_of, range(8))) + bytes(12 * PAGE_BYTES)
 
 
-async def test_a_random_reader_gets_single_pages(driver: Driver, counted: Losses) -> None:
+async def test_a_random_reader_gets_single_pages(
+    driver: Driver, counted: InvalidationCounter
+) -> None:
     driver.relation("base/5/100", 5000)
     async with agent(driver.socket_path) as requests:
         blocks = "[n * 1237 % 5000 for n in range(100)]"
@@ -74,7 +84,9 @@ async def test_a_random_reader_gets_single_pages(driver: Driver, counted: Losses
     assert {window for _block, window in runs(requests)} == {1}
 
 
-async def test_a_worker_of_a_parallel_scan_gets_its_chunks(driver: Driver, counted: Losses) -> None:
+async def test_a_worker_of_a_parallel_scan_gets_its_chunks(
+    driver: Driver, counted: InvalidationCounter
+) -> None:
     """It reads eight blocks and jumps over those of two fellows (table_block_parallelscan)."""
     driver.relation("base/5/100", 480)
     async with agent(driver.socket_path) as requests:
@@ -83,7 +95,9 @@ async def test_a_worker_of_a_parallel_scan_gets_its_chunks(driver: Driver, count
     assert runs(requests)[4:] == [(chunk * 24, 8) for chunk in range(1, 20)]
 
 
-async def test_a_worker_asks_for_no_page_of_its_fellows(driver: Driver, counted: Losses) -> None:
+async def test_a_worker_asks_for_no_page_of_its_fellows(
+    driver: Driver, counted: InvalidationCounter
+) -> None:
     """PostgreSQL gives each eight blocks at a time of so large a table, which may be neighbours."""
     driver.relation("base/5/100", 8 * 2048)
     chunks = (0, 1, 3, 4, 5, 8, 2000)
@@ -96,7 +110,9 @@ async def test_a_worker_asks_for_no_page_of_its_fellows(driver: Driver, counted:
     assert all(request.takes_turns for request in requests[1:])
 
 
-async def test_readers_of_several_files_are_told_apart(driver: Driver, counted: Losses) -> None:
+async def test_readers_of_several_files_are_told_apart(
+    driver: Driver, counted: InvalidationCounter
+) -> None:
     for number in (100, 101, 102):
         driver.relation(f"base/5/{number}", 64)
     async with agent(driver.socket_path) as requests:
@@ -108,7 +124,9 @@ async def test_readers_of_several_files_are_told_apart(driver: Driver, counted: 
     assert len(requests) == 3 * 7
 
 
-async def test_a_window_ends_where_pages_are_here(driver: Driver, counted: Losses) -> None:
+async def test_a_window_ends_where_pages_are_here(
+    driver: Driver, counted: InvalidationCounter
+) -> None:
     path = driver.relation("base/5/100", 64)
     with path.open("r+b") as file:
         file.seek(10 * PAGE_BYTES)
@@ -118,7 +136,9 @@ async def test_a_window_ends_where_pages_are_here(driver: Driver, counted: Losse
     assert runs(requests)[:5] == [(0, 1), (1, 2), (3, 4), (7, 3), (12, 6)]
 
 
-async def test_a_window_may_come_short_and_with_zeros(driver: Driver, counted: Losses) -> None:
+async def test_a_window_may_come_short_and_with_zeros(
+    driver: Driver, counted: InvalidationCounter
+) -> None:
     driver.relation("base/5/100", 64)
 
     async def reply(request: ShimRequest) -> bytes:
@@ -146,7 +166,7 @@ _LOSSES = {
 
 @pytest.mark.parametrize("loss", _LOSSES)
 async def test_waiting_pages_are_void_after_a_loss(
-    driver: Driver, counted: Losses, loss: str
+    driver: Driver, counted: InvalidationCounter, loss: str
 ) -> None:
     driver.relation("base/5/100", 40)
     driver.relation("base/5/200", 1)
@@ -176,7 +196,7 @@ async def test_waiting_pages_are_void_after_a_loss(
 
 
 async def test_hints_are_passed_on_for_blocks_that_are_not_here(
-    driver: Driver, counted: Losses
+    driver: Driver, counted: InvalidationCounter
 ) -> None:
     path = driver.relation("base/5/100", 10)
     driver.relation("plain", 10)
@@ -199,7 +219,9 @@ async def test_hints_are_passed_on_for_blocks_that_are_not_here(
     ]
 
 
-async def test_a_lost_agent_costs_hints_and_nothing_else(driver: Driver, counted: Losses) -> None:
+async def test_a_lost_agent_costs_hints_and_nothing_else(
+    driver: Driver, counted: InvalidationCounter
+) -> None:
     driver.relation("base/5/100", 10)
     assert (
         await driver.run(
@@ -211,7 +233,7 @@ async def test_a_lost_agent_costs_hints_and_nothing_else(driver: Driver, counted
 
 
 async def test_writes_and_reads_respect_the_lock_of_an_eviction(
-    driver: Driver, counted: Losses
+    driver: Driver, counted: InvalidationCounter
 ) -> None:
     """While the agent holds the range and counts oddly, nobody reads or writes it."""
     path = driver.relation("base/5/100", 4)

@@ -12,9 +12,9 @@ import pytest
 from boreal import compiling
 from boreal.errors import BadUsage, ProcessFailed
 from boreal.waiting import wait_until
-from compute_node import shim
+from compute_node.engines.postgres import shim
 from tests.compute_node.shimmed import Original
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 
 def run_with(library: Path, *command: str, **variables: str) -> subprocess.CompletedProcess[str]:
@@ -24,7 +24,7 @@ def run_with(library: Path, *command: str, **variables: str) -> subprocess.Compl
         capture_output=True,
         text=True,
         check=False,
-        timeout=PATIENCE_S,
+        timeout=TIMEOUT_S,
     )
 
 
@@ -102,13 +102,13 @@ def test_postgres_ends_with_its_agent(original: Original, library: Path) -> None
         postmaster = psutil.Process(int(starter.stdout.readline()))
         wait_until(
             (data / "postmaster.pid").exists,
-            timeout_s=PATIENCE_S,
+            timeout_s=TIMEOUT_S,
             otherwise=lambda: AssertionError("PostgreSQL did not start"),
         )
         starter.kill()
     wait_until(
         lambda: not postmaster.is_running() or postmaster.status() == psutil.STATUS_ZOMBIE,
-        timeout_s=PATIENCE_S,
+        timeout_s=TIMEOUT_S,
         otherwise=lambda: AssertionError("PostgreSQL outlived its agent"),
     )
 

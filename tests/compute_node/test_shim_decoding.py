@@ -14,7 +14,7 @@ import struct
 
 import pytest
 
-from compute_node.shim.protocol import Operation, Outcome, ShimRequest, answer
+from compute_node.engines.postgres.shim.protocol import Operation, Outcome, ShimRequest, answer
 from tests.compute_node.shim_driver import Driver, agent
 
 FLUSHED = 0x2_0300_0100

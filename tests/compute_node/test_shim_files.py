@@ -16,7 +16,7 @@ import struct
 import pytest
 
 from boreal.types import PAGE_BYTES
-from compute_node.shim.protocol import Outcome, ShimRequest, answer, answer_pages
+from compute_node.engines.postgres.shim.protocol import Outcome, ShimRequest, answer, answer_pages
 from tests.compute_node.shim_driver import MAGIC, Driver, agent, give_page, page_of
 
 

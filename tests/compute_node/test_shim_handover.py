@@ -23,7 +23,7 @@ import pytest
 
 from boreal.waiting import wait_until
 from tests.support.handed_over import HandedOver, handed_over
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 _CLOSE_ON_EXEC = 0o2000000
 _STARTUP = b"user\0postgres\0database\0postgres\0\0"
@@ -40,7 +40,7 @@ def instance() -> Iterator[HandedOver]:
 def tcp_pair() -> Iterator[tuple[socket.socket, socket.socket]]:
     """A client's end of a connection, and the end that was accepted."""
     with socket.create_server(("127.0.0.1", 0)) as listener:
-        client = socket.create_connection(listener.getsockname(), timeout=PATIENCE_S)
+        client = socket.create_connection(listener.getsockname(), timeout=TIMEOUT_S)
         accepted, _ = listener.accept()
         with client, accepted:
             yield client, accepted
@@ -78,7 +78,7 @@ def has_only(pid: int, sockets: list[str]) -> None:
     """PostgreSQL closes its copy once it has forked the process that serves the connection."""
     wait_until(
         lambda: sockets_of(pid) == sockets,
-        timeout_s=PATIENCE_S,
+        timeout_s=TIMEOUT_S,
         otherwise=lambda: AssertionError(f"{sockets_of(pid)}, not {sockets}"),
     )
 
@@ -234,7 +234,7 @@ def test_a_connection_that_was_withdrawn_is_not_served(
                 carrier.shutdown(how)
                 assert carrier.recv(1) == b""
         serves(instance)  # so it has come to the one before
-        accepted.settimeout(PATIENCE_S)
+        accepted.settimeout(TIMEOUT_S)
         assert accepted.recv(len(_STARTUP)) == _STARTUP
         accepted.sendall(b"ours")
         assert client.recv(100) == b"ours"

@@ -21,13 +21,13 @@ import psycopg
 import pytest
 
 from boreal.certificates import issue
-from boreal.local.cluster import HOST
+from boreal.names import HOST
 from boreal.rpc.identity import PUBLIC_CERTIFICATE_FILE, PUBLIC_KEY_FILE
+from compute_node.engines.postgres.shim import ClientTls
 from compute_node.lease import Lease
-from compute_node.shim import ClientTls
 from tests.compute_node.shimmed import Original, ShimmedPostgres, shimmed_postgres
-from tests.support.patience import PATIENCE_S
 from tests.support.ports import free_ports
+from tests.support.waiting import TIMEOUT_S
 
 _FAR_S = 3600.0
 _PATIENCE_S = 0.5
@@ -192,7 +192,7 @@ async def test_no_transaction_begins_while_a_writer_makes_way(
 async def gone(pid: int) -> None:
     """Wait for a process to end."""
     with suppress(psutil.NoSuchProcess):
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while psutil.Process(pid).status() != psutil.STATUS_ZOMBIE:
                 await asyncio.sleep(0.01)
 

@@ -17,11 +17,11 @@ import pytest
 
 from boreal.types import parse_lsn
 from boreal.waiting import wait_until
-from compute_node.bundles.slot_keeping import slots_behind
-from compute_node.postgres import slots
+from compute_node.engines.postgres.bundles.slot_keeping import slots_behind
+from compute_node.engines.postgres.server import slots
 from tests.support.handed_over import shim_library
-from tests.support.patience import PATIENCE_S
 from tests.support.stock_postgres import StockPostgres, stock_postgres
+from tests.support.waiting import TIMEOUT_S
 
 CREATE = "select pg_create_logical_replication_slot('s', 'pgoutput')"
 SLOT = "select restart_lsn::text, confirmed_flush_lsn::text, wal_status from pg_replication_slots"
@@ -101,13 +101,13 @@ def test_who_takes_changes_confirms_them_before_the_end(server: StockPostgres) -
         active = "select active from pg_replication_slots"
         wait_until(
             lambda: server.run(active) == [(True,)],
-            timeout_s=PATIENCE_S,
+            timeout_s=TIMEOUT_S,
             otherwise=lambda: AssertionError("pg_recvlogical does not begin"),
         )
         server.run("insert into t values (1)")
         ((end,),) = server.run(END_OF_LOG)
         load(server, "boreal.stop_senders = on")
-        process.wait(PATIENCE_S)
+        process.wait(TIMEOUT_S)
     finally:
         process.kill()
         process.wait()

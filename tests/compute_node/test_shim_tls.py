@@ -23,11 +23,11 @@ import psycopg
 import pytest
 
 from boreal.certificates import issue
-from boreal.local.cluster import HOST
+from boreal.names import HOST
 from boreal.rpc.identity import Identity
 from tests.support.handed_over import HandedOver, handed_over
-from tests.support.patience import PATIENCE_S
 from tests.support.tls_records import DATA, HANDSHAKE, RecordClient, key_update
+from tests.support.waiting import TIMEOUT_S
 
 _TLS_REQUEST = struct.pack("!II", 8, 80877103)
 _GSSAPI_REQUEST = struct.pack("!II", 8, 80877104)
@@ -62,7 +62,7 @@ def options(instance: HandedOver, identity: Identity, **more: Any) -> dict[str, 
 
 
 def tcp(instance: HandedOver) -> socket.socket:
-    return socket.create_connection((HOST, instance.port), timeout=PATIENCE_S)
+    return socket.create_connection((HOST, instance.port), timeout=TIMEOUT_S)
 
 
 def said(client: socket.socket) -> bytes:
@@ -130,7 +130,7 @@ def test_a_request_may_come_in_pieces_and_after_one_for_gssapi(
 def _await_taken(client: socket.socket) -> None:
     """Wait until PostgreSQL has read it all, so that the next piece is one by itself."""
     server, own = client.getpeername()[1], client.getsockname()[1]
-    deadline = time.monotonic() + PATIENCE_S
+    deadline = time.monotonic() + TIMEOUT_S
     while _unread(server, own) != 0:
         assert time.monotonic() < deadline
 
@@ -177,7 +177,7 @@ def test_who_stops_in_mid_handshake_is_hung_up_on(instance: HandedOver) -> None:
         client.sendall(_TLS_REQUEST)
         assert client.recv(1) == b"S"
         assert said(client) == b""
-    deadline = time.monotonic() + PATIENCE_S
+    deadline = time.monotonic() + TIMEOUT_S
     while _processes(instance) - before:
         assert time.monotonic() < deadline
 
@@ -214,7 +214,7 @@ async def test_waiting_for_a_message_costs_nothing(
         process = psutil.Process(session.info.backend_pid)
         await session.execute("SELECT 1")
         before = sum(process.cpu_times()[:2])
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             async with session.pipeline():  # many messages in one record
                 cursors = [await session.execute("SELECT %s::int", (n,)) for n in range(200)]
             assert [await cursor.fetchone() for cursor in cursors] == [(n,) for n in range(200)]
@@ -325,7 +325,7 @@ def test_a_statement_is_cancelled_with_and_without_tls(
 def _await_event(observer: psycopg.Connection[Any], pid: int, event: str) -> None:
     """Wait until that backend waits for that event."""
     query = "SELECT wait_event FROM pg_stat_activity WHERE pid = %s"
-    deadline = time.monotonic() + PATIENCE_S
+    deadline = time.monotonic() + TIMEOUT_S
     while observer.execute(query, (pid,)).fetchone() != (event,):
         assert time.monotonic() < deadline
 

@@ -22,13 +22,13 @@ import psycopg
 import pytest
 
 from tests.compute_node.shimmed import Original, ShimmedPostgres, shimmed_postgres
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 SCAN: LiteralString = "SELECT count(*) FROM untouched"
 
 
 async def until(condition: Callable[[], object]) -> None:
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while not condition():
             await asyncio.sleep(0.01)
 

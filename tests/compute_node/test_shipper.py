@@ -23,14 +23,14 @@ from boreal.errors import BelowLogStart, CorruptWal, Internal, StaleEpoch
 from boreal.frames import MAX_APPEND_BYTES, FrameReader
 from boreal.quorum import SIX_WAY, DurabilityTracker, Lineage
 from boreal.quorum.lease import LEASE_S
-from boreal.rpc import storage_pb2
+from boreal.rpc.generated import storage_pb2
 from boreal.types import WAL_SEGMENT_BYTES, Epoch, Lsn, NodeName, VolumeId
+from compute_node.shipping.group_commit import FULL_MESSAGE_BYTES, Waves
 from compute_node.shipping.outbox import SLACK_BYTES, Outbox
 from compute_node.shipping.shipper import LinkState, LinkTiming, Shipper
-from compute_node.shipping.waves import FULL_MESSAGE_BYTES, Waves
-from compute_node.shipping.window import LogWindow
+from compute_node.shipping.wal_buffer import LogWindow
 from tests.compute_node.storage_fake import FakeNode
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 START = Lsn(WAL_SEGMENT_BYTES)
 FORMER = Lineage.of([(1, START)])
@@ -38,7 +38,7 @@ LINEAGE = FORMER.extended(Epoch(2), START)
 MIB = 1024 * 1024
 
 
-async def until(condition: Callable[[], bool], limit_s: float = PATIENCE_S) -> float:
+async def until(condition: Callable[[], bool], limit_s: float = TIMEOUT_S) -> float:
     """Wait for a condition; how long it took."""
     clock = asyncio.get_running_loop().time
     start = clock()
@@ -63,13 +63,13 @@ class Fleet:
     def state_of(self, node: FakeNode) -> LinkState:
         return next(x.state for x in self.shipper.links if x.node == node.address.name)
 
-    async def durable(self, limit_s: float = PATIENCE_S) -> float:
+    async def durable(self, limit_s: float = TIMEOUT_S) -> float:
         """Wait until all that was pushed is durable."""
         return await until(lambda: self.shipper.vdl == self.shipper.end, limit_s)
 
     async def everywhere(self) -> None:
         """Wait until every node has everything, and check that it is what was pushed."""
-        await until(lambda: all(n.state.scl == self.shipper.end for n in self.nodes), PATIENCE_S)
+        await until(lambda: all(n.state.scl == self.shipper.end for n in self.nodes), TIMEOUT_S)
         assert all(n.log == self.sent for n in self.nodes)
 
 
@@ -149,7 +149,7 @@ async def test_an_idle_writer_still_tells_the_last_vdl() -> None:
         await until(lambda: len(f.shipper.contacts) == 6)
         before = [len(n.appends) for n in f.nodes]
         f.push(b"x" * 100)
-        await until(lambda: all(n.state.vdl == f.shipper.end for n in f.nodes), PATIENCE_S)
+        await until(lambda: all(n.state.vdl == f.shipper.end for n in f.nodes), TIMEOUT_S)
         new = [n.appends[at:] for n, at in zip(f.nodes, before, strict=True)]
         assert [size for _, size, _ in new[0]][:2] == [100, 0]  # the bytes, then the VDL
 
@@ -256,7 +256,7 @@ async def test_a_silent_node_is_given_up_and_found_again() -> None:
         silent = f.nodes[4]
         silent.pause()
         f.push(b"h" * 100)
-        await until(lambda: f.state_of(silent) is not LinkState.STREAMING, PATIENCE_S)
+        await until(lambda: f.state_of(silent) is not LinkState.STREAMING, TIMEOUT_S)
         silent.resume()
         await f.everywhere()
 
@@ -296,7 +296,7 @@ async def test_without_a_quorum_the_window_fills_and_pushes_are_refused() -> Non
         await asyncio.sleep(0.05)
         assert not room.done()
         await f.nodes[3].start()
-        await asyncio.wait_for(room, PATIENCE_S)
+        await asyncio.wait_for(room, TIMEOUT_S)
         assert not f.shipper.full
         for node in f.nodes[4:]:
             await node.start()
@@ -324,7 +324,7 @@ async def test_one_stale_epoch_answer_stops_everything() -> None:
         f.nodes[3].fence(3)
         f.push(b"m" * 100)
         with pytest.raises(StaleEpoch) as caught:
-            await asyncio.wait_for(asyncio.shield(f.task), PATIENCE_S)
+            await asyncio.wait_for(asyncio.shield(f.task), TIMEOUT_S)
         assert caught.value.details == {"promised_epoch": 3}
         assert f.shipper.fenced is caught.value
         assert all(link.state is LinkState.STOPPED for link in f.shipper.links)
@@ -339,7 +339,7 @@ async def test_a_writer_that_was_superseded_before_it_connects_ships_nothing() -
         f.nodes[0].fence(3)
         await f.nodes[0].start()
         with pytest.raises(StaleEpoch):
-            await asyncio.wait_for(asyncio.shield(f.task), PATIENCE_S)
+            await asyncio.wait_for(asyncio.shield(f.task), TIMEOUT_S)
         assert f.vdls == []
 
 

@@ -8,8 +8,8 @@ from __future__ import annotations
 import asyncio
 
 from boreal.types import Epoch, VolumeId
-from compute_node.storage.fleet import Fleet
 from compute_node.storage.reach import Sight
+from compute_node.storage.volume_client import VolumeClient
 from tests.compute_node.agent_kit import until
 from tests.compute_node.fleet_node import FleetNode, running
 
@@ -18,7 +18,7 @@ _ASK_S = 0.2
 
 async def test_a_reader_knows_whether_storage_answers_as_many_as_a_writer_needs() -> None:
     nodes = [FleetNode(f"sn-{number}") for number in range(1, 5)]
-    fleet = Fleet(VolumeId("v"), Epoch(1))
+    fleet = VolumeClient(VolumeId("v"), Epoch(1))
     async with running(*nodes) as members:
         await fleet.set_members(members)
         sight = Sight(fleet, ask_s=_ASK_S)

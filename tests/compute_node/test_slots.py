@@ -13,8 +13,8 @@ import pytest
 
 from boreal.errors import CorruptData
 from boreal.types import Lsn, parse_lsn
-from compute_node.postgres import slots
-from compute_node.postgres.slots import Slot, Slots
+from compute_node.engines.postgres.server import slots
+from compute_node.engines.postgres.server.slots import Slot, Slots
 from tests.support.stock_postgres import StockPostgres, stock_postgres
 
 POSITIONS = """

@@ -11,12 +11,12 @@ from collections.abc import Callable, Iterator
 import pytest
 
 from boreal.waiting import wait_until
+from compute_node.engines.postgres.server import subscriptions
 from compute_node.orders import ClusterIdentity
-from compute_node.postgres import subscriptions
 from tests.support.own_sessions import own_sessions
-from tests.support.patience import PATIENCE_S
 from tests.support.prepared_postgres import PreparedPostgres, prepared_postgres
 from tests.support.stock_postgres import StockPostgres, stock_postgres
+from tests.support.waiting import TIMEOUT_S
 
 PARENT = ClusterIdentity(id="vol-parent")
 CLONE = ClusterIdentity(id="vol-clone", inherited=True)
@@ -30,7 +30,7 @@ SLOTS = "select slot_name::text from pg_replication_slots order by 1"
 
 
 def until(condition: Callable[[], bool]) -> None:
-    wait_until(condition, timeout_s=PATIENCE_S, otherwise=lambda: AssertionError("timed out"))
+    wait_until(condition, timeout_s=TIMEOUT_S, otherwise=lambda: AssertionError("timed out"))
 
 
 @pytest.fixture(name="publisher", scope="module")

@@ -14,6 +14,7 @@ from pathlib import Path
 import psycopg
 import pytest
 
+from boreal.engines.postgres.pages import PageKind
 from boreal.errors import (
     BorealError,
     CorruptData,
@@ -22,10 +23,9 @@ from boreal.errors import (
     UnknownOutcome,
     Unreachable,
 )
-from boreal.pages import PageKind
 from boreal.types import PAGE_BYTES, Epoch, Fork, Lsn, NodeName, RelationFork, VolumeId
-from compute_node.postgres.server import Connection
-from compute_node.storage.fleet import Fleet
+from compute_node.engines.postgres.server.server import Connection
+from compute_node.storage.volume_client import VolumeClient
 from compute_node.verify.comparison import (
     Difference,
     Finding,
@@ -45,8 +45,8 @@ from compute_node.verify.targets import (
 from tests.compute_node.digest_node import DigestNode
 from tests.compute_node.fleet_node import running
 from tests.compute_node.heap_pages import heap_page
-from tests.support.patience import PATIENCE_S
 from tests.support.stock_postgres import stock_postgres
+from tests.support.waiting import TIMEOUT_S
 
 NAMES = tuple(NodeName(f"sn-{n}") for n in range(1, 7))
 TABLE, SMALL, ORPHAN = (RelationFork(1663, 5, number, Fork.MAIN) for number in (16384, 9, 77))
@@ -88,7 +88,7 @@ class World:
     async def comparing(self, *names: NodeName) -> AsyncIterator[Verification]:
         async with AsyncExitStack() as stack:
             members = await stack.enter_async_context(running(*self.nodes))
-            fleet = Fleet(VolumeId("vol-1"), Epoch(1))
+            fleet = VolumeClient(VolumeId("vol-1"), Epoch(1))
             stack.push_async_callback(fleet.close)
             await fleet.set_members(members)
             yield await stack.enter_async_context(
@@ -211,7 +211,7 @@ async def test_a_node_that_is_only_slow_is_compared(
     slow = world.nodes[3]
     slow.failure = failure("no answer")
     slow.pages[SMALL][2] = PAGE
-    world.retry_s = PATIENCE_S
+    world.retry_s = TIMEOUT_S
     comparing = asyncio.create_task(world.compare())
     while len(slow.calls) < 2 and not comparing.done():
         await asyncio.sleep(0.01)

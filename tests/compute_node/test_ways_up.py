@@ -16,9 +16,9 @@ import pytest
 from psycopg import pq
 
 from compute_node.config import ADMIN, DATABASE, MASTER, SHIPPER_NAME, SLOT
-from compute_node.postgres import catalog
-from compute_node.postgres.replication_client import WalStream
-from compute_node.postgres.server import make_durable
+from compute_node.engines.postgres.server import catalog
+from compute_node.engines.postgres.server.replication_client import WalStream
+from compute_node.engines.postgres.server.server import make_durable
 from tests.support.own_sessions import own_sessions
 from tests.support.prepared_postgres import PreparedPostgres, prepared_postgres
 

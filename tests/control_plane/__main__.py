@@ -14,8 +14,8 @@ import sys
 import hypothesis
 from hypothesis.stateful import run_state_machine_as_test
 
-from boreal import logs
 from boreal.errors import Internal
+from boreal.observability import logs
 from tests.control_plane.test_coordinator_at_random import ControlPlaneLife
 from tests.quorum.__main__ import main
 

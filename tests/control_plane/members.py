@@ -5,9 +5,9 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 
-from boreal.rpc import common_pb2, compute_pb2, control_pb2, control_pb2_grpc
 from boreal.rpc.edge import calling
-from tests.support.patience import PATIENCE_S
+from boreal.rpc.generated import common_pb2, compute_pb2, control_pb2, control_pb2_grpc
+from tests.support.waiting import TIMEOUT_S
 
 Order = control_pb2.Order
 Event = control_pb2.Event
@@ -44,7 +44,7 @@ class Instance:
 
     async def call(self, wait_ms: int = 0) -> control_pb2.ComputeHeartbeatResponse:
         with calling("control", "ComputeHeartbeat"):
-            answer = await self.stub.ComputeHeartbeat(self.request(wait_ms), timeout=PATIENCE_S)
+            answer = await self.stub.ComputeHeartbeat(self.request(wait_ms), timeout=TIMEOUT_S)
         self.known = answer.order
         return answer
 
@@ -88,7 +88,7 @@ class Members:
             ],
         )
         with calling("control", "StorageHeartbeat"):
-            answer = await self.stub.StorageHeartbeat(request, timeout=PATIENCE_S)
+            answer = await self.stub.StorageHeartbeat(request, timeout=TIMEOUT_S)
         return [member.name for member in answer.members]
 
     async def all_storage(self) -> None:
@@ -100,7 +100,7 @@ class Members:
             volume=volume, instance="db-1", system_identifier=2**64 - 1
         )
         with calling("control", "VolumeCreated"):
-            await self.stub.VolumeCreated(request, timeout=PATIENCE_S)
+            await self.stub.VolumeCreated(request, timeout=TIMEOUT_S)
 
     async def serving(self) -> None:
         """db-1 serves under epoch 2, db-2 and db-3 read."""
@@ -114,25 +114,25 @@ class Members:
     async def status(self) -> control_pb2.ClusterStatus:
         with calling("control", "GetStatus"):
             return await self.stub.GetStatus(
-                control_pb2.GetClusterStatusRequest(), timeout=PATIENCE_S
+                control_pb2.GetClusterStatusRequest(), timeout=TIMEOUT_S
             )
 
     async def failover(self, target: str = "") -> control_pb2.FailoverResponse:
         with calling("control", "Failover"):
             return await self.stub.Failover(
-                control_pb2.FailoverRequest(target=target), timeout=PATIENCE_S
+                control_pb2.FailoverRequest(target=target), timeout=TIMEOUT_S
             )
 
     async def remove(self, name: str) -> None:
         with calling("control", "RemoveInstance"):
             await self.stub.RemoveInstance(
-                control_pb2.RemoveInstanceRequest(instance=name), timeout=PATIENCE_S
+                control_pb2.RemoveInstanceRequest(instance=name), timeout=TIMEOUT_S
             )
 
     async def events(self, after: int = 0) -> list[control_pb2.Event]:
         with calling("control", "ListEvents"):
             answer = await self.stub.ListEvents(
-                control_pb2.ListEventsRequest(after=after), timeout=PATIENCE_S
+                control_pb2.ListEventsRequest(after=after), timeout=TIMEOUT_S
             )
         return list(answer.events)
 
@@ -148,6 +148,6 @@ async def ordered(instance: Instance, kind: control_pb2.Order.Kind.ValueType) ->
 
 
 async def until(true: Callable[[], Awaitable[bool]]) -> None:
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while not await true():
             await asyncio.sleep(0.01)

@@ -15,27 +15,27 @@ from typing import Any
 
 import pytest
 
+from boreal.engines.postgres.settings import Chosen
 from boreal.errors import BadUsage, BorealError
-from boreal.rpc import (
+from boreal.rpc.edge import calling, error_to_wire, make_server, open_channel
+from boreal.rpc.generated import (
     common_pb2,
     compute_pb2,
     compute_pb2_grpc,
     control_pb2,
     control_pb2_grpc,
 )
-from boreal.rpc.edge import calling, error_to_wire, make_server, open_channel
-from boreal.settings import Chosen
 from control_plane.__main__ import new_volume_id
-from control_plane.change_signal import Pulse
+from control_plane.change_signal import ChangeSignal
 from control_plane.cluster.coordinator import Coordinator, Elsewhere
 from control_plane.cluster.nodes import Nodes
 from control_plane.cluster.state import ControlState
 from control_plane.cluster_service import ClusterService
 from control_plane.clusters import Clusters
 from control_plane.service import ControlService
-from tests.command.kit import Agent
+from tests.cli.kit import Agent
 from tests.control_plane.members import Instance, Members
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 LINEAGE = [common_pb2.EpochStart(epoch=1, start_lsn=0)]
 
@@ -77,7 +77,7 @@ class Storage:
             wait_ms=wait_ms,
             coming=late,
         )
-        return await self._stub.StorageHeartbeat(request, timeout=PATIENCE_S)
+        return await self._stub.StorageHeartbeat(request, timeout=TIMEOUT_S)
 
     def _obey(self, answer: control_pb2.StorageHeartbeatResponse) -> None:
         self._points = {}
@@ -127,33 +127,33 @@ class Fleet:
             name=name, source=source, unix_us=unix_us, snapshot=snapshot
         )
         with calling("control", "CreateCluster"):
-            return await self.stub.CreateCluster(request, timeout=PATIENCE_S)
+            return await self.stub.CreateCluster(request, timeout=TIMEOUT_S)
 
     async def drop(self, name: str) -> None:
         with calling("control", "DropCluster"):
             await self.stub.DropCluster(
-                control_pb2.DropClusterRequest(name=name), timeout=PATIENCE_S
+                control_pb2.DropClusterRequest(name=name), timeout=TIMEOUT_S
             )
 
     async def clusters(self) -> dict[str, control_pb2.ClusterSummary]:
-        answer = await self.stub.ListClusters(control_pb2.ListClustersRequest(), timeout=PATIENCE_S)
+        answer = await self.stub.ListClusters(control_pb2.ListClustersRequest(), timeout=TIMEOUT_S)
         return {each.name: each for each in answer.clusters}
 
     async def order(self, cluster: str) -> control_pb2.Order:
         """What db-1 of another cluster is told first."""
         request = Instance(self.stub, "db-1").request()
         request.cluster = cluster
-        answer = await self.stub.ComputeHeartbeat(request, timeout=PATIENCE_S)
+        answer = await self.stub.ComputeHeartbeat(request, timeout=TIMEOUT_S)
         return answer.order
 
 
 @asynccontextmanager
 async def control_plane(data_dir: Path) -> AsyncIterator[control_pb2_grpc.ControlAsyncStub]:
-    fleet = Pulse()
+    fleet = ChangeSignal()
     nodes = Nodes(time.monotonic)
 
     def open_cluster(directory: Path, elsewhere: Callable[[], Elsewhere]) -> ClusterService:
-        pulse = Pulse(fleet)
+        pulse = ChangeSignal(fleet)
         coordinator = Coordinator(
             ControlState.open(directory / "control.db"),
             time.monotonic,
@@ -226,7 +226,7 @@ async def test_a_clone_of_the_present_begins_with_a_new_bundle(fleet: Fleet) -> 
     await server.start()
     request = fleet.writer.request()
     request.address, request.status.vdl = f"127.0.0.1:{port}", 1 << 20
-    await fleet.stub.ComputeHeartbeat(request, timeout=PATIENCE_S)
+    await fleet.stub.ComputeHeartbeat(request, timeout=TIMEOUT_S)
     await fleet.create("then", unix_us=int(time.time() * 1e6))
     assert agent.bundles == 0
     await fleet.create("dev")
@@ -249,7 +249,7 @@ async def test_a_dropped_cluster_leaves_what_others_begin_with(
         assert not fleet.storage.deleted
     await fleet.create("dev")  # the name is free
     await fleet.drop("kept")
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while len(list((tmp_path / "clusters").iterdir())) > 1:
             await asyncio.sleep(0.02)
     assert set(fleet.storage.deleted) == {volumes["kept"], volumes["dev"]}
@@ -261,14 +261,14 @@ async def test_a_volume_that_is_finished_after_its_cluster_was_dropped_is_delete
     made = await fleet.create("dev")
     fleet.storage.late = {made.volume_id}
     await fleet.drop("dev")
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while made.volume_id not in fleet.storage.deleted:
             await asyncio.sleep(0.01)
     for _ in range(20):  # as long as it would take
         await asyncio.sleep(0.02)
         assert list((tmp_path / "clusters").iterdir())
     fleet.storage.held, fleet.storage.late = fleet.storage.held | fleet.storage.late, set()
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while list((tmp_path / "clusters").iterdir()):
             await asyncio.sleep(0.02)
     assert fleet.storage.deleted.count(made.volume_id) == 2
@@ -279,9 +279,9 @@ async def test_an_empty_cluster_has_its_database_made_by_its_first_instance(flee
         return control_pb2.CreateClusterRequest(name="dev", empty=True, **others)
 
     with pytest.raises(BadUsage, match="no other"), calling("control", "CreateCluster"):
-        await fleet.stub.CreateCluster(request(source="main"), timeout=PATIENCE_S)
-    await fleet.stub.CreateCluster(request(), timeout=PATIENCE_S)
-    async with asyncio.timeout(PATIENCE_S):
+        await fleet.stub.CreateCluster(request(source="main"), timeout=TIMEOUT_S)
+    await fleet.stub.CreateCluster(request(), timeout=TIMEOUT_S)
+    async with asyncio.timeout(TIMEOUT_S):
         while (order := await fleet.order("dev")).kind != control_pb2.Order.CREATE_VOLUME:
             await asyncio.sleep(0.01)
     found = await fleet.clusters()

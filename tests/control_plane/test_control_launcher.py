@@ -19,7 +19,7 @@ from boreal.local import cluster
 from boreal.local.processes import LocalProcesses, ProcessState
 from boreal.types import InstanceName
 from control_plane.launcher import Backoff, ClusterNames, Launcher
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 NAME = InstanceName("db-1")
 OTHER = InstanceName("db-2")
@@ -42,7 +42,7 @@ async def test_a_killed_process_is_back_within_a_moment(processes: LocalProcesse
     first = processes.start(NAME, SLEEPER)
     await asyncio.sleep(0)
     processes.kill(NAME)
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while not processes.status(NAME).alive:
             await asyncio.sleep(0.01)
     assert processes.status(NAME).pid != first
@@ -79,11 +79,11 @@ async def test_a_process_is_back_though_another_one_is_being_changed(
     with processes._changing(OTHER):  # as a command does while it stops it
         processes.kill(OTHER)
         processes.kill(NAME)
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while not processes.status(NAME).alive:
                 await asyncio.sleep(0.01)
         assert not processes.status(OTHER).alive
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while not processes.status(OTHER).alive:
             await asyncio.sleep(0.01)
     processes.stop(OTHER, timeout_s=0.5)

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from boreal.rpc import control_pb2
+from boreal.rpc.generated import control_pb2
 from boreal.types import InstanceName
 from control_plane.cluster.events import KEPT_EVENTS, Event, EventKind
 from control_plane.cluster.state import ControlState

@@ -13,11 +13,11 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 from boreal.errors import UnknownOutcome, Unreachable
-from boreal.rpc import compute_pb2, control_pb2, control_pb2_grpc
 from boreal.rpc.edge import open_channel
+from boreal.rpc.generated import compute_pb2, control_pb2, control_pb2_grpc
 from tests.control_plane.members import Instance, Members, ordered, until
-from tests.support.patience import PATIENCE_S
 from tests.support.ports import free_ports
+from tests.support.waiting import TIMEOUT_S
 
 Order = control_pb2.Order
 Event = control_pb2.Event
@@ -34,7 +34,7 @@ async def control_process(
     try:
         async with open_channel(f"127.0.0.1:{port}") as channel:
             members = Members(control_pb2_grpc.ControlStub(channel))
-            async with asyncio.timeout(PATIENCE_S):
+            async with asyncio.timeout(TIMEOUT_S):
                 while not await answers(members):
                     await asyncio.sleep(0.05)
             yield members

@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 
+from boreal.engines.postgres.settings import Chosen
 from boreal.errors import (
     BadUsage,
     Failed,
@@ -20,12 +21,11 @@ from boreal.errors import (
     NotNow,
     Refused,
 )
-from boreal.rpc import compute_pb2, control_pb2, control_pb2_grpc
 from boreal.rpc.edge import calling, make_server, open_channel
-from boreal.settings import Chosen
+from boreal.rpc.generated import compute_pb2, control_pb2, control_pb2_grpc
 from boreal.types import VolumeId
 from control_plane import cluster_service as service_module
-from control_plane.change_signal import Pulse
+from control_plane.change_signal import ChangeSignal
 from control_plane.cluster.coordinator import Coordinator
 from control_plane.cluster.nodes import Nodes
 from control_plane.cluster.state import ControlState
@@ -33,7 +33,7 @@ from control_plane.cluster_service import ClusterService
 from control_plane.clusters import Clusters
 from control_plane.service import ControlService
 from tests.control_plane.members import Instance, Members, ordered, until
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 Order = control_pb2.Order
 Event = control_pb2.Event
@@ -62,8 +62,8 @@ def state(tmp_path: Path) -> Iterator[ControlState]:
 
 
 @pytest.fixture
-def pulse() -> Pulse:
-    return Pulse()
+def pulse() -> ChangeSignal:
+    return ChangeSignal()
 
 
 @pytest.fixture
@@ -72,14 +72,16 @@ def nodes(clock: ManualClock) -> Nodes:
 
 
 @pytest.fixture
-def coordinator(state: ControlState, clock: ManualClock, nodes: Nodes, pulse: Pulse) -> Coordinator:
+def coordinator(
+    state: ControlState, clock: ManualClock, nodes: Nodes, pulse: ChangeSignal
+) -> Coordinator:
     names = iter(["vol-1", "vol-2", "vol-3"])
     return Coordinator(state, clock, lambda: VolumeId(next(names)), nodes, on_change=pulse.beat)
 
 
 @pytest.fixture
 async def address(
-    coordinator: Coordinator, nodes: Nodes, pulse: Pulse, tmp_path: Path
+    coordinator: Coordinator, nodes: Nodes, pulse: ChangeSignal, tmp_path: Path
 ) -> AsyncIterator[str]:
     service = ClusterService(coordinator, pulse, Chosen(tmp_path))
     clusters = Clusters(tmp_path, lambda _, __: service, asyncio.create_task)
@@ -173,10 +175,10 @@ async def test_malformed_reports_are_refused(members: Members) -> None:
     await members.all_storage()
     with pytest.raises(MalformedRequest), calling("control", "StorageHeartbeat"):
         await members.stub.StorageHeartbeat(
-            control_pb2.StorageHeartbeatRequest(), timeout=PATIENCE_S
+            control_pb2.StorageHeartbeatRequest(), timeout=TIMEOUT_S
         )
     with pytest.raises(MalformedRequest), calling("control", "VolumeCreated"):
-        await members.stub.VolumeCreated(control_pb2.VolumeCreatedRequest(), timeout=PATIENCE_S)
+        await members.stub.VolumeCreated(control_pb2.VolumeCreatedRequest(), timeout=TIMEOUT_S)
     members.one.incarnation = ""
     with pytest.raises(MalformedRequest):
         await members.one.report()
@@ -285,7 +287,7 @@ class Routes:
         self.stream = stub.WatchRouting(control_pb2.WatchRoutingRequest())
 
     async def next(self) -> list[tuple[str, bool]]:
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             read = await self.stream.read()
         assert isinstance(read, control_pb2.Routing)
         self.last = read

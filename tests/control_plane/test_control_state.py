@@ -16,7 +16,7 @@ import pytest
 
 from boreal.errors import BadUsage, Internal, Refused
 from boreal.quorum import Lineage
-from boreal.rpc.control_pb2 import ClusterIdentity
+from boreal.rpc.generated.control_pb2 import ClusterIdentity
 from boreal.types import Epoch, InstanceName, Lsn, NodeName, VolumeId
 from control_plane import wire
 from control_plane.cluster import events, schema
@@ -34,7 +34,7 @@ from control_plane.cluster.view import (
     Switchover,
     Wanted,
 )
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 VOLUME = VolumeId("vol-1")
 CREATION = Creation(volume=VOLUME, instance=InstanceName("db-1"), incarnation="x")
@@ -133,7 +133,7 @@ def test_a_second_control_plane_is_refused(state: ControlState, path: Path) -> N
         [sys.executable, "-c", code, str(path)],
         capture_output=True,
         check=False,
-        timeout=PATIENCE_S,
+        timeout=TIMEOUT_S,
     )
     assert other.returncode == 1
     assert b"in use" in other.stderr

@@ -8,7 +8,7 @@ import pytest
 
 from boreal.errors import MalformedRequest
 from boreal.local.custom_endpoints import Selection
-from boreal.rpc import control_pb2
+from boreal.rpc.generated import control_pb2
 from boreal.types import InstanceName
 from control_plane.endpoints.choice import Door, Endpoint, Route, choose, next_rested
 from control_plane.endpoints.directory import Directory

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from control_plane.endpoints.others import Home
+from control_plane.endpoints.clone_endpoints import Home
 
 
 def test_a_later_cluster_of_that_name_is_another_one(tmp_path: Path) -> None:

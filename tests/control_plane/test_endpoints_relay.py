@@ -22,16 +22,16 @@ import psycopg
 import pytest
 
 from boreal.errors import NotNow
-from boreal.local.cluster import HOST
-from boreal.rpc import control_pb2
+from boreal.names import HOST
+from boreal.rpc.generated import control_pb2
 from boreal.rpc.health import check
 from boreal.types import InstanceName
 from control_plane.endpoints.choice import Endpoint, Route, Routing
 from control_plane.endpoints.server import Endpoints, Entrance, Limits, listen
 from tests.support.endpoints_process import EndpointsProcess, endpoints
 from tests.support.handed_over import HandedOver, handed_over
-from tests.support.patience import PATIENCE_S
 from tests.support.ports import free_ports
+from tests.support.waiting import TIMEOUT_S
 
 _PARAMETERS = b"user\0postgres\0database\0postgres\0\0"
 _STARTUP = struct.pack("!II", 8 + len(_PARAMETERS), 3 << 16) + _PARAMETERS
@@ -93,7 +93,7 @@ async def in_front_of(
 
 
 def visit(process: EndpointsProcess) -> socket.socket:
-    client = socket.create_connection((HOST, process.writer_port), timeout=PATIENCE_S)
+    client = socket.create_connection((HOST, process.writer_port), timeout=TIMEOUT_S)
     client.sendall(_STARTUP)
     return client
 
@@ -125,7 +125,7 @@ async def test_a_query_is_cancelled(process: EndpointsProcess) -> None:
     async with session:
         asked = asyncio.create_task(session.execute("SELECT pg_sleep(100)"))
         while not asked.done():
-            await session.cancel_safe(timeout=PATIENCE_S)
+            await session.cancel_safe(timeout=TIMEOUT_S)
             await asyncio.wait([asked], timeout=0.2)
         with pytest.raises(psycopg.errors.QueryCanceled):
             await asked
@@ -202,7 +202,7 @@ async def test_what_nobody_takes_waits_where_it_is(tmp_path: Path) -> None:
         before = process.observed.memory_info().rss
         with visit(process) as client:
             stalled, last = 0, -1
-            async with asyncio.timeout(PATIENCE_S):
+            async with asyncio.timeout(TIMEOUT_S):
                 while stalled < 10:  # looks in a row at which nothing had moved
                     await asyncio.sleep(0.02)
                     stalled = stalled + 1 if sent[0] == last else 0
@@ -241,7 +241,7 @@ async def test_no_descriptor_is_left_behind(process: EndpointsProcess) -> None:
             await process.instance(reader=bool(number % 4 == 1))
         else:
             visit(process).close()
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while open_files() > before:
             await asyncio.sleep(0.05)
 
@@ -260,7 +260,7 @@ async def test_so_many_are_relayed_and_no_more(instances: tuple[HandedOver, Hand
         with pytest.raises(psycopg.OperationalError, match="too many"):
             await psycopg.AsyncConnection.connect(**where)
         await first[0].close()
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while True:
                 try:
                     again = await psycopg.AsyncConnection.connect(**where)
@@ -278,11 +278,11 @@ async def test_probes_are_answered(tmp_path: Path) -> None:
     (port,) = free_ports(1)
     address = f"{HOST}:{port}"
     async with endpoints(tmp_path, arguments=(f"--health-port={port}",)) as (process, _routings):
-        await check(address, ready=False, within_s=PATIENCE_S)
-        async with asyncio.timeout(PATIENCE_S):  # it has no instance, but it has been told so
+        await check(address, ready=False, within_s=TIMEOUT_S)
+        async with asyncio.timeout(TIMEOUT_S):  # it has no instance, but it has been told so
             while True:
                 try:
-                    await check(address, ready=True, within_s=PATIENCE_S)
+                    await check(address, ready=True, within_s=TIMEOUT_S)
                     break
                 except NotNow:
                     await asyncio.sleep(0.05)

@@ -15,13 +15,13 @@ from dataclasses import dataclass
 
 import pytest
 
-from boreal.local.cluster import HOST
+from boreal.names import HOST
 from boreal.types import InstanceName
 from control_plane.endpoints.choice import Route
 from control_plane.endpoints.hangups import Hangups
 from control_plane.endpoints.relay import Relay
 from control_plane.endpoints.sessions import Sessions
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 _LINGER_S = 0.1
 _NEVER_S = 3600.0
@@ -52,7 +52,7 @@ class Relayed:
 
     async def end(self) -> None:
         """Wait for the relay's end."""
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             await self.ended.wait()
 
 
@@ -91,7 +91,7 @@ async def hangups() -> AsyncIterator[Hangups]:
 async def received(source: socket.socket) -> bytes:
     """All there is until its end."""
     data = bytearray()
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while more := await asyncio.get_running_loop().sock_recv(source, 1 << 16):
             data += more
     return bytes(data)

@@ -21,9 +21,9 @@ from typing import Any
 import psycopg
 import pytest
 
-from boreal.local.cluster import HOST
-from boreal.local.hosts import Hosts
-from boreal.rpc import control_pb2
+from boreal.loopback import Hosts
+from boreal.names import HOST
+from boreal.rpc.generated import control_pb2
 from boreal.types import InstanceName
 from tests.support.endpoints_process import (
     EndpointsProcess,
@@ -32,8 +32,8 @@ from tests.support.endpoints_process import (
     endpoints,
 )
 from tests.support.handed_over import HandedOver, handed_over
-from tests.support.patience import PATIENCE_S
 from tests.support.ports import free_ports
+from tests.support.waiting import TIMEOUT_S
 
 Instances = tuple[HandedOver, HandedOver, HandedOver]
 
@@ -66,7 +66,7 @@ def nobody(name: str, *, writer: bool = False) -> control_pb2.Route:
 def visit(process: EndpointsProcess, *, reader: bool = False) -> socket.socket:
     """A client that has asked for a session."""
     port = process.reader_port if reader else process.writer_port
-    client = socket.create_connection((HOST, port), timeout=PATIENCE_S)
+    client = socket.create_connection((HOST, port), timeout=TIMEOUT_S)
     client.sendall(_STARTUP)
     return client
 
@@ -369,7 +369,7 @@ async def test_it_ends_cleanly_and_tells_who_waits(instances: Instances, tmp_pat
         session = await process.connect(reader=True)
         with (
             visit(process) as waiting,
-            socket.create_connection((HOST, process.writer_port), timeout=PATIENCE_S) as silent,
+            socket.create_connection((HOST, process.writer_port), timeout=TIMEOUT_S) as silent,
         ):
             await process.logged("connections wait")
             assert await process.end(signal.SIGTERM) == 0

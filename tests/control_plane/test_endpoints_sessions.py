@@ -19,10 +19,10 @@ from pathlib import Path
 import psycopg
 import pytest
 
-from boreal.local.cluster import HOST
+from boreal.names import HOST
 from tests.support.endpoints_process import EndpointsProcess, endpoints
 from tests.support.handed_over import HandedOver, handed_over
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 _CONNECTIONS = 120
 
@@ -84,7 +84,7 @@ async def test_a_query_is_cancelled_wherever_it_runs(process: EndpointsProcess, 
         await other.close()
         while not asked.done():
             if safe:
-                await session.cancel_safe(timeout=PATIENCE_S)
+                await session.cancel_safe(timeout=TIMEOUT_S)
             else:
                 await asyncio.to_thread(session.cancel)
             await asyncio.wait([asked], timeout=0.2)
@@ -95,7 +95,7 @@ async def test_a_query_is_cancelled_wherever_it_runs(process: EndpointsProcess, 
 
 
 def raw(process: EndpointsProcess) -> socket.socket:
-    return socket.create_connection((HOST, process.writer_port), timeout=PATIENCE_S)
+    return socket.create_connection((HOST, process.writer_port), timeout=TIMEOUT_S)
 
 
 _SSL = struct.pack("!II", 8, 80877103)
@@ -212,6 +212,6 @@ async def test_no_descriptor_is_left_behind(
             case _:
                 with raw(process) as client:
                     client.sendall(_SSL if number % 8 == 3 else _STARTUP)
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while any(now > then for now, then in zip(open_files(), before, strict=True)):
             await asyncio.sleep(0.05)

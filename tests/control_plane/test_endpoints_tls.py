@@ -16,11 +16,11 @@ import psycopg
 import pytest
 
 from boreal.certificates import issue
-from boreal.local.cluster import HOST
+from boreal.names import HOST
 from boreal.rpc.identity import Identity
 from tests.support.endpoints_process import endpoints
 from tests.support.handed_over import HandedOver, handed_over
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 _TLS_REQUEST = struct.pack("!II", 8, 80877103)
 _GSSAPI_REQUEST = struct.pack("!II", 8, 80877104)
@@ -65,9 +65,7 @@ async def test_gssapi_is_declined_and_tls_may_follow(
     async with endpoints(tmp_path, instance.route(writer=True), identity=identity) as (process, _):
 
         def ask() -> tuple[bytes, bytes]:
-            with socket.create_connection(
-                (HOST, process.writer_port), timeout=PATIENCE_S
-            ) as client:
+            with socket.create_connection((HOST, process.writer_port), timeout=TIMEOUT_S) as client:
                 client.sendall(_GSSAPI_REQUEST)
                 first = client.recv(10)
                 client.sendall(_TLS_REQUEST)
@@ -104,9 +102,7 @@ async def test_a_client_that_breaks_off_while_it_is_refused_harms_nobody(
     async with endpoints(tmp_path, arguments=patience, identity=identity) as (process, routings):
 
         def break_off() -> bytes:
-            with socket.create_connection(
-                (HOST, process.writer_port), timeout=PATIENCE_S
-            ) as client:
+            with socket.create_connection((HOST, process.writer_port), timeout=TIMEOUT_S) as client:
                 client.sendall(_TLS_REQUEST)
                 answer = client.recv(1)
                 client.sendall(b"no TLS at all, and no startup packet")

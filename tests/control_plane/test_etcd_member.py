@@ -17,12 +17,12 @@ from typing import TypeVar
 import pytest
 
 from boreal.errors import Unreachable
-from boreal.rpc import etcd_pb2
-from control_plane.shared.etcd import Etcd, EtcdAddress
-from control_plane.shared.member import Standing, standing
+from boreal.rpc.generated import etcd_pb2
+from control_plane.ha.etcd import Etcd, EtcdAddress
+from control_plane.ha.member import Standing, standing
 from tests.control_plane.members import until
-from tests.support.patience import PATIENCE_S
 from tests.support.ports import free_ports
+from tests.support.waiting import TIMEOUT_S
 
 needs_etcd = pytest.mark.skipif(not shutil.which("etcd"), reason="there is no etcd here")
 
@@ -90,7 +90,7 @@ async def trio(tmp_path: Path) -> AsyncIterator[Trio]:
 
 @needs_etcd
 async def test_a_member_without_its_disk_joins_again(trio: Trio) -> None:
-    async with asyncio.timeout(2 * PATIENCE_S):
+    async with asyncio.timeout(2 * TIMEOUT_S):
         await asyncio.gather(*(trio.start(number) for number in range(3)))
         etcd = Etcd(EtcdAddress.parse(trio.url), None)
 

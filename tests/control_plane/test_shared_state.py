@@ -21,18 +21,18 @@ import grpc
 import pytest
 
 from boreal.errors import BadUsage, Refused, Unreachable
-from boreal.rpc import compute_pb2, control_pb2, control_pb2_grpc, etcd_pb2, etcd_pb2_grpc
 from boreal.rpc.edge import open_channel
+from boreal.rpc.generated import compute_pb2, control_pb2, control_pb2_grpc, etcd_pb2, etcd_pb2_grpc
 from boreal.waiting import wait_until
-from control_plane.shared import etcd as etcd_client
-from control_plane.shared.bring_back import bring_back
-from control_plane.shared.etcd import EtcdAddress
-from control_plane.shared.leadership import Leadership, attempt
-from control_plane.shared.shared_shelf import MOST_BYTES, STORE, SharedShelf
+from control_plane.ha import etcd as etcd_client
+from control_plane.ha.bring_back import bring_back
+from control_plane.ha.etcd import EtcdAddress
+from control_plane.ha.etcd_backend import MOST_BYTES, STORE, SharedShelf
+from control_plane.ha.leader_election import Leadership, attempt
 from tests.control_plane.members import Members, ordered, until
 from tests.control_plane.test_control_process import answers, control_process
-from tests.support.patience import PATIENCE_S
 from tests.support.ports import free_ports
+from tests.support.waiting import TIMEOUT_S
 
 Process = asyncio.subprocess.Process
 
@@ -83,7 +83,7 @@ async def members_at(ports: list[int]) -> AsyncIterator[Members]:
     address = ",".join(f"127.0.0.1:{port}" for port in ports)
     async with open_channel(address) as channel:
         members = Members(control_pb2_grpc.ControlStub(channel))
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while not await answers(members):
                 await asyncio.sleep(0.05)
         yield members
@@ -107,7 +107,7 @@ async def test_the_next_leader_knows_what_the_last_one_decided(tmp_path: Path, e
             await stack.enter_async_context(control_plane(tmp_path / "2", ports[1], etcd))
             await members.serving()
             request = control_pb2.CreateClusterRequest(name="dev", empty=True)
-            await members.stub.CreateCluster(request, timeout=PATIENCE_S)
+            await members.stub.CreateCluster(request, timeout=TIMEOUT_S)
             before = await members.status()
             first.kill()
         async with members_at(ports) as members:
@@ -125,7 +125,7 @@ async def test_a_shared_state_comes_back_to_a_file(tmp_path: Path, etcd: Etcd) -
     async with control_plane(tmp_path / "1", port, etcd), members_at([port]) as members:
         await members.serving()
         request = control_pb2.CreateClusterRequest(name="dev", empty=True)
-        await members.stub.CreateCluster(request, timeout=PATIENCE_S)
+        await members.stub.CreateCluster(request, timeout=TIMEOUT_S)
         before = await members.status()
         address = EtcdAddress.parse(f"etcd://127.0.0.1:{etcd.client}/test")
         with pytest.raises(BadUsage, match="leads; stop all"):
@@ -159,7 +159,7 @@ def _once_nobody_leads(address: EtcdAddress, home: Path) -> None:
             return False
         return True
 
-    wait_until(tried, timeout_s=PATIENCE_S, otherwise=lambda: AssertionError("somebody leads"))
+    wait_until(tried, timeout_s=TIMEOUT_S, otherwise=lambda: AssertionError("somebody leads"))
 
 
 @needs_etcd
@@ -179,7 +179,7 @@ async def test_a_leader_that_slept_decides_nothing_and_ends(tmp_path: Path, etcd
             order = await members.one.report()
             assert order.volume.epoch == 3
             first.send_signal(signal.SIGCONT)
-            async with asyncio.timeout(PATIENCE_S):
+            async with asyncio.timeout(TIMEOUT_S):
                 assert await first.wait() == 1
             assert (await members.one.report()) == order
 
@@ -194,7 +194,7 @@ async def test_without_etcd_nobody_leads_and_nothing_is_forgotten(
             await members.serving()
             before = await members.status()
         await etcd.kill()
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             assert await process.wait() == 1
     async with control_plane(tmp_path / "1", ports[0], etcd) as process:
         await etcd.start()
@@ -211,7 +211,7 @@ async def test_it_goes_on_with_what_it_had_alone(tmp_path: Path, etcd: Etcd) -> 
     async with control_process(tmp_path / "1", port, signal.SIGKILL) as members:
         await members.serving()
         request = control_pb2.CreateClusterRequest(name="dev", empty=True)
-        await members.stub.CreateCluster(request, timeout=PATIENCE_S)
+        await members.stub.CreateCluster(request, timeout=TIMEOUT_S)
         before = await members.status()
     stranger = control_plane(tmp_path / "2", port, etcd, "--founder=another-host")
     async with stranger, open_channel(f"127.0.0.1:{port}") as channel:
@@ -273,7 +273,7 @@ def client_of(etcd: Etcd) -> etcd_client.Etcd:
             return False
         return True
 
-    wait_until(is_up, timeout_s=PATIENCE_S, otherwise=lambda: AssertionError("etcd is not up"))
+    wait_until(is_up, timeout_s=TIMEOUT_S, otherwise=lambda: AssertionError("etcd is not up"))
     return client
 
 

@@ -21,12 +21,12 @@ from typing import Any
 import psycopg
 import pytest
 
-from boreal.command.summary import psql_program
-from boreal.local.cluster import HOST
+from boreal.names import HOST
+from boreal_cli.summary import psql_program
 from tests.cluster.local import BOREAL, until
 from tests.deploy.docker_engine import compose, docker, run
-from tests.support.patience import PATIENCE_S
 from tests.support.ports import free_ports
+from tests.support.waiting import TIMEOUT_S
 
 REPOSITORY = Path(__file__).parents[2]
 _BUILD_S = 900.0
@@ -156,7 +156,7 @@ class ComposedCluster:
 
     # --- from outside ----------------------------------------------------------------------------
 
-    def boreal(self, *arguments: str, timeout_s: float = PATIENCE_S) -> str:
+    def boreal(self, *arguments: str, timeout_s: float = TIMEOUT_S) -> str:
         """`boreal --control ...`; its standard output."""
         done = subprocess.run(
             [BOREAL, f"--tls-dir={self.secrets}/tls/boreal", "--control", self.control, *arguments],
@@ -175,7 +175,7 @@ class ComposedCluster:
         """`boreal experiment run --against compose`; what it printed."""
         return run(
             [BOREAL, "experiment", "run", "--against=compose", *arguments],
-            timeout_s=PATIENCE_S,
+            timeout_s=TIMEOUT_S,
             environment={"COMPOSE_PROJECT_NAME": self._project},
         )
 

@@ -16,7 +16,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 BASE_IMAGE = "python:3.11-slim-bookworm"
 _START_S = 60.0
@@ -25,7 +25,7 @@ _BOOTSTRAP_S = 900.0
 _DEBIAN = "python3,python3-venv,python3-pip,ca-certificates"
 
 
-def docker(*arguments: str, timeout_s: float = PATIENCE_S, check: bool = True) -> str:
+def docker(*arguments: str, timeout_s: float = TIMEOUT_S, check: bool = True) -> str:
     """Run `docker`; what it printed. AssertionError if it fails and `check`."""
     return run(["docker", *arguments], timeout_s=timeout_s, check=check)
 

@@ -16,7 +16,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from boreal.local.cluster import HOST
+from boreal.names import HOST
 from tests.cluster.local import until
 from tests.deploy.composed import REPOSITORY, nameless_images
 from tests.deploy.docker_engine import docker, run, succeeds

@@ -29,8 +29,8 @@ from tests.cluster.local import BOREAL, until
 from tests.deploy.composed import REPOSITORY, ComposedCluster, composed_cluster
 from tests.deploy.docker_engine import docker, engine, need_base_image, run
 from tests.support.aws_account import Account
-from tests.support.patience import PATIENCE_S
 from tests.support.ports import free_ports
+from tests.support.waiting import TIMEOUT_S
 
 # The first test also waits for the image, whose steps have bounds of their own.
 pytestmark = [pytest.mark.containers, pytest.mark.timeout(900, func_only=True)]
@@ -39,7 +39,7 @@ NODES = tuple(f"sn-{number}" for number in range(1, 7))
 INSTANCES = ("db-1", "db-2", "db-3")
 _CLIENTS = 2
 _PATIENCE_S = 8.0
-_AWAY_S = PATIENCE_S
+_AWAY_S = TIMEOUT_S
 
 
 @dataclass(frozen=True)

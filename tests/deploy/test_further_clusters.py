@@ -13,7 +13,7 @@ import kubernetes_validate
 import pytest
 
 from boreal.errors import BadUsage
-from boreal.rpc import compute_pb2, control_pb2
+from boreal.rpc.generated import compute_pb2, control_pb2
 from kubernetes_operator.reported import reported
 from kubernetes_operator.wanted import Wanted, read
 from kubernetes_operator.workloads import First, Object, beyond, workloads

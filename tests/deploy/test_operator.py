@@ -14,8 +14,8 @@ from typing import Any
 
 import pytest
 
-from boreal.command.moment import Moment
-from boreal.command.remote import Remote
+from boreal.client.control import ControlClient
+from boreal.client.recovery_target import RecoveryTarget
 from boreal.errors import BadUsage, NotNow
 from kubernetes_operator.follower import Follower
 from kubernetes_operator.ownership import Resource
@@ -65,22 +65,22 @@ async def follow(follower: Follower, one: Resource) -> Resource:
 
 
 @pytest.fixture
-async def control(tmp_path: Path) -> AsyncIterator[Remote]:
+async def control(tmp_path: Path) -> AsyncIterator[ControlClient]:
     async with control_plane(tmp_path) as remote:
         yield remote
 
 
-async def test_what_others_made_is_neither_adopted_nor_dropped(control: Remote) -> None:
+async def test_what_others_made_is_neither_adopted_nor_dropped(control: ControlClient) -> None:
     objects = Objects()
     follower = Follower(control, objects)
-    await control.create_cluster("clone", "main", Moment())
-    await control.create_cluster("kept", "main", Moment(), snapshot=True)
+    await control.create_cluster("clone", "main", RecoveryTarget())
+    await control.create_cluster("kept", "main", RecoveryTarget(), snapshot=True)
     await control.create_empty_cluster("empty")
     await follow(follower, resource("other", uid="first"))
     # It was the resource's own, until somebody dropped it and used the name.
     remade = await follow(follower, resource("remade", uid="remade"))
     await control.drop_cluster("remade")
-    await control.create_cluster("remade", "main", Moment())
+    await control.create_cluster("remade", "main", RecoveryTarget())
     before, applied = await names(control), dict(objects.applied)
     for one in (*(resource(name, uid=name) for name in before - {"remade"}), remade):
         with pytest.raises(BadUsage, match="did not create"):
@@ -89,11 +89,11 @@ async def test_what_others_made_is_neither_adopted_nor_dropped(control: Remote) 
     assert (await names(control), objects.applied) == (before, applied)
 
 
-async def test_resources_of_the_earlier_release_go_on(control: Remote) -> None:
+async def test_resources_of_the_earlier_release_go_on(control: ControlClient) -> None:
     objects = Objects()
     follower = Follower(control, objects)
     for name in ("reported", "unreported", "adopted"):
-        await control.create_cluster(name, "main", Moment())
+        await control.create_cluster(name, "main", RecoveryTarget())
     objects.applied["unreported-db"] = {"metadata": {"ownerReferences": [{"uid": "2"}]}}
     later = datetime.now(UTC) + timedelta(hours=1)
     for one in (
@@ -107,11 +107,11 @@ async def test_resources_of_the_earlier_release_go_on(control: Remote) -> None:
     assert await names(control) == {"adopted"}
 
 
-async def test_the_last_snapshot_follows_the_end_of_the_writer(control: Remote) -> None:
+async def test_the_last_snapshot_follows_the_end_of_the_writer(control: ControlClient) -> None:
     objects = Objects()
     dev = await follow(Follower(control, objects), resource("dev"))
     objects.running = [{"metadata": {"labels": {LABEL: "dev", COMPONENT: "compute"}}}]
-    await control.create_cluster("taken", "dev", Moment(), snapshot=True)
+    await control.create_cluster("taken", "dev", RecoveryTarget(), snapshot=True)
     with pytest.raises(BadUsage, match="there is a snapshot taken already"):
         await Follower(control, objects).drop(dev, "taken")
     assert "dev-db" in objects.applied
@@ -124,9 +124,11 @@ async def test_the_last_snapshot_follows_the_end_of_the_writer(control: Remote) 
     assert await names(control) == {"last", "taken"}
 
 
-async def test_a_deletion_goes_on_after_its_snapshot(control: Remote) -> None:
+async def test_a_deletion_goes_on_after_its_snapshot(control: ControlClient) -> None:
     follower = Follower(control, Objects())
     dev = await follow(follower, resource("dev"))
-    taken = await control.create_cluster("last", "dev", Moment(), snapshot=True, owner=dev.owner)
+    taken = await control.create_cluster(
+        "last", "dev", RecoveryTarget(), snapshot=True, owner=dev.owner
+    )
     await follower.drop(dev, "last")
     assert [each.volume_id for each in await control.clusters()][1:] == [taken.volume_id]

@@ -22,8 +22,8 @@ import pytest
 from kubernetes_asyncio.client import ApiClient, Configuration
 from kubernetes_asyncio.dynamic import DynamicClient
 
-from boreal.command.moment import Moment
-from boreal.command.remote import Remote
+from boreal.client.control import ControlClient
+from boreal.client.recovery_target import RecoveryTarget
 from boreal.waiting import wait_until
 from kubernetes_operator.__main__ import handlers
 from kubernetes_operator.follower import Follower
@@ -118,7 +118,7 @@ def api(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ApiServer]:
 
 
 @asynccontextmanager
-async def operator(api: ApiServer, control: Remote) -> AsyncIterator[None]:
+async def operator(api: ApiServer, control: ControlClient) -> AsyncIterator[None]:
     token = api.kubectl("create", "token", "operator").strip()
     configuration = Configuration(host=api.url)
     configuration.verify_ssl = False
@@ -159,7 +159,7 @@ async def test_refusals_are_in_the_status_and_others_clusters_stay(
         until(lambda: not api.kubectl("get", "boreal", "-o=name"))
 
     async with control_plane(tmp_path) as control, operator(api, control):
-        await control.create_cluster("theirs", "main", Moment())
+        await control.create_cluster("theirs", "main", RecoveryTarget())
         await asyncio.to_thread(as_a_user)
         assert await names(control) == {"theirs", "last"}
 

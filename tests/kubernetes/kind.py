@@ -12,7 +12,7 @@ from typing import Any
 import psycopg
 import pytest
 
-from boreal.local.cluster import HOST
+from boreal.names import HOST
 from tests.cluster.local import until
 from tests.deploy.docker_engine import docker, run
 from tests.deploy.manifests import DEPLOY, NAMESPACE

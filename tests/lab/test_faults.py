@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from boreal.errors import BadUsage
-from boreal.local.cluster import ZONES
+from boreal.names import ZONES
 from lab.experiment import Action, Deed, Occasion
 from lab.faults import bits
 from lab.faults.journal import Journal, Remedy

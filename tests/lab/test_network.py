@@ -16,12 +16,12 @@ from pathlib import Path
 
 import pytest
 
-from boreal.local.cluster import HOST
+from boreal.names import HOST
 from lab.experiment import Action, Deed
 from lab.faults.network import rules
 from lab.faults.proxy import serve
 from lab.faults.weather import Rule, Weather, is_cut, lag_s
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 _LONG = 1e12
 _CALLERS = {"db-1": "127.0.77.201", "db-2": "127.0.77.202"}
@@ -95,11 +95,11 @@ async def echo(tmp_path: Path) -> AsyncIterator[tuple[int, Weather]]:
         proxy = asyncio.create_task(serve(_CALLERS, {port: "sn-1"}, weather))
         yield port, weather
         weather.end()
-        await asyncio.wait_for(proxy, PATIENCE_S)
+        await asyncio.wait_for(proxy, TIMEOUT_S)
 
 
 async def _connect(caller: str, port: int) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while True:
             try:
                 return await asyncio.open_connection(_CALLERS[caller], port)
@@ -112,7 +112,7 @@ async def test_bytes_go_both_ways_and_so_does_the_end(echo: tuple[int, Weather])
     sent = random.Random(1).randbytes(5_000_000)
     writer.write(sent)
     writer.write_eof()
-    assert await asyncio.wait_for(reader.read(-1), PATIENCE_S) == sent
+    assert await asyncio.wait_for(reader.read(-1), TIMEOUT_S) == sent
     writer.close()
 
 
@@ -122,7 +122,7 @@ async def test_nothing_passes_a_cut_before_it_ends(echo: tuple[int, Weather], de
     port, weather = echo
     reader, writer = await _connect("db-1", port)
     writer.write(b"before")
-    assert await asyncio.wait_for(reader.readexactly(6), PATIENCE_S) == b"before"
+    assert await asyncio.wait_for(reader.readexactly(6), TIMEOUT_S) == b"before"
     made = rules(Action(deed=deed, targets=("db-1",), for_s=1.0), ("db-1",), ())
     weather.add(*made)
     other_reader, other_writer = await _connect("db-2", port)
@@ -130,9 +130,9 @@ async def test_nothing_passes_a_cut_before_it_ends(echo: tuple[int, Weather], de
         while True:  # what is on its way when it begins may pass
             writer.write(b"x")
             other_writer.write(b"y")
-            assert await asyncio.wait_for(other_reader.readexactly(1), PATIENCE_S) == b"y"
+            assert await asyncio.wait_for(other_reader.readexactly(1), TIMEOUT_S) == b"y"
             await asyncio.wait_for(reader.readexactly(1), 0.1)
-    await asyncio.wait_for(reader.readexactly(1), PATIENCE_S)
+    await asyncio.wait_for(reader.readexactly(1), TIMEOUT_S)
     assert time.monotonic() >= made[0].until
     for each in (writer, other_writer):
         each.close()
@@ -147,7 +147,7 @@ async def test_a_port_where_nobody_listens_breaks_the_connection(tmp_path: Path)
     proxy = asyncio.create_task(serve(_CALLERS, {port: "sn-1"}, weather))
     reader, writer = await _connect("db-1", port)
     with pytest.raises((ConnectionError, asyncio.IncompleteReadError)):
-        await asyncio.wait_for(reader.readexactly(1), PATIENCE_S)
+        await asyncio.wait_for(reader.readexactly(1), TIMEOUT_S)
     writer.close()
     weather.end()
-    await asyncio.wait_for(proxy, PATIENCE_S)
+    await asyncio.wait_for(proxy, TIMEOUT_S)

@@ -19,7 +19,7 @@ from boreal.local.processes import LocalProcesses
 from boreal.rpc.via import VARIABLE
 from lab.__main__ import main
 from tests.cluster.local import BOREAL, LocalCluster, local_cluster, until
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 _FROZEN = """\
 description: A storage node hangs for longer than anybody waits.
@@ -60,7 +60,7 @@ def _experiment(*arguments: str) -> subprocess.Popen[str]:
 
 
 def _outcome(running: subprocess.Popen[str]) -> tuple[int, str]:
-    output, _ = running.communicate(timeout=PATIENCE_S)
+    output, _ = running.communicate(timeout=TIMEOUT_S)
     return running.returncode, output
 
 
@@ -157,4 +157,4 @@ def _await_state(
         assert running is None or running.poll() is None, running.communicate()[0]
         return LocalProcesses(cluster.directory).status("sn-1").state is state
 
-    until(reached, PATIENCE_S, f"sn-1 to be {state.value}")
+    until(reached, TIMEOUT_S, f"sn-1 to be {state.value}")

@@ -26,10 +26,10 @@ from lab.workloads.clients import Clients
 from lab.workloads.pgbench import PgbenchClients
 from tests.cluster.local import until
 from tests.lab.histories import LEVELS
-from tests.support.patience import PATIENCE_S
 from tests.support.stock_postgres import StockPostgres, stock_postgres
+from tests.support.waiting import TIMEOUT_S
 
-_BOUNDS = {"longest-stall": PATIENCE_S, "enough-happened": 100}
+_BOUNDS = {"longest-stall": TIMEOUT_S, "enough-happened": 100}
 _BEGAN_S = time.monotonic()
 
 
@@ -76,7 +76,7 @@ class Run:
         goal = self._clients.progress.get(outcome, 0) + more
         wait_until(
             lambda: self._clients.progress.get(outcome, 0) >= goal,
-            timeout_s=PATIENCE_S,
+            timeout_s=TIMEOUT_S,
             otherwise=lambda: AssertionError(f"{self._clients.progress}, but not {goal} {outcome}"),
         )
 
@@ -197,9 +197,9 @@ def test_pgbench_goes_on_after_it_lost_its_sessions(
         session.execute("create table drawn (n int)")
         clients.start()
         try:
-            until(hit, PATIENCE_S, "pgbench to lose a session")
+            until(hit, TIMEOUT_S, "pgbench to lose a session")
             goal = clients.progress.get(Outcome.OK, 0) + 20
-            until(lambda: clients.progress.get(Outcome.OK, 0) > goal, PATIENCE_S, "more rows")
+            until(lambda: clients.progress.get(Outcome.OK, 0) > goal, TIMEOUT_S, "more rows")
         finally:
             history = clients.stop()
         ((rows,),) = session.execute("select count(*) from drawn where n between 1 and 9")

@@ -10,8 +10,13 @@ import struct
 from hypothesis import given
 from hypothesis import strategies as st
 
-from boreal.pages import PageHeader, is_zero, page_lsn, set_page_lsn, visibility
-from boreal.pages.visibility import ALL_FROZEN, ALL_VISIBLE, HEAP_BLOCKS_PER_PAGE, VALID_BITS
+from boreal.engines.postgres.pages import PageHeader, is_zero, page_lsn, set_page_lsn, visibility
+from boreal.engines.postgres.pages.visibility import (
+    ALL_FROZEN,
+    ALL_VISIBLE,
+    HEAP_BLOCKS_PER_PAGE,
+    VALID_BITS,
+)
 from boreal.types import PAGE_BYTES
 
 _MAP = st.dictionaries(

@@ -13,8 +13,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from boreal.errors import CorruptData
-from boreal.pages import (
+from boreal.engines.postgres.pages import (
     HEADER_BYTES,
     PageHeader,
     PageKind,
@@ -23,8 +22,7 @@ from boreal.pages import (
     same_page,
     visibility,
 )
-from boreal.types import PAGE_BYTES, BlockNumber, Fork, PageKey
-from boreal.wal import (
+from boreal.engines.postgres.wal import (
     DatabaseDropped,
     Effect,
     RelationDropped,
@@ -33,6 +31,8 @@ from boreal.wal import (
     WalRecord,
     effects,
 )
+from boreal.errors import CorruptData
+from boreal.types import PAGE_BYTES, BlockNumber, Fork, PageKey
 from tests.support.exercised import ExercisedLog, exercised_log
 from tests.support.page_kinds import KIND_OF_RMGR
 

@@ -31,7 +31,6 @@ from boreal.errors import (
     Unreachable,
 )
 from boreal.quorum import Lineage
-from boreal.rpc import common_pb2, compute_pb2, compute_pb2_grpc, storage_pb2, storage_pb2_grpc
 from boreal.rpc.edge import (
     calling,
     error_from_wire,
@@ -43,8 +42,15 @@ from boreal.rpc.edge import (
     make_server,
     open_channel,
 )
+from boreal.rpc.generated import (
+    common_pb2,
+    compute_pb2,
+    compute_pb2_grpc,
+    storage_pb2,
+    storage_pb2_grpc,
+)
 from boreal.types import Fork, RelationFork
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 _Do = Callable[[Any], Awaitable[None]]
 KINDS = sorted(BY_CODE.values(), key=lambda kind: kind.__name__)
@@ -199,7 +205,7 @@ async def serving(peer: Peer) -> AsyncIterator[str]:
 
 
 async def failure(
-    caller: Caller, name: str = "unary", *, timeout_s: float = PATIENCE_S
+    caller: Caller, name: str = "unary", *, timeout_s: float = TIMEOUT_S
 ) -> BorealError:
     call, before, _ = CALLS[name]
     got: list[Any] = []
@@ -215,7 +221,7 @@ async def test_a_call_that_succeeds_is_left_alone(name: str) -> None:
     got: list[Any] = []
     async with serving(Peer()) as address, calls_to(address) as caller:
         with calling("sn-1", name):
-            await call(caller, got, PATIENCE_S)
+            await call(caller, got, TIMEOUT_S)
     assert len(got) == answers
 
 
@@ -252,7 +258,7 @@ async def test_the_status_is_the_errors_own() -> None:
     peer = Peer(raising(LogGap("send from there", scl=5)))
     async with serving(peer) as address, calls_to(address) as caller:
         with pytest.raises(grpc.aio.AioRpcError) as raised:
-            await caller.log.Fence(storage_pb2.FenceRequest(), timeout=PATIENCE_S)
+            await caller.log.Fence(storage_pb2.FenceRequest(), timeout=TIMEOUT_S)
     assert raised.value.code() is grpc.StatusCode.OUT_OF_RANGE
     assert raised.value.details() == "send from there"
 
@@ -296,7 +302,7 @@ async def test_an_unexpected_exception_is_internal(name: str) -> None:
         assert type(got) is Internal
         assert got.message == "KeyError: 'missing'"
         peer.do = _nothing  # and the server goes on
-        await caller.unary([], PATIENCE_S)
+        await caller.unary([], TIMEOUT_S)
 
 
 @every_call
@@ -314,24 +320,24 @@ async def test_a_peer_nobody_listens_at_is_unreachable(name: str) -> None:
         async with calls_to(f"127.0.0.1:{bound.getsockname()[1]}") as caller:
             call, _, _ = CALLS[name]
             with pytest.raises(Unreachable, match="sn-1"), calling("sn-1", name):
-                await call(caller, [], PATIENCE_S)
+                await call(caller, [], TIMEOUT_S)
 
 
 async def test_a_peer_that_comes_back_is_found_again() -> None:
     async with serving(Peer()) as address, calls_to(address) as caller:
-        await caller.unary([], PATIENCE_S)
+        await caller.unary([], TIMEOUT_S)
     async with calls_to(address) as caller:
         with pytest.raises(Unreachable), calling("sn-1", "Fence"):
-            await caller.unary([], PATIENCE_S)
+            await caller.unary([], TIMEOUT_S)
         server = make_server()
         Peer().add_to(server)
         assert server.add_insecure_port(address)
         await server.start()
         got: list[Any] = []
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while not got:
                 with suppress(Unreachable), calling("sn-1", "Fence"):
-                    await caller.unary(got, PATIENCE_S)
+                    await caller.unary(got, TIMEOUT_S)
                 await asyncio.sleep(0.02)
         await server.stop(None)
 
@@ -341,7 +347,7 @@ async def test_a_call_the_peer_does_not_know_says_so() -> None:
         channel = open_channel(address)
         unknown: Any = channel.unary_unary("/boreal.StorageLog/Repaint", None, None)
         with pytest.raises(UnknownCall, match="sn-1 does not know"), calling("sn-1", "Repaint"):
-            await unknown(b"", timeout=PATIENCE_S)
+            await unknown(b"", timeout=TIMEOUT_S)
         await channel.close(None)
 
 
@@ -367,8 +373,8 @@ async def test_a_caller_that_gives_up_ends_the_handler() -> None:
 
     peer = Peer(until_cancelled)
     async with serving(peer) as address, calls_to(address) as caller:
-        task = asyncio.create_task(caller.unary([], PATIENCE_S))
-        async with asyncio.timeout(PATIENCE_S):
+        task = asyncio.create_task(caller.unary([], TIMEOUT_S))
+        async with asyncio.timeout(TIMEOUT_S):
             await peer.entered.wait()
             task.cancel()
             with pytest.raises(asyncio.CancelledError):
@@ -404,7 +410,7 @@ async def test_a_cancellation_is_never_lost() -> None:
             await asyncio.sleep(0.01 * chance.random())
             task.cancel()
             with pytest.raises(asyncio.CancelledError):
-                async with asyncio.timeout(PATIENCE_S):
+                async with asyncio.timeout(TIMEOUT_S):
                     await task
 
 
@@ -416,7 +422,7 @@ async def test_a_connection_that_breaks_under_a_call_is_an_unknown_outcome() -> 
         calls_to(front) as caller,
     ):
         task = asyncio.create_task(failure(caller))
-        await asyncio.wait_for(peer.entered.wait(), PATIENCE_S)
+        await asyncio.wait_for(peer.entered.wait(), TIMEOUT_S)
         cut()
         assert type(await task) is UnknownOutcome
 

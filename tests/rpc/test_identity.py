@@ -17,11 +17,11 @@ from grpc import aio
 from grpc_health.v1 import health_pb2, health_pb2_grpc
 
 from boreal.certificates import issue
-from boreal.local.cluster import HOST
+from boreal.names import HOST
 from boreal.rpc.edge import open_channel
 from boreal.rpc.health import add_health
 from boreal.rpc.identity import PEER_NAME, Identity
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 
 @pytest.fixture(scope="module")
@@ -53,7 +53,7 @@ async def _by_grpc(client: Identity, server: Identity) -> str:
     try:
         async with open_channel(f"{HOST}:{port}", client) as channel:
             await health_pb2_grpc.HealthStub(channel).Check(
-                health_pb2.HealthCheckRequest(), timeout=PATIENCE_S
+                health_pb2.HealthCheckRequest(), timeout=TIMEOUT_S
             )
     except aio.AioRpcError as error:
         return "refused" if error.code() is grpc.StatusCode.UNAVAILABLE else repr(error)
@@ -72,7 +72,7 @@ async def _by_lane(client: Identity, server: Identity) -> str:
     there = await asyncio.start_server(greet, HOST, 0, ssl=server.server_context())
     port = there.sockets[0].getsockname()[1]
     try:
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             reader, writer = await asyncio.open_connection(
                 HOST, port, ssl=client.client_context(), server_hostname=PEER_NAME
             )

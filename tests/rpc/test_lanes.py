@@ -19,7 +19,7 @@ from typing import cast
 import pytest
 
 from boreal.certificates import issue
-from boreal.rpc import lanes
+from boreal.rpc import framed_streams
 from boreal.rpc.edge import use_identity
 from boreal.rpc.identity import Identity
 
@@ -31,7 +31,7 @@ class Echo(asyncio.Protocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast("asyncio.Transport", transport)
-        if not lanes.admit(transport):
+        if not framed_streams.admit(transport):
             self.transport.abort()
 
     def data_received(self, data: bytes) -> None:
@@ -54,7 +54,7 @@ class Client(asyncio.Protocol):
 
 
 async def family_of_a_lane(port: int) -> socket.AddressFamily:
-    client = await lanes.connect(Client, HOST, port)
+    client = await framed_streams.connect(Client, HOST, port)
     client.transport.write(b"hello")
     assert await client.answer == b"hello"
     family = client.transport.get_extra_info("socket").family
@@ -79,12 +79,12 @@ async def test_a_peer_on_this_machine_comes_by_a_unix_socket(
     tmp_path: Path, encrypted: bool
 ) -> None:
     use_identity(identity(tmp_path) if encrypted else None)
-    listener = await lanes.listen(Echo, HOST, 0)
+    listener = await framed_streams.listen(Echo, HOST, 0)
     assert await family_of_a_lane(listener.port) is socket.AF_UNIX
     listener.close()
     await listener.wait_closed()
     with pytest.raises(ConnectionRefusedError):
-        await lanes.connect(Client, HOST, listener.port)
+        await framed_streams.connect(Client, HOST, listener.port)
 
 
 async def test_whoever_cannot_come_by_it_comes_by_tcp() -> None:
@@ -98,7 +98,7 @@ async def test_a_process_of_another_cluster_gets_no_further_than_its_certificate
     tmp_path: Path,
 ) -> None:
     use_identity(identity(tmp_path / "ours"))
-    listener = await lanes.listen(Echo, HOST, 0)
+    listener = await framed_streams.listen(Echo, HOST, 0)
     use_identity(identity(tmp_path / "theirs"))
     with pytest.raises((ssl.SSLError, ConnectionError)):
         await family_of_a_lane(listener.port)
@@ -122,7 +122,7 @@ with socket.socket(socket.AF_UNIX) as peer:
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can be somebody else")
 @pytest.mark.parametrize(("user", "answer"), [(0, b"hello"), (65534, b"")])
 async def test_only_the_same_user_is_spoken_with(user: int, answer: bytes) -> None:
-    listener = await lanes.listen(Echo, HOST, 0)
+    listener = await framed_streams.listen(Echo, HOST, 0)
     name = f"boreal/-/{HOST}:{listener.port}"
     command = [sys.executable, "-c", _STRANGER, str(user), name]
     told = await asyncio.to_thread(subprocess.run, command, capture_output=True, check=True)

@@ -15,11 +15,11 @@ import pytest
 
 from boreal.errors import BadUsage, Internal, UnknownOutcome
 from boreal.frames import frame
-from boreal.rpc import lanes, via
-from boreal.rpc.common_pb2 import Error as Words
+from boreal.rpc import framed_streams, via
+from boreal.rpc.generated.common_pb2 import Error as Words
 from boreal.rpc.near_calls import Caller, answering
-from tests.support.patience import PATIENCE_S
 from tests.support.ports import free_ports
+from tests.support.waiting import TIMEOUT_S
 
 HOST = "127.0.0.1"
 
@@ -34,7 +34,7 @@ class Peer:
     def serving(self) -> AbstractAsyncContextManager[None]:
         return answering(HOST, self.port, "Say", Words, self._handle)
 
-    async def say(self, message: str, within_s: float = PATIENCE_S) -> str:
+    async def say(self, message: str, within_s: float = TIMEOUT_S) -> str:
         return (await self.caller.call(Words(message=message), within_s)).message
 
     async def _by_grpc(self, request: Words, timeout: float) -> Words:  # noqa: ASYNC109
@@ -135,7 +135,7 @@ async def test_any_bytes_do_no_harm(served: Peer) -> None:
     chance = random.Random(1)
     for _ in range(100):
         garbage = chance.randbytes(chance.randrange(1, 30))
-        near = lanes.reach(HOST, served.port, "/Say-1")
+        near = framed_streams.reach(HOST, served.port, "/Say-1")
         reader, writer = await asyncio.open_unix_connection(sock=near)
         writer.write(chance.choice((garbage, frame(garbage), frame(garbage) * 2)))
         writer.write_eof()

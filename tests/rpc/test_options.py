@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from boreal.certificates import issue
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 _CONTROL = "--control=127.0.0.1:1"
 _PORTS = {"--log-port": 1, "--frames-port": 2, "--pages-port": 3, "--page-frames-port": 4}
@@ -41,7 +41,7 @@ def run(kind: str, home: Path, *security: str) -> subprocess.CompletedProcess[st
         [sys.executable, "-m", kind, *commands(home)[kind], *security],
         capture_output=True,
         text=True,
-        timeout=PATIENCE_S,
+        timeout=TIMEOUT_S,
         check=False,
     )
 

@@ -18,13 +18,13 @@ from typing import Any
 import pytest
 
 from boreal.errors import UnknownOutcome
-from boreal.rpc import control_pb2, control_pb2_grpc
-from boreal.rpc.edge import Patience, calling, make_server, open_channel
+from boreal.rpc.edge import Keepalive, calling, make_server, open_channel
+from boreal.rpc.generated import control_pb2, control_pb2_grpc
 from control_plane.endpoints import watch
 from control_plane.endpoints.choice import Routing
 from tests.support.endpoints_process import Routings, control_plane
 
-_SHORT = Patience(ask_after_ms=200, give_up_after_ms=2000)
+_SHORT = Keepalive(ask_after_ms=200, give_up_after_ms=2000)
 _GIVEN_UP_WITHIN_S = 40.0
 """Far more than it takes, and less than it would take gRPC."""
 

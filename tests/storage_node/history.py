@@ -12,11 +12,20 @@ import random
 import struct
 from dataclasses import dataclass, field
 
-from boreal.pages import visibility
+from boreal.engines.postgres.pages import visibility
+from boreal.engines.postgres.redo import Step
+from boreal.engines.postgres.wal import (
+    BlockRef,
+    DbaseInfo,
+    Heap2Info,
+    HeapInfo,
+    Rmgr,
+    SmgrInfo,
+    WalRecord,
+    XactInfo,
+)
+from boreal.engines.postgres.wal.rmgr import XACT_HAS_INFO
 from boreal.types import PAGE_BYTES, BlockNumber, Fork, Lsn, PageKey, RelationFork
-from boreal.wal import BlockRef, DbaseInfo, Heap2Info, HeapInfo, Rmgr, SmgrInfo, WalRecord, XactInfo
-from boreal.wal.rmgr import XACT_HAS_INFO
-from storage_node.redo import Step
 from tests.support.wal_builder import WalBuilder, body
 
 TABLESPACE = 1663

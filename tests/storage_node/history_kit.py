@@ -6,17 +6,17 @@ import asyncio
 from collections.abc import Awaitable, Iterator
 from pathlib import Path
 
+from boreal.engines.postgres.redo import Redo
 from boreal.errors import NotMaterializable
 from boreal.types import BlockNumber, Lsn, PageKey, RelationFork
 from storage_node.index.imported_pages import PageStore
 from storage_node.index.index_view import IndexView
 from storage_node.log.segment import Segment
-from storage_node.log.state_file import VolumeFacts
-from storage_node.pages.settle import QUIET_S
-from storage_node.redo import Redo
+from storage_node.log.state_file import VolumeMetadata
+from storage_node.pages.idle_materialization import QUIET_S
 from tests.storage_node.history import History, HistoryRedo, State
 from tests.storage_node.page_volume_kit import EPOCH, VOLUME, Indexed, storage_config
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 RETAIN_BYTES = 256 * 1024
 """Layers are 64 KiB of log then."""
@@ -27,7 +27,7 @@ _RUN_BLOCKS = 6
 def history_segment(directory: Path, history: History) -> Segment:
     """An empty segment."""
     config = storage_config(directory)
-    facts = VolumeFacts(system_identifier=4711, start=history.start)
+    facts = VolumeMetadata(system_identifier=4711, start=history.start)
     return Segment.create(config.volume(VOLUME), EPOCH, facts)
 
 
@@ -114,7 +114,7 @@ def _run_differences(
 
 async def settled(parts: Indexed) -> None:
     """Wait until there is nothing to do in the background."""
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while True:
             retained = parts.segment.shared.floor - parts.index.retired
             floor = parts.segment.shared.floor
@@ -146,7 +146,7 @@ async def run_or_die(parts: Indexed, finished: Awaitable[None]) -> bool:
     ingest = asyncio.create_task(parts.ingest.run())
     compaction = asyncio.create_task(parts.compaction.run())
     end = asyncio.ensure_future(finished)
-    await asyncio.wait([compaction, end], timeout=PATIENCE_S, return_when=asyncio.FIRST_COMPLETED)
+    await asyncio.wait([compaction, end], timeout=TIMEOUT_S, return_when=asyncio.FIRST_COMPLETED)
     died = compaction.done()
     assert died or end.done()
     for task in (ingest, compaction, end):

@@ -18,7 +18,6 @@ from grpc import aio
 
 from boreal.frames import FrameReader, frame
 from boreal.quorum import Lineage
-from boreal.rpc import control_pb2, storage_pb2, storage_pb2_grpc
 from boreal.rpc.edge import (
     calling,
     error_from_wire,
@@ -27,10 +26,11 @@ from boreal.rpc.edge import (
     open_channel,
     volume_ref,
 )
+from boreal.rpc.generated import control_pb2, storage_pb2, storage_pb2_grpc
 from boreal.types import Lsn, VolumeId
 from boreal.waiting import wait_until
-from tests.support.patience import PATIENCE_S
 from tests.support.ports import free_ports
+from tests.support.waiting import TIMEOUT_S
 
 VOLUME = VolumeId("vol-1")
 
@@ -70,7 +70,7 @@ class NodeProcess:
         for port in (self.log_port, self.frames_port):
             wait_until(
                 lambda port=port: self._process_ended() or _listens(port),  # type: ignore[misc]
-                timeout_s=PATIENCE_S,
+                timeout_s=TIMEOUT_S,
                 otherwise=lambda: AssertionError(f"{self.name} did not start: {self.output}"),
             )
         assert not self._process_ended(), self.output
@@ -92,7 +92,7 @@ class NodeProcess:
         if process is None:
             return None
         process.send_signal(how)
-        return process.wait(PATIENCE_S)
+        return process.wait(TIMEOUT_S)
 
     def _process_ended(self) -> bool:
         return self._process is None or self._process.poll() is not None
@@ -158,31 +158,31 @@ class LogClient:
             start_lsn=start,
         )
         with calling("node", "CreateVolume"):
-            await self.stub.CreateVolume(request, timeout=PATIENCE_S)
+            await self.stub.CreateVolume(request, timeout=TIMEOUT_S)
 
     async def fence(self, epoch: int) -> storage_pb2.Position:
         request = storage_pb2.FenceRequest(volume=volume_ref(self.volume, epoch))
         with calling("node", "Fence"):
-            return await self.stub.Fence(request, timeout=PATIENCE_S)
+            return await self.stub.Fence(request, timeout=TIMEOUT_S)
 
     async def adopt(self, epoch: int, lineage: Lineage) -> storage_pb2.Position:
         request = storage_pb2.AdoptRequest(
             volume=volume_ref(self.volume, epoch), lineage=lineage_to_wire(lineage)
         )
         with calling("node", "Adopt"):
-            return await self.stub.Adopt(request, timeout=PATIENCE_S)
+            return await self.stub.Adopt(request, timeout=TIMEOUT_S)
 
     async def position(self, epoch: int) -> storage_pb2.Position:
         request = storage_pb2.GetPositionRequest(volume=volume_ref(self.volume, epoch))
         with calling("node", "GetPosition"):
-            return await self.stub.GetPosition(request, timeout=PATIENCE_S)
+            return await self.stub.GetPosition(request, timeout=TIMEOUT_S)
 
     async def log(self, epoch: int, start: int, end: int) -> bytes:
         request = storage_pb2.GetLogRequest(
             volume=volume_ref(self.volume, epoch), start_lsn=start, end_lsn=end
         )
         with calling("node", "GetLog"):
-            return b"".join([c.data async for c in self.stub.GetLog(request, timeout=PATIENCE_S)])
+            return b"".join([c.data async for c in self.stub.GetLog(request, timeout=TIMEOUT_S)])
 
     async def append(self, epoch: int, at: int, data: bytes, vdl: int = 0) -> Lsn:
         """One append over a stream of its own; the SCL it acknowledges."""
@@ -190,7 +190,7 @@ class LogClient:
 
     async def send(self, request: storage_pb2.AppendRequest) -> Lsn:
         """The same of a request that is made already."""
-        call = self.stub.Append(iter([request]), timeout=PATIENCE_S)
+        call = self.stub.Append(iter([request]), timeout=TIMEOUT_S)
         with calling("node", "Append"):
             return ack(await anext(aiter(call)))
 
@@ -232,7 +232,7 @@ class LaneClient:
     async def receive(self) -> storage_pb2.AppendResponse:
         """The next answer; EOFError once the node has closed the connection."""
         while not self._responses:
-            data = await asyncio.wait_for(self._reader.read(65536), PATIENCE_S)
+            data = await asyncio.wait_for(self._reader.read(65536), TIMEOUT_S)
             if not data:
                 raise EOFError
             self._responses += [

@@ -9,9 +9,9 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
 from boreal.frames import FrameReader, frame
-from boreal.rpc import storage_pb2
 from boreal.rpc.edge import error_from_wire
-from tests.support.patience import PATIENCE_S
+from boreal.rpc.generated import storage_pb2
+from tests.support.waiting import TIMEOUT_S
 
 
 class PageLaneClient:
@@ -27,7 +27,7 @@ class PageLaneClient:
         """Raw bytes."""
         self._writer.write(data)
 
-    def begin(self, request: storage_pb2.GetPagesRequest, within_s: float = PATIENCE_S) -> int:
+    def begin(self, request: storage_pb2.GetPagesRequest, within_s: float = TIMEOUT_S) -> int:
         """Make a call; its number."""
         self._calls += 1
         call = storage_pb2.PageCall(call=self._calls, get=request, within_ms=round(within_s * 1000))
@@ -42,7 +42,7 @@ class PageLaneClient:
     async def answer(self, call: int) -> storage_pb2.PageAnswer:
         """The next answer to that call; EOFError once the node has closed the connection."""
         while not self._arrived[call]:
-            data = await asyncio.wait_for(self._reader.read(1 << 18), PATIENCE_S)
+            data = await asyncio.wait_for(self._reader.read(1 << 18), TIMEOUT_S)
             if not data:
                 raise EOFError
             for body in self._frames.feed(data):
@@ -69,7 +69,7 @@ class PageLaneClient:
 
 
 async def _connected(port: int) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while True:
             with contextlib.suppress(ConnectionRefusedError):
                 return await asyncio.open_connection("127.0.0.1", port)

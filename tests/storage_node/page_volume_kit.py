@@ -7,23 +7,23 @@ from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
-from boreal.rpc import storage_pb2
+from boreal.engines.postgres.redo import Redo
+from boreal.engines.postgres.redo.dispatch import NativeRedo
+from boreal.engines.postgres.redo.native import RedoRun
 from boreal.rpc.edge import fork_to_wire, volume_ref
+from boreal.rpc.generated import storage_pb2
 from boreal.types import PAGE_BYTES, Epoch, Fork, Lsn, NodeName, VolumeId
 from storage_node.config import CHAIN_RECORDS, RETAIN_LOG_BYTES, StorageConfig
+from storage_node.encryption import PLAIN, Vault
 from storage_node.index.imported_pages import PageStore
 from storage_node.index.ingest import Ingest
 from storage_node.index.page_index import PageIndex
 from storage_node.log.segment import Segment
-from storage_node.log.state_file import VolumeFacts
+from storage_node.log.state_file import VolumeMetadata
 from storage_node.pages.compaction import Compaction
+from storage_node.pages.garbage_collection import Retirement
+from storage_node.pages.idle_materialization import QUIET_S
 from storage_node.pages.materialize import Materializer
-from storage_node.pages.retire import Retirement
-from storage_node.pages.settle import QUIET_S
-from storage_node.redo import Redo
-from storage_node.redo.compiled import RedoRun
-from storage_node.redo.native import NativeRedo
-from storage_node.vault import PLAIN, Vault
 from tests.storage_node.recorded_run import RecordedRun
 
 VOLUME = VolumeId("volume-1")
@@ -50,7 +50,7 @@ def storage_config(data_dir: Path, pages_port: int = 0, page_frames_port: int = 
 
 def make_segment(config: StorageConfig, run: RecordedRun, *, volume: VolumeId = VOLUME) -> Segment:
     """The empty segment of a volume."""
-    facts = VolumeFacts(system_identifier=run.system_identifier, start=run.wal_start)
+    facts = VolumeMetadata(system_identifier=run.system_identifier, start=run.wal_start)
     return Segment.create(config.volume(volume), EPOCH, facts)
 
 

@@ -14,7 +14,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import LiteralString
 
-from boreal.pages.masks import PageKind
+from boreal.engines.postgres.pages.masks import PageKind
+from boreal.engines.postgres.wal import WalDecoder
+from boreal.engines.postgres.wal.rmgr import FIRST_CUSTOM_RMGR
 from boreal.types import (
     PAGE_BYTES,
     BlockNumber,
@@ -25,8 +27,6 @@ from boreal.types import (
     parse_lsn,
     wal_segment_start,
 )
-from boreal.wal import WalDecoder
-from boreal.wal.rmgr import FIRST_CUSTOM_RMGR
 from tests.support.page_kinds import kind_of_relation
 from tests.support.stock_postgres import StockPostgres, stock_postgres
 from tests.support.wal_builder import WalBuilder, body

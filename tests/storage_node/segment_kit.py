@@ -10,9 +10,9 @@ from pathlib import Path
 from boreal.quorum import Lineage
 from boreal.types import WAL_SEGMENT_BYTES, Epoch, Lsn, wal_segment_start
 from storage_node.config import VolumeLayout
+from storage_node.encryption import Keys
 from storage_node.log.segment import Segment
-from storage_node.log.state_file import VolumeFacts
-from storage_node.vault import Keys
+from storage_node.log.state_file import VolumeMetadata
 from tests.support.exercised import exercised_log
 
 
@@ -65,7 +65,7 @@ def new_segment(home: Path, start: Lsn, keys: Keys | None = None) -> Segment:
     return Segment.create(
         VolumeLayout(root=home / "vol-1", keys=keys or Keys()),
         Epoch(1),
-        VolumeFacts(system_identifier=42, start=start),
+        VolumeMetadata(system_identifier=42, start=start),
     )
 
 

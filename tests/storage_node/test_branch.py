@@ -17,20 +17,20 @@ from pathlib import Path
 
 import pytest
 
+from boreal.engines.postgres.pages import digest_pages
 from boreal.errors import BelowLogStart, MalformedRequest, NotMaterializable
-from boreal.pages import digest_pages
 from boreal.quorum import EpochStart, Lineage
-from boreal.rpc import storage_pb2
+from boreal.rpc.generated import storage_pb2
 from boreal.types import Epoch, Lsn, VolumeId, record_end_before
 from storage_node.config import StorageConfig
+from storage_node.encryption import Keys
 from storage_node.log.branch import BranchDirectory
-from storage_node.log.points import Wanted, find_point
+from storage_node.log.branch_point import Wanted, find_point
+from storage_node.log.detach_parent import heirs
 from storage_node.log.segment import Segment
-from storage_node.log.take_over import heirs
 from storage_node.log.volumes import Volumes
 from storage_node.pages.copying import take_import, take_over
 from storage_node.pages.volume import PageVolume, PageVolumes
-from storage_node.vault import Keys
 from tests.storage_node.page_volume_kit import (
     EPOCH,
     VOLUME,
@@ -41,7 +41,7 @@ from tests.storage_node.page_volume_kit import (
 )
 from tests.storage_node.recorded_run import RecordedRun
 from tests.storage_node.segment_kit import new_keys
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 BRANCH, TWIG = VolumeId("branch-1"), VolumeId("twig-1")
 
@@ -111,7 +111,7 @@ async def make_branch(
 
 async def content(volume: PageVolume, lsn: Lsn) -> dict[str, bytes | str]:
     """A digest of every fifth relation as of an LSN, or why it has none."""
-    await volume.wait_for(lsn, volume.shared.lineage_epoch, PATIENCE_S)
+    await volume.wait_for(lsn, volume.shared.lineage_epoch, TIMEOUT_S)
     found: dict[str, bytes | str] = {}
     for fork, blocks in sorted(volume.relations(lsn).items())[::5]:
         try:
@@ -158,7 +158,7 @@ async def test_the_parent_keeps_what_a_branch_rests_on_while_it_is_there(
 
     async def retires(volume: PageVolume) -> None:
         """Return once it has pages as of later states only."""
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while volume.gauges is None or volume.gauges.lowest <= first:
                 volume.wake()
                 await asyncio.sleep(0.05)

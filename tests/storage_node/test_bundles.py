@@ -10,8 +10,9 @@ from pathlib import Path
 import pytest
 
 from boreal.errors import CorruptData, MalformedRequest, NoBundle, OversizeRequest
-from boreal.rpc import storage_pb2
+from boreal.rpc.generated import storage_pb2
 from boreal.types import KEPT_BUNDLES, Lsn
+from storage_node.encryption import PLAIN, Vault
 from storage_node.log.bundles import (
     MAX_CONTENT_BYTES,
     THINNED_BYTES,
@@ -19,7 +20,6 @@ from storage_node.log.bundles import (
     worth_keeping,
     young_enough,
 )
-from storage_node.vault import PLAIN, Vault
 
 
 @pytest.fixture(params=[PLAIN, Vault(bytes(32))], ids=["plain", "encrypted"])

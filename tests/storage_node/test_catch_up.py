@@ -12,11 +12,11 @@ import pytest_asyncio
 
 from boreal.errors import StaleEpoch
 from boreal.quorum import Lineage, SegmentState
-from boreal.rpc import storage_pb2
+from boreal.rpc.generated import storage_pb2
 from boreal.types import WAL_SEGMENT_BYTES, Epoch, Lsn, NodeName, VolumeId
 from storage_node.log.catch_up import MAX_PULL_BYTES, Pull, Stranded, TakeLineage, decide
 from tests.storage_node.node_process import LogClient, NodeProcess, fake_control, log_client
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 START = Lsn(WAL_SEGMENT_BYTES)
 ONE = Lineage.of([(1, START)])
@@ -110,7 +110,7 @@ async def nodes(tmp_path: Path) -> AsyncIterator[list[NodeProcess]]:
 
 
 async def until(condition: Callable[[], Awaitable[bool]]) -> None:
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while not await condition():
             await asyncio.sleep(0.05)
 
@@ -156,7 +156,7 @@ async def test_of_many_volumes_those_that_are_behind_are_filled(nodes: list[Node
             for client in (one, two):
                 await replace(client, volume=name).create(1, START)
         request = storage_pb2.GetPositionsRequest(volume_ids=[*names, "vol-9"])
-        known = (await one.stub.GetPositions(request, timeout=PATIENCE_S)).positions
+        known = (await one.stub.GetPositions(request, timeout=TIMEOUT_S)).positions
         assert {name: each.start_lsn for name, each in known.items()} == dict.fromkeys(names, START)
         await asyncio.to_thread(behind.stop)
         missed = {names[2]: 100_000, names[5]: 200_000}
@@ -166,7 +166,7 @@ async def test_of_many_volumes_those_that_are_behind_are_filled(nodes: list[Node
 
         async def filled() -> bool:
             request = storage_pb2.GetPositionsRequest(volume_ids=names)
-            found = (await two.stub.GetPositions(request, timeout=PATIENCE_S)).positions
+            found = (await two.stub.GetPositions(request, timeout=TIMEOUT_S)).positions
             return {n: found[n].scl - START for n in names} == dict.fromkeys(names, 0) | missed
 
         await until(filled)

@@ -17,17 +17,17 @@ from pathlib import Path
 import pytest
 from google_crc32c import value
 
-from boreal.pages import set_page_lsn
-from boreal.rpc import storage_pb2
+from boreal.engines.postgres.pages import set_page_lsn
+from boreal.rpc.generated import storage_pb2
 from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Fork, Lsn, RelationFork, wal_segment_start
 from storage_node.check.node import check_volume
 from storage_node.check.report import Damage
+from storage_node.encryption import Keys, Vault
 from storage_node.index.imported_pages import PageStore
 from storage_node.log.sealed_file import PAGES_AT, TAILS_AT, place_of
 from storage_node.log.segment import Segment
 from storage_node.log.segment_file import sidecar_path
 from storage_node.log.volume_log import find_segments
-from storage_node.vault import Keys, Vault
 from tests.storage_node.segment_kit import (
     Wal,
     append,
@@ -36,7 +36,7 @@ from tests.storage_node.segment_kit import (
     new_keys,
     new_segment,
 )
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 TABLE = RelationFork(1663, 5, 16384, Fork.MAIN)
 CONTENT = b"the content of a small file" * 100
@@ -113,7 +113,7 @@ class StoppedNode:
             [sys.executable, "-m", "storage_node.check", str(self.data_dir), *options],
             capture_output=True,
             text=True,
-            timeout=PATIENCE_S,
+            timeout=TIMEOUT_S,
             check=False,
         )
 
@@ -355,7 +355,7 @@ def test_what_is_no_stopped_node_is_refused(tmp_path: Path, made: tuple[str, ...
         [sys.executable, "-m", "storage_node.check", str(tmp_path)],
         capture_output=True,
         text=True,
-        timeout=PATIENCE_S,
+        timeout=TIMEOUT_S,
         check=False,
     )
     assert refused.returncode == 2

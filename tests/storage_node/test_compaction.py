@@ -18,7 +18,7 @@ from storage_node.pages.compaction import BUSY_LOOKS
 from tests.storage_node.history import make_history
 from tests.storage_node.history_kit import CHAIN_RECORDS, differences, history_volume
 from tests.storage_node.page_volume_kit import Indexed, running
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 
 def _far_behind(parts: Indexed) -> list[bytes]:
@@ -39,7 +39,7 @@ async def test_pages_left_out_by_a_full_disk_come_up_again(
     history = make_history(31, 60 * 1024, calm=True)
     parts = history_volume(tmp_path, history, quiet_s=1e9)
     async with running(parts) as ingest:
-        await ingest.wait_for(history.wal.end, PATIENCE_S)
+        await ingest.wait_for(history.wal.end, TIMEOUT_S)
     monkeypatch.setattr("storage_node.pages.compaction.VERSIONS_A_COMMIT", 1)
     compaction = parts.compaction
     pages = _far_behind(parts)

@@ -27,7 +27,7 @@ from tests.storage_node.history_kit import (
     settled,
 )
 from tests.storage_node.page_volume_kit import Indexed, running
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 LOG_BYTES = 800 * 1024
 
@@ -52,7 +52,7 @@ async def test_every_page_is_the_models(tmp_path: Path, seed: int) -> None:
     for state in history.states:
         append_history(segment, history, state.lsn)
         async with running(parts) as ingest:
-            await ingest.wait_for(state.lsn, PATIENCE_S)
+            await ingest.wait_for(state.lsn, TIMEOUT_S)
             if chance.random() < 0.5:
                 below = [one.lsn for one in history.states if one.lsn <= state.lsn]
                 segment.shared.floor = max(segment.shared.floor, chance.choice(below))
@@ -65,7 +65,7 @@ async def test_every_page_is_the_models(tmp_path: Path, seed: int) -> None:
             parts.store.close()
             parts = open_history(segment)
     async with running(parts) as ingest:
-        await ingest.wait_for(history.wal.end, PATIENCE_S)
+        await ingest.wait_for(history.wal.end, TIMEOUT_S)
         await settled(parts)
     _check(parts, history.states)
     assert retirements > 5
@@ -117,12 +117,12 @@ async def test_killed_at_any_write_it_continues(tmp_path: Path, durable: bool) -
     parts = open_history(segment)
     assert parts.index.lowest > history.import_lsn
     async with running(parts) as ingest:
-        await ingest.wait_for(history.wal.end, PATIENCE_S)
+        await ingest.wait_for(history.wal.end, TIMEOUT_S)
     _check(parts, history.states)
     assert kills > 5
     parts.close()
 
 
 async def _ended(parts: Indexed) -> None:
-    await parts.ingest.wait_for(parts.segment.state.scl, PATIENCE_S)
+    await parts.ingest.wait_for(parts.segment.state.scl, TIMEOUT_S)
     await settled(parts)

@@ -24,12 +24,12 @@ from storage_node.index.entries import (
     page_of_key,
     start_of,
 )
-from storage_node.index.facts import Ground
 from storage_node.index.imported_pages import Imported
 from storage_node.index.index_view import IndexView
 from storage_node.index.layer import LAYER_PAGES, OpenLayer
 from storage_node.index.layer_file import LayerImage, SealedLayer
 from storage_node.index.page_index import PageIndex
+from storage_node.index.relation_metadata import Ground
 from storage_node.index.trim_facts import trim
 
 HEAP = RelationFork(1663, 5, 100, Fork.MAIN)

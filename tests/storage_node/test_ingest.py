@@ -12,9 +12,9 @@ from pathlib import Path
 
 import pytest
 
+from boreal.engines.postgres.wal import WalDecoder
 from boreal.errors import IngestStopped, NotIndexedYet
 from boreal.types import Epoch, Lsn
-from boreal.wal import WalDecoder
 from tests.storage_node.page_volume_kit import (
     EPOCH,
     Indexed,
@@ -26,7 +26,7 @@ from tests.storage_node.page_volume_kit import (
     tell_vdl,
 )
 from tests.storage_node.recorded_run import RecordedRun
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 _SMALL = 1 << 20
 """So little log to retain makes for small layers, several of them before the first snapshot."""
@@ -57,14 +57,14 @@ async def test_only_complete_records_below_the_vdl_are_indexed(
     vdl = Lsn(start + 4000)
     append(parts.segment, recorded_run, Lsn(end + 50_000), vdl)
     async with running(parts) as ingest:
-        await ingest.wait_for(vdl, PATIENCE_S)
+        await ingest.wait_for(vdl, TIMEOUT_S)
         assert ingest.reached == vdl
         assert parts.index.indexed == start
         assert parts.segment.shared.indexed == start
         with pytest.raises(NotIndexedYet) as refused:
             await ingest.wait_for(Lsn(vdl + 1), 0.05)
         assert refused.value.details == {"indexed_lsn": vdl}
-        waiting = asyncio.create_task(ingest.wait_for(end, PATIENCE_S))
+        waiting = asyncio.create_task(ingest.wait_for(end, TIMEOUT_S))
         tell_vdl(parts.segment, end)
         ingest.wake()
         await waiting
@@ -83,13 +83,13 @@ async def test_a_cut_log_leaves_nothing_of_the_bytes_that_went(
     parts.segment.stage(EPOCH, start, (head + lost)[: min(room, 3000)], Lsn(start + 3000))
     parts.segment.flush()
     async with running(parts) as ingest:
-        await ingest.wait_for(parts.segment.state.scl, PATIENCE_S)
+        await ingest.wait_for(parts.segment.state.scl, TIMEOUT_S)
         assert parts.index.indexed == start
         parts.segment.fence(Epoch(2))
         lineage = parts.segment.state.lineage.extended(Epoch(2), start)
         parts.segment.adopt(Epoch(2), lineage)
         append(parts.segment, recorded_run, Lsn(end + 50_000))
-        await ingest.wait_for(end, PATIENCE_S)
+        await ingest.wait_for(end, TIMEOUT_S)
         assert ingest.failure is None
 
 
@@ -99,9 +99,9 @@ async def test_an_unknown_record_stops_the_index_and_what_lies_below_stays(
     last = recorded_run.snapshots[-1].lsn
     append(parts.segment, recorded_run, recorded_run.end)
     async with running(parts) as ingest:
-        await ingest.wait_for(last, PATIENCE_S)
+        await ingest.wait_for(last, TIMEOUT_S)
         with pytest.raises(IngestStopped) as stopped:
-            await ingest.wait_for(recorded_run.end, PATIENCE_S)
+            await ingest.wait_for(recorded_run.end, TIMEOUT_S)
         assert last <= stopped.value.details["lsn"] < recorded_run.end
         assert "custom resource manager" in parts.segment.shared.failure
         await ingest.wait_for(last, 0)
@@ -118,7 +118,7 @@ async def test_damage_in_the_log_stops_the_index(parts: Indexed, recorded_run: R
         opened.write(b"\xff\x00\xff")
     async with running(parts) as ingest:
         with pytest.raises(IngestStopped):
-            await ingest.wait_for(end, PATIENCE_S)
+            await ingest.wait_for(end, TIMEOUT_S)
         assert parts.index.indexed <= start
 
 
@@ -129,13 +129,13 @@ async def test_it_goes_on_where_it_stopped(recorded_run: RecordedRun, tmp_path: 
     append(segment, recorded_run, second, first)
     parts = Indexed(segment, store, retain_bytes=_SMALL)
     async with running(parts) as ingest:
-        await ingest.wait_for(first, PATIENCE_S)
+        await ingest.wait_for(first, TIMEOUT_S)
     sealed = parts.index.sealed_to
     parts.index.close()
     tell_vdl(segment, second)
     again = Indexed(segment, store, retain_bytes=_SMALL)
     assert again.index.indexed == again.index.sealed_to >= sealed > recorded_run.import_lsn
     async with running(again) as ingest:
-        await ingest.wait_for(second, PATIENCE_S)
+        await ingest.wait_for(second, TIMEOUT_S)
         assert again.index.indexed <= second
     again.close()

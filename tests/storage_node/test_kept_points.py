@@ -23,7 +23,7 @@ from tests.storage_node.history_kit import (
     settled,
 )
 from tests.storage_node.page_volume_kit import Indexed, running
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 
 def test_which_versions_points_need() -> None:
@@ -40,7 +40,7 @@ def test_which_versions_points_need() -> None:
 async def retire(parts: Indexed, upto: Lsn) -> None:
     parts.segment.shared.floor = upto
     async with running(parts) as ingest:
-        await ingest.wait_for(parts.segment.state.scl, PATIENCE_S)
+        await ingest.wait_for(parts.segment.state.scl, TIMEOUT_S)
         await settled(parts)
 
 

@@ -17,13 +17,14 @@ from pathlib import Path
 import pytest
 
 from boreal.frames import frame
-from boreal.rpc import lanes, storage_pb2
+from boreal.rpc import framed_streams
 from boreal.rpc.edge import volume_ref
+from boreal.rpc.generated import storage_pb2
 from boreal.types import WAL_SEGMENT_BYTES, Epoch, Lsn
-from storage_node.log.append_lane import append_lane
+from storage_node.log.append_stream import append_lane
 from tests.storage_node.segment_kit import reopened
 from tests.storage_node.test_quick_append import START, VOLUME, Copy, log_at, some_request
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 HOST = "127.0.0.1"
 
@@ -57,7 +58,7 @@ class Writer(asyncio.Protocol):
         for at in range(0, len(asked), size):
             self.transport.write(asked[at : at + size])
             await asyncio.sleep(0)
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             await self._answered.wait()
         answer, self._received = self._received, b""
         self._answered.clear()
@@ -69,7 +70,7 @@ async def writer_of(copy: Copy) -> AsyncIterator[Writer]:
     """A writer at the lane of a copy."""
     server = append_lane(copy.handler)
     port = await server.start(HOST, 0)
-    writer = await lanes.connect(Writer, HOST, port)
+    writer = await framed_streams.connect(Writer, HOST, port)
     try:
         yield writer
     finally:
@@ -86,7 +87,7 @@ def next_append(copy: Copy, size: int) -> storage_pb2.AppendRequest:
 
 
 async def until_lent(copy: Copy, writer: Writer) -> None:
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while copy.segment._lent is None:
             await writer.ask(next_append(copy, 100))
 
@@ -143,7 +144,7 @@ async def test_a_writer_that_goes_is_noticed(tmp_path: Path) -> None:
         await until_lent(copy, writer)
         assert writer.transport is not None
         writer.transport.abort()
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while copy.segment._lent is not None:
                 await asyncio.sleep(0.01)
 
@@ -155,13 +156,13 @@ async def test_growth_is_told_to_who_makes_pages(tmp_path: Path) -> None:
     async with writer_of(copy) as writer:
         await until_lent(copy, writer)
         for _ in range(3):  # each after a pause in which nobody looked any more
-            async with asyncio.timeout(PATIENCE_S):
+            async with asyncio.timeout(TIMEOUT_S):
                 while copy.segment._lent is not None and told[-1:] != [copy.segment.state.scl]:
                     await asyncio.sleep(0.01)
             await asyncio.sleep(0.6)
             await writer.ask(next_append(copy, 300))
             assert copy.segment._lent is not None
-            async with asyncio.timeout(PATIENCE_S):
+            async with asyncio.timeout(TIMEOUT_S):
                 while told[-1] != copy.segment.state.scl:
                     await asyncio.sleep(0.01)
 

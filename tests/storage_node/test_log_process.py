@@ -35,8 +35,8 @@ from boreal.errors import (
 )
 from boreal.frames import MAX_APPEND_BYTES, MAX_FRAME_BYTES, frame
 from boreal.quorum import Lineage
-from boreal.rpc import control_pb2, storage_pb2, storage_pb2_grpc
 from boreal.rpc.edge import calling, error_from_wire, open_channel, volume_ref
+from boreal.rpc.generated import control_pb2, storage_pb2, storage_pb2_grpc
 from boreal.rpc.health import check
 from boreal.types import WAL_SEGMENT_BYTES, Lsn, VolumeId
 from tests.storage_node.node_process import (
@@ -50,8 +50,8 @@ from tests.storage_node.node_process import (
     log_client,
 )
 from tests.storage_node.segment_kit import engine_wal
-from tests.support.patience import PATIENCE_S
 from tests.support.ports import free_ports
+from tests.support.waiting import TIMEOUT_S
 
 START = Lsn(3 * WAL_SEGMENT_BYTES)
 
@@ -81,14 +81,14 @@ async def killed(node: NodeProcess) -> None:
 
 async def is_ready(node: NodeProcess) -> bool:
     try:
-        await check(node.address, ready=True, within_s=PATIENCE_S)
+        await check(node.address, ready=True, within_s=TIMEOUT_S)
     except NotNow:
         return False
     return True
 
 
 async def until_ready(node: NodeProcess) -> None:
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while not await is_ready(node):
             await asyncio.sleep(0.05)
 
@@ -100,7 +100,7 @@ async def test_a_node_is_ready_only_while_it_has_every_volume(tmp_path: Path) ->
             await started(node)
             await until_ready(node)  # a new fleet has no volume
             control.volumes = [VolumeId("vol-1"), VolumeId("vol-2")]
-            async with asyncio.timeout(PATIENCE_S):
+            async with asyncio.timeout(TIMEOUT_S):
                 while await is_ready(node):
                     await asyncio.sleep(0.05)
             async with log_client(node.address) as client:
@@ -116,7 +116,7 @@ async def test_a_node_that_never_heard_the_control_plane_is_not_ready(tmp_path: 
     node = NodeProcess("sn-1", tmp_path, f"127.0.0.1:{free_ports(1)[0]}")
     try:
         await started(node)
-        await check(node.address, ready=False, within_s=PATIENCE_S)
+        await check(node.address, ready=False, within_s=TIMEOUT_S)
         assert not await is_ready(node)
     finally:
         node.stop()
@@ -130,14 +130,14 @@ async def test_a_node_that_lacks_much_log_is_alive_but_not_ready(node: NodeProce
         await until_ready(node)
         with pytest.raises(LogGap):
             await client.append(1, START + 2 * WAL_SEGMENT_BYTES - 8, bytes(8))
-        await check(node.address, ready=False, within_s=PATIENCE_S)
+        await check(node.address, ready=False, within_s=TIMEOUT_S)
         with pytest.raises(NotNow):
-            await check(node.address, ready=True, within_s=PATIENCE_S)
+            await check(node.address, ready=True, within_s=TIMEOUT_S)
         at = START + 1000
         while at < START + WAL_SEGMENT_BYTES:
             size = min(MAX_APPEND_BYTES, START + WAL_SEGMENT_BYTES - at)
             at = await client.append(1, at, bytes(size))
-        await check(node.address, ready=True, within_s=PATIENCE_S)
+        await check(node.address, ready=True, within_s=TIMEOUT_S)
 
 
 async def test_both_lanes_write_the_same_log_and_a_kill_loses_nothing(node: NodeProcess) -> None:
@@ -331,12 +331,12 @@ async def test_the_node_reports_and_stops_cleanly(
         report = control[0].reports.get("sn-1", control_pb2.StorageHeartbeatRequest())
         return [(each.volume_id, each.scl, each.vdl) for each in report.segments]
 
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while reported() != expected:  # it reports at any moment
             await asyncio.sleep(0.05)
     assert control[0].reports["sn-1"].node.addresses.log == node.address
     again = await asyncio.to_thread(
-        subprocess.run, node.command(), capture_output=True, timeout=PATIENCE_S, check=False
+        subprocess.run, node.command(), capture_output=True, timeout=TIMEOUT_S, check=False
     )
     assert again.returncode == 1
     assert b"in use by another storage node" in again.stderr
@@ -352,32 +352,32 @@ async def test_bundles_by_grpc(node: NodeProcess) -> None:
     async with log_client(node.address) as client:
         await client.create(1, START)
     with pytest.raises(NoBundle), calling("node", "GetManifest"):
-        await stub.GetManifest(storage_pb2.GetManifestRequest(volume=ref), timeout=PATIENCE_S)
+        await stub.GetManifest(storage_pb2.GetManifestRequest(volume=ref), timeout=TIMEOUT_S)
     find = storage_pb2.FindMissingRequest(volume=ref, sha256=[digest])
-    assert (await stub.FindMissing(find, timeout=PATIENCE_S)).sha256 == [digest]
+    assert (await stub.FindMissing(find, timeout=TIMEOUT_S)).sha256 == [digest]
     chunks = [
         storage_pb2.PutContentRequest(volume=ref, sha256=digest, data=data[at : at + 1_000_000])
         for at in range(0, len(data), 1_000_000)
     ]
-    await stub.PutContent(iter(chunks), timeout=PATIENCE_S)
-    assert not (await stub.FindMissing(find, timeout=PATIENCE_S)).sha256
+    await stub.PutContent(iter(chunks), timeout=TIMEOUT_S)
+    assert not (await stub.FindMissing(find, timeout=TIMEOUT_S)).sha256
     manifest = storage_pb2.BundleManifest(
         end_lsn=START + 5, files=[storage_pb2.BundleFile(path="f", sha256=digest)]
     )
     put = storage_pb2.PutManifestRequest(volume=ref, manifest=manifest)
-    await stub.PutManifest(put, timeout=PATIENCE_S)
+    await stub.PutManifest(put, timeout=TIMEOUT_S)
     slots = storage_pb2.ReplicationSlots(epoch=1, revision=1, content=b"slots")
-    await stub.PutSlots(storage_pb2.PutSlotsRequest(volume=ref, slots=slots), timeout=PATIENCE_S)
+    await stub.PutSlots(storage_pb2.PutSlotsRequest(volume=ref, slots=slots), timeout=TIMEOUT_S)
     await killed(node)
     await started(node)
-    got = await stub.GetManifest(storage_pb2.GetManifestRequest(volume=ref), timeout=PATIENCE_S)
+    got = await stub.GetManifest(storage_pb2.GetManifestRequest(volume=ref), timeout=TIMEOUT_S)
     assert got == manifest
-    assert await stub.GetSlots(storage_pb2.GetSlotsRequest(volume=ref), timeout=PATIENCE_S) == slots
+    assert await stub.GetSlots(storage_pb2.GetSlotsRequest(volume=ref), timeout=TIMEOUT_S) == slots
     content = storage_pb2.GetContentRequest(volume=ref, sha256=digest)
-    assert b"".join([c.data async for c in stub.GetContent(content, timeout=PATIENCE_S)]) == data
+    assert b"".join([c.data async for c in stub.GetContent(content, timeout=TIMEOUT_S)]) == data
     stale = storage_pb2.GetManifestRequest(volume=volume_ref(VOLUME, 0))
     with pytest.raises(StaleEpoch), calling("node", "GetManifest"):
-        await stub.GetManifest(stale, timeout=PATIENCE_S)
+        await stub.GetManifest(stale, timeout=TIMEOUT_S)
     await channel.close(None)
 
 

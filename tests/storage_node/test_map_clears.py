@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from boreal.pages import visibility
-from boreal.pages.visibility import ALL_FROZEN, HEAP_BLOCKS_PER_PAGE, VALID_BITS
+from boreal.engines.postgres.pages import visibility
+from boreal.engines.postgres.pages.visibility import ALL_FROZEN, HEAP_BLOCKS_PER_PAGE, VALID_BITS
 from boreal.types import PAGE_BYTES, BlockNumber, Fork, Lsn, PageKey
 from storage_node.index.entries import Kind, start_of
 from storage_node.index.index_view import IndexView
@@ -25,7 +25,7 @@ from tests.storage_node.page_volume_kit import (
     storage_config,
 )
 from tests.storage_node.recorded_run import RecordedRun
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 _FULL = b"\xff" * PAGE_BYTES
 
@@ -85,7 +85,7 @@ async def test_map_pages_are_the_same_from_memory_and_from_the_log(
     append(segment, recorded_run, end)
     parts = Indexed(segment, fill_store(segment.layout.pages, recorded_run, segment.vault))
     async with running(parts) as ingest:
-        await ingest.wait_for(end, PATIENCE_S)
+        await ingest.wait_for(end, TIMEOUT_S)
     noted = compared = 0
     with parts.index.view() as view:
         for fork, blocks in view.relations(view.indexed).items():

@@ -16,9 +16,9 @@ from pathlib import Path
 
 import pytest
 
+from boreal.engines.postgres.pages.layout import PageHeader, is_zero, page_lsn
+from boreal.engines.postgres.pages.masks import PageKind, mask_page
 from boreal.errors import CorruptData, CorruptWal, NotMaterializable
-from boreal.pages.layout import PageHeader, is_zero, page_lsn
-from boreal.pages.masks import PageKind, mask_page
 from boreal.types import PAGE_BYTES, BlockNumber, Fork, Lsn, PageKey, RelationFork
 from storage_node.index.entries import Kind, kind_of, start_of
 from storage_node.index.imported_pages import PageStore
@@ -33,7 +33,7 @@ from tests.storage_node.page_volume_kit import (
 )
 from tests.storage_node.recorded_run import RecordedRun, Relation, Snapshot, page_keys
 from tests.storage_node.segment_kit import new_keys
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 _PACKED = "postgres.dup_packed"
 """Its first pages were logged as compressed images, which storage does not take."""
@@ -64,7 +64,7 @@ def indexed(
 @pytest.fixture
 async def indexed_through(indexed: Indexed, recorded_run: RecordedRun) -> Indexed:
     async with running(indexed) as ingest:
-        await ingest.wait_for(recorded_run.snapshots[-1].lsn, PATIENCE_S)
+        await ingest.wait_for(recorded_run.snapshots[-1].lsn, TIMEOUT_S)
     return indexed
 
 
@@ -204,7 +204,7 @@ async def test_a_flipped_bit_in_the_log_is_never_served(
     append(segment, recorded_run, lsn)
     parts = Indexed(segment, fill_store(segment.layout.pages, recorded_run, segment.vault))
     async with running(parts) as ingest:
-        await ingest.wait_for(lsn, PATIENCE_S)
+        await ingest.wait_for(lsn, TIMEOUT_S)
     with parts.index.view() as view:
         fork = next(
             RelationFork(*key, Fork.MAIN)

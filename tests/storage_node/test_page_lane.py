@@ -18,16 +18,16 @@ import pytest
 from boreal import errors
 from boreal.errors import BorealError
 from boreal.frames import MAX_FRAME_BYTES, frame
-from boreal.rpc import common_pb2, storage_pb2
 from boreal.rpc.edge import error_from_wire
+from boreal.rpc.generated import common_pb2, storage_pb2
 from boreal.types import PAGE_BYTES, Epoch, Lsn, RelationFork
 from storage_node.framed import MAX_CONNECTIONS, FramedServer
 from storage_node.index.stored_run import StoredRun
-from storage_node.pages.lane import MAX_CALLS, MAX_REQUEST_BYTES, page_lane
+from storage_node.pages.page_stream import MAX_CALLS, MAX_REQUEST_BYTES, page_lane
 from storage_node.pages.reads import MAX_PAGES_A_CALL, MAX_PAGES_A_MESSAGE
 from storage_node.pages.volume import PageVolume, PageVolumes, Runs
 from tests.storage_node.page_lane_kit import PageLaneClient, page_lane_client
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 INDEXED = Lsn(1000)
 
@@ -106,7 +106,7 @@ LATER = INDEXED + 1
 
 
 async def until(condition: object) -> None:
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while not condition():  # type: ignore[operator]
             await asyncio.sleep(0.005)
 

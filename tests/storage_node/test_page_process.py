@@ -17,8 +17,8 @@ from pathlib import Path
 import psutil
 import pytest
 
-from boreal.rpc import storage_pb2, storage_pb2_grpc
 from boreal.rpc.edge import fork_to_wire, open_channel, volume_ref
+from boreal.rpc.generated import storage_pb2, storage_pb2_grpc
 from boreal.types import PAGE_BYTES, Fork, Lsn, RelationFork
 from boreal.waiting import wait_until
 from storage_node.config import StorageConfig
@@ -35,8 +35,8 @@ from tests.storage_node.page_volume_kit import (
     tell_vdl,
 )
 from tests.storage_node.recorded_run import RecordedRun, Snapshot
-from tests.support.patience import PATIENCE_S
 from tests.support.ports import free_ports
+from tests.support.waiting import TIMEOUT_S
 
 
 @pytest.fixture
@@ -63,12 +63,12 @@ async def _client(config: StorageConfig) -> AsyncIterator[storage_pb2_grpc.Stora
 
 
 def _wait(condition: Callable[[], bool]) -> None:
-    wait_until(condition, timeout_s=PATIENCE_S, otherwise=lambda: AssertionError("in vain"))
+    wait_until(condition, timeout_s=TIMEOUT_S, otherwise=lambda: AssertionError("in vain"))
 
 
 async def _import(config: StorageConfig, run: RecordedRun) -> None:
     async with _client(config) as stub:
-        await stub.ImportPages(import_messages(run), timeout=PATIENCE_S, wait_for_ready=True)
+        await stub.ImportPages(import_messages(run), timeout=TIMEOUT_S, wait_for_ready=True)
 
 
 async def test_killed_in_the_middle_of_its_work_it_continues(
@@ -125,7 +125,7 @@ async def test_killed_while_it_retires_log_it_continues(
             wait_s = chance.random() * 3
             async with _client(config) as stub:
                 request = storage_pb2.GetIndexStateRequest(volume=volume_ref(VOLUME, EPOCH))
-                await stub.GetIndexState(request, timeout=PATIENCE_S, wait_for_ready=True)
+                await stub.GetIndexState(request, timeout=TIMEOUT_S, wait_for_ready=True)
             with suppress(AssertionError):
                 wait_until(
                     lambda goal=retired: segment.shared.retired > goal,  # type: ignore[misc]
@@ -193,5 +193,5 @@ def test_it_dies_with_its_parent(config: StorageConfig) -> None:
         assert parent.stdout is not None
         child = psutil.Process(int(parent.stdout.readline()))
         parent.stdin.close()
-        parent.wait(PATIENCE_S)
+        parent.wait(TIMEOUT_S)
     _wait(lambda: not child.is_running() or child.status() == psutil.STATUS_ZOMBIE)

@@ -17,16 +17,16 @@ from pathlib import Path
 import pytest
 
 from boreal import errors
+from boreal.engines.postgres.pages import digest_pages
 from boreal.errors import BorealError
-from boreal.pages import digest_pages
 from boreal.quorum import SIX_WAY, Bar
-from boreal.rpc import storage_pb2, storage_pb2_grpc
 from boreal.rpc.edge import calling, fork_to_wire, make_server, open_channel, volume_ref
+from boreal.rpc.generated import storage_pb2, storage_pb2_grpc
 from boreal.types import PAGE_BYTES, Epoch, Fork, Lsn, RelationFork, VolumeId
 from storage_node.config import StorageConfig
 from storage_node.log.segment import Segment
 from storage_node.pages.direct import Tickets
-from storage_node.pages.lane import page_lane
+from storage_node.pages.page_stream import page_lane
 from storage_node.pages.service import PageService
 from storage_node.pages.volume import PageVolumes
 from tests.storage_node.page_lane_kit import page_lane_client
@@ -40,7 +40,7 @@ from tests.storage_node.page_volume_kit import (
     tell_vdl,
 )
 from tests.storage_node.recorded_run import RecordedRun
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 PG_CLASS = RelationFork(1663, 5, 1259, Fork.MAIN)
 
@@ -60,7 +60,7 @@ class Node:
     ) -> storage_pb2.ImportPagesResponse:
         with calling("sn-1", "ImportPages"):
             response: storage_pb2.ImportPagesResponse = await self.stub.ImportPages(
-                messages, timeout=PATIENCE_S
+                messages, timeout=TIMEOUT_S
             )
         return response
 
@@ -73,7 +73,7 @@ class Node:
         *,
         volume: str = VOLUME,
         epoch: int = EPOCH,
-        timeout_s: float = PATIENCE_S,
+        timeout_s: float = TIMEOUT_S,
     ) -> list[storage_pb2.PageImages]:
         request = storage_pb2.GetPagesRequest(
             volume=volume_ref(VolumeId(volume), epoch),
@@ -95,16 +95,14 @@ class Node:
             ),
         )
         with calling("sn-1", "DigestPages"):
-            answer: storage_pb2.PageDigest = await self.stub.DigestPages(
-                request, timeout=PATIENCE_S
-            )
+            answer: storage_pb2.PageDigest = await self.stub.DigestPages(request, timeout=TIMEOUT_S)
         return answer.sha256
 
     async def relations(self, lsn: int) -> dict[tuple[int, int, int, int], int]:
         request = storage_pb2.ListRelationsRequest(volume=volume_ref(VOLUME, EPOCH), lsn=lsn)
         found = {}
         with calling("sn-1", "ListRelations"):
-            async for sizes in self.stub.ListRelations(request, timeout=PATIENCE_S):
+            async for sizes in self.stub.ListRelations(request, timeout=TIMEOUT_S):
                 for size in sizes.relations:
                     fork = size.fork
                     key = (fork.tablespace, fork.database, fork.relation, fork.fork)
@@ -115,7 +113,7 @@ class Node:
         request = storage_pb2.GetIndexStateRequest(volume=volume_ref(VOLUME, EPOCH))
         with calling("sn-1", "GetIndexState"):
             state: storage_pb2.IndexState = await self.stub.GetIndexState(
-                request, timeout=PATIENCE_S
+                request, timeout=TIMEOUT_S
             )
         return state
 
@@ -228,7 +226,7 @@ async def test_a_copy_goes_on_as_its_source_does(
         )
         for _ in range(2):  # the second time changes nothing
             with calling("sn-2", "CopyPages"):
-                copied = await copy.stub.CopyPages(request, timeout=PATIENCE_S)
+                copied = await copy.stub.CopyPages(request, timeout=TIMEOUT_S)
         append(segment, recorded_run, end)
         append(made, recorded_run, end)
         with pytest.raises(errors.NotIndexedYet, match="only being copied"):

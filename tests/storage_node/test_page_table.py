@@ -18,12 +18,12 @@ from pathlib import Path
 import pytest
 from google_crc32c import value as crc
 
-from boreal import native
+from boreal.engines.postgres import native
+from boreal.engines.postgres.native.scanner import NativeScanner
+from boreal.engines.postgres.pages.visibility import HEAP_BLOCKS_PER_PAGE
+from boreal.engines.postgres.wal.touches import Scanned, TouchDecoder
 from boreal.errors import CorruptWal, IngestStopped
-from boreal.native.scanner import NativeScanner
-from boreal.pages.visibility import HEAP_BLOCKS_PER_PAGE
 from boreal.types import Lsn
-from boreal.wal.touches import Scanned, TouchDecoder
 from storage_node.index.entries import Kind
 from storage_node.index.layer import OpenLayer
 from storage_node.index.layer_file import LayerImage, SealedLayer

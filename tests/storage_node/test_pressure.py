@@ -18,7 +18,7 @@ import pytest_asyncio
 
 from boreal.errors import ProcessFailed
 from boreal.frames import frame
-from boreal.rpc import control_pb2
+from boreal.rpc.generated import control_pb2
 from boreal.types import WAL_SEGMENT_BYTES, Lsn
 from boreal.waiting import wait_until
 from storage_node.config import VolumeLayout
@@ -34,7 +34,7 @@ from tests.storage_node.node_process import (
     lane_client,
     log_client,
 )
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 START = Lsn(3 * WAL_SEGMENT_BYTES)
 MIB = 1 << 20
@@ -70,7 +70,7 @@ class LaggingNode(NodeProcess):
             return psutil.Process(self.pid).children()
 
         (child,) = wait_until(
-            started, timeout_s=PATIENCE_S, otherwise=lambda: ProcessFailed("it has no page process")
+            started, timeout_s=TIMEOUT_S, otherwise=lambda: ProcessFailed("it has no page process")
         )
         return child
 
@@ -102,7 +102,7 @@ async def timed(lane: LaneClient, client: LogClient, at: int, size: int) -> tupl
 
 
 async def until(condition: Callable[[], Awaitable[bool]]) -> None:
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while not await condition():
             await asyncio.sleep(0.02)
 
@@ -110,7 +110,7 @@ async def until(condition: Callable[[], Awaitable[bool]]) -> None:
 async def until_not_held(lane: LaneClient, client: LogClient, at: Lsn, size: int) -> None:
     """Append until an answer comes sooner than a held one can. A busy machine takes more tries."""
     took_s = HELD_S
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while took_s >= HELD_S:
             at, took_s = await timed(lane, client, at, size)
 

@@ -19,11 +19,11 @@ from pathlib import Path
 import pytest
 
 from boreal.frames import frame
-from boreal.rpc import storage_pb2
 from boreal.rpc.edge import volume_ref
+from boreal.rpc.generated import storage_pb2
 from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Epoch, Lsn, VolumeId
 from storage_node.log.append import AppendHandler
-from storage_node.log.quick_append import LIBRARY, QuickAppend
+from storage_node.log.append_fast_path import LIBRARY, QuickAppend
 from storage_node.log.segment import Segment
 from storage_node.log.volumes import Volumes
 from storage_node.pressure import Pressure

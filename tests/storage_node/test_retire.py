@@ -17,9 +17,9 @@ from typing import Any
 
 import pytest
 
+from boreal.engines.postgres.wal import BlockRef, WalDecoder, WalRecord
 from boreal.errors import CorruptData, CorruptWal, NotMaterializable, RedoFailed
 from boreal.types import BlockNumber, Lsn, PageKey, RelationFork
-from boreal.wal import BlockRef, WalDecoder, WalRecord
 from storage_node.index.entries import fork_of_key, page_key
 from storage_node.index.index_view import IndexView
 from storage_node.index.versions import Refusal, refusal_row
@@ -33,7 +33,7 @@ from tests.storage_node.history_kit import (
     settled,
 )
 from tests.storage_node.page_volume_kit import Indexed, running
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 
 @pytest.fixture(scope="module")
@@ -55,14 +55,14 @@ def _pages(history: History) -> Iterator[PageKey]:
 
 
 async def _until(condition: Callable[[], object]) -> None:
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while not condition():
             await asyncio.sleep(0.01)
 
 
 async def _run(parts: Indexed, history: History) -> None:
     async with running(parts) as ingest:
-        await ingest.wait_for(history.wal.end, PATIENCE_S)
+        await ingest.wait_for(history.wal.end, TIMEOUT_S)
         await settled(parts)
 
 
@@ -212,7 +212,7 @@ async def test_a_record_that_does_not_fit_holds_retirement_until_it_does(
     redo.stumbles_at = start
     parts.segment.shared.floor = calm.wal.end
     async with running(parts) as ingest:
-        await ingest.wait_for(calm.wal.end, PATIENCE_S)
+        await ingest.wait_for(calm.wal.end, TIMEOUT_S)
         await _until(lambda: parts.compaction.held)
         assert parts.segment.shared.retired <= start
         with parts.index.view() as view, pytest.raises(RedoFailed):
@@ -241,7 +241,7 @@ async def test_damaged_log_is_given_up_for_its_pages_alone(tmp_path: Path, calm:
     parts.materializer._record_at = damaged
     parts.segment.shared.floor = calm.wal.end
     async with running(parts) as ingest:
-        await ingest.wait_for(calm.wal.end, PATIENCE_S)
+        await ingest.wait_for(calm.wal.end, TIMEOUT_S)
         await _until(lambda: parts.segment.shared.retired > start)
         await settled(parts)
     assert parts.retirement.refused >= 1
@@ -330,7 +330,7 @@ async def test_a_full_disk_holds_up_nothing_but_writes(parts: Indexed, history: 
         assert reached
         assert differences(parts, reached[-1]) == []
         full = False
-        await ingest.wait_for(history.wal.end, PATIENCE_S)
+        await ingest.wait_for(history.wal.end, TIMEOUT_S)
         await settled(parts)
     assert parts.segment.shared.failure == ""
     assert parts.index.retired > history.import_lsn

@@ -18,6 +18,7 @@ from boreal.errors import CorruptData, CorruptWal, VolumeLocked
 from boreal.quorum import Lineage
 from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Epoch, Lsn
 from storage_node.config import VolumeLayout
+from storage_node.encryption import Keys
 from storage_node.log.sealed_file import (
     PAGES_AT,
     SEALED_PAGE_BYTES,
@@ -27,7 +28,6 @@ from storage_node.log.sealed_file import (
 )
 from storage_node.log.segment import Segment
 from storage_node.log.volume_log import VolumeLog
-from storage_node.vault import Keys
 from tests.storage_node.segment_kit import (
     Wal,
     append,

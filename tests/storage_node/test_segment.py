@@ -27,13 +27,13 @@ from boreal.quorum import Lineage
 from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Epoch, Lsn, NodeName, VolumeId
 from storage_node.config import StorageConfig
 from storage_node.log.segment import Segment
-from storage_node.log.state_file import VolumeFacts, read_state
+from storage_node.log.state_file import VolumeMetadata, read_state
 from storage_node.log.volumes import Volumes
 from storage_node.shared_state import SharedState
 from tests.storage_node.segment_kit import change, log_file, new_segment, reopened
 
 START = Lsn(7 * WAL_SEGMENT_BYTES)
-FACTS = VolumeFacts(system_identifier=42, start=START)
+FACTS = VolumeMetadata(system_identifier=42, start=START)
 
 
 @pytest.fixture
@@ -236,7 +236,7 @@ def test_volumes_are_made_once_found_again_and_dropped(config: StorageConfig) ->
     made = volumes.create(volume, Epoch(1), FACTS)
     assert volumes.create(volume, Epoch(1), FACTS) is made
     with pytest.raises(VolumeMismatch):
-        volumes.create(volume, Epoch(1), VolumeFacts(system_identifier=43, start=START))
+        volumes.create(volume, Epoch(1), VolumeMetadata(system_identifier=43, start=START))
     made.fence(Epoch(3))
     volumes.close()
 
@@ -288,7 +288,7 @@ def test_one_broken_volume_does_not_hide_the_others(config: StorageConfig) -> No
 
 @pytest.mark.parametrize("start", [0, 1, WAL_SEGMENT_BYTES + 8192])
 def test_a_log_starts_at_a_wal_segment(config: StorageConfig, start: int) -> None:
-    facts = VolumeFacts(system_identifier=1, start=Lsn(start))
+    facts = VolumeMetadata(system_identifier=1, start=Lsn(start))
     with pytest.raises(MalformedRequest):
         Volumes(config).create(VolumeId("v"), Epoch(1), facts)
 

@@ -15,9 +15,9 @@ from typing import Any
 
 import pytest
 
+from boreal.engines.postgres.wal import BlockRef, WalRecord
 from boreal.errors import CorruptData, NotMaterializable
 from boreal.types import BlockNumber, Lsn, PageKey
-from boreal.wal import BlockRef, WalRecord
 from storage_node.index.entries import PAGE_KEY_BYTES
 from storage_node.index.index_view import IndexView
 from storage_node.index.page_index import PageIndex, Tables
@@ -35,7 +35,7 @@ from tests.storage_node.history_kit import (
     settled,
 )
 from tests.storage_node.page_volume_kit import Indexed, running
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 QUIET_S = 0.02
 
@@ -67,14 +67,14 @@ def _open(directory: Path, history: History, end: Lsn | None = None) -> Indexed:
 
 
 async def _until(condition: Callable[[], object]) -> None:
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while not condition():
             await asyncio.sleep(0.005)
 
 
 async def _settle(parts: Indexed, lsn: Lsn) -> None:
     async with running(parts) as ingest:
-        await ingest.wait_for(lsn, PATIENCE_S)
+        await ingest.wait_for(lsn, TIMEOUT_S)
         await _until(lambda: parts.compaction.unsettled == 0)
 
 
@@ -170,7 +170,7 @@ async def test_a_page_is_left_to_the_last_layer_that_tells_of_it(
         await store(rows, superseded, needless or ())
 
     async with running(parts) as ingest:
-        await ingest.wait_for(history.wal.end, PATIENCE_S)
+        await ingest.wait_for(history.wal.end, TIMEOUT_S)
         parts.index.store = noting  # type: ignore[method-assign]
         await _until(lambda: parts.compaction.unsettled == 0)
     assert len({key[:PAGE_KEY_BYTES] for key in stored}) == len(stored) > 50
@@ -186,7 +186,7 @@ async def test_what_is_settled_stays_so_over_a_restart(tmp_path: Path, history: 
     assert again.index.settled_to == settled_to > again.index.layers[0].end
     assert again.compaction.unsettled == 0
     async with running(again) as ingest:
-        await ingest.wait_for(history.wal.end, PATIENCE_S)
+        await ingest.wait_for(history.wal.end, TIMEOUT_S)
         assert again.compaction.unsettled == 0
     again.close()
 
@@ -220,7 +220,7 @@ async def test_it_waits_while_log_comes_and_goes_on_after(tmp_path: Path, histor
             await _until(lambda: next_write.is_set() or not parts.compaction.unsettled)
             append_history(parts.segment, history, state.lsn)
             ingest.wake()
-            await ingest.wait_for(state.lsn, PATIENCE_S)
+            await ingest.wait_for(state.lsn, TIMEOUT_S)
         await _until(lambda: parts.compaction.unsettled == 0)
     for state in history.states[::5]:
         assert differences(parts, state) == [], f"at {state.lsn:X}"
@@ -233,7 +233,7 @@ async def test_it_stops_when_log_comes(
     monkeypatch.setattr(pacing, "TURN_S", 0)  # a page each
     settling = parts.compaction._settling
     async with running(parts) as ingest:
-        await ingest.wait_for(history.wal.end, PATIENCE_S)
+        await ingest.wait_for(history.wal.end, TIMEOUT_S)
         await settled(parts)
     parts.index.settled_to = Lsn(0)
     await _until(lambda: settling.quiet)
@@ -263,7 +263,7 @@ async def test_bursts_do_not_pile_up_versions(tmp_path: Path) -> None:
         for state in history.states[2:]:
             append_history(parts.segment, history, state.lsn)
             ingest.wake()
-            await ingest.wait_for(state.lsn, PATIENCE_S)
+            await ingest.wait_for(state.lsn, TIMEOUT_S)
             await _until(lambda: parts.compaction.unsettled == 0)
     with parts.index.view() as view:
         pages = list(_pages(view))
@@ -313,7 +313,7 @@ async def test_killed_at_any_write_it_continues(
     tmp_path: Path, durable: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Each run is killed one write later than the one before, until one runs to its end."""
-    monkeypatch.setattr("storage_node.pages.settle.VERSIONS_A_COMMIT", 3)
+    monkeypatch.setattr("storage_node.pages.idle_materialization.VERSIONS_A_COMMIT", 3)
     history = make_history(24, 500 * 1024, states=5)
     segment = history_segment(tmp_path, history)
     append_history(segment, history, history.wal.end)
@@ -337,6 +337,6 @@ async def test_killed_at_any_write_it_continues(
 
 
 async def _ended(parts: Indexed) -> None:
-    await parts.ingest.wait_for(parts.segment.state.scl, PATIENCE_S)
+    await parts.ingest.wait_for(parts.segment.state.scl, TIMEOUT_S)
     await settled(parts)
     await _until(lambda: parts.compaction.unsettled == 0)

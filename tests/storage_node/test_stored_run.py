@@ -11,10 +11,11 @@ from pathlib import Path
 
 import pytest
 
-from boreal import native
+from boreal.engines.postgres import native
+from boreal.engines.postgres.redo.dispatch import NativeRedo
+from boreal.engines.postgres.wal import WalRecord
 from boreal.errors import BorealError
 from boreal.types import PAGE_BYTES, BlockNumber, Fork, Lsn, PageKey, RelationFork
-from boreal.wal import WalRecord
 from storage_node.index.entries import Kind, page_key
 from storage_node.index.imported_pages import Imported
 from storage_node.index.index_view import IndexView
@@ -22,7 +23,6 @@ from storage_node.index.page_index import PageIndex
 from storage_node.index.stored_run import StoredRun
 from storage_node.index.versions import Refusal, refusal_row, version_row
 from storage_node.pages.materialize import Materializer
-from storage_node.redo.native import NativeRedo
 from tests.support.sanitized import run_sanitized
 
 FORKS = tuple(RelationFork(1663, 5, 100 + n, Fork.MAIN) for n in range(3))

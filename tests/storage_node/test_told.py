@@ -7,10 +7,10 @@ import random
 import pytest
 
 from boreal.errors import MalformedRequest
-from boreal.rpc import control_pb2
-from boreal.rpc.control_pb2 import SegmentReport
+from boreal.rpc.generated import control_pb2
+from boreal.rpc.generated.control_pb2 import SegmentReport
 from control_plane.node_reports import NodeReports
-from storage_node.log.told import WHOLE_EVERY, Told
+from storage_node.log.heartbeat_delta import WHOLE_EVERY, Told
 
 ADDRESSES = control_pb2.StorageAddresses(log="h:1", frames="h:2")
 NODE = control_pb2.StorageNode(name="sn-1", zone="a", addresses=ADDRESSES)

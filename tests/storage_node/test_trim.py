@@ -18,8 +18,8 @@ import pytest_asyncio
 
 from boreal.errors import BelowLogStart, Internal
 from boreal.quorum import Lineage
-from boreal.rpc import storage_pb2, storage_pb2_grpc
 from boreal.rpc.edge import open_channel, volume_ref
+from boreal.rpc.generated import storage_pb2, storage_pb2_grpc
 from boreal.types import WAL_SEGMENT_BYTES, Epoch, Lsn
 from storage_node.config import VolumeLayout
 from storage_node.log.segment import Segment
@@ -34,7 +34,7 @@ from tests.storage_node.node_process import (
     log_client,
 )
 from tests.storage_node.segment_kit import new_segment, reopened
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 START = Lsn(5 * WAL_SEGMENT_BYTES)
 MIB = 1 << 20
@@ -251,7 +251,7 @@ async def nodes(
             node.stop()
 
 
-async def until(condition: Callable[[], Awaitable[bool]], limit_s: float = PATIENCE_S) -> None:
+async def until(condition: Callable[[], Awaitable[bool]], limit_s: float = TIMEOUT_S) -> None:
     async with asyncio.timeout(limit_s):
         while not await condition():
             await asyncio.sleep(0.02)
@@ -273,7 +273,7 @@ async def store_bundle(node: NodeProcess, redo: int) -> None:
         request = storage_pb2.PutManifestRequest(
             volume=volume_ref(VOLUME, 1), manifest=bundle(redo)
         )
-        await stub.PutManifest(request, timeout=PATIENCE_S)
+        await stub.PutManifest(request, timeout=TIMEOUT_S)
 
 
 async def test_a_node_killed_while_it_trims_never_lacks_what_it_says_it_has(

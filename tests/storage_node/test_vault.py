@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from boreal.errors import BadUsage, CorruptData, VolumeLocked
-from storage_node.vault import PLAIN, SEAL_BYTES, Keys, Vault, parse_key
+from storage_node.encryption import PLAIN, SEAL_BYTES, Keys, Vault, parse_key
 from tests.storage_node.segment_kit import change, new_keys
 
 KEY = bytes(range(32))

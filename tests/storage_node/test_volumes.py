@@ -10,7 +10,7 @@ from pathlib import Path
 
 from boreal.types import WAL_SEGMENT_BYTES, Epoch, Lsn, VolumeId
 from storage_node.log.segment import Segment
-from storage_node.log.state_file import VolumeFacts
+from storage_node.log.state_file import VolumeMetadata
 from storage_node.log.volumes import Volumes
 from tests.storage_node.page_volume_kit import storage_config
 
@@ -20,7 +20,7 @@ COUNT = 24
 def test_volumes_at_rest_are_looked_at_the_more_rarely_the_more_there_are(tmp_path: Path) -> None:
     config = storage_config(tmp_path)
     volumes, now = Volumes(config), [0.0]
-    facts = VolumeFacts(system_identifier=7, start=Lsn(WAL_SEGMENT_BYTES))
+    facts = VolumeMetadata(system_identifier=7, start=Lsn(WAL_SEGMENT_BYTES))
     for number in range(COUNT):
         layout = config.volume(VolumeId(f"vol-{number:02}"))
         Segment.create(layout, Epoch(1), facts).close()

@@ -12,7 +12,7 @@ from typing import Any
 
 import boto3
 
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 _AWS = str(Path(sys.executable).with_name("aws"))
 
@@ -44,7 +44,7 @@ class Account:
             env={**os.environ, **self.variables},
             capture_output=True,
             text=True,
-            timeout=PATIENCE_S,
+            timeout=TIMEOUT_S,
             check=False,
         )
         assert done.returncode == 0, done.stderr

@@ -16,12 +16,12 @@ import psutil
 import psycopg
 from grpc import aio
 
-from boreal.local.cluster import HOST
-from boreal.rpc import control_pb2, control_pb2_grpc
+from boreal.names import HOST
 from boreal.rpc.edge import make_server
+from boreal.rpc.generated import control_pb2, control_pb2_grpc
 from boreal.rpc.identity import Identity
-from tests.support.patience import PATIENCE_S
 from tests.support.ports import free_ports
+from tests.support.waiting import TIMEOUT_S
 
 
 class Routings(control_pb2_grpc.ControlServicer):
@@ -77,7 +77,7 @@ class EndpointsProcess:
 
     async def logged(self, event: str, count: int = 1) -> list[dict[str, Any]]:
         """Wait until it has logged `event` so often; return those."""
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while len(found := [one for one in self.events() if one["event"] == event]) < count:
                 if self._process.poll() is not None:
                     raise RuntimeError(f"the endpoints ended:\n{self._log.read_text()}")

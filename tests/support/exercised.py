@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from functools import cache, cached_property
 
+from boreal.engines.postgres.wal import WalDecoder, WalRecord, last_record_end
 from boreal.types import PAGE_BYTES, Lsn, RelationFork
-from boreal.wal import WalDecoder, WalRecord, last_record_end
 from tests.support.stock_postgres import StockPostgres, stock_postgres
 from tests.support.waldump import DumpedRecord, waldump
 from tests.support.workload import exercise

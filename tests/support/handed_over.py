@@ -12,14 +12,14 @@ from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 
-from boreal.engine import Engine, find_engine
-from boreal.local.cluster import HOST
-from boreal.rpc import control_pb2
+from boreal.engines.postgres.binaries import PostgresBinaries, find_binaries
+from boreal.names import HOST
+from boreal.rpc.generated import control_pb2
 from boreal.rpc.identity import PUBLIC_CERTIFICATE_FILE, PUBLIC_KEY_FILE
-from compute_node import shim
-from tests.support.patience import PATIENCE_S
+from compute_node.engines.postgres import shim
 from tests.support.ports import free_ports
 from tests.support.stock_postgres import StockPostgres
+from tests.support.waiting import TIMEOUT_S
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -44,7 +44,7 @@ class HandedOver:
     def carrier(self) -> socket.socket:
         """A connection to the socket where connections are handed over."""
         carrier = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
-        carrier.settimeout(PATIENCE_S)
+        carrier.settimeout(TIMEOUT_S)
         carrier.connect(str(self.handover))
         return carrier
 
@@ -58,7 +58,7 @@ def shim_library() -> Path:
     return shim.build(directory)
 
 
-def _client_tls(engine: Engine, home: Path, tls_dir: Path) -> shim.ClientTls:
+def _client_tls(engine: PostgresBinaries, home: Path, tls_dir: Path) -> shim.ClientTls:
     """As the agent hands it to PostgreSQL."""
     tls = shim.ClientTls(certificate=home / PUBLIC_CERTIFICATE_FILE, key=home / PUBLIC_KEY_FILE)
     for path in (tls.certificate, tls.key):
@@ -75,7 +75,7 @@ def handed_over(
     home = Path(tempfile.mkdtemp(prefix="boreal-ho-"))
     try:
         home.chmod(0o755)
-        engine = find_engine(home / "engine")
+        engine = find_binaries(home / "engine")
         folder = home / "handover"
         folder.mkdir()
         for path in (home, folder):

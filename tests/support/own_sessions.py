@@ -1,11 +1,11 @@
-"""`compute_node.postgres.server.Postgres`, as far as the agent opens sessions of its own."""
+"""`server.server.Postgres`, as far as the agent opens sessions of its own."""
 
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
-from compute_node.postgres.own_session import Connection, open_session
+from compute_node.engines.postgres.server.own_session import Connection, open_session
 from tests.support.stock_postgres import StockPostgres
 
 

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from boreal.pages import PageKind
-from boreal.wal import Rmgr
+from boreal.engines.postgres.pages import PageKind
+from boreal.engines.postgres.wal import Rmgr
 
 KIND_OF_RMGR = {
     Rmgr.HEAP: PageKind.HEAP,

@@ -14,11 +14,11 @@ from typing import Any
 
 import psycopg
 
-from boreal.engine import find_engine
+from boreal.engines.postgres.binaries import find_binaries
 from boreal.types import InstanceName
-from compute_node import module
-from compute_node.bundles.create_volume import make_cluster
 from compute_node.config import ADMIN, ComputeConfig
+from compute_node.engines.postgres import extension
+from compute_node.engines.postgres.bundles.create_volume import make_cluster
 from tests.support.stock_postgres import StockPostgres
 
 
@@ -85,9 +85,9 @@ def prepared_postgres(
     home = Path(tempfile.mkdtemp(prefix="boreal-pg-"))
     try:
         home.chmod(0o755)
-        engine = find_engine(home / "engine")
+        engine = find_binaries(home / "engine")
         engine.account.own(home)
-        loaded = module.build(home / "engine") if with_module else None
+        loaded = extension.build(home / "engine") if with_module else None
         preloaded = {"shared_preload_libraries": f'"{loaded}"'} if loaded else {}
         server = PreparedPostgres(engine, home, {**preloaded, **(settings or {})})
         server.module = loaded

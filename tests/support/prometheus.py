@@ -17,10 +17,10 @@ from typing import Any
 import pytest
 import yaml
 
-from boreal.local.cluster import HOST
+from boreal.names import HOST
 from boreal.waiting import wait_until
-from tests.support.patience import PATIENCE_S
 from tests.support.ports import free_ports
+from tests.support.waiting import TIMEOUT_S
 
 DEPLOY = Path(__file__).parents[2] / "deploy"
 
@@ -38,7 +38,7 @@ def promtool(*arguments: str | Path, stdin: str | None = None) -> str:
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
         text=True,
-        timeout=PATIENCE_S,
+        timeout=TIMEOUT_S,
         check=False,
     )
     assert done.returncode == 0, done.stdout
@@ -55,7 +55,7 @@ class Prometheus:
         """One call of its API; its `data`."""
         url = self._base + "api/v1/" + what + "?" + urllib.parse.urlencode(parameters)
         try:
-            with urllib.request.urlopen(url, timeout=PATIENCE_S) as answer:
+            with urllib.request.urlopen(url, timeout=TIMEOUT_S) as answer:
                 return json.load(answer)["data"]
         except urllib.error.HTTPError as error:
             raise AssertionError(f"{parameters}: {error.read().decode()}") from error
@@ -69,7 +69,7 @@ class Prometheus:
     def ready(self) -> bool:
         """Whether it answers queries."""
         try:
-            with urllib.request.urlopen(self._base + "-/ready", timeout=PATIENCE_S):
+            with urllib.request.urlopen(self._base + "-/ready", timeout=TIMEOUT_S):
                 return True
         except OSError:
             return False
@@ -100,7 +100,7 @@ def prometheus(folder: Path, targets: Path) -> Iterator[Prometheus]:
         found = Prometheus(port)
         wait_until(
             lambda: process.poll() is not None or found.ready(),
-            timeout_s=PATIENCE_S,
+            timeout_s=TIMEOUT_S,
             otherwise=lambda: AssertionError((folder / "prometheus.log").read_text()),
         )
         assert process.poll() is None, (folder / "prometheus.log").read_text()

@@ -21,11 +21,11 @@ from typing import Any, LiteralString
 
 import psycopg
 
-from boreal.engine import Engine, find_engine
-from boreal.installation import BUNDLED
+from boreal.engines.postgres.binaries import PostgresBinaries, find_binaries
+from boreal.engines.postgres.installation import BUNDLED
 from boreal.types import WAL_SEGMENT_BYTES, Lsn, PageKey, parse_lsn
 from boreal.waiting import wait_until
-from tests.support.patience import PATIENCE_S
+from tests.support.waiting import TIMEOUT_S
 
 _PORT = "5432"  # only names the socket file
 
@@ -45,16 +45,16 @@ _DEFAULTS: Mapping[str, str] = MappingProxyType(
 
 
 @cache
-def laid_out(postgres: str = BUNDLED) -> Engine:
+def laid_out(postgres: str = BUNDLED) -> PostgresBinaries:
     """A PostgreSQL that can be run, in a directory open to its account, which pytest's are not."""
     directory = Path(tempfile.mkdtemp(prefix="boreal-engine-"))
     atexit.register(shutil.rmtree, directory, ignore_errors=True)
     directory.chmod(0o755)
-    return find_engine(directory, postgres)
+    return find_binaries(directory, postgres)
 
 
 @cache
-def _initialized(engine: Engine) -> Path:
+def _initialized(engine: PostgresBinaries) -> Path:
     """A data directory as initdb leaves it; initdb takes long, so it runs once.
 
     All clusters of a test run have the same system identifier, therefore.
@@ -72,7 +72,7 @@ class StockPostgres:
 
     def __init__(
         self,
-        engine: Engine,
+        engine: PostgresBinaries,
         home: Path,
         settings: Mapping[str, str],
         environment: Mapping[str, str] | None = None,
@@ -101,7 +101,7 @@ class StockPostgres:
     def create(self) -> None:
         """Make a fresh cluster: a copy of one that initdb made."""
         copy = ("cp", "--archive", _initialized(self.engine), self.data)
-        subprocess.run(copy, check=True, timeout=PATIENCE_S)
+        subprocess.run(copy, check=True, timeout=TIMEOUT_S)
 
     def start(self, settings: Mapping[str, str] | None = None) -> None:
         """Start it, with these settings on top of the others, and wait until it takes writes."""
@@ -119,7 +119,7 @@ class StockPostgres:
             )
         wait_until(
             lambda: self._died() or self._accepts_writes(),
-            timeout_s=PATIENCE_S,
+            timeout_s=TIMEOUT_S,
             otherwise=self._not_started,
         )
         if self._died():
@@ -133,10 +133,10 @@ class StockPostgres:
         with suppress(ProcessLookupError):
             process.send_signal(how)
         try:
-            process.wait(PATIENCE_S)
+            process.wait(TIMEOUT_S)
         except subprocess.TimeoutExpired:
             process.send_signal(signal.SIGQUIT)
-            process.wait(PATIENCE_S)
+            process.wait(TIMEOUT_S)
 
     def connect(self, database: str = "postgres") -> psycopg.Connection[tuple[Any, ...]]:
         """Open a session in autocommit mode, as the superuser."""

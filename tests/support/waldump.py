@@ -5,8 +5,8 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass
 
+from boreal.engines.postgres.wal import Rmgr
 from boreal.types import BlockNumber, Fork, Lsn, PageKey, RelationFork, format_lsn, parse_lsn
-from boreal.wal import Rmgr
 from tests.support.stock_postgres import StockPostgres
 
 _RECORD = re.compile(

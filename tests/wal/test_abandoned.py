@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import signal
 
+from boreal.engines.postgres.wal import Rmgr, WalDecoder, WalRecord, XlogInfo, last_record_end
 from boreal.types import PAGE_BYTES, Lsn, wal_file_name, wal_segment_start
-from boreal.wal import Rmgr, WalDecoder, WalRecord, XlogInfo, last_record_end
 from tests.support.stock_postgres import StockPostgres, stock_postgres
 from tests.support.waldump import waldump
 

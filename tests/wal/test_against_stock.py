@@ -12,9 +12,8 @@ from collections.abc import Callable
 
 import pytest
 
-from boreal.pages import HEADER_BYTES, PageHeader
-from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Fork, Lsn, RelationFork
-from boreal.wal import (
+from boreal.engines.postgres.pages import HEADER_BYTES, PageHeader
+from boreal.engines.postgres.wal import (
     HEAP_OPERATION_MASK,
     DatabaseCopied,
     DatabaseCreated,
@@ -34,7 +33,8 @@ from boreal.wal import (
     record_at,
     whole_record,
 )
-from boreal.wal.stream import RecordStream
+from boreal.engines.postgres.wal.stream import RecordStream
+from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Fork, Lsn, RelationFork
 from tests.support.exercised import ExercisedLog, exercised_log
 from tests.support.waldump import DumpedBlock, DumpedImage, DumpedRecord
 

@@ -13,11 +13,11 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
+from boreal.engines.postgres.wal import Rmgr, WalDecoder, XlogInfo
+from boreal.engines.postgres.wal.boundaries import RecordEnds
+from boreal.engines.postgres.wal.stream import RecordStream
 from boreal.errors import CorruptWal
 from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Lsn
-from boreal.wal import Rmgr, WalDecoder, XlogInfo
-from boreal.wal.boundaries import RecordEnds
-from boreal.wal.stream import RecordStream
 from tests.support.exercised import exercised_log
 from tests.support.wal_builder import WalBuilder, body
 

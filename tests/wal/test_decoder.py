@@ -14,10 +14,17 @@ import pytest
 from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 
+from boreal.engines.postgres.wal import (
+    Rmgr,
+    WalDecoder,
+    WalRecord,
+    XlogInfo,
+    last_record_end,
+    record_at,
+)
+from boreal.engines.postgres.wal.stream import RecordStream
 from boreal.errors import CorruptWal, IngestStopped, NotMaterializable
 from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Fork, Lsn, RelationFork
-from boreal.wal import Rmgr, WalDecoder, WalRecord, XlogInfo, last_record_end, record_at
-from boreal.wal.stream import RecordStream
 from tests.support.exercised import ExercisedLog, exercised_log
 from tests.support.wal_builder import WalBuilder, body
 

@@ -9,10 +9,8 @@ import struct
 
 import pytest
 
-from boreal.errors import CorruptWal
-from boreal.pages.visibility import ALL_FROZEN, HEAP_BLOCKS_PER_PAGE, VALID_BITS
-from boreal.types import BlockNumber, Fork, Lsn, PageKey, RelationFork
-from boreal.wal import (
+from boreal.engines.postgres.pages.visibility import ALL_FROZEN, HEAP_BLOCKS_PER_PAGE, VALID_BITS
+from boreal.engines.postgres.wal import (
     BlockRef,
     DatabaseDropped,
     DbaseInfo,
@@ -27,6 +25,8 @@ from boreal.wal import (
     XactInfo,
     effects,
 )
+from boreal.errors import CorruptWal
+from boreal.types import BlockNumber, Fork, Lsn, PageKey, RelationFork
 
 _HEAP = RelationFork(1663, 5, 16384, Fork.MAIN)
 _MAP = _HEAP._replace(fork=Fork.VM)

@@ -12,10 +12,10 @@ from itertools import pairwise
 
 import pytest
 
+from boreal.engines.postgres.wal import Rmgr, XactInfo
+from boreal.engines.postgres.wal.stream import RecordStream
+from boreal.engines.postgres.wal.times import Before, before, ended_at
 from boreal.types import PAGE_BYTES, Lsn
-from boreal.wal import Rmgr, XactInfo
-from boreal.wal.stream import RecordStream
-from boreal.wal.times import Before, before, ended_at
 from tests.support.exercised import exercised_log
 from tests.support.wal_builder import WalBuilder, body
 

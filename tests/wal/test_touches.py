@@ -11,12 +11,19 @@ import struct
 
 import pytest
 
+from boreal.engines.postgres.native.scanner import scanner
+from boreal.engines.postgres.pages.visibility import HEAP_BLOCKS_PER_PAGE, VALID_BITS
+from boreal.engines.postgres.wal import (
+    HeapInfo,
+    Rmgr,
+    VisibilityCleared,
+    WalDecoder,
+    WalRecord,
+    effects,
+)
+from boreal.engines.postgres.wal.touches import BUILDS, CLEARS, NAMED, TOUCH, Scanned, TouchDecoder
 from boreal.errors import CorruptWal
-from boreal.native.scanner import scanner
-from boreal.pages.visibility import HEAP_BLOCKS_PER_PAGE, VALID_BITS
 from boreal.types import Lsn
-from boreal.wal import HeapInfo, Rmgr, VisibilityCleared, WalDecoder, WalRecord, effects
-from boreal.wal.touches import BUILDS, CLEARS, NAMED, TOUCH, Scanned, TouchDecoder
 from tests.support.exercised import ExercisedLog, exercised_log
 from tests.support.wal_builder import WalBuilder, body
 

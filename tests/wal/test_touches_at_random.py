@@ -13,12 +13,12 @@ import struct
 
 import pytest
 
-from boreal import native
+from boreal.engines.postgres import native
+from boreal.engines.postgres.native.scanner import NativeScanner, scanner
+from boreal.engines.postgres.wal import Rmgr
+from boreal.engines.postgres.wal.touches import NAMED, TOUCH, Scanner, TouchDecoder
 from boreal.errors import CorruptWal, IngestStopped
-from boreal.native.scanner import NativeScanner, scanner
 from boreal.types import Lsn
-from boreal.wal import Rmgr
-from boreal.wal.touches import NAMED, TOUCH, Scanner, TouchDecoder
 from tests.support.sanitized import run_sanitized
 from tests.support.wal_builder import WalBuilder, body
 from tests.wal.test_touches import Noted

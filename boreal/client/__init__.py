@@ -1,0 +1,1 @@
+"""The control plane's client, which every front end uses."""

@@ -1,0 +1,291 @@
+"""What the command asks of the running services, each call with a deadline."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Awaitable, Mapping, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager
+from copy import copy
+from dataclasses import dataclass, field
+from typing import TypeVar
+
+from grpc import aio
+
+from boreal.client.recovery_target import RecoveryTarget
+from boreal.errors import BadUsage, NotWriter, UnknownOutcome, Unreachable
+from boreal.load_aware_timeout import stretched_s
+from boreal.local.cluster import ClusterConfig
+from boreal.names import CONTROL, FIRST
+from boreal.rpc.edge import calling, open_channel
+from boreal.rpc.generated import compute_pb2, compute_pb2_grpc, control_pb2, control_pb2_grpc
+from boreal.rpc.identity import Identity
+
+_T = TypeVar("_T")
+# For a machine that has time: see `stretched_s`.
+_DEADLINE_S = 2.0
+_FAILOVER_DEADLINE_S = 90.0
+_BACKTRACK_DEADLINE_S = 330.0
+_SETTINGS_DEADLINE_S = 30.0
+_BUNDLE_DEADLINE_S = 60.0
+_VERIFY_DEADLINE_S = 6 * 3600.0
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RemoteCluster:
+    """A cluster of which only the control plane's address is known: it runs elsewhere."""
+
+    control_address: str
+    """HOST:PORT."""
+    name: str = ""
+    """By which the control plane knows it; empty: it is the first one there."""
+    agent_addresses: Mapping[str, str] = field(default_factory=dict)
+    """None: only the control plane is asked."""
+    identity: Identity | None = None
+    """Who the command is to it; None: it talks unencrypted."""
+
+
+Place = ClusterConfig | RemoteCluster
+"""Where a cluster is."""
+
+
+class ControlClient:
+    """The cluster's control plane and the agents of its instances, by their services.
+
+    Channels to agents are opened when first needed; they end with `stack`.
+    """
+
+    def __init__(self, place: Place, identity: Identity | None, stack: AsyncExitStack) -> None:
+        self.cluster = place.name
+        """Which one is asked about."""
+        self._control_address = place.control_address
+        self._agent_addresses = place.agent_addresses
+        self._identity = identity
+        self._stack = stack
+        self._agents: dict[str, compute_pb2_grpc.ComputeAsyncStub] = {}
+        self._control_stub: control_pb2_grpc.ControlAsyncStub | None = None
+
+    def of(self, cluster: str) -> ControlClient:
+        """The same control plane, asked about another cluster."""
+        self._control()
+        other = copy(self)
+        other.cluster = "" if cluster == FIRST else cluster
+        return other
+
+    # --- the control plane -----------------------------------------------------------------------
+
+    async def cluster_status(self) -> control_pb2.ClusterStatus:
+        """What the control plane knows."""
+        with calling(CONTROL, "GetStatus"):
+            request = control_pb2.GetClusterStatusRequest(cluster=self.cluster)
+            return await self._control().GetStatus(request, timeout=stretched_s(_DEADLINE_S))
+
+    async def failover(self, target: str) -> control_pb2.FailoverResponse:
+        """Make `target` the writer (empty: whoever is next); returns once it serves."""
+        request = control_pb2.FailoverRequest(target=target, cluster=self.cluster)
+        with calling(CONTROL, "Failover"):
+            return await self._control().Failover(
+                request, timeout=stretched_s(_FAILOVER_DEADLINE_S)
+            )
+
+    async def backtrack(self, to: RecoveryTarget) -> control_pb2.BacktrackResponse:
+        """Bring the cluster to another state; returns once SQL is served."""
+        request = control_pb2.BacktrackRequest(
+            lsn=to.lsn or 0, unix_us=to.unix_us, cluster=self.cluster
+        )
+        with calling(CONTROL, "Backtrack"):
+            return await self._control().Backtrack(
+                request, timeout=stretched_s(_BACKTRACK_DEADLINE_S)
+            )
+
+    async def remove_instance(self, name: str) -> None:
+        """Have an instance that was stopped for good forgotten."""
+        request = control_pb2.RemoveInstanceRequest(instance=name, cluster=self.cluster)
+        with calling(CONTROL, "RemoveInstance"):
+            await self._control().RemoveInstance(request, timeout=stretched_s(_DEADLINE_S))
+
+    async def change_settings(
+        self, chosen: Mapping[str, str], reset: Sequence[str]
+    ) -> Sequence[control_pb2.ChosenSetting]:
+        """Change PostgreSQL's settings; return all that users chose."""
+        request = control_pb2.ChangeSettingsRequest(set=chosen, reset=reset, cluster=self.cluster)
+        with calling(CONTROL, "ChangeSettings"):
+            answer = await self._control().ChangeSettings(
+                request, timeout=stretched_s(_SETTINGS_DEADLINE_S)
+            )
+        return answer.settings
+
+    async def pending_restart(self) -> Sequence[str]:
+        """The instances whose settings a restart would change."""
+        request = control_pb2.ChangeSettingsRequest(cluster=self.cluster)
+        with calling(CONTROL, "ChangeSettings"):
+            answer = await self._control().ChangeSettings(request, timeout=stretched_s(_DEADLINE_S))
+        return answer.pending_restart
+
+    async def events(self, after: int = 0) -> Sequence[control_pb2.Event]:
+        """What happened after the event of that id, oldest first."""
+        request = control_pb2.ListEventsRequest(after=after, cluster=self.cluster)
+        with calling(CONTROL, "ListEvents"):
+            return (
+                await self._control().ListEvents(request, timeout=stretched_s(_DEADLINE_S))
+            ).events
+
+    async def create_cluster(
+        self,
+        name: str,
+        source: str,
+        moment: RecoveryTarget,
+        *,
+        snapshot: bool = False,
+        owner: str = "",
+    ) -> control_pb2.CreateClusterResponse:
+        """Make a cluster that begins as another one was; it has no instance yet, or never will."""
+        request = control_pb2.CreateClusterRequest(
+            name=name,
+            source=source,
+            lsn=moment.lsn or 0,
+            unix_us=moment.unix_us,
+            snapshot=snapshot,
+            owner=owner,
+        )
+        with calling(CONTROL, "CreateCluster"):
+            return await self._control().CreateCluster(
+                request, timeout=stretched_s(_BACKTRACK_DEADLINE_S)
+            )
+
+    async def create_empty_cluster(self, name: str, *, owner: str = "") -> None:
+        """Make a cluster whose first instance will make its database."""
+        request = control_pb2.CreateClusterRequest(name=name, empty=True, owner=owner)
+        with calling(CONTROL, "CreateCluster"):
+            await self._control().CreateCluster(request, timeout=stretched_s(_SETTINGS_DEADLINE_S))
+
+    async def drop_cluster(self, name: str) -> None:
+        """Forget a cluster whose instances are stopped."""
+        request = control_pb2.DropClusterRequest(name=name)
+        with calling(CONTROL, "DropCluster"):
+            await self._control().DropCluster(request, timeout=stretched_s(_SETTINGS_DEADLINE_S))
+
+    async def clusters(self) -> Sequence[control_pb2.ClusterSummary]:
+        """Every cluster that the storage nodes serve."""
+        request = control_pb2.ListClustersRequest()
+        with calling(CONTROL, "ListClusters"):
+            answer = await self._control().ListClusters(request, timeout=stretched_s(_DEADLINE_S))
+        return answer.clusters
+
+    # --- instances -------------------------------------------------------------------------------
+
+    async def instance_status(self, name: str) -> compute_pb2.ComputeStatus:
+        """What an instance says of itself."""
+        stub = self._agent(name)
+        with calling(name, "GetStatus"):
+            return await stub.GetStatus(
+                compute_pb2.GetComputeStatusRequest(), timeout=stretched_s(_DEADLINE_S)
+            )
+
+    async def instances(self, names: Sequence[str]) -> dict[str, compute_pb2.ComputeStatus]:
+        """What each instance that answers says of itself."""
+        answers = await asyncio.gather(*(if_reachable(self.instance_status(n)) for n in names))
+        pairs = zip(names, answers, strict=True)
+        return {name: status for name, status in pairs if status is not None}
+
+    async def writer(self) -> compute_pb2.ComputeStatus:
+        """What the instance that is the writer at work says of itself; NotWriter if none is.
+
+        The instances are asked, not the control plane: it need not be up. One that was deposed and
+        has not noticed has an older epoch.
+        """
+        found = await self.instances(list(self._agent_addresses))
+        writers = [each for each in found.values() if each.state == compute_pb2.WRITER]
+        if writers:
+            return max(writers, key=lambda status: status.volume.epoch)
+        states = ", ".join(f"{name} is {state_name(each)}" for name, each in found.items())
+        raise NotWriter(f"no instance is the writer: {states or 'none of them answers'}")
+
+    async def take_bundle(self) -> compute_pb2.TakeBundleResponse:
+        """Have the writer take a bundle; returns once that is durable."""
+        writer = await self.writer()
+        stub = self._agent(writer.instance)
+        request = compute_pb2.TakeBundleRequest(volume=writer.volume)
+        with calling(writer.instance, "TakeBundle"):
+            return await stub.TakeBundle(request, timeout=stretched_s(_BUNDLE_DEADLINE_S))
+
+    async def verify(
+        self, writer: compute_pb2.ComputeStatus, nodes: Sequence[str]
+    ) -> AsyncIterator[compute_pb2.VerifyEvent]:
+        """Compare the writer's pages with those of the named storage nodes (none named: all)."""
+        stub = self._agent(writer.instance)
+        request = compute_pb2.VerifyRequest(volume=writer.volume, nodes=nodes)
+        with calling(writer.instance, "Verify"):
+            async for event in stub.Verify(request, timeout=stretched_s(_VERIFY_DEADLINE_S)):
+                yield event
+
+    # --- inside ----------------------------------------------------------------------------------
+
+    def _channel(self, address: str) -> aio.Channel:
+        channel = open_channel(address, self._identity)
+        self._stack.push_async_exit(channel)
+        return channel
+
+    def _control(self) -> control_pb2_grpc.ControlAsyncStub:
+        if self._control_stub is None:
+            channel = self._channel(self._control_address)
+            self._control_stub = control_pb2_grpc.ControlStub(channel)
+        return self._control_stub
+
+    def _agent(self, name: str) -> compute_pb2_grpc.ComputeAsyncStub:
+        if name not in self._agents:
+            channel = self._channel(self._agent_addresses[name])
+            self._agents[name] = compute_pb2_grpc.ComputeStub(channel)
+        return self._agents[name]
+
+
+@asynccontextmanager
+async def connect(place: Place) -> AsyncIterator[ControlClient]:
+    """The cluster's services; nothing is sent yet. BadUsage if it has no certificates."""
+    async with AsyncExitStack() as stack:
+        yield ControlClient(place, command_identity(place), stack)
+
+
+def command_identity(place: Place) -> Identity | None:
+    """Who the command is to the cluster's processes; None: they talk unencrypted.
+
+    BadUsage if it has no certificates.
+    """
+    if isinstance(place, RemoteCluster):
+        return place.identity
+    if place.insecure:
+        return None
+    if not place.command_tls_dir.is_dir():
+        raise BadUsage(
+            f"the cluster in {place.data_dir} has no certificates yet: it was never started, or "
+            "by a version of Boreal without TLS. `boreal down` and `boreal up` start it with TLS"
+        )
+    return Identity.load(place.command_tls_dir)
+
+
+async def if_reachable(call: Awaitable[_T]) -> _T | None:
+    """The answer, or None if nobody is there (yet)."""
+    try:
+        return await call
+    except (Unreachable, UnknownOutcome):
+        return None
+
+
+async def of_control_plane(call: Awaitable[_T], place: Place) -> _T:
+    """The answer; BadUsage that says what to do if the control plane is not there."""
+    try:
+        return await call
+    except Unreachable as error:
+        if isinstance(place, RemoteCluster):
+            raise BadUsage(
+                f"no control plane answers at {place.control_address}; is it the right address, "
+                f"and does it run? {error.message}"
+            ) from None
+        raise BadUsage(
+            "the control plane does not answer; `boreal status` shows whether the cluster is up, "
+            f"and `boreal restart {CONTROL}` starts the control plane alone"
+        ) from None
+
+
+def state_name(status: compute_pb2.ComputeStatus) -> str:
+    """An instance's state in a word."""
+    return compute_pb2.ComputeState.Name(status.state).lower()

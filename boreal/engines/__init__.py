@@ -1,0 +1,1 @@
+"""Database engines: the WAL and page formats of each."""

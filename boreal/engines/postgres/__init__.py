@@ -1,0 +1,1 @@
+"""PostgreSQL 16: WAL and page formats, redo, binaries and settings."""

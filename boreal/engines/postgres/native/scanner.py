@@ -1,0 +1,59 @@
+"""`boreal.engines.postgres.wal.touches.Scanner` in C (touches.c)."""
+
+from __future__ import annotations
+
+import ctypes
+import mmap
+import struct
+from typing import Final
+
+from boreal.engines.postgres import native
+from boreal.engines.postgres.wal.touches import NAMED, TOUCH, Scanned, Scanner
+from boreal.types import Lsn
+
+# touches.h
+_HEAD = struct.Struct("<QQQQIIIII4x")
+"""Offset, LSN there, start of the record before; end of the last record noted; timeline; pages,
+reaches, touches, whether there was no room for more."""
+_MOST_PAGES: Final = 4096
+_REACHES_AT: Final = _HEAD.size + _MOST_PAGES * NAMED.size
+_TOUCHES_AT: Final = _REACHES_AT + 2 * _MOST_PAGES * NAMED.size
+
+
+class NativeScanner:
+    """Implements `Scanner`. Has 550 KiB of its own, which take no memory before they are used."""
+
+    def __init__(self, library: ctypes.CDLL) -> None:
+        self._scan = library.boreal_scan
+        self._scan.argtypes = (ctypes.c_char_p, ctypes.c_char_p, ctypes.c_size_t, ctypes.c_void_p)
+        self._scan.restype = None
+        size = ctypes.c_size_t.in_dll(library, "boreal_scan_bytes").value
+        self._memory = mmap.mmap(-1, size)
+        self._found = memoryview(self._memory)
+        self._address = ctypes.addressof(ctypes.c_char.from_buffer(self._memory))
+
+    def scan(
+        self, kinds: bytes, data: bytes, offset: int, at: Lsn, previous: Lsn, timeline: int
+    ) -> Scanned:
+        """See `Scanner.scan`."""
+        found = self._found
+        _HEAD.pack_into(found, 0, offset, at, previous, 0, timeline, 0, 0, 0, 0)
+        self._scan(kinds, data, len(data), self._address)
+        offset, lsn, last, end, _, pages, reaches, touches, full = _HEAD.unpack_from(found)
+        return Scanned(
+            offset=offset,
+            at=Lsn(lsn),
+            previous=Lsn(last),
+            end=Lsn(end),
+            pages=found[_HEAD.size : _HEAD.size + pages * NAMED.size],
+            reaches=found[_REACHES_AT : _REACHES_AT + reaches * NAMED.size],
+            touches=found[_TOUCHES_AT : _TOUCHES_AT + touches * TOUCH.size],
+            address=self._address,
+            full=bool(full),
+        )
+
+
+def scanner() -> Scanner | None:
+    """The scanner for one decoder; None where there is no compiled one."""
+    library = native.library()
+    return None if library is None else NativeScanner(library)

@@ -1,0 +1,142 @@
+"""Redo as PostgreSQL does it: the resource manager's own rules, or the image the record carries.
+
+No image of a page after the change is needed. Earlier writers added one to each record of GIN and
+SP-GiST: it is still taken, for volumes remember that the record is all they need to make the page.
+For all others an after-image is what it is to PostgreSQL, a means to check the result, and is not
+looked at.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Callable
+from typing import Final, NamedTuple
+
+from boreal.engines.postgres.pages.layout import is_zero
+from boreal.engines.postgres.redo import Step, brin, btree, generic, gin, gist, native, seq, spgist
+from boreal.engines.postgres.redo import hash as hash_index
+from boreal.engines.postgres.redo.items import RedoMismatch
+from boreal.engines.postgres.wal import BlockRef, Rmgr, WalRecord, XlogInfo
+from boreal.errors import CorruptWal, IngestStopped
+from boreal.types import PAGE_BYTES, format_lsn
+
+_LSN = struct.Struct("<II")
+_WITH_AFTER_IMAGES: Final = frozenset((Rmgr.GIN, Rmgr.SPGIST))
+"""Whose records' images count even if PostgreSQL means them for checks only."""
+_MISFITS: Final = (RedoMismatch, struct.error, LookupError, ValueError)
+"""What applying a record to a page it was not made for ends in."""
+
+
+def _compiled_only(_page: bytearray, record: WalRecord, _block: BlockRef) -> None:
+    """Of some managers all is done in C."""
+    raise RedoMismatch(f"there is no {record.rmgr.name} record {record.info:#04x}")
+
+
+class _Manager(NamedTuple):
+    """The redo of one resource manager: functions of its module."""
+
+    apply: Callable[[bytearray, WalRecord, BlockRef], object] = _compiled_only
+    touches: Callable[[WalRecord, BlockRef], bool] | None = None
+    """Whether the record changes the block; if not, the block was only locked."""
+    after_image: Callable[[bytearray, WalRecord, BlockRef], object] | None = None
+    """What PostgreSQL's redo still does to a page it restored from an image."""
+
+
+_MANAGERS: Final[dict[Rmgr, _Manager]] = {
+    Rmgr.HEAP2: _Manager(),
+    Rmgr.HEAP: _Manager(),
+    Rmgr.BTREE: _Manager(btree.apply),
+    Rmgr.HASH: _Manager(hash_index.apply, touches=hash_index.touches),
+    Rmgr.GIN: _Manager(gin.apply),
+    Rmgr.GIST: _Manager(gist.apply, after_image=gist.after_image),
+    Rmgr.SPGIST: _Manager(spgist.apply),
+    Rmgr.SEQ: _Manager(seq.apply),
+    Rmgr.BRIN: _Manager(brin.apply),
+    Rmgr.GENERIC: _Manager(generic.apply),
+}
+
+
+class NativeRedo:
+    """Implements `Redo`."""
+
+    def step(self, record: WalRecord, block: BlockRef) -> Step:
+        """See `Redo.step`."""
+        if block.apply_image:
+            # A compressed one is only met if a superuser turned wal_compression on.
+            return Step.UNKNOWN if block.compressed else Step.BASE
+        if _has_after_image(record, block):
+            return Step.BASE
+        manager = _MANAGERS.get(record.rmgr)
+        if manager is None:
+            return _step_without_redo(record, block)
+        if block.will_init:
+            return Step.BASE
+        if manager.touches is not None and not manager.touches(record, block):
+            return Step.NOTHING
+        return Step.CHANGE
+
+    def apply(self, page: bytearray, record: WalRecord, block: BlockRef) -> None:
+        """See `Redo.apply`.
+
+        Raises CorruptWal where the record does not fit the page; `page` is then of no use.
+        """
+        if block.apply_image or _has_after_image(record, block):
+            _restore(page, record, block)
+        else:
+            _redo(page, record, block)
+        if len(page) != PAGE_BYTES:
+            raise _misfit(record, block, f"the page got {len(page)} bytes long")
+
+
+def _step_without_redo(record: WalRecord, block: BlockRef) -> Step:
+    """A block of a record that no module here can apply, and without an image to take."""
+    if record.rmgr == Rmgr.XLOG and record.info == XlogInfo.FPI_FOR_HINT:
+        # Nothing but hint bits: the writer leaves the image out when it is not needed.
+        return Step.NOTHING
+    raise IngestStopped(
+        f"the {record.rmgr.name} record {record.info:#04x} at {format_lsn(record.start)} names "
+        f"{block.page}, which such a record does not do",
+        lsn=record.start,
+    )
+
+
+def _has_after_image(record: WalRecord, block: BlockRef) -> bool:
+    """Whether the writer put the page after the record into it, to be taken as it is."""
+    return record.rmgr in _WITH_AFTER_IMAGES and block.has_image and not block.compressed
+
+
+def _restore(page: bytearray, record: WalRecord, block: BlockRef) -> None:
+    """Never stamps an all-zero page (XLogReadBufferForRedoExtended, xlogutils.c: PageIsNew)."""
+    page[:] = block.restore_image()
+    if is_zero(page):
+        return
+    _LSN.pack_into(page, 0, record.end >> 32, record.end & 0xFFFFFFFF)
+    manager = _MANAGERS.get(record.rmgr)
+    if manager is not None and manager.after_image is not None:
+        manager.after_image(page, record, block)
+
+
+def _redo(page: bytearray, record: WalRecord, block: BlockRef) -> None:
+    manager = _MANAGERS.get(record.rmgr)
+    if manager is None:
+        raise _misfit(record, block, "such a record does not change pages")
+    outcome = native.Outcome.NOT_OURS
+    if record.rmgr in native.RMGRS:
+        outcome, why = native.redo(page, record, block)
+        if outcome is native.Outcome.MISFIT:
+            raise _misfit(record, block, why)
+    if outcome is native.Outcome.NOT_OURS:
+        try:
+            manager.apply(page, record, block)
+        except _MISFITS as error:
+            raise _misfit(record, block, str(error)) from error
+    if outcome is not native.Outcome.UNCHANGED:
+        _LSN.pack_into(page, 0, record.end >> 32, record.end & 0xFFFFFFFF)
+
+
+def _misfit(record: WalRecord, block: BlockRef, why: str) -> CorruptWal:
+    return CorruptWal(
+        f"the {record.rmgr.name} record {record.info:#04x} at {format_lsn(record.start)} does not "
+        f"fit its block {block.id}, {block.page}: {why}",
+        lsn=record.start,
+    )

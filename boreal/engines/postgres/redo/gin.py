@@ -1,0 +1,112 @@
+"""Redo of GIN records: what PostgreSQL 16 (gin_redo, ginxlog.c) does to each of their blocks.
+
+An index is a tree of keys, the entry tree; below a key with many rows hangs a posting tree
+(`gin_posting_tree`); new rows may wait in a list (`gin_pending`). Pages that are split, and entries
+that VACUUM changes, are logged as images. Every block registered is changed, so there is no
+`touches`. Structs are those of access/ginxlog.h.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Callable
+from typing import Final
+
+from boreal.engines.postgres.redo import gin_page, gin_pending, gin_posting_tree
+from boreal.engines.postgres.redo.items import (
+    RedoMismatch,
+    add_item,
+    delete_item,
+    index_tuples,
+    item_range,
+)
+from boreal.engines.postgres.wal import BlockRef, WalRecord
+
+CREATE_POSTING_TREE = 0x10
+INSERT = 0x20
+SPLIT = 0x30
+DELETE_PAGE = 0x50
+UPDATE_META_PAGE = 0x60
+INSERT_LIST_PAGE = 0x70
+DELETE_LIST_PAGES = 0x80
+VACUUM_DATA_LEAF_PAGE = 0x90
+"""VACUUM_PAGE, 0x40, is an image and nothing else."""
+
+_IS_DATA, _IS_LEAF = 0x01, 0x02
+"""GIN_INSERT_*."""
+_FLAGS = struct.Struct("<H")
+"""ginxlogInsert."""
+_RIGHT_CHILD = struct.Struct("<6x4s")
+"""The second of the two blocks that follow if it is an inner page: the child's halves."""
+_ENTRY = struct.Struct("<HBx")
+"""ginxlogInsertEntry: offset, isDelete; the tuple follows."""
+_NO_OFFSET = bytes(2)
+_TID_BYTES = 6
+
+
+def apply(page: bytearray, record: WalRecord, block: BlockRef) -> None:
+    """Change `page` in place from before `record` to after it, all but its LSN.
+
+    Raises RedoMismatch, struct.error or IndexError if the two do not fit; the page is then spoilt.
+    """
+    redo = _REDO.get((record.info, block.id))
+    if redo is None:
+        raise RedoMismatch("such a record changes no such block, or has its image")
+    redo(page, record, block)
+
+
+def _insert(page: bytearray, record: WalRecord, block: BlockRef) -> None:
+    """Into either tree, at any level (ginRedoInsert)."""
+    (flags,) = _FLAGS.unpack_from(record.main_data)
+    (right_child,) = (b"",) if flags & _IS_LEAF else _RIGHT_CHILD.unpack(record.main_data)
+    if not flags & _IS_DATA:
+        _insert_entry(page, block.data, right_child)
+    elif flags & _IS_LEAF:
+        gin_posting_tree.recompress(page, block.data)
+    else:
+        gin_posting_tree.insert_downlink(page, block.data, right_child)
+
+
+def _insert_entry(page: bytearray, data: bytes, right_child: bytes) -> None:
+    """ginRedoInsertEntry. On an inner page the item there leads to the right child from now on."""
+    leaf = 0 if right_child else gin_page.LEAF
+    gin_page.require(page, gin_page.DATA | gin_page.LEAF, leaf)
+    number, replaces = _ENTRY.unpack_from(data)
+    if number == 0:  # add_item would look for room
+        raise RedoMismatch("the record does not say where its entry goes")
+    if right_child:
+        start, _ = item_range(page, number)
+        page[start : start + _TID_BYTES] = right_child + _NO_OFFSET
+    if replaces:
+        delete_item(page, number)
+    (entry,) = index_tuples(data, _ENTRY.size)
+    add_item(page, entry, number)
+
+
+def _finish_split(page: bytearray, _record: WalRecord, _block: BlockRef) -> None:
+    """The record inserts the downlink that the child's split left out so far."""
+    flags = gin_page.flags_of(page)
+    if not flags & gin_page.INCOMPLETE_SPLIT:
+        raise RedoMismatch("the page's split is not incomplete")
+    gin_page.set_flags(page, flags & ~gin_page.INCOMPLETE_SPLIT)
+
+
+def _vacuum_leaf(page: bytearray, _record: WalRecord, block: BlockRef) -> None:
+    """VACUUM takes rows out of a posting tree's leaf (ginRedoVacuumDataLeafPage)."""
+    gin_posting_tree.recompress(page, block.data)
+
+
+_REDO: Final[dict[tuple[int, int], Callable[[bytearray, WalRecord, BlockRef], None]]] = {
+    (CREATE_POSTING_TREE, 0): gin_posting_tree.create,
+    (INSERT, 0): _insert,
+    (INSERT, 1): _finish_split,
+    (SPLIT, 3): _finish_split,
+    (DELETE_PAGE, 0): gin_posting_tree.unlink_target,
+    (DELETE_PAGE, 1): gin_posting_tree.unlink_parent,
+    (DELETE_PAGE, 2): gin_posting_tree.unlink_left,
+    (UPDATE_META_PAGE, 0): gin_pending.update_meta,
+    (UPDATE_META_PAGE, 1): gin_pending.update_tail,
+    (INSERT_LIST_PAGE, 0): gin_pending.insert_page,
+    **{(DELETE_LIST_PAGES, block_id): gin_pending.delete_pages for block_id in range(17)},
+    (VACUUM_DATA_LEAF_PAGE, 0): _vacuum_leaf,
+}

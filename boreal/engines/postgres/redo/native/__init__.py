@@ -1,0 +1,148 @@
+"""Redo in C, of the records that a busy database has most: HEAP, HEAP2, the B-tree's insertions.
+
+`redo` applies one record that was taken apart in Python. `RedoRun` applies as many of a page's in a
+row as it can, and reads them from the log itself. What is redone here is redone nowhere else.
+"""
+
+from __future__ import annotations
+
+import ctypes
+from array import array
+from collections.abc import Callable, Sequence
+from enum import IntEnum
+from functools import cache
+from pathlib import Path
+
+from boreal.compiling import Library
+from boreal.engines.postgres import native
+from boreal.engines.postgres.wal import BlockRef, Rmgr, WalRecord
+from boreal.types import PAGE_BYTES, Lsn, PageKey
+
+_FOLDER = Path(__file__).parent
+LIBRARY = Library(
+    name="boreal_redo",
+    what="storage's redo",
+    sources=(
+        *(_FOLDER / f"{name}.c" for name in ("apply", "record", "page", "tuple")),
+        *(_FOLDER / f"{name}.c" for name in ("heap", "heap2", "btree")),
+        native.FOLDER / "log.c",
+    ),
+    headers=(_FOLDER / "redo.h", native.FOLDER / "log.h"),
+    include=native.FOLDER,
+)
+RMGRS = frozenset((Rmgr.HEAP, Rmgr.HEAP2, Rmgr.BTREE))
+
+_Page = ctypes.c_char * PAGE_BYTES
+
+
+class Outcome(IntEnum):
+    """What became of a page."""
+
+    MISFIT = 0
+    CHANGED = 1
+    UNCHANGED = 2
+    """It keeps its LSN."""
+    NOT_OURS = 3
+    """No such record is redone here."""
+
+
+class _Change(ctypes.Structure):
+    """redo.h: struct change."""
+
+    _fields_ = (
+        ("main", ctypes.c_char_p),
+        ("data", ctypes.c_char_p),
+        ("main_bytes", ctypes.c_size_t),
+        ("data_bytes", ctypes.c_size_t),
+        ("xid", ctypes.c_uint32),
+        ("blocks", ctypes.c_int64 * 2),
+        ("rmgr", ctypes.c_uint8),
+        ("info", ctypes.c_uint8),
+        ("id", ctypes.c_uint8),
+        ("why", ctypes.c_char * 112),
+    )
+
+
+class _Run(ctypes.Structure):
+    """apply.c: struct run."""
+
+    _fields_ = (
+        ("relation", ctypes.c_uint32 * 3),
+        ("block", ctypes.c_uint32),
+        ("fork", ctypes.c_uint32),
+        ("log", ctypes.c_int32),
+        ("segment", ctypes.c_uint64),
+        ("until", ctypes.c_uint64),
+        ("end", ctypes.c_uint64),
+    )
+
+
+def build(into: Path) -> Path:
+    """Compile the library into the directory `into`, as `Library.build` does."""
+    return LIBRARY.build(into)
+
+
+@cache
+def library() -> ctypes.CDLL:
+    """The library, compiled if it was not yet. BadUsage, ProcessFailed: see `Library.build`."""
+    return native.load(LIBRARY)
+
+
+def redo(page: bytearray, record: WalRecord, block: BlockRef) -> tuple[Outcome, str]:
+    """Change `page` from before `record` to after it, all but its LSN; and why not, if MISFIT."""
+    numbers = [-1, -1]
+    for each in record.blocks:
+        if each.id < len(numbers):
+            numbers[each.id] = each.page.block
+    change = _Change(
+        record.main_data,
+        block.data,
+        len(record.main_data),
+        len(block.data),
+        record.xid,
+        (ctypes.c_int64 * 2)(*numbers),
+        record.rmgr,
+        record.info,
+        block.id,
+    )
+    outcome = Outcome(library().boreal_redo(_Page.from_buffer(page), ctypes.byref(change)))
+    return outcome, change.why.decode()
+
+
+class RedoRun:
+    """Applies many records of a page, which it reads from the log's files."""
+
+    def __init__(
+        self,
+        segment_at: Callable[[Sequence[int]], tuple[Lsn, int] | None],
+        by: ctypes.CDLL | None = None,
+    ) -> None:
+        """`segment_at` tells where the segment file begins that has the first of some records, and
+        a descriptor to read them by, good for this moment; None if that is not to be had. `by`:
+        another library."""
+        self._segment_at = segment_at
+        self._run = (by or library()).boreal_redo_run
+        self._run.restype = ctypes.c_size_t
+
+    def __call__(
+        self, page: bytearray, key: PageKey, entries: Sequence[int], until: Lsn
+    ) -> tuple[int, Lsn]:
+        """Apply entries (storage_node.index.entries) in order, each if its record ends at or below
+        `until`. How many it were, and the end of the last.
+
+        It stops before the first that is not redone here or odd in any way, and where a segment
+        ends.
+        """
+        segment = self._segment_at(entries)
+        if segment is None:
+            return 0, Lsn(0)
+        relation, block = key
+        run = _Run((*relation[:3],), block, relation.fork, segment[1], segment[0], until, 0)
+        starts = array("Q", entries)
+        done = self._run(
+            _Page.from_buffer(page),
+            ctypes.byref(run),
+            ctypes.c_void_p(starts.buffer_info()[0]),
+            ctypes.c_size_t(len(starts)),
+        )
+        return done, Lsn(run.end)

@@ -1,0 +1,244 @@
+"""PostgreSQL's settings as users choose them: which there may be, and where they are kept.
+
+The control plane keeps them for all instances (`Chosen`); every instance takes them over by its
+heartbeats. What Boreal itself depends on nobody may change: `refusal` says why.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Callable, Iterable, Mapping
+from pathlib import Path
+from types import MappingProxyType
+
+from boreal.engines.postgres import formulas
+from boreal.engines.postgres.binaries import PostgresBinaries
+from boreal.engines.postgres.trial_start import Setting, trial_start
+from boreal.errors import BadUsage, CorruptData
+from boreal.files import write_atomic
+from boreal.instance_size import Size
+from boreal.memory import memory_limit_bytes
+
+FILE = "settings.json"
+"""In the control plane's directory."""
+PRELOADED = "shared_preload_libraries"
+"""What users name there is loaded after what Boreal needs."""
+MOST = 400
+"""PostgreSQL has some 360, and extensions add theirs."""
+MOST_CHARACTERS = 8192
+"""Of one value."""
+FORCE_SSL = "rds.force_ssl"
+LOGICAL_REPLICATION = "rds.logical_replication"
+LEAST: Mapping[str, int] = MappingProxyType(
+    {
+        "max_connections": 100,
+        "max_worker_processes": 8,
+        "max_wal_senders": 10,
+        "max_locks_per_transaction": 64,
+        "max_replication_slots": 10,
+    }
+)
+"""Every volume begins with these, and a standby needs as much as the writer before it had. Too few
+slots would leave none for the one by which the log gets to storage."""
+
+_IDENTIFIER = r"[a-z_\x80-\U0010ffff][a-z0-9_\x80-\U0010ffff]{0,62}"
+_NAME = re.compile(rf"{_IDENTIFIER}(\.{_IDENTIFIER})?")
+"""What postgresql.conf can hold (guc-file.l), which is less than SET and `postgres -c` take."""
+_BOOLEANS = ("0", "1", "off", "on", "false", "true", "no", "yes")
+_ESCAPES = str.maketrans({"\\": "\\\\", "'": "''", "\n": "\\n", "\r": "\\r"})
+_ALWAYS_PRELOADED = ("pg_stat_statements", "pg_prewarm")
+_MIB = 1024 * 1024
+_TYPICAL_SIZE = Size(cpus=2, memory_mib=16_384)
+"""For formulas that are checked where there is no instance: db.r6g.large."""
+
+_ADDRESSES = "clients reach every instance at the endpoints, which must find it"
+_LOCAL_FILES = "the local files are a cache; durability is the storage nodes' work"
+_REPLAY = "an instance replays the volume's log by it"
+_LOG = "the volume keeps the log"
+_TLS = "TLS is not PostgreSQL's work here: see docs/connecting.md"
+_PLACES = "an instance's files are where Boreal lays them out"
+_COMMITS = "commits wait for four of six storage nodes by it"
+_HOLES = "it would hide damage, or make some"
+_OWN = "Boreal keeps connections for its own sessions"
+_LOGINS = "Boreal's own sessions could not log in, or not in time"
+_DIRECTIVE = "it is a directive to read other files, not a setting"
+
+_KEPT: Mapping[str, str] = MappingProxyType(
+    {
+        **dict.fromkeys(("listen_addresses", "port", "cluster_name"), _ADDRESSES),
+        **dict.fromkeys(("unix_socket_directories", "unix_socket_group"), _ADDRESSES),
+        "unix_socket_permissions": _ADDRESSES,
+        **dict.fromkeys(("fsync", "full_page_writes", "wal_log_hints"), _LOCAL_FILES),
+        **dict.fromkeys(("data_sync_retry", "restart_after_crash"), _LOCAL_FILES),
+        **dict.fromkeys(("checkpoint_timeout", "max_wal_size", "wal_recycle"), _LOCAL_FILES),
+        **dict.fromkeys(("wal_sync_method", "recovery_init_sync_method"), _LOCAL_FILES),
+        **dict.fromkeys(("hot_standby", "hot_standby_feedback", "primary_conninfo"), _REPLAY),
+        **dict.fromkeys(("primary_slot_name", "wal_receiver_status_interval"), _REPLAY),
+        **dict.fromkeys(("wal_receiver_timeout", "wal_retrieve_retry_interval"), _REPLAY),
+        **dict.fromkeys(("restore_command", "recovery_end_command"), _REPLAY),
+        **dict.fromkeys(("recovery_min_apply_delay", "wal_receiver_create_temp_slot"), _REPLAY),
+        **dict.fromkeys(("archive_mode", "archive_command", "archive_library"), _LOG),
+        **dict.fromkeys(("archive_cleanup_command", "archive_timeout"), _LOG),
+        **dict.fromkeys(("wal_level", "wal_keep_size", "wal_compression"), _LOG),
+        "max_slot_wal_keep_size": "a slot keeps at most 2 GB of the volume's log",
+        "wal_consistency_checking": _LOG,
+        **dict.fromkeys(("synchronous_standby_names", "wal_sender_timeout"), _COMMITS),
+        **dict.fromkeys(("config_file", "data_directory", "hba_file", "ident_file"), _PLACES),
+        **dict.fromkeys(("external_pid_file", "dynamic_shared_memory_type"), _PLACES),
+        **dict.fromkeys(("logging_collector", "log_destination", "log_directory"), _PLACES),
+        **dict.fromkeys(("ignore_checksum_failure", "ignore_invalid_pages"), _HOLES),
+        **dict.fromkeys(("zero_damaged_pages", "ignore_system_indexes"), _HOLES),
+        **dict.fromkeys(("allow_system_table_mods", "allow_in_place_tablespaces"), _HOLES),
+        "superuser_reserved_connections": _OWN,
+        "reserved_connections": _OWN,
+        **dict.fromkeys(("db_user_namespace", "pre_auth_delay", "post_auth_delay"), _LOGINS),
+        **dict.fromkeys(("include", "include_dir", "include_if_exists"), _DIRECTIVE),
+        "rds.extensions": "drivers tell Aurora by it",
+    }
+)
+_KEPT_BEGINNINGS = MappingProxyType({"recovery_target": _REPLAY, "ssl": _TLS, "debug_": _HOLES})
+
+
+def refusal(name: str) -> str | None:
+    """Why nobody may change this setting; None: who likes may."""
+    name = name.lower()  # PostgreSQL ignores the case of names
+    if not (_NAME.fullmatch(name) and name.isprintable()):
+        return (
+            "postgresql.conf takes only names of letters, digits and underscores with at most one "
+            "dot, such as app.jwt_secret"
+        )
+    if reason := _KEPT.get(name):
+        return reason
+    return next((why for start, why in _KEPT_BEGINNINGS.items() if name.startswith(start)), None)
+
+
+def parse(items: Iterable[str]) -> dict[str, str]:
+    """Take NAME=VALUE apart. Names are as PostgreSQL shows them, so in small letters."""
+    chosen: dict[str, str] = {}
+    for item in items:
+        name, equals, value = item.partition("=")
+        if not (name.strip() and equals):
+            raise BadUsage(f"a setting is given as NAME=VALUE, not {item!r}")
+        chosen[name.strip().lower()] = value.strip()
+    return chosen
+
+
+def admit(chosen: Mapping[str, str]) -> None:
+    """Refuse, with the reason, what Boreal depends on, and what is out of bounds."""
+    for name, value in chosen.items():
+        if why := refusal(name):
+            raise BadUsage(f"{name} cannot be changed: {why}")
+        if len(value) > MOST_CHARACTERS or not value.isprintable():
+            raise BadUsage(
+                f"the value of {name} is no line of at most {MOST_CHARACTERS} characters"
+            )
+        if name.lower() in {FORCE_SSL, LOGICAL_REPLICATION} and value.lower() not in _BOOLEANS:
+            raise BadUsage(f'parameter "{name}" requires a Boolean value: 0 or 1, not {value!r}')
+
+
+def render(settings: Mapping[str, str]) -> str:
+    """The text of a postgresql.conf from which PostgreSQL reads exactly these values."""
+    return "".join(f"{name} = '{value.translate(_ESCAPES)}'\n" for name, value in settings.items())
+
+
+def preloaded(engine: PostgresBinaries, asked: str) -> list[str]:
+    """The entries of shared_preload_libraries: those of every instance, then those asked for."""
+    always = [name for name in _ALWAYS_PRELOADED if name in engine.extensions]
+    return [*always, *filter(None, (asked,))]
+
+
+def _by_themselves(engine: PostgresBinaries, chosen: Mapping[str, str]) -> str:
+    return render({**chosen, PRELOADED: ", ".join(preloaded(engine, chosen.get(PRELOADED, "")))})
+
+
+def catalog(engine: PostgresBinaries) -> Mapping[str, Setting]:
+    """The settings that this PostgreSQL and its common extensions have, by name."""
+    return trial_start(engine, _by_themselves(engine, {}))
+
+
+def evaluated(engine: PostgresBinaries, chosen: Mapping[str, str], size: Size) -> dict[str, str]:
+    """These, with each formula replaced by its value for an instance of that size."""
+    values = dict(chosen)
+    for name, value in chosen.items():
+        known = catalog(engine).get(name) if formulas.is_formula(value) else None
+        if known is not None and known.kind in {"integer", "real"}:
+            memory_bytes = size.memory_mib * _MIB
+            if name == "shared_buffers":  # it is allocated, and a class may exceed the machine
+                memory_bytes = min(memory_bytes, memory_limit_bytes())
+            cpus = max(round(size.cpus), 1)
+            number = formulas.evaluate(value, memory_bytes=memory_bytes, cpus=cpus)
+            values[name] = str(max(number, LEAST.get(name, number)))
+    return values
+
+
+def check(
+    engine: PostgresBinaries,
+    chosen: Mapping[str, str],
+    size: Size = _TYPICAL_SIZE,
+    file_of: Callable[[Mapping[str, str]], str] | None = None,
+) -> Mapping[str, Setting]:
+    """Start a PostgreSQL with these; return all its settings. BadUsage, with why, if they are bad.
+
+    An instance passes its size, and `file_of`, which makes the very file that it will write.
+    """
+    admit(chosen)
+    _check_preloaded(engine, chosen.get(PRELOADED, ""))
+    values = evaluated(engine, chosen, size)
+    found = trial_start(engine, file_of(values) if file_of else _by_themselves(engine, values))
+    for name, least in LEAST.items():
+        if int(found[name].value) < least:
+            raise BadUsage(
+                f"{name} cannot be lowered to {found[name].value}: a cluster needs {least}. It can "
+                "only be raised"
+            )
+    return found
+
+
+def _check_preloaded(engine: PostgresBinaries, libraries: str) -> None:
+    """PostgreSQL looks for these only when it starts, and then does not without them."""
+    for name in filter(None, (word.strip().strip('"') for word in libraries.split(","))):
+        if not engine.has_library(name):
+            raise BadUsage(
+                f"{PRELOADED}: PostgreSQL has no library {name!r}. Install it for every instance, "
+                "or see `boreal up --postgres`"
+            )
+
+
+class Chosen:
+    """The settings of one cluster, in a file. A change is durable when it returns."""
+
+    def __init__(self, directory: Path, keep: Callable[[bytes], None] = lambda _: None) -> None:
+        """`keep` gets the whole file before a change of it counts."""
+        self._path = directory / FILE
+        self._keep = keep
+        try:
+            content = json.loads(self._path.read_text())
+            self._settings = {str(name).lower(): str(value) for name, value in content.items()}
+        except FileNotFoundError:
+            self._settings = {}
+        except (ValueError, AttributeError) as error:
+            raise CorruptData(f"{self._path} does not hold settings: {error}") from error
+
+    @property
+    def settings(self) -> Mapping[str, str]:
+        """By name."""
+        return self._settings
+
+    def after(self, chosen: Mapping[str, str], reset: Iterable[str] = ()) -> dict[str, str]:
+        """The settings as that change would leave them."""
+        gone = {name.strip().lower() for name in reset}
+        settled = {name: value for name, value in self._settings.items() if name not in gone}
+        settled |= {name.lower(): value for name, value in chosen.items()}
+        if len(settled) > MOST:
+            raise BadUsage(f"a cluster keeps at most {MOST} settings; reset some")
+        return settled
+
+    def change(self, chosen: Mapping[str, str], reset: Iterable[str] = ()) -> None:
+        """Set some, and forget others."""
+        settled = self.after(chosen, reset)
+        if settled != self._settings:
+            content = json.dumps(settled, indent=2, sort_keys=True) + "\n"
+            self._keep(content.encode())
+            write_atomic(self._path, content)
+            self._settings = settled

@@ -1,0 +1,101 @@
+"""From a time to the place in the log that belongs to it, by the times at which transactions ended.
+
+The state of a time ends right after the last transaction that ended, or was prepared, by then.
+PostgreSQL's `recovery_target_time` goes on until the next one ends, and so replays what that one
+does irrevocably before its commit: DROP DATABASE marks the database invalid and deletes its files.
+
+What was acknowledged before that time is in, for whoever writes a later time into the log does so
+later. Transactions are not strictly in the order of their times: each takes its time a moment
+before its record gets its place.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+from typing import Final, NamedTuple
+
+from boreal.engines.postgres.wal.record import INFO_MASK, RECORD_HEADER, parse_record
+from boreal.engines.postgres.wal.rmgr import XACT_OPERATION_MASK, Rmgr, XactInfo
+from boreal.engines.postgres.wal.stream import RawRecord, RecordStream
+from boreal.types import PAGE_BYTES, Lsn
+
+DISORDER_US: Final = 2_000_000
+"""Between a transaction's taking its time and its place in the log: more than it takes, unless the
+process was stopped just then."""
+_POSTGRES_EPOCH_US: Final = 946_684_800_000_000
+"""2000-01-01, from where PostgreSQL counts."""
+_SEARCHED_BYTES: Final = 16 * PAGE_BYTES
+"""So much log is read in order rather than divided further."""
+_READ_BYTES: Final = 32 * PAGE_BYTES
+_TIME_OFFSETS: Final[Mapping[int, int]] = {
+    XactInfo.COMMIT: 0,
+    XactInfo.ABORT: 0,
+    XactInfo.COMMIT_PREPARED: 0,
+    XactInfo.ABORT_PREPARED: 0,
+    XactInfo.PREPARE: 16,
+}
+"""Of `xact_time`, or `prepared_at`, in the record's main data (access/xact.h)."""
+
+Read = Callable[[Lsn, Lsn], bytes]
+"""The log's bytes from one LSN to another."""
+
+
+class Before(NamedTuple):
+    """Where the state of a time ends."""
+
+    lsn: Lsn
+    """The end of the record of the last transaction that ended, or was prepared, by then."""
+    same_until: Lsn
+    """A record's end, at or after `lsn`: no transaction ends in between."""
+    log_goes_on: bool
+    """One that ended later follows."""
+
+
+def ended_at(record: RawRecord) -> int | None:
+    """When this record's transaction ended or was prepared, in Unix µs; None for other records."""
+    _, _, _, info, rmgr, _ = RECORD_HEADER.unpack_from(record.raw)
+    offset = _TIME_OFFSETS.get(info & INFO_MASK & XACT_OPERATION_MASK)
+    if rmgr != Rmgr.XACT or offset is None:
+        return None
+    data = parse_record(record.raw, record.start, record.end).main_data
+    return int.from_bytes(data[offset : offset + 8], "little", signed=True) + _POSTGRES_EPOCH_US
+
+
+def before(read: Read, start: Lsn, end: Lsn, unix_us: int) -> Before | None:
+    """Where in the log [start, end) the state of a time ends; None: before this log begins.
+
+    `start` is a WAL page's, `end` a record's end. CorruptWal, and whatever `read` raises.
+    """
+    low, high = start, end
+    while high - low > _SEARCHED_BYTES:
+        middle = Lsn((low + high) // 2 // PAGE_BYTES * PAGE_BYTES)
+        first = next(_ended(read, middle, high), None)
+        if first is not None and first <= unix_us - DISORDER_US:
+            low = middle
+        else:
+            high = middle
+    last: Lsn | None = None
+    same_until = low
+    for record in _records(read, low, end):
+        time_us = ended_at(record)
+        if time_us is not None and time_us > unix_us:
+            return None if last is None else Before(last, same_until, log_goes_on=True)
+        if time_us is not None:
+            last = record.end
+        same_until = record.end
+    return None if last is None else Before(last, same_until, log_goes_on=False)
+
+
+def _ended(read: Read, start: Lsn, end: Lsn) -> Iterator[int]:
+    """When the transactions ended that are told of from the page `start` on."""
+    for record in _records(read, start, end):
+        time_us = ended_at(record)
+        if time_us is not None:
+            yield time_us
+
+
+def _records(read: Read, start: Lsn, end: Lsn) -> Iterator[RawRecord]:
+    """The records that begin at the page `start` or later and end by `end`."""
+    stream = RecordStream(start)
+    for at in range(start, end, _READ_BYTES):
+        yield from stream.feed(read(Lsn(at), Lsn(min(at + _READ_BYTES, end))))

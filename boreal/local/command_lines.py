@@ -1,0 +1,203 @@
+"""Which processes a local cluster is made of: their command lines, their ports."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Sequence
+
+from boreal.errors import BadUsage
+from boreal.local.aws import NAME as AWS
+from boreal.local.aws import find as find_aws
+from boreal.local.aws import keys_file
+from boreal.local.cluster import ClusterConfig, InstanceEntry, StorageEntry
+from boreal.local.process_record import look
+from boreal.names import CONTROL, ENDPOINTS, HOST, ZONES
+
+_AS_MODULE = ("-P", "-m")
+"""-P: what happens to lie in the working directory must not be imported."""
+_PROGRAMS = frozenset(
+    {"control_plane", "control_plane.endpoints", "storage_node", "compute_node", "aws_api"}
+)
+
+
+def is_command_line(words: Sequence[str]) -> bool:
+    """Whether `command_line` made it, for whatever cluster."""
+    return tuple(words[1:3]) == _AS_MODULE and words[3] in _PROGRAMS
+
+
+def storage_names() -> tuple[str, ...]:
+    """The storage nodes."""
+    return tuple(ZONES)
+
+
+def is_instance(name: str) -> bool:
+    """Whether a process of that name is an instance, one that `cluster.json` forgot included."""
+    return name not in (CONTROL, ENDPOINTS, AWS, *ZONES)
+
+
+def control_plane_runs(config: ClusterConfig) -> bool:
+    """Whether there is somebody to tell the cluster's processes what to do."""
+    return look(config.home_of(CONTROL), CONTROL).alive
+
+
+def check_name(config: ClusterConfig, name: str) -> str:
+    """Return `name`; BadUsage, with the names there are, if no process has it."""
+    names = (*config.names, *((AWS,) if find_aws(config.data_dir) else ()))
+    if name not in names:
+        raise BadUsage(f"there is no {name} here; the processes are {', '.join(names)}")
+    return name
+
+
+def listed(names: Sequence[str]) -> str:
+    """Names in few words: `control, sn-1 to sn-6, db-1`."""
+    runs: list[list[str]] = []
+    for name in names:
+        if runs and _follows(runs[-1][-1], name):
+            runs[-1].append(name)
+        else:
+            runs.append([name])
+    return ", ".join(f"{run[0]} to {run[-1]}" if len(run) > 2 else ", ".join(run) for run in runs)
+
+
+def lacking(name: str, extensions: Sequence[str]) -> str:
+    """What to tell of an instance without extensions that others have."""
+    return (
+        f"{name} lacks extensions that other instances have: {', '.join(extensions)}. What uses "
+        f"them fails there. Install them for its PostgreSQL, then `boreal restart {name}`"
+    )
+
+
+def _follows(former: str, name: str) -> bool:
+    (kind, _, number), (other_kind, _, other) = former.rpartition("-"), name.rpartition("-")
+    if not kind or kind != other_kind or not (number.isdecimal() and other.isdecimal()):
+        return False
+    return int(other) == int(number) + 1
+
+
+def command_line(config: ClusterConfig, name: str) -> tuple[str, ...]:
+    """How to start process `name`."""
+    python = (sys.executable, *_AS_MODULE)
+    identity = "--insecure" if config.insecure else f"--tls-dir={config.tls_dir / name}"
+    if name == CONTROL:
+        return (*python, "control_plane", identity, *_control_options(config))
+    if name == ENDPOINTS:
+        return (*python, "control_plane.endpoints", identity, *_endpoints_options(config))
+    if name in storage_names():
+        return (*python, "storage_node", identity, *_storage_options(config, _node(config, name)))
+    return (*python, "compute_node", identity, *_compute_options(config, config.instance(name)))
+
+
+def ports_of(config: ClusterConfig, name: str) -> tuple[int, ...]:
+    """What process `name` listens on."""
+    if name == CONTROL:
+        return (config.control_port, config.control_metrics_port)
+    if name == ENDPOINTS:
+        return (config.postgres_port, config.reader_port, config.endpoints_metrics_port)
+    if name in storage_names():
+        return _node(config, name).ports
+    return config.instance(name).ports
+
+
+def _node(config: ClusterConfig, name: str) -> StorageEntry:
+    return next(entry for entry in config.storage if entry.name == name)
+
+
+def _control_options(config: ClusterConfig) -> tuple[str, ...]:
+    return (
+        f"--data-dir={config.data_dir / CONTROL}",
+        f"--host={HOST}",
+        f"--port={config.control_port}",
+        f"--metrics-port={config.control_metrics_port}",
+        f"--launch={config.data_dir}",
+    )
+
+
+def _endpoints_options(config: ClusterConfig) -> tuple[str, ...]:
+    return (
+        f"--control={config.control_address}",
+        f"--host={HOST}",
+        f"--writer-port={config.postgres_port}",
+        f"--reader-port={config.reader_port}",
+        f"--metrics-port={config.endpoints_metrics_port}",
+        f"--others={config.data_dir}",
+    )
+
+
+def _storage_options(config: ClusterConfig, entry: StorageEntry) -> tuple[str, ...]:
+    return (
+        f"--name={entry.name}",
+        f"--zone={entry.zone}",
+        f"--data-dir={config.data_dir / entry.name}",
+        f"--control={config.control_address}",
+        f"--host={HOST}",
+        f"--log-port={entry.log_port}",
+        f"--frames-port={entry.frames_port}",
+        f"--pages-port={entry.pages_port}",
+        f"--page-frames-port={entry.page_frames_port}",
+        f"--metrics-port={entry.metrics_port}",
+        f"--pages-metrics-port={entry.pages_metrics_port}",
+        *(() if entry.keeps_pages else ("--log-only",)),
+        *((f"--retain-log-mib={config.retain_log_mib}",) if config.retain_log_mib else ()),
+        *_history_option(config.history_bytes),
+        *((f"--history-seconds={config.history_s}",) if config.history_s else ()),
+        f"--master-key={config.master_key_file}",
+        *(() if config.encrypted else ("--encrypt-on-request",)),
+    )
+
+
+def key_option(config: ClusterConfig) -> tuple[str, ...]:
+    """How whatever opens a storage node's files is told the master key, if there is one."""
+    has_key = config.encrypted or config.master_key_file.exists()
+    return (f"--master-key={config.master_key_file}",) if has_key else ()
+
+
+def _history_option(history_bytes: int | None) -> tuple[str, ...]:
+    # Rounded up: it is the least that is kept.
+    return () if history_bytes is None else (f"--history-mib={-(-history_bytes // 2**20)}",)
+
+
+def _cluster_option(config: ClusterConfig) -> tuple[str, ...]:
+    return (f"--cluster={config.name}",) if config.name else ()
+
+
+def _compute_options(config: ClusterConfig, entry: InstanceEntry) -> tuple[str, ...]:
+    return (
+        f"--name={entry.name}",
+        f"--data-dir={config.data_dir / entry.name}",
+        f"--engine-dir={config.engine_dir}",
+        f"--control={config.control_address}",
+        f"--host={HOST}",
+        f"--port={entry.agent_port}",
+        f"--postgres-port={entry.postgres_port}",
+        f"--metrics-port={entry.metrics_port}",
+        f"--tier={entry.tier}",
+        f"--password-file={config.password_file}",
+        f"--postgres={config.postgres}",
+        *_cluster_option(config),
+        *((f"--cache-size={config.cache_bytes}",) if config.cache_bytes else ()),
+        *(("--encrypt",) if config.encrypt else ()),
+        *((f"--loopback-network={config.network}",) if config.network else ()),
+        f"--access-keys={keys_file(config.fleet)}",
+        *(f"--known-as={address}" for address in _addresses(config, entry)),
+    )
+
+
+def _addresses(config: ClusterConfig, entry: InstanceEntry) -> list[str]:
+    """All by which clients may know the instance: a token is for one of them."""
+    own = config.hosts
+    # In another network than 0, localhost at these ports is another cluster.
+    hosts = (
+        *(() if config.network else ("localhost",)),
+        own.writer,
+        own.reader,
+        own.instances[entry.name],
+    )
+    return [
+        *(
+            f"{host}:{port}"
+            for host in hosts
+            for port in (config.postgres_port, config.reader_port)
+        ),
+        *(f"{host}:{entry.postgres_port}" for host in dict.fromkeys((*hosts, "localhost", HOST))),
+        *(f"{host}:{config.postgres_port}" for host in own.custom),
+    ]

@@ -1,0 +1,116 @@
+"""The directory of a cluster: what may lie where one is to be, and what goes when it is deleted."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+from boreal.errors import BadUsage
+from boreal.local import cluster
+from boreal.local.aws import NAME as AWS
+from boreal.local.cluster import ENGINE, MASTER_KEY
+from boreal.local.custom_endpoints import FILE as CUSTOM_ENDPOINTS
+from boreal.names import CONTROL, INSTANCE_NAMES, ZONES
+
+_CLUSTER_FILE = "cluster.json"
+_LOCKS = "run"
+_BEGINNINGS = frozenset(
+    {_LOCKS, ENGINE, "logs", "tls", "master-password", MASTER_KEY, "prometheus-targets.json"}
+)
+"""What an `up` writes before there is a cluster. With it alone, a directory is as good as empty."""
+_DATA = frozenset(
+    {CONTROL, "endpoints", AWS, CUSTOM_ENDPOINTS, cluster.CLUSTERS, *ZONES, *INSTANCE_NAMES}
+)
+_OF_FILE_SYSTEMS = frozenset({"lost+found"})
+_SHOWN = 3
+
+
+def has_cluster(data_dir: Path) -> bool:
+    """Whether there is one, whatever its state."""
+    return (data_dir / _CLUSTER_FILE).exists()
+
+
+def is_vacant(data_dir: Path) -> bool:
+    """Whether it is a directory in which a cluster could be made."""
+    return data_dir.is_dir() and not has_cluster(data_dir) and not _others(data_dir, _BEGINNINGS)
+
+
+def _others(data_dir: Path, ours: frozenset[str]) -> list[str]:
+    """Names of what lies there and is not `ours`."""
+    names = sorted(path.name for path in data_dir.iterdir())
+    return [name for name in names if not _is_of(name, ours | _OF_FILE_SYSTEMS)]
+
+
+def _is_of(name: str, known: frozenset[str]) -> bool:
+    # .NAME.1a2b3c4d is what a write that was killed leaves (files.py).
+    return name in known or name.removeprefix(".").rpartition(".")[0] in known | {_CLUSTER_FILE}
+
+
+@contextmanager
+def prepared(data_dir: Path) -> Iterator[None]:
+    """Make the directory if need be; if no cluster comes of it, it is gone again afterwards.
+
+    BadUsage if PostgreSQL could not work there, or if it belongs to something else.
+    """
+    made = [each for each in (data_dir, *data_dir.parents) if not each.exists()]
+    try:
+        cluster.prepare_directory(data_dir)
+        _check_vacant(data_dir)
+        yield
+    finally:
+        if not has_cluster(data_dir):
+            with suppress(OSError):  # somebody else has put something there
+                for directory in made:
+                    directory.rmdir()
+
+
+def _check_vacant(data_dir: Path) -> None:
+    if has_cluster(data_dir) or not (others := _others(data_dir, _BEGINNINGS)):
+        return
+    if _DATA.intersection(others):
+        raise BadUsage(
+            f"{data_dir} has data of a cluster, but its {_CLUSTER_FILE} is missing: put that back, "
+            "or choose another --data-dir for a new cluster"
+        )
+    more = " and more" if len(others) > _SHOWN else ""
+    raise BadUsage(
+        f"{data_dir} is no cluster and has other things in it ({', '.join(others[:_SHOWN])}{more});"
+        " choose an empty or a new directory as --data-dir"
+    )
+
+
+def clear_beginnings(data_dir: Path) -> None:
+    """Remove what an `up` wrote that ended before there was a cluster. To be called under the lock,
+    which goes, too.
+    """
+    if not has_cluster(data_dir):
+        _remove(data_dir, _BEGINNINGS - {_LOCKS})
+        _remove(data_dir, frozenset({_LOCKS}))
+
+
+def demolish(data_dir: Path) -> list[str]:
+    """Delete a cluster's files, and the directory if nothing else is in it; what else there is.
+
+    To be called under the lock, once all is stopped. What was interrupted can be repeated: the file
+    that makes it a cluster goes last, but for the lock.
+    """
+    _remove(data_dir, _DATA | _BEGINNINGS - {_LOCKS})
+    _remove(data_dir, frozenset({_CLUSTER_FILE}))
+    _remove(data_dir, frozenset({_LOCKS}))
+    left = [path.name for path in data_dir.iterdir()]
+    if not left:
+        with suppress(OSError):  # a mount point, or a link to the directory: it stays, empty
+            data_dir.rmdir()
+    return left
+
+
+def _remove(data_dir: Path, names: frozenset[str]) -> None:
+    for path in data_dir.iterdir():
+        if not _is_of(path.name, names):
+            continue
+        if path.is_dir() and not path.is_symlink():
+            shutil.rmtree(path)
+        else:
+            path.unlink()

@@ -1,0 +1,46 @@
+"""Names and limits that all services and front ends share."""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+from boreal.errors import BadUsage
+from boreal.types import InstanceName
+
+ENVIRONMENT_PREFIX: Final = "BOREAL"
+"""Every option of every process can be given in the environment: --tls-dir as BOREAL_TLS_DIR."""
+HOST: Final = "127.0.0.1"
+"""The address of every process of a local fleet."""
+
+FIRST: Final = "main"
+"""The cluster that every fleet starts with."""
+MASTER_USER: Final = "boreal"
+DATABASE: Final = "postgres"
+
+# Process names, which are also the names in their certificates.
+CONTROL: Final = "control"
+ENDPOINTS: Final = "endpoints"
+COMMAND: Final = "boreal"
+ZONES: Final = {"sn-1": "a", "sn-2": "a", "sn-3": "b", "sn-4": "b", "sn-5": "c", "sn-6": "c"}
+"""The availability zone of each storage node."""
+
+MAX_INSTANCES: Final = 16
+"""A writer and fifteen readers, as on Aurora."""
+INSTANCE_NAMES: Final = tuple(InstanceName(f"db-{n}") for n in range(1, MAX_INSTANCES + 1))
+DEFAULT_TIER: Final = 1
+LAST_TIER: Final = 15
+CUSTOM_ENDPOINTS: Final = 5
+"""Aurora's limit for one cluster."""
+CACHE_RECORD: Final = "cache-record"
+"""A file in an instance's directory. Without it the instance starts with an empty page cache."""
+
+_CLUSTER_NAME: Final = re.compile(r"[a-z][a-z0-9-]{0,30}")
+
+
+def check_name(name: str) -> None:
+    """Raise BadUsage unless `name` is a valid cluster or snapshot name."""
+    if not _CLUSTER_NAME.fullmatch(name):
+        raise BadUsage(
+            f"{name[:80]!r} is no name for a cluster: small letters, digits and '-', at most 31"
+        )

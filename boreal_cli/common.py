@@ -1,0 +1,176 @@
+"""What all verbs share: which cluster is meant, how errors are shown, how the verbs are listed."""
+
+from __future__ import annotations
+
+import errno
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import wraps
+from pathlib import Path
+from typing import IO, TYPE_CHECKING, Any
+
+import click
+from click.core import ParameterSource
+
+from boreal.errors import BadUsage, BorealError, Internal
+from boreal.local import cluster
+from boreal_cli import interrupt
+
+if TYPE_CHECKING:
+    from boreal.client.control import Place
+    from boreal.rpc.identity import Identity
+
+_WHOLE_SUMMARY = 1000
+_CLUSTER = "boreal.cluster"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Told:
+    """What was said before the verb: of a cluster that runs elsewhere."""
+
+    control: str | None
+    tls_dir: Path | None
+    insecure: bool
+
+    def identity(self) -> Identity | None:
+        """Who the command is to it. BadUsage if that was not said, or cannot be."""
+        from boreal.rpc.options import identity_of
+
+        return identity_of(self.tls_dir, insecure=self.insecure)
+
+
+class _Refusal(click.ClickException):
+    """A BorealError, as people see it: what happened and what to do, and no traceback."""
+
+    def __init__(self, error: BorealError) -> None:
+        super().__init__(error.message)
+
+    def show(self, file: IO[Any] | None = None) -> None:
+        """Print it on standard error."""
+        click.secho("error: ", fg="red", bold=True, nl=False, err=True, file=file)
+        click.echo(self.message, err=True, file=file)
+
+
+class _Misuse(_Refusal):
+    """One that another command line would have avoided."""
+
+    exit_code = click.UsageError.exit_code
+
+
+class Verbs(click.Group):
+    """Prints errors of ours without a traceback, and lists the verbs in the order of a day."""
+
+    def invoke(self, ctx: click.Context) -> Any:
+        """Run the verb."""
+        try:
+            return super().invoke(ctx)
+        except BadUsage as error:
+            raise _Misuse(error) from error
+        except BorealError as error:
+            raise _Refusal(error) from error
+        except OSError as error:
+            if error.errno == errno.EPIPE:  # click's to handle: nobody reads on
+                raise
+            what = f"{error.filename}: {error.strerror}" if error.filename else str(error)
+            raise _Refusal(Internal(what)) from error
+        except KeyboardInterrupt as error:
+            told = error.message if isinstance(error, interrupt.Interrupted) else "interrupted"
+            click.echo(f"\n{told}", err=True)
+            ctx.exit(interrupt.EXIT_CODE)
+
+    def list_commands(self, ctx: click.Context) -> list[str]:  # noqa: ARG002
+        """In the order of their definition."""
+        return list(self.commands)
+
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """Each with its whole summary, on as many lines as that takes; click would cut it off."""
+        commands = [(name, self.get_command(ctx, name)) for name in self.list_commands(ctx)]
+        rows = [(name, verb.get_short_help_str(_WHOLE_SUMMARY)) for name, verb in commands if verb]
+        with formatter.section("Commands"):
+            formatter.write_dl(rows)
+
+
+def was_named(context: click.Context, option: str) -> bool:
+    """Whether that option was given, on the command line or by the environment."""
+    given = (ParameterSource.COMMANDLINE, ParameterSource.ENVIRONMENT)
+    return context.get_parameter_source(option) in given
+
+
+def on_command_line(context: click.Context, option: str) -> bool:
+    """Whether that option was given there."""
+    return context.get_parameter_source(option) is ParameterSource.COMMANDLINE
+
+
+def not_empty(context: click.Context, option: click.Parameter, value: str | None) -> str | None:
+    """Refuse an option that was given as '': an unset shell variable must not mean the default."""
+    if value == "" and on_command_line(context, option.name or ""):
+        raise click.BadParameter("it is empty; give a name, or leave the option out")
+    return value
+
+
+def place_of(data_dir: Path) -> Place:
+    """The cluster that is meant: one elsewhere if its control plane was named. A --data-dir on the
+    command line counts more than what the environment says.
+    """
+    told = _elsewhere()
+    if told and told.control:
+        from boreal.client.control import RemoteCluster
+
+        name = click.get_current_context().meta.get(_CLUSTER, "")
+        return RemoteCluster(control_address=told.control, identity=told.identity(), name=name)
+    return cluster.load(data_dir)
+
+
+def cluster_option(verb: Callable[..., Any]) -> Callable[..., Any]:
+    """`--data-dir` and `--cluster`: the verb gets the directory of the cluster that is meant."""
+
+    @wraps(verb)
+    def run(*arguments: Any, data_dir: Path, cluster_name: str, **options: Any) -> Any:
+        click.get_current_context().meta[_CLUSTER] = cluster_name
+        home = data_dir
+        if cluster_name and not _elsewhere():
+            from boreal_cli.clusters import directory
+
+            home = directory(data_dir, cluster_name)
+        return verb(*arguments, data_dir=home, **options)
+
+    option = click.option(
+        "--cluster",
+        "cluster_name",
+        default="",
+        metavar="NAME",
+        callback=not_empty,
+        help="One that `boreal clone` made.  [default: the first one]",
+    )
+    return data_dir_option(option(run))
+
+
+def _elsewhere() -> Told | None:
+    """What was said of the cluster that is meant, if that runs elsewhere."""
+    context = click.get_current_context()
+    parent = context.find_root()
+    told: Told = parent.obj
+    named = on_command_line(parent, "control") or not on_command_line(context, "data_dir")
+    return told if told.control and named else None
+
+
+def data_dir_option(verb: Callable[..., Any]) -> Callable[..., Any]:
+    """`--data-dir`, which every verb about a cluster of this machine has."""
+    return click.option(
+        "--data-dir",
+        type=click.Path(path_type=Path, file_okay=False),
+        envvar="BOREAL_DATA_DIR",
+        default=cluster.default_data_dir,
+        show_default=str(cluster.default_data_dir()),
+        callback=lambda _ctx, _param, path: path.absolute(),
+        help="The cluster's directory; also $BOREAL_DATA_DIR.",
+    )(verb)
+
+
+def agrees(question: str) -> bool:
+    """Ask whoever is at the terminal; nobody is no."""
+    try:
+        return click.confirm(question)
+    except click.Abort:
+        click.echo()
+        return False

@@ -1,0 +1,187 @@
+"""Start a whole local cluster, stop it, restart one process: what `up`, `down` and `restart` do.
+
+Programs (tests, the bench) use `bring_up` and `take_down` as the command does.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Sequence
+from pathlib import Path
+
+from boreal.client.control import connect, if_reachable
+from boreal.errors import BadUsage
+from boreal.local import cluster
+from boreal.local import data_dir as premises
+from boreal.local.aws import NAME as AWS
+from boreal.local.cluster import ClusterConfig, where_option
+from boreal.local.command_lines import (
+    command_line,
+    control_plane_runs,
+    is_command_line,
+    is_instance,
+    listed,
+    storage_names,
+)
+from boreal.local.processes import LocalProcesses
+from boreal.local.tls_files import certify
+from boreal.names import CACHE_RECORD, CONTROL, ENDPOINTS
+from boreal_cli.aws import serve_if_used
+from boreal_cli.interrupt import telling
+from boreal_cli.prepare import UpOptions, former, postgres_of, settle_config
+from boreal_cli.reporter import Reporter, Silent
+from boreal_cli.settings import change, choose, look_at
+from boreal_cli.starting import Start
+
+
+def bring_up(options: UpOptions, reporter: Reporter | None = None) -> ClusterConfig:
+    """Start whatever of the cluster does not run, and return when it serves SQL. Idempotent.
+
+    Interrupted, it stops again what it had started.
+    """
+    reporter = reporter or Silent()
+    processes = LocalProcesses(options.data_dir, reporter.notice)
+    with premises.prepared(options.data_dir), processes.one_command_at_a_time():
+        try:
+            _end_strays(processes, reporter)
+            if options.settings:
+                postgres = postgres_of(options, former(options.data_dir))
+                look_at(options.data_dir, postgres, options.settings)
+            config = settle_config(options, processes, reporter)
+            untold = choose(config, processes, options.settings)
+        finally:
+            premises.clear_beginnings(options.data_dir)
+        start = Start(config, processes, reporter)
+        where = where_option(options.data_dir)
+        with telling(lambda: _undo(start.started, processes, reporter, where)):
+            start.run()
+            if untold:
+                asyncio.run(change(config, untold))
+            serve_if_used(config)
+    return config
+
+
+def _undo(started: Sequence[str], processes: LocalProcesses, reporter: Reporter, where: str) -> str:
+    """Stop what an interrupted start had started; what to tell of it."""
+    if not started:
+        return "interrupted. Nothing had been started"
+    reporter.notice(f"interrupted: stopping what was started, {listed(started)}")
+    again = f"interrupted again: {listed(started)} may still run; `boreal down{where}` stops them"
+    with telling(lambda: again):
+        _stop_in_order(processes, started, reporter)
+    return f"interrupted. What was started is stopped again; `boreal up{where}` begins anew"
+
+
+def take_down(data_dir: Path, reporter: Reporter | None = None) -> bool:
+    """Stop everything. Idempotent; False if there is no cluster and nothing that ran."""
+    reporter = reporter or Silent()
+    processes = LocalProcesses(data_dir, reporter.notice)
+    if not premises.has_cluster(data_dir) and not processes.names():
+        return _end_strays(processes, reporter)
+    with processes.one_command_at_a_time():
+        _stop_all(data_dir, processes, reporter)
+    return True
+
+
+def delete(data_dir: Path, reporter: Reporter | None = None) -> list[str]:
+    """Stop the cluster and delete it with its data; the names of files there that are not its own.
+
+    BadUsage if there is none. Interrupted, it can be repeated.
+    """
+    reporter = reporter or Silent()
+    processes = LocalProcesses(data_dir, reporter.notice)
+    cluster.load(data_dir)  # is there one at all?
+    with processes.one_command_at_a_time():
+        _stop_all(data_dir, processes, reporter)
+        return premises.demolish(data_dir)
+
+
+def _stop_all(data_dir: Path, processes: LocalProcesses, reporter: Reporter) -> None:
+    where = where_option(data_dir)
+    again = f"interrupted: some processes may still run; `boreal down{where}` goes on stopping them"
+    with telling(lambda: again):
+        present = processes.names()
+        # The endpoints first: they would wake the clones that are stopped then.
+        leading = [name for name in (CONTROL, ENDPOINTS, AWS) if name in present]
+        _stop_in_order(processes, leading, reporter)
+        for clone in cluster.others(data_dir):
+            its = LocalProcesses(clone, reporter.notice)
+            with its.one_command_at_a_time(patient=True):
+                _stop_in_order(its, its.names(), reporter, of=f" of {clone.name}")
+        _stop_in_order(processes, [name for name in present if name not in leading], reporter)
+        _end_strays(processes, reporter)
+
+
+def _stop_in_order(
+    processes: LocalProcesses, present: Sequence[str], reporter: Reporter, of: str = ""
+) -> None:
+    """The control plane goes first: it must not take the end of the writer for a failure and
+    appoint another one. The writer takes its last bundle, so storage goes last.
+    """
+    instances = sorted(filter(is_instance, present), key=lambda name: (len(name), name))
+    for group in ((CONTROL, ENDPOINTS, AWS), instances, storage_names()):
+        names = [name for name in group if name in present]
+        if not names:
+            continue
+        began = time.monotonic()
+        killed = processes.stop(*names)
+        reporter.phase(f"stopped {listed(names)}{of}", time.monotonic() - began)
+        if killed:
+            reporter.notice(f"{listed(killed)} did not stop in time and had to be killed")
+
+
+def _end_strays(processes: LocalProcesses, reporter: Reporter) -> bool:
+    """End what still runs of a cluster whose directory was deleted; whether there was any."""
+    strays = processes.strays(is_command_line)
+    if strays:
+        pids = ", ".join(str(process.pid) for process in strays)
+        processes.end(strays)
+        reporter.notice(f"stopped what ran on of a cluster that was deleted here: pid {pids}")
+    return bool(strays)
+
+
+def restart(
+    config: ClusterConfig, name: str, reporter: Reporter | None = None, *, cold: bool = False
+) -> int:
+    """Stop process `name` if it runs, start it, and return its pid once it does its work.
+
+    An instance does when it takes clients, in whatever role; and if it was the writer, when there
+    is one again, which may be another instance. BadUsage while the control plane is away, without
+    which nothing comes back to work. A `cold` instance gets every page from storage again.
+    """
+    if cold and not is_instance(name):
+        raise BadUsage(f"--cold is for instances, and {name} is none: restart it without")
+    reporter = reporter or Silent()
+    began = time.monotonic()
+    processes = LocalProcesses(config.data_dir, reporter.notice)
+    if name != CONTROL and not control_plane_runs(config):
+        raise BadUsage(
+            f"{name} was left as it is: the control plane does not run, and nothing that starts "
+            "finds its work without. Before that, run: "
+            f"boreal restart{where_option(config.data_dir)} {CONTROL}"
+        )
+    certify(config)
+    if cold:
+        (config.data_dir / name / CACHE_RECORD).unlink(missing_ok=True)
+    where = where_option(config.data_dir)
+    goes_on = f"interrupted. What becomes of {name} tells `boreal status{where}`"
+    with telling(lambda: goes_on):
+        pid = _restart(config, name, processes, reporter)
+    reporter.phase(f"{name} is at work again, pid {pid}", time.monotonic() - began)
+    return pid
+
+
+def _restart(
+    config: ClusterConfig, name: str, processes: LocalProcesses, reporter: Reporter
+) -> int:
+    writes = is_instance(name) and asyncio.run(_wrote_last(config, name))
+    pid = processes.restart(name, command_line(config, name))
+    asyncio.run(Start(config, processes, reporter).await_one(name, pid, writes=writes))
+    return pid
+
+
+async def _wrote_last(config: ClusterConfig, name: str) -> bool:
+    async with connect(config) as remote:
+        status = await if_reachable(remote.cluster_status())
+    return len(config.compute) == 1 or (status is not None and status.writer == name)

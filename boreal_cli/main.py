@@ -1,0 +1,100 @@
+"""The `boreal` command: what is said before a verb, and which verbs there are."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import click
+
+from boreal.errors import BadUsage
+from boreal.names import ENVIRONMENT_PREFIX
+from boreal_cli.common import Told, Verbs, on_command_line
+from boreal_cli.experiment import experiment
+from boreal_cli.verbs import aws, clusters, fleet, inspect, instances, processes, settings, sql
+
+_ELSEWHERE = (
+    "status",
+    "events",
+    "failover",
+    "backtrack",
+    "history",
+    "clone",
+    "snapshot",
+    "clusters",
+    "drop",
+    "wait",
+    "settings",
+    "health",
+)
+"""The verbs that need no more of a cluster than its control plane's address, or not even that."""
+
+
+@click.group(cls=Verbs, context_settings={"help_option_names": ["-h", "--help"]})
+@click.version_option(package_name="boreal")
+@click.option(
+    "--control",
+    metavar="HOST:PORT",
+    envvar=f"{ENVIRONMENT_PREFIX}_CONTROL",
+    help="The control plane of a cluster that runs elsewhere, in containers say, for the verbs "
+    f"{', '.join(_ELSEWHERE)}; also $BOREAL_CONTROL.",
+)
+@click.option(
+    "--tls-dir",
+    type=click.Path(path_type=Path, file_okay=False),
+    envvar=f"{ENVIRONMENT_PREFIX}_TLS_DIR",
+    help="Holds ca.crt, tls.crt and tls.key: who the command is to a cluster that runs elsewhere; "
+    "also $BOREAL_TLS_DIR.",
+)
+@click.option(
+    "--insecure",
+    is_flag=True,
+    envvar=f"{ENVIRONMENT_PREFIX}_INSECURE",
+    help="That cluster was told to do without; also $BOREAL_INSECURE.",
+)
+@click.pass_context
+def main(context: click.Context, control: str | None, tls_dir: Path | None, insecure: bool) -> None:
+    """PostgreSQL 16 on a log-structured volume, kept six ways over three zones."""
+    verb = context.invoked_subcommand
+    if on_command_line(context, "control") and verb not in _ELSEWHERE:
+        raise BadUsage(f"`boreal {verb}` works on this machine's clusters; leave out --control")
+    context.obj = Told(control=control, tls_dir=tls_dir, insecure=insecure)
+
+
+for _verb in (
+    fleet.up,
+    fleet.down,
+    fleet.delete,
+    inspect.status,
+    inspect.events,
+    inspect.verify,
+    *sql.CLIENTS,
+    sql.dsn,
+    instances.add_reader,
+    instances.remove_reader,
+    instances.failover,
+    instances.wait,
+    clusters.backtrack,
+    clusters.history,
+    clusters.create,
+    clusters.clone,
+    clusters.snapshot,
+    clusters.restore,
+    clusters.clusters,
+    clusters.drop,
+    settings.settings,
+    aws.aws_env,
+    aws.aws_keys,
+    processes.certificates,
+    processes.logs,
+    processes.kill,
+    processes.pause,
+    processes.resume,
+    processes.restart,
+    processes.health,
+    experiment,
+):
+    main.add_command(_verb)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,222 @@
+"""Before a start: the cluster's configuration, made or brought up to date, and its ports usable."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+
+from boreal.engines.postgres.installation import settle
+from boreal.errors import BadUsage
+from boreal.local import cluster, ports
+from boreal.local.cluster import ClusterConfig
+from boreal.local.command_lines import ports_of
+from boreal.local.master_key import ensure_master_key
+from boreal.local.processes import LocalProcesses
+from boreal.local.tls_files import certify
+from boreal.names import ENDPOINTS, ZONES
+from boreal.waiting import wait_until
+from boreal_cli.reporter import Reporter
+
+_PORT_FREE_BOUND_S = 3.0
+_AS_ASKED = ("history_bytes", "history_s", "cache_bytes", "insecure")
+"""Options that the configuration has by the same names."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class UpOptions:
+    """What `up` was asked for. None: as it is, or for a new cluster the default."""
+
+    data_dir: Path
+    postgres_port: int | None = None
+    """The writer endpoint's."""
+    reader_port: int | None = None
+    """The reader endpoint's; by default the one after the writer endpoint's."""
+    readers: int | None = None
+    """How many readers there are to be at least."""
+    retain_log_mib: int | None = None
+    history_bytes: int | None = None
+    """Log that the cluster can go back over."""
+    history_s: int | None = None
+    """How long that is kept at the most, 0 for as long as there is room."""
+    cache_bytes: int | None = None
+    """Bound on an instance's local pages, 0 for none."""
+    settings: Mapping[str, str] = field(default_factory=dict)
+    """Of PostgreSQL."""
+    insecure: bool | None = None
+    """Whether its processes are to talk unencrypted."""
+    page_copies: int | None = None
+    """How many of the six storage nodes are to make pages: all, or three."""
+    encrypt: bool = False
+    """Whether the storage nodes of a new cluster are to encrypt what they keep."""
+    master_key: Path | None = None
+    """The file with the key for that, instead of one in the cluster's directory."""
+    postgres: str | None = None
+    """The PostgreSQL 16 its instances are to run: a directory, or `bundled`."""
+
+
+def former(data_dir: Path) -> ClusterConfig | None:
+    """The configuration so far; None if there is no cluster yet."""
+    return cluster.load(data_dir) if (data_dir / "cluster.json").exists() else None
+
+
+def settle_config(
+    options: UpOptions, processes: LocalProcesses, reporter: Reporter
+) -> ClusterConfig:
+    """The configuration to start with, saved. BadUsage if a port it needs is taken."""
+    before = former(options.data_dir)
+    config = _with_ports(before, options, processes) if before else _new(options)
+    config = cluster.with_readers(config, options.readers or 0)
+    config = replace(config, retain_log_mib=options.retain_log_mib or config.retain_log_mib)
+    asked = {name: getattr(options, name) for name in _AS_ASKED}
+    config = replace(config, **{name: value for name, value in asked.items() if value is not None})
+    config = replace(config, postgres=postgres_of(options, before))
+    copies = sum(entry.keeps_pages for entry in config.storage)
+    config = replace(config, master_key=_master_key(options, before))
+    if options.page_copies not in {None, copies}:
+        raise BadUsage(
+            f"{copies} storage nodes have the pages of this cluster, and that stays so. Make "
+            "another one with --page-copies, and bring the data there with pg_dump"
+        )
+    if before and before.postgres != config.postgres:
+        _check_instances_stopped(before, processes)
+    if before and before.insecure is not config.insecure:
+        _check_stopped(before, processes)
+    if before and not any(processes.status(name).alive for name in config.names):
+        # What is left of processes that died would bring them back by their former command lines.
+        processes.stop(*processes.names())
+        _await_ports(config, config.names)
+        config, moved = cluster.with_free_ports(config)
+        for old, new in moved.items():
+            reporter.notice(f"internal port {old} was taken by somebody else; using {new} instead")
+    if before:
+        _check_ports(config, processes)
+    certify(config)
+    if config != before:
+        config.save()
+    return config
+
+
+def postgres_of(options: UpOptions, before: ClusterConfig | None) -> str:
+    """The PostgreSQL to run: as asked, else as before; BadUsage if that cannot be."""
+    return before.postgres if before and not options.postgres else settle(options.postgres)
+
+
+def _master_key(options: UpOptions, before: ClusterConfig | None) -> str:
+    """Where the master key is from now on; empty if there is none."""
+    wanted = options.encrypt or options.master_key is not None
+    if before and wanted and not before.encrypted:
+        raise BadUsage(
+            "this cluster is not encrypted on its disks, and that stays so. Make another one with "
+            "`boreal create NAME --encrypt`, and bring the data there with pg_dump"
+        )
+    if options.master_key is not None:
+        if not options.master_key.is_file():
+            raise BadUsage(
+                f"there is no file {options.master_key}. To make a new master key: "
+                f"(umask 077; openssl rand -hex 32 > {shlex.quote(str(options.master_key))})"
+            )
+        return str(options.master_key.absolute())
+    if before:
+        return before.master_key
+    if not wanted:
+        return ""
+    ensure_master_key(options.data_dir / cluster.MASTER_KEY, options.data_dir)
+    return cluster.MASTER_KEY
+
+
+def _new(options: UpOptions) -> ClusterConfig:
+    port = options.postgres_port or cluster.POSTGRES_PORT
+    _check_two(port, options.reader_port)
+    _check_endpoint_free(options.data_dir, port, "--port")
+    if options.reader_port:
+        _check_endpoint_free(options.data_dir, options.reader_port, "--reader-port")
+    return cluster.create(
+        options.data_dir,
+        postgres_port=port,
+        reader_port=options.reader_port,
+        page_copies=options.page_copies or len(ZONES),
+    )
+
+
+def _with_ports(
+    config: ClusterConfig, options: UpOptions, processes: LocalProcesses
+) -> ClusterConfig:
+    """As asked, of a cluster that exists. The reader endpoint follows a writer endpoint that moves,
+    unless it was asked for elsewhere.
+    """
+    port = options.postgres_port or config.postgres_port
+    moves = port != config.postgres_port
+    follows = cluster.reader_port_for(port) if moves else config.reader_port
+    reader_port = options.reader_port or follows
+    _check_two(port, reader_port)
+    if (port, reader_port) == (config.postgres_port, config.reader_port):
+        return config
+    if processes.status(ENDPOINTS).alive:
+        raise BadUsage(
+            f"the cluster serves on ports {config.postgres_port} (writer) and {config.reader_port} "
+            "(readers) already; to change that, stop it first with `boreal down`"
+        )
+    return replace(config, postgres_port=port, reader_port=reader_port)
+
+
+def _check_stopped(config: ClusterConfig, processes: LocalProcesses) -> None:
+    if any(processes.status(name).alive for name in config.names):
+        now, wanted = ("without", "with") if config.insecure else ("with", "without")
+        raise BadUsage(
+            f"the cluster runs {now} TLS; to start it {wanted}, stop it first with `boreal down`: "
+            "the two do not talk to each other"
+        )
+
+
+def _check_instances_stopped(config: ClusterConfig, processes: LocalProcesses) -> None:
+    if any(processes.status(name).alive for name in config.instance_names):
+        raise BadUsage(
+            f"the cluster runs another PostgreSQL, {config.postgres}; to change that, stop it "
+            "first with `boreal down`: all instances are to run the same"
+        )
+
+
+def _check_two(port: int, reader_port: int | None) -> None:
+    if port == reader_port:
+        raise BadUsage(f"port {port} cannot be both endpoints': choose another --reader-port")
+
+
+def _check_ports(config: ClusterConfig, processes: LocalProcesses) -> None:
+    """BadUsage if a process that is to be started would find a port of its taken."""
+    missing = [name for name in config.names if not processes.status(name).alive]
+    _await_ports(config, missing)
+    for name in missing:
+        for port in ports_of(config, name):
+            # The control plane may bring the process back at this very moment.
+            if not ports.is_free(port) and not processes.status(name).alive:
+                if port in {config.postgres_port, config.reader_port}:
+                    option = "--port" if port == config.postgres_port else "--reader-port"
+                    _check_endpoint_free(config.data_dir, port, option)
+                raise BadUsage(
+                    f"port {port}, which {name} needs, is taken by another program; stop that, or "
+                    "run `boreal down` and `boreal up`: with nothing running, ports are chosen anew"
+                )
+
+
+def _await_ports(config: ClusterConfig, names: Sequence[str]) -> None:
+    """Give what was just killed the moment it needs to let go of its ports."""
+    awaited = [port for name in names for port in ports_of(config, name)]
+    try:
+        wait_until(
+            lambda: all(map(ports.is_free, awaited)),
+            timeout_s=_PORT_FREE_BOUND_S,
+            otherwise=TimeoutError,
+        )
+    except TimeoutError:
+        return  # whose port it is and what to do about it, the caller knows
+
+
+def _check_endpoint_free(data_dir: Path, port: int, option: str) -> None:
+    if not ports.is_free(port):
+        (other,) = ports.free_ports(1, avoid=[port])
+        raise BadUsage(
+            f"port {port}, where clients are to connect, is taken by another program. Choose "
+            f"another one: boreal up{cluster.where_option(data_dir)} {option} {other}"
+        )

@@ -1,0 +1,77 @@
+"""`boreal settings`, and the settings that `up` is given."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+
+from boreal.client.control import Place, connect, of_control_plane
+from boreal.engines.postgres.binaries import find_binaries
+from boreal.engines.postgres.settings import Chosen, check
+from boreal.local.cluster import ENGINE, ClusterConfig
+from boreal.local.processes import LocalProcesses
+from boreal.names import CONTROL
+from boreal.rpc.generated import control_pb2
+from boreal_cli.pausing import resumed
+from boreal_cli.table import Cell, Column, Line, table
+
+_COLUMNS = (Column("setting"), Column("value", wraps=True), Column("state", wraps=True))
+
+
+async def change(
+    place: Place, chosen: Mapping[str, str], reset: Sequence[str] = ()
+) -> Sequence[control_pb2.ChosenSetting]:
+    """Have the control plane change some; return all there are then."""
+    async with resumed(place), connect(place) as remote:
+        return await of_control_plane(remote.change_settings(chosen, reset), place)
+
+
+async def pending_restart(place: Place) -> frozenset[str]:
+    """The instances whose settings a restart would change. A paused cluster stays paused."""
+    async with connect(place) as remote:
+        return frozenset(await remote.pending_restart())
+
+
+def look_at(data_dir: Path, postgres: str, chosen: Mapping[str, str]) -> None:
+    """BadUsage if these settings cannot be, before anything is started."""
+    engine_dir = data_dir / ENGINE
+    engine_dir.mkdir(exist_ok=True)
+    check(find_binaries(engine_dir, postgres), chosen)
+
+
+def choose(
+    config: ClusterConfig, processes: LocalProcesses, chosen: Mapping[str, str]
+) -> Mapping[str, str]:
+    """Take what `up` was given; return what a control plane that runs has yet to be told.
+
+    One that does not run finds it in its directory, so that already the first PostgreSQL has it.
+    """
+    if not chosen or processes.status(CONTROL).alive:
+        return chosen
+    directory = config.data_dir / CONTROL
+    directory.mkdir(exist_ok=True)
+    Chosen(directory).change(chosen)
+    return {}
+
+
+def to_lines(settings: Sequence[control_pb2.ChosenSetting], width: int) -> list[Line]:
+    """A table of them."""
+    rows = [(Cell(each.name, "bold"), each.value, _state(each)) for each in settings]
+    return table(_COLUMNS, rows, width)
+
+
+def _state(setting: control_pb2.ChosenSetting) -> Cell:
+    if setting.problem:
+        return Cell(f"not in force: {setting.problem}", "red")
+    if not setting.awaiting_restart:
+        return Cell("in force")
+    return Cell(f"after a restart of {', '.join(setting.awaiting_restart)}", "yellow")
+
+
+def to_json(settings: Sequence[control_pb2.ChosenSetting]) -> Sequence[Mapping[str, object]]:
+    """The settings that were chosen, for programs."""
+    return [
+        {"name": each.name, "value": each.value, "awaiting_restart": list(each.awaiting_restart)}
+        | ({"problem": each.problem} if each.problem else {})
+        for each in settings
+    ]

@@ -1,0 +1,394 @@
+"""One start of a cluster, phase by phase: what is started when, and what is waited for."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import socket
+import time
+from collections import defaultdict
+from collections.abc import Awaitable, Callable, Sequence
+from typing import TypeVar
+
+from boreal.client.control import ControlClient, connect, if_reachable
+from boreal.errors import ProcessFailed
+from boreal.load_aware_timeout import LoadAwareTimeout, stretched_s
+from boreal.local import fork_server
+from boreal.local.cluster import ClusterConfig, where_option
+from boreal.local.command_lines import command_line, is_instance, listed, ports_of, storage_names
+from boreal.local.process_record import look
+from boreal.local.processes import LocalProcesses, ProcessState
+from boreal.names import CONTROL, ENDPOINTS, HOST
+from boreal.quorum import SIX_WAY
+from boreal.rpc.generated import compute_pb2, control_pb2
+from boreal_cli.reporter import Reporter
+
+_T = TypeVar("_T")
+
+# How long they may do nothing, on a machine that has time (boreal/load_aware_timeout.py); while
+# they work
+# they are waited for.
+CONTROL_BOUND_S = 30.0
+STORAGE_BOUND_S = 60.0
+VOLUME_BOUND_S = 180.0
+SERVED_BOUND_S = 180.0
+SQL_BOUND_S = 30.0
+LISTENS_BOUND_S = 20.0
+_FORKS_BOUND_S = 5.0
+_POLL_S = 0.05
+_CONNECT_S = 5.0
+_PINNED = (
+    "-c default_transaction_isolation=read\\ committed -c local_preload_libraries= "
+    "-c search_path=pg_catalog -c statement_timeout=0 -c idle_session_timeout=0"
+)
+"""What a user may have set for all his sessions, and readers would refuse or any would end of."""
+_SHUT_OUT = (
+    *("password authentication failed", "is not permitted to log in", "too many connections for"),
+    *("is not currently accepting connections", "permission denied for database"),
+)
+"""What PostgreSQL says when it serves, but users changed what the master user may."""
+_FIRST_TOLD_S = 10.0
+"""After so long a wait is told of; then after three times as long, and so on."""
+_AT_ONCE = max(2, os.cpu_count() or 2)
+"""How many readers start at the same time: each costs CPU seconds, and clients are served."""
+_TOLERATED_DEATHS = 3
+"""How often what is brought back may die while it starts before that is the failure to report."""
+_TOLERATED_LIVES = 6
+"""How often its PostgreSQL may."""
+_SILENT = "does not report to the control plane"
+
+
+class Start:
+    """One start.
+
+    The first instance to run is the one that wrote last: with another one first, a stop and a start
+    would be a failover. The others follow once SQL is served, few at a time.
+    """
+
+    def __init__(
+        self, config: ClusterConfig, processes: LocalProcesses, reporter: Reporter
+    ) -> None:
+        self._config = config
+        self.started: list[str] = []
+        """What did not run before. A name is here before its process is there."""
+        self._processes = processes
+        self._reporter = reporter
+        self._pids: defaultdict[str, set[int]] = defaultdict(set)
+        self._lives: defaultdict[str, set[str]] = defaultdict(set)
+
+    def run(self) -> None:
+        """Start what is missing and wait for SQL."""
+        self.begin()
+        self.await_served()
+
+    def begin(self) -> None:
+        """Start what is missing, but for instances that are to follow the first."""
+        began = time.monotonic()
+        self._resume_paused()
+        alone = len(self._config.compute) == 1
+        first = [name for name in self._config.names if alone or not is_instance(name)]
+        started = self._start_missing(first)
+        if started or not self._missing(self._config.names):
+            text = f"started {listed(started)}" if started else "everything runs already"
+            self._reporter.phase(text, time.monotonic() - began)
+
+    def await_served(self) -> None:
+        """Wait for SQL, then start the others."""
+        asyncio.run(self._await_all())
+
+    async def _await_all(self) -> None:
+        async with connect(self._config) as remote:
+            status = await self._phase(self._control_answers(remote), "the control plane answers")
+            leader = self._lead(status.writer)
+            if self._config.fleet_dir is None:
+                await self._await_volume(remote, leader)
+            writer = await self._phase(
+                self._writer(remote, leader), lambda found: f"{found.instance} is the writer"
+            )
+            served = f"SQL is served, epoch {writer.volume.epoch}"
+            await self._phase(self._writes_served(writer.instance), served)
+            names = self._config.instance_names
+            others = [name for name in names if name != writer.instance]
+            if others:
+                verb = "takes" if len(others) == 1 else "take"
+                text = f"{listed(others)} {verb} clients"
+                await self._phase(self._all_take_clients(remote, others), text)
+
+    async def _await_volume(self, remote: ControlClient, leader: str) -> None:
+        absent = await self._phase(self._storage_alive(remote), "the storage nodes report")
+        for name in absent:
+            self._reporter.notice(str(self._processes.failure(name, "is down")))
+        await self._phase(self._volume_ready(remote, leader), "the volume is ready")
+
+    async def await_one(self, name: str, pid: int, *, writes: bool = False) -> None:
+        """Return once process `name`, started as `pid`, does its work.
+
+        `writes`: and once there is a writer, for it was this instance.
+        """
+        async with connect(self._config) as remote:
+            if name == CONTROL:
+                await self._control_answers(remote)
+            elif name == ENDPOINTS:
+                await self._listens()
+            elif name in storage_names():
+                await self._node_reports(remote, name, pid)
+            else:
+                await self._takes_clients(remote, name)
+                if writes:
+                    await self._writes_served(name)
+
+    async def start_instance(self, name: str) -> None:
+        """Start a reader and return when it takes clients."""
+        async with connect(self._config) as remote:
+            await self._start_and_await(remote, name)
+
+    # --- starting --------------------------------------------------------------------------------
+
+    def _resume_paused(self) -> None:
+        for name in self._config.names:
+            if self._processes.status(name).state is ProcessState.PAUSED:
+                self._processes.resume(name)
+                self._reporter.notice(f"{name} was paused; resumed it")
+
+    def _missing(self, names: Sequence[str]) -> list[str]:
+        return [name for name in names if not self._processes.status(name).alive]
+
+    def _start_missing(self, names: Sequence[str]) -> list[str]:
+        missing = self._missing(names)
+        for name in missing:
+            self.started.append(name)
+            self._processes.start(name, command_line(self._config, name))
+            if name == CONTROL and len(missing) > 1:
+                self._await_fork_server()
+        return missing
+
+    def _await_fork_server(self) -> None:
+        """It starts the others in a fraction of the time; they can do without."""
+        home, patience = self._config.fleet, LoadAwareTimeout(_FORKS_BOUND_S)
+        while look(home, CONTROL).alive and not (fork_server.is_there(home) or patience.is_over()):
+            time.sleep(_POLL_S)
+
+    def _lead(self, last_writer: str) -> str:
+        """The instance to look at while there is no writer; started if none runs."""
+        names = self._config.instance_names
+        running = [name for name in names if self._processes.status(name).alive]
+        candidates = running or names
+        leader = last_writer if last_writer in candidates else candidates[0]
+        self._start_missing([leader])
+        return leader
+
+    async def _phase(self, waiting: Awaitable[_T], text: str | Callable[[_T], str]) -> _T:
+        began = time.monotonic()
+        result = await waiting
+        told = text if isinstance(text, str) else text(result)
+        self._reporter.phase(told, time.monotonic() - began)
+        return result
+
+    # --- what is waited for: each condition answers None for "not yet" ---------------------------
+
+    async def _control_answers(self, remote: ControlClient) -> control_pb2.ClusterStatus:
+        async def answered() -> control_pb2.ClusterStatus | None:
+            self._check_alive(CONTROL)
+            return await if_reachable(remote.cluster_status())
+
+        return await self._until(answered, "does not answer", [CONTROL], CONTROL_BOUND_S)
+
+    async def _storage_alive(self, remote: ControlClient) -> list[str]:
+        """Wait for all storage nodes; return those that ended, if the volume can serve without."""
+        everyone = storage_names()
+        silent = set(everyone)
+
+        async def gathered() -> list[str] | None:
+            self._check_alive(CONTROL)
+            status = await if_reachable(remote.cluster_status())
+            if status is None:
+                return None
+            dead = [name for name in everyone if not self._processes.status(name).alive]
+            alive = {each.node.name for each in status.storage if each.alive} - set(dead)
+            if dead and (not status.volume_ready or SIX_WAY.copies - len(dead) < SIX_WAY.write):
+                raise self._failure(dead[0], "ended")
+            silent.clear()
+            silent.update(set(everyone) - alive - set(dead))
+            return None if silent else dead
+
+        return await self._until(
+            gathered, _SILENT, everyone, STORAGE_BOUND_S, culprit=lambda: min(silent)
+        )
+
+    async def _volume_ready(self, remote: ControlClient, leader: str) -> bool:
+        async def ready() -> bool | None:
+            self._check_revived(leader)
+            status = await if_reachable(remote.cluster_status())
+            if status and status.volume_ready:
+                return True
+            for name in storage_names():  # a new volume needs all of them
+                self._check_alive(name)
+            return None
+
+        involved = [leader, *storage_names()]
+        return await self._until(ready, "has not made the volume", involved, VOLUME_BOUND_S)
+
+    async def _writer(self, remote: ControlClient, leader: str) -> compute_pb2.ComputeStatus:
+        async def writes() -> compute_pb2.ComputeStatus | None:
+            self._check_revived(leader)
+            found = (await remote.instances(self._config.instance_names)).values()
+            for status in found:
+                self._check_lives(status)
+            writers = [status for status in found if status.state == compute_pb2.WRITER]
+            return max(writers, key=lambda status: status.volume.epoch, default=None)
+
+        return await self._until(writes, "has not become the writer", [leader], SERVED_BOUND_S)
+
+    async def _writes_served(self, name: str) -> bool:
+        """The writer endpoint leads to a writer, which `name` is thought to be."""
+
+        def culprit() -> str:
+            return ENDPOINTS if _accepts(self._config.instance(name).postgres_port) else name
+
+        query = "select not pg_is_in_recovery()"
+        return await self._answers(self._config.dsn, query, [name, ENDPOINTS], culprit)
+
+    async def _all_take_clients(self, remote: ControlClient, names: Sequence[str]) -> None:
+        gate = asyncio.Semaphore(_AT_ONCE)
+
+        async def one(name: str) -> None:
+            async with gate:
+                await self._start_and_await(remote, name)
+
+        # Everyone comes to an end, each within its bound; then the first failure is told.
+        for outcome in await asyncio.gather(*map(one, names), return_exceptions=True):
+            if isinstance(outcome, BaseException):
+                raise outcome
+
+    async def _start_and_await(self, remote: ControlClient, name: str) -> None:
+        await asyncio.to_thread(self._start_missing, [name])
+        await self._takes_clients(remote, name)
+
+    async def _takes_clients(self, remote: ControlClient, name: str) -> None:
+        async def takes() -> bool | None:
+            self._check_revived(name)
+            status = await if_reachable(remote.instance_status(name))
+            if status is None:
+                return None
+            self._check_lives(status)
+            return status.takes_clients or None
+
+        await self._until(takes, "does not take clients", [name], SERVED_BOUND_S)
+        await self._answers(self._config.instance_dsn(name), "select true", [name])
+
+    async def _answers(
+        self,
+        dsn: str,
+        query: str,
+        involved: Sequence[str],
+        culprit: Callable[[], str] | None = None,
+    ) -> bool:
+        async def answered() -> bool | None:
+            for name in involved:
+                self._check_revived(name)
+            return await _is_true(dsn, query) or None
+
+        what = "does not serve SQL"
+        return await self._until(answered, what, involved, SQL_BOUND_S, culprit=culprit)
+
+    async def _listens(self) -> bool:
+        async def listening() -> bool | None:
+            self._check_alive(ENDPOINTS)
+            ports = ports_of(self._config, ENDPOINTS)
+            return all([await asyncio.to_thread(_accepts, port) for port in ports]) or None
+
+        return await self._until(listening, "does not listen", [ENDPOINTS], LISTENS_BOUND_S)
+
+    async def _node_reports(self, remote: ControlClient, name: str, pid: int) -> bool:
+        async def reported() -> bool | None:
+            self._check_alive(name)
+            status = await if_reachable(remote.cluster_status())
+            storage = status.storage if status else ()
+            return any(each.node.name == name and each.pid == pid for each in storage) or None
+
+        return await self._until(reported, _SILENT, [name], STORAGE_BOUND_S)
+
+    # --- how waiting fails ---------------------------------------------------------------------
+
+    async def _until(
+        self,
+        condition: Callable[[], Awaitable[_T | None]],
+        what: str,
+        involved: Sequence[str],
+        bound_s: float,
+        *,
+        culprit: Callable[[], str] | None = None,
+    ) -> _T:
+        """Wait for `condition` as long as the processes that are involved live and work.
+
+        `what` the culprit does not do yet is told; without one named, it is the first involved.
+        """
+        patience = LoadAwareTimeout(bound_s, lambda: self._processes.worked_s(involved))
+        told_s = _FIRST_TOLD_S
+        while (value := await condition()) is None:
+            name = culprit() if culprit else involved[0]
+            if patience.is_over():
+                raise self._failure(name, f"{what} after {patience.elapsed_s:.0f} s")
+            if patience.elapsed_s > told_s:
+                self._reporter.notice(
+                    f"{name} {what} yet, after {patience.elapsed_s:.0f} s; it lives, so this waits"
+                )
+                told_s *= 3
+            await asyncio.sleep(_POLL_S)
+        return value
+
+    def _check_alive(self, name: str) -> None:
+        if not look(self._config.home_of(name), name).alive:
+            raise self._failure(name, "ended")
+
+    def _check_revived(self, name: str) -> None:
+        """The control plane's launcher brings it back, but not without end."""
+        self._check_alive(CONTROL)
+        status = self._processes.status(name)
+        if status.pid is not None:
+            self._pids[name].add(status.pid)
+        if len(self._pids[name]) > _TOLERATED_DEATHS:
+            raise self._failure(name, f"ended {_TOLERATED_DEATHS} times")
+
+    def _check_lives(self, status: compute_pb2.ComputeStatus) -> None:
+        lives = self._lives[status.instance]
+        lives.add(status.incarnation)
+        if len(lives) > _TOLERATED_LIVES:
+            raise self._failure(status.instance, "cannot keep its PostgreSQL running")
+
+    def _failure(self, name: str, what: str) -> ProcessFailed:
+        failure = self._processes.failure(name, what)
+        where = where_option(self._config.data_dir)
+        return ProcessFailed(
+            f"{failure.message}\nWhat else runs was left running. See it all with `boreal logs"
+            f"{where} {name}`; then `boreal up{where}` tries again, and `boreal down{where}` stops "
+            "everything"
+        )
+
+
+async def _is_true(dsn: str, query: str) -> bool:
+    """Whether a client gets this answer through the front door, or is told that he may not ask."""
+    import psycopg  # takes a tenth of a second, and is only needed once all else is well
+
+    within_s = stretched_s(_CONNECT_S)
+    try:
+        async with (
+            asyncio.timeout(within_s),
+            await psycopg.AsyncConnection.connect(
+                dsn, autocommit=True, options=_PINNED
+            ) as connection,
+        ):
+            cursor = await connection.execute(query.encode())
+            return await cursor.fetchone() == (True,)
+    except psycopg.OperationalError as error:
+        return any(words in str(error) for words in _SHUT_OUT)
+    except TimeoutError:
+        return False
+
+
+def _accepts(port: int) -> bool:
+    try:
+        with socket.create_connection((HOST, port), timeout=1):
+            return True
+    except OSError:
+        return False

@@ -1,0 +1,230 @@
+"""`boreal status` for people, made from its JSON form."""
+
+from __future__ import annotations
+
+import textwrap
+
+from boreal.local.command_lines import lacking, listed
+from boreal_cli.status import Json
+from boreal_cli.table import Cell, Column, Line, line, table
+
+_PROCESS_STYLES = {"running": "green", "paused": "yellow", "dead": "bold red"}
+_PROCESS = (Column("name"), Column("process"), Column("pid", spare=2))
+_QUICK_MS, _SLOW_MS = 50.0, 1000.0
+"""A reader's lag that is as good as none, and one that is worth a look."""
+
+
+def to_lines(report: Json, width: int) -> list[Line]:
+    """The whole of it. Made for terminals of 80 columns and more."""
+    parts = (
+        services(report, width),
+        [*instances(report, width), *engines(report, width)],
+        storage(report, width),
+    )
+    return [*headline(report, width), *(each for part in parts for each in (line(), *part))]
+
+
+def headline(report: Json, width: int) -> list[Line]:
+    """The volume and its writer, or what is wrong."""
+    volume = report["volume"]
+    elsewhere = report["data_dir"] is None
+    if not elsewhere and all(row["pid"] is None for row in _rows(report)):
+        return [line(Cell("the cluster is down; `boreal up` starts it", "bold"))]
+    if elsewhere and not report["control"]["answers"]:
+        address = report["control"]["address"]
+        return [line(Cell(f"no control plane answers at {address}", "bold red"))]
+    if not report["control"]["answers"]:
+        text = (
+            "the control plane does not answer: what only it knows is missing below. Reads and "
+            "writes go on without it; `boreal restart control` starts it"
+        )
+        return [line(Cell(part, "bold red")) for part in textwrap.wrap(text, min(width, 100))]
+    ready = volume["id"] if volume["ready"] else "not created yet"
+    return [
+        line(
+            Cell("volume ", "dim"),
+            ready,
+            Cell("   epoch ", "dim"),
+            str(volume["epoch"] or "-"),
+            Cell("   VDL ", "dim"),
+            volume["vdl"] or "-",
+            Cell("   writer ", "dim"),
+            _writer(report),
+        )
+    ]
+
+
+def _writer(report: Json) -> Cell:
+    name = report["writer"]
+    row = next((each for each in report["compute"] if each["name"] == name), None)
+    if row is None:
+        return Cell("none yet", "yellow")
+    if row["role"] == "writer":
+        return Cell(name, "bold green")
+    return Cell(f"{name}, {row['state'] or 'silent'}", "bold yellow")
+
+
+def _rows(report: Json) -> list[Json]:
+    return [report["control"], report["endpoints"], *report["storage"], *report["compute"]]
+
+
+def services(report: Json, width: int) -> list[Line]:
+    """The control plane, and the endpoints with whom they lead to."""
+    control, endpoints = report["control"], report["endpoints"]
+    leads = f"{control['host']} leads" if report["data_dir"] is None and control["host"] else ""
+    columns = (*_PROCESS, Column(""), Column("", wraps=True))
+    rows = (
+        ("control", *_process_cells(control), _word(control["answers"], "answers"), leads),
+        ("endpoints", *_process_cells(endpoints), *_leads(endpoints["writer"], "writer")),
+        ("", "", "", *_leads(endpoints["reader"], "readers")),
+    )
+    return table(columns, rows, width)
+
+
+def _leads(endpoint: Json, role: str) -> tuple[str, Cell]:
+    names = listed(endpoint["instances"])
+    at = f"{endpoint['address']}  " if endpoint["address"] else ""
+    to = Cell(f"→ {names}", "bold") if names else Cell("→ nobody: clients wait", "yellow")
+    return f"{at}{role}", to
+
+
+def instances(report: Json, width: int) -> list[Line]:
+    """Roles, and how far each instance is."""
+    columns = (
+        *_PROCESS,
+        Column("role"),
+        Column("tier", spare=4),
+        Column("state", wraps=True),
+        Column("port", spare=3),
+        Column("LSN", spare=1),
+        Column("lag", right=True),
+        Column("lag ms", right=True),
+    )
+    rows = [
+        (
+            row["name"],
+            *_process_cells(row),
+            Cell(row["role"] or "-", "bold green" if row["role"] == "writer" else ""),
+            str(row["tier"]),
+            _instance_state(row),
+            str(row["postgres_port"]),
+            row["flush_lsn"] or row["replay_lsn"] or "-",
+            "" if row["role"] == "writer" else size(row["lag_bytes"]),
+            lag(row),
+        )
+        for row in report["compute"]
+    ]
+    return table(columns, rows, width)
+
+
+def engines(report: Json, width: int) -> list[Line]:
+    """Which PostgreSQL the instances run, and what one of them lacks."""
+    names: dict[str, list[str]] = {}
+    for row in report["compute"]:
+        if row["postgres"]:
+            what = f"PostgreSQL {row['postgres']['version']}, {row['postgres']['origin']}"
+            names.setdefault(what, []).append(row["name"])
+    told = [
+        (what if len(names) == 1 else f"{listed(who)}: {what}", "dim")
+        for what, who in names.items()
+    ]
+    told += [
+        (lacking(row["name"], row["missing_extensions"]), "bold red")
+        for row in report["compute"]
+        if row["missing_extensions"]
+    ]
+    return [
+        line(Cell(part, style))
+        for text, style in told
+        for part in textwrap.wrap(text, min(width, 100))
+    ]
+
+
+def storage(report: Json, width: int) -> list[Line]:
+    """The six nodes, and how far each is behind."""
+    columns = (
+        *_PROCESS,
+        Column("zone", spare=3),
+        Column("state", wraps=True),
+        Column("SCL"),
+        Column("lag", right=True),
+        Column("not indexed", right=True),
+        Column("log kept", spare=4, right=True),
+        Column("ack ms", spare=1, right=True),
+    )
+    links = {
+        link["node"]: link
+        for row in report["compute"]
+        if row["role"] == "writer"
+        for link in row["links"]
+    }
+    rows = [
+        (
+            node["name"],
+            *_process_cells(node),
+            node["zone"],
+            _node_state(node),
+            node["scl"] or "-",
+            size(node["lag_bytes"]),
+            size(node["indexed_lag_bytes"]),
+            size(node["log_kept_bytes"]),
+            _acks(links.get(node["name"])),
+        )
+        for node in report["storage"]
+    ]
+    return table(columns, rows, width)
+
+
+def _acks(link: Json | None) -> str:
+    return f"{link['ack_latency_us'] / 1000:.1f}" if link and link["ack_latency_us"] else "-"
+
+
+def lag(row: Json) -> Cell:
+    """A reader's lag in milliseconds, by its colour good or bad."""
+    lag_ms = row["lag_ms"]
+    if lag_ms is None:
+        return Cell("" if row["role"] == "writer" else "-")
+    style = "green" if lag_ms <= _QUICK_MS else "yellow" if lag_ms <= _SLOW_MS else "bold red"
+    return Cell(f"{lag_ms:,.1f}", style)
+
+
+def size(size_bytes: int | None) -> str:
+    """A size in few digits."""
+    if size_bytes is None:
+        return "-"
+    for unit in ("B", "KiB", "MiB"):
+        if size_bytes < 10_000:
+            return f"{size_bytes} {unit}"
+        size_bytes //= 1024
+    return f"{size_bytes} GiB"
+
+
+def _process_cells(row: Json) -> tuple[Cell, str]:
+    process = row["process"] or "-"
+    return Cell(process, _PROCESS_STYLES.get(process, "dim")), str(row["pid"] or "-")
+
+
+def _instance_state(row: Json) -> Cell:
+    if row["state"] is None:
+        return Cell("-", "dim")
+    if row["cut_off"]:
+        return Cell("cut off from storage", "bold red")
+    if row["takes_clients"]:
+        return Cell("serves", "green")
+    return Cell(row["state"], "yellow")
+
+
+def _node_state(node: Json) -> Cell:
+    if node["failure"]:
+        return Cell(node["failure"], "bold red")
+    if node["process"] not in {"running", None}:  # the control plane takes a moment to notice
+        return Cell("-", "dim")
+    if node["alive"] is False:
+        return Cell(f"silent for {node['silent_ms'] / 1000:.0f} s", "yellow")
+    if node["ack_delay_us"]:
+        return Cell(f"acks +{node['ack_delay_us'] / 1000:.0f} ms", "yellow")
+    return _word(node["alive"], "alive")
+
+
+def _word(value: bool | None, word: str) -> Cell:
+    return Cell(word, "green") if value else Cell("-", "dim")

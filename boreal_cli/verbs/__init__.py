@@ -1,0 +1,1 @@
+"""The options and help of each group of verbs."""

@@ -1,0 +1,71 @@
+"""The verb for those who bring AWS's tools."""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+
+import click
+
+from boreal.errors import BadUsage
+from boreal.files import write_atomic
+from boreal.local import aws, cluster
+from boreal_cli.common import data_dir_option
+
+_STRICT = (
+    "Strict mode is on for all clients: the Data API is off unless enabled, and does not coerce "
+    "strings. `boreal aws-env --no-strict` switches back."
+)
+_LENIENT = "Strict mode is off: the Data API is on unless disabled, and coerces strings."
+
+
+@click.command("aws-env")
+@data_dir_option
+@click.option(
+    "--strict/--no-strict",
+    default=None,
+    help="Behave as AWS does: the Data API is off unless enabled, and does not coerce strings. "
+    "Holds for all clients until --no-strict.",
+)
+def aws_env(data_dir: Path, strict: bool | None) -> None:
+    """Print what has AWS's command line and SDKs talk to this cluster: eval "$(boreal aws-env)".
+
+    The first call starts the service; from then on `boreal up` does.
+    """
+    from boreal.local.command_lines import control_plane_runs
+    from boreal_cli.aws import serve
+
+    config = cluster.load(data_dir)
+    if not control_plane_runs(config):
+        raise BadUsage(f"the cluster in {data_dir} is down; `boreal up` starts it")
+    service = serve(config)
+    if strict is not None:
+        aws.set_strict(config.fleet, strict=strict)
+    is_strict = aws.is_strict(config.fleet)
+    # Only for people: scripts often evaluate both streams.
+    if (is_strict or strict is not None) and sys.stderr.isatty():
+        click.echo(_STRICT if is_strict else _LENIENT, err=True)
+    click.echo(aws.exports(service.environment), nl=False)
+
+
+@click.command("aws-keys")
+@click.argument("directory", type=click.Path(path_type=Path, exists=True, file_okay=False))
+@click.option("--url", required=True, help="Where clients find the cluster's AWS service.")
+@click.option(
+    "--authority",
+    required=True,
+    type=click.Path(path_type=Path, exists=True, dir_okay=False),
+    help="The ca.crt of the cluster's certificates.",
+)
+def aws_keys(directory: Path, url: str, authority: Path) -> None:
+    """Make a key pair for AWS's tools and a cluster that runs elsewhere.
+
+    DIRECTORY/access-keys.json is for that cluster's processes, and stays if it is there. A shell
+    that reads DIRECTORY/aws.env has what AWS's command line and SDKs go by.
+    """
+    keys = directory / aws.KEYS
+    if not keys.exists():
+        aws.make_keys(keys)
+    told = aws.environment(url, *aws.first_key(keys))
+    told["AWS_CA_BUNDLE"] = str(authority.absolute())
+    write_atomic(directory / "aws.env", aws.exports(told))

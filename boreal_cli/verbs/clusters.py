@@ -1,0 +1,217 @@
+"""The verbs about a cluster's past, and about other clusters on the same storage nodes."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import click
+
+from boreal.client.durations import Duration
+from boreal.client.recovery_target import FORMS, RecoveryTarget, When
+from boreal.errors import BadUsage
+from boreal.local import cluster
+from boreal_cli.common import agrees, cluster_option, data_dir_option, not_empty, place_of
+
+_PAUSE_S = 300
+_WHEN = f"{FORMS}. Local time, unless it says otherwise."
+
+_PORT = click.option("--port", type=click.IntRange(1, 65534), help="The writer endpoint's.")
+_PAUSE = click.option(
+    "--pause-after",
+    type=Duration(bare_seconds=True),
+    default=_PAUSE_S,
+    show_default=True,
+    metavar="TIME",
+    help="Stop its PostgreSQL once nobody has been connected for so long; the next connection "
+    "starts it again. 10min, 1h, or a number of seconds; 0 or never: never stop it.",
+)
+_FROM = click.option(
+    "--from",
+    "source",
+    default="",
+    metavar="CLUSTER",
+    callback=not_empty,
+    help="[default: the first one]",
+)
+_AT = click.option("--at", "moment", type=When(), help=f"{_WHEN}  [default: now]")
+
+
+@click.command()
+@cluster_option
+@click.option("--to", "moment", required=True, type=When(), help=_WHEN)
+def backtrack(data_dir: Path, moment: RecoveryTarget) -> None:
+    """Bring the cluster to a state it had before, or forward again; return when SQL is served.
+
+    All that was committed by then is there, and nothing later. Sessions end. What was committed
+    later is not deleted: a backtrack to a later time brings it back.
+    """
+    import asyncio
+
+    from boreal_cli.backtrack import run
+
+    for line in asyncio.run(run(place_of(data_dir), str(moment))):
+        click.echo(line)
+
+
+@click.command()
+@cluster_option
+@click.option("--json", "as_json", is_flag=True, help="For programs.")
+def history(data_dir: Path, as_json: bool) -> None:
+    """Say how far back the cluster can go, and how much log is kept for it."""
+    import asyncio
+    import json
+
+    from boreal_cli.history import look, to_json, to_lines
+
+    place = place_of(data_dir)
+    found = asyncio.run(look(place))
+    if as_json:
+        click.echo(json.dumps(to_json(found), indent=2))
+    else:
+        for line in to_lines(found):
+            click.echo(line)
+
+
+@click.command()
+@data_dir_option
+@click.argument("name")
+@_PORT
+@_PAUSE
+@click.option(
+    "--encrypt", is_flag=True, help="Encrypt its volume, and those of its clones, at rest."
+)
+def create(data_dir: Path, name: str, port: int | None, pause_after: int, encrypt: bool) -> None:
+    """Make another cluster with a new, empty database; return when it serves SQL.
+
+    Prints its connection string; every verb about a cluster takes --cluster NAME.
+    """
+    from boreal_cli.clusters import create as run
+    from boreal_cli.summary import Terminal
+
+    click.echo(
+        run(cluster.load(data_dir), name, port, pause_after, Terminal(), encrypt=encrypt).dsn
+    )
+
+
+@click.command()
+@data_dir_option
+@click.argument("name")
+@_FROM
+@_AT
+@_PORT
+@_PAUSE
+def clone(
+    data_dir: Path,
+    name: str,
+    source: str,
+    moment: RecoveryTarget | None,
+    port: int | None,
+    pause_after: int,
+) -> None:
+    """Make another cluster that begins as this one is, or was; return when it serves SQL.
+
+    It shares all pages with its original until either changes them. Prints its connection string;
+    every verb about a cluster takes --cluster NAME.
+    """
+    import asyncio
+
+    from boreal_cli.clusters import branch
+    from boreal_cli.clusters import clone as run
+    from boreal_cli.summary import Terminal
+
+    wanted = moment or RecoveryTarget()
+    place = place_of(data_dir)
+    if isinstance(place, cluster.ClusterConfig):
+        click.echo(run(place, name, source, wanted, port, pause_after, Terminal()).dsn)
+        return
+    click.echo(asyncio.run(branch(place, name, source, wanted, snapshot=False)))
+    click.echo(f"it wants an instance: a compute node with --cluster={name}")
+
+
+@click.command()
+@data_dir_option
+@click.argument("name")
+@click.option("--to", "moment", type=When(), help=_WHEN)
+@click.option("--snapshot", metavar="NAME", callback=not_empty, help="What `boreal snapshot` kept.")
+@_PORT
+@_PAUSE
+@click.pass_context
+def restore(
+    context: click.Context,
+    data_dir: Path,
+    name: str,
+    moment: RecoveryTarget | None,
+    snapshot: str | None,
+    port: int | None,
+    pause_after: int,
+) -> None:
+    """Make another cluster of an earlier state, or of a snapshot. The present one serves on."""
+    if (moment is None) == (snapshot is None):
+        raise BadUsage("say --to WHEN or --snapshot NAME")
+    context.invoke(
+        clone,
+        data_dir=data_dir,
+        name=name,
+        source=snapshot or "",
+        moment=moment,
+        port=port,
+        pause_after=pause_after,
+    )
+
+
+@click.command()
+@data_dir_option
+@click.argument("name")
+@_FROM
+@_AT
+def snapshot(data_dir: Path, name: str, source: str, moment: RecoveryTarget | None) -> None:
+    """Keep a state until it is dropped; `boreal restore --snapshot` makes a cluster of it.
+
+    Costs no more than what is changed from then on.
+    """
+    import asyncio
+
+    from boreal_cli.clusters import branch
+
+    wanted = moment or RecoveryTarget()
+    click.echo(asyncio.run(branch(place_of(data_dir), name, source, wanted, snapshot=True)))
+
+
+@click.command()
+@data_dir_option
+@click.option("--json", "as_json", is_flag=True, help="For programs.")
+def clusters(data_dir: Path, as_json: bool) -> None:
+    """List the clusters that the storage nodes serve, and the snapshots of them."""
+    import asyncio
+    import json
+
+    from boreal_cli import clusters as all_of_them
+    from boreal_cli.table import room, show
+
+    place = place_of(data_dir)
+    found = asyncio.run(all_of_them.listed(place))
+    if as_json:
+        click.echo(json.dumps(all_of_them.to_json(place, found), indent=2))
+    else:
+        show(all_of_them.to_lines(place, found, room()))
+
+
+@click.command()
+@data_dir_option
+@click.argument("name")
+@click.option("--yes", is_flag=True, help="Do not ask; for scripts.")
+def drop(data_dir: Path, name: str, yes: bool) -> None:
+    """Stop a cluster that `boreal clone` made, and delete it; or a snapshot. Asks first.
+
+    Its original, and what was cloned from it, stay whole.
+    """
+    from boreal.names import FIRST
+    from boreal_cli.clusters import drop as run
+    from boreal_cli.summary import Terminal
+
+    place = place_of(data_dir)
+    if name in {"", FIRST}:
+        raise BadUsage("that is the first cluster; `boreal delete` deletes it and all others")
+    if not yes and not agrees(f"Delete {name} with all its data?"):
+        raise BadUsage("nothing was deleted; answer y, or say --yes in a script")
+    run(place, name, Terminal())

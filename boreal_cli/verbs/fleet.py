@@ -1,0 +1,201 @@
+"""The verbs for a whole cluster on this machine: up, down, delete."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import click
+
+from boreal.client.durations import Duration
+from boreal.engines.postgres.installation import POSTGRES_HELP, SYSTEM
+from boreal.errors import BadUsage
+from boreal.local import cluster
+from boreal.names import MAX_INSTANCES
+from boreal_cli.common import agrees, cluster_option, data_dir_option, not_empty, was_named
+from boreal_cli.size import Mebibytes, Size
+
+
+@click.command()
+@data_dir_option
+@click.option(
+    "--cluster",
+    "name",
+    default="",
+    metavar="NAME",
+    callback=not_empty,
+    help="Start one that `boreal clone` made.",
+)
+@click.option(
+    "--port",
+    type=click.IntRange(1, 65535),
+    help=f"The writer endpoint's.  [default: {cluster.POSTGRES_PORT}, or as before]",
+)
+@click.option(
+    "--reader-port",
+    type=click.IntRange(1, 65535),
+    help="The reader endpoint's.  [default: the one after --port, or as before]",
+)
+@click.option(
+    "--readers",
+    type=click.IntRange(0, MAX_INSTANCES - 1),
+    help="Have at least so many readers; none is taken away.  [default: as before]",
+)
+@click.option(
+    "--retain-log-mib",
+    type=Mebibytes(),
+    help="How much log a storage node keeps that nobody needs; for nodes started from now on.",
+)
+@click.option(
+    "--history-size",
+    type=Size(least_bytes=0, may_be_unlimited=False),
+    metavar="SIZE",
+    help="How much log `boreal backtrack` can go back over at the least; each storage node keeps "
+    "it. For nodes started from now on.  [default: 512MB, or as before]",
+)
+@click.option(
+    "--window",
+    type=Duration(),
+    metavar="TIME",
+    help="How long that log is kept at the most: 30min, 1h, 2d, unlimited. For nodes started from "
+    "now on.  [default: unlimited, or as before]",
+)
+@click.option(
+    "--cache-size",
+    type=Size(least_bytes=16 * 1024 * 1024),
+    metavar="SIZE",
+    help="Bound on the pages an instance keeps on its disk: 512MB, 2GB, unlimited; for one "
+    "started from now on. A soft bound: pages just written or read, and those that running "
+    "transactions may have changed, come on top.  [default: unlimited, or as before]",
+)
+@click.option(
+    "--page-copies",
+    type=click.Choice(["6", "3"]),
+    help="How many storage nodes make pages. With 3, one in each zone, the others keep only log: "
+    "less disk and less work, but the database is lost with those three disks. For a new cluster.  "
+    "[default: 6]",
+)
+@click.option(
+    "--setting",
+    "settings",
+    multiple=True,
+    metavar="NAME=VALUE",
+    help="A PostgreSQL setting for every instance; `boreal settings` lists and changes them later.",
+)
+@click.option(
+    "--insecure/--secure",
+    default=None,
+    help="Have its processes talk to each other, and to clients, unencrypted.  "
+    "[default: with TLS, or as before]",
+)
+@click.option(
+    "--encrypt",
+    is_flag=True,
+    help="Have the storage nodes encrypt what they keep, under a master key in the file "
+    "`master-key` of the cluster's directory. For a new cluster.",
+)
+@click.option(
+    "--master-key",
+    type=click.Path(path_type=Path, dir_okay=False),
+    metavar="FILE",
+    help="... under the key in this file, 32 random bytes as hex or base64: keep it on another "
+    "disk. Without the file the storage nodes cannot start.",
+)
+@click.option(
+    "--postgres",
+    envvar="BOREAL_POSTGRES",
+    metavar="DIR",
+    help=f"{POSTGRES_HELP}  [default: {SYSTEM} if it is there, or as before]",
+)
+def up(
+    data_dir: Path,
+    name: str,
+    port: int | None,
+    reader_port: int | None,
+    readers: int | None,
+    retain_log_mib: int | None,
+    history_size: int | None,
+    window: int | None,
+    cache_size: int | None,
+    page_copies: str | None,
+    settings: tuple[str, ...],
+    insecure: bool | None,
+    encrypt: bool,
+    master_key: Path | None,
+    postgres: str | None,
+) -> None:
+    """Start the cluster, or what is missing of it; return when SQL is served."""
+    from boreal.engines.postgres.settings import parse
+    from boreal_cli.lifecycle import bring_up
+    from boreal_cli.prepare import UpOptions
+    from boreal_cli.summary import Terminal, card
+
+    if name:
+        _start_other(data_dir, name)
+        return
+    options = UpOptions(
+        data_dir=data_dir,
+        postgres_port=port,
+        reader_port=reader_port,
+        readers=readers,
+        retain_log_mib=retain_log_mib,
+        history_bytes=history_size,
+        history_s=window,
+        cache_bytes=cache_size,
+        page_copies=int(page_copies) if page_copies else None,
+        settings=parse(settings),
+        insecure=insecure,
+        encrypt=encrypt,
+        master_key=master_key,
+        postgres=postgres,
+    )
+    terminal = Terminal()
+    config = bring_up(options, terminal)
+    terminal.phase("up, in all", terminal.elapsed_s)
+    click.echo(card(config))
+
+
+def _start_other(data_dir: Path, name: str) -> None:
+    from boreal_cli.clusters import directory, start
+    from boreal_cli.summary import Terminal
+
+    config = cluster.load(directory(data_dir, name))
+    start(config, Terminal())
+    click.echo(config.dsn)
+
+
+@click.command()
+@cluster_option
+@click.pass_context
+def down(context: click.Context, data_dir: Path) -> None:
+    """Stop the cluster. Data stays; `boreal up` continues with it."""
+    from boreal.local.data_dir import is_vacant
+    from boreal_cli.lifecycle import take_down
+    from boreal_cli.summary import Terminal
+
+    terminal = Terminal()
+    if take_down(data_dir, terminal):
+        terminal.phase("down", terminal.elapsed_s)
+    elif was_named(context, "data_dir") and not is_vacant(data_dir):
+        # No failure: clean-up scripts run this whether or not a cluster was ever made.
+        warning = f"there is no cluster in {data_dir}, and nothing was stopped; is the name right?"
+        click.secho(f"warning: {warning}", fg="yellow", err=True)
+    else:
+        click.echo(f"there is no cluster in {data_dir}: nothing to stop")
+
+
+@click.command()
+@data_dir_option
+@click.option("--yes", is_flag=True, help="Do not ask; for scripts.")
+def delete(data_dir: Path, yes: bool) -> None:
+    """Stop the cluster and delete it, with all its data. Asks first."""
+    from boreal_cli.lifecycle import delete as run
+    from boreal_cli.summary import Terminal
+
+    cluster.load(data_dir)  # is there one at all?
+    if not yes and not agrees(f"Delete the cluster in {data_dir} with all its data?"):
+        raise BadUsage("nothing was deleted; answer y, or say --yes in a script")
+    terminal = Terminal()
+    left = run(data_dir, terminal)
+    terminal.phase(f"deleted {data_dir}", terminal.elapsed_s)
+    if left:
+        terminal.notice(f"not Boreal's, and still there: {', '.join(sorted(left))}")

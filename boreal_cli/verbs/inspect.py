@@ -1,0 +1,143 @@
+"""The verbs that look at a cluster and change nothing: status, events, verify."""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from boreal.errors import BadUsage
+from boreal.local import cluster
+from boreal_cli.common import cluster_option, place_of
+from boreal_cli.table import room, show
+
+if TYPE_CHECKING:
+    from boreal.rpc.generated import control_pb2
+
+
+@click.command()
+@cluster_option
+@click.option("--json", "as_json", is_flag=True, help="For programs; see below.")
+@click.option("--watch", is_flag=True, help="Show it again every second, and what happens.")
+def status(data_dir: Path, as_json: bool, watch: bool) -> None:
+    """Who is there, in which role, and how far each one is.
+
+    \b
+    LSN          a position in the log, in bytes
+    VDL          up to here the log is on four of six storage nodes
+    SCL          up to here one node has all of it
+    epoch        the number of the writer's reign
+    lag          how much durable log an instance or a node lacks
+    not indexed  log that a node has and cannot make pages of yet
+    log kept     log on its disk; `ack ms`: how long it takes to store some
+
+    \b
+    --json prints one object:
+      data_dir   the cluster's directory; null with --control
+      control    name, process, pid, address, answers
+      endpoints  name, process, pid; writer and reader, each with its address
+                 and the instances it leads to
+      volume     id, ready, epoch, vdl
+      writer     the name of the instance appointed last, or null
+      storage    for each node: name, zone, process, pid, alive, silent_ms,
+                 promised_epoch, scl, lag_bytes (behind the VDL), indexed_lsn,
+                 indexed_lag_bytes (behind its SCL), failure
+      compute    for each instance: name, role, tier, process, pid, address,
+                 alive, silent_ms, state, takes_clients, cut_off, epoch, incarnation,
+                 vdl, flush_lsn, received_lsn, replay_lsn, lag_bytes and
+                 lag_ms (of readers, behind the VDL), bundle_end_lsn,
+                 timeline, postgres_pid, postgres_port, shipped_bytes,
+                 links (node, state, scl, ack_latency_us)
+    `process` is running, paused, dead or stopped; null of another machine's.
+    LSNs are text as PostgreSQL writes them. What is not known, as when the
+    control plane is down, is null.
+    """
+    import asyncio
+    from contextlib import suppress
+
+    from boreal_cli import status as found
+
+    if watch:
+        from boreal_cli.watch import watch as run
+
+        with suppress(KeyboardInterrupt):
+            asyncio.run(run(lambda: place_of(data_dir)))
+        return
+    report = found.to_json(asyncio.run(found.gather(place_of(data_dir))))
+    if as_json:
+        import json
+
+        click.echo(json.dumps(report, indent=2))
+    else:
+        from boreal_cli.status_view import to_lines
+
+        show(to_lines(report, room()))
+
+
+@click.command()
+@cluster_option
+@click.option("--follow", "-f", is_flag=True, help="Go on with what happens.")
+@click.option("--json", "as_json", is_flag=True, help="One object a line, for programs.")
+def events(data_dir: Path, follow: bool, as_json: bool) -> None:
+    """List what happened: failovers with their durations, instances that came and went."""
+    import asyncio
+    from contextlib import suppress
+
+    from boreal_cli import events as happened
+
+    place = place_of(data_dir)
+
+    def tell(event: control_pb2.Event) -> None:
+        if as_json:
+            click.echo(happened.to_json(event))
+        else:
+            show([happened.to_line(event)])
+
+    last = asyncio.run(happened.show(place, tell))
+    if follow:
+        with suppress(KeyboardInterrupt):
+            asyncio.run(happened.follow(place, last, tell))
+
+
+@click.command()
+@cluster_option
+@click.option("--node", "nodes", multiple=True, metavar="NAME", help="Only this storage node.")
+@click.option(
+    "--offline",
+    metavar="NAME|DIR",
+    help="Check the files of this stopped storage node instead, page by page, record by record.",
+)
+@click.option(
+    "--master-key",
+    type=click.Path(path_type=Path, dir_okay=False),
+    metavar="FILE",
+    help="The key of an encrypted storage node, with --offline.  [default: the cluster's]",
+)
+def verify(
+    data_dir: Path, nodes: tuple[str, ...], offline: str | None, master_key: Path | None
+) -> None:
+    """Compare every page that storage materializes with PostgreSQL's own.
+
+    Every storage node is compared with its peers, too. Names each page that differs, and fails if
+    there is any.
+    """
+    import asyncio
+
+    from rich.console import Console
+
+    from boreal.local.command_lines import storage_names
+    from boreal_cli.pausing import kept_running
+    from boreal_cli.verify import verify as run
+    from boreal_cli.verify import verify_offline
+
+    if offline is not None:
+        sys.exit(verify_offline(data_dir, offline, master_key))
+    config = cluster.load(data_dir)
+    for node in nodes:
+        if node not in storage_names():
+            raise BadUsage(f"{node} is no storage node; they are {', '.join(storage_names())}")
+    with kept_running(config):
+        if asyncio.run(run(cluster.load(data_dir), nodes, Console())):
+            sys.exit(1)

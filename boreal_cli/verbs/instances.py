@@ -1,0 +1,88 @@
+"""The verbs about instances: readers come and go, the writer's role moves, clients are served."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import click
+
+from boreal.client.durations import Timeout
+from boreal.names import DEFAULT_TIER, LAST_TIER, MAX_INSTANCES
+from boreal_cli.common import cluster_option, not_empty, place_of
+
+
+@click.command()
+@cluster_option
+@click.option(
+    "--tier",
+    type=click.IntRange(0, LAST_TIER),
+    default=DEFAULT_TIER,
+    show_default=True,
+    help="Who takes over when the writer fails: 0 before 1, and so on.",
+)
+def add_reader(data_dir: Path, tier: int) -> None:
+    """Add an instance; return when it can be read from."""
+    from boreal_cli.instances import add_reader as run
+    from boreal_cli.summary import Terminal
+
+    config, entry = run(data_dir, tier, Terminal())
+    click.echo(config.instance_dsn(entry.name))
+
+
+@click.command()
+@cluster_option
+@click.argument("name")
+def remove_reader(data_dir: Path, name: str) -> None:
+    """Stop an instance that is not the writer, for good."""
+    from boreal_cli.instances import remove_reader as run
+    from boreal_cli.summary import Terminal
+
+    run(data_dir, name, Terminal())
+
+
+@click.command()
+@cluster_option
+@click.option(
+    "--target",
+    default="",
+    metavar="NAME",
+    callback=not_empty,
+    help="The instance that is to be the writer.",
+)
+def failover(data_dir: Path, target: str) -> None:
+    """Make another instance the writer, losing nothing; return when it serves.
+
+    Without --target it is the reader of the lowest tier, and of those the one furthest ahead.
+    """
+    import asyncio
+
+    from boreal_cli.instances import fail_over
+
+    done = asyncio.run(fail_over(place_of(data_dir), target))
+    click.echo(
+        f"{done.writer} is the writer, epoch {done.epoch}; it took {done.took_ms / 1000:.2f} s"
+    )
+
+
+@click.command()
+@cluster_option
+@click.option(
+    "--readers",
+    type=click.IntRange(0, MAX_INSTANCES - 1),
+    default=0,
+    show_default=True,
+    help="Wait for so many readers, too.",
+)
+@click.option(
+    "--timeout",
+    "timeout_s",
+    type=Timeout(),
+    help="5min, or a number of seconds.  [default: 180, and longer on a busy machine]",
+)
+def wait(data_dir: Path, readers: int, timeout_s: float | None) -> None:
+    """Return when SQL is served: there is a writer that takes clients."""
+    import asyncio
+
+    from boreal_cli.wait import await_served
+
+    click.echo(asyncio.run(await_served(place_of(data_dir), readers, timeout_s)))

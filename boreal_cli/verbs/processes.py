@@ -1,0 +1,188 @@
+"""The verbs for one process: logs, kill, pause, resume, restart; its health and certificates."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import click
+
+from boreal.client.durations import Timeout
+from boreal.errors import BadUsage
+from boreal.local import cluster
+from boreal.local.cluster import ClusterConfig
+from boreal.names import CONTROL, ENDPOINTS
+from boreal_cli.common import Told, cluster_option
+
+_FOLLOW_POLL_S = 0.1
+
+
+@click.command()
+@cluster_option
+@click.argument("name")
+@click.option("-f", "--follow", is_flag=True, help="Go on with what is added.")
+@click.option("-n", "--lines", type=click.IntRange(0), default=50, show_default=True)
+def logs(data_dir: Path, name: str, follow: bool, lines: int) -> None:
+    """Show the end of a process's log."""
+    from boreal.local import log_files
+    from boreal.local.command_lines import check_name
+    from boreal.local.processes import LocalProcesses
+
+    processes = LocalProcesses(data_dir)
+    path = processes.log_path(check_name(cluster.load(data_dir), name))
+    if not path.exists():
+        raise BadUsage(f"{name} has no log yet ({path}); `boreal up` starts the cluster")
+    position = log_files.extent(path).stop
+    for line in processes.last_lines(name, lines):
+        click.echo(line)
+    if follow:
+        _follow(path, position)
+
+
+def _follow(path: Path, position: int) -> None:
+    import time
+
+    from boreal.local import log_files
+
+    while True:
+        content, position = log_files.read(path, position)
+        click.echo(content, nl=False)
+        if not content:
+            time.sleep(_FOLLOW_POLL_S)
+
+
+@click.command()
+@cluster_option
+@click.argument("name")
+def kill(data_dir: Path, name: str) -> None:
+    """Kill -9 a process and its children, as a crash would.
+
+    NAME is sn-1 to sn-6, db-1 and so on, endpoints, or control.
+    """
+    from boreal.local.command_lines import check_name
+    from boreal.local.processes import LocalProcesses
+
+    config = cluster.load(data_dir)
+    pid = LocalProcesses(data_dir).kill(check_name(config, name))
+    click.echo(f"killed {name}, pid {pid}. {_after_kill(config, name)}")
+
+
+def _after_kill(config: ClusterConfig, name: str) -> str:
+    where = cluster.where_option(config.data_dir)
+    if name == CONTROL:
+        return f"Reads and writes go on without it. Start it with `boreal restart{where} control`"
+    if name == ENDPOINTS:
+        return "It comes back by itself; connections that are open are not touched"
+    if name not in config.instance_names:
+        return f"Start it with `boreal restart{where} {name}`; it will catch up by itself"
+    if len(config.compute) == 1:
+        return f"It comes back by itself, with a new epoch: see `boreal status{where} --watch`"
+    return (
+        "It comes back by itself, as a reader; if it was the writer, another instance takes over: "
+        f"see `boreal status{where} --watch`"
+    )
+
+
+@click.command()
+@cluster_option
+@click.argument("name")
+def pause(data_dir: Path, name: str) -> None:
+    """Freeze a process and its children (SIGSTOP), as a hung machine would.
+
+    A frozen writer is replaced after a moment, if there is a reader.
+    """
+    from boreal.local.command_lines import check_name
+    from boreal.local.processes import LocalProcesses
+
+    LocalProcesses(data_dir).pause(check_name(cluster.load(data_dir), name))
+    where = cluster.where_option(data_dir)
+    click.echo(f"paused {name}. Let it go on with `boreal resume{where} {name}`")
+
+
+@click.command()
+@cluster_option
+@click.argument("name")
+def resume(data_dir: Path, name: str) -> None:
+    """Let a paused process go on."""
+    from boreal.local.command_lines import check_name
+    from boreal.local.processes import LocalProcesses
+
+    LocalProcesses(data_dir).resume(check_name(cluster.load(data_dir), name))
+    click.echo(f"resumed {name}")
+
+
+@click.command()
+@cluster_option
+@click.argument("name")
+@click.option("--cold", is_flag=True, help="An instance keeps none of the pages on its disk.")
+def restart(data_dir: Path, name: str, cold: bool) -> None:
+    """Stop a process if it runs, start it, and wait until it does its work.
+
+    An instance does when it takes clients. The writer comes back as a reader if another instance
+    took over meanwhile; clients notice less if `boreal failover` moved its role before.
+    """
+    from contextlib import nullcontext
+
+    from boreal.local.command_lines import check_name, is_instance
+    from boreal_cli.lifecycle import restart as run
+    from boreal_cli.pausing import kept_running
+    from boreal_cli.summary import Terminal
+
+    config = cluster.load(data_dir)
+    name = check_name(config, name)
+    # A reader of a paused cluster that started alone would become the writer.
+    with kept_running(config) if is_instance(name) else nullcontext():
+        run(cluster.load(data_dir), name, Terminal(), cold=cold)
+
+
+@click.command()
+@click.argument("address", metavar="HOST:PORT")
+@click.option("--ready", is_flag=True, help="Whether it does its work, not only whether it lives.")
+@click.option(
+    "--timeout",
+    "timeout_s",
+    type=Timeout(),
+    default=5,
+    show_default=True,
+    help="500ms, or a number of seconds.",
+)
+def health(address: str, ready: bool, timeout_s: float) -> None:
+    """Ask one process how it is, by gRPC's health protocol: the probe of containers.
+
+    Succeeds if it answers well. A storage node is asked at its log port, an instance at its
+    agent's, the endpoints at their --health-port. `boreal --tls-dir DIR health` says who asks.
+    """
+    import asyncio
+
+    from boreal.rpc.health import check
+
+    told: Told = click.get_current_context().find_root().obj
+    identity = told.identity()
+    asyncio.run(check(address, ready=ready, within_s=timeout_s, identity=identity))
+
+
+@click.command()
+@click.argument("directory", type=click.Path(path_type=Path, file_okay=False))
+@click.option("--name", "names", multiple=True, required=True, help="A process: sn-1, db-1, ...")
+@click.option(
+    "--server-name",
+    "server_names",
+    multiple=True,
+    metavar="HOST",
+    help="A name or an address by which clients know the hosts; besides this machine's.",
+)
+def certificates(directory: Path, names: tuple[str, ...], server_names: tuple[str, ...]) -> None:
+    """Make certificates for processes that run elsewhere, and the authority if there is none.
+
+    DIRECTORY/NAME is what process NAME takes as --tls-dir; a name `boreal` is for this command.
+    What is there and valid for 30 more days stays. Keep DIRECTORY/ca.key where nobody else reads
+    it: it makes members of the cluster, and is needed only where something is made.
+    DIRECTORY/ca.crt is for clients, as their sslrootcert.
+    """
+    from boreal.certificates import LOCAL_NAMES, issue
+
+    made = issue(directory, names, server_names=(*LOCAL_NAMES, *server_names))
+    kept = [name for name in names if name not in made]
+    if made:
+        click.echo(f"made {', '.join(made)} in {directory}")
+    if kept:
+        click.echo(f"{', '.join(kept)}: still good")

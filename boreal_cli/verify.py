@@ -1,0 +1,126 @@
+"""`boreal verify`: does storage hold the pages that PostgreSQL holds, on every node?"""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+import time
+from collections.abc import Sequence
+from pathlib import Path
+
+from rich.console import Console
+from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeElapsedColumn
+from rich.table import Table
+from rich.text import Text
+
+from boreal.client.control import connect
+from boreal.errors import Internal
+from boreal.local.cluster import ClusterConfig, load
+from boreal.local.command_lines import key_option, storage_names
+from boreal.rpc.generated import compute_pb2
+from boreal.types import Fork, format_lsn
+
+_UNKNOWN = "Of what was not compared nothing is known: it need not be wrong."
+_NODE_REMEDY = (
+    "`boreal status` shows which storage nodes are away or behind; once they are back, run "
+    "`boreal verify` again."
+)
+_DATABASE_REMEDY = (
+    "PostgreSQL did not let a database's catalogs be read, for the reason above; once it does, run "
+    "`boreal verify` again."
+)
+
+
+async def verify(config: ClusterConfig, nodes: Sequence[str], console: Console) -> int:
+    """Run it, show it, and return how often pages differ or could not be compared."""
+    began = time.monotonic()
+    summary: compute_pb2.VerifySummary | None = None
+    remedies: set[str] = set()
+    async with connect(config) as remote:
+        writer = await remote.writer()
+        with _progress(console) as progress:
+            task = progress.add_task("pages", total=None)
+            async for event in remote.verify(writer, nodes):
+                match event.WhichOneof("event"):
+                    case "progress":
+                        done, total = event.progress.pages_done, event.progress.pages_total
+                        progress.update(task, completed=done, total=total)
+                    case "difference":
+                        progress.console.print(Text(_difference(event.difference), "red"))
+                    case "not_compared":
+                        progress.console.print(Text(_not_compared(event.not_compared), "yellow"))
+                        remedies.add(_NODE_REMEDY if event.not_compared.node else _DATABASE_REMEDY)
+                    case "summary":
+                        summary = event.summary
+    if summary is None:
+        raise Internal("the writer ended the comparison without a result")
+    console.print(_totals(summary, time.monotonic() - began))
+    if summary.not_compared:
+        console.print(_UNKNOWN, *sorted(remedies), style="yellow")
+    return summary.differences + summary.not_compared
+
+
+def _progress(console: Console) -> Progress:
+    return Progress(
+        TextColumn("{task.description}"),
+        BarColumn(),
+        MofNCompleteColumn(),
+        TimeElapsedColumn(),
+        console=console,
+        transient=True,
+    )
+
+
+def _difference(page: compute_pb2.PageDifference) -> str:
+    if not page.relation:
+        return f"{page.node}: {page.reason}"
+    fork = Fork(page.fork.fork).name.lower()
+    name = f"{page.database}.{page.relation}" if page.database else f"(orphan) {page.relation}"
+    return f"{page.node}: {name} {fork} fork, block {page.block} differs: {page.reason}"
+
+
+def _not_compared(told: compute_pb2.NotCompared) -> str:
+    if not told.relation:
+        return f"{told.node or told.database}: {told.reason}"
+    name = f"{told.database}.{told.relation}" if told.database else f"(orphan) {told.relation}"
+    which = f"{name}, {told.blocks} blocks from {told.first_block} on"
+    return f"{told.node}: {which} not compared: {told.reason}"
+
+
+def _totals(summary: compute_pb2.VerifySummary, seconds: float) -> Table:
+    rate = summary.pages / max(seconds, 0.001)
+    table = Table(box=None, pad_edge=False, show_header=False)
+    table.add_column(justify="right")
+    table.add_column()
+    table.add_row(f"{summary.databases}", "databases")
+    table.add_row(f"{summary.relations}", "relations")
+    table.add_row(
+        f"{summary.orphans}",
+        f"forks that no catalog names, {summary.orphan_pages} pages: compared between nodes only",
+    )
+    table.add_row(f"{summary.pages}", f"pages compared as of {format_lsn(summary.lsn)}")
+    table.add_row(f"{len(summary.nodes)}", f"storage nodes: {', '.join(summary.nodes)}")
+    table.add_row(f"{seconds:.1f}", f"seconds: {rate:,.0f} pages/s on each node")
+    sound = "bold yellow" if summary.not_compared else "bold green"
+    table.add_row(
+        f"{summary.differences}",
+        "pages differ",
+        style="bold red" if summary.differences else sound,
+    )
+    if summary.not_compared:
+        table.add_row(f"{summary.not_compared}", "not compared, see above", style="bold yellow")
+    return table
+
+
+def verify_offline(data_dir: Path, place: str, master_key: Path | None = None) -> int:
+    """Check the directory of a stopped storage node, named or by its path; the exit code.
+
+    The cluster's master key will do for a directory, too, unless there is another one.
+    """
+    key: tuple[str, ...] = (f"--master-key={master_key}",) if master_key else ()
+    if not key and (data_dir / "cluster.json").exists():
+        key = key_option(load(data_dir))
+    directory = data_dir / place if place in storage_names() else Path(place)
+    # A process of its own: what a storage node's files look like is that service's knowledge.
+    checking = (sys.executable, "-P", "-m", "storage_node.check", str(directory), *key)
+    return subprocess.run(checking, check=False).returncode

@@ -1,0 +1,1 @@
+"""The engine-specific half of an instance."""

@@ -1,0 +1,1 @@
+"""An instance of stock PostgreSQL 16."""

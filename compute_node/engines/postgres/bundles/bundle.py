@@ -1,0 +1,269 @@
+"""Bundles: all a compute node needs besides pages and log.
+
+A bundle is a data directory without its relation files: the control file, CLOG, multixact, relation
+maps, free space maps; a few hundred kilobytes, for most databases. Storage keeps it without looking
+inside. A new compute node lays it out, puts sparse relation files of the right length beside it,
+and lets stock redo do the rest.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from pathlib import Path
+
+import psycopg
+
+from boreal.engines.postgres.binaries import PostgresBinaries
+from boreal.errors import CorruptData, NotNow
+from boreal.threads import in_thread
+from boreal.types import (
+    PAGE_BYTES,
+    WAL_SEGMENT_BYTES,
+    Epoch,
+    Fork,
+    Lsn,
+    RelationFork,
+    Timeline,
+    wal_file_name,
+)
+from compute_node.engines.postgres.bundles.files import Piece, collect_files, cut, read_settled
+from compute_node.engines.postgres.server import control_file, pgdata
+from compute_node.engines.postgres.server.server import make_durable
+from compute_node.engines.postgres.server.subtransactions import find_subtransactions
+from compute_node.engines.postgres.walsender.subxact_preamble import Running, write_foreword
+from compute_node.storage.client import BundleFile, BundleManifest
+from compute_node.storage.volume_client import BundlePut, VolumeClient
+
+__all__ = ["Bundle", "Restored", "batches", "collect_files", "restore", "running_at", "take"]
+
+_FETCHES_AT_ONCE = 16
+_FETCHED_BYTES = 64 * 1024 * 1024
+"""Held in memory on their way into files. Most bundles are a hundredth of it."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Bundle:
+    """Files, and the stretch of log that makes them consistent."""
+
+    redo: Lsn
+    """Replay starts here; relation sizes are those of this LSN."""
+    end: Lsn
+    """Consistent from here on."""
+    timeline: Timeline
+    files: tuple[Piece, ...]
+
+    async def store(self, fleet: VolumeClient) -> BundlePut:
+        """Put it on a write quorum; contents a node has already are not sent again.
+
+        The log up to `end` must be durable before: a bundle ahead of the log is one that recovery
+        may cut the ground from under.
+        """
+        # Of a large database it is much, and commits are acknowledged by this event loop.
+        manifest, contents = await in_thread(self._listed, fleet.epoch)
+        return await fleet.put_bundle(manifest, lambda sha256: contents[sha256].content())
+
+    def _listed(self, epoch: Epoch) -> tuple[BundleManifest, dict[bytes, Piece]]:
+        files = tuple(
+            BundleFile(
+                path=piece.path, sha256=piece.sha256, size_bytes=piece.size_bytes, mode=piece.mode
+            )
+            for piece in self.files
+        )
+        manifest = BundleManifest(
+            redo=self.redo,
+            end=self.end,
+            timeline=self.timeline,
+            epoch=epoch,
+            taken_at=datetime.now(UTC).isoformat(timespec="seconds"),
+            files=files,
+        )
+        # Of equal contents, one that is in memory.
+        by_holding = sorted(self.files, key=lambda piece: piece.held is not None)
+        return manifest, {piece.sha256: piece for piece in by_holding if piece.sha256}
+
+
+async def take(
+    connection: psycopg.AsyncConnection[tuple[object, ...]], path: Path, timeline: Timeline
+) -> Bundle:
+    """Take a bundle of the running writer; returns when the log up to its end is durable.
+
+    Not by pg_backup_start and pg_backup_stop: each forces PostgreSQL to a new WAL segment, and so
+    ships up to 16 MiB of zeros to six nodes. What they add is of no use here. They guard against
+    torn relation pages, but those come from storage, as of the LSN being replayed; the other files
+    are in the state recovery expects them in, that of any moment after the checkpoint.
+
+    NotNow: the moment does not allow it.
+    """
+    await connection.execute("checkpoint")
+    # Read before the others: what they hold is then never older than the checkpoint it names.
+    control = read_settled(path / control_file.PATH)
+    running = await in_thread(running_at, path, control, timeline)
+    if running.lacks_some:  # then files are needed that are written as of later (foreword.py)
+        await connection.execute("checkpoint")
+    files = await in_thread(lambda: tuple(collect_files(path)))
+    start, foreword = control, list[Piece]()
+    if running.lacks_some:
+        start, foreword = await in_thread(_introduce, path, control, running, timeline)
+    end = await make_durable(connection)
+    standby = cut(control_file.PATH, control_file.as_standby(start, end), 0o600)
+    others = (file for file in files if file.path != control_file.PATH)
+    redo, _ = control_file.redo_of(control)
+    return Bundle(redo=redo, end=end, timeline=timeline, files=(*others, *foreword, *standby))
+
+
+def running_at(path: Path, control: bytes, timeline: Timeline) -> Running:
+    """What ran at the last checkpoint of a control file, by the data directory's own WAL.
+
+    NotNow: it is gone.
+    """
+
+    def read(start: Lsn, end: Lsn) -> bytes:
+        file = path / "pg_wal" / wal_file_name(timeline, start)
+        return read_settled(file, start % WAL_SEGMENT_BYTES, end - start)
+
+    redo, _ = control_file.redo_of(control)
+    checkpoint = control_file.checkpoint_of(control)
+    try:
+        return Running.at(read, redo, checkpoint, Lsn(checkpoint + 2 * PAGE_BYTES))
+    except FileNotFoundError as error:
+        raise NotNow(
+            "another checkpoint came meanwhile, and PostgreSQL dropped the log this bundle begins "
+            "with"
+        ) from error
+
+
+def _introduce(
+    path: Path, control: bytes, running: Running, timeline: Timeline
+) -> tuple[bytes, list[Piece]]:
+    """The control file and the WAL files of a start from a foreword."""
+    family = find_subtransactions(path, running.oldest_xid, running.next_xid, running.xids)
+    foreword = write_foreword(
+        running,
+        family.subtransactions,
+        family.others,
+        redo=control_file.redo_of(control)[0],
+        timeline=timeline,
+        system_identifier=control_file.system_identifier_of(control),
+        checkpoint=lambda redo: control_file.checkpoint_data(control, redo),
+    )
+    pieces = [
+        piece
+        for segment, content in foreword.files.items()
+        for piece in cut(f"pg_wal/{wal_file_name(timeline, segment)}", content, 0o600)
+    ]
+    return control_file.starting_at(control, foreword.checkpoint), pieces
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Restored:
+    """What it took to lay out a PGDATA."""
+
+    bytes_written: int
+    relations_ms: int
+    """Until storage had told the sizes of all relations, which waits for its index."""
+    contents_ms: int
+    """Then, until all files of the bundle were there."""
+    written_ms: int
+    """Then, until the relations' were."""
+
+
+async def restore(
+    manifest: BundleManifest, fleet: VolumeClient, path: Path, engine: PostgresBinaries
+) -> Restored:
+    """Lay out `path` (empty, existing) from a bundle.
+
+    Afterwards it holds a standby that needs only a feed and a page service. Relation files are
+    sparse: their length is right, their content comes on demand.
+    """
+    began = time.monotonic()
+    relations = await fleet.list_relations(manifest.redo)
+    listed = time.monotonic()
+    for batch in batches(manifest.files, _FETCHED_BYTES):
+        contents = await _fetch(fleet, {piece.sha256 for piece in batch if piece.sha256})
+        await asyncio.to_thread(_place, path, batch, contents, engine)
+    placed = time.monotonic()
+
+    def lay_out() -> None:
+        for fork, blocks in relations.items():
+            if fork.fork is not Fork.FSM:
+                _make_sparse(path, fork, blocks, engine)
+        _write(path / "standby.signal", b"", 0o600, engine)
+
+    await asyncio.to_thread(lay_out)
+    return Restored(
+        bytes_written=sum(piece.size_bytes for piece in manifest.files),
+        relations_ms=round(1000 * (listed - began)),
+        contents_ms=round(1000 * (placed - listed)),
+        written_ms=round(1000 * (time.monotonic() - placed)),
+    )
+
+
+async def _fetch(fleet: VolumeClient, digests: set[bytes]) -> dict[bytes, bytes]:
+    gate = asyncio.Semaphore(_FETCHES_AT_ONCE)
+
+    async def fetch(digest: bytes) -> bytes:
+        async with gate:
+            return await fleet.get_content(digest)
+
+    async with asyncio.TaskGroup() as group:
+        tasks = {digest: group.create_task(fetch(digest)) for digest in digests}
+    return {digest: task.result() for digest, task in tasks.items()}
+
+
+def batches(pieces: Iterable[BundleFile], most_bytes: int) -> Iterator[list[BundleFile]]:
+    """The pieces in order, so many bytes of them at a time; one piece at least. Pure."""
+    batch: list[BundleFile] = []
+    size_bytes = 0
+    for piece in pieces:
+        if batch and size_bytes + piece.size_bytes > most_bytes:
+            yield batch
+            batch, size_bytes = [], 0
+        batch.append(piece)
+        size_bytes += piece.size_bytes
+    yield batch
+
+
+def _place(
+    path: Path,
+    pieces: Sequence[BundleFile],
+    contents: Mapping[bytes, bytes],
+    engine: PostgresBinaries,
+) -> None:
+    """Write pieces in order: the later ones of a path go to its file's end. PGDATA was empty."""
+    for piece in pieces:
+        target = path / piece.path
+        if not target.resolve().is_relative_to(path.resolve()):
+            raise CorruptData(f"a bundle names a file outside PGDATA: {piece.path!r}")
+        if not piece.sha256:
+            target.mkdir(mode=piece.mode, exist_ok=True)
+            engine.account.own(target)
+            continue
+        content = contents[piece.sha256]
+        with target.open("ab") as file:
+            if content.count(0) < len(content):
+                file.write(content)
+            else:  # much of a WAL file that is begun, and of a large free space map
+                file.truncate(file.tell() + len(content))
+        target.chmod(piece.mode)
+        engine.account.own(target)
+
+
+def _make_sparse(path: Path, fork: RelationFork, blocks: int, engine: PostgresBinaries) -> None:
+    for segment, size in pgdata.segment_sizes(blocks):
+        target = path / pgdata.relation_path(fork, segment)
+        if not target.parent.exists():
+            continue  # its database was dropped while the bundle was taken; redo drops it again
+        with target.open("wb") as file:
+            file.truncate(size * PAGE_BYTES)
+        target.chmod(0o600)
+        engine.account.own(target)
+
+
+def _write(target: Path, content: bytes, mode: int, engine: PostgresBinaries) -> None:
+    target.write_bytes(content)
+    target.chmod(mode)
+    engine.account.own(target)

@@ -1,0 +1,218 @@
+"""Making a volume: initdb, then everything it wrote goes to the six storage nodes, once.
+
+The only time pages cross the network towards storage. The volume's log begins with the WAL segment
+that holds initdb's last checkpoint, so that a compute node can start from the first bundle as from
+any other.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import shutil
+import subprocess
+import time
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from boreal.engines.postgres.binaries import HANGS_S, PostgresBinaries
+from boreal.engines.postgres.wal import last_record_end
+from boreal.errors import CorruptWal, ProcessFailed, QuorumUnavailable
+from boreal.frames import MAX_APPEND_BYTES
+from boreal.observability import logs
+from boreal.quorum import DurabilityTracker, Lineage, QuorumRule
+from boreal.rpc.generated import control_pb2
+from boreal.types import (
+    PAGE_BYTES,
+    RELATION_SEGMENT_BLOCKS,
+    BlockNumber,
+    Epoch,
+    Fork,
+    Lsn,
+    Timeline,
+    VolumeId,
+    wal_file_name,
+    wal_segment_start,
+)
+from compute_node.config import ADMIN, DATABASE, LOCALE, ComputeConfig
+from compute_node.engines.postgres.bundles.bundle import Bundle, collect_files
+from compute_node.engines.postgres.server import catalog, control_file, pgdata
+from compute_node.shipping.shipper import Shipper, storage_addresses
+from compute_node.storage.client import MAX_IMPORT_PAGES, PageRun
+from compute_node.storage.volume_client import VolumeClient
+
+_log = logs.Log()
+
+_EVERY_NODE = QuorumRule(copies=6, write=6, read=1)
+_SHIP_TIMEOUT_S = 300
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class FreshCluster:
+    """A PostgreSQL data directory nobody has used yet, shut down cleanly."""
+
+    path: Path
+    system_identifier: int
+    checkpoint: Lsn
+    """Where its last checkpoint record begins: replay starts here."""
+    end: Lsn
+    """Where its WAL ends: the base pages count as of here."""
+    wal: bytes
+    """Its WAL from the start of the checkpoint's segment up to `end`."""
+
+
+def make_cluster(config: ComputeConfig, engine: PostgresBinaries) -> FreshCluster:
+    """Run initdb, make the roles and functions, shut down. Blocking: a second or two."""
+    path = config.data_dir / "initdb"
+    shutil.rmtree(path, ignore_errors=True)
+    path.mkdir(mode=0o700)
+    engine.account.own(path)
+    engine.run(
+        "initdb",
+        f"--pgdata={path}",
+        f"--username={ADMIN}",
+        "--encoding=UTF8",
+        f"--locale={LOCALE}",
+        "--auth=reject",
+        "--no-sync",
+        "--no-instructions",
+        "--set=dynamic_shared_memory_type=mmap",  # who is killed leaves nothing in /dev/shm
+    )
+    for_all, roles = catalog.database_sql(), catalog.role_sql()
+    shared = catalog.new_volume_sql(config.master_password, module=config.module is not None)
+    _run_single_user(engine, path, "template1", [*roles, *for_all])
+    _run_single_user(engine, path, "template0", for_all)
+    _run_single_user(engine, path, DATABASE, [*for_all, *shared])
+    control = (path / control_file.PATH).read_bytes()
+    checkpoint = control_file.checkpoint_of(control)
+    start = wal_segment_start(checkpoint)
+    segment = (path / "pg_wal" / wal_file_name(1, start)).read_bytes()
+    end = last_record_end(segment, start)
+    if end is None:
+        raise CorruptWal("initdb left no WAL record", lsn=start)
+    return FreshCluster(
+        path=path,
+        system_identifier=control_file.system_identifier_of(control),
+        checkpoint=checkpoint,
+        end=end,
+        wal=segment[: end - start],
+    )
+
+
+def _run_single_user(
+    engine: PostgresBinaries, path: Path, database: str, statements: Sequence[str]
+) -> None:
+    done = subprocess.run(
+        [
+            *(str(engine.tool("postgres")), "--single", "-D", str(path)),
+            *("-c", "fsync=off", "-c", "exit_on_error=true", "-c", "log_checkpoints=off", database),
+        ],
+        input="".join(f"{statement}\n" for statement in statements),
+        env=engine.environment(),
+        capture_output=True,
+        text=True,
+        cwd=path,
+        timeout=HANGS_S,
+        check=False,
+        **engine.account.popen_arguments(),
+    )
+    if done.returncode != 0:
+        raise ProcessFailed(f"could not prepare {database}: {done.stderr.strip()[-2000:]}")
+
+
+def base_pages(cluster: Path) -> Iterator[PageRun]:
+    """Every page of every relation, fork by fork; free space maps stay with the bundle."""
+    step = MAX_IMPORT_PAGES * PAGE_BYTES
+    for file in pgdata.relation_files(cluster):
+        if file.fork.fork is Fork.FSM:
+            continue
+        first = file.segment * RELATION_SEGMENT_BLOCKS
+        content = (cluster / file.path).read_bytes()
+        for offset in range(0, max(len(content), 1), step):
+            yield PageRun(
+                relation=file.fork,
+                first=BlockNumber(first + offset // PAGE_BYTES),
+                pages=content[offset : offset + step],
+            )
+
+
+async def create_volume(
+    config: ComputeConfig,
+    engine: PostgresBinaries,
+    volume: VolumeId,
+    epoch: Epoch,
+    members: Sequence[control_pb2.StorageNode],
+) -> int:
+    """Make `volume` on every storage node; return its PostgreSQL system identifier.
+
+    Needs all six nodes: the base pages are the one thing a node cannot get from its peers' logs.
+    Raises what the fleet raises; a volume left half made is never used, the next attempt gets
+    another id.
+    """
+    began = time.monotonic()
+    cluster = await asyncio.to_thread(make_cluster, config, engine)
+    _log.info("initdb done", seconds=round(time.monotonic() - began, 2))
+    start = wal_segment_start(cluster.checkpoint)
+    fleet = VolumeClient(volume, epoch, rule=_EVERY_NODE)
+    try:
+        await fleet.set_members(members)
+        await fleet.create_volume(
+            system_identifier=cluster.system_identifier,
+            start=start,
+            encrypted=config.encrypt,
+        )
+        pages = await asyncio.to_thread(lambda: list(base_pages(cluster.path)))  # some 25 MB
+        await fleet.import_pages(cluster.end, lambda: pages)
+        pages.clear()
+        await _ship(volume, Lineage.of([(epoch, start)]), cluster.wal, members)
+        bundle = Bundle(
+            redo=cluster.end,
+            end=cluster.end,
+            timeline=Timeline(1),
+            files=tuple(await asyncio.to_thread(lambda: list(collect_files(cluster.path)))),
+        )
+        await bundle.store(fleet)
+    finally:
+        await fleet.close()
+        await asyncio.to_thread(shutil.rmtree, cluster.path)
+    _log.info("volume made", volume=volume, seconds=round(time.monotonic() - began, 2))
+    return cluster.system_identifier
+
+
+async def _ship(
+    volume: VolumeId, lineage: Lineage, wal: bytes, members: Sequence[control_pb2.StorageNode]
+) -> None:
+    start = lineage.last.start
+    end = start + len(wal)
+    durable = asyncio.Event()
+
+    def on_vdl(vdl: Lsn) -> None:
+        if vdl >= end:
+            durable.set()
+
+    shipper = Shipper(
+        volume=volume,
+        lineage=lineage,
+        start=start,
+        tracker=DurabilityTracker(_EVERY_NODE, start),
+        members=storage_addresses(members),
+        on_vdl=on_vdl,
+    )
+    shipping = asyncio.create_task(shipper.run())
+    waiting = asyncio.create_task(durable.wait())
+    try:
+        for at in range(0, len(wal), MAX_APPEND_BYTES):
+            shipper.push(Lsn(start + at), wal[at : at + MAX_APPEND_BYTES])
+        done, _ = await asyncio.wait(
+            {shipping, waiting}, timeout=_SHIP_TIMEOUT_S, return_when=asyncio.FIRST_COMPLETED
+        )
+        if shipping in done:
+            shipping.result()  # raises what ended it
+        if waiting not in done:
+            raise QuorumUnavailable(
+                f"not every storage node has the first log after {_SHIP_TIMEOUT_S} s"
+            )
+    finally:
+        shipping.cancel()
+        waiting.cancel()
+        await asyncio.wait({shipping, waiting})

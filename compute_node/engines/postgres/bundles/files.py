@@ -1,0 +1,188 @@
+"""What a bundle holds of a data directory, in pieces, and in bounded memory.
+
+How large these files get is up to the database: a free space map takes a 4,000th of its table,
+multixact members can be tens of gigabytes. So a file is a run of pieces with the same path, each a
+content of its own, and storage is sent only those that changed.
+
+- *Of free space maps* there is a bound on all together, shared out so that small ones are whole and
+  large ones keep their beginning. They are not in the log, and a part of one is as good as an older
+  one: what a search misses it takes for full (fsm_search, storage/freespace/freespace.c). VACUUM
+  completes them.
+- *All else* is there to the last byte. What changed last is held in memory; older pieces are read
+  again should a storage node lack them, and are proved by their hash then.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import NamedTuple
+
+from boreal.errors import NotNow
+from boreal.types import PAGE_BYTES, Fork
+from compute_node.engines.postgres.server import pgdata
+
+PIECE_BYTES = 1024 * 1024
+"""Much smaller than what a storage node takes (64 MiB, which older bundles have)."""
+MAPS_BYTES = 128 * 1024 * 1024
+"""Of all free space maps: they cover 512 GiB of tables."""
+HELD_BYTES = 64 * 1024 * 1024
+"""Of the other files."""
+_LEAST_MAP_BYTES = 3 * PAGE_BYTES
+"""A map's root, what is below it, and the first page that tells of blocks."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Piece:
+    """A directory, or a run of bytes of one file. A path's pieces are in order, without gaps."""
+
+    path: str
+    mode: int
+    sha256: bytes = b""
+    """Empty for a directory."""
+    size_bytes: int = 0
+    offset: int = 0
+    file: Path | None = None
+    """Where to read it again, if it is not held."""
+    held: bytes | None = field(default=None, repr=False)
+
+    def content(self) -> bytes:
+        """Its bytes. NotNow: they changed, or went, since."""
+        if self.held is not None:
+            return self.held
+        content = b""
+        if self.file is not None:
+            try:
+                content = _read(self.file, self.offset, self.size_bytes)
+            except FileNotFoundError:
+                content = b""
+        if hashlib.sha256(content).digest() != self.sha256:
+            raise NotNow(f"{self.path} changed while it was being stored; the next bundle has it")
+        return content
+
+
+def cut(path: str, content: bytes, mode: int) -> Iterator[Piece]:
+    """The pieces of a file that is made here, at least one."""
+    for offset in range(0, max(len(content), 1), PIECE_BYTES):
+        part = content[offset : offset + PIECE_BYTES]
+        yield Piece(
+            path=path,
+            mode=mode,
+            sha256=hashlib.sha256(part).digest(),
+            size_bytes=len(part),
+            offset=offset,
+            held=part,
+        )
+
+
+class _Source(NamedTuple):
+    path: str
+    mode: int
+    size_bytes: int
+    """To keep of it, as far as that is known; it may have grown since."""
+    changed_ns: int
+    is_map: bool
+
+
+def collect_files(
+    path: Path, *, maps_bytes: int = MAPS_BYTES, held_bytes: int = HELD_BYTES
+) -> Iterator[Piece]:
+    """Read what belongs in a bundle from a data directory. Files may come and go meanwhile."""
+    directories, sources = _list(path)
+    shares = share_out({each.path: each.size_bytes for each in sources if each.is_map}, maps_bytes)
+    held = _newest([each for each in sources if not each.is_map], held_bytes)
+    yield from directories
+    for source in sources:
+        most = shares.get(source.path, 0) if source.is_map else None
+        if most == 0 and source.size_bytes:
+            continue
+        try:
+            yield from _pieces(path, source, most, hold=source.is_map or source.path in held)
+        except FileNotFoundError:
+            continue
+
+
+def share_out(sizes: Mapping[str, int], most_bytes: int) -> dict[str, int]:
+    """How many bytes to keep of each free space map; those that are not named are left out. Pure.
+
+    As much as there is for each, and what small ones leave goes to the larger. Where that would be
+    too little to be of use, the smallest go: their tables have few pages to fill.
+    """
+    fitting = max(1, most_bytes // _LEAST_MAP_BYTES)
+    kept = sorted(sizes, key=lambda path: (-sizes[path], path))[:fitting]
+    shares = {}
+    for left, path in zip(range(len(kept), 0, -1), reversed(kept), strict=True):
+        shares[path] = min(sizes[path], most_bytes // left // PAGE_BYTES * PAGE_BYTES)
+        most_bytes -= shares[path]
+    return shares
+
+
+def read_settled(file: Path, offset: int = 0, size_bytes: int = PIECE_BYTES) -> bytes:
+    """Read what PostgreSQL may be writing, untorn: until two reads agree."""
+    before = _read(file, offset, size_bytes)
+    while (after := _read(file, offset, size_bytes)) != before:
+        before = after
+    return after
+
+
+def _list(path: Path) -> tuple[list[Piece], list[_Source]]:
+    directories, sources = [], []
+    for relative, is_directory in pgdata.bundle_paths(path):
+        try:
+            status = (path / relative).stat()
+        except FileNotFoundError:
+            continue
+        mode = status.st_mode & 0o777
+        if is_directory:
+            directories.append(Piece(path=relative, mode=mode))
+            continue
+        relation = pgdata.parse_relation_path(relative)
+        is_map = relation is not None and relation.fork.fork is Fork.FSM
+        if relation is not None and relation.segment:
+            continue  # of a map of more than a gigabyte: it is cut before
+        sources.append(_Source(relative, mode, status.st_size, status.st_mtime_ns, is_map))
+    return directories, sources
+
+
+def _newest(sources: list[_Source], most_bytes: int) -> set[str]:
+    """The files that changed last, as many as may be held."""
+    newest = set()
+    for source in sorted(sources, key=lambda each: each.changed_ns, reverse=True):
+        most_bytes -= source.size_bytes
+        if most_bytes < 0:
+            break
+        newest.add(source.path)
+    return newest
+
+
+def _pieces(path: Path, source: _Source, most_bytes: int | None, *, hold: bool) -> Iterator[Piece]:
+    """A file's pieces, at least one: an empty file is a file, too."""
+    file, offset = path / source.path, 0
+    while True:
+        wanted = PIECE_BYTES if most_bytes is None else min(PIECE_BYTES, most_bytes - offset)
+        content = read_settled(file, offset, wanted)
+        if offset and not content:
+            return
+        yield Piece(
+            path=source.path,
+            mode=source.mode,
+            sha256=hashlib.sha256(content).digest(),
+            size_bytes=len(content),
+            offset=offset,
+            file=file,
+            held=content if hold else None,
+        )
+        offset += len(content)
+        if len(content) < PIECE_BYTES:
+            return
+
+
+def _read(file: Path, offset: int, size_bytes: int) -> bytes:
+    descriptor = os.open(file, os.O_RDONLY | os.O_CLOEXEC)
+    try:
+        return os.pread(descriptor, size_bytes, offset)
+    finally:
+        os.close(descriptor)

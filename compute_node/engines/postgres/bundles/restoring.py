@@ -1,0 +1,96 @@
+"""How a life begins: PGDATA is laid out anew from what storage has."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+from dataclasses import asdict
+
+from boreal.engines.postgres.binaries import PostgresBinaries
+from boreal.errors import NoBundle, QuorumUnavailable, StaleEpoch
+from boreal.observability import logs
+from boreal.threads import in_thread
+from boreal.types import Epoch, format_lsn
+from compute_node.config import ComputeConfig
+from compute_node.engines.postgres.bundles import bundle
+from compute_node.engines.postgres.bundles.choice import BundleChoice
+from compute_node.engines.postgres.bundles.unlogged_keeping import without_appendix
+from compute_node.engines.postgres.cache_reuse.files import KeptFiles
+from compute_node.engines.postgres.cache_reuse.record import open_account
+from compute_node.engines.postgres.server import prewarm, saved_statistics
+from compute_node.engines.postgres.server.configuration import (
+    needed,
+    prepare_directories,
+    write_configuration,
+)
+from compute_node.engines.postgres.walsender.log_source import LogSource, view_log
+from compute_node.storage.client import BundleManifest
+from compute_node.storage.volume_client import VolumeClient
+
+_RETRY_S = 0.2
+
+_log = logs.Log()
+
+
+async def restore(
+    config: ComputeConfig, engine: PostgresBinaries, fleet: VolumeClient, choice: BundleChoice
+) -> tuple[BundleManifest, LogSource]:
+    """Lay out PGDATA for a reader; return the bundle it was made from, and the log that follows.
+
+    Waits as long as it takes for a read quorum of storage nodes. `fleet` may act under a newer
+    epoch afterwards. NoBundle: there is none at all.
+    """
+    former = needed(config.pgdata)
+    prewarm.put_aside(config)
+    saved_statistics.put_aside(config)
+    kept = await in_thread(KeptFiles, config, fleet.volume)
+    while True:
+        await asyncio.to_thread(prepare_directories, config, engine)
+        try:
+            return await _restore(config, engine, fleet, choice, former, kept)
+        except StaleEpoch as error:
+            # Another writer took over meanwhile: it is that one's volume that is to be served.
+            fleet.raise_epoch(Epoch(error.details["promised_epoch"]))
+        except QuorumUnavailable as error:
+            _log.warning("waiting for storage nodes", reason=error.message)
+            await asyncio.sleep(_RETRY_S)
+
+
+async def _restore(
+    config: ComputeConfig,
+    engine: PostgresBinaries,
+    fleet: VolumeClient,
+    choice: BundleChoice,
+    former: Mapping[str, int],
+    kept: KeptFiles,
+) -> tuple[BundleManifest, LogSource]:
+    manifest = without_appendix(await _choose(fleet, choice))
+    # Afterwards: what the bundle says is durable is then no news to the view.
+    view = view_log(await fleet.positions())
+    fleet.follow_lineage(view.lineage.last.epoch)
+    restored = await bundle.restore(manifest, fleet, config.pgdata, engine)
+    source = LogSource(fleet, view, durable=manifest.end)
+    kept_bytes = await kept.take_over(source, manifest.redo)
+    await in_thread(kept.discard)
+    open_account(config, engine.account)
+    saved_statistics.put_back(config, fleet.volume)
+    write_configuration(config, engine, former)
+    _log.info(
+        "restored",
+        redo=format_lsn(manifest.redo),
+        end=format_lsn(manifest.end),
+        files=len(manifest.files),
+        kept_bytes=kept_bytes,
+        **asdict(restored),
+    )
+    return manifest, source
+
+
+async def _choose(fleet: VolumeClient, choice: BundleChoice) -> BundleManifest:
+    try:
+        return await fleet.latest_bundle(choice.max_end)
+    except NoBundle:
+        if not choice.max_end:
+            raise
+    choice.begin_again()
+    return await fleet.latest_bundle()

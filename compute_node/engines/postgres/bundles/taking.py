@@ -1,0 +1,105 @@
+"""The writer's bundles: what a new compute node starts from, so that it has little to replay."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import NoReturn
+
+import psycopg
+
+from boreal.errors import BorealError, Internal, StaleEpoch
+from boreal.observability import logs
+from boreal.types import Lsn, Timeline, format_lsn
+from boreal.waiting import until_beat_s
+from compute_node.engines.postgres.bundles import bundle
+from compute_node.parts import Parts
+from compute_node.shipping.shipper import Shipper
+from compute_node.storage.volume_client import BundlePut
+
+_CHECK_S = 1.0
+_WAL_BYTES = 64 * 1024 * 1024
+"""A bundle is taken after so much WAL: it bounds what a new compute node has to replay."""
+_AGE_S = 30.0
+_LEAST_BYTES = 64 * 1024
+"""... or after so long, if there was so much: a bundle's own checkpoint is not worth another."""
+_REPLAY_BYTES = 256 * 1024
+"""... or once there was so much, which takes a second or two where every page is cold. Clients wait
+for that after a crash; so one bundle follows the other, with pauses ..."""
+_PAUSE_S = 5.0
+_PAUSES = 10.0
+"""... of so long, and so many times as long as the last one took."""
+
+_log = logs.Log()
+
+
+class Bundling:
+    """Takes bundles of one writer, one at a time."""
+
+    def __init__(
+        self,
+        parts: Parts,
+        shipper: Shipper,
+        timeline: Timeline,
+        on_stored: Callable[[Lsn], None],
+    ) -> None:
+        """`on_stored` is told the redo LSN of each bundle that is on a write quorum."""
+        self._parts = parts
+        self._shipper = shipper
+        self._timeline = timeline
+        self._on_stored = on_stored
+        self._one_at_a_time = asyncio.Lock()
+        self.end = parts.restored_end
+        """Of the newest bundle known here."""
+
+    async def keep(self) -> NoReturn:
+        """Take one now and then, until cancelled. Raises StaleEpoch once superseded."""
+        last_end, last_at, took_s = self.end, 0.0, 0.0
+        clock = asyncio.get_running_loop().time
+        while True:
+            if _is_due(self._shipper.vdl - last_end, clock() - last_at, took_s):
+                began = clock()
+                try:
+                    await self.take()
+                except StaleEpoch:
+                    raise
+                except (BorealError, OSError, psycopg.Error) as error:
+                    _log.warning("no bundle this time", reason=str(error))
+                last_end, last_at = self._shipper.vdl, clock()
+                took_s = last_at - began
+            await asyncio.sleep(until_beat_s(_CHECK_S))
+
+    async def take(self) -> BundlePut:
+        """Take one bundle and store it on a write quorum."""
+        async with self._one_at_a_time:
+            taken = await self._collect()
+            put = await taken.store(self._parts.fleet)
+            self.end = taken.end
+            self._on_stored(taken.redo)
+            _log.info(
+                "bundle stored",
+                redo=format_lsn(taken.redo),
+                end=format_lsn(taken.end),
+                bytes_sent=put.bytes_sent,
+                files_sent=put.files_sent,
+            )
+            return put
+
+    async def _collect(self) -> bundle.Bundle:
+        pgdata = self._parts.config.pgdata
+        async with self._parts.postgres.connect() as connection:
+            taken = await bundle.take(connection, pgdata, self._timeline)
+        if taken.end > self._shipper.vdl:
+            raise Internal(
+                f"a bundle up to {format_lsn(taken.end)} was to be stored, but the log is only "
+                f"durable up to {format_lsn(self._shipper.vdl)}"
+            )
+        return taken
+
+
+def _is_due(written: int, since_s: float, took_s: float) -> bool:
+    """Whether to take a bundle, `since_s` after the last one, which took `took_s`. Pure."""
+    if written >= _WAL_BYTES:
+        return True
+    rested = since_s >= max(_PAUSE_S, _PAUSES * took_s)
+    return (written >= _REPLAY_BYTES and rested) or (written >= _LEAST_BYTES and since_s >= _AGE_S)

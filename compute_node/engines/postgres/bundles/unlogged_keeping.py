@@ -1,0 +1,243 @@
+"""Unlogged relations on their way from a writer that stops cleanly to whoever writes next.
+
+They travel as an appendix of a bundle: the newest one is stored again, with pieces of an archive
+beside its files, and for its end the end of the log. It is as good a bundle as it was. (An agent
+that does not know of appendices lays the pieces out where PostgreSQL does not look.) What is kept
+goes as every bundle does, once there are newer ones.
+
+The instance also keeps hard links to the files. If it is the next writer itself, as after a restart
+or an auto-pause, it takes those: then nothing depends on how fast storage is.
+
+Invariant: what was kept is used only by the next writer, and only if the log ends where that clean
+stop ended. So nobody can have written since: a writer in between would be in the lineage, be it
+that nothing it wrote survived.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import shutil
+import time
+from collections.abc import Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import NamedTuple
+
+from boreal.engines.postgres.binaries import Account
+from boreal.errors import BorealError, NoBundle, NotNow, OversizeRequest
+from boreal.observability import logs
+from boreal.quorum import RecoveryPlan
+from boreal.types import Epoch, Lsn, VolumeId, format_lsn
+from compute_node.engines.postgres.server import control_file, unlogged
+from compute_node.engines.postgres.server.pgdata import AGENT_DIRECTORY
+from compute_node.storage.client import BundleFile, BundleManifest
+from compute_node.storage.volume_client import VolumeClient
+
+MOST_BYTES = 128 * 1024 * 1024
+"""Of all unlogged relations together. Clients wait while they travel, there and back."""
+_KEEP_WITHIN_S = 10.0
+"""Who makes way for another has less: after 5 s the control plane appoints that one anyway, and
+what comes later is refused, or of no use."""
+_FETCH_WITHIN_S = 10.0
+_PIECE_BYTES = 16 * 1024 * 1024
+_PIECE = f"{AGENT_DIRECTORY}/unlogged.piece."
+_LOCAL = "unlogged"
+"""Beside PGDATA."""
+_BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
+
+_log = logs.Log()
+
+
+def without_appendix(bundle: BundleManifest) -> BundleManifest:
+    """The bundle as it was taken."""
+    files = tuple(file for file in bundle.files if not file.path.startswith(_PIECE))
+    return replace(bundle, files=files)
+
+
+def appendix(bundle: BundleManifest, plan: RecoveryPlan) -> Sequence[BundleFile]:
+    """The pieces that were kept for the writer that begins with `plan`, in order; or none."""
+    former = plan.lineage.entries[-2:-1]
+    if bundle.end != plan.end or [entry.epoch for entry in former] != [bundle.epoch]:
+        return ()
+    return [file for file in bundle.files if file.path.startswith(_PIECE)]
+
+
+def clean_end(pgdata: Path, durable: Lsn) -> Lsn | None:
+    """The log's end after PostgreSQL has shut down; None if it did not, or not all is durable.
+
+    The record of its last checkpoint ends the log. The walsender leaves after it was told that all
+    is durable, so whatever is durable beyond the record's beginning is all of it.
+    """
+    checkpoint = control_file.shut_down_at((pgdata / control_file.PATH).read_bytes())
+    return durable if checkpoint is not None and durable > checkpoint else None
+
+
+def _local_copy(pgdata: Path, volume: VolumeId, epoch: Epoch, end: Lsn) -> Path:
+    """Where the links of one clean stop are. The files are not synced, so a reboot voids them."""
+    return pgdata.with_name(_LOCAL) / f"{volume}-{epoch}-{end}-{_BOOT_ID.read_text().strip()}"
+
+
+def _discard_local(pgdata: Path) -> None:
+    shutil.rmtree(pgdata.with_name(_LOCAL), ignore_errors=True)
+
+
+# --- by who stops ---------------------------------------------------------------------------------
+
+
+async def keep(fleet: VolumeClient, pgdata: Path, end: Lsn) -> None:
+    """Store the unlogged relations of a PostgreSQL that shut down at `end`. Raises nothing.
+
+    What fails costs their rows, as a crash does, unless this instance writes next. It is logged as
+    an error.
+    """
+    began = time.monotonic()
+    try:
+        found = await asyncio.to_thread(unlogged.find, pgdata)
+        if not found.has_content:
+            return
+        check_size(found)
+        await asyncio.to_thread(_keep_local, fleet, pgdata, found, end)
+        async with asyncio.timeout(_KEEP_WITHIN_S):
+            await _store(fleet, end, await asyncio.to_thread(_pieces, pgdata, found))
+    except TimeoutError:
+        _tell_loss(f"they were not stored within {_KEEP_WITHIN_S:g} s; only this instance has them")
+    except (BorealError, OSError) as error:
+        _tell_loss(str(error))
+    else:
+        _log.info(
+            "unlogged tables kept",
+            end=format_lsn(end),
+            size_bytes=found.size_bytes,
+            files=len(found.files),
+            took_ms=round((time.monotonic() - began) * 1000),
+        )
+
+
+def _keep_local(fleet: VolumeClient, pgdata: Path, found: unlogged.Unlogged, end: Lsn) -> None:
+    _discard_local(pgdata)
+    try:
+        unlogged.link(pgdata, found, _local_copy(pgdata, fleet.volume, fleet.epoch, end))
+    except OSError as error:
+        _log.warning("unlogged tables are kept in storage only", why=str(error))
+
+
+def worth_keeping(pgdata: Path) -> bool:
+    """Whether there is anything to be kept of a PostgreSQL that is to stop, and it can be."""
+    found = unlogged.find(pgdata)
+    if not found.has_content:
+        return False
+    try:
+        check_size(found)
+    except OversizeRequest as error:
+        _tell_loss(error.message)
+        return False
+    return True
+
+
+def check_size(found: unlogged.Unlogged) -> None:
+    """OversizeRequest if it is more than travels while clients wait."""
+    if found.size_bytes > MOST_BYTES:
+        raise OversizeRequest(
+            f"they take {found.size_bytes >> 20} MiB, and up to {MOST_BYTES >> 20} MiB are kept; "
+            "make tables that must outlive a planned stop logged ones (ALTER TABLE ... SET LOGGED)",
+            limit_bytes=MOST_BYTES,
+        )
+
+
+def _tell_loss(why: str) -> None:
+    _log.error("unlogged tables will be empty for the next writer", why=why)
+
+
+class _Piece(NamedTuple):
+    """Some of the archive."""
+
+    archive: Path
+    offset: int
+    size_bytes: int
+
+    def read(self) -> bytes:
+        with self.archive.open("rb") as file:
+            file.seek(self.offset)
+            return file.read(self.size_bytes)
+
+
+def _pieces(pgdata: Path, found: unlogged.Unlogged) -> Sequence[tuple[bytes, _Piece]]:
+    """The archive in pieces that a storage node takes, in order, with their hashes."""
+    archive = unlogged.pack(pgdata, found)
+    size_bytes = archive.stat().st_size
+    cut = [
+        _Piece(archive, offset, min(_PIECE_BYTES, size_bytes - offset))
+        for offset in range(0, size_bytes, _PIECE_BYTES)
+    ]
+    return [(hashlib.sha256(piece.read()).digest(), piece) for piece in cut]
+
+
+async def _store(fleet: VolumeClient, end: Lsn, pieces: Sequence[tuple[bytes, _Piece]]) -> None:
+    bundle = without_appendix(await fleet.latest_bundle())
+    directory = BundleFile(path=AGENT_DIRECTORY, sha256=b"", size_bytes=0, mode=0o700)
+    files = [
+        BundleFile(path=f"{_PIECE}{n:04}", sha256=sha256, size_bytes=piece.size_bytes, mode=0o600)
+        for n, (sha256, piece) in enumerate(pieces)
+    ]
+
+    by_hash = dict(pieces)
+
+    def content(sha256: bytes) -> bytes:
+        if sha256 not in by_hash:
+            raise NoBundle("this node lacks the bundle that was to get an appendix")
+        return by_hash[sha256].read()
+
+    if bundle.end > end:
+        raise NotNow(f"there is a bundle that ends later, at {format_lsn(bundle.end)}")
+    known = {file.path for file in bundle.files}
+    parents = () if AGENT_DIRECTORY in known else (directory,)
+    kept = replace(bundle, end=end, epoch=fleet.epoch, files=(*bundle.files, *parents, *files))
+    await fleet.put_bundle(kept, content)
+
+
+# --- by who writes next ---------------------------------------------------------------------------
+
+
+async def bring_back(
+    fleet: VolumeClient, pgdata: Path, plan: RecoveryPlan, account: Account
+) -> None:
+    """Fetch what was kept for this writer, for PostgreSQL to find when recovery ends.
+
+    Raises nothing: without it, unlogged relations are empty.
+    """
+    began = time.monotonic()
+    if await asyncio.to_thread(_take_local, fleet.volume, pgdata, plan, account):
+        return
+    try:
+        async with asyncio.timeout(_FETCH_WITHIN_S):
+            pieces = appendix(await fleet.latest_bundle(), plan)
+            if not pieces:
+                return
+            contents = [await fleet.get_content(piece.sha256) for piece in pieces]
+        size_bytes = await asyncio.to_thread(unlogged.stage, pgdata, contents, account)
+    except TimeoutError:
+        _tell_loss(f"what was kept of them, if any, did not come within {_FETCH_WITHIN_S:g} s")
+    except (BorealError, OSError) as error:
+        _tell_loss(str(error))
+    else:
+        _log.info(
+            "unlogged tables brought back",
+            size_bytes=size_bytes,
+            took_ms=round((time.monotonic() - began) * 1000),
+        )
+
+
+def _take_local(volume: VolumeId, pgdata: Path, plan: RecoveryPlan, account: Account) -> bool:
+    """Stage this instance's own copy if it is of the stop that `plan` follows; whether it was."""
+    try:
+        for former in plan.lineage.entries[-2:-1]:
+            if (copy := _local_copy(pgdata, volume, former.epoch, plan.end)).is_dir():
+                unlogged.stage_linked(pgdata, copy, account)
+                _log.info("unlogged tables brought back from this instance's last stop")
+                return True
+    except OSError as error:
+        _log.warning("the local copy of unlogged tables is of no use", why=str(error))
+    finally:
+        _discard_local(pgdata)
+    return False

@@ -1,0 +1,119 @@
+"""The last life's relation files: put aside, rid of what changed, and moved into the new PGDATA."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import shutil
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+
+from boreal.errors import BorealError, CorruptData, NotNow
+from boreal.observability import logs
+from boreal.threads import in_thread
+from boreal.types import (
+    PAGE_BYTES,
+    RELATION_SEGMENT_BLOCKS,
+    Fork,
+    Lsn,
+    VolumeId,
+    record_end_before,
+)
+from compute_node.config import ComputeConfig
+from compute_node.engines.postgres.cache_reuse.changes import Changes
+from compute_node.engines.postgres.cache_reuse.record import Span, claim
+from compute_node.engines.postgres.pages.cache import punch_hole
+from compute_node.engines.postgres.server.pgdata import RelationFile, relation_files, relation_path
+from compute_node.engines.postgres.walsender.log_source import READ_AHEAD_BYTES, LogSource
+
+MAX_LOG_BYTES = 256 * 1024 * 1024
+_WITHIN_S = 5.0
+"""Clients may be waiting for this instance: if the log is more, or takes longer, it starts cold."""
+
+_log = logs.Log()
+
+
+class KeptFiles:
+    """Of one start."""
+
+    def __init__(self, config: ComputeConfig, volume: VolumeId) -> None:
+        """Put the files aside if they can be trusted. Before PGDATA and the sockets go."""
+        self._pgdata = config.pgdata
+        self._aside = config.data_dir / "kept"
+        self._span: Span | None = None
+        self.discard()
+        try:
+            span = claim(config, volume)
+            config.pgdata.rename(self._aside)
+        except FileNotFoundError:
+            return  # a first life, or one that is to be cold
+        except (CorruptData, OSError) as error:
+            _log.info("the last life's pages are not kept", why=str(error))
+        else:
+            self._span = span
+
+    async def take_over(self, log: LogSource, redo: Lsn) -> int:
+        """Put what is good as of `redo` in the place of PGDATA's empty files; its bytes.
+
+        OSError leaves PGDATA unfit for use. The next life is cold then.
+        """
+        if self._span is None:
+            return 0
+        start, end = min(self._span.complete, redo), max(self._span.reach, redo)
+        try:
+            async with asyncio.timeout(_WITHIN_S):
+                changes = await _changes(log, start, record_end_before(end))
+        except (BorealError, TimeoutError) as error:
+            _log.info("the last life's pages are not kept", why=str(error) or "storage is slow")
+            return 0
+        return await in_thread(move_unchanged, self._aside, self._pgdata, changes)
+
+    def discard(self) -> None:
+        """Delete what was not taken over."""
+        shutil.rmtree(self._aside, ignore_errors=True)
+
+
+async def _changes(log: LogSource, start: Lsn, end: Lsn) -> Changes:
+    if end - start > MAX_LOG_BYTES or not log.is_stored(start, end):
+        raise NotNow(f"they are {end - start} bytes of log behind")
+    changes = Changes(start)
+    for at in range(start, end, READ_AHEAD_BYTES):
+        changes.feed(await log.read(Lsn(at), Lsn(min(at + READ_AHEAD_BYTES, end))))
+    return changes
+
+
+def move_unchanged(former: Path, pgdata: Path, changes: Changes) -> int:
+    """Replace files of `pgdata` by those of `former`, at their present length; the bytes kept."""
+    kept_bytes = 0
+    for file in relation_files(former):
+        source, target = former / file.path, pgdata / file.path
+        changed = changes.blocks(file.fork)
+        if changed is None or not _is_worth_keeping(former, file) or not target.exists():
+            continue
+        first = file.segment * RELATION_SEGMENT_BLOCKS
+        within = (b - first for b in changed if first <= b < first + RELATION_SEGMENT_BLOCKS)
+        with source.open("r+b") as opened:
+            opened.truncate(target.stat().st_size)
+            for run in _runs(within):
+                punch_hole(opened.fileno(), run.start * PAGE_BYTES, len(run) * PAGE_BYTES)
+            kept_bytes += os.fstat(opened.fileno()).st_blocks * 512
+        target.unlink()  # ext4 writes a file out when it is renamed over another
+        source.rename(target)
+    return kept_bytes
+
+
+def _is_worth_keeping(pgdata: Path, file: RelationFile) -> bool:
+    status = (pgdata / file.path).stat()
+    if file.fork.fork is not Fork.MAIN or status.st_size <= PAGE_BYTES or not status.st_blocks:
+        return False
+    return not (pgdata / relation_path(file.fork._replace(fork=Fork.INIT), 0)).exists()
+
+
+def _runs(blocks: Iterable[int]) -> Iterator[range]:
+    run = range(0)
+    for block in sorted(blocks):
+        if block != run.stop and run:
+            yield run
+        run = range(run.start if block == run.stop else block, block + 1)
+    if run:
+        yield run

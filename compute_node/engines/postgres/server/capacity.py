@@ -1,0 +1,95 @@
+"""Holds a PostgreSQL to its instance's size (`boreal.instance_size`), without privileges.
+
+Processor time is rationed by the shim (`shim/throttle.c`). Memory is looked at from here: while
+sessions have more than their share, the largest one is ended, be it autovacuum's.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+from contextlib import suppress
+from typing import NoReturn
+
+import psutil
+import psycopg
+
+from boreal.engines.postgres.binaries import Account
+from boreal.errors import BadUsage
+from boreal.instance_size import Size, read_size
+from boreal.memory import memory_limit_bytes
+from boreal.observability import logs
+from boreal.waiting import until_beat_s
+from compute_node.config import ComputeConfig
+from compute_node.engines.postgres.server.server import Postgres
+
+_LOOK_S = 1.0
+_MIB = 1024 * 1024
+_WORD_BYTES = 8
+_END_LARGEST = """
+    select pid, pg_terminate_backend(pid) from (
+        select pid from pg_stat_activity where pid = any(%(pids)s)
+            and (usename <> current_user or backend_type = 'autovacuum worker')
+        order by array_position(%(pids)s::int[], pid) limit 1) as largest"""
+
+_log = logs.Log()
+
+
+class Capacity:
+    """Of one life. A size that changes is minded within a second."""
+
+    def __init__(self, config: ComputeConfig, account: Account) -> None:
+        """Before PostgreSQL starts."""
+        self._directory = config.data_dir
+        self._budget = config.page_socket.with_suffix(".budget")
+        self._budget.write_bytes(bytes(2 * _WORD_BYTES))
+        account.own(self._budget)
+        self._machine_mib = memory_limit_bytes() // _MIB
+        self._size: Size | None = None
+
+    async def keep(self, postgres: Postgres) -> NoReturn:
+        """Until cancelled."""
+        told = ""
+        while True:
+            try:
+                self._resize(read_size(self._directory))
+                if self._size and self._size.memory_mib < self._machine_mib:
+                    await _bound_memory(postgres, self._size)
+            except (BadUsage, OSError, psutil.Error, psycopg.Error) as error:
+                if told != str(error):
+                    _log.warning("the instance is not held to its size", why=str(error))
+                told = str(error)
+            await asyncio.sleep(until_beat_s(_LOOK_S))
+
+    def _resize(self, size: Size | None) -> None:
+        if size != self._size:
+            millicores = round(size.cpus * 1000) if size else 0
+            with self._budget.open("r+b") as file:
+                file.write(millicores.to_bytes(_WORD_BYTES, sys.byteorder))
+            self._size = size
+            _log.info("the instance has another size", size=str(size))
+
+
+async def _bound_memory(postgres: Postgres, size: Size) -> None:
+    used = await asyncio.to_thread(_private_bytes, postgres.pid)
+    if sum(used.values()) <= (size.memory_mib - size.buffers_mib) * _MIB:
+        return
+    pids = sorted(used, key=used.__getitem__, reverse=True)
+    async with postgres.connect() as connection:
+        async for pid, _ in await connection.execute(_END_LARGEST, {"pids": pids}):
+            _log.warning(
+                "out of memory: the largest session was ended; a larger instance would do",
+                pid=pid,
+                session_mib=used[int(str(pid))] // _MIB,
+                instance_mib=size.memory_mib,
+            )
+
+
+def _private_bytes(postmaster: int) -> dict[int, int]:
+    """By pid: resident memory that is neither shared nor a file's."""
+    used = {}
+    for child in psutil.Process(postmaster).children():
+        with suppress(psutil.NoSuchProcess):
+            memory = child.memory_info()
+            used[child.pid] = memory.rss - memory.shared
+    return used

@@ -1,0 +1,190 @@
+"""Faults that clients ask for by SQL, as they do of Aurora: for tests of drivers and applications.
+
+    select aurora_inject_crash('instance');               -- or dispatcher, or node
+    select aurora_inject_replica_failure(100, 20, 'db-2');  -- percent, seconds, whom; '' is all
+    select aurora_inject_disk_failure(100, 0, true, 20);  -- percent, node, is_disk, seconds
+    select aurora_inject_disk_congestion(100, 0, true, 20, 30, 40);  -- ... least and most ms
+
+SQL cannot ask the agent, so the functions leave a file in PGDATA, and the agent looks for it every
+second. They live in pg_catalog for the reasons that `server.replica_status` has.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from boreal.quorum import SIX_WAY
+from compute_node.engines.postgres.server.pgdata import AGENT_DIRECTORY
+
+_FILE: Final = f"{AGENT_DIRECTORY}/injected"
+_MOST_BYTES: Final = 1000
+_SIGNATURES: Final = (
+    "aurora_inject_crash(text)",
+    "aurora_inject_replica_failure(double precision, integer, text)",
+    "aurora_inject_disk_failure(float8, integer, boolean, integer)",
+    "aurora_inject_disk_congestion(float8, integer, boolean, integer, float8, float8)",
+)
+_HEAD: Final = """
+    language plpgsql volatile security definer set search_path = pg_catalog, pg_temp as $$ begin
+"""
+_LEAVE: Final = f"""
+    perform pg_advisory_xact_lock(hashtextextended('{_FILE}', 0));
+    execute format('copy (select %L) to %L', fault,
+        current_setting('data_directory') || '/{_FILE}');
+    for look in 1..600 loop
+        exit when pg_stat_file('{_FILE}', true) is null;
+        if look = 600 then raise exception 'the agent of this instance does not answer'; end if;
+        perform pg_sleep(0.05);
+    end loop;
+"""
+"""Returns once the agent has it: the next fault would take its place."""
+_FOR_A_WHILE: Final = """
+    if pg_is_in_recovery() then
+        raise object_not_in_prerequisite_state using message =
+            'replicas and disks get the log from the writer: ask there';
+    end if;
+    if percentage_of_failure is null or not percentage_of_failure between 0 and 100
+        or seconds is null or not seconds between 1 and 86400 then
+        raise invalid_parameter_value using message =
+            'say 0 to 100 percent, and 1 to 86400 seconds';
+    end if;
+"""
+_CRASH: Final = f"""
+    create or replace function pg_catalog.aurora_inject_crash(kind text) returns text {_HEAD}
+    if kind is null or lower(kind) not in ('instance', 'dispatcher', 'node') then
+        raise invalid_parameter_value using message =
+            format('%L is no kind of crash; there are instance, dispatcher and node', kind);
+    end if;
+    declare fault text := json_build_object('crash', lower(kind)); begin {_LEAVE} end;
+    perform pg_sleep(30);
+    raise exception 'the instance did not crash';
+    end $$
+"""
+_REPLICA_FAILURE: Final = f"""
+    create or replace function pg_catalog.aurora_inject_replica_failure(
+        percentage_of_failure double precision, seconds integer, replica_name text default '')
+    returns text {_HEAD} {_FOR_A_WHILE}
+    if replica_name <> '' and not exists (select from aurora_replica_status() as known
+            where known.server_id = replica_name) then
+        raise invalid_parameter_value using message =
+            format('there is no instance %L; aurora_replica_status() names them', replica_name);
+    end if;
+    declare fault text := json_build_object('replica', coalesce(replica_name, ''),
+            'share', percentage_of_failure / 100, 'seconds', seconds);
+    begin {_LEAVE} end;
+    return format('%s %% of replication is blocked for %s seconds', percentage_of_failure, seconds);
+    end $$
+"""
+_OF_A_DISK: Final = "percentage_of_failure float8, index integer, is_disk boolean, seconds integer"
+_AIL: Final = f"""
+    {_FOR_A_WHILE}
+    if index is null or not index between 0 and {SIX_WAY.copies - 1} then
+        raise invalid_parameter_value using message =
+            'the index is 0 to {SIX_WAY.copies - 1}: each storage node has one disk';
+    end if;
+    declare fault text := json_build_object('disk', index, 'delays_s', delays_s,
+            'share', percentage_of_failure / 100, 'seconds', seconds);
+    begin {_LEAVE} end;
+    return format('%s %% of the writes to disk %s suffer for %s seconds',
+        percentage_of_failure, index, seconds);
+"""
+_DISK_FAILURE: Final = f"""
+    create or replace function pg_catalog.aurora_inject_disk_failure({_OF_A_DISK})
+    returns text {_HEAD}
+    declare delays_s float8[]; begin {_AIL} end;
+    end $$
+"""
+_DISK_CONGESTION: Final = f"""
+    create or replace function pg_catalog.aurora_inject_disk_congestion({_OF_A_DISK},
+        minimum float8, maximum float8)
+    returns text {_HEAD}
+    if (0 <= minimum and minimum <= maximum and maximum <= 1000) is not true then
+        raise invalid_parameter_value using message = 'say 0 to 1000 milliseconds, the least first';
+    end if;
+    declare delays_s float8[] := array[minimum / 1000, maximum / 1000]; begin {_AIL} end;
+    end $$
+"""
+_FUNCTIONS: Final = (_CRASH, _REPLICA_FAILURE, _DISK_FAILURE, _DISK_CONGESTION)
+
+_NOTED: Final = """
+    insert into pg_catalog.pg_init_privs
+    select oid, 'pg_catalog.pg_proc'::regclass, 0, 'i', proacl from pg_catalog.pg_proc
+    where oid in ({names}) and oid not in (
+        select objoid from pg_catalog.pg_init_privs
+        where classoid = 'pg_catalog.pg_proc'::regclass)
+"""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Crash:
+    """PostgreSQL is to end, or with `agent` that and the agent: at once, without a word."""
+
+    agent: bool
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ReplicaFailure:
+    """Replicas are to get less of the log."""
+
+    replica: str
+    """Empty: all of them."""
+    share: float
+    """Of the time."""
+    seconds: int
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class DiskFault:
+    """The writer's appends to one storage node are to fail, or to be late."""
+
+    index: int
+    """Among the nodes by name, from 0."""
+    share: float
+    """Of the appends."""
+    seconds: int
+    delays_s: tuple[float, float] | None
+    """The least and the most; None: they fail."""
+
+
+Fault = Crash | ReplicaFailure | DiskFault
+
+
+def create_functions_sql(who: str) -> list[str]:
+    """The statements that make the functions for members of `who`, one a line, for a superuser.
+
+    PostgreSQL checks the right, for it knows on whose behalf a function is called: by an index, for
+    example, that a superuser analyzes. It is noted as if initdb had granted it, or dumps would have
+    it.
+    """
+    names = ", ".join(f"'pg_catalog.{each}'::regprocedure" for each in _SIGNATURES)
+    return [
+        *(" ".join(each.split()) for each in _FUNCTIONS),
+        *(f"revoke execute on function pg_catalog.{each} from public" for each in _SIGNATURES),
+        *(f"grant execute on function pg_catalog.{each} to {who}" for each in _SIGNATURES),
+        " ".join(_NOTED.format(names=names).split()),
+    ]
+
+
+def injected(pgdata: Path) -> Fault | None:
+    """What was asked for since the last call."""
+    file = pgdata / _FILE
+    try:
+        # The directory is PostgreSQL's, and we may be root: whatever else lies there is not read.
+        found = os.open(file, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
+        with os.fdopen(found, "rb") as opened:
+            said = json.loads(opened.read(_MOST_BYTES))
+        file.unlink()
+        if "crash" in said:
+            return Crash(agent=said["crash"] != "instance")
+        if "disk" in said:
+            delays_s = said["delays_s"] and tuple(said["delays_s"])
+            return DiskFault(
+                index=said["disk"], share=said["share"], seconds=said["seconds"], delays_s=delays_s
+            )
+        return ReplicaFailure(replica=said["replica"], share=said["share"], seconds=said["seconds"])
+    except (OSError, ValueError, LookupError, TypeError):  # there is none, or not all of it yet
+        return None

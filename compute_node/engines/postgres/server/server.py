@@ -1,0 +1,324 @@
+"""Running one PostgreSQL: its process, and the agent's own SQL on it."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import signal
+import subprocess
+import time
+from collections.abc import AsyncIterator, Collection
+from dataclasses import replace
+from pathlib import Path
+from typing import Any, NoReturn
+from weakref import WeakSet
+
+import psycopg
+
+from boreal.engines.postgres.binaries import PostgresBinaries
+from boreal.errors import ProcessFailed
+from boreal.local.process_record import kernel_state
+from boreal.observability import logs
+from boreal.types import Lsn, parse_lsn, record_end_before
+from boreal.waiting import until_beat_s
+from compute_node.config import DATABASE, ComputeConfig, Settings
+from compute_node.engines.postgres import extension, shim
+from compute_node.engines.postgres.server import own_session
+from compute_node.engines.postgres.server.configuration import (
+    write_access,
+    write_as_writer,
+    write_settings,
+)
+from compute_node.engines.postgres.server.orphans import end_leftover
+
+_APPLICATION = "boreal_agent"
+
+_log = logs.Log()
+
+_READY_POLL_S = 0.01
+_STATUS_LINE = 7
+_PROMOTE_WITHIN_S = 600
+_PROMOTE_POLL_S = 0.002
+_STOP_TIMEOUT_S = 60
+_QUIT_TIMEOUT_S = 2
+"""An immediate shutdown takes milliseconds, unless processes are frozen."""
+_ANSWER_EVERY_S = 1.0
+_LOOK_S = 1.0
+_FROZEN_LOOKS = 5
+"""Seen stopped so often in a row, it is frozen: a moment may be somebody's look with a debugger."""
+_LATE_LOOKS = 10
+_STUCK = "select case when pg_is_in_recovery() then pg_is_wal_replay_paused() end"
+"""Nobody but PostgreSQL itself pauses it (RecoveryRequiresIntParameter, xlogrecovery.c)."""
+
+Connection = own_session.Connection
+
+
+class Postgres:
+    """One run of PostgreSQL in a prepared PGDATA.
+
+    Started by `start`, ended by `stop` or by itself; `exited` waits for either.
+    """
+
+    def __init__(self, config: ComputeConfig, engine: PostgresBinaries, library: Path) -> None:
+        self._config = config
+        self._engine = engine
+        self._shim = library
+        self.started_with = config.settings
+        """The users' settings at its start. To read."""
+        self._process: subprocess.Popen[bytes] | None = None
+        self._exited = asyncio.Event()
+        self._kept: Connection | None = None
+        self._opening = asyncio.Lock()
+        self._connections: WeakSet[Connection] = WeakSet()
+        self.sessions_opened = 0
+        """How many sessions the agent has opened for itself. Read only."""
+
+    @property
+    def pid(self) -> int:
+        """The postmaster's pid; 0 before start."""
+        return self._process.pid if self._process else 0
+
+    def start(self) -> None:
+        """Start the postmaster. It reads pages through the shim from its first instruction."""
+        ours = shim.environment(
+            self._shim,
+            self._config.page_socket,
+            cache_limited=self._config.cache_bytes > 0,
+            handover=self._config.handover_socket,
+            tls=self._config.client_tls,
+        )
+        ours[extension.SOCKET_VARIABLE] = str(self._config.login_socket)
+        environment = self._engine.environment(ours)
+        # Not through the event loop: uvloop cannot start a child as another account.
+        self._process = subprocess.Popen(
+            [str(self._engine.tool("postgres")), "-D", str(self._config.pgdata)],
+            env=environment,
+            cwd=self._config.pgdata,
+            stdin=subprocess.DEVNULL,
+            start_new_session=True,
+            **self._engine.account.popen_arguments(),
+        )
+        descriptor = os.pidfd_open(self._process.pid)
+        asyncio.get_running_loop().add_reader(descriptor, self._on_exit, descriptor)
+
+    def _on_exit(self, descriptor: int) -> None:
+        asyncio.get_running_loop().remove_reader(descriptor)
+        os.close(descriptor)
+        if self._process is not None:
+            self._process.wait()  # reaps it: a zombie's lock files count as a living postmaster's
+        self._exited.set()
+
+    async def exited(self) -> int:
+        """Wait for the postmaster to end; return its exit code."""
+        if self._process is None:
+            raise ProcessFailed("PostgreSQL was not started")
+        await self._exited.wait()
+        return self._process.wait()
+
+    async def stop(self, how: signal.Signals = signal.SIGINT) -> None:
+        """Stop it: SIGINT is PostgreSQL's fast shutdown, SIGQUIT its immediate one."""
+        process = self._process
+        if process is not None and not self._exited.is_set():
+            await self._end(process, how)
+        # Backends too, for one that is frozen would not end, nor would our session with it.
+        await end_leftover(self._config.pgdata)
+        await self._close_sessions()
+
+    async def _close_sessions(self) -> None:
+        for connection in list(self._connections):
+            async with connection.lock:  # libpq frees at once what somebody else's query still uses
+                await connection.close()
+
+    async def _end(self, process: subprocess.Popen[bytes], how: signal.Signals) -> None:
+        process.send_signal(how)
+        patience_s = _QUIT_TIMEOUT_S if how is signal.SIGQUIT else _STOP_TIMEOUT_S
+        try:
+            async with asyncio.timeout(patience_s):
+                await self.exited()
+        except TimeoutError:
+            _log.warning("PostgreSQL did not stop in time; killing it", pid=process.pid)
+            process.kill()
+            await self.exited()
+
+    @contextlib.asynccontextmanager
+    async def connect(
+        self, database: str = DATABASE, *, application: str = _APPLICATION
+    ) -> AsyncIterator[Connection]:
+        """A superuser connection in autocommit mode, over the unix socket."""
+        connection = await self._connect(database, application)
+        try:
+            yield connection
+        finally:
+            await connection.close()
+
+    async def session(self) -> Connection:
+        """A connection that is kept: what is needed in a hurry is asked by it.
+
+        Not to be closed, nor its transactions left open. What a connection needs to begin is then
+        in memory already: on a new node the first one has to fetch the catalogs' pages.
+        """
+        async with self._opening:
+            if self._kept is None or self._kept.closed:
+                self._kept = await self._connect(DATABASE)
+            return self._kept
+
+    async def _connect(self, database: str, application: str = _APPLICATION) -> Connection:
+        connection = await own_session.open_session(
+            host=self._config.run_dir,
+            port=self._config.postgres_port,
+            application=application,
+            database=database,
+        )
+        self._connections.add(connection)
+        self.sessions_opened += 1
+        return connection
+
+    async def load_shim(self, *settings: str) -> None:
+        """Do what `shim/slots.c` says that a LOAD does, in a session with these settings."""
+        async with self.connect() as session:
+            for setting in settings:
+                await session.execute(f"set {setting}".encode())
+            await session.execute(f"load '{self._shim}'".encode())
+
+    async def watch_answers(self) -> NoReturn:
+        """Ask it something again and again; ProcessFailed once it is frozen (SIGSTOP).
+
+        It would not end then, and would serve nobody. One that is only late is waited for, however
+        long: to build it anew would be more work for a machine that has too much already.
+        """
+        connection: Connection | None = None
+        while True:
+            asked = asyncio.create_task(self._answer(connection))
+            try:
+                pids = [self.pid]
+                if connection and not connection.closed:  # as `promote` closes them
+                    pids.append(connection.info.backend_pid)
+                await done_or_frozen(asked, pids)
+            finally:
+                # Not waited for: a query that gets no answer is long in being cancelled.
+                asked.cancel()
+                asked.add_done_callback(_forget)
+            try:
+                connection = asked.result()
+            except psycopg.Error as error:  # it ends, which others notice, or ended this session
+                _log.info("PostgreSQL refused an answer", reason=str(error).strip())
+                connection = None
+            await asyncio.sleep(until_beat_s(_ANSWER_EVERY_S))
+
+    async def _answer(self, connection: Connection | None) -> Connection:
+        if connection is None or connection.closed:
+            connection = await self._connect(DATABASE)
+        row = await (await connection.execute(_STUCK)).fetchone()
+        if row and row[0]:
+            raise ProcessFailed(
+                "PostgreSQL replays no more log: the writer's settings allow for more than this "
+                "reader's. It starts over with those of today"
+            )
+        return connection
+
+    async def wait_ready(self) -> None:
+        """Wait until it takes connections (a hot standby: until it is consistent).
+
+        As long as it lives: it waits for pages and log itself, and starting anew brings neither.
+        """
+        ready = asyncio.create_task(self._become_ready())
+        try:
+            await done_or_frozen(ready, (self.pid,))
+        finally:
+            ready.cancel()
+        await ready
+
+    async def _become_ready(self) -> None:
+        while not self._ready():
+            if self._exited.is_set():
+                raise ProcessFailed("PostgreSQL ended while starting; its log says why")
+            await asyncio.sleep(_READY_POLL_S)
+
+    def _ready(self) -> bool:
+        """Whether its pid file says so; asking by connecting would fill its log with refusals."""
+        try:
+            lines = (self._config.pgdata / "postmaster.pid").read_text().splitlines()
+        except FileNotFoundError:
+            return False
+        return len(lines) > _STATUS_LINE and lines[_STATUS_LINE].strip() == "ready"
+
+    async def promote(self) -> None:
+        """End recovery; returns when PostgreSQL accepts writes.
+
+        As pg_ctl does it: pg_promote() looks only every 100 ms whether it is done.
+        """
+        if self._process is None:
+            raise ProcessFailed("PostgreSQL was not started")
+        write_as_writer(self._config, self._engine)  # minded once clients are admitted
+        signal_file = self._config.pgdata / "promote"
+        signal_file.touch(mode=0o600)
+        self._engine.account.own(signal_file)
+        self._process.send_signal(signal.SIGUSR1)
+        deadline = time.monotonic() + _PROMOTE_WITHIN_S
+        while await _in_recovery(await self.session()):
+            if time.monotonic() > deadline:
+                raise ProcessFailed(f"PostgreSQL is not promoted after {_PROMOTE_WITHIN_S} s")
+            await asyncio.sleep(_PROMOTE_POLL_S)
+        if (await self.session()).info.dbname != DATABASE:
+            await self._close_sessions()  # the next ones can open it again (own_session)
+
+    def admit_clients(self) -> None:
+        """Let clients in from now on."""
+        write_access(self._config, self._engine, clients=True)
+        self._reload()
+
+    def refuse_clients(self) -> None:
+        """Reject new client connections until `admit_clients`; open sessions go on."""
+        write_access(self._config, self._engine, clients=False)
+        self._reload()
+
+    def configure(self, settings: Settings) -> None:
+        """Take these for `ComputeConfig.settings`; some take effect with the next start only."""
+        self._config = replace(self._config, settings=settings)
+        write_settings(self._config, self._engine)
+        self._reload()
+
+    def _reload(self) -> None:
+        if self._process is not None:
+            self._process.send_signal(signal.SIGHUP)
+
+
+async def done_or_frozen(
+    task: asyncio.Task[Any], pids: Collection[int], *, look_s: float = _LOOK_S
+) -> None:
+    """Return once `task` is done; ProcessFailed if one of the processes is frozen meanwhile."""
+    frozen = looks = 0
+    while not (await asyncio.wait({task}, timeout=look_s))[0]:
+        looks += 1
+        frozen = frozen + 1 if any(kernel_state(pid) == "T" for pid in pids) else 0
+        if frozen == _FROZEN_LOOKS:
+            raise ProcessFailed("PostgreSQL is frozen")
+        if looks % _LATE_LOOKS == 0:
+            _log.warning("PostgreSQL is late with an answer", seconds=round(looks * look_s))
+
+
+def _forget(task: asyncio.Task[Connection]) -> None:
+    """Whatever became of it, nobody asks any more."""
+    if not task.cancelled():
+        task.exception()
+
+
+async def _in_recovery(connection: Connection) -> bool:
+    row = await (await connection.execute("select pg_is_in_recovery()")).fetchone()
+    return row is None or bool(row[0])
+
+
+async def query_lsn(connection: Connection, query: str) -> Lsn:
+    """Run a query whose one value is an LSN; 0 where PostgreSQL has none."""
+    row = await (await connection.execute(query.encode())).fetchone()
+    return parse_lsn(str(row[0])) if row and row[0] is not None else Lsn(0)
+
+
+async def make_durable(connection: Connection) -> Lsn:
+    """Return a record's end, once everything up to it is on a write quorum."""
+    end = record_end_before(await query_lsn(connection, "select pg_current_wal_insert_lsn()"))
+    # A commit that is written after `end` and waits for the quorum. Without WAL before its commit
+    # record it would not wait (RecordTransactionCommit, access/transam/xact.c); hence the message.
+    await connection.execute("select pg_logical_emit_message(true, 'boreal', 'durable')")
+    return end

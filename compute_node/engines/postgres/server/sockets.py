@@ -1,0 +1,29 @@
+"""Unix sockets at which the agent is asked by its own PostgreSQL, and by nobody else."""
+
+from __future__ import annotations
+
+import os
+import socket
+from pathlib import Path
+
+from boreal.engines.postgres.binaries import Account
+from boreal.errors import BadUsage
+from compute_node.engines.postgres.shim import MAX_SOCKET_PATH_BYTES
+
+
+def listen_for(account: Account, path: Path) -> socket.socket:
+    """A socket at `path` that `account` alone can connect to, in place of what is there.
+
+    Whoever serves it has yet to call `listen`.
+    """
+    if len(os.fsencode(path)) > MAX_SOCKET_PATH_BYTES:
+        raise BadUsage(
+            f"{path} is too long for a unix socket ({MAX_SOCKET_PATH_BYTES} bytes at most); choose "
+            "a data directory with a shorter path"
+        )
+    path.unlink(missing_ok=True)
+    listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
+    listener.bind(str(path))
+    path.chmod(0o600)
+    account.own(path)
+    return listener

@@ -1,0 +1,120 @@
+"""Detaching a clone's inherited subscriptions from the publishers' replication slots.
+
+A clone has its parent's `pg_subscription`. Its workers would consume the parent's slots, and DROP
+SUBSCRIPTION would drop them. So the catalogs record which cluster they belong to. A writer that
+finds another cluster there disables all subscriptions, clears their slot names and records its own
+cluster, in one transaction. After a crash, or a backtrack to before that commit, the next writer
+does it again; from that commit on, the subscriptions are the clone's own.
+
+Until then no worker starts: `hold` makes the launcher wait (`extension/subscriptions.c`).
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import psycopg
+from psycopg import sql
+
+from boreal.engines.postgres.binaries import Account
+from boreal.observability import logs
+from compute_node.config import ADMIN
+from compute_node.engines.postgres.server.catalog import Server, open_databases
+from compute_node.engines.postgres.server.own_session import Connection
+from compute_node.engines.postgres.server.pgdata import AGENT_DIRECTORY
+from compute_node.orders import ClusterIdentity
+
+_HOLD_FILE = f"{AGENT_DIRECTORY}/hold_subscriptions"
+
+_CLUSTER_ID = "boreal.cluster_id"
+"""A setting of our own role: transactional, shared by all databases, and no user can change it."""
+_UNKNOWN_PARENT = "parent"
+_RECORDED = """
+    select split_part(setting, '=', 2) from pg_db_role_setting, unnest(setconfig) setting
+    where setrole = %s::regrole and setdatabase = 0 and split_part(setting, '=', 1) = %s"""
+
+# Not ALTER SUBSCRIPTION, which works only in the subscription's database: that may be closed.
+_DETACH = "update pg_subscription set subenabled = false, subslotname = null"
+_SLOTS = "select subslotname::text from pg_subscription where subslotname is not null"
+
+# Even without a slot name, DROP SUBSCRIPTION drops the tablesync slots of unfinished tables, whose
+# names are the same in the parent (ReplicationSlotNameForTablesync, tablesync.c).
+_FORGET_UNSYNCED_TABLES = """
+    with unsynced as (
+        delete from pg_subscription_rel where srsubstate in ('i', 'd', 'f')
+        returning format('pg_%s_%s', srsubid, srrelid) as origin)
+    select pg_replication_origin_drop(origin) from unsynced
+    where pg_replication_origin_oid(origin) is not null"""
+
+_LOCK_TIMEOUT = "set local lock_timeout = '2s'"
+"""Before clients are admitted only a prepared transaction can hold a lock for long."""
+
+_log = logs.Log()
+
+
+def hold(pgdata: Path, account: Account) -> None:
+    """Keep subscriptions from starting until `release`. To be called before the promotion."""
+    path = pgdata / _HOLD_FILE
+    if not path.parent.is_dir():
+        path.parent.mkdir(mode=0o700, exist_ok=True)
+        account.own(path.parent)
+    # The directory is PostgreSQL's, and we may be root: a link that lies there is not followed.
+    path.unlink(missing_ok=True)
+    path.touch(exist_ok=False)
+
+
+async def release(server: Server, pgdata: Path, cluster: ClusterIdentity) -> None:
+    """Detach subscriptions that are another cluster's, then let the others start.
+
+    To be called by a writer whose commits are acknowledged, before it admits clients.
+    """
+    try:
+        await _adopt_catalogs(server, cluster)
+    except psycopg.errors.LockNotAvailable:
+        # Clients must be admitted all the same: only they can end that transaction.
+        _log.error(
+            "no subscription runs: a prepared transaction keeps the inherited ones from being "
+            "disabled. Commit it or roll it back (pg_prepared_xacts), then restart the writer"
+        )
+        return
+    (pgdata / _HOLD_FILE).unlink(missing_ok=True)
+
+
+async def _adopt_catalogs(server: Server, cluster: ClusterIdentity) -> None:
+    session = await server.session()
+    recorded = await (await session.execute(_RECORDED, (ADMIN, _CLUSTER_ID))).fetchone()
+    if not cluster.id or recorded == (cluster.id,):
+        return
+    if recorded is None:
+        # First, so that a later writer finds them inherited should this one fail to detach them.
+        await _record(session, _UNKNOWN_PARENT if cluster.inherited else cluster.id)
+        if not cluster.inherited:
+            return
+    await _forget_unsynced_tables(server)
+    # Not in the kept session: others' statements would become part of the transaction.
+    async with server.connect(session.info.dbname) as connection, connection.transaction():
+        await connection.execute(_LOCK_TIMEOUT)
+        await _detach(connection)
+        await _record(connection, cluster.id)
+
+
+async def _record(connection: Connection, cluster_id: str) -> None:
+    statement = sql.SQL("alter role {} set {} = {}")
+    await connection.execute(
+        statement.format(sql.Identifier(ADMIN), sql.Identifier(_CLUSTER_ID), cluster_id)
+    )
+
+
+async def _detach(connection: Connection) -> None:
+    slots = [name for (name,) in await (await connection.execute(_SLOTS)).fetchall()]
+    await connection.execute(_DETACH)
+    if slots:
+        _log.warning("disabling inherited subscriptions; their slots are the parent's", slots=slots)
+
+
+async def _forget_unsynced_tables(server: Server) -> None:
+    subscribed = "oid in (select subdbid from pg_subscription)"
+    for database in await open_databases(await server.session(), subscribed):
+        async with server.connect(database) as connection, connection.transaction():
+            await connection.execute(_LOCK_TIMEOUT)
+            await connection.execute(_FORGET_UNSYNCED_TABLES)

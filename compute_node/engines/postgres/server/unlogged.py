@@ -1,0 +1,202 @@
+"""Unlogged relations in a data directory: found, packed by who stops, put back for who writes next.
+
+They are not in the log, and PostgreSQL writes them to their files only as it shuts down. A reader
+has none of them; when it is promoted, PostgreSQL gives each the content of its init fork
+(ResetUnloggedRelations, reinit.c). What was kept of a clean stop has to come between that and
+everybody else, and there is a place for it: PostgreSQL runs `recovery_end_command` (PLACE_COMMAND)
+after the reset, and before the end of recovery, until when nobody can open an unlogged relation or
+write to the log (StartupXLOG and CleanupAfterArchiveRecovery, xlog.c; get_relation_info,
+plancat.c). So there are no buffers of them yet, and the files may be exchanged.
+
+With them come free space and visibility maps: PostgreSQL finds all files as it left them. But for
+one thing: the pages of GiST indexes are stamped by a counter that begins anew (GetFakeLSNFor-
+UnloggedRel), and a scan takes a stamp later than its own for a page that was split meanwhile. With
+nobody in the middle of a scan, all stamps may go back to those of a new index.
+
+A page of zeros asks the page shim for the page in storage, which knows of none, and answers zeros.
+"""
+
+from __future__ import annotations
+
+import mmap
+import os
+import shutil
+import struct
+import tarfile
+from collections.abc import Iterable
+from dataclasses import dataclass
+from pathlib import Path
+
+from boreal.engines.postgres.binaries import Account
+from boreal.errors import CorruptData
+from boreal.types import PAGE_BYTES, Fork
+from compute_node.engines.postgres.server.pgdata import (
+    AGENT_DIRECTORY,
+    RelationFile,
+    parse_relation_path,
+    relation_files,
+    relation_path,
+)
+
+_ARCHIVE = f"{AGENT_DIRECTORY}/unlogged.tar.gz"
+_STAGE = f"{AGENT_DIRECTORY}/unlogged"
+
+PLACE_COMMAND = (
+    f"test ! -d {_STAGE} || (cd {_STAGE} && for each in *; do "
+    'mv -f "$each"/* ../../base/"$each"/ || exit 1; done) || exit 255'
+)
+"""A shell command for PostgreSQL, run in the data directory. All files are put in place or, by the
+exit code beyond 125, which is fatal to it, PostgreSQL ends: tables without their indexes would be
+worse than none."""
+
+_FASTEST = 1
+_SPECIAL = struct.Struct("<H")
+_SPECIAL_AT = 16
+"""pd_special, storage/bufpage.h."""
+_SEQUENCE_AT, _SEQUENCE_MAGIC = PAGE_BYTES - 8, 0x1717
+"""commands/sequence.c."""
+_GIST_AT, _GIST_ID = PAGE_BYTES - 16, b"\x81\xff"
+"""GISTPageOpaqueData, access/gist.h: the NSN first, the id last."""
+_LSN = struct.Struct("<II")
+_BUILT = _LSN.pack(0, 1)
+"""GistBuildLSN."""
+_NEVER_SPLIT = _LSN.pack(0, 0)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Unlogged:
+    """The unlogged relations of a data directory."""
+
+    files: tuple[RelationFile, ...]
+    """All but the init forks, which are in the log."""
+    size_bytes: int
+    has_content: bool
+    """Whether any may hold more than a new one of its kind does."""
+
+
+def find(pgdata: Path) -> Unlogged:
+    """Look for unlogged relations: those that have an init fork. Files may vanish meanwhile."""
+    files = list(relation_files(pgdata))
+    marked = {file.fork._replace(fork=Fork.MAIN) for file in files if file.fork.fork is Fork.INIT}
+    if not marked:
+        return Unlogged(files=(), size_bytes=0, has_content=False)
+    theirs = [
+        (file, size)
+        for file in files
+        if file.fork.fork is not Fork.INIT
+        and file.fork._replace(fork=Fork.MAIN) in marked
+        and (size := _size(pgdata / file.path)) is not None
+    ]
+    return Unlogged(
+        files=tuple(file for file, _ in theirs),
+        size_bytes=sum(size for _, size in theirs),
+        has_content=any(_has_content(pgdata, file, size) for file, size in theirs),
+    )
+
+
+def pack(pgdata: Path, unlogged: Unlogged) -> Path:
+    """Put them into one archive, within `pgdata`, whose PostgreSQL has shut down."""
+    archive = pgdata / _ARCHIVE
+    archive.parent.mkdir(exist_ok=True)
+    with tarfile.open(archive, "w:gz", compresslevel=_FASTEST) as packed:
+        for file in unlogged.files:
+            path = pgdata / file.path
+            if file.fork.fork is Fork.MAIN:
+                _forget_stamps(path)
+            packed.add(path, f"{file.fork.database}/{path.name}")
+    return archive
+
+
+def stage(pgdata: Path, pieces: Iterable[bytes], account: Account) -> int:
+    """Lay out what was packed, for PLACE_COMMAND to find all of it or nothing; return the bytes."""
+    archive, unpacked = pgdata / _ARCHIVE, pgdata / f"{_STAGE}.part"
+    unpacked.mkdir(mode=0o700, parents=True)
+    with archive.open("wb") as file:
+        file.writelines(pieces)
+    with tarfile.open(archive) as packed:
+        size_bytes = sum(_unpack(packed, member, unpacked) for member in packed)
+    archive.unlink()
+    for path in (unpacked.parent, unpacked, *unpacked.rglob("*")):
+        account.own(path)
+    unpacked.rename(pgdata / _STAGE)
+    return size_bytes
+
+
+def link(pgdata: Path, unlogged: Unlogged, directory: Path) -> None:
+    """Make `directory` of hard links to them, all or none. Their PostgreSQL has shut down."""
+    partial = directory.with_name(f"{directory.name}.part")
+    partial.mkdir(mode=0o700, parents=True)
+    for file in unlogged.files:
+        path = pgdata / file.path
+        if file.fork.fork is Fork.MAIN:
+            _forget_stamps(path)
+        target = partial / str(file.fork.database) / path.name
+        target.parent.mkdir(mode=0o700, exist_ok=True)
+        target.hardlink_to(path)
+    partial.rename(directory)
+
+
+def stage_linked(pgdata: Path, directory: Path, account: Account) -> None:
+    """Move what `link` made to where PLACE_COMMAND finds it."""
+    staged = pgdata / _STAGE
+    staged.parent.mkdir(mode=0o700, exist_ok=True)
+    for path in (staged.parent, directory, *directory.iterdir()):
+        account.own(path)
+    directory.rename(staged)
+
+
+def _unpack(packed: tarfile.TarFile, member: tarfile.TarInfo, directory: Path) -> int:
+    content = packed.extractfile(member)
+    if content is None or parse_relation_path(f"base/{member.name}") is None:
+        raise CorruptData(f"{member.name!r} was kept, which is no relation's file")
+    target = directory / member.name
+    target.parent.mkdir(mode=0o700, exist_ok=True)
+    with target.open("wb") as file:
+        shutil.copyfileobj(content, file)
+    target.chmod(0o600)
+    return member.size
+
+
+def _size(path: Path) -> int | None:
+    try:
+        return path.stat().st_size
+    except FileNotFoundError:
+        return None
+
+
+def _has_content(pgdata: Path, file: RelationFile, size_bytes: int) -> bool:
+    """A table has more blocks than its init fork, then; a sequence has one, whatever its value."""
+    if file.fork.fork is not Fork.MAIN:
+        return False
+    initial = _size(pgdata / relation_path(file.fork._replace(fork=Fork.INIT), 0))
+    if file.segment or initial is None or size_bytes > initial:
+        return True
+    return size_bytes == PAGE_BYTES and _may_be_sequence(pgdata / file.path)
+
+
+def _may_be_sequence(path: Path) -> bool:
+    """A new one is only in PostgreSQL's buffers, and its file is zeros."""
+    try:
+        with path.open("rb") as file:
+            page = file.read(PAGE_BYTES)
+    except FileNotFoundError:
+        return False
+    return not any(page) or page[_SEQUENCE_AT:] == _SEQUENCE_MAGIC.to_bytes(8, "little")
+
+
+def _forget_stamps(path: Path) -> None:
+    """Make the pages of a GiST index look as if it had just been built; leave others alone."""
+    descriptor = os.open(path, os.O_RDWR | os.O_CLOEXEC)
+    try:
+        size_bytes = os.fstat(descriptor).st_size
+        if not size_bytes:
+            return
+        with mmap.mmap(descriptor, size_bytes) as pages:
+            for at in range(0, size_bytes, PAGE_BYTES):
+                end = at + PAGE_BYTES
+                special = _SPECIAL.unpack_from(pages, at + _SPECIAL_AT)[0]
+                if special == _GIST_AT and pages[end - len(_GIST_ID) : end] == _GIST_ID:
+                    pages[at : at + _LSN.size] = _BUILT
+                    pages[at + _GIST_AT : at + _GIST_AT + _LSN.size] = _NEVER_SPLIT
+    finally:
+        os.close(descriptor)

@@ -1,0 +1,71 @@
+"""The way back from a shared state: one control plane takes all of it, and is alone again."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import socket
+from pathlib import Path
+from typing import Final
+
+from boreal.errors import BadUsage
+from boreal.files import sync_directory
+from boreal.observability import logs
+from boreal.rpc.identity import Identity
+from control_plane.ha.etcd import Etcd, EtcdAddress
+from control_plane.ha.etcd_backend import STORE, SharedShelf
+from control_plane.ha.leader_election import Leadership, attempt
+
+_FETCHED: Final = "fetched"
+"""Has all of it, durably: from then on nobody else's copy is needed."""
+
+_log = logs.Log()
+
+
+def bring_back(address: EtcdAddress, identity: Identity | None, data_dir: Path) -> None:
+    """Make what is shared the state in `data_dir`, and leave nothing of it for others.
+
+    What was interrupted can be repeated; what was done is not done again. BadUsage if a control
+    plane leads, or there is no state.
+    """
+    if (data_dir / STORE).exists():
+        return
+    data_dir.mkdir(parents=True, exist_ok=True)
+    etcd = Etcd(address, identity)
+    led = attempt(address, lambda: Etcd(address, identity), etcd, socket.gethostname(), "")
+    if not isinstance(led, Leadership):
+        raise BadUsage(f"{led.why}; stop all control planes that share this state first")
+    lost: list[str] = []
+    led.keep(lost.append)
+    try:
+        shelf = SharedShelf(etcd, address.prefix, led.guard, lost.append)
+        fetched, scratch = data_dir / _FETCHED, data_dir / f"{_FETCHED}.new"
+        shelf.fill(scratch, scratch / "nothing of its own")
+        if not fetched.exists():
+            if not (scratch / STORE).exists():
+                raise BadUsage("no control plane has kept a state there")
+            _sync(scratch)
+            scratch.rename(fetched)
+            sync_directory(data_dir)
+        shelf.clear()
+    finally:
+        led.resign()
+        etcd.close()
+    shutil.rmtree(scratch, ignore_errors=True)
+    # The store last: with it there is a state.
+    for path in sorted(fetched.iterdir(), key=lambda path: path.name == STORE):
+        if path.is_dir():  # from before it was shared
+            shutil.rmtree(data_dir / path.name, ignore_errors=True)
+        path.rename(data_dir / path.name)
+        sync_directory(data_dir)
+    fetched.rmdir()
+    _log.info("the state is this control plane's alone now")
+
+
+def _sync(directory: Path) -> None:
+    for path in (directory, *directory.rglob("*")):
+        descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+        try:
+            os.fsync(descriptor)
+        finally:
+            os.close(descriptor)

@@ -1,0 +1,254 @@
+"""A client of etcd: transactions and leases, at whichever of its members answers.
+
+Synchronous, as the control plane's store is: nothing may be told before it is durable.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Final, Self, TypeVar
+from urllib.parse import urlsplit
+
+import grpc
+
+from boreal.errors import BadUsage, BorealError, Unreachable
+from boreal.observability import logs
+from boreal.rpc.generated import etcd_pb2, etcd_pb2_grpc
+from boreal.rpc.identity import PEER_NAME, Identity
+
+STATE_HELP: Final = (
+    "etcd://HOST:PORT[,HOST:PORT ...][/PREFIX]: several control planes share their state there, "
+    "and one of them leads. etcds:// with this process's certificate. Else the state is a file."
+)
+_CALL_S: Final = 1.0
+_PATIENCE_S: Final = 3.0
+"""etcd itself may need a second to find another leader."""
+_PAUSE_S: Final = 0.05
+_MAINTENANCE_S: Final = 30.0
+_RECLAIM_AGAIN_S: Final = 60.0
+"""After an attempt that freed too little: a member serves nobody while it is defragmented."""
+_REPLY_BYTES: Final = 32 << 20
+_NO_SPACE: Final = "database space exceeded"
+_COMPACTED: Final = "required revision has been compacted"
+_PAGE_KEYS: Final = 8
+"""Of up to 1.5 MiB each."""
+_READ_ATTEMPTS: Final = 5
+_PASSING: Final = (
+    grpc.StatusCode.UNAVAILABLE,
+    grpc.StatusCode.DEADLINE_EXCEEDED,
+    grpc.StatusCode.CANCELLED,
+    grpc.StatusCode.UNKNOWN,
+    grpc.StatusCode.INTERNAL,
+)
+
+_Answer = TypeVar("_Answer")
+_log = logs.Log()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class EtcdAddress:
+    """Where the state is."""
+
+    members: tuple[str, ...]
+    """HOST:PORT of each."""
+    prefix: str
+    """Of all keys."""
+    encrypted: bool
+
+    @classmethod
+    def parse(cls, url: str) -> Self:
+        """Read what STATE_HELP describes; BadUsage."""
+        parts = urlsplit(url)
+        members = tuple(parts.netloc.split(","))
+        if parts.scheme not in {"etcd", "etcds"} or not all(
+            host and port.isdecimal()
+            for host, _, port in (each.rpartition(":") for each in members)
+        ):
+            raise BadUsage(
+                f"the state is at etcd://HOST:PORT[,HOST:PORT ...][/PREFIX], not {url!r}"
+            )
+        prefix = parts.path.strip("/") or "boreal"
+        return cls(members=members, prefix=f"{prefix}/", encrypted=parts.scheme == "etcds")
+
+
+class _Full(BadUsage):
+    """etcd has raised its NOSPACE alarm, and takes no writes."""
+
+
+class _Compacted(BadUsage):
+    """The revision that was asked for has been compacted."""
+
+
+class _Member:
+    def __init__(self, address: str, credentials: grpc.ChannelCredentials | None) -> None:
+        self.address = address
+        options: list[tuple[str, int | str]] = [("grpc.max_receive_message_length", _REPLY_BYTES)]
+        if credentials is None:
+            self._channel = grpc.insecure_channel(address, options)
+        else:
+            options.append(("grpc.ssl_target_name_override", PEER_NAME))
+            self._channel = grpc.secure_channel(address, credentials, options)
+        self.kv: etcd_pb2_grpc.KVStub = etcd_pb2_grpc.KVStub(self._channel)
+        self.lease: etcd_pb2_grpc.LeaseStub = etcd_pb2_grpc.LeaseStub(self._channel)
+        self.cluster: etcd_pb2_grpc.ClusterStub = etcd_pb2_grpc.ClusterStub(self._channel)
+        self.maintenance: etcd_pb2_grpc.MaintenanceStub = etcd_pb2_grpc.MaintenanceStub(
+            self._channel
+        )
+
+    def close(self) -> None:
+        self._channel.close()
+
+
+class Etcd:
+    """Calls block for a few seconds at most, then they raise Unreachable: what was asked for may
+    have been done, or may yet be. A write that finds etcd full takes longer, as it first frees
+    space. For one thread at a time."""
+
+    def __init__(self, address: EtcdAddress, identity: Identity | None) -> None:
+        """BadUsage: TLS is asked for, and there is no certificate."""
+        if address.encrypted and identity is None:
+            raise BadUsage("etcds:// wants a certificate: say --tls-dir DIR")
+        credentials = identity.channel_credentials() if address.encrypted and identity else None
+        self._members = [_Member(each, credentials) for each in address.members]
+        self._at = 0
+        self._reclaim_from = 0.0
+
+    def transact(self, request: etcd_pb2.TxnRequest) -> etcd_pb2.TxnResponse:
+        """Do it, maybe more than once: its comparisons must make that harmless."""
+        return self._write(lambda member: member.kv.Txn(request, timeout=_CALL_S))
+
+    def read_range(self, first: bytes, end: bytes) -> tuple[list[etcd_pb2.KeyValue], int]:
+        """All keys from `first` to below `end` as of one revision, and that revision."""
+        for _ in range(_READ_ATTEMPTS - 1):
+            with suppress(_Compacted):  # by another client, between two pages
+                return self._read_pages(first, end)
+        return self._read_pages(first, end)
+
+    def _read_pages(self, first: bytes, end: bytes) -> tuple[list[etcd_pb2.KeyValue], int]:
+        found: list[etcd_pb2.KeyValue] = []
+        wanted = etcd_pb2.RangeRequest(key=first, range_end=end, limit=_PAGE_KEYS)
+        while True:
+            read = etcd_pb2.RequestOp(request_range=wanted)
+            answer = self.transact(etcd_pb2.TxnRequest(success=[read]))
+            wanted.revision = wanted.revision or answer.header.revision
+            page = answer.responses[0].response_range
+            found += page.kvs
+            if not page.more:
+                return found, wanted.revision
+            wanted.key = found[-1].key + b"\0"
+
+    def compact(self, revision: int, *, physical: bool = False) -> None:
+        """Discard what was superseded before that revision, of all keys in this etcd."""
+        request = etcd_pb2.CompactionRequest(revision=revision, physical=physical)
+        timeout_s = _MAINTENANCE_S if physical else _CALL_S
+        with suppress(_Compacted):
+            self._ask(lambda member: member.kv.Compact(request, timeout=timeout_s))
+
+    def grant(self, ttl_s: int) -> int:
+        """A new lease."""
+        request = etcd_pb2.LeaseGrantRequest(TTL=ttl_s)
+        return self._write(lambda member: member.lease.LeaseGrant(request, timeout=_CALL_S)).ID
+
+    def renew(self, lease: int) -> bool:
+        """Have it last as long again; False: it has ended."""
+        request = etcd_pb2.LeaseKeepAliveRequest(ID=lease)
+
+        def call(member: _Member) -> etcd_pb2.LeaseKeepAliveResponse:
+            answers = member.lease.LeaseKeepAlive(iter([request]), timeout=_CALL_S)
+            return next(iter(answers))
+
+        return self._ask(call).TTL > 0
+
+    def revoke(self, lease: int) -> None:
+        """End it, and what hangs on it."""
+        request = etcd_pb2.LeaseRevokeRequest(ID=lease)
+        self._ask(lambda member: member.lease.LeaseRevoke(request, timeout=_CALL_S))
+
+    def members(self) -> tuple[etcd_pb2.Member, ...]:
+        """As whoever answers knows them."""
+        request = etcd_pb2.MemberListRequest()
+        found = self._ask(lambda member: member.cluster.MemberList(request, timeout=_CALL_S))
+        return tuple(found.members)
+
+    def remove_member(self, number: int) -> None:
+        """Have one member less."""
+        request = etcd_pb2.MemberRemoveRequest(ID=number)
+        self._ask(lambda member: member.cluster.MemberRemove(request, timeout=_CALL_S))
+
+    def add_member(self, peer_url: str) -> None:
+        """Expect another member, which reaches the others from there."""
+        request = etcd_pb2.MemberAddRequest(peerURLs=[peer_url])
+        self._ask(lambda member: member.cluster.MemberAdd(request, timeout=_CALL_S))
+
+    def close(self) -> None:
+        """Close the connections."""
+        for member in self._members:
+            member.close()
+
+    def _write(self, call: Callable[[_Member], _Answer]) -> _Answer:
+        """`_ask`; if etcd is full, once more after freeing space."""
+        try:
+            return self._ask(call)
+        except _Full:
+            if time.monotonic() < self._reclaim_from:
+                raise
+            self._reclaim_from = time.monotonic() + _RECLAIM_AGAIN_S
+            try:
+                self._reclaim()
+            except BorealError as error:
+                _log.warning("cannot free space in etcd", why=error.message)
+        answer = self._ask(call)
+        self._reclaim_from = 0.0
+        return answer
+
+    def _reclaim(self) -> None:
+        """Compact, defragment, and disarm NOSPACE. A member that is still full raises it again."""
+        _log.warning("etcd is full: compacting and defragmenting it")
+        now = self._ask(lambda member: member.kv.Txn(etcd_pb2.TxnRequest(), timeout=_CALL_S))
+        self.compact(now.header.revision, physical=True)
+        for each in self._members:
+            try:
+                each.maintenance.Defragment(etcd_pb2.DefragmentRequest(), timeout=_MAINTENANCE_S)
+            except grpc.RpcError as error:
+                _log.warning("cannot defragment etcd", member=each.address, why=str(error))
+        for raised in self._alarm(etcd_pb2.AlarmRequest()).alarms:
+            if raised.alarm == etcd_pb2.NOSPACE:
+                disarm = etcd_pb2.AlarmRequest.DEACTIVATE
+                self._alarm(
+                    etcd_pb2.AlarmRequest(
+                        action=disarm, memberID=raised.memberID, alarm=raised.alarm
+                    )
+                )
+
+    def _alarm(self, request: etcd_pb2.AlarmRequest) -> etcd_pb2.AlarmResponse:
+        return self._ask(lambda member: member.maintenance.Alarm(request, timeout=_CALL_S))
+
+    def _ask(self, call: Callable[[_Member], _Answer]) -> _Answer:
+        deadline = time.monotonic() + _PATIENCE_S
+        while True:
+            member = self._members[self._at % len(self._members)]
+            try:
+                return call(member)
+            except grpc.RpcError as error:
+                code = error.code() if isinstance(error, grpc.Call) else None
+                why = error.details() if isinstance(error, grpc.Call) else str(error)
+                if code not in _PASSING:
+                    raise _refusal(member.address, why or "") from error
+                self._at += 1
+                if time.monotonic() >= deadline:
+                    raise Unreachable(f"etcd at {member.address} does not answer: {why}") from error
+                time.sleep(_PAUSE_S)
+
+
+def _refusal(address: str, why: str) -> BadUsage:
+    if _NO_SPACE in why:
+        return _Full(
+            f"etcd at {address} is full (NOSPACE), and freeing space did not help. Delete other "
+            "keys or raise its --quota-backend-bytes; then run `etcdctl compact REVISION`, "
+            "`etcdctl defrag --cluster` and `etcdctl alarm disarm`"
+        )
+    kind = _Compacted if _COMPACTED in why else BadUsage
+    return kind(f"etcd at {address} refuses: {why}")

@@ -1,0 +1,202 @@
+"""The control plane's files in etcd, where the next leader finds them."""
+
+from __future__ import annotations
+
+import shutil
+import sqlite3
+import zlib
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import closing
+from pathlib import Path
+from typing import Final
+
+from boreal.engines.postgres.settings import FILE as SETTINGS
+from boreal.errors import BorealError, OversizeRequest, Refused
+from boreal.observability import logs
+from boreal.rpc.generated import etcd_pb2
+from control_plane.ha.etcd import Etcd
+
+MOST_BYTES: Final = 1_400_000
+"""etcd takes requests of 1.5 MiB, with its own defaults."""
+_AT_ONCE: Final = 50
+"""Changes in a transaction; etcd takes 128, with its own defaults."""
+_COMPACT_AFTER_BYTES: Final = 2 << 20
+_LEAST_CHANGE_BYTES: Final = 16 << 10
+"""What a change counts for at least: there is a compaction after 128 changes at the latest."""
+_FILES: Final = "files/"  # the next key in order begins with "files0"
+STORE: Final = "control.db"
+_QUICK: Final = 1
+"""zlib's level: a store of a thousand events becomes an eighth in a millisecond."""
+
+_log = logs.Log()
+
+
+def has_state(etcd: Etcd, prefix: str) -> bool:
+    """Whether the first cluster's store is there, which is the last file to be moved in."""
+    store = etcd_pb2.RangeRequest(key=f"{prefix}{_FILES}{STORE}".encode(), count_only=True)
+    answer = etcd.transact(etcd_pb2.TxnRequest(success=[etcd_pb2.RequestOp(request_range=store)]))
+    return answer.responses[0].response_range.count > 0
+
+
+class SharedShelf:
+    """Implements `Shelf` for the leader.
+
+    Invariant: each change names what the changed keys were before and who leads. So one that was
+    sent twice, or arrives late, does nothing.
+    """
+
+    def __init__(
+        self,
+        etcd: Etcd,
+        prefix: str,
+        guard: etcd_pb2.Compare,
+        on_lost: Callable[[str], None],
+    ) -> None:
+        """`on_lost` is called when it is not known any more what is kept: start anew then."""
+        self._etcd = etcd
+        self._prefix = f"{prefix}{_FILES}"
+        self._guard = guard
+        self._on_lost = on_lost
+        self._kept: dict[str, tuple[int, bytes]] = {}
+        """Revision and content of each file."""
+        self._compact_to = 0
+        """The revision at the last compaction: the next one leaves what came after it."""
+        self._written_bytes = 0
+        """Since then."""
+
+    def fill(self, directory: Path, former: Path) -> None:
+        """Make the directory what is kept. If nothing is yet, begin with the files that a control
+        plane had by itself in `former`, if there are any."""
+        shutil.rmtree(directory, ignore_errors=True)
+        directory.mkdir(parents=True)
+        first = self._prefix.encode()
+        files, self._compact_to = self._etcd.read_range(first, first[:-1] + b"0")
+        for found in files:
+            name = found.key.decode().removeprefix(self._prefix)
+            self._kept[name] = found.mod_revision, found.value
+        if STORE not in self._kept:
+            self._adopt(former)
+        for name, (_, packed) in self._kept.items():
+            path = directory / name
+            path.parent.mkdir(parents=True, exist_ok=True)
+            path.write_bytes(zlib.decompress(packed))
+
+    def _adopt(self, former: Path) -> None:
+        for path in sorted((former / "clusters").rglob("*")):
+            if path.is_file() and not path.name.startswith(f"{STORE}-"):
+                self.put(path.relative_to(former), _content(path))
+        if (former / SETTINGS).exists():
+            self.put(Path(SETTINGS), _content(former / SETTINGS))
+        # The first cluster's store last: if this is interrupted, it begins anew.
+        store = former / STORE
+        if store.exists():
+            self.put(Path(STORE), _content(store))
+            store.rename(store.with_name(f"{STORE}.moved"))  # nobody is to go on with it by mistake
+            _log.info("the state of this control plane is shared now", former=str(former))
+
+    def put(self, path: Path, content: bytes) -> None:
+        """See `Shelf`."""
+        packed = zlib.compress(content, _QUICK)
+        if len(packed) > MOST_BYTES:
+            raise OversizeRequest(
+                f"{path} takes {len(packed)} bytes, and etcd takes {MOST_BYTES}",
+                limit_bytes=MOST_BYTES,
+            )
+        kept = self._kept.get(str(path))
+        if kept is None or kept[1] != packed:
+            self._change({str(path): packed})
+
+    def move(self, source: Path, target: Path) -> None:
+        """See `Shelf`."""
+        # The store last: where this takes several transactions, the cluster moves with it.
+        names = sorted(self._below(source), key=lambda name: Path(name).name == STORE)
+        self._change_in_batches(
+            {name: None, str(target / Path(name).relative_to(source)): self._kept[name][1]}
+            for name in names
+        )
+
+    def remove(self, directory: Path) -> None:
+        """See `Shelf`."""
+        self._change_in_batches({name: None} for name in self._below(directory))
+
+    def clear(self) -> None:
+        """Keep nothing any more. If it is interrupted, some of it may be left."""
+        self._change_in_batches({name: None} for name in list(self._kept))
+
+    def _below(self, directory: Path) -> list[str]:
+        return [name for name in self._kept if Path(name).is_relative_to(directory)]
+
+    def _change_in_batches(self, steps: Iterable[Mapping[str, bytes | None]]) -> None:
+        """In one transaction if etcd takes it, else in several. Each step is atomic."""
+        batch: dict[str, bytes | None] = {}
+        for step in steps:
+            if batch and (len(batch) >= _AT_ONCE or _size(batch) + _size(step) > MOST_BYTES):
+                self._change(batch)
+                batch = {}
+            batch |= step
+        if batch:
+            self._change(batch)
+
+    def _change(self, changes: Mapping[str, bytes | None]) -> None:
+        try:
+            answer = self._etcd.transact(self._request(changes))
+        except BorealError as error:
+            self._on_lost(error.message)  # it may have been done, or may yet be
+            raise
+        revisions = dict.fromkeys(changes, answer.header.revision)
+        if not answer.succeeded:
+            leader, *found = (each.response_range.kvs for each in answer.responses)
+            now = [kvs[0].value if kvs else None for kvs in found]
+            still = bool(leader) and leader[0].create_revision == self._guard.create_revision
+            if not still or now != list(changes.values()):
+                self._on_lost("another control plane leads")
+                raise Refused("another control plane leads")
+            # Done at an earlier attempt, whose answer was lost.
+            revisions = {
+                name: kvs[0].mod_revision if kvs else 0
+                for name, kvs in zip(changes, found, strict=True)
+            }
+        for name, value in changes.items():
+            if value is None:
+                del self._kept[name]
+            else:
+                self._kept[name] = revisions[name], value
+        self._written_bytes += max(_size(changes), _LEAST_CHANGE_BYTES)
+        if self._written_bytes >= _COMPACT_AFTER_BYTES:
+            self._compact(answer.header.revision)
+
+    def _compact(self, now: int) -> None:
+        """With its defaults etcd keeps every version of every file until it is full."""
+        try:
+            self._etcd.compact(self._compact_to)
+        except BorealError as error:  # the change itself is durable
+            _log.warning("etcd was not compacted", why=error.message)
+        self._compact_to, self._written_bytes = now, 0
+
+    def _request(self, changes: Mapping[str, bytes | None]) -> etcd_pb2.TxnRequest:
+        request = etcd_pb2.TxnRequest(compare=[self._guard])
+        request.failure.add().request_range.key = self._guard.key
+        for name, value in changes.items():
+            key = f"{self._prefix}{name}".encode()
+            before, _ = self._kept.get(name, (0, b""))
+            request.compare.add(target=etcd_pb2.Compare.MOD, key=key, mod_revision=before)
+            request.failure.add().request_range.key = key
+            if value is None:
+                request.success.add().request_delete_range.key = key
+            else:
+                request.success.add().request_put.CopyFrom(
+                    etcd_pb2.PutRequest(key=key, value=value)
+                )
+        return request
+
+
+def _size(changes: Mapping[str, bytes | None]) -> int:
+    return sum(len(value) for value in changes.values() if value)
+
+
+def _content(path: Path) -> bytes:
+    """Of a store, as of its last commit, wherever SQLite has that."""
+    if path.name != STORE:
+        return path.read_bytes()
+    with closing(sqlite3.connect(path)) as connection:
+        return connection.serialize()

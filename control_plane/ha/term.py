@@ -1,0 +1,118 @@
+"""A control plane's time as the leader, from its election to its end."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import time
+from collections.abc import Coroutine
+from pathlib import Path
+from types import TracebackType
+from typing import Any, Final, Self
+
+from boreal.errors import BorealError, Unreachable
+from boreal.observability import logs
+from boreal.rpc.identity import Identity
+from control_plane.ha.etcd import Etcd, EtcdAddress
+from control_plane.ha.etcd_backend import SharedShelf
+from control_plane.ha.leader_election import Leadership, StandBy, attempt, leader_key
+from control_plane.ha.leader_watch import change
+
+_LOOK_S: Final = 0.3
+"""How soon it is tried again where nobody leads, or where etcd is away."""
+_LATELY_S: Final = 15.0
+"""etcd may have been away for a while with the last leader."""
+
+_log = logs.Log()
+
+
+class Term:
+    """Within it, this control plane leads. Raises Unreachable at its end if it was lost meanwhile:
+    what was read at its beginning may be out of date then, so nothing but a new start will do."""
+
+    def __init__(
+        self, leadership: Leadership, etcd: Etcd, prefix: str, data_dir: Path, end: asyncio.Event
+    ) -> None:
+        """`data_dir` may hold what this control plane had by itself; `end` is set when the
+        leadership is lost."""
+        self._leadership = leadership
+        self._etcd = etcd
+        self._end = end
+        self._loop = asyncio.get_running_loop()
+        self._lost = ""
+        self._data_dir = data_dir
+        self.follows = False
+        """Another control plane led a moment ago."""
+        self.directory = data_dir / "shared"
+        """Holds what is kept."""
+        self.shelf = SharedShelf(etcd, prefix, leadership.guard, self._lose)
+
+    def __enter__(self) -> Self:
+        """Begin: read what is kept."""
+        self._leadership.keep(self._lose)
+        self.shelf.fill(self.directory, self._data_dir)
+        return self
+
+    def __exit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        traceback: TracebackType | None,
+    ) -> None:
+        """Let another one lead."""
+        self._leadership.resign()
+        self._etcd.close()
+        if self._lost and error is None:
+            raise Unreachable(f"this control plane does not lead any more: {self._lost}")
+
+    def _lose(self, why: str) -> None:
+        self._lost = self._lost or why
+        self._loop.call_soon_threadsafe(self._end.set)
+
+
+async def stand(
+    address: EtcdAddress,
+    identity: Identity | None,
+    data_dir: Path,
+    end: asyncio.Event,
+    founder: str = "",
+) -> Term | None:
+    """Wait until this control plane leads; None: `end` was set before. See `attempt`."""
+    etcd, name = Etcd(address, identity), socket.gethostname()
+    told, led_at = StandBy(""), float("-inf")
+    while not end.is_set():
+        try:
+            found = await asyncio.to_thread(
+                attempt, address, lambda: Etcd(address, identity), etcd, name, founder
+            )
+        except BorealError as error:
+            found = StandBy(error.message)
+        if isinstance(found, Leadership):
+            _log.info("this control plane leads", name=name)
+            term = Term(found, etcd, address.prefix, data_dir, end)
+            term.follows = time.monotonic() - led_at < _LATELY_S
+            return term
+        if found.why != told.why:
+            told = found
+            _log.info("this control plane stands by", why=found.why)
+        if found.led_at:
+            key = leader_key(address.prefix)
+            await _first_of(end.wait(), change(address, identity, key, found.led_at))
+            led_at = time.monotonic()
+        else:
+            await _first_of(end.wait(), asyncio.sleep(_LOOK_S))
+    etcd.close()
+    return None
+
+
+async def _first_of(*waits: Coroutine[Any, Any, object]) -> None:
+    """Return with the first of them, or raise what it does, and end the others."""
+    tasks = [asyncio.ensure_future(wait) for wait in waits]
+    try:
+        done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+    finally:
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+    for task in done:
+        task.result()

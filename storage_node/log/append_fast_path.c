@@ -1,0 +1,315 @@
+/*
+ * The append that nearly all appends are: the bytes that come next, for an open file with room.
+ *
+ * Whatever is not that is left to Python (storage_node/log/segment.py), which can do all of it, and
+ * finds everything as it was.
+ */
+#define _GNU_SOURCE
+#define _FILE_OFFSET_BITS 64	/* for the names that the tests' disk goes by */
+#include <time.h>
+#include <unistd.h>
+
+#include "append_fast_path.h"
+
+enum {
+	ZEROS_AHEAD = 128 * 1024,	/* segment_file.py says why */
+	MOST_LOG = 1024 * 1024,		/* in an append (boreal/frames.py) */
+	LENGTH_BYTES = 4,			/* before each message */
+	CHECKSUMS_AT = 64,			/* in a file's sidecar */
+};
+
+/* Words of a sidecar (segment_file.py) and of the state that both processes map (shared_state.py). */
+enum { TAIL = 2 };
+enum { START = 2, SCL = 3, VDL = 4, PGMRPL = 5, INDEXED = 16 };
+
+struct request {
+	const uint8_t *volume, *data;
+	size_t volume_bytes, data_bytes;
+	uint64_t epoch, start, vdl, pgmrpl;
+};
+
+/* Field numbers with their wire types, of proto/storage.proto and proto/common.proto. */
+enum { VARINT = 0, BYTES = 2 };
+enum {
+	REQUEST_VOLUME = 1 << 3 | BYTES, REQUEST_START = 2 << 3 | VARINT, REQUEST_DATA = 3 << 3 | BYTES,
+	REQUEST_VDL = 4 << 3 | VARINT, REQUEST_PGMRPL = 5 << 3 | VARINT,
+	VOLUME_ID = 1 << 3 | BYTES, VOLUME_EPOCH = 2 << 3 | VARINT,
+	RESPONSE_ACK = 1 << 3 | BYTES, ACK_SCL = 1 << 3 | VARINT,
+};
+
+static bool
+read_varint(const uint8_t **at, const uint8_t *end, uint64_t *value)
+{
+	*value = 0;
+	for (int shift = 0; shift < 63 && *at < end; shift += 7) {
+		uint8_t byte = *(*at)++;
+
+		*value |= (uint64_t) (byte & 0x7F) << shift;
+		if (byte < 0x80)
+			return true;
+	}
+	return false;
+}
+
+/* The next field, of which none may come twice; false if there is none that can be read. */
+static bool
+read_field(const uint8_t **at, const uint8_t *end, uint64_t *seen, uint64_t *tag, uint64_t *value)
+{
+	if (!read_varint(at, end, tag) || *tag >= 64 || *seen >> *tag & 1
+		|| !read_varint(at, end, value))
+		return false;
+	*seen |= 1ull << *tag;
+	return (*tag & 7) == VARINT || ((*tag & 7) == BYTES && *value <= (size_t) (end - *at));
+}
+
+static bool
+read_volume(const uint8_t *at, const uint8_t *end, struct request *request)
+{
+	uint64_t seen = 0, tag, value;
+
+	while (at < end) {
+		if (!read_field(&at, end, &seen, &tag, &value))
+			return false;
+		if (tag == VOLUME_ID) {
+			request->volume = at;
+			request->volume_bytes = value;
+			at += value;
+		} else if (tag == VOLUME_EPOCH)
+			request->epoch = value;
+		else
+			return false;
+	}
+	return true;
+}
+
+static bool
+read_request(const uint8_t *at, const uint8_t *end, struct request *request)
+{
+	uint64_t seen = 0, tag, value;
+
+	while (at < end) {
+		if (!read_field(&at, end, &seen, &tag, &value))
+			return false;
+		switch (tag) {
+			case REQUEST_VOLUME:
+				if (!read_volume(at, at + value, request))
+					return false;
+				at += value;
+				break;
+			case REQUEST_DATA:
+				request->data = at;
+				request->data_bytes = value;
+				at += value;
+				break;
+			case REQUEST_START:
+				request->start = value;
+				break;
+			case REQUEST_VDL:
+				request->vdl = value;
+				break;
+			case REQUEST_PGMRPL:
+				request->pgmrpl = value;
+				break;
+			default:
+				return false;
+		}
+	}
+	return true;
+}
+
+/* Whether every WAL page that begins in the data says that it belongs there, as most do. */
+static bool
+right_pages(const uint8_t *data, size_t bytes, uint64_t at)
+{
+	for (size_t first = -at % PAGE_BYTES; first + 16 <= bytes; first += PAGE_BYTES)
+		if (u16(data + first) != LOG_PAGE_MAGIC || u64(data + first + 8) != at + first)
+			return false;
+	return true;
+}
+
+static bool
+write_all(int file, const uint8_t *data, size_t bytes, off_t at)
+{
+	while (bytes) {
+		ssize_t done = pwrite(file, data, bytes, at);
+
+		if (done <= 0)
+			return false;
+		data += done;
+		bytes -= done;
+		at += done;
+	}
+	return true;
+}
+
+/* Take written bytes into the checksums. */
+static void
+absorb(struct place *place, const uint8_t *data, size_t bytes)
+{
+	uint32_t *checksums = (uint32_t *) ((uint8_t *) place->sidecar + CHECKSUMS_AT);
+
+	while (bytes) {
+		size_t room = PAGE_BYTES - place->filled % PAGE_BYTES;
+		size_t piece = bytes < room ? bytes : room;
+
+		place->crc = (uint32_t) ~crc32c(~(uint32_t) place->crc, data, piece);
+		place->filled += piece;
+		if (piece == room) {
+			checksums[place->filled / PAGE_BYTES - 1] = (uint32_t) place->crc;
+			place->crc = 0;
+		}
+		data += piece;
+		bytes -= piece;
+	}
+}
+
+uint64_t
+now_ns(void)
+{
+	struct timespec now;
+
+	clock_gettime(CLOCK_MONOTONIC, &now);
+	return (uint64_t) now.tv_sec * 1000000000 + now.tv_nsec;
+}
+
+static void
+publish(uint64_t *word, uint64_t value)
+{
+	__atomic_store_n(word, value, __ATOMIC_RELEASE);
+}
+
+static uint64_t
+larger(uint64_t one, uint64_t other)
+{
+	return one > other ? one : other;
+}
+
+/* The framed AppendResponse; its length. */
+static int
+write_answer(uint8_t *answer, uint64_t scl)
+{
+	uint8_t *at = answer + LENGTH_BYTES + 3;
+	int length;
+
+	for (; scl > 0x7F; scl >>= 7)
+		*at++ = scl | 0x80;
+	*at++ = scl;
+	length = at - answer;
+	memcpy(answer, (uint8_t[]) {
+		0, 0, 0, length - LENGTH_BYTES, RESPONSE_ACK, length - LENGTH_BYTES - 2, ACK_SCL}, 7);
+	return length;
+}
+
+/* Whether a frame holds one AppendRequest of the present writer, for where the log ends. */
+static bool
+comes_next(const uint8_t *volume, size_t volume_bytes, const uint8_t *frame, size_t frame_bytes,
+		   const struct place *place, struct request *request)
+{
+	return frame_bytes >= LENGTH_BYTES
+		&& __builtin_bswap32(u32(frame)) == frame_bytes - LENGTH_BYTES
+		&& read_request(frame + LENGTH_BYTES, frame + frame_bytes, request)
+		&& request->volume_bytes == volume_bytes
+		&& memcmp(request->volume, volume, volume_bytes) == 0
+		&& request->epoch == place->epoch && request->start == place->begin + place->filled;
+}
+
+/* Whether a frame holds one AppendRequest, with the bytes that come next and nothing unusual. */
+static bool
+is_ordinary(const uint8_t *volume, size_t volume_bytes, const uint8_t *frame, size_t frame_bytes,
+			const struct place *place, struct request *request)
+{
+	uint64_t scl = place->begin + place->filled, end, indexed;
+
+	if (!comes_next(volume, volume_bytes, frame, frame_bytes, place, request)
+		|| !request->data_bytes || request->data_bytes > MOST_LOG
+		|| place->filled + request->data_bytes >= LOG_SEGMENT_BYTES
+		|| !right_pages(request->data, request->data_bytes, scl))
+		return false;
+	end = scl + request->data_bytes;
+	indexed = larger(place->shared[INDEXED], place->shared[START]);
+	return end <= indexed || end - indexed <= place->most_lag;
+}
+
+/* Note what the writer told besides its log, which now ends at `end`. */
+static void
+heed(struct place *place, const struct request *request, uint64_t end)
+{
+	place->told_vdl = request->vdl;
+	place->vdl = larger(place->vdl, request->vdl < end ? request->vdl : end);
+	if (request->pgmrpl > place->shared[PGMRPL])
+		publish(place->shared + PGMRPL, request->pgmrpl);
+}
+
+int
+greet(const uint8_t *volume, size_t volume_bytes, const uint8_t *frame, size_t frame_bytes,
+	  struct place *place)
+{
+	struct request request = {0};
+	uint64_t scl = place->begin + place->filled;
+
+	if (!comes_next(volume, volume_bytes, frame, frame_bytes, place, &request)
+		|| request.data_bytes)
+		return 0;
+	heed(place, &request, scl);
+	publish(place->shared + VDL, place->vdl);
+	return write_answer(place->answer, scl);
+}
+
+/*
+ * Find the log in an ordinary AppendRequest, for somebody who has to encrypt it before it is
+ * written: the length of the answer once it is durable. 0: it is not that ordinary.
+ */
+EXPORT int
+boreal_look(const uint8_t *volume, size_t volume_bytes, const uint8_t *frame, size_t frame_bytes,
+			struct place *place)
+{
+	struct request request = {0};
+	uint64_t end;
+
+	if (!is_ordinary(volume, volume_bytes, frame, frame_bytes, place, &request))
+		return 0;
+	place->data_at = request.data - frame;
+	place->data_bytes = request.data_bytes;
+	end = place->begin + place->filled + request.data_bytes;
+	heed(place, &request, end);
+	return write_answer(place->answer, end);
+}
+
+/*
+ * Do what the one AppendRequest asks that a frame holds, and make it durable: the length of the
+ * answer. 0: it is not that ordinary, and nothing was done. -1: the disk failed it; nothing of it
+ * counts, but in the file there may be bytes up to `written`.
+ */
+EXPORT int
+boreal_append(const uint8_t *volume, size_t volume_bytes, const uint8_t *frame, size_t frame_bytes,
+			  struct place *place)
+{
+	static uint8_t zeros[ZEROS_AHEAD];
+	struct request request = {0};
+	uint64_t end, began;
+
+	if (!is_ordinary(volume, volume_bytes, frame, frame_bytes, place, &request))
+		return 0;
+	end = place->begin + place->filled + request.data_bytes;
+
+	place->written = larger(place->written, place->filled + request.data_bytes);
+	if (!write_all(place->file, request.data, request.data_bytes, place->filled))
+		return -1;
+	if (end - place->begin > place->zeroed && request.data_bytes < ZEROS_AHEAD) {
+		uint64_t from = end - place->begin, ahead = -from % ZEROS_AHEAD;
+
+		(void) !write_all(place->file, zeros, ahead, from);	/* it reads as zeros in any case */
+		place->zeroed = from + ahead;
+	}
+	absorb(place, request.data, request.data_bytes);
+	began = now_ns();
+	if (fdatasync(place->file) != 0)
+		return -1;
+	place->sync_ns = now_ns() - began;
+
+	publish(place->sidecar + TAIL, place->filled << 32 | place->crc);
+	publish(place->shared + SCL, end);
+	heed(place, &request, end);
+	publish(place->shared + VDL, place->vdl);
+	return write_answer(place->answer, end);
+}

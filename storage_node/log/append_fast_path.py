@@ -1,0 +1,135 @@
+"""The append that nearly all appends are, in C (quick_append.c): a fifth of the time it takes here.
+
+It decides nothing. What is in any way special it leaves alone, and `Segment.stage` takes it.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import struct
+from functools import cache
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from boreal.compiling import Library
+from boreal.engines.postgres import native
+from boreal.errors import BadUsage, ProcessFailed
+from boreal.observability import logs
+from boreal.types import Epoch, Lsn
+from storage_node.log.segment_file import SegmentFile
+from storage_node.shared_state import SharedState
+
+LIBRARY: Final = Library(
+    name="boreal_append",
+    what="what appends to the log",
+    sources=(
+        Path(__file__).with_suffix(".c"),
+        Path(__file__).with_name("append_thread.c"),
+        native.FOLDER / "log.c",
+    ),
+    headers=(Path(__file__).with_suffix(".h"), native.FOLDER / "log.h"),
+    include=native.FOLDER,
+)
+_PLACE: Final = struct.Struct("=qQQQQQQQQQQQQ32sQQ")
+"""quick_append.h: struct place."""
+_DISK_FAILED: Final = -1
+
+_log = logs.Log()
+
+
+class Taken(NamedTuple):
+    """An append that is durable."""
+
+    answer: bytes
+    """Framed."""
+    vdl: Lsn
+    """What the segment knows of it now."""
+    told_vdl: Lsn
+    """The writer's own, which may be ahead of the segment's log."""
+    sync_s: float
+
+
+class QuickAppend:
+    """The compiled function with its memory. One call at a time."""
+
+    def __init__(self, library: ctypes.CDLL) -> None:
+        self.library = library
+        """For who lends (storage_node.log.append_thread)."""
+        self._append = library.boreal_append
+        self._look = library.boreal_look
+        for function in (self._append, self._look):
+            function.argtypes = (*(ctypes.c_char_p, ctypes.c_size_t) * 2, ctypes.c_void_p)
+        self._place = bytearray(_PLACE.size)
+        self._address = ctypes.addressof(ctypes.c_char.from_buffer(self._place))
+
+    def __call__(
+        self,
+        volume: bytes,
+        frame: bytes,
+        file: SegmentFile,
+        shared: SharedState,
+        *,
+        epoch: Epoch,
+        vdl: Lsn,
+        most_lag_bytes: int,
+    ) -> Taken | None:
+        """Append what a framed AppendRequest brings to `file`, where the log ends. Durable, and
+        told to `shared`.
+
+        None if it asks for anything but that, or the index lags by more than `most_lag_bytes`, or
+        the disk failed it: then nothing was done that counts.
+        """
+        place, before = self._place, file.progress
+        _PLACE.pack_into(
+            *(place, 0, file.descriptor, file.start, file.sidecar.address, shared.address),
+            *(epoch, vdl, most_lag_bytes, *before, 0, 0, b"", 0, 0),
+        )
+        length = self._append(volume, len(volume), frame, len(frame), self._address)
+        if length == 0:
+            return None
+        *_, vdl_now, _, filled, written, zeroed, crc, told, sync_ns, answer, _, _ = _PLACE.unpack(
+            place
+        )
+        if length == _DISK_FAILED:
+            file.progress = before._replace(written=written, zeroed=before.filled)
+            return None
+        file.progress = type(before)(filled, written, zeroed, crc)
+        return Taken(answer[:length], Lsn(vdl_now), Lsn(told), sync_ns / 1e9)
+
+    def look(
+        self,
+        volume: bytes,
+        frame: bytes,
+        begin: Lsn,
+        shared: SharedState,
+        *,
+        scl: Lsn,
+        epoch: Epoch,
+        vdl: Lsn,
+        most_lag_bytes: int,
+    ) -> tuple[bytes, Taken] | None:
+        """The log that a framed AppendRequest brings, and what there is to say once it is durable.
+
+        For an encrypted volume, whose log ends at `scl` in the file that begins at `begin`. None if
+        it asks for anything but that, or the index lags by more than `most_lag_bytes`.
+        """
+        place = self._place
+        _PLACE.pack_into(
+            *(place, 0, -1, begin, 0, shared.address, epoch, vdl, most_lag_bytes),
+            *(scl - begin, 0, 0, 0, 0, 0, b"", 0, 0),
+        )
+        length = self._look(volume, len(volume), frame, len(frame), self._address)
+        if length == 0:
+            return None
+        *_, vdl_now, _, _, _, _, _, told, _, answer, at, size = _PLACE.unpack(place)
+        return frame[at : at + size], Taken(answer[:length], Lsn(vdl_now), Lsn(told), 0.0)
+
+
+@cache
+def quick_append() -> QuickAppend | None:
+    """The process's own; None, and a warning, if it cannot be compiled."""
+    try:
+        return QuickAppend(native.load(LIBRARY))
+    except (BadUsage, ProcessFailed, OSError) as error:
+        _log.warning("log is appended by Python alone, which takes longer", reason=str(error))
+        return None

@@ -1,0 +1,101 @@
+"""Finds the point of a volume's log at which another volume is to begin."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from typing import Final
+
+from boreal.engines.postgres.wal import last_record_end, times
+from boreal.errors import BelowLogStart, NoBundle
+from boreal.quorum import Lineage
+from boreal.types import PAGE_BYTES, Lsn, format_lsn
+from storage_node.log.sealed_reader import open_log
+from storage_node.log.segment import Segment
+
+_TAIL_BYTES: Final = 64 * 1024
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Wanted:
+    """Which state of a volume is wanted: that of an LSN, of a time, or without either the last."""
+
+    lsn: int = 0
+    unix_us: int = 0
+    at_rest: bool = False
+    """Nobody writes to the volume any more: its log is what it is, durable by count or not."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Point:
+    """Where a state ends, and what it takes to begin there."""
+
+    lsn: Lsn
+    """A record's end."""
+    bundle_end: Lsn
+    """Of the newest bundle at or below it."""
+    lineage: Lineage
+    """The history up to there."""
+    log_goes_on: bool
+    """Something follows that does not belong to the state: no later look would find it longer."""
+
+
+def find_point(segment: Segment, wanted: Wanted) -> Point:
+    """Find a point in the log of this node. Reads much: for a thread.
+
+    BelowLogStart: the history that is kept does not reach back so far. CorruptWal.
+    """
+    state, bundles = segment.state, segment.bundles
+    log = open_log(segment.layout, segment.vault)
+    try:
+        known = state.scl if wanted.at_rest else min(state.scl, state.vdl)
+        upto = Lsn(min(known, wanted.lsn)) if wanted.lsn else known
+        end = _record_end(log.read, state.start, upto)
+        goes_on = 0 < wanted.lsn <= known
+        if wanted.unix_us:
+            found = times.before(log.read, state.start, end, wanted.unix_us)
+            if found is None:
+                raise _too_old(segment)
+            # Replay cannot stop before the oldest bundle's end, which has the same commits if no
+            # transaction ended in between.
+            end = Lsn(min(max(found.lsn, bundles.oldest.end), found.same_until))
+            goes_on = found.log_goes_on
+    finally:
+        log.close()
+    try:
+        bundle_end = Lsn(bundles.manifest(end).end_lsn)
+    except NoBundle:
+        raise _too_old(segment) from None
+    return Point(
+        lsn=end, bundle_end=bundle_end, lineage=state.lineage.below(end), log_goes_on=goes_on
+    )
+
+
+def _record_end(read: Callable[[Lsn, Lsn], bytes], start: Lsn, upto: Lsn) -> Lsn:
+    """The end of the last record at or below `upto`; BelowLogStart if there is none from `start`
+    on."""
+    tail = _TAIL_BYTES
+    while upto > start:
+        begin = Lsn(max(start, upto - tail) // PAGE_BYTES * PAGE_BYTES)
+        end = last_record_end(read(begin, upto), begin)
+        if end is not None:
+            return end
+        if begin == start:
+            break
+        tail *= 4
+    raise BelowLogStart(
+        f"the log begins at {format_lsn(start)}, and no record ends by {format_lsn(upto)}",
+        start_lsn=start,
+    )
+
+
+def _too_old(segment: Segment) -> BelowLogStart:
+    oldest = segment.bundles.oldest
+    if not oldest.end:
+        return BelowLogStart("no state can be gone back to yet", start_lsn=0)
+    when = datetime.fromtimestamp(oldest.unix_s, UTC).isoformat()
+    return BelowLogStart(
+        f"the oldest state that is kept is that of {format_lsn(oldest.end)}, {when}",
+        start_lsn=oldest.end,
+    )

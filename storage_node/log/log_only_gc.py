@@ -1,0 +1,59 @@
+"""On a node that keeps only log: how much of it the nodes that make pages can do without."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Final, NoReturn
+
+from boreal.errors import UnknownCall
+from boreal.observability import logs
+from boreal.types import wal_segment_start
+from storage_node.log.heartbeat import Membership
+from storage_node.log.peers import Peers
+from storage_node.log.segment import Segment
+from storage_node.log.volumes import Volumes
+
+LOOK_S: Final = 5.0
+
+_log = logs.Log()
+
+
+class PagesElsewhere:
+    """Says `SharedState.retired` in place of a page process.
+
+    A node that lost its pages takes another one's, and the log from there on. So log stays here
+    until each node that makes pages has what replaces it, and for as long as one of them is away.
+    """
+
+    def __init__(self, volumes: Volumes, membership: Membership) -> None:
+        self._volumes = volumes
+        self._peers = Peers(membership)
+
+    async def run(self) -> NoReturn:
+        """Work until cancelled."""
+        try:
+            while True:
+                await self.look()
+                await asyncio.sleep(LOOK_S)
+        finally:
+            await self._peers.close()
+
+    async def look(self) -> None:
+        """Ask the others, if that may free anything."""
+        held = {volume: segment for volume, segment in self._volumes if _holds_more(segment)}
+        if not held:
+            return
+        try:
+            retired = await self._peers.retired(held)
+        except UnknownCall as error:
+            _log.info("log is kept until all nodes are updated", why=error.message)
+            return
+        for volume, lsn in retired.items():
+            if not held[volume].closed:  # it may have been dropped meanwhile
+                held[volume].shared.retired = lsn
+
+
+def _holds_more(segment: Segment) -> bool:
+    """Whether it has files of log that nobody asks for any more."""
+    wanted = min(segment.shared.floor, segment.state.vdl)
+    return not segment.closed and wal_segment_start(wanted) > segment.state.start

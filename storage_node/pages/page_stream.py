@@ -1,0 +1,175 @@
+"""The framed lane of GetPages (proto/storage.proto): what a query waits for.
+
+By gRPC a page cost its reader 577 µs of CPU and took 985 µs; by a lane, 45 and 79.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from typing import Final
+
+from boreal.errors import BorealError, MalformedRequest, NotNow
+from boreal.frames import MAX_FRAME_BYTES
+from boreal.rpc.edge import epoch_of, error_to_wire, expected
+from boreal.rpc.generated import storage_pb2
+from boreal.rpc.page_frames import framed
+from boreal.types import Epoch, Lsn, RelationFork
+from storage_node.framed import FramedConnection, FramedServer, Lane
+from storage_node.index.stored_run import StoredRun
+from storage_node.pages.reads import PAGES_A_TURN, message_runs, patience_s
+from storage_node.pages.volume import PageVolume, PageVolumes, Runs
+
+MAX_CALLS: Final = 256
+"""Under way on one connection."""
+MAX_REQUEST_BYTES: Final = 4096
+_LANE: Final = Lane(
+    name="GetPages",
+    decode=storage_pb2.PageCall.FromString,
+    limit_bytes=MAX_REQUEST_BYTES,
+    # One answer of the largest keeps nobody from asking.
+    write_buffer_bytes=MAX_FRAME_BYTES,
+)
+
+
+def page_lane(volumes: PageVolumes, tasks: asyncio.TaskGroup) -> FramedServer:
+    """The lane's server, to be started; its calls run in `tasks`."""
+    return FramedServer(lambda server: _Connection(volumes, tasks, server))
+
+
+class _Connection(FramedConnection[storage_pb2.PageCall]):
+    """One peer and its calls.
+
+    Bounded: MAX_CALLS, each of which waits for its index no longer than its caller does, and begins
+    no message while the peer does not take those there are; so of those it does not take there is
+    one for each call at the most. The calls end with the connection.
+    """
+
+    def __init__(
+        self, volumes: PageVolumes, tasks: asyncio.TaskGroup, server: FramedServer
+    ) -> None:
+        super().__init__(_LANE, server)
+        self._volumes = volumes
+        self._tasks = tasks
+        self._calls: dict[int, asyncio.Task[None]] = {}
+        self._may_write = asyncio.Event()
+        self._may_write.set()
+
+    def received(
+        self, requests: Sequence[storage_pb2.PageCall], refusal: BorealError | None
+    ) -> None:
+        for request in requests:
+            what = request.WhichOneof("what")
+            if what == "cancel":
+                if (task := self._calls.get(request.call)) is not None:
+                    task.cancel()
+            elif what is None or request.call == 0 or request.call in self._calls:
+                refusal = MalformedRequest(f"call {request.call} is none, or is under way already")
+                break
+            elif len(self._calls) >= MAX_CALLS:
+                self._fail(request.call, NotNow(f"{MAX_CALLS} calls are under way already"))
+            else:
+                self._begin(request)
+        if refusal is not None:
+            self._fail(0, refusal)
+            self.transport.close()
+
+    def _begin(self, call: storage_pb2.PageCall) -> None:
+        """Answer at once what is little and need not wait: a task costs more than a page."""
+        number, request = call.call, call.get
+        try:
+            asked = [(request.fork, request.first_block, request.count)]
+            asked += [(each.fork, each.first_block, each.count) for each in request.more]
+            runs, lsn = message_runs(asked), Lsn(request.lsn)
+            volume = self._volumes.ready(request.volume.volume_id, epoch_of(request.volume), lsn)
+            is_little = sum([len(blocks) for _, blocks in runs]) <= PAGES_A_TURN
+            if volume is not None and is_little and self._may_write.is_set():
+                pieces: list[bytes | bytearray] = []
+                for at, found in enumerate(volume.runs(runs, lsn)):
+                    pieces += _answer(number, runs[at][1], (found,), last=at + 1 == len(runs))
+                self._write(pieces)
+                return
+        except Exception as error:  # noqa: BLE001 - the edge: everything becomes an answer
+            self._fail(number, expected(error))
+            return
+        task = self._calls[number] = self._tasks.create_task(self._carry_out(call, runs))
+        # Not by the task itself: one that is cancelled before its first step does nothing.
+        task.add_done_callback(lambda _task: self._calls.pop(number))
+
+    async def _carry_out(self, call: storage_pb2.PageCall, runs: Runs) -> None:
+        """Answer one call. Raises nothing but its cancellation."""
+        try:
+            await self._get(call, runs)
+        except TimeoutError:
+            pass  # the peer took no answers for as long as it wanted to wait for one
+        except Exception as error:  # noqa: BLE001 - the edge: everything becomes an answer
+            self._fail(call.call, expected(error))
+
+    async def _get(self, call: storage_pb2.PageCall, runs: Runs) -> None:
+        """Pages of a fork as of an LSN, waiting for the index to get there."""
+        request, within_s = call.get, call.within_ms / 1000
+        lsn = Lsn(request.lsn)
+        volume = await self._volumes.get(request.volume.volume_id, epoch_of(request.volume))
+        await volume.wait_for(lsn, Epoch(request.lineage_epoch), patience_s(within_s))
+        made = 0
+        for number, (fork, blocks) in enumerate(runs, start=1):
+            while not self._may_write.is_set():
+                async with asyncio.timeout(within_s):
+                    await self._may_write.wait()
+            found = await _make(volume, fork, blocks, lsn)
+            self._write(_answer(call.call, blocks, found, last=number == len(runs)))
+            made += len(blocks)
+            if made >= PAGES_A_TURN and number < len(runs):
+                made = 0
+                await asyncio.sleep(0)
+
+    def _fail(self, call: int, error: BorealError) -> None:
+        self._write(
+            framed(storage_pb2.PageAnswer(call=call, error=error_to_wire(error), last=True))
+        )
+
+    def _write(self, pieces: Sequence[bytes | bytearray]) -> None:
+        if not self.transport.is_closing():
+            self.transport.writelines(pieces)
+
+    def pause_writing(self) -> None:
+        super().pause_writing()
+        self._may_write.clear()
+
+    def resume_writing(self) -> None:
+        super().resume_writing()
+        self._may_write.set()
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        super().connection_lost(exc)
+        self._end_calls()
+
+    def close(self) -> None:
+        self._end_calls()
+        super().close()
+
+    def _end_calls(self) -> None:
+        for task in self._calls.values():
+            task.cancel()
+
+
+async def _make(volume: PageVolume, fork: RelationFork, blocks: range, lsn: Lsn) -> list[StoredRun]:
+    """The pages of one message. Others have their turns in between, unless most are stored."""
+    if len(blocks) > PAGES_A_TURN and (stored := volume.stored(fork, blocks, lsn, PAGES_A_TURN)):
+        return [stored]
+    found: list[StoredRun] = []
+    for at in range(0, len(blocks), PAGES_A_TURN):
+        if found:
+            await asyncio.sleep(0)
+        found += volume.runs([(fork, blocks[at : at + PAGES_A_TURN])], lsn)
+    return found
+
+
+def _answer(
+    call: int, blocks: range, found: Sequence[StoredRun], *, last: bool
+) -> list[bytes | bytearray]:
+    answer = storage_pb2.PageAnswer(call=call, last=last)
+    images = answer.images
+    images.first_block = blocks.start
+    images.exists.extend([bool(there) for run in found for there in run.there])
+    return framed(answer, [run.pages for run in found])
