@@ -15,7 +15,7 @@ import lmdb
 
 from boreal.engines.postgres.native.scanner import scanner
 from boreal.engines.postgres.redo import Redo
-from boreal.engines.postgres.wal.touches import TouchDecoder
+from boreal.engines.postgres.wal.block_refs import BlockRefDecoder
 from boreal.errors import BeyondLog, BorealError, IngestStopped, NotIndexedYet, UnknownVolume
 from boreal.observability import logs
 from boreal.types import Lsn, VolumeId, format_lsn
@@ -76,7 +76,7 @@ class Ingest:
         self._failure: IngestStopped | None = None
         self._told = Lsn(0)
         self._generation = shared.generation
-        self._decoder = TouchDecoder(index.indexed, index.layer.take, scanner())
+        self._decoder = BlockRefDecoder(index.indexed, index.layer.take, scanner())
         self._covered = index.indexed
 
     @property
@@ -153,7 +153,7 @@ class Ingest:
     def _restart(self) -> None:
         """Forget all bytes read but not indexed."""
         self._generation = self._shared.generation
-        self._decoder = TouchDecoder(self._index.indexed, self._index.layer.take, scanner())
+        self._decoder = BlockRefDecoder(self._index.indexed, self._index.layer.take, scanner())
         self._covered = self._index.indexed
 
     async def _catch_up(self) -> None:

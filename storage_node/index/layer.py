@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from boreal.engines.postgres.wal.touches import NAMED, Scanned
+from boreal.engines.interface import SCANNED_PAGE, ScanBatch
 from boreal.types import Fork, Lsn, PageKey, RelationFork
 from storage_node.index.entries import Kind, page_key
 from storage_node.index.page_table import PageTable
@@ -51,10 +51,12 @@ class OpenLayer:
         """Whether it should be sealed."""
         return len(self.pages) >= LAYER_PAGES or self.end - self.begin >= self._log_bytes
 
-    def take(self, found: Scanned) -> None:
+    def take(self, found: ScanBatch) -> None:
         """Note a run of plain records."""
         self.pages.take(found)
-        for tablespace, database, relation, fork, block, _, end in NAMED.iter_unpack(found.reaches):
+        for tablespace, database, relation, fork, block, _, end in SCANNED_PAGE.iter_unpack(
+            found.extensions
+        ):
             self._reach(RelationFork(tablespace, database, relation, Fork(fork)), block, end)
 
     # --- records that were taken apart ---------------------------------------------------------

@@ -15,7 +15,7 @@ from storage_node.index.entries import Kind, start_of
 
 
 class MapClears:
-    """Plain records (boreal.engines.postgres.wal.touches) that clear bits of one map page.
+    """Plain records (boreal.engines.postgres.wal.block_refs) that clear bits of one map page.
 
     Invariant: whatever a record that is in here clears on this page is in here. One that is not has
     to be read from the log.

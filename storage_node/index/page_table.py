@@ -15,8 +15,8 @@ from functools import cache
 from types import SimpleNamespace
 from typing import Any, Final
 
+from boreal.engines.interface import ScanBatch
 from boreal.engines.postgres import native
-from boreal.engines.postgres.wal.touches import Scanned
 from storage_node.index.entries import PAGE_KEY_BYTES
 
 LISTED: Final = struct.Struct(f"<{PAGE_KEY_BYTES}s7xQ")
@@ -94,7 +94,7 @@ class PageTable:
         if not self._c.add(self._table, key, entry):
             raise MemoryError("no room for an entry of the page index")
 
-    def take(self, found: Scanned) -> None:
+    def take(self, found: ScanBatch) -> None:
         """Add the entries of a run of plain records."""
         if not self._c.take(self._table, found.address):
             raise MemoryError("no room for entries of the page index")
@@ -135,7 +135,7 @@ class PageTable:
 
     def clears(self, key: bytes, since: int = 0) -> tuple[array[int], array[int]]:
         """Of the plain records from `since` on that clear bits of this map page: their starts,
-        ascending, and what each clears (boreal.engines.postgres.wal.touches.TOUCH)."""
+        ascending, and what each clears (boreal.engines.postgres.wal.block_refs.TOUCH)."""
         count = self._c.entries(self._table, key, since, 0, None, (c_uint64 * 1)())
         starts, cleared = _words(count), _words(count)
         if count:

@@ -9,7 +9,7 @@ from typing import Any
 
 from grpc import aio
 
-from boreal.engines.postgres.pages import PagesDigest
+from boreal.engines.page_digest import PagesDigest
 from boreal.errors import MalformedRequest
 from boreal.rpc.edge import epoch_of, fork_to_wire
 from boreal.rpc.generated import storage_pb2, storage_pb2_grpc

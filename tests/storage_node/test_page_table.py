@@ -21,7 +21,7 @@ from google_crc32c import value as crc
 from boreal.engines.postgres import native
 from boreal.engines.postgres.native.scanner import NativeScanner
 from boreal.engines.postgres.pages.visibility import HEAP_BLOCKS_PER_PAGE
-from boreal.engines.postgres.wal.touches import Scanned, TouchDecoder
+from boreal.engines.postgres.wal.block_refs import BlockRefDecoder, ScanBatch
 from boreal.errors import CorruptWal, IngestStopped
 from boreal.types import Lsn
 from storage_node.index.entries import Kind
@@ -106,12 +106,12 @@ def entries_at_random(seed: int) -> None:
 def log_at_random(seed: int) -> None:
     chance, layer, noted = random.Random(seed), _layer(), Noted()
 
-    def both(found: Scanned) -> None:
+    def both(found: ScanBatch) -> None:
         layer.pages.take(found)
         noted(found)
 
     wal = random_log(chance)
-    decoder = TouchDecoder(wal.start, both, NativeScanner(native.required()))
+    decoder = BlockRefDecoder(wal.start, both, NativeScanner(native.required()))
     with suppress(CorruptWal, IngestStopped):  # one of its records was cut short
         list(decoder.feed(bytes(wal.data)))
     model, clears = Model(), dict[bytes, list[tuple[int, int]]]()

@@ -21,7 +21,14 @@ from boreal.engines.postgres.wal import (
     WalRecord,
     effects,
 )
-from boreal.engines.postgres.wal.touches import BUILDS, CLEARS, NAMED, TOUCH, Scanned, TouchDecoder
+from boreal.engines.postgres.wal.block_refs import (
+    BUILDS,
+    CLEARS,
+    SCANNED_PAGE,
+    SCANNED_REFERENCE,
+    BlockRefDecoder,
+    ScanBatch,
+)
 from boreal.errors import CorruptWal
 from boreal.types import Lsn
 from tests.support.exercised import ExercisedLog, exercised_log
@@ -43,14 +50,14 @@ class Noted:
         self.sizes: dict[Name, list[tuple[int, int]]] = {}
         """How each fork grew: end of the record, blocks."""
 
-    def __call__(self, found: Scanned) -> None:
-        pages = list(NAMED.iter_unpack(found.pages))
+    def __call__(self, found: ScanBatch) -> None:
+        pages = list(SCANNED_PAGE.iter_unpack(found.pages))
         assert len({page[:5] for page in pages}) == len(pages)
         for page in pages:
             self.firsts.setdefault(page[:5], page[6])
-        for page in NAMED.iter_unpack(found.reaches):
+        for page in SCANNED_PAGE.iter_unpack(found.extensions):
             self._reach(page[:5], page[6])
-        for entry, place, cleared in TOUCH.iter_unpack(found.touches):
+        for entry, place, cleared in SCANNED_REFERENCE.iter_unpack(found.references):
             name = pages[place][:5]
             if entry & 7 == CLEARS:
                 heap_block = name[4] * HEAP_BLOCKS_PER_PAGE + cleared // 4
@@ -83,7 +90,7 @@ def log() -> ExercisedLog:
 
 def _read(data: bytes, start: Lsn, *, chunk: int) -> tuple[Noted, list[WalRecord]]:
     noted = Noted()
-    decoder = TouchDecoder(start, noted, scanner())
+    decoder = BlockRefDecoder(start, noted, scanner())
     parsed: list[WalRecord] = []
     for at in range(0, len(data), chunk):
         for record in decoder.feed(data[at : at + chunk]):
@@ -112,7 +119,7 @@ def test_both_ways_agree(log: ExercisedLog, chunk: int) -> None:
 def test_its_position_is_the_last_records_end(log: ExercisedLog) -> None:
     ends = [record.end for record in log.records]
     chance = random.Random(1)
-    decoder = TouchDecoder(log.start, Noted(), scanner())
+    decoder = BlockRefDecoder(log.start, Noted(), scanner())
     at, number = 0, 0
     while at < 2_000_000:
         step = chance.randrange(1, 20_000)
@@ -143,7 +150,7 @@ def test_a_flipped_bit_anywhere_is_found_where_the_decoder_finds_it() -> None:
         damaged = bytearray(wal.data)
         damaged[chance.randrange(len(damaged))] ^= 1 << chance.randrange(8)
         outcomes = []
-        for decoder in (WalDecoder(wal.start), TouchDecoder(wal.start, Noted(), scanner())):
+        for decoder in (WalDecoder(wal.start), BlockRefDecoder(wal.start, Noted(), scanner())):
             lsn = -1
             try:
                 for _record in decoder.feed(bytes(damaged)):
@@ -158,7 +165,7 @@ def test_it_does_not_get_past_an_error() -> None:
     wal = _small_log()
     wal.data[4000] ^= 1
     noted = Noted()
-    decoder = TouchDecoder(wal.start, noted, scanner())
+    decoder = BlockRefDecoder(wal.start, noted, scanner())
     for _ in range(2):
         with pytest.raises(CorruptWal):
             list(decoder.feed(bytes(wal.data)))

@@ -16,7 +16,12 @@ import pytest
 from boreal.engines.postgres import native
 from boreal.engines.postgres.native.scanner import NativeScanner, scanner
 from boreal.engines.postgres.wal import Rmgr
-from boreal.engines.postgres.wal.touches import NAMED, TOUCH, Scanner, TouchDecoder
+from boreal.engines.postgres.wal.block_refs import (
+    SCANNED_PAGE,
+    SCANNED_REFERENCE,
+    BlockRefDecoder,
+    Scanner,
+)
 from boreal.errors import CorruptWal, IngestStopped
 from boreal.types import Lsn
 from tests.support.sanitized import run_sanitized
@@ -60,7 +65,7 @@ def random_log(chance: random.Random) -> WalBuilder:
 def read(data: bytes, start: Lsn, by: Scanner | None, chunk: int) -> tuple[object, ...]:
     """What was noted and what is handed out, brought together; where it ended, and why."""
     noted = Noted()
-    decoder = TouchDecoder(start, noted, by)
+    decoder = BlockRefDecoder(start, noted, by)
     why = ""
     try:
         for at in range(0, len(data), chunk):
@@ -91,8 +96,8 @@ def scan_garbage(library: ctypes.CDLL, seed: int, rounds: int) -> None:
             data[chance.randrange(len(data))] = chance.randrange(256)
         found = by.scan(kinds, bytes(data), 40, Lsn(wal.start + 40), Lsn(0), 1)
         assert 40 <= found.offset <= len(data)
-        places = {place for _, place, _ in TOUCH.iter_unpack(found.touches)}
-        assert places == set(range(len(found.pages) // NAMED.size))
+        places = {place for _, place, _ in SCANNED_REFERENCE.iter_unpack(found.references)}
+        assert places == set(range(len(found.pages) // SCANNED_PAGE.size))
 
 
 def test_garbage_is_survived() -> None:

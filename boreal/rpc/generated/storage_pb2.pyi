@@ -36,12 +36,15 @@ class CreateVolumeRequest(_message.Message):
     SYSTEM_IDENTIFIER_FIELD_NUMBER: _builtins.int
     START_LSN_FIELD_NUMBER: _builtins.int
     ENCRYPTED_FIELD_NUMBER: _builtins.int
+    ENGINE_FIELD_NUMBER: _builtins.int
     system_identifier: _builtins.int
     """PostgreSQL's, as in pg_control"""
     start_lsn: _builtins.int
     """first byte the log will hold: a WAL segment boundary"""
     encrypted: _builtins.bool
     """every copy must be encrypted at rest, and so must its branches"""
+    engine: _builtins.str
+    """see boreal.engines; empty: postgres. Branches inherit it"""
     @_builtins.property
     def volume(self) -> _common_pb2.VolumeRef: ...
     def __init__(
@@ -51,10 +54,11 @@ class CreateVolumeRequest(_message.Message):
         system_identifier: _builtins.int = ...,
         start_lsn: _builtins.int = ...,
         encrypted: _builtins.bool = ...,
+        engine: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["volume", b"volume"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["encrypted", b"encrypted", "start_lsn", b"start_lsn", "system_identifier", b"system_identifier", "volume", b"volume"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["encrypted", b"encrypted", "engine", b"engine", "start_lsn", b"start_lsn", "system_identifier", b"system_identifier", "volume", b"volume"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -234,6 +238,7 @@ class Position(_message.Message):
     WRITER_SILENT_MS_FIELD_NUMBER: _builtins.int
     RETIRED_LSN_FIELD_NUMBER: _builtins.int
     ENCRYPTED_FIELD_NUMBER: _builtins.int
+    ENGINE_FIELD_NUMBER: _builtins.int
     node: _builtins.str
     promised_epoch: _builtins.int
     start_lsn: _builtins.int
@@ -251,6 +256,8 @@ class Position(_message.Message):
     """No page here takes log from below it; 0: maybe some do, or there are no pages."""
     encrypted: _builtins.bool
     """as in CreateVolumeRequest"""
+    engine: _builtins.str
+    """as in CreateVolumeRequest"""
     @_builtins.property
     def lineage(self) -> _containers.RepeatedCompositeFieldContainer[_common_pb2.EpochStart]: ...
     def __init__(
@@ -266,10 +273,11 @@ class Position(_message.Message):
         writer_silent_ms: _builtins.int = ...,
         retired_lsn: _builtins.int = ...,
         encrypted: _builtins.bool = ...,
+        engine: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["encrypted", b"encrypted", "lineage", b"lineage", "node", b"node", "promised_epoch", b"promised_epoch", "retired_lsn", b"retired_lsn", "scl", b"scl", "start_lsn", b"start_lsn", "system_identifier", b"system_identifier", "vdl", b"vdl", "writer_silent_ms", b"writer_silent_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["encrypted", b"encrypted", "engine", b"engine", "lineage", b"lineage", "node", b"node", "promised_epoch", b"promised_epoch", "retired_lsn", b"retired_lsn", "scl", b"scl", "start_lsn", b"start_lsn", "system_identifier", b"system_identifier", "vdl", b"vdl", "writer_silent_ms", b"writer_silent_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -1,4 +1,4 @@
-"""`boreal.engines.postgres.wal.touches.Scanner` in C (touches.c)."""
+"""`boreal.engines.postgres.wal.block_refs.Scanner` in C (touches.c)."""
 
 from __future__ import annotations
 
@@ -7,8 +7,9 @@ import mmap
 import struct
 from typing import Final
 
+from boreal.engines.interface import SCANNED_PAGE, ScanBatch
 from boreal.engines.postgres import native
-from boreal.engines.postgres.wal.touches import NAMED, TOUCH, Scanned, Scanner
+from boreal.engines.postgres.wal.block_refs import SCANNED_REFERENCE, Scanner
 from boreal.types import Lsn
 
 # touches.h
@@ -16,8 +17,8 @@ _HEAD = struct.Struct("<QQQQIIIII4x")
 """Offset, LSN there, start of the record before; end of the last record noted; timeline; pages,
 reaches, touches, whether there was no room for more."""
 _MOST_PAGES: Final = 4096
-_REACHES_AT: Final = _HEAD.size + _MOST_PAGES * NAMED.size
-_TOUCHES_AT: Final = _REACHES_AT + 2 * _MOST_PAGES * NAMED.size
+_REACHES_AT: Final = _HEAD.size + _MOST_PAGES * SCANNED_PAGE.size
+_TOUCHES_AT: Final = _REACHES_AT + 2 * _MOST_PAGES * SCANNED_PAGE.size
 
 
 class NativeScanner:
@@ -34,20 +35,20 @@ class NativeScanner:
 
     def scan(
         self, kinds: bytes, data: bytes, offset: int, at: Lsn, previous: Lsn, timeline: int
-    ) -> Scanned:
+    ) -> ScanBatch:
         """See `Scanner.scan`."""
         found = self._found
         _HEAD.pack_into(found, 0, offset, at, previous, 0, timeline, 0, 0, 0, 0)
         self._scan(kinds, data, len(data), self._address)
         offset, lsn, last, end, _, pages, reaches, touches, full = _HEAD.unpack_from(found)
-        return Scanned(
+        return ScanBatch(
             offset=offset,
             at=Lsn(lsn),
             previous=Lsn(last),
             end=Lsn(end),
-            pages=found[_HEAD.size : _HEAD.size + pages * NAMED.size],
-            reaches=found[_REACHES_AT : _REACHES_AT + reaches * NAMED.size],
-            touches=found[_TOUCHES_AT : _TOUCHES_AT + touches * TOUCH.size],
+            pages=found[_HEAD.size : _HEAD.size + pages * SCANNED_PAGE.size],
+            extensions=found[_REACHES_AT : _REACHES_AT + reaches * SCANNED_PAGE.size],
+            references=found[_TOUCHES_AT : _TOUCHES_AT + touches * SCANNED_REFERENCE.size],
             address=self._address,
             full=bool(full),
         )

@@ -1,5 +1,5 @@
 /*
- * Which pages plain records change, read out of a run of log. (boreal/engines/postgres/wal/touches.py says which
+ * Which pages plain records change, read out of a run of log. (boreal/engines/postgres/wal/block_refs.py says which
  * records are plain, and hands the others to somebody who takes them apart.)
  *
  * Here is only what touches every byte. Whatever looks odd ends the run before it: the caller's own
@@ -13,7 +13,7 @@ enum { MAIN_FORK = 0, MAP_FORK = 2 };	/* common/relpath.h */
 enum { HEAP_BLOCKS_A_MAP_PAGE = (PAGE_BYTES - 24) * 4 };	/* access/heap/visibilitymap.c */
 enum { TOUCHES_A_RECORD = 4 };		/* two blocks at most, and bits of both that are cleared */
 
-/* What to do with a record; as in boreal/engines/postgres/wal/touches.py. */
+/* What to do with a record; as in boreal/engines/postgres/wal/block_refs.py. */
 enum { PARSE, PASS, BLOCKS, ENDS };
 
 EXPORT const size_t boreal_scan_bytes = sizeof(struct scan);

@@ -1,4 +1,4 @@
-/* What a scan of plain records finds (touches.c), as boreal/engines/postgres/wal/touches.py reads it. */
+/* What a scan of plain records finds (touches.c), as boreal/engines/postgres/wal/block_refs.py reads it. */
 #ifndef BOREAL_TOUCHES_H
 #define BOREAL_TOUCHES_H
 

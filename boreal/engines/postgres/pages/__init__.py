@@ -5,8 +5,8 @@ copies of a page that are the same to PostgreSQL, `compare` what `boreal verify`
 it compares the storage nodes by.
 """
 
+from boreal.engines.page_digest import PagesDigest, digest_pages
 from boreal.engines.postgres.pages.compare import same_page
-from boreal.engines.postgres.pages.digest import PagesDigest, digest_pages
 from boreal.engines.postgres.pages.layout import (
     HEADER_BYTES,
     PageHeader,

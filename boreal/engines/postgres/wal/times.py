@@ -11,9 +11,10 @@ before its record gets its place.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
-from typing import Final, NamedTuple
+from collections.abc import Iterator, Mapping
+from typing import Final
 
+from boreal.engines.interface import ReadWal, TimePoint
 from boreal.engines.postgres.wal.record import INFO_MASK, RECORD_HEADER, parse_record
 from boreal.engines.postgres.wal.rmgr import XACT_OPERATION_MASK, Rmgr, XactInfo
 from boreal.engines.postgres.wal.stream import RawRecord, RecordStream
@@ -36,20 +37,6 @@ _TIME_OFFSETS: Final[Mapping[int, int]] = {
 }
 """Of `xact_time`, or `prepared_at`, in the record's main data (access/xact.h)."""
 
-Read = Callable[[Lsn, Lsn], bytes]
-"""The log's bytes from one LSN to another."""
-
-
-class Before(NamedTuple):
-    """Where the state of a time ends."""
-
-    lsn: Lsn
-    """The end of the record of the last transaction that ended, or was prepared, by then."""
-    same_until: Lsn
-    """A record's end, at or after `lsn`: no transaction ends in between."""
-    log_goes_on: bool
-    """One that ended later follows."""
-
 
 def ended_at(record: RawRecord) -> int | None:
     """When this record's transaction ended or was prepared, in Unix µs; None for other records."""
@@ -61,7 +48,7 @@ def ended_at(record: RawRecord) -> int | None:
     return int.from_bytes(data[offset : offset + 8], "little", signed=True) + _POSTGRES_EPOCH_US
 
 
-def before(read: Read, start: Lsn, end: Lsn, unix_us: int) -> Before | None:
+def before(read: ReadWal, start: Lsn, end: Lsn, unix_us: int) -> TimePoint | None:
     """Where in the log [start, end) the state of a time ends; None: before this log begins.
 
     `start` is a WAL page's, `end` a record's end. CorruptWal, and whatever `read` raises.
@@ -79,14 +66,14 @@ def before(read: Read, start: Lsn, end: Lsn, unix_us: int) -> Before | None:
     for record in _records(read, low, end):
         time_us = ended_at(record)
         if time_us is not None and time_us > unix_us:
-            return None if last is None else Before(last, same_until, log_goes_on=True)
+            return None if last is None else TimePoint(last, same_until, log_goes_on=True)
         if time_us is not None:
             last = record.end
         same_until = record.end
-    return None if last is None else Before(last, same_until, log_goes_on=False)
+    return None if last is None else TimePoint(last, same_until, log_goes_on=False)
 
 
-def _ended(read: Read, start: Lsn, end: Lsn) -> Iterator[int]:
+def _ended(read: ReadWal, start: Lsn, end: Lsn) -> Iterator[int]:
     """When the transactions ended that are told of from the page `start` on."""
     for record in _records(read, start, end):
         time_us = ended_at(record)
@@ -94,7 +81,7 @@ def _ended(read: Read, start: Lsn, end: Lsn) -> Iterator[int]:
             yield time_us
 
 
-def _records(read: Read, start: Lsn, end: Lsn) -> Iterator[RawRecord]:
+def _records(read: ReadWal, start: Lsn, end: Lsn) -> Iterator[RawRecord]:
     """The records that begin at the page `start` or later and end by `end`."""
     stream = RecordStream(start)
     for at in range(start, end, _READ_BYTES):

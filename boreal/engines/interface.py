@@ -1,0 +1,212 @@
+"""What the services need from a database engine: its WAL format, its page format and its redo.
+
+Two things are the same for every engine. The WAL is framed as PostgreSQL's is (8 KiB WAL pages,
+16 MiB segments), whatever its records hold. And a page is addressed by a `boreal.types.PageKey`, to
+which an engine maps its own files.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Callable, Iterator, Sequence, Sized
+from enum import IntEnum
+from typing import Any, Final, NamedTuple, Protocol
+
+from boreal.types import Lsn, PageKey, RelationFork
+
+ReadWal = Callable[[Lsn, Lsn], bytes]
+"""Returns the WAL bytes [start, end)."""
+
+
+class Record(Protocol):
+    """A decoded WAL record. The rest of it is private to its engine."""
+
+    @property
+    def start(self) -> Lsn:
+        """Its first byte."""
+
+    @property
+    def end(self) -> Lsn:
+        """The first byte after it and its padding."""
+
+    @property
+    def blocks(self) -> Sized:
+        """Its block references."""
+
+
+class TimePoint(NamedTuple):
+    """The WAL position of a point in time."""
+
+    lsn: Lsn
+    """The end of the last commit, abort or prepare record at or before that time."""
+    same_until: Lsn
+    """A record end at or after `lsn`, with no transaction end in between."""
+    log_goes_on: bool
+    """Whether a later transaction end follows."""
+
+
+SCANNED_PAGE: Final = struct.Struct("<IIIIIIQ")
+"""Tablespace, database, relation, fork, block, `EntryKind`, end of the record."""
+
+
+class ScanBatch(NamedTuple):
+    """The block references of consecutive records, extracted in C. Valid until the next scan."""
+
+    offset: int
+    """Where the batch ends in the scanned bytes."""
+    at: Lsn
+    """The LSN at `offset`."""
+    previous: Lsn
+    """The start of the last record before `at`."""
+    end: Lsn
+    """The end of the last scanned record; 0 if the batch is empty."""
+    pages: memoryview
+    """SCANNED_PAGE: each page once, with its first record, in WAL order."""
+    extensions: memoryview
+    """SCANNED_PAGE, in WAL order: at least every page that lies beyond all earlier pages of its
+    fork in this batch. Visibility map clears do not count."""
+    references: memoryview
+    """Every block reference, in WAL order."""
+    address: int
+    """The address of the C struct that holds all this (`struct scan`, touches.h)."""
+    full: bool
+    """Whether the batch ended because its buffers were full."""
+
+
+class Decoder(Protocol):
+    """Decodes a contiguous WAL stream, fed in chunks of any size."""
+
+    @property
+    def position(self) -> Lsn:
+        """The end of the last record that was consumed."""
+
+    def feed(self, data: bytes) -> Iterator[Record]:
+        """Yield the records that `data` completes. CorruptWal or IngestStopped at a bad record."""
+
+
+class LogFormat(Protocol):
+    """Finds and decodes an engine's WAL records."""
+
+    def decoder(self, start: Lsn) -> Decoder:
+        """Return a decoder that yields every record from `start`, a record or WAL page boundary."""
+
+    def index_decoder(self, start: Lsn, on_batch: Callable[[ScanBatch], None]) -> Decoder:
+        """Return a decoder for the page index: it may pass records to `on_batch` instead."""
+
+    def whole_record(self, data: bytes, start: Lsn) -> Record | None:
+        """Return the record that `data` begins with, if it is intact and within one WAL page."""
+
+    def record_at(self, read: ReadWal, start: Lsn, limit: Lsn) -> Record:
+        """Return the record at `start`. CorruptWal if there is none that ends by `limit`."""
+
+    def last_record_end(self, data: bytes, start: Lsn) -> Lsn | None:
+        """Return the end of the last valid record in `data`, which begins at the WAL page `start`.
+
+        None means that `data` proves no record end: try again from an earlier page.
+        """
+
+    def find_time(self, read: ReadWal, start: Lsn, end: Lsn, unix_us: int) -> TimePoint | None:
+        """Find a point in time in the WAL [start, end); None if it lies before `start`."""
+
+
+class PageFormat(NamedTuple):
+    """What storage knows about an engine's data pages."""
+
+    page_bytes: int
+    """A multiple of 8 KiB, at most 32 KiB."""
+    free_space: Callable[[bytes], tuple[int, int]]
+    """Returns where a page's unused middle begins and ends. If it is all zeros, it is not stored.
+    The answer is checked, so it may be anything for a page without a valid header."""
+
+
+class EntryKind(IntEnum):
+    """What a record does to one page. The values are stored in the page index."""
+
+    CHANGE = 0
+    """Redo needs the previous page."""
+    BASE = 1
+    """The record holds the whole page: earlier history does not matter."""
+    UNKNOWN = 2
+    """Redo is impossible: the page is refused until its next BASE."""
+    MAP_CLEAR = 3
+    """The record clears bits on this visibility map page without referencing it."""
+    MAP_TRUNCATE = 4
+    """The record truncates the heap, which clears the last bits on this visibility map page."""
+
+
+class IndexWriter(Protocol):
+    """The page index, as `Redo.index` writes to it. `lsn` is always the end of the record."""
+
+    def add(self, page: PageKey, start: int, kind: EntryKind) -> None:
+        """Record that the WAL record at `start` changes `page`."""
+
+    def extend(self, page: PageKey, lsn: int) -> None:
+        """Extend the page's fork to include it."""
+
+    def create(self, fork: RelationFork, lsn: int) -> None:
+        """Create the fork unless it exists."""
+
+    def truncate(self, fork: RelationFork, lsn: int, blocks: int) -> None:
+        """Truncate the fork to `blocks` blocks if it is longer."""
+
+    def drop(self, fork: RelationFork, lsn: int) -> None:
+        """Drop the fork if it exists."""
+
+    def drop_database(self, tablespace: int, database: int, lsn: int) -> None:
+        """Drop all forks of the database in the tablespace."""
+
+    def copy_database(
+        self, source: tuple[int, int], tablespace: int, database: int, lsn: int
+    ) -> None:
+        """Copy all forks of `source`, a tablespace and a database."""
+
+
+SegmentAt = Callable[[Sequence[int]], tuple[Lsn, int] | None]
+"""Given index entries, returns the start of the WAL segment that holds the first and a file
+descriptor for it, valid until the next call; None if the segment cannot be read that way."""
+
+BatchRedo = Callable[[bytearray, PageKey, Sequence[int], Lsn], tuple[int, Lsn]]
+"""Applies a prefix of a page's index entries whose records end at or below an LSN. Returns how
+many it applied, which may be none, and the end of the last. The rest is left to `Redo.apply`."""
+
+
+class Redo(Protocol):
+    """Applies an engine's records to its pages. `record` comes from the engine's `LogFormat`."""
+
+    def index(self, record: Any, into: IndexWriter) -> None:
+        """Index the record under every page that it changes and every fork that it resizes.
+
+        Raises IngestStopped or CorruptWal for a record that the index must not pass.
+        """
+
+    def apply(self, page: bytearray, key: PageKey, record: Any, kind: EntryKind) -> None:
+        """Apply the record, indexed under `key` as `kind`, to `page` in place.
+
+        Raises RedoFailed if it does not fit the page, CorruptWal if it does not reference it.
+        """
+
+    def clear_map_bits(self, page: bytearray, bits: int) -> None:
+        """Apply a MAP_CLEAR entry from the value that a `ScanBatch` gave for it."""
+
+    def batch(self, segment_at: SegmentAt) -> BatchRedo | None:
+        """Return a faster way to apply many records to one page, if the engine has one."""
+
+
+class Engine(Protocol):
+    """One database engine. Members are imported on first use."""
+
+    @property
+    def name(self) -> str:
+        """The name that volumes and clusters store."""
+
+    @property
+    def log(self) -> LogFormat:
+        """Its WAL format."""
+
+    @property
+    def pages(self) -> PageFormat:
+        """Its page format."""
+
+    @property
+    def redo(self) -> Redo:
+        """Its redo."""

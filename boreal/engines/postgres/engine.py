@@ -1,0 +1,38 @@
+"""PostgreSQL 16 as a `boreal.engines.interface.Engine`."""
+
+from __future__ import annotations
+
+from functools import cached_property
+
+from boreal.engines import POSTGRES
+from boreal.engines.interface import Engine, LogFormat, PageFormat, Redo
+
+
+class PostgresEngine:
+    """Imports each member on first use."""
+
+    name = POSTGRES
+
+    @cached_property
+    def log(self) -> LogFormat:
+        """See `Engine.log`."""
+        from boreal.engines.postgres import log_format
+
+        return log_format
+
+    @cached_property
+    def pages(self) -> PageFormat:
+        """See `Engine.pages`."""
+        from boreal.engines.postgres.pages.layout import PAGE_FORMAT
+
+        return PAGE_FORMAT
+
+    @cached_property
+    def redo(self) -> Redo:
+        """See `Engine.redo`."""
+        from boreal.engines.postgres.redo.postgres_redo import PostgresRedo
+
+        return PostgresRedo()
+
+
+ENGINE: Engine = PostgresEngine()

@@ -1,0 +1,24 @@
+"""PostgreSQL's WAL format: this module implements `boreal.engines.interface.LogFormat`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from boreal.engines.interface import Decoder, ScanBatch
+from boreal.engines.postgres.native.scanner import scanner
+from boreal.engines.postgres.wal import WalDecoder, last_record_end, record_at, whole_record
+from boreal.engines.postgres.wal.block_refs import BlockRefDecoder
+from boreal.engines.postgres.wal.times import before as find_time
+from boreal.types import Lsn
+
+__all__ = ["decoder", "find_time", "index_decoder", "last_record_end", "record_at", "whole_record"]
+
+
+def decoder(start: Lsn) -> Decoder:
+    """See `LogFormat.decoder`."""
+    return WalDecoder(start)
+
+
+def index_decoder(start: Lsn, on_batch: Callable[[ScanBatch], None]) -> Decoder:
+    """See `LogFormat.index_decoder`."""
+    return BlockRefDecoder(start, on_batch, scanner())
