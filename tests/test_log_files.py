@@ -8,8 +8,9 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
-from boreal.local import cluster, log_files
+from boreal.local import cluster
 from boreal.local.processes import LocalProcesses
+from boreal.observability import log_files
 from control_plane.launcher import rotate_logs
 from tests.support.waiting import TIMEOUT_S
 

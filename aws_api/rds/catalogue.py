@@ -16,7 +16,7 @@ from aws_api.rds.desk import Desk
 from aws_api.rds.tagging import given_tags
 from aws_api.records import Cluster, Group
 from aws_api.wire.errors import AwsError
-from boreal.local import log_files
+from boreal.observability import log_files
 from boreal.rpc.generated import control_pb2
 
 Parameters = Mapping[str, Any]

@@ -11,6 +11,7 @@ from typing import TypeVar
 
 from grpc import aio
 
+from boreal.client.catalog import CatalogClient
 from boreal.client.recovery_target import RecoveryTarget
 from boreal.errors import BadUsage, NotWriter, UnknownOutcome, Unreachable
 from boreal.load_aware_timeout import stretched_s
@@ -57,16 +58,16 @@ class ControlClient:
     def __init__(self, place: Place, identity: Identity | None, stack: AsyncExitStack) -> None:
         self.cluster = place.name
         """Which one is asked about."""
-        self._control_address = place.control_address
         self._agent_addresses = place.agent_addresses
         self._identity = identity
         self._stack = stack
         self._agents: dict[str, compute_pb2_grpc.ComputeAsyncStub] = {}
-        self._control_stub: control_pb2_grpc.ControlAsyncStub | None = None
+        channel = self._channel(place.control_address)
+        self._control: control_pb2_grpc.ControlAsyncStub = control_pb2_grpc.ControlStub(channel)
+        self.catalog = CatalogClient(channel)
 
     def of(self, cluster: str) -> ControlClient:
         """The same control plane, asked about another cluster."""
-        self._control()
         other = copy(self)
         other.cluster = "" if cluster == FIRST else cluster
         return other
@@ -77,15 +78,13 @@ class ControlClient:
         """What the control plane knows."""
         with calling(CONTROL, "GetStatus"):
             request = control_pb2.GetClusterStatusRequest(cluster=self.cluster)
-            return await self._control().GetStatus(request, timeout=stretched_s(_DEADLINE_S))
+            return await self._control.GetStatus(request, timeout=stretched_s(_DEADLINE_S))
 
     async def failover(self, target: str) -> control_pb2.FailoverResponse:
         """Make `target` the writer (empty: whoever is next); returns once it serves."""
         request = control_pb2.FailoverRequest(target=target, cluster=self.cluster)
         with calling(CONTROL, "Failover"):
-            return await self._control().Failover(
-                request, timeout=stretched_s(_FAILOVER_DEADLINE_S)
-            )
+            return await self._control.Failover(request, timeout=stretched_s(_FAILOVER_DEADLINE_S))
 
     async def backtrack(self, to: RecoveryTarget) -> control_pb2.BacktrackResponse:
         """Bring the cluster to another state; returns once SQL is served."""
@@ -93,7 +92,7 @@ class ControlClient:
             lsn=to.lsn or 0, unix_us=to.unix_us, cluster=self.cluster
         )
         with calling(CONTROL, "Backtrack"):
-            return await self._control().Backtrack(
+            return await self._control.Backtrack(
                 request, timeout=stretched_s(_BACKTRACK_DEADLINE_S)
             )
 
@@ -101,7 +100,7 @@ class ControlClient:
         """Have an instance that was stopped for good forgotten."""
         request = control_pb2.RemoveInstanceRequest(instance=name, cluster=self.cluster)
         with calling(CONTROL, "RemoveInstance"):
-            await self._control().RemoveInstance(request, timeout=stretched_s(_DEADLINE_S))
+            await self._control.RemoveInstance(request, timeout=stretched_s(_DEADLINE_S))
 
     async def change_settings(
         self, chosen: Mapping[str, str], reset: Sequence[str]
@@ -109,7 +108,7 @@ class ControlClient:
         """Change PostgreSQL's settings; return all that users chose."""
         request = control_pb2.ChangeSettingsRequest(set=chosen, reset=reset, cluster=self.cluster)
         with calling(CONTROL, "ChangeSettings"):
-            answer = await self._control().ChangeSettings(
+            answer = await self._control.ChangeSettings(
                 request, timeout=stretched_s(_SETTINGS_DEADLINE_S)
             )
         return answer.settings
@@ -118,7 +117,7 @@ class ControlClient:
         """The instances whose settings a restart would change."""
         request = control_pb2.ChangeSettingsRequest(cluster=self.cluster)
         with calling(CONTROL, "ChangeSettings"):
-            answer = await self._control().ChangeSettings(request, timeout=stretched_s(_DEADLINE_S))
+            answer = await self._control.ChangeSettings(request, timeout=stretched_s(_DEADLINE_S))
         return answer.pending_restart
 
     async def events(self, after: int = 0) -> Sequence[control_pb2.Event]:
@@ -126,7 +125,7 @@ class ControlClient:
         request = control_pb2.ListEventsRequest(after=after, cluster=self.cluster)
         with calling(CONTROL, "ListEvents"):
             return (
-                await self._control().ListEvents(request, timeout=stretched_s(_DEADLINE_S))
+                await self._control.ListEvents(request, timeout=stretched_s(_DEADLINE_S))
             ).events
 
     async def create_cluster(
@@ -148,7 +147,7 @@ class ControlClient:
             owner=owner,
         )
         with calling(CONTROL, "CreateCluster"):
-            return await self._control().CreateCluster(
+            return await self._control.CreateCluster(
                 request, timeout=stretched_s(_BACKTRACK_DEADLINE_S)
             )
 
@@ -156,19 +155,19 @@ class ControlClient:
         """Make a cluster whose first instance will make its database."""
         request = control_pb2.CreateClusterRequest(name=name, empty=True, owner=owner)
         with calling(CONTROL, "CreateCluster"):
-            await self._control().CreateCluster(request, timeout=stretched_s(_SETTINGS_DEADLINE_S))
+            await self._control.CreateCluster(request, timeout=stretched_s(_SETTINGS_DEADLINE_S))
 
     async def drop_cluster(self, name: str) -> None:
         """Forget a cluster whose instances are stopped."""
         request = control_pb2.DropClusterRequest(name=name)
         with calling(CONTROL, "DropCluster"):
-            await self._control().DropCluster(request, timeout=stretched_s(_SETTINGS_DEADLINE_S))
+            await self._control.DropCluster(request, timeout=stretched_s(_SETTINGS_DEADLINE_S))
 
     async def clusters(self) -> Sequence[control_pb2.ClusterSummary]:
         """Every cluster that the storage nodes serve."""
         request = control_pb2.ListClustersRequest()
         with calling(CONTROL, "ListClusters"):
-            answer = await self._control().ListClusters(request, timeout=stretched_s(_DEADLINE_S))
+            answer = await self._control.ListClusters(request, timeout=stretched_s(_DEADLINE_S))
         return answer.clusters
 
     # --- instances -------------------------------------------------------------------------------
@@ -224,12 +223,6 @@ class ControlClient:
         channel = open_channel(address, self._identity)
         self._stack.push_async_exit(channel)
         return channel
-
-    def _control(self) -> control_pb2_grpc.ControlAsyncStub:
-        if self._control_stub is None:
-            channel = self._channel(self._control_address)
-            self._control_stub = control_pb2_grpc.ControlStub(channel)
-        return self._control_stub
 
     def _agent(self, name: str) -> compute_pb2_grpc.ComputeAsyncStub:
         if name not in self._agents:

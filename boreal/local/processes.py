@@ -32,10 +32,11 @@ from boreal import locks
 from boreal.errors import BadUsage, ProcessFailed
 from boreal.files import write_atomic
 from boreal.load_aware_timeout import LoadAwareTimeout, stretched_s
-from boreal.local import fork_server, log_files, process_record, process_tree
+from boreal.local import fork_server, process_record, process_tree
 from boreal.local.cluster import where_option
 from boreal.local.process_record import ProcessState, ProcessStatus, Record
 from boreal.names import ENVIRONMENT_PREFIX
+from boreal.observability import log_files
 
 __all__ = ["LocalProcesses", "ProcessState", "ProcessStatus"]
 

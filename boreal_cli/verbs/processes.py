@@ -23,9 +23,9 @@ _FOLLOW_POLL_S = 0.1
 @click.option("-n", "--lines", type=click.IntRange(0), default=50, show_default=True)
 def logs(data_dir: Path, name: str, follow: bool, lines: int) -> None:
     """Show the end of a process's log."""
-    from boreal.local import log_files
     from boreal.local.command_lines import check_name
     from boreal.local.processes import LocalProcesses
+    from boreal.observability import log_files
 
     processes = LocalProcesses(data_dir)
     path = processes.log_path(check_name(cluster.load(data_dir), name))
@@ -41,7 +41,7 @@ def logs(data_dir: Path, name: str, follow: bool, lines: int) -> None:
 def _follow(path: Path, position: int) -> None:
     import time
 
-    from boreal.local import log_files
+    from boreal.observability import log_files
 
     while True:
         content, position = log_files.read(path, position)

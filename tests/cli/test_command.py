@@ -23,10 +23,11 @@ from click.testing import CliRunner
 
 from boreal.engines.postgres.installation import BUNDLED, bundled
 from boreal.errors import BadUsage, ProcessFailed
-from boreal.local import cluster, log_files, ports
+from boreal.local import cluster, ports
 from boreal.local.command_lines import command_line, listed, ports_of
 from boreal.local.processes import LocalProcesses
 from boreal.names import HOST
+from boreal.observability import log_files
 from boreal.waiting import wait_until
 from boreal_cli.lifecycle import bring_up, take_down
 from boreal_cli.main import main

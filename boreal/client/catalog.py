@@ -1,0 +1,158 @@
+"""The client of the catalog (proto/catalog.proto): `ControlClient.catalog`."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator, AsyncIterator, Callable
+from contextlib import aclosing, asynccontextmanager
+from copy import deepcopy
+from typing import Final
+
+from grpc import aio
+
+from boreal.errors import BadUsage, NotNow, UnknownOutcome, Unreachable
+from boreal.load_aware_timeout import stretched_s
+from boreal.names import CONTROL, FIRST
+from boreal.rpc.edge import calling
+from boreal.rpc.generated import catalog_pb2, catalog_pb2_grpc
+from boreal.rpc.generated.catalog_pb2 import CatalogEntry, CatalogListing, ClusterSpec
+
+_CALL_S: Final = 10.0
+_CREATE_S: Final = 330.0
+WAIT_S: Final = 180.0
+"""The default bound on waiting for the reconciler."""
+_RECONNECT_S: Final = 0.2
+_UPDATE_ATTEMPTS: Final = 20
+
+
+class CatalogClient:
+    """Reads and changes the desired state. An empty cluster name means the first cluster.
+
+    All calls raise BorealError: Unreachable if the control plane is down, BadUsage if it refuses.
+    """
+
+    def __init__(self, channel: aio.Channel) -> None:
+        self._stub: catalog_pb2_grpc.CatalogAsyncStub = catalog_pb2_grpc.CatalogStub(channel)
+
+    async def listing(self, name: str = "") -> CatalogListing:
+        """All entries, or only the named one."""
+        with calling(CONTROL, "List"):
+            query = catalog_pb2.CatalogQuery(name=name)
+            return await self._stub.List(query, timeout=stretched_s(_CALL_S))
+
+    async def find(self, name: str) -> CatalogEntry | None:
+        """The entry of that name, if there is one."""
+        return next(iter((await self.listing(name or FIRST)).entries), None)
+
+    async def get(self, name: str) -> CatalogEntry:
+        """The entry of that name; BadUsage if there is none."""
+        if entry := await self.find(name):
+            return entry
+        there = ", ".join(each.spec.name for each in (await self.listing()).entries)
+        raise BadUsage(f"there is no cluster {name[:80]!r}; there are: {there}")
+
+    async def watch(self, name: str = "") -> AsyncGenerator[CatalogListing, None]:
+        """The listing now and after every change. Raises when the control plane goes away."""
+        call = self._stub.Watch(catalog_pb2.CatalogQuery(name=name))
+        try:
+            with calling(CONTROL, "Watch"):
+                async for listing in call:
+                    yield listing
+        finally:
+            call.cancel()
+        raise Unreachable("the control plane ended the watch of the catalog")
+
+    async def create(self, spec: ClusterSpec) -> CatalogEntry:
+        """Add a cluster or a snapshot; its instances may still be starting afterwards."""
+        with calling(CONTROL, "Create"):
+            return await self._stub.Create(spec, timeout=stretched_s(_CREATE_S))
+
+    async def update(
+        self, name: str, change: Callable[[ClusterSpec], object], *, uid: str = ""
+    ) -> CatalogEntry:
+        """Store the spec as `change` modifies it in place.
+
+        `change` is called again if another client was faster. With a `uid`, BadUsage if the name
+        belongs to another entry by now.
+        """
+        entry = await self.get(name)
+        uid = uid or entry.spec.uid
+        for _ in range(_UPDATE_ATTEMPTS):
+            if entry.spec.uid != uid:
+                raise BadUsage(f"the cluster {name} was deleted, and another one has its name")
+            spec = deepcopy(entry.spec)
+            change(spec)
+            try:
+                with calling(CONTROL, "Update"):
+                    return await self._stub.Update(spec, timeout=stretched_s(_CALL_S))
+            except NotNow:
+                entry = await self.get(name)
+                if (entry.spec.uid, entry.spec.generation) == (spec.uid, spec.generation):
+                    raise
+        raise NotNow(f"other clients keep changing the cluster {name}; try again")
+
+    async def delete(
+        self, name: str, *, uid: str = "", final_snapshot: ClusterSpec | None = None
+    ) -> None:
+        """Begin to delete an entry; `wait` tells when it is gone."""
+        request = catalog_pb2.DeleteEntryRequest(name=name, uid=uid, final_snapshot=final_snapshot)
+        with calling(CONTROL, "Delete"):
+            await self._stub.Delete(request, timeout=stretched_s(_CALL_S))
+
+    async def wait(
+        self, spec: ClusterSpec, done: Callable[[CatalogEntry], object], what: str
+    ) -> CatalogEntry:
+        """The entry of `spec`, once that is reconciled and `done`. BadUsage if it is deleted."""
+
+        def reached(entry: CatalogEntry) -> bool:
+            return entry.state.observed_generation >= spec.generation and bool(done(entry))
+
+        if entry := await self._wait(spec, reached, what):
+            return entry
+        raise BadUsage(f"the cluster {spec.name} was deleted while waiting for {what}")
+
+    async def wait_deleted(self, spec: ClusterSpec) -> None:
+        """Return once the entry of `spec` is gone."""
+        await self._wait(spec, lambda _: False, f"{spec.name} to be deleted")
+
+    async def _wait(
+        self, spec: ClusterSpec, done: Callable[[CatalogEntry], bool], what: str
+    ) -> CatalogEntry | None:
+        """None if the entry is gone. Outlasts a restart of the control plane."""
+        problem = ""
+        try:
+            async with asyncio.timeout(stretched_s(WAIT_S)):
+                while True:
+                    try:
+                        async with aclosing(self.watch(spec.name)) as listings:
+                            async for listing in listings:
+                                entry = next(iter(listing.entries), None)
+                                if entry is None or entry.spec.uid != spec.uid:
+                                    return None
+                                if done(entry):
+                                    return entry
+                                problem = entry.state.error
+                    except (Unreachable, UnknownOutcome):
+                        problem = "the control plane does not answer"
+                        await asyncio.sleep(_RECONNECT_S)
+        except TimeoutError:
+            why = f": {problem}" if problem else ""
+            raise UnknownOutcome(
+                f"timed out waiting for {what}{why}. The control plane keeps trying"
+            ) from None
+
+    @asynccontextmanager
+    async def hold(self, name: str) -> AsyncIterator[CatalogEntry]:
+        """Resume the cluster if it is paused, and keep it from pausing within."""
+        call = self._stub.Hold(catalog_pb2.CatalogQuery(name=name or FIRST))
+        try:
+            with calling(CONTROL, "Hold"):
+                entry = await anext(aiter(call))
+            yield entry
+        finally:
+            call.cancel()
+
+
+def is_serving(entry: CatalogEntry, instance: str) -> bool:
+    """Whether the instance takes clients."""
+    return any(each.name == instance and each.serving for each in entry.state.instances)

@@ -1,0 +1,69 @@
+"""Runtimes start and stop instances: as local processes, Docker containers or Kubernetes pods.
+
+The reconciler (`control_plane.catalog.reconciler`) decides what runs and in which order. It is the
+only caller, and makes one call at a time for each cluster. Every call must be idempotent, because
+the control plane may be killed at any point and then repeats it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Sequence
+
+from boreal.errors import BadUsage
+from boreal.names import INSTANCE_NAMES
+from boreal.rpc.generated.catalog_pb2 import ClusterSpec, Placement
+
+
+class Runtime:
+    """The interface, and the behaviour without a runtime: all instances are external.
+
+    Failures are BorealError or OSError; the reconciler shows them in the cluster's state and
+    retries. Snapshots never reach a runtime, and it ignores instances marked `external`.
+    """
+
+    name = ""
+
+    def instance_names(self, cluster: str) -> Sequence[str]:  # noqa: ARG002
+        """The names that the cluster's instances can have; a new one gets the first free name."""
+        return INSTANCE_NAMES
+
+    def check(self, spec: ClusterSpec, before: ClusterSpec | None) -> None:
+        """Raise BadUsage, with the remedy, for a new or changed spec that cannot be run here."""
+        if spec.power != ClusterSpec.RUNNING or spec.pause_after_s:
+            raise BadUsage(f"a cluster cannot be stopped or paused here: {_NO_RUNTIME}")
+        if any(not each.external for each in spec.instances):
+            raise BadUsage(f"an instance cannot be started here: {_NO_RUNTIME}")
+        if spec.endpoints:
+            raise BadUsage(f"a cluster cannot have custom endpoints here: {_NO_RUNTIME}")
+        if spec.encrypted and before is None:
+            raise BadUsage(f"start its first instance with --encrypt instead: {_NO_RUNTIME}")
+
+    async def adopt(self, spec: ClusterSpec) -> None:
+        """Change `spec` in place to include what was changed outside of the catalog.
+
+        Called before every `apply`. With `spec.generation` 0 the cluster is from a release without
+        a catalog (or is the first cluster of a new fleet), and all that runs for it is imported.
+        """
+
+    async def apply(self, spec: ClusterSpec, run: Collection[str] | None) -> Placement:  # noqa: ARG002
+        """Provide the cluster's endpoints, and have exactly the instances in `run` started.
+
+        An instance that is not in `run` is stopped cleanly, and removed with all its files if it is
+        `deleting`. One whose `restarts` has changed is restarted. With `run` None nothing is
+        started or stopped. The call may return before a start or a stop is complete: the result
+        tells what exists now. It is repeated every few seconds, so it must be cheap when there is
+        nothing to do.
+        """
+        return Placement()
+
+    async def remove(self, spec: ClusterSpec) -> None:
+        """Delete everything that exists for the cluster. Its instances have been stopped."""
+
+    async def supervise(self, changed: Callable[[str], None]) -> None:
+        """Background work until cancelled. `changed(cluster)` asks for a reconciliation soon."""
+
+
+_NO_RUNTIME = (
+    "this control plane has no runtime, so it starts and stops nothing. With Docker Compose, "
+    "`make compose-up RUNTIME=docker` gives it one; see docs/containers.md"
+)
