@@ -17,17 +17,17 @@ import click
 import uvloop
 from aiohttp import web
 
-from aws_api import disk, identity
+from aws_api import disk, sts
 from aws_api.data.api import DataApi
 from aws_api.fleet import Fleet
 from aws_api.local import Local
 from aws_api.outside import Doors, Outside
 from aws_api.rds import master, migration
 from aws_api.rds.adoption import keep_company
-from aws_api.rds.desk import Desk
+from aws_api.rds.context import RdsContext
 from aws_api.rds.service import Rds
 from aws_api.records import Records
-from aws_api.secrets_manager import SecretsManager
+from aws_api.secrets.service import SecretsManager
 from aws_api.targets import target
 from aws_api.wire.connections import Runner
 from aws_api.wire.server import Handler, application
@@ -86,7 +86,7 @@ class Site:
 async def serve(site: Site, fleet: Fleet, encrypted: Callable[[], bool]) -> None:
     """Serve until SIGTERM or SIGINT."""
     records = Records(site.data_dir / aws.NAME / _RECORDS)
-    desk = Desk(
+    context = RdsContext(
         records=records,
         fleet=fleet,
         region=site.region,
@@ -94,16 +94,16 @@ async def serve(site: Site, fleet: Fleet, encrypted: Callable[[], bool]) -> None
         encrypted=encrypted,
         strict=lambda: site.strict or aws.is_strict(site.data_dir),
     )
-    rds, data = Rds(desk), DataApi(partial(target, desk), strict=desk.strict)
-    secrets = SecretsManager(desk)
+    rds, data = Rds(context), DataApi(partial(target, context), strict=context.strict)
+    secrets = SecretsManager(context)
     if records.outdated:
-        await migration.upgrade(desk)
+        await migration.upgrade(context)
     rds.resume()
     services: dict[str, Handler] = {
         "rds": rds,
         "rds-data": data,
         "secretsmanager": secrets,
-        "sts": identity.answer,
+        "sts": sts.answer,
     }
     runner = Runner(application(services, AccessKeys(site.keys).secret_of))
     await runner.setup()
@@ -113,10 +113,10 @@ async def serve(site: Site, fleet: Fleet, encrypted: Callable[[], bool]) -> None
     chores = [
         asyncio.create_task(rds.keep_backups()),
         asyncio.create_task(secrets.rotate_on_schedule()),
-        asyncio.create_task(master.keep_passwords(desk)),
+        asyncio.create_task(master.keep_passwords(context)),
     ]
     if not fleet.makes_instances:
-        chores.append(asyncio.create_task(keep_company(desk)))
+        chores.append(asyncio.create_task(keep_company(context)))
     about = {"component": aws.NAME, "name": aws.NAME}
     try:
         try:
@@ -133,7 +133,7 @@ async def serve(site: Site, fleet: Fleet, encrypted: Callable[[], bool]) -> None
         await runner.cleanup()
         await data.close()
         # What is longer under way goes on at the next start.
-        await asyncio.wait([asyncio.create_task(desk.finish())], timeout=_FINISH_S)
+        await asyncio.wait([asyncio.create_task(context.finish())], timeout=_FINISH_S)
         records.close()
 
 

@@ -113,7 +113,7 @@ def test_clients_write_the_same_in_several_ways(token: str) -> None:
     [
         (timedelta(minutes=15, seconds=1), "expired"),
         (timedelta(days=400), "expired"),
-        (timedelta(minutes=-5, seconds=-1), "future"),
+        (timedelta(minutes=-5, seconds=-1), "not yet current"),
     ],
 )
 def test_it_has_its_time(token: str, age: timedelta, why: str) -> None:
@@ -189,7 +189,7 @@ def test_no_part_can_be_left_out_or_repeated(token: str, part: str) -> None:
     start, _, query = token.partition("?")
     pairs = query.split("&")
     (its,) = (pair for pair in pairs if pair.startswith(f"{part}="))
-    with pytest.raises(InvalidToken, match=f"has no {part}"):
+    with pytest.raises(InvalidToken, match=part):
         look(f"{start}?{'&'.join(pair for pair in pairs if pair != its)}")
     with pytest.raises(InvalidToken, match="twice"):
         look(f"{token}&{its}")

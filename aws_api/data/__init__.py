@@ -1,7 +1,7 @@
 """The RDS Data API: SQL over HTTPS, for programs that keep no connection.
 
-`api.DataApi` answers a request. On the way: `parameters` finds the named parameters in the SQL,
-`values` reads what the caller gave for them, `binding` joins the two. `pool` lends a `session`,
-`transactions` keeps one for each that is open, `deadline` minds the time. `columns`, `results` and
-`metadata` make the answer of what PostgreSQL says.
+`api.DataApi` handles a request. `parameters` finds the named parameters in the SQL, `values`
+decodes their values and `binding` joins the two. `pool` provides a `session`, `transactions` holds
+one per open transaction and `deadline` enforces the statement timeout. `columns`, `results` and
+`metadata` build the response.
 """

@@ -12,28 +12,27 @@ import psycopg
 
 from aws_api.data.binding import Query, bind
 from aws_api.data.deadline import Deadline
-from aws_api.data.failures import database_error
+from aws_api.data.errors import database_error
+from aws_api.data.execution import Response, run_batch, run_statement
 from aws_api.data.limits import Limits
 from aws_api.data.parameters import parse
 from aws_api.data.pool import Pool, Target
 from aws_api.data.session import Session
-from aws_api.data.transactions import Ending, Transaction, Transactions
+from aws_api.data.transactions import EndReason, Transaction, Transactions
 from aws_api.data.values import values_by_name
-from aws_api.data.work import Answer, run_batch, run_statement
 from aws_api.wire.errors import AwsError
 
 _T = TypeVar("_T")
 
 
 Databases = Callable[[str, str, str], Awaitable[Target]]
-"""From resource ARN, secret ARN and database ("": the default one). It raises AwsError."""
+"""Resolves resource ARN, secret ARN and database ("" for the default). Raises AwsError."""
 
 
 class DataApi:
-    """Answers parsed requests, with the names and types that botocore's model has.
+    """Handler of Data API requests, with the names and types of botocore's model.
 
-    Errors are AwsErrors. `close` it at the end; until then it looks after idle sessions and
-    transactions by itself.
+    Raises AwsError. A background task expires idle sessions and transactions until `close`.
     """
 
     def __init__(
@@ -44,7 +43,7 @@ class DataApi:
         clock: Callable[[], float] = time.monotonic,
         strict: Callable[[], bool] = lambda: False,
     ) -> None:
-        """`strict` tells, for each call, whether strings are typed as on AWS: as text."""
+        """`strict` is asked on each call whether strings are typed as text, as on AWS."""
         self._strict = strict
         self._databases = databases
         self._limits = limits or Limits()
@@ -57,10 +56,10 @@ class DataApi:
     async def __call__(
         self, operation: str, parameters: dict[str, Any], caller: object
     ) -> Mapping[str, Any]:
-        """Answer one request. Who the `caller` is has been looked at by those who call this."""
+        """Handle one request. The server has already authenticated the `caller`."""
         del caller
         if self._sweeper is None:
-            self._sweeper = asyncio.create_task(self._sweep_for_ever())
+            self._sweeper = asyncio.create_task(self._sweep_forever())
         if parameters.get("schema"):
             message = "The schema parameter isn't supported."
             raise AwsError("ValidationException", message, status=400)
@@ -79,7 +78,7 @@ class DataApi:
         raise AwsError("BadRequestException", message)
 
     async def sweep(self) -> None:
-        """End the transactions whose time is over, and sessions that nobody has used for long."""
+        """Roll back expired transactions and close idle sessions."""
         await self._transactions.end_expired()
         for target, pool in list(self._pools.items()):
             await pool.close_idle(self._limits.connection_idle_s)
@@ -87,7 +86,7 @@ class DataApi:
                 self._pools.pop(target, None)
 
     async def close(self) -> None:
-        """Roll back what is open and end all sessions."""
+        """Roll back open transactions and close all sessions."""
         if self._sweeper:
             self._sweeper.cancel()
             with suppress(asyncio.CancelledError):
@@ -97,40 +96,40 @@ class DataApi:
         for pool in self._pools.values():
             await pool.close_idle()
 
-    async def _execute(self, parameters: Mapping[str, Any]) -> Answer:
+    async def _execute(self, parameters: Mapping[str, Any]) -> Response:
         (query,) = self._queries(parameters, [parameters.get("parameters") or ()])
         return await self._in_session(
             parameters, lambda session: run_statement(session, query, parameters, self._limits)
         )
 
-    async def _execute_batch(self, parameters: Mapping[str, Any]) -> Answer:
+    async def _execute_batch(self, parameters: Mapping[str, Any]) -> Response:
         queries = self._queries(parameters, parameters.get("parameterSets") or ())
         return await self._in_session(parameters, lambda session: run_batch(session, queries))
 
-    async def _begin(self, parameters: Mapping[str, Any]) -> Answer:
+    async def _begin(self, parameters: Mapping[str, Any]) -> Response:
         pool = await self._pool(parameters)
-        session = await pool.take()
+        session = await pool.acquire()
         try:
             await self._deadline.run(session, session.command(b"BEGIN"))
         except BaseException as error:
-            await pool.bring_back(session)
+            await pool.release(session)
             if isinstance(error, psycopg.Error):
                 raise database_error(error) from error
             raise
         resource_arn, secret_arn = parameters["resourceArn"], parameters["secretArn"]
         return {"transactionId": self._transactions.add(resource_arn, secret_arn, session, pool)}
 
-    async def _end(self, parameters: Mapping[str, Any], command: bytes) -> Answer:
-        transaction = await self._taken(parameters)
+    async def _end(self, parameters: Mapping[str, Any], command: bytes) -> Response:
+        transaction = await self._acquired(parameters)
         session = transaction.session
-        # PostgreSQL rolls back when it is to commit what an error has aborted. AWS says
-        # "Transaction Committed" even so; nobody is to believe that of data that is not there.
+        # COMMIT of an aborted transaction rolls back. AWS still answers "Transaction Committed";
+        # Boreal does not report success for data that is not there.
         commits = command == b"COMMIT" and not session.is_aborted
         await self._deadline.run(
             session,
             _job(
                 session.command(command),
-                lambda: self._transactions.end(transaction, Ending.ENDED),
+                lambda: self._transactions.end(transaction, EndReason.ENDED),
             ),
         )
         return {"transactionStatus": "Transaction Committed" if commits else "Rollback Complete"}
@@ -138,24 +137,24 @@ class DataApi:
     async def _in_session(
         self,
         parameters: Mapping[str, Any],
-        work: Callable[[Session], Coroutine[Any, Any, Answer]],
-    ) -> Answer:
-        """Do the work in the request's transaction, or in a session that commits by itself."""
+        work: Callable[[Session], Coroutine[Any, Any, Response]],
+    ) -> Response:
+        """Run `work` in the request's transaction, or else in an autocommit session."""
         if parameters.get("transactionId"):
-            transaction = await self._taken(parameters)
+            transaction = await self._acquired(parameters)
             session = transaction.session
-            job = _job(work(session), lambda: self._transactions.bring_back(transaction))
+            job = _job(work(session), lambda: self._transactions.release(transaction))
         else:
             pool = await self._pool(parameters)
-            session = await pool.take()
-            job = _job(work(session), lambda: pool.bring_back(session))
+            session = await pool.acquire()
+            job = _job(work(session), lambda: pool.release(session))
         continues = bool(parameters.get("continueAfterTimeout"))
         return await self._deadline.run(session, job, continues=continues)
 
-    async def _taken(self, parameters: Mapping[str, Any]) -> Transaction:
-        await self._target(parameters)  # which refuses who may not, or may no more
+    async def _acquired(self, parameters: Mapping[str, Any]) -> Transaction:
+        await self._target(parameters)  # checks the cluster and the secret again
         await self._transactions.end_expired()
-        return self._transactions.take(
+        return self._transactions.acquire(
             parameters["transactionId"],
             parameters["resourceArn"],
             parameters["secretArn"],
@@ -189,17 +188,17 @@ class DataApi:
         statement = parse(sql, given={name for each in values for name in each})
         return [bind(statement, each) for each in values]
 
-    async def _sweep_for_ever(self) -> None:
+    async def _sweep_forever(self) -> None:
         while True:
             await asyncio.sleep(self._limits.sweep_every_s)
             await self.sweep()
 
 
-async def _job(work: Awaitable[_T], bring_back: Callable[[], Awaitable[None]]) -> _T:
-    """Do the work and give its session back, whatever happens."""
+async def _job(work: Awaitable[_T], release: Callable[[], Awaitable[None]]) -> _T:
+    """Run `work`, and always release its session."""
     try:
         return await work
     except psycopg.Error as error:
         raise database_error(error) from error
     finally:
-        await bring_back()
+        await release()

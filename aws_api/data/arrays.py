@@ -1,4 +1,4 @@
-"""PostgreSQL's text of an array, such as `{1,NULL,"a b"}`, as a list, nested as the array is."""
+"""Parser for PostgreSQL's array literals, such as `{1,NULL,"a b"}`."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ _ESCAPED = re.compile(r"\\(.)", re.DOTALL)
 
 
 def parse_array(text: str, read: Callable[[str], Any]) -> list[Any]:
-    """`read` makes a value of an element's text; NULL is None. Bounds (`[0:1]=`) are left out."""
+    """Return nested lists. `read` converts an element; NULL is None; `[0:1]=` is dropped."""
     start = text.index("{")
     top: list[Any] = []
     open_lists = [top]

@@ -1,4 +1,4 @@
-"""A statement with its values, as PostgreSQL is to get it.
+"""Binding of parameter values to a statement, and retries for type inference.
 
 A string is sent without a type, so that PostgreSQL infers it: `created_at > :since` works with a
 date written as a string. Where nothing tells the type (`concat(:a, :b)`) PostgreSQL refuses the
@@ -28,7 +28,7 @@ class Query:
 
     statement: Statement
     numbers: tuple[int, ...]
-    """Of each place in the statement where a parameter is; from 1 on."""
+    """The parameter number, from 1, of each placeholder in the statement."""
     values: tuple[Value, ...]
 
     @property
@@ -38,18 +38,18 @@ class Query:
 
     @property
     def only_reads(self) -> bool:
-        """Whether nothing in it looks like a write; functions it calls may write all the same."""
+        """Whether the text has no DML keyword. Functions that it calls may still write."""
         return not any(map(_WRITES.search, self.statement.pieces))
 
     @property
     def has_untyped(self) -> bool:
-        """Whether PostgreSQL may refuse it for the want of a type."""
+        """Whether PostgreSQL has to infer the type of a value."""
         return any(value.type_oid == UNKNOWN for value in self.values)
 
     def revised(self, sqlstate: str | None, message: str) -> Query | None:
-        """Give what to send instead after PostgreSQL refused this; None: that was no type's fault.
+        """Return the query to retry after this error, or None if types did not cause it.
 
-        Each revision has fewer untyped values or more numbers, so there is an end to them.
+        Each revision has fewer untyped values or more parameters, so retries terminate.
         """
         if sqlstate == _UNDETERMINED and (number := re.search(r"\$(\d+)", message)):
             return self._with_text({int(number[1]) - 1})
@@ -60,7 +60,7 @@ class Query:
         return None
 
     def typed_like(self, prepared: Query) -> Query:
-        """Give it the types of what was prepared from the same statement and kinds of values."""
+        """Copy the types of a query prepared from the same statement and kinds of values."""
         same = len(self.values) == len(prepared.values)
         query = self if same else self._with_a_number_each()
         pairs = zip(query.values, prepared.values, strict=True)
@@ -69,7 +69,7 @@ class Query:
 
     @property
     def kinds(self) -> tuple[int, ...]:
-        """The types of its values, to tell whether another can be prepared with it."""
+        """The types of its values. Queries with equal kinds can share a prepared statement."""
         return tuple(value.type_oid for value in self.values)
 
     def _with_text(self, indexes: set[int]) -> Query | None:
@@ -82,15 +82,15 @@ class Query:
         return replace(self, values=values) if values != self.values else None
 
     def _with_a_number_each(self) -> Query:
-        """`:a` may be a varchar in one place and a text in another: two parameters then."""
+        """Number each placeholder separately: `:a` may be varchar here and text there."""
         values = tuple(self.values[number - 1] for number in self.numbers)
         return replace(self, numbers=tuple(range(1, len(values) + 1)), values=values)
 
 
 def bind(statement: Statement, values: Mapping[str, Value]) -> Query:
-    """Give each parameter its value; a name that is there twice is one parameter.
+    """Bind values to parameters. A repeated name is one parameter.
 
-    A value that no parameter asks for is let go, as on AWS: programs send them.
+    Unused values are ignored, as on AWS: programs do send them.
     """
     order = dict.fromkeys(statement.names)
     if missing := next((name for name in order if name not in values), None):

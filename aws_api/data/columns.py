@@ -1,9 +1,9 @@
-"""The types that the Data API returns, and how each one's text becomes a value.
+"""The column types that the Data API returns, and how their text is converted.
 
-The list is AWS's: "Amazon RDS Data API operations reference" in the Aurora user guide. What is not
-on it is refused, and the caller casts it to text. Two are added: `timestamptz`, which that page
-speaks of further down, and `void`, since `SELECT pg_advisory_lock(1)` returns it. Ranges and
-multiranges are returned as their text, and so are the elements of arrays of any type that is.
+The list is AWS's ("Amazon RDS Data API operations reference" in the Aurora user guide). Other types
+are refused, and the caller casts them to text. Two are added: `timestamptz`, which that page
+mentions further down, and `void`, which `SELECT pg_advisory_lock(1)` returns. Ranges and
+multiranges are returned as text. Arrays of supported types are supported.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from aws_api.wire.errors import AwsError
 
 
 class Member(Enum):
-    """The member of the API's `Field` that a type's values are in, and of its `ArrayValue`."""
+    """The members of the API's `Field` and `ArrayValue` that hold a type's values."""
 
     BOOLEAN = ("booleanValue", "booleanValues")
     LONG = ("longValue", "longValues")
@@ -36,9 +36,9 @@ class Member(Enum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ColumnType:
-    """A type of results, described as PostgreSQL's JDBC driver would, whose answers AWS passes on.
+    """A result type as PostgreSQL's JDBC driver describes it, which is what AWS reports.
 
-    `jdbc` is a number of java.sql.Types. `element` is there for arrays alone.
+    `jdbc` is a constant of java.sql.Types. Only arrays have an `element`.
     """
 
     name: str
@@ -56,7 +56,7 @@ JDBC_VARCHAR, JDBC_OTHER, JDBC_ARRAY = 12, 1111, 2003
 
 
 def _utc(text: str) -> str:
-    """Take the offset from a timestamptz. It is +00, unless a transaction has set another zone."""
+    """Convert a timestamptz to UTC without offset. A transaction may have set another zone."""
     local, offset, era = _OFFSET.fullmatch(text).groups()  # type: ignore[union-attr]
     if offset in {None, "+00"}:
         return f"{local}{era}"
@@ -75,7 +75,7 @@ def _bytes(text: str) -> bytes:
 
 
 def _compact(text: str) -> str:
-    """Leave out the white space between JSON's tokens, as AWS does; all else stays as it is."""
+    """Remove the white space between JSON tokens, as AWS does."""
     return _JSON_SPACE.sub(r"\1", text)
 
 
@@ -84,7 +84,7 @@ _JSON_SPACE = re.compile(r'("(?:[^"\\]|\\.)*")|\s+')
 
 
 def unsupported(name: str) -> AwsError:
-    """Name the type as AWS does."""
+    """The error for an unsupported column type, in AWS's wording."""
     message = f"The result contains the unsupported data type {name}."
     return AwsError("UnsupportedResultException", message)
 
@@ -114,7 +114,7 @@ def _float(name: str, jdbc: int, digits: int) -> ColumnType:
     )
 
 
-def _moment(
+def _temporal(
     name: str, jdbc: int, width: int, scale: int = 6, read: Callable[[str], str] = str
 ) -> ColumnType:
     return ColumnType(
@@ -148,10 +148,10 @@ _SCALARS = {
     869: ColumnType(name="inet", jdbc=JDBC_OTHER),
     1042: ColumnType(name="bpchar", jdbc=1),
     1043: ColumnType(name="varchar", jdbc=JDBC_VARCHAR),
-    1082: _moment("date", 91, 13, scale=0),
-    1083: _moment("time", 92, 15),
-    1114: _moment("timestamp", 93, 29),
-    1184: _moment("timestamptz", 93, 35, read=_utc),
+    1082: _temporal("date", 91, 13, scale=0),
+    1083: _temporal("time", 92, 15),
+    1114: _temporal("timestamp", 93, 29),
+    1184: _temporal("timestamptz", 93, 35, read=_utc),
     1700: NUMERIC,
     2278: ColumnType(name="void", jdbc=JDBC_OTHER),
     2950: ColumnType(name="uuid", jdbc=JDBC_OTHER),
@@ -176,11 +176,11 @@ _ELEMENTS = {
     1231: 1700,
     2951: 2950,
 }
-"""Array types, and the types of their elements."""
+"""Element type OID by array type OID."""
 
 
 def array_of(element: ColumnType) -> ColumnType:
-    """Give the type of arrays of it."""
+    """Return the array type of `element`."""
     return ColumnType(name=f"_{element.name}", jdbc=JDBC_ARRAY, element=element)
 
 
@@ -189,11 +189,11 @@ BUILT_IN = {
     **{array: array_of(_SCALARS[element]) for array, element in _ELEMENTS.items()},
     1561: array_of(_BIT),
 }
-"""By PostgreSQL's number (`pg_type.dat`), which never changes for these."""
+"""By OID (`pg_type.dat`), which is fixed for these types."""
 
 
 def from_catalog(name: str, kind: str) -> ColumnType | None:
-    """Give the type of that `typname` and `typtype`; None if the API does not return it."""
+    """Return the type for a `typname` and `typtype`, or None if it is unsupported."""
     if kind == "e":
         return ColumnType(name=name, jdbc=JDBC_VARCHAR)
     if kind in {"r", "m"} or name == "vector":

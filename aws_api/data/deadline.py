@@ -1,4 +1,4 @@
-"""The time that a call may take, and what becomes of its statement after that."""
+"""The Data API's statement timeout, and `continueAfterTimeout`."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ from aws_api.wire.errors import AwsError
 
 _T = TypeVar("_T")
 _CANCEL_S = 5
-"""How long PostgreSQL may take to cancel a statement before its session is given up."""
+"""Time that PostgreSQL gets to cancel a statement before its session is abandoned."""
 
 
 class Deadline:
-    """Runs jobs. It owns those that go on after their callers were told of a timeout."""
+    """Runs jobs under the timeout, and owns those that continue after it."""
 
     def __init__(self, statement_s: float) -> None:
         self._statement_s = statement_s
@@ -24,15 +24,15 @@ class Deadline:
     async def run(
         self, session: Session, job: Coroutine[Any, Any, _T], *, continues: bool = False
     ) -> _T:
-        """Await the job, which works in the session and gives it back at its end.
+        """Await a job that uses `session` and releases it at its end.
 
-        Raises StatementTimeoutException. The statement is cancelled then, unless it `continues`.
+        Raises StatementTimeoutException, and cancels the statement unless it `continues`.
         """
         task = asyncio.create_task(job)
         process_id = session.process_id
         try:
             done, _ = await asyncio.wait({task}, timeout=self._statement_s)
-        except asyncio.CancelledError:  # nobody waits for the answer any more
+        except asyncio.CancelledError:  # the client has disconnected
             await _stop(session, task)
             raise
         if not done and continues:
@@ -47,7 +47,7 @@ class Deadline:
         return task.result()
 
     async def close(self) -> None:
-        """Cancel what still goes on."""
+        """Cancel the statements that still run."""
         await asyncio.gather(*(_stop(session, task) for task, session in self._continuing.items()))
 
     def _forget(self, task: asyncio.Task[Any]) -> None:
@@ -63,4 +63,4 @@ async def _stop(session: Session, task: asyncio.Task[Any]) -> None:
         task.cancel()
         await asyncio.wait({task})
     if not task.cancelled():
-        task.exception()  # or asyncio would complain that nobody has asked for it
+        task.exception()  # or asyncio would log it as never retrieved

@@ -1,4 +1,4 @@
-"""The Data API's limits, and ours."""
+"""Limits of the Data API."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Limits:
-    """The first group is AWS's ("Limitations for the Amazon RDS Data API"), the second ours."""
+    """The first group is AWS's ("Limitations for the Amazon RDS Data API"), the second Boreal's."""
 
     sql_characters: int = 65_536
     response_bytes: int = 2**20
@@ -17,7 +17,7 @@ class Limits:
     transaction_s: float = 24 * 60 * 60
 
     connections: int = 32
-    """To one database as one user; a transaction keeps one."""
+    """Per database and user. An open transaction holds one."""
     connection_wait_s: float = 10
     connection_idle_s: float = 60
     sweep_every_s: float = 5

@@ -1,4 +1,4 @@
-"""What the API tells of a result's columns, and where it finds it in PostgreSQL's catalogs."""
+"""Column metadata of results, looked up in PostgreSQL's system catalogs."""
 
 from __future__ import annotations
 
@@ -36,21 +36,21 @@ WHERE a.attnum > 0
 _VARYING = frozenset({"bpchar", "varchar"})
 _SERIAL = {"int2": "smallserial", "int4": "serial", "int8": "bigserial"}
 _HEADER_BYTES = 4
-"""PostgreSQL adds it to the declared length in a type's modifier."""
+"""VARHDRSZ, which a type modifier adds to the declared length."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Origin:
-    """The column of a table that a column of a result is."""
+    """The table column that a result column comes from."""
 
     schema: str = ""
     table: str = ""
     is_nullable: bool = True
-    counts_up: bool = False
+    is_auto_increment: bool = False
 
 
 async def types_of(session: Session, columns: Sequence[Column]) -> list[ColumnType]:
-    """Give each column's type. Raises UnsupportedResultException for one the API has not."""
+    """Return each column's type. Raises UnsupportedResultException for an unsupported one."""
     others = {column.type_oid for column in columns} - BUILT_IN.keys()
     known = dict(BUILT_IN)
     if others:
@@ -75,7 +75,7 @@ def _looked_up(
 async def describe(
     session: Session, columns: Sequence[Column], types: Sequence[ColumnType]
 ) -> list[dict[str, Any]]:
-    """Give the member `columnMetadata`."""
+    """Build the response member `columnMetadata`."""
     origins = await _origins(session, {column.table_oid for column in columns} - {0})
     return [
         _described(
@@ -90,14 +90,14 @@ async def _origins(session: Session, tables: set[int]) -> dict[tuple[int, int], 
         return {}
     found = {}
     for row in await session.lookup(_ORIGINS, ",".join(map(str, tables))):
-        table_oid, number, schema, table, is_required, counts_up = (
+        table_oid, number, schema, table, is_required, is_auto_increment = (
             (value or b"").decode() for value in row
         )
         found[int(table_oid), int(number)] = Origin(
             schema=schema,
             table=table,
             is_nullable=is_required == "f",
-            counts_up=counts_up == "t",
+            is_auto_increment=is_auto_increment == "t",
         )
     return found
 
@@ -109,10 +109,10 @@ def _described(column: Column, column_type: ColumnType, origin: Origin) -> dict[
         "name": column.label,
         "label": column.label,
         "type": column_type.jdbc,
-        "typeName": _SERIAL.get(name, name) if origin.counts_up else name,
+        "typeName": _SERIAL.get(name, name) if origin.is_auto_increment else name,
         "schemaName": origin.schema,
         "tableName": origin.table,
-        "isAutoIncrement": origin.counts_up,
+        "isAutoIncrement": origin.is_auto_increment,
         "isSigned": column_type.is_signed,
         "isCurrency": False,
         "isCaseSensitive": column_type.is_case_sensitive,
@@ -124,14 +124,14 @@ def _described(column: Column, column_type: ColumnType, origin: Origin) -> dict[
 
 
 def _precision(column_type: ColumnType, modifier: int) -> tuple[int, int]:
-    """Give precision and scale as declared: numeric(12,4), varchar(200)."""
+    """Return the declared precision and scale: numeric(12,4), varchar(200)."""
     if modifier < 0:
         return column_type.precision, column_type.scale
     if column_type is NUMERIC:
         return (modifier - _HEADER_BYTES) >> 16, (modifier - _HEADER_BYTES) & 0x7FF
     if column_type.name in _VARYING:
         return modifier - _HEADER_BYTES, 0
-    if column_type.scale == 6:  # of a second
+    if column_type.scale == 6:  # fractional seconds
         digits_and_point = modifier + 1 if modifier else 0
         return column_type.precision - 7 + digits_and_point, modifier
     return column_type.precision, column_type.scale

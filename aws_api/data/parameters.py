@@ -20,9 +20,9 @@ from enum import Enum, auto
 
 _LETTER = r"A-Za-z_\x80-\U0010ffff"
 _ESCAPED = r"(?:[^'\\]|\\.|'')*(?:'|\\?\Z)"
-# Where an alternative begins to match, it matches: nothing is tried twice, so the time is linear
-# whatever the statement is. What has no end goes on to the end; PostgreSQL will complain of it.
-# (Possessive quantifiers would say so, but Python 3.11.2 gets them wrong.)
+# No alternative can fail once it has begun, so there is no backtracking and the time is linear. An
+# unterminated token runs to the end of the text, and PostgreSQL reports it. (Possessive quantifiers
+# would be clearer, but Python 3.11.2 gets them wrong.)
 _TOKEN = re.compile(
     rf"""
       (?P<escaped>[eE]'{_ESCAPED})
@@ -40,7 +40,7 @@ _TOKEN = re.compile(
     """,
     re.VERBOSE | re.DOTALL,
 )
-# After a line break a string goes on, and E'...' with its backslashes.
+# A string literal continues after a line break, and E'...' keeps its backslash escapes.
 _CONTINUED = re.compile(
     rf"[ \t\f\v]*(?:--[^\r\n]*)?[\r\n](?:\s|--[^\r\n]*[\r\n])*'{_ESCAPED}", re.DOTALL
 )
@@ -54,7 +54,7 @@ _BEFORE_OPERAND = re.compile(
 
 
 class _Bracket(Enum):
-    """What an open parenthesis or square bracket belongs to."""
+    """The kind of an open parenthesis or square bracket."""
 
     SUBSCRIPT = auto()
     JSON_OBJECT = auto()
@@ -62,8 +62,8 @@ class _Bracket(Enum):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class _Place:
-    """Where `:name` is in the SQL."""
+class _Placeholder:
+    """The position of a `:name` in the SQL."""
 
     name: str
     start: int
@@ -73,9 +73,9 @@ class _Place:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Statement:
-    """SQL taken apart: `pieces[0]`, the parameter `names[0]`, `pieces[1]`, and so on.
+    """SQL split at its parameters: `pieces[0]`, `names[0]`, `pieces[1]`, and so on.
 
-    There is always one piece more than there are names.
+    There is always one more piece than names.
     """
 
     pieces: tuple[str, ...]
@@ -93,12 +93,12 @@ class Statement:
 
 
 def parse(sql: str, given: Collection[str] = ()) -> Statement:
-    """Find the parameters. Any text is taken; whether it is SQL is for PostgreSQL to say.
+    """Find the parameters. Any text is accepted; PostgreSQL checks the syntax.
 
     `given` are the names that the request has values for.
     """
     tokens = list(_tokens(sql))
-    places = list(_places(tokens))
+    places = list(_placeholders(tokens))
     unused = set(given) - {place.name for place in places if not place.may_be_slice}
     places = [place for place in places if not place.may_be_slice or place.name in unused]
     starts = [0, *(place.end for place in places)]
@@ -111,7 +111,7 @@ def parse(sql: str, given: Collection[str] = ()) -> Statement:
 
 
 def _tokens(sql: str) -> Iterator[re.Match[str]]:
-    """All but comments and white space. Of a dollar quote, only the opening delimiter."""
+    """Yield all tokens but comments and white space; of a dollar quote, only its opening."""
     position = 0
     while token := _TOKEN.match(sql, position):
         position = token.end()
@@ -127,7 +127,7 @@ def _tokens(sql: str) -> Iterator[re.Match[str]]:
             yield token
 
 
-def _places(tokens: list[re.Match[str]]) -> Iterator[_Place]:
+def _placeholders(tokens: list[re.Match[str]]) -> Iterator[_Placeholder]:
     brackets = [_Bracket.OTHER]
     previous = ""
     for token in tokens:
@@ -140,7 +140,7 @@ def _places(tokens: list[re.Match[str]]) -> Iterator[_Place]:
             may_be_syntax = name[0].isdecimal() and brackets[-1] is not _Bracket.OTHER
             if not (may_be_syntax and _ends_operand(previous)):
                 may_be_slice = may_be_syntax and previous == "["
-                yield _Place(
+                yield _Placeholder(
                     name=name, start=token.start(), end=token.end(), may_be_slice=may_be_slice
                 )
         previous = text.strip().lower()
@@ -159,7 +159,7 @@ def _ends_operand(token: str) -> bool:
 
 
 def _comment_end(sql: str, position: int) -> int:
-    """Where the comment ends whose beginning is just before the position: they nest."""
+    """Find the end of the comment that opens just before `position`. Comments nest."""
     depth = 1
     while depth and (edge := _COMMENT_EDGE.search(sql, position)):
         depth += 1 if edge[0] == "/*" else -1

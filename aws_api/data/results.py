@@ -1,4 +1,4 @@
-"""Rows as the API returns them: as a list of fields, or as one JSON text."""
+"""Result rows in the API's two formats: lists of fields, or one JSON text."""
 
 from __future__ import annotations
 
@@ -20,15 +20,15 @@ _LONGS = range(-(2**63), 2**63)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Form:
-    """How the caller wants values: `resultSetOptions` and `formatRecordsAs`."""
+class ResultFormat:
+    """The request's `resultSetOptions` and `formatRecordsAs`."""
 
     longs_as_strings: bool = False
     decimals_as_numbers: bool = False
     as_json: bool = False
 
     @classmethod
-    def of(cls, parameters: Mapping[str, Any]) -> Form:
+    def of(cls, parameters: Mapping[str, Any]) -> ResultFormat:
         """Read it from the request."""
         options = parameters.get("resultSetOptions") or {}
         return cls(
@@ -38,9 +38,11 @@ class Form:
         )
 
 
-def records(rows: Sequence[Row], types: Sequence[ColumnType], form: Form) -> list[list[Field]]:
-    """Give the member `records`. Raises UnsupportedResultException for NaN and infinity."""
-    readers = [_reader(column_type, form) for column_type in types]
+def records(
+    rows: Sequence[Row], types: Sequence[ColumnType], result_format: ResultFormat
+) -> list[list[Field]]:
+    """Build the member `records`. Raises UnsupportedResultException for NaN and infinity."""
+    readers = [_reader(column_type, result_format) for column_type in types]
     return [
         [
             {"isNull": True} if value is None else reader(value.decode())
@@ -54,15 +56,16 @@ def formatted_records(
     rows: Sequence[Row],
     labels: Sequence[str],
     types: Sequence[ColumnType],
-    form: Form,
+    result_format: ResultFormat,
     limit_bytes: int,
 ) -> str:
-    """Give the member `formattedRecords`: a JSON array with an object for each row."""
+    """Build the member `formattedRecords`: a JSON array with an object for each row."""
     if repeated := next((label for label, count in Counter(labels).items() if count > 1), None):
         message = f"Records can't be formatted as JSON: two columns are named {repeated}"
         raise AwsError("BadRequestException", message)
     objects = [
-        dict(zip(labels, map(_plain, fields), strict=True)) for fields in records(rows, types, form)
+        dict(zip(labels, map(_plain, fields), strict=True))
+        for fields in records(rows, types, result_format)
     ]
     text = json.dumps(objects, ensure_ascii=False, separators=(",", ":"))
     if len(text.encode()) > limit_bytes:
@@ -71,42 +74,44 @@ def formatted_records(
     return text
 
 
-def _reader(column_type: ColumnType, form: Form) -> Callable[[str], Field]:
+def _reader(column_type: ColumnType, result_format: ResultFormat) -> Callable[[str], Field]:
     if column_type.element:
-        element = _as_wanted(column_type.element, form, in_array=True)
+        element = _converted(column_type.element, result_format, in_array=True)
         return lambda text: {
             "arrayValue": _array_value(parse_array(text, element.read), element.member)
         }
-    if column_type is NUMERIC and form.decimals_as_numbers:
-        return lambda text: _number(text, form)
-    wanted = _as_wanted(column_type, form)
+    if column_type is NUMERIC and result_format.decimals_as_numbers:
+        return lambda text: _number(text, result_format)
+    wanted = _converted(column_type, result_format)
     return lambda text: {wanted.member.single: wanted.read(text)}
 
 
-def _as_wanted(column_type: ColumnType, form: Form, *, in_array: bool = False) -> ColumnType:
-    if column_type.member is Member.LONG and form.longs_as_strings and not in_array:
+def _converted(
+    column_type: ColumnType, result_format: ResultFormat, *, in_array: bool = False
+) -> ColumnType:
+    if column_type.member is Member.LONG and result_format.longs_as_strings and not in_array:
         return replace(column_type, member=Member.STRING, read=str)
     if column_type.member is Member.DOUBLE:
-        return replace(column_type, read=lambda text: _double(text, form))
+        return replace(column_type, read=lambda text: _double(text, result_format))
     return column_type
 
 
-def _double(text: str, form: Form) -> float | str:
-    """JSON has no NaN, neither the answer's nor the one that was asked for; AWS gives its name."""
+def _double(text: str, result_format: ResultFormat) -> float | str:
+    """JSON has no NaN or infinity. In formatted records AWS returns their names."""
     value = float(text)
     if math.isfinite(value):
         return value
-    if form.as_json:
+    if result_format.as_json:
         return text
     message = "NaN and Infinity values are not supported"
     raise AwsError("UnsupportedResultException", message)
 
 
-def _number(text: str, form: Form) -> Field:
-    """Make a long of a numeric without decimals, a double of any other."""
+def _number(text: str, result_format: ResultFormat) -> Field:
+    """Convert a numeric to a long if it is a 64-bit integer, else to a double."""
     if text.lstrip("-").isdecimal() and int(text) in _LONGS:
         return {"longValue": int(text)}
-    return {"doubleValue": _double(text, form)}
+    return {"doubleValue": _double(text, result_format)}
 
 
 def _array_value(elements: list[Any], member: Member) -> Field:
@@ -116,7 +121,7 @@ def _array_value(elements: list[Any], member: Member) -> Field:
 
 
 def _plain(field: Field) -> Any:
-    """Take the value out of the API's unions, for JSON."""
+    """Unwrap a value from the API's unions, for JSON."""
     ((member, value),) = field.items()
     if member == "isNull":
         return None

@@ -1,7 +1,7 @@
-"""One connection to PostgreSQL, and what a statement brought back over it.
+"""A connection to PostgreSQL, and the results of its statements.
 
-It speaks through libpq's own functions: the API needs types, tables and texts as PostgreSQL sends
-them, and psycopg's cursors would turn them into Python's values first.
+It calls libpq directly: the API needs types, tables and values as PostgreSQL sends them, and
+psycopg's cursors would convert them to Python values first.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from psycopg.pq import ConnStatus, ExecStatus, TransactionStatus
 from psycopg.pq.abc import PGresult
 
 from aws_api.data.binding import Query
-from aws_api.data.failures import rolled_back
+from aws_api.data.errors import rolled_back
 from aws_api.wire.errors import AwsError
 
 _SETTINGS = {
@@ -27,21 +27,21 @@ _SETTINGS = {
     "standard_conforming_strings": "on",
     "bytea_output": "hex",
 }
-"""What DISCARD ALL goes back to, as they are given when the session begins."""
+"""Passed at connection start, so that DISCARD ALL resets to them."""
 _CONNECT_S = 5
-_ANSWER_S = 3.0
-"""How long a statement that does nothing may take; after that the server counts as gone."""
+_PING_TIMEOUT_S = 3.0
+"""Timeout for trivial statements. After it the server counts as unreachable."""
 _CHUNK_ROWS = 64
 _CATALOG_BYTES = 2**30
 _COMMITS = frozenset({"commit", "end", "prepare"})
-"""In an aborted transaction PostgreSQL takes these for ROLLBACK, and reports no error."""
+"""In an aborted transaction PostgreSQL treats these as ROLLBACK and reports no error."""
 _COPY = frozenset({ExecStatus.COPY_IN, ExecStatus.COPY_OUT, ExecStatus.COPY_BOTH})
 _ROWS = frozenset({ExecStatus.TUPLES_OK, ExecStatus.TUPLES_CHUNK})
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Column:
-    """A column of a result as PostgreSQL describes it; `table_oid` 0: computed."""
+    """A result column as PostgreSQL describes it. `table_oid` is 0 for an expression."""
 
     label: str
     type_oid: int
@@ -51,15 +51,15 @@ class Column:
 
 
 @dataclass(slots=True, kw_only=True)
-class Outcome:
-    """What a statement brought. Values are PostgreSQL's texts; None is NULL."""
+class Result:
+    """A statement's result. Values are in PostgreSQL's text format; None is NULL."""
 
     columns: tuple[Column, ...] | None = None
-    """None: it was none that returns rows."""
+    """None for a statement that returns no rows."""
     rows: list[tuple[bytes | None, ...]] = field(default_factory=list)
     changed: int = 0
     is_oversize: bool = False
-    """There were more rows than the limit allows; they are not here."""
+    """The rows exceeded the size limit and were discarded."""
 
 
 class Session:
@@ -68,11 +68,11 @@ class Session:
     def __init__(self, connection: psycopg.AsyncConnection[object]) -> None:
         self._connection = connection
         self._pgconn = connection.pgconn
-        self._is_spent = False
+        self._is_broken = False
 
     @classmethod
     async def connect(cls, dsn: str) -> Session:
-        """Open one. Raises psycopg.OperationalError."""
+        """Open a session. Raises psycopg.OperationalError."""
         given = str(conninfo_to_dict(dsn).get("options") or "")
         settings = " ".join(f"-c {name}={value}" for name, value in _SETTINGS.items())
         connection = await psycopg.AsyncConnection.connect(
@@ -87,33 +87,33 @@ class Session:
 
     @property
     def process_id(self) -> int:
-        """PostgreSQL's, of its backend."""
+        """The backend's process id."""
         return self._pgconn.backend_pid
 
     @property
     def database(self) -> str:
-        """The name of the database it is in."""
+        """The name of the connected database."""
         return self._connection.info.dbname
 
     @property
     def is_lost(self) -> bool:
-        """Whether the connection is gone, or in a state that nobody knows."""
-        return self._is_spent or self._pgconn.status != ConnStatus.OK
+        """Whether the connection is closed or in an unknown state."""
+        return self._is_broken or self._pgconn.status != ConnStatus.OK
 
     @property
     def is_in_transaction(self) -> bool:
-        """Whether one is open, be it aborted or not."""
+        """Whether a transaction is open, aborted or not."""
         return self._pgconn.transaction_status != TransactionStatus.IDLE
 
     @property
     def is_aborted(self) -> bool:
-        """Whether an error has made the open transaction one that can only be rolled back."""
+        """Whether the open transaction has failed and can only be rolled back."""
         return self._pgconn.transaction_status == TransactionStatus.INERROR
 
     async def prepare(self, query: Query) -> Query:
-        """Have PostgreSQL parse the statement; return it with the types that it took.
+        """Prepare the statement, and return the query with the types that PostgreSQL accepted.
 
-        In a transaction an error aborts it, but not one that only calls for another type.
+        An error aborts an open transaction, unless a retry with other types fixes it.
         """
         guard = query.has_untyped and self.is_in_transaction
         if guard:
@@ -125,18 +125,18 @@ class Session:
             query = revised
             if guard:
                 await self.command(b"ROLLBACK TO SAVEPOINT data_api_types")
-        if guard:  # which makes PostgreSQL forget what it has parsed
+        if guard:  # any command discards the unnamed prepared statement
             await self.command(b"RELEASE SAVEPOINT data_api_types")
             if error := await self._parse(query):
                 raise error
         return query
 
-    async def run(self, query: Query, limit_bytes: int) -> Outcome:
-        """Run the query, whose statement is the one prepared last. Raises psycopg.Error.
+    async def run(self, query: Query, limit_bytes: int) -> Result:
+        """Execute the statement prepared last. Raises psycopg.Error.
 
-        What only reads is cancelled when it has brought too much. What writes goes on to its end,
-        since AWS keeps what was written and refuses the answer alone. So does any statement in a
-        transaction: cancelling it would abort the transaction, with all that was written before.
+        A read-only statement is cancelled when its result exceeds the limit. A write runs to its
+        end, because AWS keeps its effects and refuses only the response. So does any statement in a
+        transaction: cancelling it would abort the transaction and its earlier writes.
         """
         stops = query.only_reads and not self.is_in_transaction
         was_aborted = self.is_aborted
@@ -164,45 +164,45 @@ class Session:
             raise rolled_back()
 
     async def command(self, sql: bytes, *, within_s: float | None = None) -> None:
-        """Run one of our own statements. Raises psycopg.Error, and TimeoutError after that time."""
+        """Run an internal statement. Raises psycopg.Error, and TimeoutError after `within_s`."""
         self._pgconn.send_query(sql)
         async with asyncio.timeout(within_s):
             await self._wait(self._receive(0))
 
     async def lookup(self, sql: bytes, argument: str) -> list[tuple[bytes | None, ...]]:
-        """Ask the catalogs; the only parameter is a text."""
+        """Query the system catalogs, with one text parameter."""
         self._pgconn.send_query_params(sql, [argument.encode()])
         return (await self._wait(self._receive(_CATALOG_BYTES))).rows
 
-    async def is_answering(self) -> bool:
-        """Ask the server for a sign of life: after a failover it may be gone without a word."""
+    async def ping(self) -> bool:
+        """Ping the server: after a failover it may be gone without having closed the socket."""
         try:
-            await self.command(b"", within_s=_ANSWER_S)
+            await self.command(b"", within_s=_PING_TIMEOUT_S)
         except (psycopg.Error, TimeoutError):
             return False
         return True
 
     async def cancel(self) -> None:
-        """Have PostgreSQL cancel the statement that runs; whoever waits for it gets the error."""
+        """Cancel the running statement. The task that waits for it gets the error."""
         try:
-            await self._connection.cancel_safe(timeout=_ANSWER_S)
+            await self._connection.cancel_safe(timeout=_PING_TIMEOUT_S)
         except psycopg.Error:
-            self._is_spent = True
+            self._is_broken = True
 
     async def reset(self) -> bool:
-        """Make it as good as new; False: it can't be."""
+        """Reset the session's state. Return False if that fails."""
         if self.is_lost:
             return False
         try:
             if self.is_in_transaction:
-                await self.command(b"ROLLBACK", within_s=_ANSWER_S)
-            await self.command(b"DISCARD ALL", within_s=_ANSWER_S)
+                await self.command(b"ROLLBACK", within_s=_PING_TIMEOUT_S)
+            await self.command(b"DISCARD ALL", within_s=_PING_TIMEOUT_S)
         except (psycopg.Error, TimeoutError):
             return False
         return True
 
     async def close(self) -> None:
-        """End it; PostgreSQL rolls back what is open."""
+        """Close the connection. PostgreSQL rolls back an open transaction."""
         await self._connection.close()
 
     async def _parse(self, query: Query) -> psycopg.Error | None:
@@ -215,21 +215,21 @@ class Session:
             return error
         return None
 
-    async def _wait(self, answer: PQGen[Outcome]) -> Outcome:
-        """Nobody knows where the answer stands if this is cancelled: the session is spent then."""
+    async def _wait(self, answer: PQGen[Result]) -> Result:
+        """Wait for a result. If cancelled, the protocol state is unknown and the session lost."""
         try:
             return await waiting.wait_async(answer, self._pgconn.socket, interval=60.0)
         except asyncio.CancelledError:
-            self._is_spent = True
+            self._is_broken = True
             raise
 
-    def _receive(self, limit_bytes: int, *, stops: bool = False) -> PQGen[Outcome]:
-        """Read the answer, but keep no more rows than the limit allows.
+    def _receive(self, limit_bytes: int, *, stops: bool = False) -> PQGen[Result]:
+        """Read a result, and keep rows only up to `limit_bytes`.
 
-        `stops`: leave the rest of what is oversize unread, rather than go on to its end.
+        With `stops`, the rest of an oversized result is left unread.
         """
         yield from generators.send(self._pgconn)
-        outcome = Outcome()
+        outcome = Result()
         size_bytes = 0
         error: psycopg.Error | None = None
         while result := (yield from generators.fetch(self._pgconn)):
@@ -244,7 +244,7 @@ class Session:
                     if stops:
                         return outcome
             elif result.status in _COPY:
-                self._is_spent = True
+                self._is_broken = True
                 raise AwsError(
                     "DatabaseErrorException", "ERROR: COPY is not supported here; SQLState: 0A000"
                 )
@@ -277,5 +277,5 @@ def _rows(result: PGresult) -> list[tuple[bytes | None, ...]]:
 
 
 def _wire_bytes(row: tuple[bytes | None, ...]) -> int:
-    """What a row takes in PostgreSQL's protocol: a count, and a length for each value."""
+    """A row's size in PostgreSQL's protocol: a column count, and a length for each value."""
     return 2 + sum(4 + len(value or b"") for value in row)

@@ -1,4 +1,4 @@
-"""Values of parameters: from the request's `SqlParameter` to what PostgreSQL is sent."""
+"""Conversion of a request's `SqlParameter` values to PostgreSQL's parameter format."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ _HINTED = {
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Value:
-    """`type_oid` is PostgreSQL's; `data` None is NULL. Only bytea is sent in binary form."""
+    """A parameter value. `data` is None for NULL. Only bytea is sent in binary format."""
 
     type_oid: int
     data: bytes | None
@@ -52,12 +52,12 @@ def values_by_name(
 
 
 def encoded(text: str) -> bytes:
-    """Text as UTF-8. What PostgreSQL has no text for is refused in its words."""
+    """Encode as UTF-8. Raises PostgreSQL's own error for text that it cannot store."""
     try:
         data = text.encode()
-    except UnicodeEncodeError:  # half a surrogate pair, which JSON may hold
+    except UnicodeEncodeError:  # a lone surrogate, which JSON allows
         data = b"\0"
-    if b"\0" in data:  # libpq would take it for the end
+    if b"\0" in data:  # libpq would treat it as the terminator
         message = 'ERROR: invalid byte sequence for encoding "UTF8"; SQLState: 22021'
         raise AwsError("DatabaseErrorException", message)
     return data

@@ -11,7 +11,7 @@ from typing import Any
 
 from aws_api.rds import describe, flags, master
 from aws_api.rds.clusters import check_state, look, shown
-from aws_api.rds.desk import AVAILABLE, Desk
+from aws_api.rds.context import AVAILABLE, RdsContext
 from aws_api.rds.filters import wanted
 from aws_api.records import Backtrack, Cluster
 from aws_api.wire.errors import AwsError
@@ -22,22 +22,22 @@ Parameters = Mapping[str, Any]
 
 
 async def _begin(
-    desk: Desk, record: Cluster, meanwhile: str, then: str, work: Callable[[], None]
+    context: RdsContext, record: Cluster, meanwhile: str, then: str, work: Callable[[], None]
 ) -> dict[str, Any]:
     async def run() -> None:
         await asyncio.to_thread(work)
-        desk.note(record, then)
+        context.note(record, then)
 
-    desk.note(record, meanwhile)
-    desk.begin(record.name, run, lambda: desk.note(record, record.status))
-    return {"DBCluster": await shown(desk, replace(record, status=meanwhile))}
+    context.note(record, meanwhile)
+    context.begin(record.name, run, lambda: context.note(record, record.status))
+    return {"DBCluster": await shown(context, replace(record, status=meanwhile))}
 
 
-async def fail_over(desk: Desk, parameters: Parameters) -> dict[str, Any]:
+async def fail_over(context: RdsContext, parameters: Parameters) -> dict[str, Any]:
     """FailoverDBCluster."""
-    record = desk.cluster(parameters["DBClusterIdentifier"])
+    record = context.cluster(parameters["DBClusterIdentifier"])
     check_state(record, AVAILABLE)
-    there = [each for each in desk.instances_of(record.name) if each.status == AVAILABLE]
+    there = [each for each in context.instances_of(record.name) if each.status == AVAILABLE]
     if len(there) < 2:
         raise AwsError(
             "InvalidDBClusterStateFault",
@@ -45,68 +45,72 @@ async def fail_over(desk: Desk, parameters: Parameters) -> dict[str, Any]:
         )
     target = ""
     if "TargetDBInstanceIdentifier" in parameters:
-        named = desk.instance(parameters["TargetDBInstanceIdentifier"])
+        named = context.instance(parameters["TargetDBInstanceIdentifier"])
         if named.cluster != record.name:
             raise AwsError(
                 "InvalidParameterValue", f"{named.name} is no instance of {record.name}."
             )
-        if named.member == (await asyncio.to_thread(desk.fleet.look, record.home)).writer:
+        if named.member == (await asyncio.to_thread(context.fleet.look, record.home)).writer:
             raise AwsError("InvalidDBClusterStateFault", f"{named.name} is the writer already.")
         target = named.member
     return await _begin(
-        desk,
+        context,
         record,
         "failing-over",
         AVAILABLE,
-        lambda: desk.fleet.fail_over(record.home, target),
+        lambda: context.fleet.fail_over(record.home, target),
     )
 
 
-async def stop(desk: Desk, parameters: Parameters) -> dict[str, Any]:
+async def stop(context: RdsContext, parameters: Parameters) -> dict[str, Any]:
     """StopDBCluster."""
-    record = desk.cluster(parameters["DBClusterIdentifier"])
+    record = context.cluster(parameters["DBClusterIdentifier"])
     check_state(record, AVAILABLE)
-    return await _begin(desk, record, "stopping", "stopped", lambda: desk.fleet.stop(record.home))
+    return await _begin(
+        context, record, "stopping", "stopped", lambda: context.fleet.stop(record.home)
+    )
 
 
-async def start(desk: Desk, parameters: Parameters) -> dict[str, Any]:
+async def start(context: RdsContext, parameters: Parameters) -> dict[str, Any]:
     """StartDBCluster."""
-    record = desk.cluster(parameters["DBClusterIdentifier"])
+    record = context.cluster(parameters["DBClusterIdentifier"])
     check_state(record, "stopped")
-    return await _begin(desk, record, "starting", AVAILABLE, lambda: desk.fleet.start(record.home))
+    return await _begin(
+        context, record, "starting", AVAILABLE, lambda: context.fleet.start(record.home)
+    )
 
 
-def resume(desk: Desk, record: Cluster) -> None:
+def resume(context: RdsContext, record: Cluster) -> None:
     """Finish a stop or a start that was under way when this service ended."""
     stops = record.status == "stopping"
 
     async def work() -> None:
-        await asyncio.to_thread(desk.fleet.stop if stops else desk.fleet.start, record.home)
-        desk.note(record, "stopped" if stops else AVAILABLE)
+        await asyncio.to_thread(context.fleet.stop if stops else context.fleet.start, record.home)
+        context.note(record, "stopped" if stops else AVAILABLE)
 
-    desk.begin(record.name, work, lambda: desk.note(record, AVAILABLE))
+    context.begin(record.name, work, lambda: context.note(record, AVAILABLE))
 
 
-async def enable_http(desk: Desk, parameters: Parameters) -> dict[str, Any]:
+async def enable_http(context: RdsContext, parameters: Parameters) -> dict[str, Any]:
     """EnableHttpEndpoint."""
-    return _switch(desk, parameters, on=True)
+    return _switch(context, parameters, on=True)
 
 
-async def disable_http(desk: Desk, parameters: Parameters) -> dict[str, Any]:
+async def disable_http(context: RdsContext, parameters: Parameters) -> dict[str, Any]:
     """DisableHttpEndpoint."""
-    return _switch(desk, parameters, on=False)
+    return _switch(context, parameters, on=False)
 
 
-def _switch(desk: Desk, parameters: Parameters, *, on: bool) -> dict[str, Any]:
-    record = desk.cluster(parameters["ResourceArn"])
-    desk.records.put(replace(record, flags={**record.flags, "HttpEndpointEnabled": on}))
+def _switch(context: RdsContext, parameters: Parameters, *, on: bool) -> dict[str, Any]:
+    record = context.cluster(parameters["ResourceArn"])
+    context.records.put(replace(record, flags={**record.flags, "HttpEndpointEnabled": on}))
     return {"ResourceArn": parameters["ResourceArn"], "HttpEndpointEnabled": on}
 
 
 # --- backtrack -----------------------------------------------------------------------------------
 
 
-async def backtrack(desk: Desk, parameters: Parameters) -> dict[str, Any]:
+async def backtrack(context: RdsContext, parameters: Parameters) -> dict[str, Any]:
     """BacktrackDBCluster."""
     flags.taken(
         parameters,
@@ -116,7 +120,7 @@ async def backtrack(desk: Desk, parameters: Parameters) -> dict[str, Any]:
             "UseEarliestTimeOnPointInTimeUnavailable",
         ),
     )
-    record = desk.cluster(parameters["DBClusterIdentifier"])
+    record = context.cluster(parameters["DBClusterIdentifier"])
     check_state(record, AVAILABLE)
     window_s = record.flags.get("BacktrackWindow", 0)
     if not window_s:
@@ -125,11 +129,11 @@ async def backtrack(desk: Desk, parameters: Parameters) -> dict[str, Any]:
             "Backtrack is not enabled: give the DB cluster a BacktrackWindow.",
         )
     to: datetime = parameters["BacktrackTo"]
-    seen = await look(desk, record)
+    seen = await look(context, record)
     oldest = seen.oldest_at or describe.at(record.created_at)
     if to < oldest and parameters.get("UseEarliestTimeOnPointInTimeUnavailable"):
         to = oldest
-    now = datetime.fromtimestamp(desk.clock(), UTC)
+    now = datetime.fromtimestamp(context.clock(), UTC)
     if not oldest <= to <= now or (now - to).total_seconds() > window_s:
         raise AwsError(
             "InvalidParameterValue",
@@ -140,45 +144,45 @@ async def backtrack(desk: Desk, parameters: Parameters) -> dict[str, Any]:
         name=str(uuid.uuid4()),
         cluster=record.name,
         to=to.timestamp(),
-        left_at=desk.clock(),
-        asked_at=desk.clock(),
+        left_at=context.clock(),
+        asked_at=context.clock(),
         status="applying",
         volume=seen.volume,
     )
-    desk.records.put(made)
+    context.records.put(made)
 
     async def work() -> None:
         left_at = made.left_at
         try:
             left_at = await asyncio.to_thread(
-                desk.fleet.backtrack, record.home, RecoveryTarget(at=to)
+                context.fleet.backtrack, record.home, RecoveryTarget(at=to)
             )
         except BadUsage as error:
             if "nothing to undo" not in error.message:  # it is in that state already
                 raise
-        await master.sync_password(desk, record.name, force=True)
-        desk.records.put(replace(made, left_at=left_at, status="completed"))
-        desk.note(record, AVAILABLE)
+        await master.sync_password(context, record.name, force=True)
+        context.records.put(replace(made, left_at=left_at, status="completed"))
+        context.note(record, AVAILABLE)
 
     def failed() -> None:
-        desk.records.put(replace(made, status="failed"))
-        desk.note(record, AVAILABLE)
+        context.records.put(replace(made, status="failed"))
+        context.note(record, AVAILABLE)
 
-    desk.note(record, "backtracking")
-    desk.begin(record.name, work, failed)
+    context.note(record, "backtracking")
+    context.begin(record.name, work, failed)
     return _shown_backtrack(made)
 
 
-def resume_backtrack(desk: Desk, made: Backtrack) -> None:
+def resume_backtrack(context: RdsContext, made: Backtrack) -> None:
     """Find out whether it happened. To repeat it would undo what was written since."""
 
     async def work() -> None:
-        home = desk.cluster(made.cluster).home
-        found = (await asyncio.to_thread(desk.fleet.listing)).get(home)
+        home = context.cluster(made.cluster).home
+        found = (await asyncio.to_thread(context.fleet.listing)).get(home)
         moved = found is not None and made.volume not in {"", found.volume_id}
-        desk.records.put(replace(made, status="completed" if moved else "failed"))
+        context.records.put(replace(made, status="completed" if moved else "failed"))
 
-    desk.begin(made.cluster, work, lambda: desk.records.put(replace(made, status="failed")))
+    context.begin(made.cluster, work, lambda: context.records.put(replace(made, status="failed")))
 
 
 def _shown_backtrack(made: Backtrack) -> dict[str, Any]:
@@ -192,12 +196,12 @@ def _shown_backtrack(made: Backtrack) -> dict[str, Any]:
     }
 
 
-async def backtracks(desk: Desk, parameters: Parameters) -> dict[str, Any]:
+async def backtracks(context: RdsContext, parameters: Parameters) -> dict[str, Any]:
     """DescribeDBClusterBacktracks."""
-    record = desk.cluster(parameters["DBClusterIdentifier"])
+    record = context.cluster(parameters["DBClusterIdentifier"])
     found = [
         each
-        for each in desk.records.every(Backtrack)
+        for each in context.records.every(Backtrack)
         if each.cluster == record.name
         and parameters.get("BacktrackIdentifier", each.name) == each.name
         and wanted(

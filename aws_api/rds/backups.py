@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from aws_api import names
 from aws_api.rds import clusters, describe, snapshots
-from aws_api.rds.desk import AVAILABLE, FAILED, Desk
+from aws_api.rds.context import AVAILABLE, FAILED, RdsContext
 from aws_api.rds.filters import wanted
 from aws_api.records import Cluster, Snapshot
 from aws_api.wire.errors import AwsError
@@ -19,50 +19,50 @@ _NOT_FOUND: Final = "DBClusterAutomatedBackupNotFoundFault"
 _log = logs.Log()
 
 
-async def maintain(desk: Desk) -> None:
+async def maintain(context: RdsContext) -> None:
     """Delete the snapshots that have expired, and take those that are due."""
-    for retained in _retained(desk).values():
-        _expire(desk, retained, retained[-1].flags["BackupRetentionPeriod"])
-    for name in [each.name for each in desk.records.every(Cluster)]:
-        record = desk.records.get(Cluster, name)
-        if record and record.status == AVAILABLE and desk.instances_of(name):
+    for retained in _retained(context).values():
+        _expire(context, retained, retained[-1].flags["BackupRetentionPeriod"])
+    for name in [each.name for each in context.records.every(Cluster)]:
+        record = context.records.get(Cluster, name)
+        if record and record.status == AVAILABLE and context.instances_of(name):
             try:
-                await _back_up(desk, record)
+                await _back_up(context, record)
             except AwsError as error:
                 _log.error("no snapshot today", cluster=name, why=error.message)
 
 
-async def _back_up(desk: Desk, record: Cluster) -> None:
-    taken = desk.backups_of(record.resource_id)
-    _expire(desk, taken, record.flags["BackupRetentionPeriod"])
+async def _back_up(context: RdsContext, record: Cluster) -> None:
+    taken = context.backups_of(record.resource_id)
+    _expire(context, taken, record.flags["BackupRetentionPeriod"])
     newest = max((each.created_at for each in taken), default=record.created_at)
-    if desk.clock() - newest >= _DAY_S and (await clusters.look(desk, record)).port:
-        name = f"rds:{record.name}-{describe.at(desk.clock()):%Y-%m-%d-%H-%M}"
-        made = await clusters.new_snapshot(desk, record, name, automated=True)
-        snapshots.begin(desk, made, record)
+    if context.clock() - newest >= _DAY_S and (await clusters.look(context, record)).port:
+        name = f"rds:{record.name}-{describe.at(context.clock()):%Y-%m-%d-%H-%M}"
+        made = await clusters.new_snapshot(context, record, name, automated=True)
+        snapshots.begin(context, made, record)
 
 
-def _expire(desk: Desk, taken: list[Snapshot], days: int) -> None:
+def _expire(context: RdsContext, taken: list[Snapshot], days: int) -> None:
     for each in taken:
-        if desk.clock() - each.created_at > days * _DAY_S and each.status in {AVAILABLE, FAILED}:
-            snapshots.begin_end(desk, each)
+        if context.clock() - each.created_at > days * _DAY_S and each.status in {AVAILABLE, FAILED}:
+            snapshots.begin_end(context, each)
 
 
-def _retained(desk: Desk) -> dict[str, list[Snapshot]]:
+def _retained(context: RdsContext) -> dict[str, list[Snapshot]]:
     """The automated snapshots of deleted clusters by resource id, oldest first."""
-    living = {each.resource_id for each in desk.records.every(Cluster)}
+    living = {each.resource_id for each in context.records.every(Cluster)}
     found: dict[str, list[Snapshot]] = {}
-    for each in sorted(desk.records.every(Snapshot), key=lambda each: each.created_at):
+    for each in sorted(context.records.every(Snapshot), key=lambda each: each.created_at):
         if each.automated and each.status != "deleting" and each.cluster_resource_id not in living:
             found.setdefault(each.cluster_resource_id, []).append(each)
     return found
 
 
-async def every(desk: Desk, parameters: Mapping[str, Any]) -> dict[str, Any]:
+async def every(context: RdsContext, parameters: Mapping[str, Any]) -> dict[str, Any]:
     """DescribeDBClusterAutomatedBackups: those that deleted clusters have left."""
     found = [
         newest
-        for key, (*_, newest) in _retained(desk).items()
+        for key, (*_, newest) in _retained(context).items()
         if parameters.get("DbClusterResourceId", key) == key
         and names.plain(parameters.get("DBClusterIdentifier", newest.cluster)) == newest.cluster
         and wanted(
@@ -76,28 +76,28 @@ async def every(desk: Desk, parameters: Mapping[str, Any]) -> dict[str, Any]:
     ]
     if not found and {"DbClusterResourceId", "DBClusterIdentifier"} & parameters.keys():
         raise AwsError(_NOT_FOUND, "No automated backup of that DB cluster is retained.")
-    return {"DBClusterAutomatedBackups": [_shown(desk, each, "retained") for each in found]}
+    return {"DBClusterAutomatedBackups": [_shown(context, each, "retained") for each in found]}
 
 
-async def delete(desk: Desk, parameters: Mapping[str, Any]) -> dict[str, Any]:
+async def delete(context: RdsContext, parameters: Mapping[str, Any]) -> dict[str, Any]:
     """DeleteDBClusterAutomatedBackup."""
     key = parameters["DbClusterResourceId"]
-    retained = _retained(desk).get(key)
+    retained = _retained(context).get(key)
     if not retained:
         raise AwsError(_NOT_FOUND, f"No automated backup of {key} is retained.")
     for each in retained:
-        snapshots.begin_end(desk, each)
-    return {"DBClusterAutomatedBackup": _shown(desk, retained[-1], "deleting")}
+        snapshots.begin_end(context, each)
+    return {"DBClusterAutomatedBackup": _shown(context, retained[-1], "deleting")}
 
 
-def _shown(desk: Desk, newest: Snapshot, status: str) -> dict[str, Any]:
+def _shown(context: RdsContext, newest: Snapshot, status: str) -> dict[str, Any]:
     return {
         "DBClusterIdentifier": newest.cluster,
-        "DBClusterArn": desk.arn("cluster", newest.cluster),
+        "DBClusterArn": context.arn("cluster", newest.cluster),
         "DbClusterResourceId": newest.cluster_resource_id,
         "ClusterCreateTime": describe.at(newest.cluster_created_at),
         "Status": status,
-        "Region": desk.region,
+        "Region": context.region,
         "Engine": describe.ENGINE,
         "EngineVersion": newest.flags["EngineVersion"],
         "MasterUsername": newest.master_username,

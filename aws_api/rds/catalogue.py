@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from aws_api import names
 from aws_api.rds import describe
-from aws_api.rds.desk import Desk
+from aws_api.rds.context import RdsContext
 from aws_api.rds.tagging import given_tags
 from aws_api.records import Cluster, Group
 from aws_api.wire.errors import AwsError
@@ -33,7 +33,7 @@ _CATEGORIES: Final = {
 }
 
 
-async def versions(desk: Desk, parameters: Parameters) -> dict[str, Any]:
+async def versions(context: RdsContext, parameters: Parameters) -> dict[str, Any]:
     """DescribeDBEngineVersions."""
     asked = parameters.get("EngineVersion", "16")
     found = [f"16.{minor}" for minor in range(1, _NEWEST + 1)]
@@ -63,7 +63,7 @@ async def versions(desk: Desk, parameters: Parameters) -> dict[str, Any]:
     return {"DBEngineVersions": shown if right and family else []}
 
 
-async def orderable(desk: Desk, parameters: Parameters) -> dict[str, Any]:
+async def orderable(context: RdsContext, parameters: Parameters) -> dict[str, Any]:
     """DescribeOrderableDBInstanceOptions."""
     return {
         "OrderableDBInstanceOptions": [
@@ -72,11 +72,13 @@ async def orderable(desk: Desk, parameters: Parameters) -> dict[str, Any]:
                 "EngineVersion": parameters.get("EngineVersion", f"16.{_NEWEST}"),
                 "DBInstanceClass": each,
                 "LicenseModel": "postgresql-license",
-                "AvailabilityZones": [{"Name": f"{desk.region}{zone}"} for zone in describe.ZONES],
+                "AvailabilityZones": [
+                    {"Name": f"{context.region}{zone}"} for zone in describe.ZONES
+                ],
                 "MultiAZCapable": False,
                 "ReadReplicaCapable": True,
                 "Vpc": True,
-                "SupportsStorageEncryption": desk.fleet.makes_instances or desk.encrypted(),
+                "SupportsStorageEncryption": context.fleet.makes_instances or context.encrypted(),
                 "StorageType": "aurora",
                 "SupportsIAMDatabaseAuthentication": True,
                 "SupportsPerformanceInsights": False,
@@ -91,12 +93,12 @@ async def orderable(desk: Desk, parameters: Parameters) -> dict[str, Any]:
     }
 
 
-async def maintenance(desk: Desk, parameters: Parameters) -> dict[str, Any]:
+async def maintenance(context: RdsContext, parameters: Parameters) -> dict[str, Any]:
     """DescribePendingMaintenanceActions: there never are any."""
     return {"PendingMaintenanceActions": []}
 
 
-async def global_clusters(desk: Desk, parameters: Parameters) -> dict[str, Any]:
+async def global_clusters(context: RdsContext, parameters: Parameters) -> dict[str, Any]:
     """DescribeGlobalClusters: there are none."""
     if "GlobalClusterIdentifier" in parameters:
         name = parameters["GlobalClusterIdentifier"]
@@ -107,23 +109,23 @@ async def global_clusters(desk: Desk, parameters: Parameters) -> dict[str, Any]:
 # --- subnet groups: there is one network ---------------------------------------------------------
 
 
-def _subnet_group(desk: Desk, given: str) -> Group:
+def _subnet_group(context: RdsContext, given: str) -> Group:
     name = names.plain(given)
-    found = desk.records.get(Group, f"subnet:{name}")
+    found = context.records.get(Group, f"subnet:{name}")
     if found is None:
         raise AwsError("DBSubnetGroupNotFoundFault", f"DB subnet group '{name}' does not exist.")
     return found
 
 
-def _shown(desk: Desk, group: Group) -> dict[str, Any]:
+def _shown(context: RdsContext, group: Group) -> dict[str, Any]:
     name = group.name.partition(":")[2]
-    return describe.subnet_group(desk, name, group.description, tuple(group.subnets))
+    return describe.subnet_group(context, name, group.description, tuple(group.subnets))
 
 
-async def create_subnets(desk: Desk, parameters: Parameters) -> dict[str, Any]:
+async def create_subnets(context: RdsContext, parameters: Parameters) -> dict[str, Any]:
     """CreateDBSubnetGroup."""
     name = parameters["DBSubnetGroupName"].lower()
-    if desk.records.get(Group, f"subnet:{name}"):
+    if context.records.get(Group, f"subnet:{name}"):
         raise AwsError(
             "DBSubnetGroupAlreadyExistsFault", f"The DB subnet group '{name}' already exists."
         )
@@ -133,57 +135,57 @@ async def create_subnets(desk: Desk, parameters: Parameters) -> dict[str, Any]:
         subnets=tuple(parameters["SubnetIds"]),
         tags=given_tags(parameters),
     )
-    desk.records.put(made)
-    return {"DBSubnetGroup": _shown(desk, made)}
+    context.records.put(made)
+    return {"DBSubnetGroup": _shown(context, made)}
 
 
-async def modify_subnets(desk: Desk, parameters: Parameters) -> dict[str, Any]:
+async def modify_subnets(context: RdsContext, parameters: Parameters) -> dict[str, Any]:
     """ModifyDBSubnetGroup."""
-    found = _subnet_group(desk, parameters["DBSubnetGroupName"])
+    found = _subnet_group(context, parameters["DBSubnetGroupName"])
     made = replace(
         found,
         subnets=tuple(parameters["SubnetIds"]),
         description=parameters.get("DBSubnetGroupDescription", found.description),
     )
-    desk.records.put(made)
-    return {"DBSubnetGroup": _shown(desk, made)}
+    context.records.put(made)
+    return {"DBSubnetGroup": _shown(context, made)}
 
 
-async def every_subnets(desk: Desk, parameters: Parameters) -> dict[str, Any]:
+async def every_subnets(context: RdsContext, parameters: Parameters) -> dict[str, Any]:
     """DescribeDBSubnetGroups."""
     if "DBSubnetGroupName" in parameters:
-        found = [_subnet_group(desk, parameters["DBSubnetGroupName"])]
+        found = [_subnet_group(context, parameters["DBSubnetGroupName"])]
     else:
-        found = [each for each in desk.records.every(Group) if each.name.startswith("subnet:")]
-    return {"DBSubnetGroups": [_shown(desk, each) for each in found]}
+        found = [each for each in context.records.every(Group) if each.name.startswith("subnet:")]
+    return {"DBSubnetGroups": [_shown(context, each) for each in found]}
 
 
-async def delete_subnets(desk: Desk, parameters: Parameters) -> dict[str, Any]:
+async def delete_subnets(context: RdsContext, parameters: Parameters) -> dict[str, Any]:
     """DeleteDBSubnetGroup."""
-    found = _subnet_group(desk, parameters["DBSubnetGroupName"])
+    found = _subnet_group(context, parameters["DBSubnetGroupName"])
     name = found.name.partition(":")[2]
-    if any(each.flags.get("DBSubnetGroupName") == name for each in desk.records.every(Cluster)):
+    if any(each.flags.get("DBSubnetGroupName") == name for each in context.records.every(Cluster)):
         raise AwsError("InvalidDBSubnetGroupStateFault", f"A DB cluster is in {name}.")
-    desk.records.drop(found)
+    context.records.drop(found)
     return {}
 
 
 # --- events and logs -----------------------------------------------------------------------------
 
 
-async def events(desk: Desk, parameters: Parameters) -> dict[str, Any]:
+async def events(context: RdsContext, parameters: Parameters) -> dict[str, Any]:
     """DescribeEvents: what the control plane tells of the clusters."""
-    now = datetime.fromtimestamp(desk.clock(), UTC)
+    now = datetime.fromtimestamp(context.clock(), UTC)
     until = parameters.get("EndTime", now)
     since = parameters.get("StartTime", until - timedelta(minutes=parameters.get("Duration", 60)))
     named = parameters.get("SourceIdentifier")
     if parameters.get("SourceType", "db-cluster") != "db-cluster":
         return {"Events": []}
-    clusters = [desk.cluster(named)] if named else desk.records.every(Cluster)
+    clusters = [context.cluster(named)] if named else context.records.every(Cluster)
     found = []
     for each in clusters:
-        told = await desk.do(partial(desk.fleet.events, each.home))
-        found += [_event(desk, each, event) for event in told]
+        told = await context.do(partial(context.fleet.events, each.home))
+        found += [_event(context, each, event) for event in told]
     asked = set(parameters.get("EventCategories", ()))
     return {
         "Events": [
@@ -195,28 +197,28 @@ async def events(desk: Desk, parameters: Parameters) -> dict[str, Any]:
     }
 
 
-def _event(desk: Desk, cluster: Cluster, event: control_pb2.Event) -> dict[str, Any]:
+def _event(context: RdsContext, cluster: Cluster, event: control_pb2.Event) -> dict[str, Any]:
     kind = control_pb2.Event.Kind.Name(event.kind).partition("_")[0]
     return {
         "SourceIdentifier": cluster.name,
         "SourceType": "db-cluster",
-        "SourceArn": desk.arn("cluster", cluster.name),
+        "SourceArn": context.arn("cluster", cluster.name),
         "Message": event.message,
         "Date": describe.at(event.unix_ms / 1000),
         "EventCategories": [_CATEGORIES.get(kind, "notification")],
     }
 
 
-async def _log_of(desk: Desk, given: str) -> Path:
-    record = desk.instance(given)
-    home = desk.cluster(record.cluster).home
-    path: Path = await desk.do(lambda: desk.fleet.log_of(home, record.member))
+async def _log_of(context: RdsContext, given: str) -> Path:
+    record = context.instance(given)
+    home = context.cluster(record.cluster).home
+    path: Path = await context.do(lambda: context.fleet.log_of(home, record.member))
     return path
 
 
-async def logs(desk: Desk, parameters: Parameters) -> dict[str, Any]:
+async def logs(context: RdsContext, parameters: Parameters) -> dict[str, Any]:
     """DescribeDBLogFiles: an instance has one."""
-    path = await _log_of(desk, parameters["DBInstanceIdentifier"])
+    path = await _log_of(context, parameters["DBInstanceIdentifier"])
     found = path.stat()
     return {
         "DescribeDBLogFiles": [
@@ -229,12 +231,12 @@ async def logs(desk: Desk, parameters: Parameters) -> dict[str, Any]:
     }
 
 
-async def log_portion(desk: Desk, parameters: Parameters) -> dict[str, Any]:
+async def log_portion(context: RdsContext, parameters: Parameters) -> dict[str, Any]:
     """DownloadDBLogFilePortion. A marker is an offset."""
     if parameters["LogFileName"] != _LOG:
         name = parameters["LogFileName"]
         raise AwsError("DBLogFileNotFoundFault", f"There is no log file {name}; there is {_LOG}.")
-    path = await _log_of(desk, parameters["DBInstanceIdentifier"])
+    path = await _log_of(context, parameters["DBInstanceIdentifier"])
     marker = parameters.get("Marker", "")
     lines = parameters.get("NumberOfLines")
     held = await asyncio.to_thread(log_files.extent, path)

@@ -9,16 +9,17 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Any, Final
 
-from aws_api import names, vault
+from aws_api import names
 from aws_api.fleet import Seen
 from aws_api.rds import bounds, describe, flags, master, ownership, sizes
 from aws_api.rds.bounds import PAUSE_S
-from aws_api.rds.desk import AVAILABLE, FAILED, Desk
+from aws_api.rds.context import AVAILABLE, FAILED, RdsContext
 from aws_api.rds.filters import wanted, with_identifier
 from aws_api.rds.parameter_groups import CLUSTER, apply_group, attach_group, check_group
 from aws_api.rds.sizes import SCALING
 from aws_api.rds.tagging import given_tags
 from aws_api.records import Backtrack, Cluster, Snapshot
+from aws_api.secrets import store
 from aws_api.wire.errors import AwsError
 from boreal.client.recovery_target import RecoveryTarget
 from boreal.errors import BadUsage, BorealError
@@ -52,33 +53,33 @@ _SETTLED: Final = frozenset({AVAILABLE, "stopped", FAILED})
 _log = logs.Log()
 
 
-async def shown(desk: Desk, record: Cluster) -> dict[str, Any]:
+async def shown(context: RdsContext, record: Cluster) -> dict[str, Any]:
     """As answers have it."""
     if record.status == "creating":
-        await _await_endpoint(desk, record)
-    return describe.cluster(desk, record, await look(desk, record))
+        await _await_endpoint(context, record)
+    return describe.cluster(context, record, await look(context, record))
 
 
-async def _await_endpoint(desk: Desk, record: Cluster) -> None:
+async def _await_endpoint(context: RdsContext, record: Cluster) -> None:
     """Clients keep the address and port of the first answer; choosing them takes a moment."""
     with suppress(TimeoutError):  # it is described without a port then
         async with asyncio.timeout(_ENDPOINT_WITHIN_S):
-            while not (await look(desk, record)).port:
-                now = desk.records.get(Cluster, record.name)
+            while not (await look(context, record)).port:
+                now = context.records.get(Cluster, record.name)
                 if now is None or now.status != "creating":
                     return
                 await asyncio.sleep(0.05)
 
 
-async def look(desk: Desk, record: Cluster) -> Seen:
+async def look(context: RdsContext, record: Cluster) -> Seen:
     """How the cluster is now; as far as is known, if that cannot be asked."""
     try:
-        seen = await asyncio.to_thread(desk.fleet.look, record.home)
+        seen = await asyncio.to_thread(context.fleet.look, record.home)
     except BadUsage:  # there is no such cluster, or it is somebody else's
         return Seen(port=0)
     except BorealError as error:  # it serves without its control plane, too
         _log.warning("the state of a cluster is not known", cluster=record.name, why=error.message)
-        return Seen(port=await asyncio.to_thread(desk.fleet.port, record.home))
+        return Seen(port=await asyncio.to_thread(context.fleet.port, record.home))
     if seen.oldest_at is None:
         return seen
     return replace(seen, oldest_at=max(seen.oldest_at, describe.at(record.set_up_at)))
@@ -94,16 +95,16 @@ def check_state(record: Cluster, *allowed: str) -> None:
         )
 
 
-async def check_data(desk: Desk, record: Cluster) -> None:
+async def check_data(context: RdsContext, record: Cluster) -> None:
     """AwsError if there is nothing yet that could be kept or copied."""
-    if not (await desk.do(lambda: desk.fleet.look(record.home))).has_data:
+    if not (await context.do(lambda: context.fleet.look(record.home))).has_data:
         raise AwsError(
             "InvalidDBClusterStateFault",
             f"DB cluster {record.name} has no data yet: its first DB instance makes the database.",
         )
 
 
-def settled_flags(desk: Desk, kept: Mapping[str, Any]) -> dict[str, Any]:
+def settled_flags(context: RdsContext, kept: Mapping[str, Any]) -> dict[str, Any]:
     """Check what flags claim; AwsError if one would be untrue."""
     if not _VERSION.fullmatch(str(kept.get("EngineVersion", "16"))):
         raise AwsError(
@@ -114,7 +115,7 @@ def settled_flags(desk: Desk, kept: Mapping[str, Any]) -> dict[str, Any]:
         raise AwsError("InvalidParameterCombination", "KmsKeyId wants StorageEncrypted.")
     if "DBClusterParameterGroupName" in kept:
         check_group(
-            desk,
+            context,
             CLUSTER,
             kept["DBClusterParameterGroupName"],
             "DBClusterParameterGroupNotFoundFault",
@@ -123,19 +124,19 @@ def settled_flags(desk: Desk, kept: Mapping[str, Any]) -> dict[str, Any]:
 
 
 async def new_record(
-    desk: Desk, parameters: Parameters, kept: Mapping[str, Any], master_username: str
+    context: RdsContext, parameters: Parameters, kept: Mapping[str, Any], master_username: str
 ) -> Cluster:
     """A DB cluster that is being made. AwsError if there is one of that name."""
     name = names.settle("DBClusterIdentifier", parameters["DBClusterIdentifier"])
-    if name == FIRST or desk.records.get(Cluster, name):
+    if name == FIRST or context.records.get(Cluster, name):
         raise AwsError("DBClusterAlreadyExistsFault", f"DB Cluster {name} already exists")
-    settled = settled_flags(desk, kept)
-    await ownership.check_free(desk, names.home_of(name), "DBClusterAlreadyExistsFault")
+    settled = settled_flags(context, kept)
+    await ownership.check_free(context, names.home_of(name), "DBClusterAlreadyExistsFault")
     return Cluster(
         name=name,
         home=names.home_of(name),
         resource_id=names.resource_id("cluster"),
-        created_at=desk.clock(),
+        created_at=context.clock(),
         status="creating",
         master_username=master_username,
         flags={**DEFAULTS, **settled},
@@ -143,7 +144,7 @@ async def new_record(
     )
 
 
-async def create(desk: Desk, parameters: Parameters) -> dict[str, Any]:
+async def create(context: RdsContext, parameters: Parameters) -> dict[str, Any]:
     """CreateDBCluster."""
     if parameters["Engine"] != describe.ENGINE:
         engine = parameters["Engine"]
@@ -155,14 +156,14 @@ async def create(desk: Desk, parameters: Parameters) -> dict[str, Any]:
             "The parameter MasterUsername must be provided and must not be blank.",
         )
     username = master.check_username(parameters["MasterUsername"])
-    record = await new_record(desk, parameters, kept, username)
+    record = await new_record(context, parameters, kept, username)
     record = replace(record, database=parameters.get("DatabaseName", ""), needs_setup=True)
-    port = free_port(desk, parameters)
-    begin(desk, with_password(desk, record, parameters), port)
-    return {"DBCluster": await shown(desk, desk.cluster(record.name))}
+    port = free_port(context, parameters)
+    begin(context, with_password(context, record, parameters), port)
+    return {"DBCluster": await shown(context, context.cluster(record.name))}
 
 
-def with_password(desk: Desk, record: Cluster, parameters: Parameters) -> Cluster:
+def with_password(context: RdsContext, record: Cluster, parameters: Parameters) -> Cluster:
     """With the password that was chosen, or one in a secret. AwsError unless it is one of both."""
     managed = parameters.get("ManageMasterUserPassword", False)
     if "MasterUserSecretKmsKeyId" in parameters:
@@ -178,7 +179,9 @@ def with_password(desk: Desk, record: Cluster, parameters: Parameters) -> Cluste
         )
     if managed:
         password = master.new_password()
-        secret = vault.put_managed(desk.records, desk.region, record, password, desk.clock())
+        secret = store.put_managed(
+            context.records, context.region, record, password, context.clock()
+        )
         return replace(record, password=password, secret=secret)
     if "MasterUserPassword" not in parameters:
         raise AwsError(
@@ -188,20 +191,22 @@ def with_password(desk: Desk, record: Cluster, parameters: Parameters) -> Cluste
     return replace(record, password=master.check_password(parameters["MasterUserPassword"]))
 
 
-def free_port(desk: Desk, parameters: Parameters) -> int | None:
+def free_port(context: RdsContext, parameters: Parameters) -> int | None:
     """The one that was asked for; AwsError if it cannot be had."""
     port = parameters.get("Port")
     if port is not None:
         try:
-            desk.fleet.check_port(port)
+            context.fleet.check_port(port)
         except BorealError as error:
             raise AwsError("InvalidParameterValue", error.message) from error
     return port
 
 
-def check_encryption(desk: Desk, source: Cluster | Snapshot, kept: Mapping[str, Any]) -> None:
+def check_encryption(
+    context: RdsContext, source: Cluster | Snapshot, kept: Mapping[str, Any]
+) -> None:
     """AwsError if a copy of `source` is to be encrypted, and would share plain pages."""
-    if kept.get("KmsKeyId") and not (source.flags.get("StorageEncrypted") or desk.encrypted()):
+    if kept.get("KmsKeyId") and not (source.flags.get("StorageEncrypted") or context.encrypted()):
         raise AwsError(
             "InvalidParameterCombination",
             f"{source.name} is not encrypted, and a copy shares its pages. Leave KmsKeyId out, or "
@@ -209,35 +214,35 @@ def check_encryption(desk: Desk, source: Cluster | Snapshot, kept: Mapping[str, 
         )
 
 
-def begin(desk: Desk, record: Cluster, port: int | None = None) -> None:
+def begin(context: RdsContext, record: Cluster, port: int | None = None) -> None:
     """Make the cluster of a record, which is kept from now on."""
-    desk.records.put(record)
+    context.records.put(record)
     moment = RecoveryTarget(at=describe.at(record.as_of) if record.as_of else None)
 
     async def work() -> None:
         # An earlier life of this service may have done it.
         await asyncio.to_thread(
-            desk.fleet.found,
+            context.fleet.found,
             record.home,
             record.source,
             moment,
             port,
             encrypt=record.flags["StorageEncrypted"],
         )
-        await asyncio.to_thread(desk.fleet.rest_after, record.home, _pause_s(record.flags))
-        await apply_group(desk, record)
-        desk.note(record, AVAILABLE)
+        await asyncio.to_thread(context.fleet.rest_after, record.home, _pause_s(record.flags))
+        await apply_group(context, record)
+        context.note(record, AVAILABLE)
 
-    desk.begin(record.name, work, lambda: desk.note(record, FAILED))
+    context.begin(record.name, work, lambda: context.note(record, FAILED))
 
 
-async def every(desk: Desk, parameters: Parameters) -> dict[str, Any]:
+async def every(context: RdsContext, parameters: Parameters) -> dict[str, Any]:
     """DescribeDBClusters."""
     asked = with_identifier(parameters, "DBClusterIdentifier", "db-cluster-id")
-    found = [each for each in desk.records.every(Cluster) if wanted(asked, _about(each))]
+    found = [each for each in context.records.every(Cluster) if wanted(asked, _about(each))]
     if "DBClusterIdentifier" in parameters and not found:
-        raise desk.no_cluster(parameters["DBClusterIdentifier"])
-    return {"DBClusters": [await shown(desk, each) for each in found]}
+        raise context.no_cluster(parameters["DBClusterIdentifier"])
+    return {"DBClusters": [await shown(context, each) for each in found]}
 
 
 def _about(record: Cluster) -> dict[str, str]:
@@ -251,21 +256,21 @@ def _about(record: Cluster) -> dict[str, str]:
     }
 
 
-async def modify(desk: Desk, parameters: Parameters) -> dict[str, Any]:
+async def modify(context: RdsContext, parameters: Parameters) -> dict[str, Any]:
     """ModifyDBCluster."""
-    record = desk.cluster(parameters["DBClusterIdentifier"])
+    record = context.cluster(parameters["DBClusterIdentifier"])
     check_state(record, *_SETTLED)
     handled = {"DBClusterIdentifier", "MasterUserPassword", "ManageMasterUserPassword"}
     handled |= {"RotateMasterUserPassword", "MasterUserSecretKmsKeyId"}
-    kept = settled_flags(desk, flags.taken(parameters, flags.CLUSTER_KEPT, handled))
-    if _pause_s(kept) and (record.home == FIRST or not desk.fleet.makes_instances):
+    kept = settled_flags(context, flags.taken(parameters, flags.CLUSTER_KEPT, handled))
+    if _pause_s(kept) and (record.home == FIRST or not context.fleet.makes_instances):
         raise AwsError(
             "InvalidParameterCombination",
             f"MinCapacity 0 would be untrue: the instances of {record.name} run always. Clusters "
             "that were made by create-db-cluster on this machine pause.",
         )
     if SCALING in kept:
-        sizes.check_possible(desk)
+        sizes.check_possible(context)
         kept[SCALING] = _merged(record.flags.get(SCALING, {}), kept[SCALING])
     changed = replace(record, flags={**record.flags, **kept})
     if record.source and "MasterUserPassword" in parameters:
@@ -278,19 +283,19 @@ async def modify(desk: Desk, parameters: Parameters) -> dict[str, Any]:
     if changes and record.master_username == MASTER_USER:
         raise _unchanged(record)
     if "DBClusterParameterGroupName" in kept and record.status == AVAILABLE:
-        await attach_group(desk, changed)
-        changed = replace(desk.cluster(record.name), flags=changed.flags)  # as it is by now
+        await attach_group(context, changed)
+        changed = replace(context.cluster(record.name), flags=changed.flags)  # as it is by now
     if record.secret and parameters.get("ManageMasterUserPassword") is False:
-        vault.drop_managed(desk.records, changed)
+        store.drop_managed(context.records, changed)
         changed = replace(changed, secret="")
     if changes:
         asked = {"ManageMasterUserPassword": True} if rotates else parameters
-        changed = with_password(desk, changed, asked)
-    desk.records.put(changed)
-    work = desk.begin(record.name, lambda: _carry_out(desk, changed), lambda: None)
+        changed = with_password(context, changed, asked)
+    context.records.put(changed)
+    work = context.begin(record.name, lambda: _carry_out(context, changed), lambda: None)
     # The status stays `available`, so clients have nothing else to wait for.
     await asyncio.wait([work], timeout=_MODIFIED_WITHIN_S)
-    return {"DBCluster": await shown(desk, changed)}
+    return {"DBCluster": await shown(context, changed)}
 
 
 def _merged(before: Mapping[str, Any], given: Mapping[str, Any]) -> dict[str, Any]:
@@ -341,25 +346,25 @@ def _check_password_change(record: Cluster, parameters: Parameters) -> None:
         raise AwsError("InvalidParameterCombination", message)
 
 
-async def _carry_out(desk: Desk, record: Cluster) -> None:
+async def _carry_out(context: RdsContext, record: Cluster) -> None:
     """What a change means for a cluster that serves."""
     if record.home != FIRST:
-        await asyncio.to_thread(desk.fleet.rest_after, record.home, _pause_s(record.flags))
-    if desk.fleet.makes_instances:
-        await sizes.apply(desk, record.name)
-    await apply_group(desk, record)
-    if record.password and desk.instances_of(record.name):
-        await master.prepare(desk, record)
+        await asyncio.to_thread(context.fleet.rest_after, record.home, _pause_s(record.flags))
+    if context.fleet.makes_instances:
+        await sizes.apply(context, record.name)
+    await apply_group(context, record)
+    if record.password and context.instances_of(record.name):
+        await master.prepare(context, record)
 
 
-async def delete(desk: Desk, parameters: Parameters) -> dict[str, Any]:
+async def delete(context: RdsContext, parameters: Parameters) -> dict[str, Any]:
     """DeleteDBCluster."""
     flags.taken(
         parameters,
         {},
         ("DBClusterIdentifier", "SkipFinalSnapshot", "FinalDBSnapshotIdentifier"),
     )
-    record = desk.cluster(parameters["DBClusterIdentifier"])
+    record = context.cluster(parameters["DBClusterIdentifier"])
     if record.home == FIRST:
         raise AwsError(
             "InvalidDBClusterStateFault",
@@ -372,7 +377,7 @@ async def delete(desk: Desk, parameters: Parameters) -> dict[str, Any]:
             "InvalidParameterCombination",
             "Cannot delete protected Cluster, please disable deletion protection and try again.",
         )
-    if any(each.status != "deleting" for each in desk.instances_of(record.name)):
+    if any(each.status != "deleting" for each in context.instances_of(record.name)):
         raise AwsError(
             "InvalidDBClusterStateFault",
             "Cluster cannot be deleted, it still contains DB instances in non-deleting state.",
@@ -385,70 +390,70 @@ async def delete(desk: Desk, parameters: Parameters) -> dict[str, Any]:
             "then.",
         )
     keep_backups = not parameters.get("DeleteAutomatedBackups", True)
-    last = await _last_snapshots(desk, record, final, keep_backups=keep_backups)
-    record = replace(desk.cluster(record.name), status="deleting", keep_backups=keep_backups)
-    desk.records.put(record)
-    begin_end(desk, record, last)
-    return {"DBCluster": await shown(desk, record)}
+    last = await _last_snapshots(context, record, final, keep_backups=keep_backups)
+    record = replace(context.cluster(record.name), status="deleting", keep_backups=keep_backups)
+    context.records.put(record)
+    begin_end(context, record, last)
+    return {"DBCluster": await shown(context, record)}
 
 
 async def _last_snapshots(
-    desk: Desk, record: Cluster, final: str | None, *, keep_backups: bool
+    context: RdsContext, record: Cluster, final: str | None, *, keep_backups: bool
 ) -> list[Snapshot]:
     """The records of the final snapshot, and of a last automated one if those are to be kept."""
     if final:
-        await check_data(desk, record)
-    has_backup = keep_backups and (await look(desk, record)).has_data
-    last = [await new_snapshot(desk, record, final)] if final else []
+        await check_data(context, record)
+    has_backup = keep_backups and (await look(context, record)).has_data
+    last = [await new_snapshot(context, record, final)] if final else []
     if has_backup:
-        name = f"rds:{record.name}-{describe.at(desk.clock()):%Y-%m-%d-%H-%M-%S}"
+        name = f"rds:{record.name}-{describe.at(context.clock()):%Y-%m-%d-%H-%M-%S}"
         try:
-            last.append(await new_snapshot(desk, record, name, automated=True))
+            last.append(await new_snapshot(context, record, name, automated=True))
         except AwsError:
             for each in last:
-                desk.records.drop(each)
+                context.records.drop(each)
             raise
     return last
 
 
 def begin_end(
-    desk: Desk, record: Cluster, last: Sequence[Snapshot], *, resumed: bool = False
+    context: RdsContext, record: Cluster, last: Sequence[Snapshot], *, resumed: bool = False
 ) -> None:
     """Delete it, once the snapshots in `last` are taken. If one cannot be, the cluster stays."""
 
     async def work() -> None:
         for each in last:
-            if not (resumed and await ownership.confirm_snapshot(desk, each, record.home)):
-                await ownership.take_snapshot(desk, each, record.home)
-        await asyncio.to_thread(desk.fleet.drop, record.home)
-        for each in [] if record.keep_backups else desk.backups_of(record.resource_id):
-            await ownership.drop_snapshot(desk, each)
-        for endpoint in desk.endpoints_of(record.name):
-            desk.records.drop(endpoint)
-        for backtrack in desk.records.every(Backtrack):
+            if not (resumed and await ownership.confirm_snapshot(context, each, record.home)):
+                await ownership.take_snapshot(context, each, record.home)
+        await asyncio.to_thread(context.fleet.drop, record.home)
+        for each in [] if record.keep_backups else context.backups_of(record.resource_id):
+            await ownership.drop_snapshot(context, each)
+        for endpoint in context.endpoints_of(record.name):
+            context.records.drop(endpoint)
+        for backtrack in context.records.every(Backtrack):
             if backtrack.cluster == record.name:
-                desk.records.drop(backtrack)
-        vault.drop_managed(desk.records, record)
-        desk.records.drop(record)
+                context.records.drop(backtrack)
+        store.drop_managed(context.records, record)
+        context.records.drop(record)
 
     def failed() -> None:
-        desk.note(record, FAILED)
+        context.note(record, FAILED)
         for each in last:
-            ownership.note_not_taken(desk, each)
+            ownership.note_not_taken(context, each)
 
-    desk.begin(record.name, work, failed)
+    context.begin(record.name, work, failed)
 
 
-async def check_new(desk: Desk, name: str) -> None:
+async def check_new(context: RdsContext, name: str) -> None:
     """AwsError if no snapshot can have that name."""
     code = "DBClusterSnapshotAlreadyExistsFault"
-    if desk.records.get(Snapshot, name):
+    if context.records.get(Snapshot, name):
         raise AwsError(
             code,
             f"Cannot create the cluster snapshot because one with the identifier {name} already "
             "exists.",
         )
-    await ownership.check_free(desk, snapshot_home(name), code)
+    await ownership.check_free(context, snapshot_home(name), code)
 
 
 def snapshot_home(name: str) -> str:
@@ -457,7 +462,7 @@ def snapshot_home(name: str) -> str:
 
 
 async def new_snapshot(
-    desk: Desk,
+    context: RdsContext,
     record: Cluster,
     given: str,
     *,
@@ -466,21 +471,21 @@ async def new_snapshot(
 ) -> Snapshot:
     """The record of one that is to be taken. AwsError if there is one of that name."""
     name = given if automated else names.settle("DBClusterSnapshotIdentifier", given)
-    await check_new(desk, name)
+    await check_new(context, name)
     made = Snapshot(
         name=name,
         home=snapshot_home(name),
         cluster=record.name,
         cluster_resource_id=record.resource_id,
         cluster_created_at=record.created_at,
-        created_at=desk.clock(),
+        created_at=context.clock(),
         status="creating",
         automated=automated,
         master_username=record.master_username,
-        password=master.password_at(desk, record, desk.clock()),
+        password=master.password_at(context, record, context.clock()),
         database=record.database,
         flags=record.flags,
         tags=tags or (record.tags if record.flags["CopyTagsToSnapshot"] else {}),
     )
-    desk.records.put(made)
+    context.records.put(made)
     return made

@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from aws_api.fleet import Seen
 from aws_api.names import ACCOUNT, plain
-from aws_api.rds.desk import AVAILABLE, FAILED, Desk
+from aws_api.rds.context import AVAILABLE, FAILED, RdsContext
 from aws_api.records import Cluster, Instance, Snapshot
 
 ENGINE: Final = "aurora-postgresql"
@@ -28,12 +28,12 @@ def tags(given: Mapping[str, str]) -> list[dict[str, str]]:
     return [{"Key": key, "Value": value} for key, value in given.items()]
 
 
-def cluster(desk: Desk, record: Cluster, seen: Seen) -> dict[str, Any]:
+def cluster(context: RdsContext, record: Cluster, seen: Seen) -> dict[str, Any]:
     """A DBCluster."""
     flags = record.flags
-    writer, reader = desk.fleet.addresses(record.home)
+    writer, reader = context.fleet.addresses(record.home)
     oldest = seen.oldest_at or at(record.created_at)
-    instances = [each for each in desk.instances_of(record.name) if each.member]
+    instances = [each for each in context.instances_of(record.name) if each.member]
     groups = flags.get("VpcSecurityGroupIds", ())
     status = record.status
     if not seen.port and status in {AVAILABLE, "stopped"}:
@@ -44,7 +44,7 @@ def cluster(desk: Desk, record: Cluster, seen: Seen) -> dict[str, Any]:
         status = AVAILABLE
     shown = {
         "DBClusterIdentifier": record.name,
-        "DBClusterArn": desk.arn("cluster", record.name),
+        "DBClusterArn": context.arn("cluster", record.name),
         "DbClusterResourceId": record.resource_id,
         "ClusterCreateTime": at(record.created_at),
         "Status": status,
@@ -52,12 +52,12 @@ def cluster(desk: Desk, record: Cluster, seen: Seen) -> dict[str, Any]:
         "EngineMode": "provisioned",
         "Endpoint": writer,
         "ReaderEndpoint": reader,
-        "CustomEndpoints": [each.address for each in desk.endpoints_of(record.name)],
+        "CustomEndpoints": [each.address for each in context.endpoints_of(record.name)],
         "Port": seen.port or None,
         "MasterUsername": record.master_username,
         "MultiAZ": len(instances) > 1,
         "AllocatedStorage": 1,
-        "AvailabilityZones": [f"{desk.region}{zone}" for zone in ZONES],
+        "AvailabilityZones": [f"{context.region}{zone}" for zone in ZONES],
         "DBClusterParameterGroup": plain(
             flags.get("DBClusterParameterGroupName", f"default.{FAMILY}")
         ),
@@ -67,10 +67,10 @@ def cluster(desk: Desk, record: Cluster, seen: Seen) -> dict[str, Any]:
         "AssociatedRoles": [],
         "HostedZoneId": "Z0LOCALHOST",
         "EarliestRestorableTime": oldest,
-        "LatestRestorableTime": at(desk.clock()),
+        "LatestRestorableTime": at(context.clock()),
         "ActivityStreamStatus": "stopped",
         "AutoMinorVersionUpgrade": True,
-        "HttpEndpointEnabled": desk.has_data_api(record),
+        "HttpEndpointEnabled": context.has_data_api(record),
         "CrossAccountClone": False,
         "DomainMemberships": [],
         "NetworkType": "IPV4",
@@ -84,7 +84,7 @@ def cluster(desk: Desk, record: Cluster, seen: Seen) -> dict[str, Any]:
         shown["DatabaseName"] = record.database
     if flags.get("BacktrackWindow"):
         window = timedelta(seconds=flags["BacktrackWindow"])
-        shown["EarliestBacktrackTime"] = max(oldest, at(desk.clock()) - window)
+        shown["EarliestBacktrackTime"] = max(oldest, at(context.clock()) - window)
     if record.secret:
         shown["MasterUserSecret"] = {"SecretArn": record.secret, "SecretStatus": "active"}
     return shown
@@ -103,11 +103,11 @@ def _apply_status(instance: Instance, seen: Seen) -> str:
     return "pending-reboot" if instance.member in seen.pending_restart else "in-sync"
 
 
-def instance(desk: Desk, record: Instance, owner: Cluster, seen: Seen) -> dict[str, Any]:
+def instance(context: RdsContext, record: Instance, owner: Cluster, seen: Seen) -> dict[str, Any]:
     """A DBInstance."""
     shown = {
         "DBInstanceIdentifier": record.name,
-        "DBInstanceArn": desk.arn("db", record.name),
+        "DBInstanceArn": context.arn("db", record.name),
         "DbiResourceId": record.resource_id,
         "DBClusterIdentifier": owner.name,
         "DBInstanceStatus": record.status,
@@ -143,18 +143,18 @@ def instance(desk: Desk, record: Instance, owner: Cluster, seen: Seen) -> dict[s
                 "ParameterApplyStatus": _apply_status(record, seen),
             }
         ],
-        "DBSubnetGroup": subnet_group(desk, owner.flags.get("DBSubnetGroupName", "default")),
+        "DBSubnetGroup": subnet_group(context, owner.flags.get("DBSubnetGroupName", "default")),
         "CopyTagsToSnapshot": False,
         "TagList": tags(record.tags),
         **{key: value for key, value in record.flags.items() if key != "DBParameterGroupName"},
     }
-    if address := record.member and desk.fleet.address_of(owner.home, record.member):
+    if address := record.member and context.fleet.address_of(owner.home, record.member):
         shown["Endpoint"] = {"Address": address, "Port": seen.port, "HostedZoneId": "Z0LOCALHOST"}
     return shown
 
 
 def subnet_group(
-    desk: Desk,
+    context: RdsContext,
     name: str,
     description: str = "the one network there is",
     subnets: tuple[str, ...] = (),
@@ -165,12 +165,12 @@ def subnet_group(
         "DBSubnetGroupDescription": description,
         "VpcId": "vpc-loopback",
         "SubnetGroupStatus": "Complete",
-        "DBSubnetGroupArn": desk.arn("subgrp", name),
+        "DBSubnetGroupArn": context.arn("subgrp", name),
         "SupportedNetworkTypes": ["IPV4"],
         "Subnets": [
             {
                 "SubnetIdentifier": subnet,
-                "SubnetAvailabilityZone": {"Name": f"{desk.region}{ZONES[n % len(ZONES)]}"},
+                "SubnetAvailabilityZone": {"Name": f"{context.region}{ZONES[n % len(ZONES)]}"},
                 "SubnetStatus": "Active",
             }
             for n, subnet in enumerate(subnets)
@@ -178,12 +178,12 @@ def subnet_group(
     }
 
 
-def snapshot(desk: Desk, record: Snapshot) -> dict[str, Any]:
+def snapshot(context: RdsContext, record: Snapshot) -> dict[str, Any]:
     """A DBClusterSnapshot."""
     flags = record.flags
     return {
         "DBClusterSnapshotIdentifier": record.name,
-        "DBClusterSnapshotArn": desk.arn("cluster-snapshot", record.name),
+        "DBClusterSnapshotArn": context.arn("cluster-snapshot", record.name),
         "DBClusterIdentifier": record.cluster,
         "DbClusterResourceId": record.cluster_resource_id,
         "ClusterCreateTime": at(record.cluster_created_at),
@@ -202,7 +202,7 @@ def snapshot(desk: Desk, record: Snapshot) -> dict[str, Any]:
         "StorageEncrypted": flags["StorageEncrypted"],
         "StorageType": "aurora",
         "IAMDatabaseAuthenticationEnabled": flags["IAMDatabaseAuthenticationEnabled"],
-        "AvailabilityZones": [f"{desk.region}{zone}" for zone in ZONES],
+        "AvailabilityZones": [f"{context.region}{zone}" for zone in ZONES],
         "TagList": tags(record.tags),
     }
 

@@ -10,7 +10,7 @@ from typing import Any, Final
 from aws_api import names
 from aws_api.rds import describe, endpoints, flags, master, sizes
 from aws_api.rds.clusters import check_state, look
-from aws_api.rds.desk import AVAILABLE, FAILED, Desk
+from aws_api.rds.context import AVAILABLE, FAILED, RdsContext
 from aws_api.rds.filters import wanted, with_identifier
 from aws_api.rds.parameter_groups import INSTANCE, check_group
 from aws_api.rds.tagging import given_tags
@@ -31,7 +31,7 @@ _OF_THE_CLUSTER: Final = frozenset(
 
 
 def _settled(
-    desk: Desk, record: Instance, owner: Cluster, parameters: Parameters
+    context: RdsContext, record: Instance, owner: Cluster, parameters: Parameters
 ) -> dict[str, Any]:
     handled = {"DBInstanceIdentifier", "DBClusterIdentifier", "Engine", "Tags", "TagSpecifications"}
     kept = flags.taken(parameters, flags.INSTANCE_KEPT, handled | _OF_THE_CLUSTER)
@@ -44,7 +44,9 @@ def _settled(
                 "DB Cluster.",
             )
     if "DBParameterGroupName" in kept:
-        check_group(desk, INSTANCE, kept["DBParameterGroupName"], "DBParameterGroupNotFoundFault")
+        check_group(
+            context, INSTANCE, kept["DBParameterGroupName"], "DBParameterGroupNotFoundFault"
+        )
     settled = {"PromotionTier": DEFAULT_TIER, **record.flags, **kept}
     chosen = kept.get("DBInstanceClass")
     if chosen is not None and chosen != sizes.SERVERLESS and not sizes.of_class(chosen):
@@ -64,17 +66,17 @@ def _settled(
     return settled
 
 
-async def create(desk: Desk, parameters: Parameters) -> dict[str, Any]:
+async def create(context: RdsContext, parameters: Parameters) -> dict[str, Any]:
     """CreateDBInstance."""
     name = names.settle("DBInstanceIdentifier", parameters["DBInstanceIdentifier"])
-    if desk.records.get(Instance, name):
+    if context.records.get(Instance, name):
         raise AwsError("DBInstanceAlreadyExistsFault", "DB Instance already exists")
     if "DBClusterIdentifier" not in parameters:
         raise AwsError(
             "InvalidParameterCombination",
             "An Aurora instance belongs to a DB cluster: say DBClusterIdentifier.",
         )
-    owner = desk.cluster(parameters["DBClusterIdentifier"])
+    owner = context.cluster(parameters["DBClusterIdentifier"])
     if parameters["Engine"] != describe.ENGINE:
         raise AwsError(
             "InvalidParameterCombination",
@@ -83,56 +85,56 @@ async def create(desk: Desk, parameters: Parameters) -> dict[str, Any]:
         )
     if owner.status not in {AVAILABLE, "creating", "modifying"}:
         raise AwsError("InvalidDBClusterStateFault", f"DB cluster {owner.name} is {owner.status}.")
-    if len(desk.instances_of(owner.name)) >= MAX_INSTANCES:
+    if len(context.instances_of(owner.name)) >= MAX_INSTANCES:
         raise AwsError("InstanceQuotaExceededFault", f"A cluster has {MAX_INSTANCES} at the most.")
     record = Instance(
         name=name,
         cluster=owner.name,
         member="",
         resource_id=names.resource_id("db"),
-        created_at=desk.clock(),
+        created_at=context.clock(),
         status="creating",
         tags=given_tags(parameters),
     )
-    record = replace(record, flags=_settled(desk, record, owner, parameters))
-    desk.records.put(record)
-    begin(desk, record)
-    return {"DBInstance": await _shown(desk, record)}
+    record = replace(record, flags=_settled(context, record, owner, parameters))
+    context.records.put(record)
+    begin(context, record)
+    return {"DBInstance": await _shown(context, record)}
 
 
-def begin(desk: Desk, record: Instance) -> None:
+def begin(context: RdsContext, record: Instance) -> None:
     """Have it run."""
 
     async def work() -> None:
         if not record.member:  # an earlier life of this service may have come so far
-            owner = desk.cluster(record.cluster)
+            owner = context.cluster(record.cluster)
             tier, size = record.flags["PromotionTier"], sizes.of_instance(record, owner)
-            member = await asyncio.to_thread(desk.fleet.add_instance, owner.home, tier, size)
-            now = desk.records.get(Instance, record.name)
+            member = await asyncio.to_thread(context.fleet.add_instance, owner.home, tier, size)
+            now = context.records.get(Instance, record.name)
             if now is None:
                 return
-            desk.records.put(replace(now, member=member))
-        owner = desk.cluster(record.cluster)  # he may have another password since
+            context.records.put(replace(now, member=member))
+        owner = context.cluster(record.cluster)  # he may have another password since
         if owner.password or owner.needs_setup:
-            await master.prepare(desk, owner)
-        endpoints.follow_instances(desk, owner)
-        desk.note(record, AVAILABLE)
+            await master.prepare(context, owner)
+        endpoints.follow_instances(context, owner)
+        context.note(record, AVAILABLE)
 
-    desk.begin(record.cluster, work, lambda: desk.note(record, FAILED))
-
-
-async def _shown(desk: Desk, record: Instance) -> dict[str, Any]:
-    owner = desk.cluster(record.cluster)
-    return describe.instance(desk, record, owner, await look(desk, owner))
+    context.begin(record.cluster, work, lambda: context.note(record, FAILED))
 
 
-async def every(desk: Desk, parameters: Parameters) -> dict[str, Any]:
+async def _shown(context: RdsContext, record: Instance) -> dict[str, Any]:
+    owner = context.cluster(record.cluster)
+    return describe.instance(context, record, owner, await look(context, owner))
+
+
+async def every(context: RdsContext, parameters: Parameters) -> dict[str, Any]:
     """DescribeDBInstances."""
     asked = with_identifier(parameters, "DBInstanceIdentifier", "db-instance-id")
-    found = [each for each in desk.records.every(Instance) if wanted(asked, _about(each))]
+    found = [each for each in context.records.every(Instance) if wanted(asked, _about(each))]
     if "DBInstanceIdentifier" in parameters and not found:
-        raise desk.no_instance(parameters["DBInstanceIdentifier"])
-    return {"DBInstances": [await _shown(desk, each) for each in found]}
+        raise context.no_instance(parameters["DBInstanceIdentifier"])
+    return {"DBInstances": [await _shown(context, each) for each in found]}
 
 
 def _about(record: Instance) -> dict[str, str]:
@@ -152,11 +154,11 @@ def check_available(record: Instance) -> None:
         raise AwsError("InvalidDBInstanceStateFault", f"Instance {record.name} is {record.status}.")
 
 
-async def modify(desk: Desk, parameters: Parameters) -> dict[str, Any]:
+async def modify(context: RdsContext, parameters: Parameters) -> dict[str, Any]:
     """ModifyDBInstance."""
-    record = desk.instance(parameters["DBInstanceIdentifier"])
+    record = context.instance(parameters["DBInstanceIdentifier"])
     check_available(record)
-    settled = _settled(desk, record, desk.cluster(record.cluster), parameters)
+    settled = _settled(context, record, context.cluster(record.cluster), parameters)
     if settled["PromotionTier"] != record.flags["PromotionTier"]:
         raise AwsError(
             "InvalidParameterCombination",
@@ -165,32 +167,32 @@ async def modify(desk: Desk, parameters: Parameters) -> dict[str, Any]:
         )
     changed = replace(record, flags=settled)
     if settled["DBInstanceClass"] != record.flags["DBInstanceClass"]:
-        sizes.check_possible(desk)
-        check_state(desk.cluster(record.cluster), AVAILABLE)
+        sizes.check_possible(context)
+        check_state(context.cluster(record.cluster), AVAILABLE)
         changed = replace(changed, status="modifying")
-        begin_resize(desk, changed)
-    desk.records.put(changed)
-    return {"DBInstance": await _shown(desk, changed)}
+        begin_resize(context, changed)
+    context.records.put(changed)
+    return {"DBInstance": await _shown(context, changed)}
 
 
-def begin_resize(desk: Desk, record: Instance) -> None:
+def begin_resize(context: RdsContext, record: Instance) -> None:
     """Give it another class. That takes a restart, as at Aurora."""
 
     async def work() -> None:
-        await sizes.apply(desk, record.cluster)
-        home = desk.cluster(record.cluster).home
-        await asyncio.to_thread(desk.fleet.restart_instance, home, record.member)
-        desk.note(record, AVAILABLE)
+        await sizes.apply(context, record.cluster)
+        home = context.cluster(record.cluster).home
+        await asyncio.to_thread(context.fleet.restart_instance, home, record.member)
+        context.note(record, AVAILABLE)
 
-    desk.begin(record.cluster, work, lambda: desk.note(record, FAILED))
+    context.begin(record.cluster, work, lambda: context.note(record, FAILED))
 
 
-async def delete(desk: Desk, parameters: Parameters) -> dict[str, Any]:
+async def delete(context: RdsContext, parameters: Parameters) -> dict[str, Any]:
     """DeleteDBInstance."""
     flags.taken(
         parameters, {}, ("DBInstanceIdentifier", "SkipFinalSnapshot", "FinalDBSnapshotIdentifier")
     )
-    record = desk.instance(parameters["DBInstanceIdentifier"])
+    record = context.instance(parameters["DBInstanceIdentifier"])
     if "FinalDBSnapshotIdentifier" in parameters:
         raise AwsError(
             "InvalidParameterCombination",
@@ -198,37 +200,37 @@ async def delete(desk: Desk, parameters: Parameters) -> dict[str, Any]:
         )
     if record.status == "deleting":
         raise AwsError("InvalidDBInstanceStateFault", f"Instance {record.name} is being deleted.")
-    owner = desk.cluster(record.cluster)
-    others = [each for each in desk.instances_of(owner.name) if each.name != record.name]
+    owner = context.cluster(record.cluster)
+    others = [each for each in context.instances_of(owner.name) if each.name != record.name]
     if owner.home == FIRST and not any(each.member for each in others):
         raise AwsError(
             "InvalidDBClusterStateFault",
             f"{FIRST}, which `boreal up` made, always has an instance.",
         )
-    desk.note(record, "deleting")
-    begin_end(desk, record)
-    return {"DBInstance": await _shown(desk, replace(record, status="deleting"))}
+    context.note(record, "deleting")
+    begin_end(context, record)
+    return {"DBInstance": await _shown(context, replace(record, status="deleting"))}
 
 
-def begin_end(desk: Desk, record: Instance) -> None:
+def begin_end(context: RdsContext, record: Instance) -> None:
     """Stop it for good."""
 
     async def work() -> None:
-        now = desk.records.get(Instance, record.name)
+        now = context.records.get(Instance, record.name)
         if now is None:
             return
         if now.member:
-            home = desk.cluster(now.cluster).home
-            await asyncio.to_thread(desk.fleet.remove_instance, home, now.member)
-        desk.records.drop(now)
-        endpoints.follow_instances(desk, desk.cluster(now.cluster))
+            home = context.cluster(now.cluster).home
+            await asyncio.to_thread(context.fleet.remove_instance, home, now.member)
+        context.records.drop(now)
+        endpoints.follow_instances(context, context.cluster(now.cluster))
 
-    desk.begin(record.cluster, work, lambda: desk.note(record, FAILED))
+    context.begin(record.cluster, work, lambda: context.note(record, FAILED))
 
 
-async def reboot(desk: Desk, parameters: Parameters) -> dict[str, Any]:
+async def reboot(context: RdsContext, parameters: Parameters) -> dict[str, Any]:
     """RebootDBInstance."""
-    record = desk.instance(parameters["DBInstanceIdentifier"])
+    record = context.instance(parameters["DBInstanceIdentifier"])
     check_available(record)
     if parameters.get("ForceFailover"):
         raise AwsError(
@@ -236,15 +238,15 @@ async def reboot(desk: Desk, parameters: Parameters) -> dict[str, Any]:
             "ForceFailover cannot be specified for an instance of a cluster; use "
             "FailoverDBCluster.",
         )
-    owner = desk.cluster(record.cluster)
+    owner = context.cluster(record.cluster)
     if owner.status in {"stopping", "stopped"}:
         raise AwsError("InvalidDBInstanceStateFault", f"DB cluster {owner.name} is {owner.status}.")
     home = owner.home
 
     async def work() -> None:
-        await asyncio.to_thread(desk.fleet.restart_instance, home, record.member)
-        desk.note(record, AVAILABLE)
+        await asyncio.to_thread(context.fleet.restart_instance, home, record.member)
+        context.note(record, AVAILABLE)
 
-    desk.note(record, "rebooting")
-    desk.begin(record.cluster, work, lambda: desk.note(record, FAILED))
-    return {"DBInstance": await _shown(desk, replace(record, status="rebooting"))}
+    context.note(record, "rebooting")
+    context.begin(record.cluster, work, lambda: context.note(record, FAILED))
+    return {"DBInstance": await _shown(context, replace(record, status="rebooting"))}

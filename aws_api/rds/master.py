@@ -14,9 +14,9 @@ import psycopg
 from psycopg import sql
 from psycopg.conninfo import make_conninfo
 
-from aws_api import vault
-from aws_api.rds.desk import Desk
+from aws_api.rds.context import RdsContext
 from aws_api.records import Cluster
+from aws_api.secrets import store
 from aws_api.wire.errors import AwsError
 from boreal.errors import BorealError, Unreachable
 from boreal.names import DATABASE, MASTER_USER
@@ -67,122 +67,128 @@ def new_password() -> str:
     return secrets.token_hex(16)
 
 
-async def prepare(desk: Desk, record: Cluster) -> None:
+async def prepare(context: RdsContext, record: Cluster) -> None:
     """What a cluster was promised and its first instance can have: the master user, a database, a
     password. Each step may be repeated."""
-    async with desk.password_locks[record.name]:
-        record = desk.cluster(record.name)  # a rotation may have come first
-        await _apply(desk, record, record.password)
-    now = desk.records.get(Cluster, record.name)
+    async with context.password_locks[record.name]:
+        record = context.cluster(record.name)  # a rotation may have come first
+        await _apply(context, record, record.password)
+    now = context.records.get(Cluster, record.name)
     if now is None:
         return
     if now.needs_setup:
-        now = replace(now, needs_setup=False, set_up_at=desk.clock())
-    desk.records.put(replace(now, password="") if now.password == record.password else now)
+        now = replace(now, needs_setup=False, set_up_at=context.clock())
+    context.records.put(replace(now, password="") if now.password == record.password else now)
 
 
-async def change_password(desk: Desk, record: Cluster, password: str) -> None:
+async def change_password(context: RdsContext, record: Cluster, password: str) -> None:
     """Give the master user another one. Open sessions go on."""
-    async with desk.password_locks[record.name]:
-        await _apply(desk, record, password)
+    async with context.password_locks[record.name]:
+        await _apply(context, record, password)
 
 
-async def sync_password(desk: Desk, name: str, *, force: bool = False) -> None:
+async def sync_password(context: RdsContext, name: str, *, force: bool = False) -> None:
     """Set the password of the cluster's secret again if the cluster was backtracked, by whatever
     means, since it was last set: the catalog has the password of that earlier time.
 
     A failure is logged, and the next call tries again.
     """
-    record = desk.records.get(Cluster, name)
+    record = context.records.get(Cluster, name)
     if record is None or not record.secret or record.password:
         return
-    if not force and time.monotonic() - desk.password_checked_at.get(name, 0.0) < _RECHECK_S:
+    if not force and time.monotonic() - context.password_checked_at.get(name, 0.0) < _RECHECK_S:
         return
     began = time.monotonic()
     try:
-        volume = await _volume(desk, record)
+        volume = await _volume(context, record)
         if volume != record.password_volume:
-            await _set_again(desk, name, volume)
+            await _set_again(context, name, volume)
     except (BorealError, AwsError, OSError, psycopg.Error) as error:
         _log.warning("the master password may not be the secret's", cluster=name, why=str(error))
         began = time.monotonic()
-    desk.password_checked_at[name] = began
+    context.password_checked_at[name] = began
 
 
-async def keep_passwords(desk: Desk) -> NoReturn:
+async def keep_passwords(context: RdsContext) -> NoReturn:
     """Call `sync_password` for clients that have read the secret before a `boreal backtrack`."""
     while True:
         await asyncio.sleep(_POLL_S)
-        if not any(each.secret for each in desk.records.every(Cluster)):
+        if not any(each.secret for each in context.records.every(Cluster)):
             continue
         try:
-            listing = await asyncio.to_thread(desk.fleet.listing)
+            listing = await asyncio.to_thread(context.fleet.listing)
         except BorealError:
             continue  # nothing is backtracked without the control plane
-        for each in desk.records.every(Cluster):
+        for each in context.records.every(Cluster):
             found = listing.get(each.home)
             if found and found.writer and found.volume_id != each.password_volume:
-                await sync_password(desk, each.name)
+                await sync_password(context, each.name)
 
 
-def password_at(desk: Desk, record: Cluster, unix_s: float) -> str:
+def password_at(context: RdsContext, record: Cluster, unix_s: float) -> str:
     """What the cluster's secret held at that time; empty: it is not known."""
-    return next((text for since, text in _history(desk, record) if since <= unix_s), "")
+    return next((text for since, text in _history(context, record) if since <= unix_s), "")
 
 
-def _history(desk: Desk, record: Cluster, *, pending: bool = False) -> list[tuple[float, str]]:
+def _history(
+    context: RdsContext, record: Cluster, *, pending: bool = False
+) -> list[tuple[float, str]]:
     """The passwords in the cluster's secret and when each was stored, the newest first."""
-    versions = vault.find(desk.records, record.secret).versions.values() if record.secret else ()
+    versions = store.find(context.records, record.secret).versions.values() if record.secret else ()
     found = []
     for each in versions:
         # Users can store other values in the secret.
         with suppress(ValueError, KeyError, TypeError):
-            if pending or each["stages"] != [vault.PENDING]:
+            if pending or each["stages"] != [store.PENDING]:
                 found.append((each["created_at"], str(json.loads(each["value"])["password"])))
     return sorted(found, reverse=True)
 
 
-async def _set_again(desk: Desk, name: str, volume: str) -> None:
-    async with desk.password_locks[name]:
-        record = desk.cluster(name)
+async def _set_again(context: RdsContext, name: str, volume: str) -> None:
+    async with context.password_locks[name]:
+        record = context.cluster(name)
         if volume == record.password_volume or not record.secret:
             return
-        if not record.password_volume and len(_history(desk, record)) == 1:
-            desk.records.put(replace(record, password_volume=volume))  # it never had another
-        elif record.status != "stopped" and desk.instances_of(name):
-            await _apply(desk, record, vault.credentials(desk.records, record.secret)["password"])
+        if not record.password_volume and len(_history(context, record)) == 1:
+            context.records.put(replace(record, password_volume=volume))  # it never had another
+        elif record.status != "stopped" and context.instances_of(name):
+            await _apply(
+                context, record, store.credentials(context.records, record.secret)["password"]
+            )
 
 
-async def _volume(desk: Desk, record: Cluster) -> str:
-    found = (await asyncio.to_thread(desk.fleet.listing)).get(record.home)
+async def _volume(context: RdsContext, record: Cluster) -> str:
+    found = (await asyncio.to_thread(context.fleet.listing)).get(record.home)
     return found.volume_id if found else ""
 
 
-async def _apply(desk: Desk, record: Cluster, password: str) -> None:
+async def _apply(context: RdsContext, record: Cluster, password: str) -> None:
     """Create what is missing, and set the password unless it is empty."""
     name = record.master_username
     volume = record.password_volume
     with suppress(Unreachable):  # a cluster serves without its control plane, too
-        volume = await _volume(desk, record)
-    async with await _connect(desk, record) as session:
+        volume = await _volume(context, record)
+    async with await _connect(context, record) as session:
         created = name != MASTER_USER and await _make_master(session, name)
         # A database that the user has dropped stays dropped.
         if (created or record.needs_setup) and record.database not in {"", DATABASE}:
             await _make_database(session, record.database, name)
         if password:
             await _change(session, name, password)
-    if now := desk.records.get(Cluster, record.name):
-        desk.records.put(replace(now, password_volume=volume))
+    if now := context.records.get(Cluster, record.name):
+        context.records.put(replace(now, password_volume=volume))
 
 
-async def _connect(desk: Desk, record: Cluster) -> psycopg.AsyncConnection[tuple[object, ...]]:
+async def _connect(
+    context: RdsContext, record: Cluster
+) -> psycopg.AsyncConnection[tuple[object, ...]]:
     """As the role `boreal`. Where that is the master user, it may have any password that its secret
     has held: after an interrupted rotation the pending one, after a backtrack an earlier one.
     """
-    dsn = await asyncio.to_thread(desk.fleet.dsn, record.home)
-    known = _history(desk, record, pending=True) if record.master_username == MASTER_USER else []
+    dsn = await asyncio.to_thread(context.fleet.dsn, record.home)
+    known = _history(context, record, pending=True) if record.master_username == MASTER_USER else []
     candidates = [make_conninfo(dsn, password=password) for _, password in known]
-    *first, last = candidates if desk.fleet.master_password else [*candidates, dsn]
+    *first, last = candidates if context.fleet.master_password else [*candidates, dsn]
     for each in first:
         try:
             return await _open(each)

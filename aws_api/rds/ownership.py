@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Final
 
-from aws_api.rds.desk import AVAILABLE, FAILED, Desk
+from aws_api.rds.context import AVAILABLE, FAILED, RdsContext
 from aws_api.records import Cluster, Snapshot
 from aws_api.wire.errors import AwsError
 from boreal.errors import BadUsage
@@ -24,15 +24,15 @@ _CLOCK_SKEW_S: Final = 5.0
 """In containers the control plane may run on another host."""
 
 
-async def check_free(desk: Desk, home: str, code: str) -> None:
+async def check_free(context: RdsContext, home: str, code: str) -> None:
     """AwsError of that code if a cluster or snapshot has the name, or is about to get it.
 
     Store the new record without awaiting anything after this, or two calls could both pass.
     """
-    exists = await desk.do(lambda: desk.fleet.knows(home))
+    exists = await context.do(lambda: context.fleet.knows(home))
     records: list[Cluster | Snapshot] = [
-        *desk.records.every(Cluster),
-        *desk.records.every(Snapshot),
+        *context.records.every(Cluster),
+        *context.records.every(Snapshot),
     ]
     if exists or any(each.home == home for each in records):
         raise AwsError(
@@ -59,41 +59,41 @@ def has_snapshot(listing: Mapping[str, ClusterSummary], record: Snapshot) -> boo
     )
 
 
-async def check_snapshot(desk: Desk, record: Snapshot) -> None:
+async def check_snapshot(context: RdsContext, record: Snapshot) -> None:
     """AwsError unless it can be copied and restored."""
     code = "InvalidDBClusterSnapshotStateFault"
     if record.status != AVAILABLE:
         raise AwsError(code, f"{record.name} is {record.status}.")
-    if not has_snapshot(await desk.do(desk.fleet.listing), record):
+    if not has_snapshot(await context.do(context.fleet.listing), record):
         raise AwsError(code, f"The data of {record.name} was dropped outside this API. Delete it.")
 
 
-async def take_snapshot(desk: Desk, record: Snapshot, source: str) -> None:
+async def take_snapshot(context: RdsContext, record: Snapshot, source: str) -> None:
     """Take it and mark it available. BadUsage if its name has been taken meanwhile."""
-    await asyncio.to_thread(desk.fleet.snapshot, record.home, source)
-    if not await confirm_snapshot(desk, record):
+    await asyncio.to_thread(context.fleet.snapshot, record.home, source)
+    if not await confirm_snapshot(context, record):
         raise BadUsage(f"the snapshot {record.home} was dropped as soon as it was taken")
 
 
-async def confirm_snapshot(desk: Desk, record: Snapshot, source: str = "") -> bool:
+async def confirm_snapshot(context: RdsContext, record: Snapshot, source: str = "") -> bool:
     """Mark it available if it has been taken, of `source` if that is given; return whether."""
-    listing = await asyncio.to_thread(desk.fleet.listing)
+    listing = await asyncio.to_thread(context.fleet.listing)
     if not has_snapshot(listing, record) or source not in {"", listing[record.home].source}:
         return False
-    if now := desk.records.get(Snapshot, record.name):
-        desk.records.put(replace(now, status=AVAILABLE, volume=listing[record.home].volume_id))
+    if now := context.records.get(Snapshot, record.name):
+        context.records.put(replace(now, status=AVAILABLE, volume=listing[record.home].volume_id))
     return True
 
 
-async def drop_snapshot(desk: Desk, record: Snapshot) -> None:
+async def drop_snapshot(context: RdsContext, record: Snapshot) -> None:
     """Delete its record, and its data unless something else has its name by now."""
-    if has_snapshot(await asyncio.to_thread(desk.fleet.listing), record):
-        await asyncio.to_thread(desk.fleet.drop_snapshot, record.home)
-    desk.records.drop(record)
+    if has_snapshot(await asyncio.to_thread(context.fleet.listing), record):
+        await asyncio.to_thread(context.fleet.drop_snapshot, record.home)
+    context.records.drop(record)
 
 
-def note_not_taken(desk: Desk, record: Snapshot) -> None:
+def note_not_taken(context: RdsContext, record: Snapshot) -> None:
     """Mark it failed, unless it was taken. Nothing that has its name counts as its data then."""
-    now = desk.records.get(Snapshot, record.name)
+    now = context.records.get(Snapshot, record.name)
     if now is not None and now.status != AVAILABLE:
-        desk.records.put(replace(now, status=FAILED, volume=NO_VOLUME))
+        context.records.put(replace(now, status=FAILED, volume=NO_VOLUME))

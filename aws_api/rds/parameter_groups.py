@@ -13,7 +13,7 @@ from typing import Any, Final
 
 from aws_api.names import plain
 from aws_api.rds import describe
-from aws_api.rds.desk import Desk
+from aws_api.rds.context import RdsContext
 from aws_api.rds.tagging import given_tags
 from aws_api.records import Cluster, Group, Instance
 from aws_api.wire.errors import AwsError
@@ -24,7 +24,7 @@ from boreal.errors import BadUsage, BorealError
 from boreal.observability import logs
 
 Parameters = Mapping[str, Any]
-Call = Callable[[Desk, Parameters], Coroutine[Any, Any, dict[str, Any]]]
+Call = Callable[[RdsContext, Parameters], Coroutine[Any, Any, dict[str, Any]]]
 
 _DEFAULT: Final = "default."
 _DEFAULT_NAME: Final = f"{_DEFAULT}{describe.FAMILY}"
@@ -69,7 +69,7 @@ CLUSTER: Final = _Kind(
 INSTANCE: Final = _Kind(prefix="parameters", noun="DBParameterGroup", arn="pg")
 
 
-async def apply_group(desk: Desk, record: Cluster) -> None:
+async def apply_group(context: RdsContext, record: Cluster) -> None:
     """Give a cluster the settings of its group, and none that it had from another one.
 
     A restored cluster or a clone begins with its source's settings. If it names no group it has the
@@ -78,35 +78,35 @@ async def apply_group(desk: Desk, record: Cluster) -> None:
     name = plain(record.flags.get("DBClusterParameterGroupName", ""))
     if not name and not (record.source and record.status == "creating"):
         return
-    chosen = _find(desk, CLUSTER, name).values if name not in {"", _DEFAULT_NAME} else {}
-    ours = {each for group in desk.records.every(Group) for each in group.values}
+    chosen = _find(context, CLUSTER, name).values if name not in {"", _DEFAULT_NAME} else {}
+    ours = {each for group in context.records.every(Group) for each in group.values}
     gone = sorted(ours - chosen.keys())
     if chosen or gone:
-        await asyncio.to_thread(desk.fleet.change_settings, record.home, chosen, gone)
+        await asyncio.to_thread(context.fleet.change_settings, record.home, chosen, gone)
 
 
-async def attach_group(desk: Desk, record: Cluster) -> None:
+async def attach_group(context: RdsContext, record: Cluster) -> None:
     """`apply_group` for a caller who waits: AwsError if the cluster refuses one of its values."""
     try:
-        await apply_group(desk, record)
+        await apply_group(context, record)
     except BorealError as error:
         raise AwsError("InvalidParameterValue", error.message) from error
 
 
-def _find(desk: Desk, kind: _Kind, given: str) -> Group:
-    found = desk.records.get(Group, f"{kind.prefix}:{plain(given)}")
+def _find(context: RdsContext, kind: _Kind, given: str) -> Group:
+    found = context.records.get(Group, f"{kind.prefix}:{plain(given)}")
     if found is None:
         raise _missing(kind, plain(given))
     return found
 
 
-def _find_or_default(desk: Desk, kind: _Kind, given: str) -> Group:
-    return _default(kind) if plain(given) == _DEFAULT_NAME else _find(desk, kind, given)
+def _find_or_default(context: RdsContext, kind: _Kind, given: str) -> Group:
+    return _default(kind) if plain(given) == _DEFAULT_NAME else _find(context, kind, given)
 
 
-def check_group(desk: Desk, kind: _Kind, given: str, code: str) -> None:
+def check_group(context: RdsContext, kind: _Kind, given: str, code: str) -> None:
     """AwsError of that code if there is no such group."""
-    if plain(given) != _DEFAULT_NAME and not desk.records.get(
+    if plain(given) != _DEFAULT_NAME and not context.records.get(
         Group, f"{kind.prefix}:{plain(given)}"
     ):
         raise AwsError(code, f"{kind.noun} not found: {plain(given)}")
@@ -116,13 +116,13 @@ def _missing(kind: _Kind, name: str) -> AwsError:
     return AwsError("DBParameterGroupNotFoundFault", f"{kind.noun} not found: {name}")
 
 
-def _shown(desk: Desk, kind: _Kind, group: Group) -> dict[str, Any]:
+def _shown(context: RdsContext, kind: _Kind, group: Group) -> dict[str, Any]:
     name = group.name.partition(":")[2]
     return {
         f"{kind.noun}Name": name,
         "DBParameterGroupFamily": group.family,
         "Description": group.description,
-        f"{kind.noun}Arn": desk.arn(kind.arn, name),
+        f"{kind.noun}Arn": context.arn(kind.arn, name),
     }
 
 
@@ -158,7 +158,7 @@ class ParameterGroups:
     def _record(self, name: str) -> str:
         return f"{self._kind.prefix}:{name}"
 
-    async def _create(self, desk: Desk, parameters: Parameters) -> dict[str, Any]:
+    async def _create(self, context: RdsContext, parameters: Parameters) -> dict[str, Any]:
         for each in ("DBParameterGroupFamily", "Description"):
             if not parameters[each]:
                 raise AwsError(
@@ -168,21 +168,21 @@ class ParameterGroups:
         if parameters["DBParameterGroupFamily"] != describe.FAMILY:
             raise AwsError("InvalidParameterValue", f"Boreal's family is {describe.FAMILY}.")
         name, description = parameters[self._name], parameters["Description"]
-        return self._keep(desk, name, description, given_tags(parameters), _default(self._kind))
+        return self._keep(context, name, description, given_tags(parameters), _default(self._kind))
 
-    async def _copy(self, desk: Desk, parameters: Parameters) -> dict[str, Any]:
+    async def _copy(self, context: RdsContext, parameters: Parameters) -> dict[str, Any]:
         noun = self._kind.noun
         return self._keep(
-            desk,
+            context,
             parameters[f"Target{noun}Identifier"],
             parameters[f"Target{noun}Description"],
             given_tags(parameters),
-            _find_or_default(desk, self._kind, parameters[f"Source{noun}Identifier"]),
+            _find_or_default(context, self._kind, parameters[f"Source{noun}Identifier"]),
         )
 
     def _keep(
         self,
-        desk: Desk,
+        context: RdsContext,
         given: str,
         description: str,
         tags: Mapping[str, str],
@@ -190,34 +190,34 @@ class ParameterGroups:
     ) -> dict[str, Any]:
         """As a new group, with the parameters of `source`."""
         name = given.lower()
-        if name.startswith(_DEFAULT) or desk.records.get(Group, self._record(name)):
+        if name.startswith(_DEFAULT) or context.records.get(Group, self._record(name)):
             raise AwsError(
                 "DBParameterGroupAlreadyExistsFault", f"Parameter group {name} already exists"
             )
         made = replace(source, name=self._record(name), description=description, tags=tags)
-        desk.records.put(made)
-        return {self._kind.noun: _shown(desk, self._kind, made)}
+        context.records.put(made)
+        return {self._kind.noun: _shown(context, self._kind, made)}
 
-    async def _every(self, desk: Desk, parameters: Parameters) -> dict[str, Any]:
+    async def _every(self, context: RdsContext, parameters: Parameters) -> dict[str, Any]:
         prefix = self._record("")
-        groups = [each for each in desk.records.every(Group) if each.name.startswith(prefix)]
+        groups = [each for each in context.records.every(Group) if each.name.startswith(prefix)]
         groups = [_default(self._kind), *groups]
         if self._name in parameters:
             name = plain(parameters[self._name])
             groups = [each for each in groups if each.name == self._record(name)]
             if not groups:
                 raise _missing(self._kind, name)
-        return {f"{self._kind.noun}s": [_shown(desk, self._kind, each) for each in groups]}
+        return {f"{self._kind.noun}s": [_shown(context, self._kind, each) for each in groups]}
 
-    async def _delete(self, desk: Desk, parameters: Parameters) -> dict[str, Any]:
-        found = _find(desk, self._kind, parameters[self._name])
-        if users := _users(desk, self._name, plain(parameters[self._name])):
+    async def _delete(self, context: RdsContext, parameters: Parameters) -> dict[str, Any]:
+        found = _find(context, self._kind, parameters[self._name])
+        if users := _users(context, self._name, plain(parameters[self._name])):
             raise AwsError("InvalidDBParameterGroupStateFault", f"{', '.join(users)} has it.")
-        desk.records.drop(found)
+        context.records.drop(found)
         return {}
 
-    async def _modify(self, desk: Desk, parameters: Parameters) -> dict[str, Any]:
-        group = _find(desk, self._kind, parameters[self._name])
+    async def _modify(self, context: RdsContext, parameters: Parameters) -> dict[str, Any]:
+        group = _find(context, self._kind, parameters[self._name])
         if parameters["Parameters"] and self._kind is INSTANCE:
             raise AwsError(
                 "InvalidParameterCombination",
@@ -235,29 +235,31 @@ class ParameterGroups:
                     f"The ApplyMethod of {name} is {_IMMEDIATE} or {_PENDING_REBOOT}, not "
                     f"{methods[name]!r}.",
                 )
-        await desk.do(lambda: _check(desk.fleet.engine(), group, chosen))
-        await _change(desk, self._kind, parameters[self._name], chosen, methods, ())
+        await context.do(lambda: _check(context.fleet.engine(), group, chosen))
+        await _change(context, self._kind, parameters[self._name], chosen, methods, ())
         return {self._name: plain(parameters[self._name])}
 
-    async def _reset(self, desk: Desk, parameters: Parameters) -> dict[str, Any]:
-        found = _find(desk, self._kind, parameters[self._name])
+    async def _reset(self, context: RdsContext, parameters: Parameters) -> dict[str, Any]:
+        found = _find(context, self._kind, parameters[self._name])
         named = {_name_of(each) for each in parameters.get("Parameters", ())}
         gone = set(found.values) if parameters.get("ResetAllParameters") else named
-        await _change(desk, self._kind, parameters[self._name], {}, {}, gone & found.values.keys())
+        await _change(
+            context, self._kind, parameters[self._name], {}, {}, gone & found.values.keys()
+        )
         return {self._name: plain(parameters[self._name])}
 
-    async def _settings(self, desk: Desk, parameters: Parameters) -> dict[str, Any]:
-        group = _find_or_default(desk, self._kind, parameters[self._name])
-        known = await desk.do(lambda: _known(desk.fleet.engine(), group.values))
+    async def _settings(self, context: RdsContext, parameters: Parameters) -> dict[str, Any]:
+        group = _find_or_default(context, self._kind, parameters[self._name])
+        known = await context.do(lambda: _known(context.fleet.engine(), group.values))
         shown = [_parameter(known[name], group) for name in sorted(known)]
         source = parameters.get("Source")
         return {"Parameters": [each for each in shown if source in {None, each["Source"]}]}
 
 
-def _users(desk: Desk, flag: str, name: str) -> list[str]:
+def _users(context: RdsContext, flag: str, name: str) -> list[str]:
     owners: list[Cluster | Instance] = [
-        *desk.records.every(Cluster),
-        *desk.records.every(Instance),
+        *context.records.every(Cluster),
+        *context.records.every(Instance),
     ]
     return [each.name for each in owners if plain(each.flags.get(flag, "")) == name]
 
@@ -289,7 +291,7 @@ def _check(engine: PostgresBinaries, group: Group, chosen: Mapping[str, str]) ->
 
 
 async def _change(
-    desk: Desk,
+    context: RdsContext,
     kind: _Kind,
     given: str,
     chosen: Mapping[str, str],
@@ -297,28 +299,30 @@ async def _change(
     gone: Collection[str],
 ) -> None:
     """Change the group and its clusters: all of them, or none."""
-    group = _find(desk, kind, given)
+    group = _find(context, kind, given)
     values = {name: value for name, value in {**group.values, **chosen}.items() if name not in gone}
     methods = {name: how for name, how in {**group.apply_methods, **methods}.items() if how}
     kept = {name: methods[name] for name in values if name in methods}
-    desk.records.put(replace(group, values=values, apply_methods=kept))
-    users = _users(desk, f"{kind.noun}Name", plain(given)) if chosen or gone else []
+    context.records.put(replace(group, values=values, apply_methods=kept))
+    users = _users(context, f"{kind.noun}Name", plain(given)) if chosen or gone else []
     changed: list[str] = []
     try:
-        for home in [desk.cluster(name).home for name in users]:
-            await asyncio.to_thread(desk.fleet.change_settings, home, chosen, sorted(gone))
+        for home in [context.cluster(name).home for name in users]:
+            await asyncio.to_thread(context.fleet.change_settings, home, chosen, sorted(gone))
             changed.append(home)
     except BorealError as error:
-        desk.records.put(group)
+        context.records.put(group)
         for home in changed:
-            await _undo(desk, home, group, {*chosen, *gone})
+            await _undo(context, home, group, {*chosen, *gone})
         raise AwsError("InvalidParameterValue", error.message) from error
 
 
-async def _undo(desk: Desk, home: str, group: Group, names: set[str]) -> None:
+async def _undo(context: RdsContext, home: str, group: Group, names: set[str]) -> None:
     former = {name: value for name, value in group.values.items() if name in names}
     try:
-        await asyncio.to_thread(desk.fleet.change_settings, home, former, sorted(names - {*former}))
+        await asyncio.to_thread(
+            context.fleet.change_settings, home, former, sorted(names - {*former})
+        )
     except BorealError as error:
         _log.error("a cluster keeps a change that was refused", cluster=home, why=error.message)
 

@@ -18,7 +18,7 @@ from aws_api.rds import (
     snapshots,
     tagging,
 )
-from aws_api.rds.desk import AVAILABLE, FAILED, Desk
+from aws_api.rds.context import AVAILABLE, FAILED, RdsContext
 from aws_api.rds.parameter_groups import CLUSTER, INSTANCE, Call, ParameterGroups
 from aws_api.records import Backtrack, Cluster, Instance, Snapshot
 from aws_api.wire.errors import AwsError
@@ -80,8 +80,8 @@ _LOOK_S: Final = 600.0
 class Rds:
     """The service `rds`."""
 
-    def __init__(self, desk: Desk) -> None:
-        self._desk = desk
+    def __init__(self, context: RdsContext) -> None:
+        self._context = context
 
     async def __call__(
         self, operation: str, parameters: dict[str, Any], caller: object
@@ -90,64 +90,64 @@ class Rds:
         call = CALLS.get(operation)
         if call is None:
             raise AwsError("InvalidAction", f"Boreal has no {operation}.")
-        if refusal := self._desk.fleet.refusals.get(operation):
+        if refusal := self._context.fleet.refusals.get(operation):
             raise AwsError(refusal.code, refusal.message)
-        bounds.check_counts(operation, parameters, strict=self._desk.strict())
-        return _page(await call(self._desk, parameters), parameters)
+        bounds.check_counts(operation, parameters, strict=self._context.strict())
+        return _page(await call(self._context, parameters), parameters)
 
     def resume(self) -> None:
         """Go on with what was under way when this service ended; know the first cluster."""
-        desk = self._desk
-        if desk.records.get(Cluster, FIRST) is None:
-            adoption.adopt(desk)
-        for each in desk.records.every(Cluster):
+        context = self._context
+        if context.records.get(Cluster, FIRST) is None:
+            adoption.adopt(context)
+        for each in context.records.every(Cluster):
             if each.status == "creating":
-                clusters.begin(desk, each)
+                clusters.begin(context, each)
             elif each.status in {"stopping", "starting"}:
-                actions.resume(desk, each)
+                actions.resume(context, each)
             elif each.status not in {AVAILABLE, FAILED, "stopped", "deleting"}:
-                desk.note(each, AVAILABLE)
-        for backtrack in desk.records.every(Backtrack):
+                context.note(each, AVAILABLE)
+        for backtrack in context.records.every(Backtrack):
             if backtrack.status == "applying":
-                actions.resume_backtrack(desk, backtrack)
+                actions.resume_backtrack(context, backtrack)
         self._resume_instances()
         self._resume_snapshots()
 
     def _resume_instances(self) -> None:
-        desk = self._desk
-        for instance in desk.records.every(Instance):
+        context = self._context
+        for instance in context.records.every(Instance):
             if instance.status == "creating":
-                instances.begin(desk, instance)
+                instances.begin(context, instance)
             elif instance.status == "deleting":
-                instances.begin_end(desk, instance)
+                instances.begin_end(context, instance)
             elif instance.status == "modifying":
-                instances.begin_resize(desk, instance)
+                instances.begin_resize(context, instance)
             elif instance.status != FAILED:
-                desk.note(instance, AVAILABLE)
+                context.note(instance, AVAILABLE)
 
     def _resume_snapshots(self) -> None:
         """And go on deleting clusters, some of which are to leave one."""
-        desk = self._desk
+        context = self._context
         ending = {
             each.resource_id: each
-            for each in desk.records.every(Cluster)
+            for each in context.records.every(Cluster)
             if each.status == "deleting"
         }
         last: dict[str, list[Snapshot]] = {key: [] for key in ending}
-        for made in desk.records.every(Snapshot):
+        for made in context.records.every(Snapshot):
             if made.status == "deleting":
-                snapshots.begin_end(desk, made)
+                snapshots.begin_end(context, made)
             elif made.status == "creating" and made.cluster_resource_id in ending:
                 last[made.cluster_resource_id].append(made)
             elif made.status == "creating":
-                snapshots.resume(desk, made)
+                snapshots.resume(context, made)
         for key, each in ending.items():
-            clusters.begin_end(desk, each, last[key], resumed=True)
+            clusters.begin_end(context, each, last[key], resumed=True)
 
     async def keep_backups(self) -> NoReturn:
         """Take a snapshot of each cluster a day, and delete those past its retention period."""
         while True:
-            await backups.maintain(self._desk)
+            await backups.maintain(self._context)
             await asyncio.sleep(_LOOK_S)
 
 

@@ -7,7 +7,7 @@ import re
 from typing import Final
 
 from aws_api.rds.bounds import MOST_CAPACITY
-from aws_api.rds.desk import Desk
+from aws_api.rds.context import RdsContext
 from aws_api.records import Cluster, Instance
 from aws_api.wire.errors import AwsError
 from boreal.instance_size import Size
@@ -37,19 +37,19 @@ def of_instance(record: Instance, owner: Cluster) -> Size:
     return of_class(record.flags["DBInstanceClass"]) or serverless
 
 
-def check_possible(desk: Desk) -> None:
+def check_possible(context: RdsContext) -> None:
     """AwsError where sizes are not this service's to give."""
-    if not desk.fleet.makes_instances:
+    if not context.fleet.makes_instances:
         raise AwsError(
             "InvalidParameterCombination",
             "These instances run in containers. Set the limits of the containers instead.",
         )
 
 
-async def apply(desk: Desk, cluster: str) -> None:
+async def apply(context: RdsContext, cluster: str) -> None:
     """Give all instances of a DB cluster the sizes that the records have."""
-    owner = desk.cluster(cluster)
-    for each in desk.instances_of(cluster):
+    owner = context.cluster(cluster)
+    for each in context.instances_of(cluster):
         if each.member:
             size = of_instance(each, owner)
-            await asyncio.to_thread(desk.fleet.resize, owner.home, each.member, size)
+            await asyncio.to_thread(context.fleet.resize, owner.home, each.member, size)

@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 from functools import partial
 from typing import Any, Final
 
-from aws_api import names, vault
+from aws_api import names
 from aws_api.rds import describe, flags, master, ownership
 from aws_api.rds.clusters import begin as begin_cluster
 from aws_api.rds.clusters import (
@@ -24,10 +24,11 @@ from aws_api.rds.clusters import (
     shown,
     snapshot_home,
 )
-from aws_api.rds.desk import AVAILABLE, FAILED, Desk
+from aws_api.rds.context import AVAILABLE, FAILED, RdsContext
 from aws_api.rds.filters import wanted
 from aws_api.rds.tagging import given_tags
 from aws_api.records import Cluster, Snapshot
+from aws_api.secrets import store
 from aws_api.wire.errors import AwsError
 
 Parameters = Mapping[str, Any]
@@ -36,50 +37,50 @@ _FOR_ALL: Final = frozenset({"DBClusterIdentifier", "Port", "Tags", "TagSpecific
 _INHERITED: Final = ("EngineVersion", "StorageEncrypted", "KmsKeyId", "BackupRetentionPeriod")
 
 
-async def create(desk: Desk, parameters: Parameters) -> dict[str, Any]:
+async def create(context: RdsContext, parameters: Parameters) -> dict[str, Any]:
     """CreateDBClusterSnapshot."""
-    record = desk.cluster(parameters["DBClusterIdentifier"])
+    record = context.cluster(parameters["DBClusterIdentifier"])
     check_state(record, AVAILABLE, "stopped")
-    await check_data(desk, record)
+    await check_data(context, record)
     made = await new_snapshot(
-        desk, record, parameters["DBClusterSnapshotIdentifier"], tags=given_tags(parameters)
+        context, record, parameters["DBClusterSnapshotIdentifier"], tags=given_tags(parameters)
     )
-    begin(desk, made, record)
-    return {"DBClusterSnapshot": describe.snapshot(desk, made)}
+    begin(context, made, record)
+    return {"DBClusterSnapshot": describe.snapshot(context, made)}
 
 
-async def copy(desk: Desk, parameters: Parameters) -> dict[str, Any]:
+async def copy(context: RdsContext, parameters: Parameters) -> dict[str, Any]:
     """CopyDBClusterSnapshot. The copy stays when the other one goes."""
     identifiers = ("SourceDBClusterSnapshotIdentifier", "TargetDBClusterSnapshotIdentifier")
     flags.taken(parameters, {}, (*identifiers, "KmsKeyId", "CopyTags", "Tags"))
-    source = desk.snapshot(parameters[identifiers[0]])
-    await ownership.check_snapshot(desk, source)
+    source = context.snapshot(parameters[identifiers[0]])
+    await ownership.check_snapshot(context, source)
     encrypted = {}
     if parameters.get("KmsKeyId"):
         given = {"StorageEncrypted": True, "KmsKeyId": parameters["KmsKeyId"]}
-        check_encryption(desk, source, given)
-        encrypted = settled_flags(desk, given)
+        check_encryption(context, source, given)
+        encrypted = settled_flags(context, given)
     name = names.settle(identifiers[1], parameters[identifiers[1]])
-    await check_new(desk, name)
+    await check_new(context, name)
     made = replace(
         source,
         name=name,
         home=snapshot_home(name),
-        created_at=desk.clock(),
+        created_at=context.clock(),
         status="creating",
         automated=False,
         volume="",
         flags={**source.flags, **encrypted},
         tags=given_tags(parameters) or (source.tags if parameters.get("CopyTags") else {}),
     )
-    desk.records.put(made)
-    begin(desk, made, source)
-    return {"DBClusterSnapshot": describe.snapshot(desk, made)}
+    context.records.put(made)
+    begin(context, made, source)
+    return {"DBClusterSnapshot": describe.snapshot(context, made)}
 
 
-async def attributes(desk: Desk, parameters: Parameters) -> dict[str, Any]:
+async def attributes(context: RdsContext, parameters: Parameters) -> dict[str, Any]:
     """DescribeDBClusterSnapshotAttributes: there is nobody to share it with."""
-    record = desk.snapshot(parameters["DBClusterSnapshotIdentifier"])
+    record = context.snapshot(parameters["DBClusterSnapshotIdentifier"])
     return {
         "DBClusterSnapshotAttributesResult": {
             "DBClusterSnapshotIdentifier": record.name,
@@ -88,36 +89,36 @@ async def attributes(desk: Desk, parameters: Parameters) -> dict[str, Any]:
     }
 
 
-def begin(desk: Desk, made: Snapshot, source: Cluster | Snapshot) -> None:
+def begin(context: RdsContext, made: Snapshot, source: Cluster | Snapshot) -> None:
     """Take it."""
-    take = partial(ownership.take_snapshot, desk, made, source.home)
-    desk.begin(made.cluster, take, partial(ownership.note_not_taken, desk, made))
+    take = partial(ownership.take_snapshot, context, made, source.home)
+    context.begin(made.cluster, take, partial(ownership.note_not_taken, context, made))
 
 
-def resume(desk: Desk, made: Snapshot) -> None:
+def resume(context: RdsContext, made: Snapshot) -> None:
     """See whether it was taken before this service ended. Now would be too late."""
 
     async def work() -> None:
-        if not await ownership.confirm_snapshot(desk, made):
-            ownership.note_not_taken(desk, made)
+        if not await ownership.confirm_snapshot(context, made):
+            ownership.note_not_taken(context, made)
 
-    desk.begin(made.cluster, work, lambda: desk.note(made, FAILED))
+    context.begin(made.cluster, work, lambda: context.note(made, FAILED))
 
 
-async def every(desk: Desk, parameters: Parameters) -> dict[str, Any]:
+async def every(context: RdsContext, parameters: Parameters) -> dict[str, Any]:
     """DescribeDBClusterSnapshots."""
     if "DBClusterSnapshotIdentifier" in parameters:
-        found = [desk.snapshot(parameters["DBClusterSnapshotIdentifier"])]
+        found = [context.snapshot(parameters["DBClusterSnapshotIdentifier"])]
     else:
-        found = desk.records.every(Snapshot)
+        found = context.records.every(Snapshot)
     kind = parameters.get("SnapshotType")
     of = names.plain(parameters.get("DBClusterIdentifier", ""))
     if kind in {"shared", "public", "awsbackup"}:
         found = []
-    found = await _as_stored(desk, found)
+    found = await _as_stored(context, found)
     return {
         "DBClusterSnapshots": [
-            describe.snapshot(desk, each)
+            describe.snapshot(context, each)
             for each in found
             if of in {"", each.cluster}
             and (kind is None or each.automated is (kind == "automated"))
@@ -134,10 +135,10 @@ async def every(desk: Desk, parameters: Parameters) -> dict[str, Any]:
     }
 
 
-async def _as_stored(desk: Desk, records: list[Snapshot]) -> list[Snapshot]:
+async def _as_stored(context: RdsContext, records: list[Snapshot]) -> list[Snapshot]:
     """With the status `failed` for those whose data was dropped by other means."""
     try:
-        listing = await desk.do(desk.fleet.listing) if records else {}
+        listing = await context.do(context.fleet.listing) if records else {}
     except AwsError:  # the control plane is away
         return records
     return [
@@ -145,15 +146,15 @@ async def _as_stored(desk: Desk, records: list[Snapshot]) -> list[Snapshot]:
         if each.status == AVAILABLE
         and not ownership.has_snapshot(listing, each)
         # One that was deleted through this API meanwhile has not failed.
-        and desk.records.get(Snapshot, each.name) == each
+        and context.records.get(Snapshot, each.name) == each
         else each
         for each in records
     ]
 
 
-async def delete(desk: Desk, parameters: Parameters) -> dict[str, Any]:
+async def delete(context: RdsContext, parameters: Parameters) -> dict[str, Any]:
     """DeleteDBClusterSnapshot."""
-    record = desk.snapshot(parameters["DBClusterSnapshotIdentifier"])
+    record = context.snapshot(parameters["DBClusterSnapshotIdentifier"])
     if record.status not in {AVAILABLE, FAILED}:
         raise AwsError("InvalidDBClusterSnapshotStateFault", f"{record.name} is {record.status}.")
     if record.automated:
@@ -161,40 +162,40 @@ async def delete(desk: Desk, parameters: Parameters) -> dict[str, Any]:
             "InvalidDBClusterSnapshotStateFault",
             "An automated snapshot goes when its retention period is over.",
         )
-    begin_end(desk, record)
-    return {"DBClusterSnapshot": {**describe.snapshot(desk, record), "Status": "deleted"}}
+    begin_end(context, record)
+    return {"DBClusterSnapshot": {**describe.snapshot(context, record), "Status": "deleted"}}
 
 
-def begin_end(desk: Desk, record: Snapshot) -> None:
+def begin_end(context: RdsContext, record: Snapshot) -> None:
     """Delete it."""
-    desk.note(record, "deleting")
-    drop = partial(ownership.drop_snapshot, desk, record)
-    desk.begin(record.cluster, drop, lambda: desk.note(record, FAILED))
+    context.note(record, "deleting")
+    drop = partial(ownership.drop_snapshot, context, record)
+    context.begin(record.cluster, drop, lambda: context.note(record, FAILED))
 
 
 # --- clusters of an earlier state ----------------------------------------------------------------
 
 
-async def restore(desk: Desk, parameters: Parameters) -> dict[str, Any]:
+async def restore(context: RdsContext, parameters: Parameters) -> dict[str, Any]:
     """RestoreDBClusterFromSnapshot."""
     handled = _FOR_ALL | {"SnapshotIdentifier", "Engine", "DatabaseName"}
     kept = flags.taken(parameters, flags.CLUSTER_KEPT, handled)
-    source = desk.snapshot(parameters["SnapshotIdentifier"])
-    await ownership.check_snapshot(desk, source)
-    port = free_port(desk, parameters)
-    record = await _of(desk, parameters, kept, source, source.password)
-    begin_cluster(desk, record, port)
-    return {"DBCluster": await shown(desk, record)}
+    source = context.snapshot(parameters["SnapshotIdentifier"])
+    await ownership.check_snapshot(context, source)
+    port = free_port(context, parameters)
+    record = await _of(context, parameters, kept, source, source.password)
+    begin_cluster(context, record, port)
+    return {"DBCluster": await shown(context, record)}
 
 
-async def restore_to_time(desk: Desk, parameters: Parameters) -> dict[str, Any]:
+async def restore_to_time(context: RdsContext, parameters: Parameters) -> dict[str, Any]:
     """RestoreDBClusterToPointInTime."""
     handled = _FOR_ALL | {"RestoreType", "SourceDBClusterIdentifier", "RestoreToTime"}
     handled |= {"UseLatestRestorableTime", "SourceDbClusterResourceId"}
     kept = flags.taken(parameters, flags.CLUSTER_KEPT, handled)
-    source = _source(desk, parameters)
+    source = _source(context, parameters)
     check_state(source, AVAILABLE, "stopped")
-    await check_data(desk, source)
+    await check_data(context, source)
     to = parameters.get("RestoreToTime")
     if bool(to) == bool(parameters.get("UseLatestRestorableTime", False)):
         raise AwsError(
@@ -207,29 +208,29 @@ async def restore_to_time(desk: Desk, parameters: Parameters) -> dict[str, Any]:
             "RestoreToTime cannot be specified with RestoreType copy-on-write.",
         )
     if to:
-        await _check_restorable(desk, source, to)
-    port = free_port(desk, parameters)
+        await _check_restorable(context, source, to)
+    port = free_port(context, parameters)
     as_of = to.timestamp() if to else 0.0
-    password = master.password_at(desk, source, as_of or desk.clock())
-    record = replace(await _of(desk, parameters, kept, source, password), as_of=as_of)
-    begin_cluster(desk, record, port)
-    return {"DBCluster": await shown(desk, record)}
+    password = master.password_at(context, source, as_of or context.clock())
+    record = replace(await _of(context, parameters, kept, source, password), as_of=as_of)
+    begin_cluster(context, record, port)
+    return {"DBCluster": await shown(context, record)}
 
 
-def _source(desk: Desk, parameters: Parameters) -> Cluster:
+def _source(context: RdsContext, parameters: Parameters) -> Cluster:
     if "SourceDBClusterIdentifier" in parameters:
-        return desk.cluster(parameters["SourceDBClusterIdentifier"])
+        return context.cluster(parameters["SourceDBClusterIdentifier"])
     wanted_id = parameters.get("SourceDbClusterResourceId")
-    for each in desk.records.every(Cluster):
+    for each in context.records.every(Cluster):
         if each.resource_id == wanted_id:
             return each
     raise AwsError("DBClusterNotFoundFault", "Say which DB cluster by SourceDBClusterIdentifier.")
 
 
-async def _check_restorable(desk: Desk, source: Cluster, to: datetime) -> None:
-    seen = await look(desk, source)
+async def _check_restorable(context: RdsContext, source: Cluster, to: datetime) -> None:
+    seen = await look(context, source)
     oldest = seen.oldest_at or describe.at(source.created_at)
-    if not oldest <= to <= datetime.fromtimestamp(desk.clock(), UTC):
+    if not oldest <= to <= datetime.fromtimestamp(context.clock(), UTC):
         raise AwsError(
             "InvalidRestoreFault",
             f"{source.name} can be restored to times from {oldest.isoformat()} to now. An older "
@@ -238,7 +239,7 @@ async def _check_restorable(desk: Desk, source: Cluster, to: datetime) -> None:
 
 
 async def _of(
-    desk: Desk,
+    context: RdsContext,
     parameters: Parameters,
     kept: Mapping[str, Any],
     source: Cluster | Snapshot,
@@ -248,10 +249,10 @@ async def _of(
     secret held at that time, if anything: the new cluster gets a secret of its own with it.
     """
     inherited = {name: source.flags[name] for name in _INHERITED if name in source.flags}
-    check_encryption(desk, source, kept)
+    check_encryption(context, source, kept)
     if kept.get("KmsKeyId"):
         kept = {**kept, "StorageEncrypted": True}
-    record = await new_record(desk, parameters, kept, source.master_username)
+    record = await new_record(context, parameters, kept, source.master_username)
     database = parameters.get("DatabaseName") or source.database
     record = replace(
         record,
@@ -262,5 +263,5 @@ async def _of(
     )
     if not password:
         return record
-    secret = vault.put_managed(desk.records, desk.region, record, password, desk.clock())
+    secret = store.put_managed(context.records, context.region, record, password, context.clock())
     return replace(record, password=password, secret=secret)

@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import Any, Final
 
 from aws_api.rds import describe
-from aws_api.rds.desk import Desk
+from aws_api.rds.context import RdsContext
 from aws_api.records import Cluster, Endpoint, Group, Instance, Snapshot
 from aws_api.wire.errors import AwsError
 
@@ -24,42 +24,42 @@ def given_tags(parameters: Mapping[str, Any]) -> dict[str, str]:
     return tags
 
 
-def _tagged(desk: Desk, arn: str) -> Cluster | Instance | Endpoint | Snapshot | Group:
+def _tagged(context: RdsContext, arn: str) -> Cluster | Instance | Endpoint | Snapshot | Group:
     parts = arn.split(":", 6)
     if len(parts) < 7 or parts[2] != "rds":
         raise AwsError("InvalidParameterValue", f"Invalid resource name: {arn}")
     kind, name = parts[5:]
     match kind:
         case "cluster":
-            return desk.cluster(name)
+            return context.cluster(name)
         case "cluster-endpoint":
-            return desk.endpoint(name)
+            return context.endpoint(name)
         case "db":
-            return desk.instance(name)
+            return context.instance(name)
         case "cluster-snapshot":
-            return desk.snapshot(name)
-    found = desk.records.get(Group, f"{_GROUPS.get(kind, kind)}:{name}")
+            return context.snapshot(name)
+    found = context.records.get(Group, f"{_GROUPS.get(kind, kind)}:{name}")
     if found is None:
         raise AwsError("InvalidParameterValue", f"There is nothing that is called {arn}.")
     return found
 
 
-async def add(desk: Desk, parameters: Mapping[str, Any]) -> dict[str, Any]:
+async def add(context: RdsContext, parameters: Mapping[str, Any]) -> dict[str, Any]:
     """AddTagsToResource."""
-    found = _tagged(desk, parameters["ResourceName"])
-    desk.records.put(replace(found, tags={**found.tags, **given_tags(parameters)}))
+    found = _tagged(context, parameters["ResourceName"])
+    context.records.put(replace(found, tags={**found.tags, **given_tags(parameters)}))
     return {}
 
 
-async def remove(desk: Desk, parameters: Mapping[str, Any]) -> dict[str, Any]:
+async def remove(context: RdsContext, parameters: Mapping[str, Any]) -> dict[str, Any]:
     """RemoveTagsFromResource."""
-    found = _tagged(desk, parameters["ResourceName"])
+    found = _tagged(context, parameters["ResourceName"])
     gone = parameters["TagKeys"]
     tags = {key: value for key, value in found.tags.items() if key not in gone}
-    desk.records.put(replace(found, tags=tags))
+    context.records.put(replace(found, tags=tags))
     return {}
 
 
-async def listed(desk: Desk, parameters: Mapping[str, Any]) -> dict[str, Any]:
+async def listed(context: RdsContext, parameters: Mapping[str, Any]) -> dict[str, Any]:
     """ListTagsForResource."""
-    return {"TagList": describe.tags(_tagged(desk, parameters["ResourceName"]).tags)}
+    return {"TagList": describe.tags(_tagged(context, parameters["ResourceName"]).tags)}

@@ -1,5 +1,5 @@
-"""AWS's protocols, from the server's side: requests, answers, errors and signatures.
+"""Server side of AWS's wire protocols: request parsing, responses, errors and signatures.
 
-Pure protocol, by the service models that botocore ships; it knows nothing of databases.
-`server.application` puts it all together, `connections.Runner` runs it.
+Driven by the service models that botocore ships; it knows nothing of databases.
+`server.application` assembles the parts and `connections.Runner` runs them.
 """

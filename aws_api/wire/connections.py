@@ -1,7 +1,6 @@
-"""Runs an application, and answers in AWS's way even what never gets to it.
+"""An aiohttp runner that reports HTTP parse errors in AWS's error format.
 
-aiohttp itself answers what is no HTTP: with a text of its parser's and with its own version, and it
-logs a traceback for each.
+By default aiohttp answers them with its parser's text and its version, and logs a traceback.
 """
 
 from __future__ import annotations
@@ -10,10 +9,10 @@ from uuid import uuid4
 
 from aiohttp import web
 
-from aws_api.wire import answers
+from aws_api.wire import responses
 from aws_api.wire.errors import AwsError
 from aws_api.wire.model import service
-from aws_api.wire.server import CONNECTIONS, response
+from aws_api.wire.server import CONNECTIONS, to_aiohttp
 from boreal.observability import logs
 
 _log = logs.Log()
@@ -46,16 +45,20 @@ class _Connection(web.RequestHandler):
         exc: BaseException | None = None,
         message: str | None = None,
     ) -> web.StreamResponse:
-        """Say so and hang up: nobody knows where the next request would begin."""
+        """Send the error and close: the start of the next request cannot be found."""
         request_id = str(uuid4())
         if status < 500:
-            _log.info("this is no HTTP", by=request.remote, why=type(exc).__name__)
-            error = AwsError("MalformedHttpRequestException", "This is no HTTP", status=status)
+            _log.info(
+                "rejected a malformed HTTP request", by=request.remote, why=type(exc).__name__
+            )
+            error = AwsError(
+                "MalformedHttpRequestException", "The request is not valid HTTP", status=status
+            )
         else:
-            _log.error("an answer failed", request_id=request_id, exc_info=exc)
-            error = AwsError("InternalFailure", "The answer could not be given", status=500)
+            _log.error("a response failed", request_id=request_id, exc_info=exc)
+            error = AwsError("InternalFailure", "The response could not be sent", status=500)
         if request.writer.output_size > 0:
-            raise ConnectionError("an answer has begun, and cannot end as another")
-        told = response(answers.failure(service("rds"), error, request_id))
-        told.force_close()
-        return told
+            raise ConnectionError("the response has already begun")
+        reply = to_aiohttp(responses.failure(service("rds"), error, request_id))
+        reply.force_close()
+        return reply

@@ -1,7 +1,7 @@
-"""What a service model demands of a value beyond its type.
+"""Validation of the constraints in a service model: length, range, pattern and enumeration.
 
-botocore's own validator does half of it (no maximum, pattern or enumeration) and tells its findings
-only as text, so all of it is here, for the readers to apply to each value as they decode it.
+botocore's validator checks no maximum, pattern or enumeration and reports only text. The parsers
+apply these checks to each value as they decode it.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from typing import Any
 
 from botocore.model import Shape, StructureShape
 
-from aws_api.wire.errors import Complaint, Unacceptable
+from aws_api.wire.errors import InvalidRequest, Violation
 
 _NUMBERS = frozenset({"integer", "long", "float", "double"})
 _MEASURED = frozenset({"string", "blob", "list", "map"})
@@ -23,20 +23,20 @@ _JAVA_CLASSES = {
     r"\p{N}": r"\d",
     r"\p{Z}": " \u00a0\u1680\u2000-\u200a\u2028\u2029\u202f\u205f\u3000",
 }
-"""Unicode's categories, as the models name them and Python's patterns do not."""
+"""Unicode categories that the models use and Python's `re` lacks."""
 
 
-def unacceptable(path: str, demand: str) -> Unacceptable:
-    """For a value that is not as the model demands. (AWS's wording.)"""
-    message = f"Value at '{path}' failed to satisfy constraint: {demand}"
-    return Unacceptable(Complaint.INVALID, message)
+def constraint_error(path: str, constraint: str) -> InvalidRequest:
+    """The error for a violated constraint, in AWS's wording."""
+    message = f"Value at '{path}' failed to satisfy constraint: {constraint}"
+    return InvalidRequest(Violation.INVALID, message)
 
 
 def check(shape: Shape, value: Any, path: str) -> None:
-    """Raise Unacceptable unless a scalar, list or map is within its shape's bounds."""
+    """Raise InvalidRequest unless a scalar, list or map is within its shape's bounds."""
     kind, metadata = shape.type_name, shape.metadata
     if (bits := _BITS.get(kind)) is not None and not -(1 << bits) <= value < 1 << bits:
-        raise unacceptable(path, f"Member must be a number of {bits + 1} bits")
+        raise constraint_error(path, f"Member must be a number of {bits + 1} bits")
     if not metadata:
         return
     if kind in _MEASURED:
@@ -49,26 +49,28 @@ def check(shape: Shape, value: Any, path: str) -> None:
 
 def _check_bounds(metadata: Mapping[str, Any], size: float, path: str, verb: str) -> None:
     if size < metadata.get("min", size):
-        raise unacceptable(path, f"Member must {verb} greater than or equal to {metadata['min']}")
+        raise constraint_error(
+            path, f"Member must {verb} greater than or equal to {metadata['min']}"
+        )
     if size > metadata.get("max", size):
-        raise unacceptable(path, f"Member must {verb} less than or equal to {metadata['max']}")
+        raise constraint_error(path, f"Member must {verb} less than or equal to {metadata['max']}")
 
 
 def _check_text(metadata: Mapping[str, Any], value: str, path: str) -> None:
     allowed = metadata.get("enum")
     if allowed is not None and value not in allowed:
-        raise unacceptable(path, f"Member must satisfy enum value set: [{', '.join(allowed)}]")
+        raise constraint_error(path, f"Member must satisfy enum value set: [{', '.join(allowed)}]")
     pattern = metadata.get("pattern")
     if pattern is not None and _compiled(pattern).fullmatch(value) is None:
-        raise unacceptable(path, f"Member must satisfy regular expression pattern: {pattern}")
+        raise constraint_error(path, f"Member must satisfy regular expression pattern: {pattern}")
 
 
 @lru_cache(maxsize=1024)
 def _compiled(pattern: str) -> re.Pattern[str]:
-    """A model's pattern for Python.
+    """Compile a model's pattern for Python.
 
-    Some repeat a repetition: (?:-?[a-zA-Z0-9]+)*. On a name of thirty letters that does not match,
-    this would take minutes; told not to give back what it took, the inner one finds the same.
+    Some nest repetitions: (?:-?[a-zA-Z0-9]+)*. Backtracking would take minutes on a 30-letter name
+    that does not match. A possessive inner quantifier accepts the same strings.
     """
     for theirs, ours in _JAVA_CLASSES.items():
         pattern = pattern.replace(theirs, ours)
@@ -76,13 +78,13 @@ def _compiled(pattern: str) -> re.Pattern[str]:
 
 
 def check_members(shape: StructureShape, members: Collection[str], path: str) -> None:
-    """Raise Unacceptable if a structure lacks a member, or is a union of not exactly one."""
+    """Raise InvalidRequest if a required member is missing or a union has not exactly one."""
     for name in shape.required_members:
         if name not in members:
             message = f"The request must contain the parameter {joined(path, name)}"
-            raise Unacceptable(Complaint.MISSING, message)
+            raise InvalidRequest(Violation.MISSING, message)
     if shape.is_tagged_union and len(members) != 1:
-        raise unacceptable(path, f"Member must have exactly one of: {', '.join(shape.members)}")
+        raise constraint_error(path, f"Member must have exactly one of: {', '.join(shape.members)}")
 
 
 def joined(path: str, name: str) -> str:

@@ -1,4 +1,4 @@
-"""The errors that clients are told of, and how AWS calls those of the protocol itself."""
+"""Errors returned to clients, and AWS's codes for protocol errors."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ _MESSAGE_CHARACTERS = 2000
 
 
 class AwsError(Exception):
-    """What a client gets as an error, with the exception class that its SDK has for `code`."""
+    """An error response. The client's SDK raises its exception class for `code`."""
 
     def __init__(
         self,
@@ -23,10 +23,10 @@ class AwsError(Exception):
         status: int | None = None,
         members: Mapping[str, Any] | None = None,
     ) -> None:
-        """`code`: the shape's name in the service model, such as DBInstanceNotFoundFault.
+        """`code` is the shape's name in the service model, such as DBInstanceNotFoundFault.
 
-        A code that the model does not have goes out as it is. `status`: of HTTP; None: the
-        model's, or 400 if it has none. `members`: what else the error's shape has.
+        A code that the model lacks is sent unchanged. `status` is the HTTP status and defaults to
+        the model's, or 400. `members` are the other members of the error's shape.
         """
         super().__init__(f"{code}: {message}")
         self.code = code
@@ -35,8 +35,8 @@ class AwsError(Exception):
         self.members = MappingProxyType(dict(members or {}))
 
 
-class Complaint(Enum):
-    """What can be wrong with a request before any service looks at it."""
+class Violation(Enum):
+    """Ways in which a request can fail validation before it reaches a handler."""
 
     UNKNOWN_OPERATION = "no such operation"
     MISSING = "a required parameter is missing"
@@ -45,41 +45,41 @@ class Complaint(Enum):
     MALFORMED = "it cannot be decoded"
 
 
-class Unacceptable(Exception):
-    """A request that is refused for its form; `aws_error` says so as its protocol would."""
+class InvalidRequest(Exception):
+    """A request that failed validation. `aws_error` maps it to its protocol's error code."""
 
-    def __init__(self, complaint: Complaint, message: str) -> None:
-        """`message` names the parameter, never its value: that may be a password."""
+    def __init__(self, violation: Violation, message: str) -> None:
+        """`message` names the parameter but never its value, which may be a password."""
         super().__init__(message)
-        self.complaint = complaint
+        self.violation = violation
         self.message = message
 
     def aws_error(self, protocol: Protocol) -> AwsError:
-        """What the client gets. Of names as long as a request, it gets the beginning."""
+        """The error response. It is truncated: a name can be as long as a request."""
         message = self.message[:_MESSAGE_CHARACTERS]
-        return AwsError(_CODES[protocol][self.complaint], message, status=400)
+        return AwsError(_CODES[protocol][self.violation], message, status=400)
 
 
 _CODES = {
     Protocol.QUERY: {
-        Complaint.UNKNOWN_OPERATION: "InvalidAction",
-        Complaint.MISSING: "MissingParameter",
-        Complaint.INVALID: "InvalidParameterValue",
-        Complaint.UNKNOWN: "InvalidQueryParameter",
-        Complaint.MALFORMED: "MalformedQueryString",
+        Violation.UNKNOWN_OPERATION: "InvalidAction",
+        Violation.MISSING: "MissingParameter",
+        Violation.INVALID: "InvalidParameterValue",
+        Violation.UNKNOWN: "InvalidQueryParameter",
+        Violation.MALFORMED: "MalformedQueryString",
     },
     Protocol.JSON: {
-        Complaint.UNKNOWN_OPERATION: "UnknownOperationException",
-        Complaint.MISSING: "ValidationException",
-        Complaint.INVALID: "ValidationException",
-        Complaint.UNKNOWN: "ValidationException",
-        Complaint.MALFORMED: "SerializationException",
+        Violation.UNKNOWN_OPERATION: "UnknownOperationException",
+        Violation.MISSING: "ValidationException",
+        Violation.INVALID: "ValidationException",
+        Violation.UNKNOWN: "ValidationException",
+        Violation.MALFORMED: "SerializationException",
     },
     Protocol.REST_JSON: {
-        Complaint.UNKNOWN_OPERATION: "UnknownOperationException",
-        Complaint.MISSING: "BadRequestException",
-        Complaint.INVALID: "BadRequestException",
-        Complaint.UNKNOWN: "BadRequestException",
-        Complaint.MALFORMED: "BadRequestException",
+        Violation.UNKNOWN_OPERATION: "UnknownOperationException",
+        Violation.MISSING: "BadRequestException",
+        Violation.INVALID: "BadRequestException",
+        Violation.UNKNOWN: "BadRequestException",
+        Violation.MALFORMED: "BadRequestException",
     },
 }

@@ -1,4 +1,4 @@
-"""What travels over HTTP, without a server around it."""
+"""HTTP requests and responses as plain values, independent of the server library."""
 
 from __future__ import annotations
 
@@ -8,20 +8,20 @@ from dataclasses import dataclass, field
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Request:
-    """One HTTP request, read in full. All of its text can be encoded as UTF-8."""
+    """A complete HTTP request. All of its text can be encoded as UTF-8."""
 
     method: str
     path: str
-    """As it came, percent-encoded, without the query string."""
+    """As received: percent-encoded, without the query string."""
     query: tuple[tuple[str, str], ...] = ()
     """The query string's names and values, decoded."""
     headers: Mapping[str, str] = field(default_factory=dict)
-    """By lower-case name; the values of one that came more than once are joined by commas."""
+    """By lower-case name. Repeated headers are joined by commas."""
     body: bytes = b""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Answer:
+class Response:
     """The parts of an HTTP response."""
 
     status: int

@@ -1,4 +1,4 @@
-"""AWS's own description of its services, as botocore ships it."""
+"""AWS service models, loaded from botocore."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from aws_api.wire.message import Request
 
 
 class Protocol(Enum):
-    """How a service writes its requests and answers."""
+    """A service's wire protocol."""
 
     QUERY = "query"
     """A form in, XML out."""
@@ -33,7 +33,7 @@ class Protocol(Enum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Service:
-    """One of AWS's services."""
+    """An AWS service and its model."""
 
     name: str
     """As in a signature's scope: rds, rds-data, secretsmanager, sts."""
@@ -41,7 +41,7 @@ class Service:
     model: ServiceModel
 
     def operation(self, name: str) -> OperationModel | None:
-        """None: it has none of that name."""
+        """Look up an operation by name."""
         return self.model.operation_model(name) if name in self.model.operation_names else None
 
     def error(self, code: str) -> StructureShape | None:
@@ -52,9 +52,9 @@ class Service:
 
 @cache
 def service(name: str) -> Service:
-    """The description of a service, loaded once.
+    """Load a service model, once.
 
-    Only from botocore's own data: what somebody keeps in ~/.aws/models is for clients.
+    Only botocore's bundled data is searched: overrides in ~/.aws/models are for clients.
     """
     data = Path(botocore.__file__).parent / "data"
     loader = Loader(extra_search_paths=[str(data)], include_default_search_paths=False)
@@ -62,8 +62,8 @@ def service(name: str) -> Service:
     return Service(name=name, protocol=Protocol(model.protocol), model=model)
 
 
-def addressed(request: Request) -> Service:
-    """A service that speaks as the request does: for errors before it is known which is meant."""
+def guess_service(request: Request) -> Service:
+    """Guess the service from the request's protocol, to format errors before authentication."""
     if "x-amz-target" in request.headers:
         return service("secretsmanager")
     if request.headers.get("content-type", "").startswith("application/json"):
@@ -72,7 +72,7 @@ def addressed(request: Request) -> Service:
 
 
 def wire_name(shape: Shape, name: str) -> str:
-    """What a structure's member `name`, of that shape, is called on the wire."""
+    """The name on the wire of the structure member `name`."""
     if shape.type_name == "list" and shape.serialization.get("flattened"):
         own: Any = shape.member.serialization.get("name")
         if own is not None:

@@ -1,6 +1,6 @@
-"""What a service hands back, checked against the shape that its answer should have.
+"""Validation of a handler's result against its output shape.
 
-Whatever does not fit is a mistake of the service's author, so it is Internal, never sent.
+A mismatch is a bug in the handler: it raises Internal and is never sent.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ _TYPES: Mapping[str, type | tuple[type, ...]] = {
 }
 
 
-_USUAL = {
+_COMMON_TYPES = {
     "structure": dict,
     "map": dict,
     "list": list,
@@ -43,25 +43,25 @@ _USUAL = {
     "long": int,
     "double": float,
 }
-"""What nearly all values are. An answer of the Data API has thousands, and others wait for it."""
+"""Fast path for the common types: a Data API result has thousands of values."""
 
 
 def expect_type(shape: Shape, value: Any, path: str) -> None:
     """Internal if a value is not of its shape's type."""
     kind = shape.type_name
-    if type(value) is _USUAL.get(kind):
+    if type(value) is _COMMON_TYPES.get(kind):
         return
     fits = isinstance(value, _TYPES[kind])
-    if isinstance(value, bool):  # which Python takes for a number
+    if isinstance(value, bool):  # bool is a subclass of int
         fits = kind == "boolean"
-    elif isinstance(value, (str, bytes)):  # ... and for sequences
+    elif isinstance(value, (str, bytes)):  # both are sequences
         fits = fits and kind != "list"
     if not fits:
-        raise Internal(f"the answer's {path} must be a {kind}, not {type(value).__name__}")
+        raise Internal(f"the result member {path} must be a {kind}, not {type(value).__name__}")
 
 
 def members(shape: StructureShape, value: Any, path: str) -> Iterator[tuple[str, Shape, Any, str]]:
-    """Name, shape, value and path of each member that is there. None means that it is not."""
+    """Yield name, shape, value and path of each member that is not None."""
     expect_type(shape, value, path or "whole")
     shapes, count = shape.members, 0
     for name, member in value.items():
@@ -71,11 +71,11 @@ def members(shape: StructureShape, value: Any, path: str) -> Iterator[tuple[str,
             count += 1
             yield name, shapes[name], member, joined(path, name)
     if count != 1 and shape.is_tagged_union:
-        raise Internal(f"the answer's {path}, a {shape.name}, must have exactly one member")
+        raise Internal(f"the result member {path}, a {shape.name}, must have exactly one member")
 
 
 def scalar(shape: Shape, value: Any, path: str, default_timestamp_format: str) -> Any:
-    """A scalar as JSON has it: a string, a number or a boolean."""
+    """Convert a scalar for JSON: a string, a number or a boolean."""
     expect_type(shape, value, path)
     match shape.type_name:
         case "timestamp":
@@ -90,7 +90,7 @@ def scalar(shape: Shape, value: Any, path: str, default_timestamp_format: str) -
 
 
 def scalar_text(shape: Shape, value: Any, path: str, default_timestamp_format: str) -> str:
-    """A scalar as XML and headers have it."""
+    """Convert a scalar for XML and headers."""
     plain = scalar(shape, value, path, default_timestamp_format)
     if isinstance(plain, bool):
         return "true" if plain else "false"

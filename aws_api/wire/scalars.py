@@ -1,4 +1,4 @@
-"""Decodes single values, from text and from JSON, into what users of boto3 pass in."""
+"""Decoding of scalars, from text and from JSON, into boto3's Python types."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from typing import Any
 from botocore.model import Shape
 
 from aws_api.wire import timestamps
-from aws_api.wire.constraints import check, unacceptable
+from aws_api.wire.constraints import check, constraint_error
 
 _BOOLEANS = {"true": True, "false": False}
 _INTEGER = re.compile(r"[+-]?[0-9]{1,20}", re.ASCII)
@@ -19,22 +19,22 @@ _SPECIAL = frozenset({"NaN", "Infinity", "-Infinity"})
 
 
 def from_text(shape: Shape, text: str, path: str, timestamp_format: str) -> Any:
-    """The value of a scalar that came as text, in a form, a path, a query string or a header."""
+    """Decode a scalar from a form, a path, a query string or a header."""
     match shape.type_name:
         case "boolean":
             if text.lower() not in _BOOLEANS:
-                raise unacceptable(path, "Member must be true or false")
+                raise constraint_error(path, "Member must be true or false")
             return _BOOLEANS[text.lower()]
         case "integer" | "long":
             if _INTEGER.fullmatch(text) is None:
-                raise unacceptable(path, "Member must be a whole number")
+                raise constraint_error(path, "Member must be a whole number")
             value: Any = int(text)
         case "float" | "double":
             if text not in _SPECIAL and _DECIMAL.fullmatch(text) is None:
-                raise unacceptable(path, "Member must be a number")
+                raise constraint_error(path, "Member must be a number")
             value = float(text)
         case "timestamp":
-            return _moment(shape, text, path, timestamp_format)
+            return _timestamp(shape, text, path, timestamp_format)
         case "blob":
             value = _blob(text, path)
         case _:
@@ -44,7 +44,7 @@ def from_text(shape: Shape, text: str, path: str, timestamp_format: str) -> Any:
 
 
 def from_json(shape: Shape, raw: object, path: str) -> Any:
-    """The value of a scalar that came in a JSON document."""
+    """Decode a scalar from a JSON document."""
     match shape.type_name, raw:
         case (("string" | "character"), str()):  # first, as the most frequent
             value: Any = _string(raw, path)
@@ -57,11 +57,11 @@ def from_json(shape: Shape, raw: object, path: str) -> Any:
         case (("float" | "double"), str()) if raw in _SPECIAL:
             value = float(raw)
         case "timestamp", str() | int() | float() if not isinstance(raw, bool):
-            return _moment(shape, raw, path, "unixtimestamp")
+            return _timestamp(shape, raw, path, "unixtimestamp")
         case "blob", str():
             value = _blob(raw, path)
         case _:
-            raise unacceptable(path, f"Member must be a {shape.type_name}")
+            raise constraint_error(path, f"Member must be a {shape.type_name}")
     check(shape, value, path)
     return value
 
@@ -71,28 +71,28 @@ def _double(raw: float, path: str) -> float:
     try:
         return float(raw)
     except OverflowError:
-        raise unacceptable(path, "Member must be a number of 64 bits") from None
+        raise constraint_error(path, "Member must be a number of 64 bits") from None
 
 
-def _moment(shape: Shape, raw: str | float, path: str, default_format: str) -> Any:
+def _timestamp(shape: Shape, raw: str | float, path: str, default_format: str) -> Any:
     timestamp_format = shape.serialization.get("timestampFormat", default_format)
     try:
         return timestamps.read(raw, timestamp_format)
     except ValueError:
-        raise unacceptable(path, f"Member must be a timestamp ({timestamp_format})") from None
+        raise constraint_error(path, f"Member must be a timestamp ({timestamp_format})") from None
 
 
 def _blob(text: str, path: str) -> bytes:
     try:
         return base64.b64decode(text, validate=True)
-    except (binascii.Error, ValueError):  # the latter: letters beyond ASCII
-        raise unacceptable(path, "Member must be encoded in Base64") from None
+    except (binascii.Error, ValueError):  # ValueError: non-ASCII input
+        raise constraint_error(path, "Member must be encoded in Base64") from None
 
 
 def _string(text: str, path: str) -> str:
-    """JSON can escape half a character. Nobody behind us could write it down."""
+    """Reject lone surrogates, which JSON can escape but UTF-8 cannot encode."""
     try:
         text.encode()
     except UnicodeEncodeError:
-        raise unacceptable(path, "Member must be valid Unicode") from None
+        raise constraint_error(path, "Member must be valid Unicode") from None
     return text

@@ -1,4 +1,4 @@
-"""Serves AWS's APIs over HTTP: all services on one port, told apart by what is signed for."""
+"""The HTTP server: all services share one port, selected by the signature's credential scope."""
 
 from __future__ import annotations
 
@@ -12,29 +12,29 @@ from uuid import uuid4
 
 from aiohttp import web
 
-from aws_api.wire import answers
+from aws_api.wire import responses
 from aws_api.wire.errors import AwsError
-from aws_api.wire.message import Answer, Request
-from aws_api.wire.model import Protocol, Service, addressed, service
+from aws_api.wire.message import Request, Response
+from aws_api.wire.model import Protocol, Service, guess_service, service
 from aws_api.wire.requests import parse
 from aws_api.wire.signature import Caller, verify
 from boreal.errors import BadUsage, Internal
 from boreal.observability import logs
 
 Handler = Callable[[str, dict[str, Any], Caller], Awaitable[Mapping[str, Any]]]
-"""One service: takes an operation, its parameters and who calls; gives the result's members.
+"""A service: takes the operation, its parameters and the caller; returns the result's members.
 
-Raises AwsError to tell the client of an error; anything else is a fault of ours.
+It raises AwsError for errors meant for the client. Any other exception is a bug.
 """
 
 BODY_BYTES: Final = 4 * 1024 * 1024
-"""A larger request is refused, as by the Data API."""
+"""Maximum request size, as in the Data API."""
 _DISCARDED_BYTES = 64 * 1024 * 1024
-"""So much is read of it: most clients listen only when they have sent everything."""
+"""An oversized body is drained up to this size: most clients read only after sending it all."""
 CONNECTIONS: Final = web.AppKey("CONNECTIONS", dict[str, Any])
-"""Under this, an application has the bounds of its connections, as aiohttp calls them."""
+"""Application key for aiohttp's connection options."""
 _SERVER = "Server"
-"""AWS's own says no more."""
+"""The Server header, as uninformative as AWS's."""
 
 _DATA_API = "rds-data"
 
@@ -42,11 +42,11 @@ _log = logs.Log()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Patience:
-    """So long a client may take to send, on each connection."""
+class ReadTimeouts:
+    """Time limits for a client to send a request."""
 
     head_s: float = 60.0
-    """For a request's head to come in full, since the connection or the last answer."""
+    """For the headers, counted from the connection's start or the previous response."""
     body_s: float = 60.0
 
 
@@ -58,47 +58,46 @@ def application(
     services: Mapping[str, Handler],
     secret_of: Callable[[str], str | None],
     clock: Callable[[], datetime] = _now,
-    patience: Patience = Patience(),
+    timeouts: ReadTimeouts = ReadTimeouts(),
 ) -> web.Application:
-    """Serves `services`, by their names in a signature's scope: rds, rds-data, secretsmanager, sts.
+    """Serve `services`, keyed by name in the credential scope: rds, rds-data, secretsmanager, sts.
 
-    `secret_of` gives the secret of an access key, or None, and raises BadUsage if it cannot
-    tell; `clock` gives the time, with a zone. Only what is signed properly reaches a handler, and
-    only what its service's model allows. To be run by `connections.Runner`, which answers in AWS's
-    way even what is no HTTP.
+    `secret_of` returns an access key's secret or None, and raises BadUsage if the keys cannot be
+    read. `clock` returns an aware datetime. Only correctly signed requests that the service model
+    allows reach a handler. Run the application with `connections.Runner`.
     """
-    front = _Front(services, secret_of, clock, patience.body_s)
+    dispatcher = _Dispatcher(services, secret_of, clock, timeouts.body_s)
 
     @web.middleware
-    async def answer_all(
+    async def handle_all(
         request: web.Request,
         handler: object,
     ) -> web.StreamResponse:
-        """Before any routing: which path means what, the protocols say."""
-        return await front.answer(request)
+        """Bypass aiohttp's routing: the protocols interpret the path."""
+        return await dispatcher.answer(request)
 
     bounds = {
-        "keepalive_timeout": patience.head_s,
-        "lingering_time": 1.0,  # for what is beyond all bounds to come in, and be dropped
-        "auto_decompress": False,  # what is signed is what was sent; and a bomb stays small
+        "keepalive_timeout": timeouts.head_s,
+        "lingering_time": 1.0,  # time to drain the rest of a rejected request
+        "auto_decompress": False,  # the signature covers the bytes as sent; no zip bombs
         "max_line_size": 64 * 1024,  # a presigned URL has all parameters in it
         "access_log": None,
     }
-    served = web.Application(middlewares=[answer_all], handler_args=bounds)
+    served = web.Application(middlewares=[handle_all], handler_args=bounds)
     served[CONNECTIONS] = bounds
-    served.router.add_route("*", "/{path:.*}", front.answer, expect_handler=_let_send)
+    served.router.add_route("*", "/{path:.*}", dispatcher.answer, expect_handler=_handle_expect)
     return served
 
 
-async def _let_send(request: web.Request) -> None:
-    """Clients may ask before they send a body. Whatever else they expect, HTTP lets us ignore."""
+async def _handle_expect(request: web.Request) -> None:
+    """Answer `Expect: 100-continue`. HTTP allows ignoring other expectations."""
     if request.headers["Expect"].lower() == "100-continue":
         await request.writer.write(b"HTTP/1.1 100 Continue\r\n\r\n")
-        request.writer.output_size = 0  # this was not the answer yet
+        request.writer.output_size = 0  # the response has not begun yet
 
 
-class _Front:
-    """What stands between HTTP and the handlers."""
+class _Dispatcher:
+    """Authenticates and parses requests, calls their handlers and serializes the results."""
 
     def __init__(
         self,
@@ -113,24 +112,24 @@ class _Front:
         self._body_s = body_s
 
     async def answer(self, incoming: web.Request) -> web.Response:
-        """Answer whatever comes."""
+        """Handle one request. Every failure becomes an error response."""
         request_id = str(uuid4())
         request = _head(incoming)
-        asked = addressed(request)
+        target = guess_service(request)
         may_have_committed = False
         try:
             request = replace(request, body=await _body(incoming, self._body_s))
             caller = verify(request, self._secret, self._clock())
-            asked, handler = self._find(caller, request)
-            call = parse(asked, request)
-            may_have_committed = asked.name == _DATA_API
+            target, handler = self._find(caller, request)
+            call = parse(target, request)
+            may_have_committed = target.name == _DATA_API
             result = await handler(call.operation, call.parameters, caller)
-            answer = answers.answer(asked, call.operation, result, request_id)
+            answer = responses.answer(target, call.operation, result, request_id)
         except AwsError as error:
-            answer = _failure(asked, error, request_id)
+            answer = _failure(target, error, request_id)
         except Exception as error:  # noqa: BLE001 - whatever it is, the client gets an answer
-            answer = _internal_failure(asked, error, request_id, retryable=not may_have_committed)
-        return response(answer)
+            answer = _internal_failure(target, error, request_id, retryable=not may_have_committed)
+        return to_aiohttp(answer)
 
     def _secret(self, access_key: str) -> str | None:
         try:
@@ -141,7 +140,7 @@ class _Front:
     def _find(self, caller: Caller, request: Request) -> tuple[Service, Handler]:
         found = self._services.get(caller.service)
         if found is None:
-            in_query = addressed(request).protocol is Protocol.QUERY
+            in_query = guess_service(request).protocol is Protocol.QUERY
             raise AwsError(
                 "SignatureDoesNotMatch" if in_query else "InvalidSignatureException",
                 f"Credential should be scoped to correct service: {', '.join(self._services)}",
@@ -150,8 +149,8 @@ class _Front:
         return found
 
 
-def response(answer: Answer) -> web.Response:
-    """An answer for aiohttp, which would otherwise tell its own version and Python's."""
+def to_aiohttp(answer: Response) -> web.Response:
+    """Convert for aiohttp, which would otherwise disclose its version and Python's."""
     return web.Response(
         status=answer.status, headers={**answer.headers, "Server": _SERVER}, body=answer.body
     )
@@ -161,7 +160,7 @@ def _head(incoming: web.Request) -> Request:
     path, _, query = incoming.raw_path.partition("?")
     headers: dict[str, str] = {}
     for name, value in incoming.headers.items():
-        text = value.encode(errors="replace").decode()  # it may have bytes that are no text
+        text = value.encode(errors="replace").decode()  # it may contain invalid UTF-8
         key = name.lower()
         headers[key] = f"{headers[key]},{text}" if key in headers else text
     return Request(
@@ -173,7 +172,7 @@ def _head(incoming: web.Request) -> Request:
 
 
 async def _body(incoming: web.Request, within_s: float) -> bytes:
-    """All of it. AwsError if it is too large, too slow or broken."""
+    """Read the whole body. Raises AwsError if it is too large, too slow or malformed."""
     body, size_bytes = bytearray(), 0
     try:
         async with asyncio.timeout(within_s):
@@ -187,8 +186,8 @@ async def _body(incoming: web.Request, within_s: float) -> bytes:
     except TimeoutError:
         message = f"The body did not arrive within {within_s:g} seconds"
         raise AwsError("RequestTimeoutException", message, status=408) from None
-    except (web.RequestPayloadError, ConnectionError):  # the latter: there is nobody left to tell
-        message = "The body is not as HTTP has it"
+    except (web.RequestPayloadError, ConnectionError):  # ConnectionError: the client is gone
+        message = "The request body is malformed"
         raise AwsError("MalformedHttpRequestException", message, status=400) from None
     if size_bytes > BODY_BYTES:
         message = f"The request is larger than {BODY_BYTES} bytes"
@@ -196,27 +195,27 @@ async def _body(incoming: web.Request, within_s: float) -> bytes:
     return bytes(body)
 
 
-def _failure(asked: Service, error: AwsError, request_id: str) -> Answer:
+def _failure(target: Service, error: AwsError, request_id: str) -> Response:
     try:
-        return answers.failure(asked, error, request_id)
+        return responses.failure(target, error, request_id)
     except Internal as internal:
-        return _internal_failure(asked, internal, request_id)
+        return _internal_failure(target, internal, request_id)
 
 
 def _internal_failure(
-    asked: Service, error: Exception, request_id: str, *, retryable: bool = True
-) -> Answer:
-    """What happened, the log tells; the client gets the id to ask for.
+    target: Service, error: Exception, request_id: str, *, retryable: bool = True
+) -> Response:
+    """Log an unexpected exception. The client gets only the request id.
 
-    SDKs repeat a request after status 500, which would run a committed statement again.
+    SDKs retry after status 500, which would run a committed statement again.
     """
-    _log.error("a call failed", service=asked.name, request_id=request_id, exc_info=error)
+    _log.error("a call failed", service=target.name, request_id=request_id, exc_info=error)
     message = "The request processing has failed because of an unknown error."
-    told = AwsError("InternalFailure", message, status=500)
+    reply = AwsError("InternalFailure", message, status=500)
     if not retryable:
         message += (
             " The statement may have been committed: check before you repeat it."
             f" The service's log has the cause under request id {request_id}."
         )
-        told = AwsError("DatabaseErrorException", message, status=400)
-    return answers.failure(asked, told, request_id)
+        reply = AwsError("DatabaseErrorException", message, status=400)
+    return responses.failure(target, reply, request_id)

@@ -1,4 +1,4 @@
-"""The three ways in which AWS's protocols write a moment."""
+"""The three timestamp formats of AWS's protocols."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from email.utils import format_datetime, parsedate_to_datetime
 
 
 def read(value: str | float, timestamp_format: str) -> datetime:
-    """A moment in UTC; ValueError if it is none. Without a time zone, UTC is meant."""
+    """Parse a timestamp into UTC, the default time zone. Raises ValueError."""
     try:
         match timestamp_format.lower():
             case "unixtimestamp":
@@ -17,12 +17,12 @@ def read(value: str | float, timestamp_format: str) -> datetime:
             case _:
                 moment = datetime.fromisoformat(str(value))
         return (moment if moment.tzinfo else moment.replace(tzinfo=UTC)).astimezone(UTC)
-    except (OverflowError, OSError) as error:  # beyond what a datetime holds
+    except (OverflowError, OSError) as error:  # out of datetime's range
         raise ValueError(str(error)) from error
 
 
 def write(moment: datetime, timestamp_format: str) -> str | float:
-    """The inverse. ValueError without a time zone: nobody could know what is meant."""
+    """Format a timestamp. Raises ValueError if it has no time zone."""
     if moment.tzinfo is None:
         raise ValueError("a moment needs a time zone")
     moment = moment.astimezone(UTC)

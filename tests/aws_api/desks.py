@@ -6,13 +6,13 @@ from collections.abc import Callable
 from pathlib import Path
 
 from aws_api.local import Local
-from aws_api.rds.desk import Desk
+from aws_api.rds.context import RdsContext
 from aws_api.records import Records
 
 
-def desk(directory: Path, clock: Callable[[], float]) -> Desk:
+def desk(directory: Path, clock: Callable[[], float]) -> RdsContext:
     """On a disk that is not encrypted. Close its records."""
-    return Desk(
+    return RdsContext(
         records=Records(directory / "records.sqlite"),
         fleet=Local(directory),
         region="us-west-2",

@@ -14,13 +14,13 @@ from aiohttp import web
 from botocore.config import Config
 
 from aws_api.wire.connections import Runner
-from aws_api.wire.server import Patience, application
+from aws_api.wire.server import ReadTimeouts, application
 from aws_api.wire.signature import Caller
 
 ACCESS_KEY = "AKIDEXAMPLE"
 SECRET = "wJalrXUtnFEMI/K7MDENG+bPxRfiCYEXAMPLEKEY"
 REGION = "eu-north-1"
-PATIENT = Patience()
+DEFAULT_TIMEOUTS = ReadTimeouts()
 
 
 @dataclass(slots=True, kw_only=True)
@@ -52,12 +52,12 @@ def now() -> datetime:
 async def serving(
     handler: Handler,
     clock: Callable[[], datetime] = now,
-    patience: Patience = PATIENT,
+    timeouts: ReadTimeouts = DEFAULT_TIMEOUTS,
     secret_of: Callable[[str], str | None] = {ACCESS_KEY: SECRET}.get,
 ) -> AsyncIterator[str]:
     """Within it, `handler` serves all four services at the URL that is given."""
     services = dict.fromkeys(("rds", "rds-data", "secretsmanager", "sts"), handler)
-    runner = Runner(application(services, secret_of, clock, patience))
+    runner = Runner(application(services, secret_of, clock, timeouts))
     await runner.setup()
     try:
         await web.TCPSite(runner, "127.0.0.1", 0).start()

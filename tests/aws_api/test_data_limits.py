@@ -12,7 +12,7 @@ from collections.abc import AsyncIterator, Iterator
 import pytest
 
 from aws_api.wire.errors import AwsError
-from tests.aws_api.test_data_support import DataClient, data_client
+from tests.aws_api.data_client import DataClient, data_client
 from tests.support.stock_postgres import StockPostgres, stock_postgres
 
 _WAITS = "INSERT INTO done SELECT 1 FROM (SELECT pg_advisory_lock(7)) AS lock"

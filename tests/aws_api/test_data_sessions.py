@@ -13,7 +13,7 @@ from contextlib import suppress
 import pytest
 
 from boreal.waiting import wait_until
-from tests.aws_api.test_data_support import DataClient, data_client
+from tests.aws_api.data_client import DataClient, data_client
 from tests.support.stock_postgres import StockPostgres, stock_postgres
 from tests.support.waiting import TIMEOUT_S
 

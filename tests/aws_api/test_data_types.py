@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from tests.aws_api.test_data_support import DataClient, data_client, parameter
+from tests.aws_api.data_client import DataClient, data_client, parameter
 from tests.support.stock_postgres import StockPostgres, stock_postgres
 
 

@@ -15,7 +15,7 @@ import pytest
 
 from aws_api.outside import Doors, Outside
 from aws_api.rds.adoption import adopt, meet
-from aws_api.rds.desk import Desk
+from aws_api.rds.context import RdsContext
 from aws_api.rds.service import CALLS
 from boreal.names import FIRST, HOST
 from boreal.rpc.edge import make_server
@@ -39,7 +39,7 @@ class Place:
             endpoint=("endpoints", 5432),
         )
         fleet = Outside(doors, None, "a password", directory)
-        self.desk: Desk = replace(desk(directory, lambda: 1.0), fleet=fleet)
+        self.desk: RdsContext = replace(desk(directory, lambda: 1.0), fleet=fleet)
         adopt(self.desk)
 
     def has(self, **instances: control_pb2.InstanceStatus) -> None:

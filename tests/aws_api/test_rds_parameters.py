@@ -14,7 +14,7 @@ import pytest
 
 from aws_api.local import Local
 from aws_api.rds import flags
-from aws_api.rds.desk import Desk
+from aws_api.rds.context import RdsContext
 from aws_api.rds.filters import wanted, with_identifier
 from aws_api.rds.parameter_groups import apply_group, attach_group
 from aws_api.rds.service import CALLS
@@ -79,18 +79,18 @@ def test_an_identifier_joins_the_filters() -> None:
 
 
 @pytest.fixture
-def made(tmp_path: Path) -> Iterator[Desk]:
+def made(tmp_path: Path) -> Iterator[RdsContext]:
     made = desk(tmp_path, lambda: 1.0)
     yield made
     made.records.close()
 
 
-def call(at: Desk, operation: str, **parameters: Any) -> dict[str, Any]:
+def call(at: RdsContext, operation: str, **parameters: Any) -> dict[str, Any]:
     return asyncio.run(CALLS[operation](at, parameters))
 
 
 @pytest.mark.parametrize("noun", ["DBClusterParameterGroup", "DBParameterGroup"])
-def test_a_parameter_group_can_be_copied(made: Desk, noun: str) -> None:
+def test_a_parameter_group_can_be_copied(made: RdsContext, noun: str) -> None:
     family = {"DBParameterGroupFamily": "aurora-postgresql16"}
     call(made, f"Create{noun}", **{f"{noun}Name": "one"}, **family, Description="the first")
     copy = {
@@ -108,7 +108,7 @@ def test_a_parameter_group_can_be_copied(made: Desk, noun: str) -> None:
         call(made, f"Create{noun}", **{f"{noun}Name": "two"}, **family, Description="")
 
 
-def test_a_cluster_wants_a_group_that_is_there(made: Desk) -> None:
+def test_a_cluster_wants_a_group_that_is_there(made: RdsContext) -> None:
     with pytest.raises(AwsError, match="DBClusterParameterGroupNotFoundFault"):
         call(
             made,
@@ -145,14 +145,14 @@ GROUP = {"DBClusterParameterGroupName": "MyGroup"}
 
 
 @pytest.fixture
-def fleet(made: Desk, tmp_path: Path) -> Settled:
+def fleet(made: RdsContext, tmp_path: Path) -> Settled:
     made.fleet = settled = Settled(tmp_path)
     family = {"DBParameterGroupFamily": "aurora-postgresql16"}
     call(made, "CreateDBClusterParameterGroup", **GROUP, **family, Description="mine")
     return settled
 
 
-def modify(at: Desk, values: dict[str, str], method: str = "immediate") -> None:
+def modify(at: RdsContext, values: dict[str, str], method: str = "immediate") -> None:
     given = [
         {"ParameterName": name, "ParameterValue": value, "ApplyMethod": method}
         for name, value in values.items()
@@ -160,14 +160,14 @@ def modify(at: Desk, values: dict[str, str], method: str = "immediate") -> None:
     call(at, "ModifyDBClusterParameterGroup", **GROUP, Parameters=given)
 
 
-def add_cluster(at: Desk, name: str, **fields: Any) -> Cluster:
+def add_cluster(at: RdsContext, name: str, **fields: Any) -> Cluster:
     usual = {"resource_id": name, "created_at": 0, "status": "creating", "master_username": "a"}
     record = Cluster(name=name, home=name, **{**usual, **fields})
     at.records.put(record)
     return record
 
 
-def test_a_group_applies_and_shows_parameters_as_given(made: Desk, fleet: Settled) -> None:
+def test_a_group_applies_and_shows_parameters_as_given(made: RdsContext, fleet: Settled) -> None:
     values = {
         "timezone": "Europe/Berlin",
         "datestyle": "ISO, DMY",
@@ -195,13 +195,15 @@ def test_a_group_applies_and_shows_parameters_as_given(made: Desk, fleet: Settle
     [("work_mem", "nonsense"), ("work_mem", "{Memory/2}"), ("auto_explain.no", "1"), ("a.b", "1")],
 )
 @pytest.mark.usefixtures("fleet")
-def test_a_group_without_clusters_refuses_bad_values(made: Desk, name: str, value: str) -> None:
+def test_a_group_without_clusters_refuses_bad_values(
+    made: RdsContext, name: str, value: str
+) -> None:
     with pytest.raises(AwsError, match="InvalidParameterValue"):
         modify(made, {name: value})
     assert not call(made, "DescribeDBClusterParameters", **GROUP, Source="user")["Parameters"]
 
 
-def test_a_change_that_one_cluster_refuses_is_undone(made: Desk, fleet: Settled) -> None:
+def test_a_change_that_one_cluster_refuses_is_undone(made: RdsContext, fleet: Settled) -> None:
     add_cluster(made, "a", flags=GROUP)
     fleet.refusing = add_cluster(made, "b", flags=GROUP).home
     with pytest.raises(AwsError, match="only be raised"):

@@ -18,7 +18,7 @@ from aws_api.fleet import Seen
 from aws_api.local import Local
 from aws_api.rds import migration
 from aws_api.rds.clusters import DEFAULTS
-from aws_api.rds.desk import Desk
+from aws_api.rds.context import RdsContext
 from aws_api.rds.service import Rds
 from aws_api.records import Cluster, Records, Secret, Snapshot
 from boreal.errors import BadUsage
@@ -84,7 +84,7 @@ LAST = Snapshot(
 )
 
 
-def resume(made: Desk) -> None:
+def resume(made: RdsContext) -> None:
     async def run() -> None:
         Rds(made).resume()
         await made.finish()

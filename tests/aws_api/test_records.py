@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from aws_api import vault
 from aws_api.records import Cluster, Records, Secret
-from aws_api.vault import CURRENT, PREVIOUS
+from aws_api.secrets import store
+from aws_api.secrets.store import CURRENT, PREVIOUS
 from aws_api.wire.errors import AwsError
 from boreal.errors import BadUsage
 
@@ -47,25 +47,25 @@ def test_a_file_of_a_later_version_is_refused(tmp_path: Path) -> None:
 
 
 def test_one_version_of_a_secret_is_current_and_one_previous() -> None:
-    secret = vault.new("us-west-2", "mine", now=0.0)
+    secret = store.new("us-west-2", "mine", now=0.0)
     for n in range(30):
-        secret = vault.with_value(secret, f"value {n}", now=float(n), token=f"version-{n:02}")
-    assert vault.current(secret, CURRENT) == "version-29"
-    assert vault.current(secret, PREVIOUS) == "version-28"
+        secret = store.with_value(secret, f"value {n}", now=float(n), token=f"version-{n:02}")
+    assert store.current(secret, CURRENT) == "version-29"
+    assert store.current(secret, PREVIOUS) == "version-28"
     assert sum(bool(each["stages"]) for each in secret.versions.values()) == 2
     assert len(secret.versions) < 30
-    assert vault.with_value(secret, "value 29", now=99.0, token="version-29") == secret
+    assert store.with_value(secret, "value 29", now=99.0, token="version-29") == secret
     with pytest.raises(AwsError, match="already in use"):
-        vault.with_value(secret, "other", now=99.0, token="version-29")
+        store.with_value(secret, "other", now=99.0, token="version-29")
 
 
 def test_a_secret_is_found_by_name_and_arn(tmp_path: Path) -> None:
     records = Records(tmp_path / "records.sqlite")
-    secret = vault.new("us-west-2", "my-secret", now=0.0)
+    secret = store.new("us-west-2", "my-secret", now=0.0)
     records.put(secret)
     for given in ("my-secret", secret.arn, secret.arn.rpartition("-")[0]):
-        assert vault.find(records, given) == secret
+        assert store.find(records, given) == secret
     with pytest.raises(AwsError, match="can't find"):
-        vault.find(records, "other")
+        store.find(records, "other")
     assert records.every(Secret) == [secret]
     records.close()

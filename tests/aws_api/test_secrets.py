@@ -15,11 +15,11 @@ from typing import Any
 
 import pytest
 
-from aws_api import secret_schedule
 from aws_api.records import Cluster
-from aws_api.secret_rotation import Rotation
-from aws_api.secrets_manager import SecretsManager
-from aws_api.vault import put_managed
+from aws_api.secrets import schedule
+from aws_api.secrets.rotation import Rotation
+from aws_api.secrets.service import SecretsManager
+from aws_api.secrets.store import put_managed
 from aws_api.wire.errors import AwsError
 from tests.aws_api.desks import desk
 
@@ -256,7 +256,7 @@ def test_weekly_rotation_can_be_cancelled(vault: Vault, managed: str) -> None:
 )
 def test_when_a_rotation_is_due(expression: str, due: str) -> None:
     saturday = datetime(2026, 12, 26, 9, 30, tzinfo=UTC).timestamp()
-    found = secret_schedule.parse({"ScheduleExpression": expression}).next_after(saturday)
+    found = schedule.parse({"ScheduleExpression": expression}).next_after(saturday)
     assert found == datetime.fromisoformat(f"{due}Z").timestamp()
 
 

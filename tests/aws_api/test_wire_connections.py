@@ -12,7 +12,7 @@ import asyncio
 import pytest
 from aiohttp import ClientSession, web
 
-from aws_api.wire.server import Patience, application
+from aws_api.wire.server import ReadTimeouts, application
 from tests.aws_api.serving import Handler, serving
 
 
@@ -29,13 +29,13 @@ async def said(url: str, sent: bytes) -> str:
 
 @pytest.mark.parametrize("sent", [b"", b"POST / HTTP/1.1\r\nHost: a"])
 async def test_who_does_not_finish_a_head_is_hung_up_on(sent: bytes) -> None:
-    async with serving(Handler(), patience=Patience(head_s=0.05)) as url:
+    async with serving(Handler(), timeouts=ReadTimeouts(head_s=0.05)) as url:
         assert not await said(url, sent)
 
 
 async def test_who_does_not_finish_a_body_is_told_so() -> None:
     head = b"POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 9\r\n\r\nAction"
-    async with serving(Handler(), patience=Patience(body_s=0.05)) as url:
+    async with serving(Handler(), timeouts=ReadTimeouts(body_s=0.05)) as url:
         told = await said(url, head)
     assert told.startswith("HTTP/1.1 408 ")
     assert "<Code>RequestTimeoutException</Code>" in told

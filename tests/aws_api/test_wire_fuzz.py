@@ -20,11 +20,11 @@ from botocore.auth import SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 
-from aws_api.wire.answers import failure
 from aws_api.wire.errors import AwsError
-from aws_api.wire.message import Answer, Request
+from aws_api.wire.message import Request, Response
 from aws_api.wire.model import service
 from aws_api.wire.requests import parse
+from aws_api.wire.responses import failure
 from tests.aws_api.serving import ACCESS_KEY, REGION, SECRET, Handler, client, serving
 
 SEED = 20260401
@@ -112,7 +112,7 @@ def message(line: bytes, headers: bytes, body: bytes) -> bytes:
     return b"\r\n".join((line, length, headers.rstrip(b"\r\n"), b"", body))
 
 
-async def answered(host: str, port: int, sent: bytes) -> Answer:
+async def answered(host: str, port: int, sent: bytes) -> Response:
     reader, writer = await asyncio.open_connection(host, port)
     try:
         writer.write(sent)
@@ -121,12 +121,12 @@ async def answered(host: str, port: int, sent: bytes) -> Answer:
             name.lower(): text for name, _, text in (line.partition(": ") for line in head[1:])
         }
         body = await reader.readexactly(int(headers["content-length"]))
-        return Answer(status=int(head[0].split()[1]), headers=headers, body=body)
+        return Response(status=int(head[0].split()[1]), headers=headers, body=body)
     finally:
         writer.close()
 
 
-def code_of(answer: Answer) -> str:
+def code_of(answer: Response) -> str:
     """The error's code, if the answer is as AWS would write it."""
     assert 400 <= answer.status < 500
     assert {name.lower() for name in answer.headers} >= {"x-amzn-requestid", "content-type"}

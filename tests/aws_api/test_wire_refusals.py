@@ -13,7 +13,7 @@ from contextlib import suppress
 import pytest
 
 from aws_api.wire.constraints import check
-from aws_api.wire.errors import AwsError, Unacceptable
+from aws_api.wire.errors import AwsError, InvalidRequest
 from aws_api.wire.message import Request
 from aws_api.wire.model import service
 from aws_api.wire.requests import Call, parse
@@ -191,7 +191,7 @@ def test_no_pattern_of_a_model_searches_for_long(name: str) -> None:
     for shape in map(model.shape_for, model.shape_names):
         if "pattern" in shape.metadata:
             for text in ("a" * 60 + "\0", "1" * 60 + "\0", "a-" * 30 + "\0", "arn:" + "a" * 60):
-                with suppress(Unacceptable):
+                with suppress(InvalidRequest):
                     check(shape, text, "x")
 
 

@@ -22,10 +22,10 @@ from botocore.serialize import create_serializer
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from aws_api.wire.answers import answer
 from aws_api.wire.message import Request
 from aws_api.wire.model import Protocol, Service, service
 from aws_api.wire.requests import Call, parse
+from aws_api.wire.responses import answer
 from tests.aws_api.generated import parameters, results
 from tests.aws_api.serving import raw_query
 

@@ -25,11 +25,11 @@ from botocore.exceptions import ClientError, EndpointConnectionError
 from botocore.session import Session
 from psycopg import sql
 
-from aws_api import vault
 from aws_api.outside import Doors, Outside
 from aws_api.rds.adoption import adopt
 from aws_api.records import Secret
-from aws_api.secrets_manager import SecretsManager
+from aws_api.secrets import store
+from aws_api.secrets.service import SecretsManager
 from boreal.loopback import Hosts
 from boreal.names import HOST, MASTER_USER
 from boreal.rpc.identity import Identity
@@ -229,14 +229,14 @@ def test_an_interrupted_rotation_is_completed(
     adopt(made)
     (secret,) = made.records.every(Secret)
     value = json.dumps({"username": MASTER_USER, "password": "the-next-one"})
-    made.records.put(vault.with_value(secret, value, 1.0, token="next", stages=(vault.PENDING,)))
+    made.records.put(store.with_value(secret, value, 1.0, token="next", stages=(store.PENDING,)))
     with cluster.connect() as session:
         session.execute(f"alter role {MASTER_USER} password 'the-next-one'".encode())
     rotated("the-next-one")
     service = SecretsManager(made)
     answer = asyncio.run(service("RotateSecret", {"SecretId": secret.name}, None))
     assert answer["VersionId"] == "next"
-    assert vault.credentials(made.records, secret.name)["password"] == "the-next-one"
+    assert store.credentials(made.records, secret.name)["password"] == "the-next-one"
     made.records.close()
 
 

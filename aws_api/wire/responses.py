@@ -1,4 +1,4 @@
-"""Writes answers: the inverse of botocore.parsers."""
+"""Response serialization: the inverse of botocore.parsers."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ from xml.sax.saxutils import quoteattr
 
 from botocore.model import Shape, StructureShape
 
-from aws_api.wire import markup
+from aws_api.wire import xml_writer
 from aws_api.wire.errors import AwsError
-from aws_api.wire.message import Answer
+from aws_api.wire.message import Response
 from aws_api.wire.model import Protocol, Service, wire_name
 from aws_api.wire.results import expect_type, members, scalar, scalar_text
 from boreal.errors import Internal
@@ -22,11 +22,13 @@ _SPARSE_LISTS = frozenset({"BooleanArray", "DoubleArray", "LongArray", "StringAr
 """The Data API's arrays, whose elements may be null. botocore's shapes do not show `sparse`."""
 
 
-def answer(service: Service, operation: str, result: Mapping[str, Any], request_id: str) -> Answer:
-    """The answer to a call that worked.
+def answer(
+    service: Service, operation: str, result: Mapping[str, Any], request_id: str
+) -> Response:
+    """Serialize a successful result.
 
-    A member of `result` that is None is left out. Internal if `result` does not fit the output's
-    shape: a member that it does not have, another type, a time without a zone.
+    Members that are None are omitted. Raises Internal if `result` does not fit the output shape: an
+    unknown member, a wrong type, or a datetime without a time zone.
     """
     model = service.operation(operation)
     if model is None:
@@ -35,19 +37,19 @@ def answer(service: Service, operation: str, result: Mapping[str, Any], request_
     if shape is None and result:
         raise Internal(f"{operation} answers nothing, not even {', '.join(result)}")
     if service.protocol is Protocol.QUERY:
-        content = markup.content(shape, result) if shape else ""
+        content = xml_writer.content(shape, result) if shape else ""
         if shape and (wrapper := shape.serialization.get("resultWrapper")) is not None:
-            content = markup.element(wrapper, content)
-        metadata = markup.element("RequestId", markup.text(request_id))
-        content += markup.element("ResponseMetadata", metadata)
+            content = xml_writer.element(wrapper, content)
+        metadata = xml_writer.element("RequestId", xml_writer.text(request_id))
+        content += xml_writer.element("ResponseMetadata", metadata)
         return _xml(service, 200, f"{operation}Response", content, request_id)
     if service.protocol is Protocol.REST_JSON and shape:
         return _rest(service, shape, result, model.http.get("responseCode", 200), request_id)
     return _json(service, 200, _document(shape, result) if shape else {}, request_id)
 
 
-def failure(service: Service, error: AwsError, request_id: str) -> Answer:
-    """The answer to a call that did not work. Internal if the error's members do not fit."""
+def failure(service: Service, error: AwsError, request_id: str) -> Response:
+    """Serialize an error. Raises Internal if its members do not fit the error's shape."""
     shape = service.error(error.code)
     if error.members and shape is None:
         raise Internal(f"{service.name} does not describe {error.code}, so it has no members")
@@ -59,8 +61,8 @@ def failure(service: Service, error: AwsError, request_id: str) -> Answer:
             service,
             status,
             "ErrorResponse",
-            markup.element("Error", _error(shape, error, code, status))
-            + markup.element("RequestId", markup.text(request_id)),
+            xml_writer.element("Error", _error(shape, error, code, status))
+            + xml_writer.element("RequestId", xml_writer.text(request_id)),
             request_id,
         )
     names = shape.members if shape else ()
@@ -72,19 +74,21 @@ def failure(service: Service, error: AwsError, request_id: str) -> Answer:
 
 
 def _error(shape: StructureShape | None, error: AwsError, code: str, status: int) -> str:
-    """What an error is in XML. Whose fault it is, the status says, too."""
+    """The content of an XML error. The status decides between Sender and Receiver."""
     parts = {
         "Type": "Sender" if status < 500 else "Receiver",
         "Code": code,
         "Message": error.message,
     }
-    told = "".join(markup.element(name, markup.text(value)) for name, value in parts.items())
-    return told + (markup.content(shape, error.members) if shape else "")
+    built = "".join(
+        xml_writer.element(name, xml_writer.text(value)) for name, value in parts.items()
+    )
+    return built + (xml_writer.content(shape, error.members) if shape else "")
 
 
-def _xml(service: Service, status: int, root: str, content: str, request_id: str) -> Answer:
+def _xml(service: Service, status: int, root: str, content: str, request_id: str) -> Response:
     namespace = quoteattr(service.model.metadata.get("xmlNamespace", ""))
-    return Answer(
+    return Response(
         status=status,
         headers={"Content-Type": "text/xml", _REQUEST_ID: request_id},
         body=f"<{root} xmlns={namespace}>{content}</{root}>\n".encode(),
@@ -97,10 +101,10 @@ def _json(
     document: Any,
     request_id: str,
     headers: Mapping[str, str] | None = None,
-) -> Answer:
+) -> Response:
     version = service.model.metadata.get("jsonVersion")
     content_type = f"application/x-amz-json-{version}" if version else "application/json"
-    return Answer(
+    return Response(
         status=status,
         headers={"Content-Type": content_type, _REQUEST_ID: request_id, **(headers or {})},
         body=json.dumps(document, separators=(",", ":"), allow_nan=False).encode(),
@@ -108,7 +112,7 @@ def _json(
 
 
 def _document(shape: Shape, value: Any, path: str = "") -> Any:
-    """A value as a JSON document has it. Internal if it does not fit its shape."""
+    """Convert a value for a JSON document. Raises Internal if it does not fit its shape."""
     match shape.type_name:
         case "structure" if shape.is_document_type:
             return value
@@ -138,8 +142,8 @@ def _document(shape: Shape, value: Any, path: str = "") -> Any:
 
 def _rest(
     service: Service, shape: StructureShape, result: Mapping[str, Any], status: int, request_id: str
-) -> Answer:
-    """An answer of the rest-json protocol: members may be in the status and the headers as well."""
+) -> Response:
+    """Serialize a rest-json result, whose members may also go in the status and headers."""
     headers: dict[str, str] = {}
     document: dict[str, Any] = {}
     payload = shape.serialization.get("payload")
@@ -159,5 +163,5 @@ def _rest(
                 document = _document(member, value, path)
             case _:
                 document[wire_name(member, name)] = _document(member, value, path)
-    told = _json(service, status, document, request_id, headers)
-    return told if body is None else replace(told, body=body)
+    built = _json(service, status, document, request_id, headers)
+    return built if body is None else replace(built, body=body)

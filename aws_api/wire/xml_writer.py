@@ -1,4 +1,4 @@
-"""Writes the XML of the query protocol."""
+"""XML serialization for the query protocol."""
 
 from __future__ import annotations
 
@@ -11,22 +11,22 @@ from botocore.model import Shape
 from aws_api.wire.model import wire_name
 from aws_api.wire.results import expect_type, members, scalar_text
 
-_UNFIT = re.compile("[^\t\n\r\u0020-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
-"""What no XML document may have, not even escaped."""
+_ILLEGAL = re.compile("[^\t\n\r\u0020-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
+"""Characters that XML cannot contain, even escaped."""
 
 
 def element(name: str, content: str) -> str:
-    """`content` is markup; `name` comes from a model and needs no care."""
+    """Wrap markup in an element. `name` comes from a model and is not escaped."""
     return f"<{name}>{content}</{name}>"
 
 
 def text(value: str) -> str:
-    """Any text as content. What XML cannot carry becomes U+FFFD; parsers drop a bare \\r."""
-    return escape(_UNFIT.sub("\ufffd", value), {"\r": "&#13;"})
+    """Escape text. Illegal characters become U+FFFD; \\r is escaped because parsers drop it."""
+    return escape(_ILLEGAL.sub("\ufffd", value), {"\r": "&#13;"})
 
 
 def content(shape: Shape, value: Any, path: str = "") -> str:
-    """What is between the tags of a value. Internal if it does not fit its shape."""
+    """Serialize a value without its tags. Raises Internal if it does not fit its shape."""
     match shape.type_name:
         case "structure":
             return "".join(

@@ -1,7 +1,7 @@
-"""PostgreSQL's errors as the Data API tells of them.
+"""Mapping of PostgreSQL's errors to the Data API's.
 
-SDKs send a request once more after an answer of 500 and above. So only what has certainly not been
-run is answered that way; where nobody knows, it is a DatabaseErrorException, whose status is 400.
+SDKs retry after a status of 500 or above, so only statements that certainly did not run get one. An
+unknown outcome is a DatabaseErrorException, whose status is 400.
 """
 
 from __future__ import annotations
@@ -16,11 +16,11 @@ _REFUSALS = {
     "is not permitted to log in": "28000",
     "does not exist": "3D000",
 }
-"""libpq has no SQLSTATE for a connection that was refused, only the server's words."""
+"""SQLSTATE by message text: libpq reports none for a rejected connection."""
 
 
 def database_error(error: psycopg.Error) -> AwsError:
-    """Word what PostgreSQL said of a statement: `ERROR: …; Position: 15; SQLState: 42P01`."""
+    """Format a statement's error as AWS does: `ERROR: …; Position: 15; SQLState: 42P01`."""
     if error.sqlstate is None:
         message = (
             "The connection to the database was lost. The statement may have been run, or not; "
@@ -50,9 +50,9 @@ def rolled_back() -> AwsError:
 
 
 def unreachable(error: psycopg.Error) -> AwsError:
-    """Tell why there is no connection: nothing has been run."""
-    said = str(error).partition("FATAL:")[2].strip().splitlines()
+    """The error for a failed connection attempt. No statement has run."""
+    lines = str(error).partition("FATAL:")[2].strip().splitlines()
     for words, sqlstate in _REFUSALS.items():
-        if said and words in said[0]:
-            return AwsError("DatabaseErrorException", f"FATAL: {said[0]}; SQLState: {sqlstate}")
+        if lines and words in lines[0]:
+            return AwsError("DatabaseErrorException", f"FATAL: {lines[0]}; SQLState: {sqlstate}")
     return AwsError("DatabaseUnavailableException", "The writer instance isn't available.")

@@ -16,12 +16,12 @@ from typing import Any
 
 import psycopg
 
-from aws_api import secret_schedule, vault
 from aws_api.rds import master
+from aws_api.rds.context import AVAILABLE, RdsContext
 from aws_api.rds.describe import at
-from aws_api.rds.desk import AVAILABLE, Desk
 from aws_api.records import Cluster, Secret
-from aws_api.vault import CURRENT, PENDING
+from aws_api.secrets import schedule, store
+from aws_api.secrets.store import CURRENT, PENDING
 from aws_api.wire.errors import AwsError
 from boreal.errors import BorealError
 from boreal.names import FIRST
@@ -33,9 +33,9 @@ _log = logs.Log()
 class Rotation:
     """Rotates the secrets that RDS manages. One rotation of a secret runs at a time."""
 
-    def __init__(self, desk: Desk) -> None:
-        self._desk = desk
-        self._records = desk.records
+    def __init__(self, context: RdsContext) -> None:
+        self._context = context
+        self._records = context.records
         self._locks: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
 
     def describe(self, secret: Secret) -> dict[str, Any]:
@@ -54,10 +54,10 @@ class Rotation:
     def enable(self, secret: Secret, rules: Mapping[str, Any] | None) -> None:
         """Rotate it by these rules from now on; None: by those it has. AwsError if invalid."""
         rules = rules or _rules(secret)
-        secret_schedule.parse(rules)
+        schedule.parse(rules)
         if self._is_enabled(secret) and rules == _rules(secret):
             return  # repeating a call must not postpone the rotation
-        now = self._desk.clock()
+        now = self._context.clock()
         self._records.put(
             replace(
                 secret,
@@ -83,13 +83,13 @@ class Rotation:
     async def rotate(self, name: str, token: str | None) -> str:
         """Give the master user another password; return its version. Open sessions go on."""
         async with self._locks[name]:
-            return await self._rotate(vault.find(self._records, name), token)
+            return await self._rotate(store.find(self._records, name), token)
 
     def _is_enabled(self, secret: Secret) -> bool:
         if secret.rotation_enabled is not None:
             return secret.rotation_enabled
         # A cluster in containers was given its password in a file, which its clients still read.
-        return not self._desk.fleet.master_password
+        return not self._context.fleet.master_password
 
     def _is_due(self, secret: Secret) -> bool:
         owner = self._records.get(Cluster, secret.cluster)
@@ -97,31 +97,31 @@ class Rotation:
             owner is not None
             and owner.status == AVAILABLE
             and self._is_enabled(secret)
-            and _due_at(secret) <= self._desk.clock()
+            and _due_at(secret) <= self._context.clock()
         )
 
     async def _rotate(self, secret: Secret, token: str | None) -> str:
         owner = self._records.get(Cluster, secret.cluster)
         if owner is None:
             raise _not_rotated(f"DB cluster {secret.cluster} is deleted")
-        runs = bool(self._desk.instances_of(owner.name)) or owner.home == FIRST
+        runs = bool(self._context.instances_of(owner.name)) or owner.home == FIRST
         if runs and owner.password:  # which would overwrite the new one
             raise _not_rotated(f"the password of {owner.name} is still being set; try again")
         secret, version = self._with_next(secret, owner, token)
-        if version != vault.current(secret, PENDING):
+        if version != store.current(secret, PENDING):
             return version  # the call is repeated
         password = json.loads(secret.versions[version]["value"])["password"]
         if runs:
             try:
-                await master.change_password(self._desk, owner, password)
+                await master.change_password(self._context, owner, password)
             except (BorealError, OSError, psycopg.Error) as error:
                 raise _not_rotated(str(error)) from error
         else:
             self._records.put(replace(owner, password=password))
-        secret = vault.find(self._records, secret.name)  # it may have been changed meanwhile
-        secret = vault.with_stage(secret, CURRENT, vault.current(secret, CURRENT), version)
-        secret = vault.with_stage(secret, PENDING, version, None)
-        now = self._desk.clock()
+        secret = store.find(self._records, secret.name)  # it may have been changed meanwhile
+        secret = store.with_stage(secret, CURRENT, store.current(secret, CURRENT), version)
+        secret = store.with_stage(secret, PENDING, version, None)
+        now = self._context.clock()
         self._records.put(replace(secret, changed_at=now, rotated_at=now))
         return version
 
@@ -129,11 +129,11 @@ class Rotation:
         """With a version that has the next password, and its id. It is kept before PostgreSQL is
         told, or an interruption in between would leave nobody who knows it.
         """
-        version = vault.current(secret, PENDING) or token or str(uuid.uuid4())
+        version = store.current(secret, PENDING) or token or str(uuid.uuid4())
         if version not in secret.versions:
             value = {"username": owner.master_username, "password": master.new_password()}
-            now, stages = self._desk.clock(), (PENDING,)
-            secret = vault.with_value(secret, json.dumps(value), now, token=version, stages=stages)
+            now, stages = self._context.clock(), (PENDING,)
+            secret = store.with_value(secret, json.dumps(value), now, token=version, stages=stages)
             self._records.put(secret)
         return secret, version
 
@@ -143,8 +143,7 @@ def _rules(secret: Secret) -> Mapping[str, Any]:
 
 
 def _due_at(secret: Secret) -> float:
-    schedule = secret_schedule.parse(_rules(secret))
-    return schedule.next_after(max(secret.rotated_at, secret.scheduled_at))
+    return schedule.parse(_rules(secret)).next_after(max(secret.rotated_at, secret.scheduled_at))
 
 
 def _not_rotated(reason: str) -> AwsError:

@@ -1,4 +1,4 @@
-"""The service `secretsmanager`: what people use beside RDS."""
+"""Handlers of the Secrets Manager API."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from dataclasses import replace
 from datetime import timedelta
 from typing import Any, Final, TypeVar
 
-from aws_api import secret_filters, vault
 from aws_api.rds import master
+from aws_api.rds.context import RdsContext
 from aws_api.rds.describe import at, tags
-from aws_api.rds.desk import Desk
 from aws_api.records import Secret
-from aws_api.secret_rotation import Rotation
-from aws_api.vault import CURRENT
+from aws_api.secrets import filters, store
+from aws_api.secrets.rotation import Rotation
+from aws_api.secrets.store import CURRENT
 from aws_api.wire.errors import AwsError
 
 Parameters = Mapping[str, Any]
@@ -27,26 +27,26 @@ _ROTATION_CHECK_S: Final = 10
 _RECOVERY_DAYS: Final = 30
 _RECOVERY_RANGE: Final = range(7, 31)
 _BATCH: Final = 20
-_LISTED: Final = 100
-_UNTRUE: Final = {
+_PAGE_SIZE: Final = 100
+_UNSUPPORTED: Final = {
     "KmsKeyId": "Boreal has no keys of KMS: secrets are in a file that only its owner may read.",
     "AddReplicaRegions": "there are no other regions.",
     "CrossAccountPrimaryARN": "there are no other accounts.",
-    "Type": "nobody else manages secrets here.",
+    "Type": "there are no external secrets.",
     "RotationLambdaARN": "there is no Lambda. Boreal itself rotates the secrets of master users.",
-    "ExternalSecretRotationMetadata": "nobody else manages secrets here.",
-    "ExternalSecretRotationRoleArn": "nobody else manages secrets here.",
+    "ExternalSecretRotationMetadata": "there are no external secrets.",
+    "ExternalSecretRotationRoleArn": "there are no external secrets.",
 }
-"""What would be ignored."""
+"""Parameters that are refused rather than ignored, with the reason."""
 
 
 class SecretsManager:
-    """Secrets of users, and those of master users, whose rotation changes the real password."""
+    """The service `secretsmanager`. Rotating a master user's secret changes the real password."""
 
-    def __init__(self, desk: Desk) -> None:
-        self._desk = desk
-        self._records = desk.records
-        self._rotation = Rotation(desk)
+    def __init__(self, context: RdsContext) -> None:
+        self._context = context
+        self._records = context.records
+        self._rotation = Rotation(context)
         self._calls: dict[str, Callable[[Parameters], Coroutine[Any, Any, dict[str, Any]]]] = {
             "GetSecretValue": self._get_value,
             "BatchGetSecretValue": self._get_values,
@@ -70,8 +70,8 @@ class SecretsManager:
     async def __call__(
         self, operation: str, parameters: dict[str, Any], caller: object
     ) -> Mapping[str, Any]:
-        """Answer a call, or raise AwsError."""
-        self._forget_deleted()
+        """Handle a call. Raises AwsError."""
+        self._purge_deleted()
         call = self._calls.get(operation)
         if call is None:
             raise AwsError("InvalidRequestException", f"Boreal has no {operation}.")
@@ -83,14 +83,14 @@ class SecretsManager:
             await self._rotation.rotate_due()
             await asyncio.sleep(_ROTATION_CHECK_S)
 
-    def _forget_deleted(self) -> None:
-        now = self._desk.clock()
+    def _purge_deleted(self) -> None:
+        now = self._context.clock()
         for each in self._records.every(Secret):
             if each.deleted_at and each.deleted_at <= now:
                 self._records.drop(each)
 
-    def _living(self, parameters: Parameters) -> Secret:
-        secret = vault.find(self._records, parameters["SecretId"])
+    def _undeleted(self, parameters: Parameters) -> Secret:
+        secret = store.find(self._records, parameters["SecretId"])
         if secret.deleted_at:
             raise AwsError(
                 "InvalidRequestException",
@@ -99,17 +99,17 @@ class SecretsManager:
             )
         return secret
 
-    def _free(self, parameters: Parameters) -> Secret:
-        """One that is nobody's but its user's."""
-        secret = self._living(parameters)
-        _check_free(secret)
+    def _unmanaged(self, parameters: Parameters) -> Secret:
+        """Find a secret that RDS does not manage."""
+        secret = self._undeleted(parameters)
+        _check_unmanaged(secret)
         return secret
 
     # --- reading ---------------------------------------------------------------------------------
 
     async def _get_value(self, parameters: Parameters) -> dict[str, Any]:
-        await master.sync_password(self._desk, self._living(parameters).cluster)
-        return _value(self._living(parameters), parameters)
+        await master.sync_password(self._context, self._undeleted(parameters).cluster)
+        return _value(self._undeleted(parameters), parameters)
 
     async def _get_values(self, parameters: Parameters) -> dict[str, Any]:
         if ("SecretIdList" in parameters) == ("Filters" in parameters):
@@ -138,7 +138,7 @@ class SecretsManager:
                 )
         return {"SecretValues": values, "Errors": errors, **more}
 
-    def _shown(self, secret: Secret) -> dict[str, Any]:
+    def _summary(self, secret: Secret) -> dict[str, Any]:
         shown: dict[str, Any] = {
             "ARN": secret.arn,
             "Name": secret.name,
@@ -156,28 +156,28 @@ class SecretsManager:
         return shown
 
     async def _describe(self, parameters: Parameters) -> dict[str, Any]:
-        secret = vault.find(self._records, parameters["SecretId"])
+        secret = store.find(self._records, parameters["SecretId"])
         stages = _stages(secret)
-        return {**self._shown(secret), **({"VersionIdsToStages": stages} if stages else {})}
+        return {**self._summary(secret), **({"VersionIdsToStages": stages} if stages else {})}
 
     def _page(self, parameters: Parameters, most: int) -> tuple[list[Secret], dict[str, str]]:
-        """What is asked for, `most` of it unless it says so, and the token for what comes after."""
+        """Return one page of the matching secrets, and the token for the next page."""
         deleted = parameters.get("IncludePlannedDeletion", False)
         there = [each for each in self._records.every(Secret) if deleted or not each.deleted_at]
-        found = secret_filters.chosen(there, self._desk.region, parameters)
+        found = filters.select(there, self._context.region, parameters)
         return _paged(found, parameters, most)
 
     async def _list(self, parameters: Parameters) -> dict[str, Any]:
-        found, more = self._page(parameters, _LISTED)
+        found, more = self._page(parameters, _PAGE_SIZE)
         shown = []
         for each in found:
             stages = _stages(each)
-            told = {"SecretVersionsToStages": stages} if stages else {}
-            shown.append({**self._shown(each), **told})
+            staged = {"SecretVersionsToStages": stages} if stages else {}
+            shown.append({**self._summary(each), **staged})
         return {"SecretList": shown, **more}
 
     async def _versions(self, parameters: Parameters) -> dict[str, Any]:
-        secret = vault.find(self._records, parameters["SecretId"])
+        secret = store.find(self._records, parameters["SecretId"])
         old = parameters.get("IncludeDeprecated", False)
         versions = [
             {
@@ -188,13 +188,13 @@ class SecretsManager:
             for name, each in secret.versions.items()
             if each["stages"] or old
         ]
-        page, more = _paged(versions, parameters, _LISTED)
+        page, more = _paged(versions, parameters, _PAGE_SIZE)
         return {"ARN": secret.arn, "Name": secret.name, "Versions": page, **more}
 
     # --- writing ---------------------------------------------------------------------------------
 
     async def _create(self, parameters: Parameters) -> dict[str, Any]:
-        _check_true(parameters)
+        _check_supported(parameters)
         name = parameters["Name"]
         known = self._records.get(Secret, name)
         if (
@@ -202,7 +202,7 @@ class SecretsManager:
             and not known.deleted_at
             and parameters.get("ClientRequestToken") in known.versions
         ):
-            return self._keep(known, parameters)  # the call is repeated
+            return self._save(known, parameters)  # an idempotent retry
         if known and known.deleted_at:
             raise AwsError(
                 "InvalidRequestException",
@@ -214,20 +214,20 @@ class SecretsManager:
                 "ResourceExistsException",
                 f"The operation failed because the secret {name} already exists.",
             )
-        made = vault.new(
-            self._desk.region,
+        made = store.new(
+            self._context.region,
             name,
-            self._desk.clock(),
+            self._context.clock(),
             description=parameters.get("Description", ""),
             tags={tag["Key"]: tag.get("Value", "") for tag in parameters.get("Tags", ())},
         )
-        return self._keep(made, parameters)
+        return self._save(made, parameters)
 
     def _change(self, secret: Secret, **changes: Any) -> None:
-        self._records.put(replace(secret, changed_at=self._desk.clock(), **changes))
+        self._records.put(replace(secret, changed_at=self._context.clock(), **changes))
 
-    def _keep(self, secret: Secret, parameters: Parameters) -> dict[str, Any]:
-        """With the value that is given, if one is."""
+    def _save(self, secret: Secret, parameters: Parameters) -> dict[str, Any]:
+        """Store the secret, with a new version if the call has a value."""
         binary, text = parameters.get("SecretBinary"), parameters.get("SecretString")
         if binary is not None and text is not None:
             raise AwsError(
@@ -241,10 +241,10 @@ class SecretsManager:
             self._change(secret)
             return answer
         version = parameters.get("ClientRequestToken") or str(uuid.uuid4())
-        secret = vault.with_value(
+        secret = store.with_value(
             secret,
             value,
-            self._desk.clock(),
+            self._context.clock(),
             binary=binary is not None,
             token=version,
             stages=tuple(parameters.get("VersionStages", (CURRENT,))),
@@ -257,20 +257,20 @@ class SecretsManager:
             raise AwsError(
                 "InvalidRequestException", "You must provide either SecretString or SecretBinary."
             )
-        answer = self._keep(self._free(parameters), parameters)
-        kept = vault.find(self._records, answer["ARN"]).versions[answer["VersionId"]]
+        answer = self._save(self._unmanaged(parameters), parameters)
+        kept = store.find(self._records, answer["ARN"]).versions[answer["VersionId"]]
         return {**answer, "VersionStages": kept["stages"]}
 
     async def _update(self, parameters: Parameters) -> dict[str, Any]:
-        _check_true(parameters)
-        secret = self._free(parameters)
+        _check_supported(parameters)
+        secret = self._unmanaged(parameters)
         described = replace(secret, description=parameters.get("Description", secret.description))
-        return self._keep(described, parameters)
+        return self._save(described, parameters)
 
     async def _move_stage(self, parameters: Parameters) -> dict[str, Any]:
-        """UpdateSecretVersionStage: what a rotation of one's own ends with."""
-        secret = self._free(parameters)
-        moved = vault.with_stage(
+        """UpdateSecretVersionStage: the last step of a user's own rotation."""
+        secret = self._unmanaged(parameters)
+        moved = store.with_stage(
             secret,
             parameters["VersionStage"],
             parameters.get("RemoveFromVersionId"),
@@ -293,32 +293,32 @@ class SecretsManager:
                 "You can't use ForceDeleteWithoutRecovery in conjunction with "
                 "RecoveryWindowInDays.",
             )
-        now = self._desk.clock()
+        now = self._context.clock()
         if forced:
-            return {**self._forget(parameters["SecretId"]), "DeletionDate": at(now)}
-        secret = self._free(parameters)
+            return {**self._purge(parameters["SecretId"]), "DeletionDate": at(now)}
+        secret = self._unmanaged(parameters)
         gone_at = now + timedelta(days=days).total_seconds()
         self._change(secret, deleted_at=gone_at)
         return {"ARN": secret.arn, "Name": secret.name, "DeletionDate": at(gone_at)}
 
-    def _forget(self, given: str) -> dict[str, Any]:
-        """Delete it now. It may be marked for that already, or gone."""
+    def _purge(self, given: str) -> dict[str, Any]:
+        """Delete a secret at once. It may be scheduled for deletion, or gone already."""
         try:
-            secret = vault.find(self._records, given)
+            secret = store.find(self._records, given)
         except AwsError:
             return {"ARN" if given.startswith("arn:") else "Name": given}
-        _check_free(secret)
+        _check_unmanaged(secret)
         self._records.drop(secret)
         return {"ARN": secret.arn, "Name": secret.name}
 
     async def _restore(self, parameters: Parameters) -> dict[str, Any]:
-        secret = vault.find(self._records, parameters["SecretId"])
+        secret = store.find(self._records, parameters["SecretId"])
         self._change(secret, deleted_at=0.0)
         return {"ARN": secret.arn, "Name": secret.name}
 
     async def _rotate(self, parameters: Parameters) -> dict[str, Any]:
-        """RotateSecret: set the schedule, and rotate now unless told not to."""
-        _check_true(parameters)
+        """RotateSecret: set the schedule, and rotate now unless RotateImmediately is false."""
+        _check_supported(parameters)
         secret = self._managed(parameters)
         rules, immediately = (
             parameters.get("RotationRules"),
@@ -333,12 +333,12 @@ class SecretsManager:
         return {**answer, "VersionId": version}
 
     async def _cancel_rotation(self, parameters: Parameters) -> dict[str, Any]:
-        secret = self._living(parameters)
+        secret = self._undeleted(parameters)
         self._change(secret, rotation_enabled=False)
         return {"ARN": secret.arn, "Name": secret.name}
 
     def _managed(self, parameters: Parameters) -> Secret:
-        secret = self._living(parameters)
+        secret = self._undeleted(parameters)
         if not secret.cluster:
             raise AwsError(
                 "InvalidRequestException",
@@ -348,13 +348,13 @@ class SecretsManager:
         return secret
 
     async def _tag(self, parameters: Parameters) -> dict[str, Any]:
-        secret = self._living(parameters)
+        secret = self._undeleted(parameters)
         new = {tag["Key"]: tag.get("Value", "") for tag in parameters["Tags"]}
         self._change(secret, tags={**secret.tags, **new})
         return {}
 
     async def _untag(self, parameters: Parameters) -> dict[str, Any]:
-        secret = self._living(parameters)
+        secret = self._undeleted(parameters)
         gone = parameters["TagKeys"]
         self._change(
             secret, tags={key: each for key, each in secret.tags.items() if key not in gone}
@@ -363,7 +363,7 @@ class SecretsManager:
 
     async def _policy(self, parameters: Parameters) -> dict[str, Any]:
         """GetResourcePolicy: there are none."""
-        secret = vault.find(self._records, parameters["SecretId"])
+        secret = store.find(self._records, parameters["SecretId"])
         return {"ARN": secret.arn, "Name": secret.name}
 
     async def _random_password(self, parameters: Parameters) -> dict[str, Any]:
@@ -401,9 +401,9 @@ def _paged(found: list[_T], parameters: Parameters, most: int) -> tuple[list[_T]
 
 
 def _value(secret: Secret, parameters: Parameters) -> dict[str, Any]:
-    """Of the version that is asked for. AwsError if there is none."""
+    """Return the requested version's value. Raises AwsError if there is none."""
     stage = parameters.get("VersionStage", CURRENT)
-    version = parameters.get("VersionId") or vault.current(secret, stage)
+    version = parameters.get("VersionId") or store.current(secret, stage)
     if version is None or version not in secret.versions:
         sought = "VersionId" if "VersionId" in parameters else "staging label"
         raise AwsError(
@@ -429,12 +429,12 @@ def _value(secret: Secret, parameters: Parameters) -> dict[str, Any]:
 
 
 def _stages(secret: Secret) -> dict[str, list[str]]:
-    """Of the versions that have any."""
+    """Staging labels by version, for the versions that have any."""
     return {name: each["stages"] for name, each in secret.versions.items() if each["stages"]}
 
 
-def _check_free(secret: Secret) -> None:
-    """AwsError if it is a cluster's."""
+def _check_unmanaged(secret: Secret) -> None:
+    """Raise AwsError if RDS manages the secret."""
     if secret.cluster:
         raise AwsError(
             "InvalidRequestException",
@@ -443,7 +443,7 @@ def _check_free(secret: Secret) -> None:
         )
 
 
-def _check_true(parameters: Parameters) -> None:
-    for name, why in _UNTRUE.items():
+def _check_supported(parameters: Parameters) -> None:
+    for name, why in _UNSUPPORTED.items():
         if parameters.get(name):
             raise AwsError("InvalidParameterException", f"Leave {name} out: {why}")

@@ -26,7 +26,7 @@ _log = logs.Log()
 
 
 @dataclass(slots=True, kw_only=True)
-class Desk:
+class RdsContext:
     """The records, the clusters, and the work that goes on after an answer."""
 
     records: Records

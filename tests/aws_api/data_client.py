@@ -14,7 +14,7 @@ import pytest
 from aws_api.data.api import DataApi
 from aws_api.data.limits import Limits
 from aws_api.data.pool import Target
-from aws_api.wire import answers
+from aws_api.wire import responses
 from aws_api.wire.errors import AwsError
 from aws_api.wire.model import service
 from tests.support.stock_postgres import StockPostgres
@@ -52,7 +52,9 @@ class DataClient:
 
     async def call(self, operation: str, **parameters: Any) -> Mapping[str, Any]:
         answer = await self.api(operation, self.arns | parameters, None)
-        answers.answer(service("rds-data"), operation, answer, "id")  # raises if it cannot be sent
+        responses.answer(
+            service("rds-data"), operation, answer, "id"
+        )  # raises if it cannot be sent
         return answer
 
     async def execute(self, sql: str, *parameters: Any, **options: Any) -> Mapping[str, Any]:

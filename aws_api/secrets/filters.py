@@ -1,4 +1,4 @@
-"""Which secrets a list is asked for. Pure."""
+"""Filtering and sorting for ListSecrets and BatchGetSecretValue. Pure."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ from aws_api.records import Secret
 from aws_api.wire.errors import AwsError
 
 _WORDS: Final = re.compile(r"[^\W_]+")
-_HUMPS: Final = re.compile(r"([^a-z][a-z]+)")
+_CAMEL_CASE: Final = re.compile(r"([^a-z][a-z]+)")
 _BY_WORDS: Final = ("description", "all")
-"""As AWS does it, whatever its documentation says of descriptions."""
+"""Filters that match word prefixes. AWS does so for descriptions too, despite its documentation."""
 _ORDERS: Final[Mapping[str, Callable[[Secret], Any]]] = {
     "created-date": lambda secret: secret.created_at,
     "last-changed-date": lambda secret: secret.changed_at,
@@ -20,8 +20,8 @@ _ORDERS: Final[Mapping[str, Callable[[Secret], Any]]] = {
 }
 
 
-def chosen(secrets: Sequence[Secret], region: str, parameters: Mapping[str, Any]) -> list[Secret]:
-    """Those that pass all `Filters`, in the order that was asked for. AwsError."""
+def select(secrets: Sequence[Secret], region: str, parameters: Mapping[str, Any]) -> list[Secret]:
+    """Return the secrets that pass all `Filters`, sorted as requested. Raises AwsError."""
     filters = parameters.get("Filters", ())
     for each in filters:
         if "Key" not in each:
@@ -38,7 +38,7 @@ def chosen(secrets: Sequence[Secret], region: str, parameters: Mapping[str, Any]
 
 
 def _passes(secret: Secret, region: str, asked: Mapping[str, Any]) -> bool:
-    """Whether one of the filter's values is there; or is not, after an exclamation mark."""
+    """Whether any of the filter's values matches. A leading `!` negates a value."""
     key = asked["Key"]
     about = {
         "name": [secret.name],
@@ -61,7 +61,7 @@ def _passes(secret: Secret, region: str, asked: Mapping[str, Any]) -> bool:
 
 
 def _has_words(text: str, value: str) -> bool:
-    """Whether each word of `value` begins one of the text's."""
+    """Whether each word of `value` is a prefix of a word of `text`."""
     words = _words(text)
     sought = _words(value)
     return bool(sought) and all(any(word.startswith(each) for word in words) for each in sought)
@@ -69,4 +69,6 @@ def _has_words(text: str, value: str) -> bool:
 
 def _words(text: str) -> list[str]:
     """prod/AppBeta: prod, app, beta."""
-    return [part.lower() for word in _WORDS.findall(text) for part in _HUMPS.split(word) if part]
+    return [
+        part.lower() for word in _WORDS.findall(text) for part in _CAMEL_CASE.split(word) if part
+    ]

@@ -1,8 +1,7 @@
-"""Decodes requests of the query protocol: a form, whose names are paths into the parameters.
+"""Parser for the query protocol: a form whose field names are paths into the parameters.
 
-    Action=CreateDBCluster&Version=2014-10-31&Tags.Tag.1.Key=team&Tags.Tag.1.Value=orders
-
-An empty structure has no form; an empty list is its bare name.
+Example: `Action=CreateDBCluster&Version=2014-10-31&Tags.Tag.1.Key=team`. An empty structure has no
+fields; an empty list is its bare name.
 """
 
 from __future__ import annotations
@@ -20,14 +19,14 @@ from botocore.model import (
     StructureShape,
 )
 
-from aws_api.wire.constraints import check, check_members, joined, unacceptable
-from aws_api.wire.errors import AwsError, Complaint, Unacceptable
+from aws_api.wire.constraints import check, check_members, constraint_error, joined
+from aws_api.wire.errors import AwsError, InvalidRequest, Violation
 from aws_api.wire.message import Request
 from aws_api.wire.model import Service, wire_name
 from aws_api.wire.scalars import from_text
 
 Tree: TypeAlias = dict[str, Union[str, "Tree"]]
-"""A form by the parts of its names: {"Tags": {"Tag": {"1": {"Key": "team"}}}}."""
+"""Form fields nested by the parts of their names: {"Tags": {"Tag": {"1": {"Key": "team"}}}}."""
 
 _MAX_FIELDS = 20_000
 _MAX_DEPTH = 32
@@ -35,7 +34,7 @@ _POSITION = re.compile(r"[1-9][0-9]{0,5}", re.ASCII)
 
 
 def read(service: Service, request: Request) -> tuple[str, dict[str, Any]]:
-    """The operation and its parameters, from the body and the query string alike."""
+    """Return the operation and its parameters, from both the body and the query string."""
     tree = _tree([*request.query, *_fields(request.body)])
     action, version = tree.pop("Action", None), tree.pop("Version", None)
     if not isinstance(action, str) or not action:
@@ -55,15 +54,15 @@ def _fields(body: bytes) -> list[tuple[str, str]]:
             body.decode(), keep_blank_values=True, errors="strict", max_num_fields=_MAX_FIELDS
         )
     except ValueError:
-        raise Unacceptable(Complaint.MALFORMED, "The body is not a form in UTF-8") from None
+        raise InvalidRequest(Violation.MALFORMED, "The body is not a form in UTF-8") from None
 
 
 def _operation(service: Service, action: str, version: object) -> OperationModel:
     operation = service.operation(action)
     if operation is None or version != service.model.api_version:
-        told = version if isinstance(version, str) else "NO_VERSION_SPECIFIED"
-        message = f"Could not find operation {action} for version {told}"
-        raise Unacceptable(Complaint.UNKNOWN_OPERATION, message)
+        given = version if isinstance(version, str) else "NO_VERSION_SPECIFIED"
+        message = f"Could not find operation {action} for version {given}"
+        raise InvalidRequest(Violation.UNKNOWN_OPERATION, message)
     return operation
 
 
@@ -75,10 +74,10 @@ def _tree(fields: Iterable[tuple[str, str]]) -> Tree:
         for part in parts:
             child = node.setdefault(part, {})
             if isinstance(child, str):
-                raise Unacceptable(Complaint.MALFORMED, f"{name} is given below a plain value")
+                raise InvalidRequest(Violation.MALFORMED, f"{name} is given below a plain value")
             node = child
         if last in node:
-            raise Unacceptable(Complaint.MALFORMED, f"{name} is given more than once")
+            raise InvalidRequest(Violation.MALFORMED, f"{name} is given more than once")
         node[last] = value
     return root
 
@@ -88,7 +87,7 @@ def _value(shape: Shape, node: str | Tree, path: str) -> Any:
     if read_container is not None:
         return read_container(shape, node, path)
     if not isinstance(node, str):
-        raise unacceptable(path, f"Member must be a {shape.type_name}")
+        raise constraint_error(path, f"Member must be a {shape.type_name}")
     return from_text(shape, node, path, "iso8601")
 
 
@@ -126,7 +125,7 @@ def _map(shape: MapShape, node: str | Tree, path: str) -> dict[str, Any]:
     for child, where in _in_order(items, path):
         entry = _tree_at(child, where)
         if entry.keys() != {key_name, value_name}:
-            raise unacceptable(where, f"Member must have {key_name} and {value_name}, only")
+            raise constraint_error(where, f"Member must have {key_name} and {value_name}, only")
         key = _value(shape.key, entry[key_name], f"{where}.{key_name}")
         found[key] = _value(shape.value, entry[value_name], f"{where}.{value_name}")
     check(shape, found, path)
@@ -142,17 +141,17 @@ _CONTAINERS: dict[str, Callable[[Any, str | Tree, str], Any]] = {
 
 def _tree_at(node: str | Tree, path: str) -> Tree:
     if isinstance(node, str):
-        raise unacceptable(path, "Member must not be a plain value")
+        raise constraint_error(path, "Member must not be a plain value")
     return node
 
 
 def _unwrapped(items: Tree, wrappers: set[str], path: str) -> tuple[Tree, str]:
-    """Lists and maps have one more name between theirs and the position."""
+    """Skip the wrapper name between a list's or map's own name and the index."""
     for key in items:
         if key not in wrappers:
             raise _unknown(f"{path}.{key}", path)
     if len(items) > 1:
-        raise Unacceptable(Complaint.MALFORMED, f"{path} is given in two ways")
+        raise InvalidRequest(Violation.MALFORMED, f"{path} is given in two ways")
     return _tree_at(items[key], f"{path}.{key}"), f"{path}.{key}"
 
 
@@ -164,5 +163,5 @@ def _in_order(items: Tree, path: str) -> Iterator[tuple[str | Tree, str]]:
         yield items[key], f"{path}.{key}"
 
 
-def _unknown(path: str, within: str) -> Unacceptable:
-    return Unacceptable(Complaint.UNKNOWN, f"{within} has no parameter {path}")
+def _unknown(path: str, within: str) -> InvalidRequest:
+    return InvalidRequest(Violation.UNKNOWN, f"{within} has no parameter {path}")

@@ -1,4 +1,4 @@
-"""What a call does in its session: one statement, or one for each set of parameters."""
+"""Execution of ExecuteStatement and BatchExecuteStatement in a session."""
 
 from __future__ import annotations
 
@@ -8,19 +8,19 @@ from typing import Any
 from aws_api.data.binding import Query
 from aws_api.data.limits import Limits
 from aws_api.data.metadata import describe, types_of
-from aws_api.data.results import Form, formatted_records, records
-from aws_api.data.session import Column, Outcome, Session
+from aws_api.data.results import ResultFormat, formatted_records, records
+from aws_api.data.session import Column, Result, Session
 from aws_api.wire.errors import AwsError
 
-Answer = dict[str, Any]
+Response = dict[str, Any]
 
 
 async def run_statement(
     session: Session, query: Query, parameters: Mapping[str, Any], limits: Limits
-) -> Answer:
-    """Run it and give the response of ExecuteStatement. Raises psycopg.Error and AwsError.
+) -> Response:
+    """Run a query and build the response. Raises psycopg.Error and AwsError.
 
-    An answer that is refused leaves the statement done, as on AWS.
+    If the response is refused, the statement has still taken effect, as on AWS.
     """
     query = await session.prepare(query)
     outcome = await session.run(query, limits.response_bytes)
@@ -32,11 +32,10 @@ async def run_statement(
     return await _with_rows(session, outcome, outcome.columns, parameters, limits)
 
 
-async def run_batch(session: Session, queries: Sequence[Query]) -> Answer:
-    """Run all of them or none, and give the response of BatchExecuteStatement.
+async def run_batch(session: Session, queries: Sequence[Query]) -> Response:
+    """Run the queries atomically and build the response. Raises psycopg.Error and AwsError.
 
-    They differ in their values only. Rows that they return are discarded. Raises psycopg.Error
-    and AwsError.
+    They differ only in their values. Returned rows are discarded.
     """
     begins = not session.is_in_transaction
     if begins:
@@ -55,21 +54,21 @@ async def run_batch(session: Session, queries: Sequence[Query]) -> Answer:
 
 async def _with_rows(
     session: Session,
-    outcome: Outcome,
+    outcome: Result,
     columns: Sequence[Column],
     parameters: Mapping[str, Any],
     limits: Limits,
-) -> Answer:
+) -> Response:
     types = await types_of(session, columns)
-    form = Form.of(parameters)
-    answer: Answer = {"numberOfRecordsUpdated": 0}
-    if form.as_json:
+    result_format = ResultFormat.of(parameters)
+    answer: Response = {"numberOfRecordsUpdated": 0}
+    if result_format.as_json:
         labels = [column.label for column in columns]
         answer["formattedRecords"] = formatted_records(
-            outcome.rows, labels, types, form, limits.formatted_bytes
+            outcome.rows, labels, types, result_format, limits.formatted_bytes
         )
         return answer
-    answer["records"] = records(outcome.rows, types, form)
+    answer["records"] = records(outcome.rows, types, result_format)
     if parameters.get("includeResultMetadata"):
         answer["columnMetadata"] = await describe(session, columns, types)
     return answer

@@ -1,4 +1,4 @@
-"""Secrets as they are kept: versions, and which of them is the current one."""
+"""Stored secrets: lookup, versions and staging labels."""
 
 from __future__ import annotations
 
@@ -16,19 +16,19 @@ from aws_api.wire.errors import AwsError
 CURRENT: Final = "AWSCURRENT"
 PREVIOUS: Final = "AWSPREVIOUS"
 PENDING: Final = "AWSPENDING"
-"""Of a password that PostgreSQL may have been told."""
+"""Labels a new password that PostgreSQL may or may not have yet."""
 _KEPT_VERSIONS: Final = 20
-"""Of those without a stage; AWS keeps a hundred."""
+"""Versions without a label that are kept. AWS keeps 100."""
 
 
 def new(region: str, name: str, now: float, **about: Any) -> Secret:
-    """One without a value."""
+    """Create a secret without a value."""
     arn = names.arn(region, "secret", f"{name}-{secrets.token_hex(3)}", service="secretsmanager")
     return Secret(name=name, arn=arn, created_at=now, changed_at=now, **about)
 
 
 def find(records: Records, given: str) -> Secret:
-    """The one of that name or ARN, which may lack its last six characters."""
+    """Find a secret by name, or by ARN with or without its six-character suffix."""
     found = records.get(Secret, given)
     if found is None and given.startswith("arn:"):
         found = next(
@@ -55,9 +55,9 @@ def with_value(
     token: str = "",
     stages: tuple[str, ...] = (CURRENT,),
 ) -> Secret:
-    """With another version, which takes these stages from those that had them.
+    """Add a version, and move `stages` to it.
 
-    `token` names the version, so that a call that is repeated makes no second one.
+    `token` is the version's id, which makes a retried call idempotent.
     """
     version = token or str(uuid.uuid4())
     versions = dict(secret.versions)
@@ -91,8 +91,9 @@ def with_value(
 
 
 def with_stage(secret: Secret, stage: str, source: str | None, target: str | None) -> Secret:
-    """With a stage taken from the version `source`, and given to `target`; either may be None.
-    AwsError unless `source` is the one that has it, if any does.
+    """Move a staging label from version `source` to `target`. Either may be None.
+
+    Raises AwsError if another version than `source` has the label.
     """
     has = current(secret, stage)
     for version in (source, target):
@@ -130,7 +131,7 @@ def with_stage(secret: Secret, stage: str, source: str | None, target: str | Non
 
 
 def current(secret: Secret, stage: str) -> str | None:
-    """The id of the version that has that stage."""
+    """Return the id of the version that has the staging label."""
     return next((name for name, each in secret.versions.items() if stage in each["stages"]), None)
 
 
@@ -159,7 +160,7 @@ def drop_managed(records: Records, cluster: Cluster) -> None:
 
 
 def credentials(records: Records, given: str) -> Mapping[str, str]:
-    """Username and password in the current version. AwsError if there are none."""
+    """Return the current username and password. Raises AwsError if the secret has none."""
     secret = find(records, given)
     version = current(secret, CURRENT)
     try:

@@ -1,6 +1,6 @@
-"""Decodes requests of the rest-json protocol, whose parameters may be anywhere in a request.
+"""Parser for the rest-json protocol.
 
-The model says for each member where: in the path, the query string, a header, or the JSON body.
+The model gives each member's location: the path, the query string, a header, or the JSON body.
 """
 
 from __future__ import annotations
@@ -14,9 +14,9 @@ from urllib.parse import parse_qsl, unquote
 
 from botocore.model import OperationModel, Shape, StructureShape
 
-from aws_api.wire import documents
+from aws_api.wire import json_documents
 from aws_api.wire.constraints import check, check_members
-from aws_api.wire.errors import Complaint, Unacceptable
+from aws_api.wire.errors import InvalidRequest, Violation
 from aws_api.wire.message import Request
 from aws_api.wire.model import Service
 from aws_api.wire.scalars import from_text
@@ -32,7 +32,7 @@ class _Route:
     method: str
     path: re.Pattern[str]
     fixed: frozenset[tuple[str, str]]
-    """What the model itself has in the query string."""
+    """Query parameters that are part of the operation's URI in the model."""
 
 
 def read(service: Service, request: Request) -> tuple[str, dict[str, Any]]:
@@ -51,7 +51,7 @@ def read(service: Service, request: Request) -> tuple[str, dict[str, Any]]:
         }
         check_members(shape, found, "")
     for name in query:
-        raise Unacceptable(Complaint.UNKNOWN, f"{route.operation.name} has no parameter {name}")
+        raise InvalidRequest(Violation.UNKNOWN, f"{route.operation.name} has no parameter {name}")
     return route.operation.name, found
 
 
@@ -61,12 +61,12 @@ def _find(service: Service, request: Request) -> tuple[_Route, dict[str, str]]:
         if match and request.method == route.method and route.fixed <= set(request.query):
             return route, {name: unquote(text) for name, text in match.groupdict().items()}
     message = f"{service.name} has no operation {request.method} {request.path}"
-    raise Unacceptable(Complaint.UNKNOWN_OPERATION, message)
+    raise InvalidRequest(Violation.UNKNOWN_OPERATION, message)
 
 
 @cache
 def _routes(service: Service) -> tuple[_Route, ...]:
-    """Those that say more come first: /functions/all before /functions/{Name}."""
+    """Most specific first: /functions/all before /functions/{Name}."""
     operations = map(service.model.operation_model, service.model.operation_names)
     routes = [_route(operation) for operation in operations]
     return tuple(sorted(routes, key=lambda route: (route.path.groups, -len(route.fixed))))
@@ -92,9 +92,9 @@ def _located(
     query: dict[str, list[str]],
     headers: Mapping[str, str],
 ) -> dict[str, Any]:
-    """What is not in the body. Takes out of `query` what it knows."""
+    """Decode the members outside the body, and remove them from `query`."""
     found: dict[str, Any] = {}
-    # A map in the query string is whatever has no other meaning there.
+    # A map in the query string takes all remaining parameters, so it comes last.
     for name, member in sorted(shape.members.items(), key=lambda item: item[1].type_name == "map"):
         key = member.serialization.get("name", name)
         match member.serialization.get("location"):
@@ -118,7 +118,7 @@ def _from_query(shape: Shape, name: str, query: dict[str, list[str]]) -> Any:
         check(shape, found, name)
         return found
     if len(texts) > 1:
-        raise Unacceptable(Complaint.MALFORMED, f"{name} is given more than once")
+        raise InvalidRequest(Violation.MALFORMED, f"{name} is given more than once")
     return from_text(shape, texts[0], name, "iso8601")
 
 
@@ -127,7 +127,7 @@ def _from_header(shape: Shape, text: str, name: str) -> Any:
         return from_text(shape, text, name, "rfc822")
     items = [
         quoted.replace('\\"', '"') or plain.strip()
-        for quoted, plain in _HEADER_ITEM.findall(text)[:-1]  # it finds the end as well
+        for quoted, plain in _HEADER_ITEM.findall(text)[:-1]  # the last match is the empty end
     ]
     return [from_text(shape.member, item, name, "rfc822") for item in items]
 
@@ -141,13 +141,13 @@ def _prefixed(prefix: str, headers: Mapping[str, str]) -> dict[str, str]:
 def _from_body(shape: StructureShape, body: bytes) -> dict[str, Any]:
     payload = shape.serialization.get("payload")
     if payload is None:
-        raw = documents.load(body)
+        raw = json_documents.load(body)
         if not isinstance(raw, dict):
-            raise Unacceptable(Complaint.MALFORMED, "The body is not a JSON object")
-        return documents.read_members(shape, raw)
+            raise InvalidRequest(Violation.MALFORMED, "The body is not a JSON object")
+        return json_documents.read_members(shape, raw)
     member = shape.members[payload]
     if not body:
         return {}
     if member.type_name in {"blob", "string"}:
         return {payload: body if member.type_name == "blob" else body.decode(errors="replace")}
-    return {payload: documents.read(member, documents.load(body), payload)}
+    return {payload: json_documents.read(member, json_documents.load(body), payload)}

@@ -1,4 +1,4 @@
-"""Decodes JSON documents by the shape they should have. A null is an absent member."""
+"""Decoding of JSON documents against a shape. A null counts as an absent member."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ from typing import Any
 
 from botocore.model import Shape, StructureShape
 
-from aws_api.wire.constraints import check, check_members, joined, unacceptable
-from aws_api.wire.errors import Complaint, Unacceptable
+from aws_api.wire.constraints import check, check_members, constraint_error, joined
+from aws_api.wire.errors import InvalidRequest, Violation
 from aws_api.wire.model import wire_name
 from aws_api.wire.scalars import from_json
 
@@ -17,12 +17,12 @@ _MAX_DEPTH = 32
 
 
 def load(body: bytes) -> object:
-    """What a body says; an empty one says {}."""
+    """Parse a JSON body. An empty body means {}."""
     try:
         return json.loads(body.decode() or "{}", parse_constant=_refuse_constant)
     except (ValueError, RecursionError):
-        raise Unacceptable(
-            Complaint.MALFORMED, "The body is not a JSON document in UTF-8"
+        raise InvalidRequest(
+            Violation.MALFORMED, "The body is not a JSON document in UTF-8"
         ) from None
 
 
@@ -31,9 +31,9 @@ def _refuse_constant(name: str) -> None:
 
 
 def read(shape: Shape, raw: object, path: str = "", *, depth: int = 0) -> Any:
-    """The value of `shape` that a decoded document has at `path`."""
+    """Decode the value at `path` as `shape`."""
     if depth > _MAX_DEPTH:
-        raise unacceptable(path, f"Member must not be nested deeper than {_MAX_DEPTH}")
+        raise constraint_error(path, f"Member must not be nested deeper than {_MAX_DEPTH}")
     match shape.type_name, raw:
         case "structure", dict():
             return _structure(shape, raw, path, depth)
@@ -50,7 +50,7 @@ def read(shape: Shape, raw: object, path: str = "", *, depth: int = 0) -> Any:
                 for key, value in raw.items()
             }
         case (("structure" | "list" | "map"), _):
-            raise unacceptable(path, f"Member must be a {shape.type_name}")
+            raise constraint_error(path, f"Member must be a {shape.type_name}")
         case _:
             return from_json(shape, raw, path)
     check(shape, found, path)
@@ -70,12 +70,12 @@ def _structure(
 def read_members(
     shape: StructureShape, raw: dict[str, object], path: str = "", *, depth: int = 0
 ) -> dict[str, Any]:
-    """Those members of a structure that a document has; others may be elsewhere in a request."""
+    """Decode the members present in a document. Others may be in the URL or headers."""
     names, found = _names(shape), {}
     for key, value in raw.items():
         if key not in names:
             where = joined(path, key)
-            raise Unacceptable(Complaint.UNKNOWN, f"{shape.name} has no parameter {where}")
+            raise InvalidRequest(Violation.UNKNOWN, f"{shape.name} has no parameter {where}")
         if value is not None:
             name = names[key]
             found[name] = read(shape.members[name], value, joined(path, key), depth=depth + 1)
@@ -84,7 +84,7 @@ def read_members(
 
 @lru_cache(maxsize=1024)
 def _names(shape: StructureShape) -> dict[str, str]:
-    """The names of a structure's members by those on the wire. A Data API call has thousands."""
+    """Member names by wire name. Cached: a Data API call has thousands of structures."""
     return {
         wire_name(member, name): name
         for name, member in shape.members.items()

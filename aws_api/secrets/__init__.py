@@ -1,0 +1,1 @@
+"""Secrets Manager: users' secrets, and the managed secrets of master users."""
