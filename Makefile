@@ -11,7 +11,10 @@ VENV   := .venv
 ORACLE := tests/redo/test_oracle.py
 BIN    := $(VENV)/bin
 STAMP  := $(VENV)/.installed
-LIBRARIES := $(VENV)/.compiled
+PIP    := $(BIN)/pip --quiet --disable-pip-version-check
+PACKAGES := aws_api boreal boreal_cli compute_node control_plane kubernetes_operator lab storage_node
+C_FILES := $(shell find $(PACKAGES) -name "*.[ch]")
+EXTRAS := dev,kubernetes$(shell command -v cc >/dev/null || echo ,compiler)
 POSTGRESQL := deploy/postgresql/.fetched
 
 # A cluster is many short-lived Pythons: each would compile all of Boreal again.
@@ -28,20 +31,14 @@ COMPOSE  = $(shell docker compose version >/dev/null 2>&1 && echo docker compose
 .PHONY: setup up down test long chaos lab simulate oracle check format bench soak failover lag readers proto clean
 .PHONY: image kubernetes wheels secrets compose-up compose-clone compose-down containers
 
-setup: $(STAMP) $(POSTGRESQL) $(LIBRARIES)
+setup: $(STAMP) $(POSTGRESQL)
 
-$(STAMP): pyproject.toml
+$(STAMP): pyproject.toml constraints.txt CMakeLists.txt build_support/backend.py $(C_FILES)
 	@test -x $(BIN)/pip || $(PYTHON) -m venv --clear $(VENV)
 	@echo "installing into $(VENV) ..."
-	@$(BIN)/pip install --quiet --disable-pip-version-check --editable '.[dev,kubernetes]'
-	@command -v cc >/dev/null || $(BIN)/pip install --quiet --disable-pip-version-check --editable '.[compiler]'
-	@# Once, here: else the processes of the first cluster would all do it at the same time.
-	@$(BIN)/python -m compileall -q boreal storage_node compute_node control_plane
-	@touch $@
-
-# Once, here: else each new cluster would compile it.
-$(LIBRARIES): $(STAMP) $(wildcard boreal/engines/postgres/native/*.[ch] compute_node/*/*.[ch] storage_node/*/*.[ch] boreal/engines/postgres/redo/native/*.[ch])
-	@$(BIN)/python -c 'from boreal.engines.postgres import native; from boreal.compiling import PREPARED; from compute_node.engines.postgres import extension, shim; from storage_node.log import append_fast_path; from boreal.engines.postgres.redo import native as redo; shim.build(PREPARED); native.build(PREPARED); redo.build(PREPARED); append_fast_path.LIBRARY.build(PREPARED); extension.build_if_possible(PREPARED)'
+	@$(PIP) install --constraint constraints.txt --editable '.[$(EXTRAS)]'
+	@# Otherwise all processes of the first cluster would compile bytecode at the same time.
+	@$(BIN)/python -m compileall -q $(PACKAGES)
 	@touch $@
 
 $(POSTGRESQL): deploy/postgresql/fetch.py $(STAMP)

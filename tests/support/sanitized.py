@@ -1,4 +1,4 @@
-"""Runs a test's function on a library that is compiled with AddressSanitizer."""
+"""Runs a test function against a C library built with AddressSanitizer and UBSan."""
 
 from __future__ import annotations
 
@@ -8,19 +8,27 @@ import sys
 import tempfile
 from pathlib import Path
 
-from boreal.compiling import Library, compiler
+from tests.support.compiler import compiler
 
+_ROOT = Path(__file__).parents[2]
+_WAL_SCANNER = _ROOT / "boreal/engines/postgres/native"
+_SOURCES = {  # as in CMakeLists.txt
+    "boreal_native": (_WAL_SCANNER,),
+    "boreal_redo": (_ROOT / "boreal/engines/postgres/redo/native", _WAL_SCANNER),
+    "boreal_append": (_ROOT / "storage_node/log", _WAL_SCANNER),
+}
 _RUNTIMES = ("libasan.so", "libubsan.so")
 _WITHIN_S = 1800
 
 
-def run_sanitized(library: Library, call: str) -> None:
+def run_sanitized(name: str, call: str) -> None:
     """`call` is Python that uses `library`, a ctypes.CDLL; it fails at the first bad access."""
+    folders = _SOURCES[getattr(name, "name", name)]  # TEMPORARY: getattr
     with tempfile.TemporaryDirectory(prefix="boreal-sanitized-") as directory:
         built = Path(directory) / "library.so"
-        include = ("-I", str(library.include)) if library.include else ()
+        include = [f"-I{folder}" for folder in folders]
         flags = ("-g", "-O1", "-fsanitize=address,undefined", "-shared", "-fPIC", *include)
-        sources = map(str, library.sources)
+        sources = [file for folder in folders for file in folder.rglob("*.c")]
         subprocess.run([*compiler(), *flags, "-o", str(built), *sources], check=True)
         subprocess.run(
             [sys.executable, "-c", f"import ctypes\nlibrary = ctypes.CDLL({str(built)!r})\n{call}"],

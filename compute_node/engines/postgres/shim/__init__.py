@@ -44,7 +44,7 @@ from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 
-from boreal.compiling import Library
+from boreal import libraries
 from boreal.errors import BadUsage
 
 SOCKET_VARIABLE = "BOREAL_PAGE_SOCKET"
@@ -64,20 +64,6 @@ TLS_AUTHORITY_VARIABLE = "BOREAL_TLS_AUTHORITY"
 MAX_SOCKET_PATH_BYTES = 107
 """sun_path (unix(7)) without its final zero."""
 
-_FOLDER = Path(__file__).parent
-_SOURCES = (
-    *("boreal_shim.c", "waiting.c", "shelf.c", "connections.c", "tls.c"),
-    *("decoding.c", "slots.c", "kept.c", "throttle.c", "asking.c", "direct.c"),
-    *("line.c", "foreseen.c", "openssl.c"),
-)
-_LIBRARY = Library(
-    name="boreal_shim",
-    what="the page shim",
-    sources=tuple(_FOLDER / name for name in _SOURCES),
-    headers=tuple(_FOLDER / name for name in ("shim.h", "asking.h", "openssl.h")),
-    # Some distributions turn this on by default; it makes `read` and `open` inline functions.
-    flags=("-U_FORTIFY_SOURCE", "-D_FORTIFY_SOURCE=0"),
-)
 _OPENSSL = ("libssl.so.3", "libssl.so.1.1")
 """The newest first."""
 
@@ -140,6 +126,9 @@ def openssl() -> str:
     )
 
 
-def build(into: Path) -> Path:
-    """Compile the shim into the directory `into`, as `Library.build` does."""
-    return _LIBRARY.build(into)
+def install(into: Path) -> Path:
+    """Copy the shim into a directory that PostgreSQL's account can read, and return the copy."""
+    return libraries.install("boreal_shim", into)
+
+
+build = install  # TEMPORARY

@@ -1,0 +1,40 @@
+# Boreal's C libraries. pip runs this through scikit-build-core (pyproject.toml), and
+# boreal/libraries.py finds the results. CI adds CFLAGS=-Werror.
+cmake_minimum_required(VERSION 3.20)
+set(CMAKE_LINK_DEPENDS_USE_LINKER OFF)  # zig's linker cannot write dependency files
+project(boreal LANGUAGES C)
+
+set(CMAKE_C_STANDARD 11)
+set(CMAKE_C_FLAGS_RELEASE -O2)
+set(CMAKE_C_VISIBILITY_PRESET hidden)
+set(CMAKE_POSITION_INDEPENDENT_CODE ON)
+add_compile_options(-Wall -Wextra)
+
+# Builds NAME.so from every C file below the directories that follow NAME.
+function(boreal_library name)
+  list(TRANSFORM ARGN APPEND "/*.c" OUTPUT_VARIABLE patterns)
+  file(GLOB_RECURSE sources CONFIGURE_DEPENDS ${patterns})
+  add_library(${name} MODULE ${sources})
+  set_target_properties(${name} PROPERTIES PREFIX "")
+  target_include_directories(${name} PRIVATE ${ARGN})
+  target_link_libraries(${name} PRIVATE ${CMAKE_DL_LIBS})
+  install(TARGETS ${name} DESTINATION boreal_libraries)
+endfunction()
+
+set(wal_scanner boreal/engines/postgres/native)
+boreal_library(boreal_native ${wal_scanner})
+boreal_library(boreal_redo boreal/engines/postgres/redo/native ${wal_scanner})
+boreal_library(boreal_append storage_node/log ${wal_scanner})
+boreal_library(boreal_disk_faults lab/faults)
+
+boreal_library(boreal_shim compute_node/engines/postgres/shim)
+# Some distributions fortify by default, which makes `read` and `open` inline functions.
+target_compile_options(boreal_shim PRIVATE -U_FORTIFY_SOURCE -D_FORTIFY_SOURCE=0)
+
+boreal_library(boreal_module compute_node/engines/postgres/extension)
+target_include_directories(boreal_module SYSTEM PRIVATE "${POSTGRES_HEADERS}")
+
+if(EDITABLE)
+  file(WRITE "${CMAKE_BINARY_DIR}/boreal.pth" "${CMAKE_SOURCE_DIR}\n")
+  install(FILES "${CMAKE_BINARY_DIR}/boreal.pth" DESTINATION .)
+endif()

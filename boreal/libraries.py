@@ -1,0 +1,54 @@
+"""Access to the C libraries that are built into the wheel. CMakeLists.txt lists their names."""
+
+from __future__ import annotations
+
+import ctypes
+import hashlib
+import os
+import tempfile
+from functools import cache
+from importlib.util import find_spec
+from pathlib import Path
+
+from boreal.errors import BadUsage
+
+_DIRECTORY = "boreal_libraries"
+"""In site-packages, also for an editable install."""
+
+
+def path(name: str) -> Path:
+    """The file of library `name`. BadUsage if the installation lacks it."""
+    spec = find_spec(_DIRECTORY)
+    for directory in (spec.submodule_search_locations or ()) if spec else ():
+        if (file := Path(directory, f"{name}.so")).exists():
+            return file
+    raise BadUsage(
+        f"this installation of Boreal lacks its C library {name}.so. Install Boreal again with "
+        "pip; in a checkout, run `make setup`"
+    )
+
+
+@cache
+def load(name: str) -> ctypes.CDLL:
+    """Load library `name` into this process, once."""
+    return ctypes.CDLL(str(path(name)))
+
+
+def install(name: str, into: Path) -> Path:
+    """Copy library `name` atomically into a directory, readable by all, and return the copy.
+
+    PostgreSQL may run under an account that cannot reach site-packages (a venv under /root). The
+    copy is named after its content, so an upgrade does not change the file of a running server.
+    """
+    content = path(name).read_bytes()
+    copy = into / f"{name}-{hashlib.sha256(content).hexdigest()[:16]}.so"
+    if not copy.exists():
+        into.mkdir(parents=True, exist_ok=True)
+        with tempfile.TemporaryDirectory(dir=into, prefix=".") as scratch:
+            with Path(scratch, name).open("wb") as file:
+                file.write(content)
+                file.flush()
+                os.fchmod(file.fileno(), 0o755)
+                os.fsync(file.fileno())
+            Path(scratch, name).replace(copy)
+    return copy
