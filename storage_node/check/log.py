@@ -10,14 +10,14 @@ from pathlib import Path
 
 from boreal.engines.postgres.wal import WalDecoder, last_record_end
 from boreal.errors import CorruptData, CorruptWal, IngestStopped
-from boreal.quorum import Lineage, TimelineStart
-from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Lsn, Timeline, format_lsn
+from boreal.quorum import Lineage
+from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Lsn, format_lsn
 from storage_node.check.report import Report
 from storage_node.encryption import PLAIN, Vault
 from storage_node.log.sealed_file import SEALED_PAGE_BYTES, SealedPages
 from storage_node.log.segment_file import Sidecar, Tail, page_is_sound, sidecar_path
 from storage_node.log.tail import ProvenTail, SegmentImage, prove_tail
-from storage_node.log.volume_log import find_segments
+from storage_node.log.volume_log import find_segments, timeline_at
 
 _CHUNK_PAGES = 64
 _PAGE_START = struct.Struct("<HHIQ")
@@ -70,7 +70,7 @@ def check_log(
             report.damage(f"the log file of {format_lsn(at)} is missing")
             records.interrupt(Lsn(at + WAL_SEGMENT_BYTES))
             continue
-        segment = _Segment(path, Lsn(at), lineage.timelines(), report)
+        segment = _Segment(path, Lsn(at), lineage, report)
         if vault.sealed:
             filled = segment.check_sealed(records, vault)
         else:
@@ -105,12 +105,10 @@ def _prove(segments: Mapping[Lsn, Path], last: Lsn) -> ProvenTail | None:
 class _Segment:
     """One segment file."""
 
-    def __init__(
-        self, path: Path, start: Lsn, timelines: Sequence[TimelineStart], report: Report
-    ) -> None:
+    def __init__(self, path: Path, start: Lsn, lineage: Lineage, report: Report) -> None:
         self._path = path
         self._start = start
-        self._timelines = timelines
+        self._lineage = lineage
         self._report = report
         self._unjudged = start
         """From here on the records alone tell what is right."""
@@ -213,12 +211,9 @@ class _Segment:
             return ""  # PostgreSQL leaves zeros behind an XLOG_SWITCH
         if address != lsn:
             return f"says that it is that of {format_lsn(address)}"
-        if timeline != self._timeline_at(lsn):
-            return f"is of timeline {timeline}; by the lineage it is of {self._timeline_at(lsn)}"
+        if timeline != (expected := timeline_at(self._lineage, lsn)):
+            return f"is of timeline {timeline}; by the lineage it is of {expected}"
         return ""
-
-    def _timeline_at(self, lsn: Lsn) -> Timeline:
-        return max(t.timeline for t in self._timelines if t.start <= lsn or t.timeline == 1)
 
 
 class _Records:

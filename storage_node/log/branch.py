@@ -91,7 +91,7 @@ class BranchDirectory:
     def _take_log(self, start: Lsn) -> None:
         """Link the full files below the point, and copy what the last one has below it."""
         source, target = self._parent.layout.log, self._layout.scratch.log
-        end, timelines = self._lineage.last.start, self._lineage.timelines()
+        end = self._lineage.last.start
         partial = wal_segment_start(end)
         files = find_segments(source)
         for at in range(start, partial, WAL_SEGMENT_BYTES):
@@ -101,7 +101,7 @@ class BranchDirectory:
             if self._parent.vault.sealed or self._vault.sealed:
                 self._copy(segment, Lsn(at + WAL_SEGMENT_BYTES))
                 continue
-            name = f"{timeline_of(timelines, segment):08X}{segment_suffix(segment)}"
+            name = f"{timeline_of(self._lineage, segment):08X}{segment_suffix(segment)}"
             os.link(files[segment], target / name)
             os.link(sidecar_path(source, segment), sidecar_path(target, segment))
         if end != partial:
@@ -109,7 +109,7 @@ class BranchDirectory:
 
     def _copy(self, begin: Lsn, end: Lsn) -> None:
         """Copy what the file that begins at `begin` has below `end`."""
-        timeline = timeline_of(self._lineage.timelines(), begin)
+        timeline = timeline_of(self._lineage, begin)
         file = create_file(self._layout.scratch.log, timeline, begin, self._vault)
         try:
             reader = open_log(self._parent.layout, self._parent.vault)

@@ -12,9 +12,8 @@ from typing import NoReturn
 
 from boreal.errors import BorealError
 from boreal.observability import logs
-from boreal.rpc.edge import open_channel
+from boreal.rpc.edge import calling, open_channel
 from boreal.rpc.generated import control_pb2, control_pb2_grpc
-from boreal.rpc.near_calls import Caller
 from boreal.types import NodeName, VolumeId
 from storage_node.config import StorageConfig
 from storage_node.log.heartbeat_delta import Told
@@ -27,7 +26,6 @@ _SHORT_PAUSE_SECONDS = 0.05
 _TIMEOUT_SECONDS = 5.0
 
 _log = logs.Log()
-_Control = Caller[control_pb2.StorageHeartbeatResponse]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -106,15 +104,10 @@ class Heartbeat:
 
     async def run(self) -> NoReturn:
         """Report for ever."""
-        address, answer = self._config.control, control_pb2.StorageHeartbeatResponse
-        async with open_channel(address) as channel:
-            stub: control_pb2_grpc.ControlAsyncStub = control_pb2_grpc.ControlStub(channel)
-            with Caller(
-                "control", address, "StorageHeartbeat", answer, stub.StorageHeartbeat
-            ) as to:
-                await self._beat_on(to)
+        async with open_channel(self._config.control) as channel:
+            await self._beat_on(control_pb2_grpc.ControlStub(channel))
 
-    async def _beat_on(self, control: _Control) -> NoReturn:
+    async def _beat_on(self, control: control_pb2_grpc.ControlAsyncStub) -> NoReturn:
         async with asyncio.TaskGroup() as tasks:
             while True:
                 self._news.clear()
@@ -125,13 +118,14 @@ class Heartbeat:
                 beat.cancel()
                 news.cancel()
 
-    async def _beat(self, control: _Control) -> None:
+    async def _beat(self, control: control_pb2_grpc.ControlAsyncStub) -> None:
         """Report, hear the answer, and pause."""
         again_at = time.monotonic() + INTERVAL_SECONDS
         about = self._volumes.names, self._pages_served()
         report = self._report(whole=self._told.whole_due(about))
         try:
-            answer = await control.call(report, _TIMEOUT_SECONDS)
+            with calling("control", "StorageHeartbeat"):
+                answer = await control.StorageHeartbeat(report, timeout=_TIMEOUT_SECONDS)
         except BorealError as error:
             self._told.forgotten()
             if report.rest_as_told:

@@ -103,7 +103,7 @@ class Segment:
         self._quick = quick_append()
         sync_names(layout)
         self.facts, lineage = stored.facts, stored.lineage
-        self._log = VolumeLog(layout.log, stored.kept_from, lineage.timelines(), self.vault)
+        self._log = VolumeLog(layout.log, stored.kept_from, lineage, self.vault)
         self._state = SegmentState(
             promised=stored.promised,
             lineage=lineage,
@@ -259,7 +259,7 @@ class Segment:
             self._state = self._staged = replace(self.state, scl=adopted.scl, vdl=adopted.vdl)
             self._log.cut(adopted.scl)
             self._make_durable(adopted)
-            self._log.rename(lineage.timelines())
+            self._log.rename(lineage)
         finally:
             self.shared.generation += 1
         self.known_end = max(adopted.scl, lineage.last.start)

@@ -16,7 +16,7 @@ from typing import Any, Protocol
 from boreal.engines.postgres.wal import WalRecord, last_record_end, record_at, whole_record
 from boreal.errors import BelowLogStart, BeyondLog, CorruptData, CorruptWal
 from boreal.observability import logs
-from boreal.quorum import TimelineStart
+from boreal.quorum import Lineage
 from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Lsn, Timeline, format_lsn, wal_segment_start
 from storage_node.config import VolumeLayout
 from storage_node.disk import sync_directory
@@ -46,10 +46,14 @@ _READ_ATTEMPTS = 3
 _log = logs.Log()
 
 
-def timeline_of(timelines: Sequence[TimelineStart], start: Lsn) -> Timeline:
+def timeline_at(lineage: Lineage, lsn: int) -> Timeline:
+    """The timeline of the WAL byte at `lsn`: each distinct start in the lineage opens one."""
+    return Timeline(max(len({entry.start for entry in lineage.entries if entry.start <= lsn}), 1))
+
+
+def timeline_of(lineage: Lineage, start: Lsn) -> Timeline:
     """The timeline that names the segment file which begins at `start`."""
-    end = start + WAL_SEGMENT_BYTES
-    return max(timeline for timeline, begins in timelines if begins < end or timeline == 1)
+    return timeline_at(lineage, start + WAL_SEGMENT_BYTES - 1)
 
 
 def find_segments(directory: Path) -> dict[Lsn, Path]:
@@ -144,7 +148,7 @@ class VolumeLog:
         self,
         directory: Path,
         start: Lsn,
-        timelines: Sequence[TimelineStart],
+        lineage: Lineage,
         vault: Vault = PLAIN,
     ) -> None:
         """Open the log of [start, ...); what cannot be proven at its end is cut off.
@@ -152,7 +156,7 @@ class VolumeLog:
         `start` is a WAL segment's. Files below it are removed.
         """
         self._directory = directory
-        self._timelines = tuple(timelines)
+        self._lineage = lineage
         _remove_below(directory, start)
         self._paths = find_segments(directory)
         self._vault = vault
@@ -167,7 +171,7 @@ class VolumeLog:
             self._find_end()
         elif self._paths:
             self._judge_tail()
-        self.rename(timelines)
+        self.rename(lineage)
 
     def write(self, data: bytes) -> None:
         """Append bytes; durable after `sync`. OSError, e.g. without room: nothing was appended."""
@@ -270,12 +274,12 @@ class VolumeLog:
                 self._files.pop(at).close()
         return files
 
-    def rename(self, timelines: Sequence[TimelineStart]) -> None:
+    def rename(self, lineage: Lineage) -> None:
         """Name the files by this history. Heals at the next open if interrupted."""
-        self._timelines = tuple(timelines)
+        self._lineage = lineage
         before = dict(self._paths)
         for start, path in before.items():
-            name = f"{timeline_of(timelines, start):08X}{segment_suffix(start)}"
+            name = f"{timeline_of(lineage, start):08X}{segment_suffix(start)}"
             if name == path.name:
                 continue
             self._paths[start] = path.rename(path.with_name(name))
@@ -296,7 +300,7 @@ class VolumeLog:
         if file is None:
             path = self._paths.get(start)
             if path is None:
-                timeline = timeline_of(self._timelines, start)
+                timeline = timeline_of(self._lineage, start)
                 file = create_file(self._directory, timeline, start, self._vault)
                 self._paths[start] = file.path
             elif self._vault.sealed:

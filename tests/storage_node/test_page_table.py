@@ -18,10 +18,11 @@ from pathlib import Path
 import pytest
 from google_crc32c import value as crc
 
+from boreal.engines.interface import ScanBatch
 from boreal.engines.postgres import native
 from boreal.engines.postgres.native.scanner import NativeScanner
 from boreal.engines.postgres.pages.visibility import HEAP_BLOCKS_PER_PAGE
-from boreal.engines.postgres.wal.block_refs import BlockRefDecoder, ScanBatch
+from boreal.engines.postgres.wal.block_refs import BlockRefDecoder
 from boreal.errors import CorruptWal, IngestStopped
 from boreal.types import Lsn
 from storage_node.index.entries import Kind

@@ -259,7 +259,6 @@ def test_a_log_is_dropped_and_goes_on(tmp_path: Path, wal: Wal) -> None:
     segment = new_segment(tmp_path, wal.start, keys)
     append(segment, wal, wal.switch)
     second = Lsn(wal.start + WAL_SEGMENT_BYTES)
-    timelines = segment.state.lineage.timelines()
-    log = VolumeLog(segment.layout.log, second, timelines, segment.vault)
+    log = VolumeLog(segment.layout.log, second, segment.state.lineage, segment.vault)
     assert log.end == wal.switch
     assert log.forget_below(Lsn(second + WAL_SEGMENT_BYTES)) == [log_file(segment, second)]

@@ -217,7 +217,7 @@ def test_orphaned_checksums_are_removed_too(tmp_path: Path, segment: Segment) ->
     segment.close()
     copy = tmp_path / "copy"
     shutil.copytree(segment.layout.log, copy)
-    log = VolumeLog(copy, segment_at(2), segment.state.lineage.timelines())
+    log = VolumeLog(copy, segment_at(2), segment.state.lineage)
     assert log.end == segment_at(4.5)
     log.close()
     assert len(list(copy.iterdir())) == 6

@@ -11,6 +11,7 @@ import struct
 
 import pytest
 
+from boreal.engines.interface import SCANNED_PAGE, ScanBatch
 from boreal.engines.postgres.native.scanner import scanner
 from boreal.engines.postgres.pages.visibility import HEAP_BLOCKS_PER_PAGE, VALID_BITS
 from boreal.engines.postgres.wal import (
@@ -24,10 +25,8 @@ from boreal.engines.postgres.wal import (
 from boreal.engines.postgres.wal.block_refs import (
     BUILDS,
     CLEARS,
-    SCANNED_PAGE,
     SCANNED_REFERENCE,
     BlockRefDecoder,
-    ScanBatch,
 )
 from boreal.errors import CorruptWal
 from boreal.types import Lsn

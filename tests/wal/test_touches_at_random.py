@@ -13,11 +13,11 @@ import struct
 
 import pytest
 
+from boreal.engines.interface import SCANNED_PAGE
 from boreal.engines.postgres import native
 from boreal.engines.postgres.native.scanner import NativeScanner, scanner
 from boreal.engines.postgres.wal import Rmgr
 from boreal.engines.postgres.wal.block_refs import (
-    SCANNED_PAGE,
     SCANNED_REFERENCE,
     BlockRefDecoder,
     Scanner,
