@@ -6,16 +6,12 @@ import asyncio
 import signal
 import sys
 from collections.abc import Sequence
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import click
 import uvloop
 
-from boreal.engines.postgres.binaries import find_binaries
-from boreal.engines.postgres.installation import POSTGRES_HELP, settle
-from boreal.engines.postgres.settings import parse
 from boreal.errors import BorealError
 from boreal.names import ENVIRONMENT_PREFIX
 from boreal.observability import logs
@@ -27,9 +23,11 @@ from boreal.rpc.options import identity_options, take_identity
 from boreal.types import InstanceName
 from compute_node.agent import Agent
 from compute_node.config import ComputeConfig
-from compute_node.engines.postgres import extension, shim
-from compute_node.metrics import agent_metrics, local_metrics
+from compute_node.engines import engine_named
 from compute_node.service import ComputeService
+
+_ENGINE = engine_named("postgres")
+"""Imported with this module, so that the fork server preloads it."""
 
 _log = logs.Log()
 
@@ -37,12 +35,10 @@ _log = logs.Log()
 async def serve(config: ComputeConfig) -> None:
     """Run the agent until SIGTERM or SIGINT."""
     config.data_dir.mkdir(parents=True, exist_ok=True)
-    config.engine_dir.mkdir(parents=True, exist_ok=True)
-    engine = find_binaries(config.engine_dir, config.postgres)
-    config = replace(config, module=extension.build_if_possible(config.engine_dir))
+    engine = _ENGINE(config)
     if config.access_keys and not config.known_as:
         _log.warning("tokens for any host and port let roles log in: there is no --known-as")
-    agent = Agent(config, engine, shim.build(config.engine_dir))
+    agent = Agent(engine)
     server = make_server()
     compute_pb2_grpc.add_ComputeServicer_to_server(ComputeService(agent), server)
     add_health(server, lambda: agent.takes_clients)
@@ -54,9 +50,9 @@ async def serve(config: ComputeConfig) -> None:
     metrics = served(
         config.host,
         config.metrics_port,
-        lambda: agent_metrics(config, agent),
+        agent.metrics,
         about={"component": "compute", "name": config.name},
-        aside=lambda: local_metrics(config),
+        aside=engine.disk_metrics,
         ready=lambda: agent.takes_clients,
     )
     try:
@@ -103,7 +99,12 @@ def _checked(_context: click.Context, _option: click.Parameter, value: Sequence[
     help="Where the page shim is built, and PostgreSQL laid out; compute nodes may share one.  "
     "[default: engine in --data-dir]",
 )
-@click.option("--postgres", metavar="DIR", help=POSTGRES_HELP)
+@click.option(
+    "--postgres",
+    metavar="DIR",
+    help="The PostgreSQL 16 to run: the directory that has its bin, or `bundled` for the one that "
+    "comes with Boreal.",
+)
 @click.option(
     "--handover-dir",
     type=click.Path(path_type=Path, file_okay=False),
@@ -183,12 +184,12 @@ def main(
             metrics_port=metrics_port,
             cluster=cluster,
             tier=tier,
-            postgres=settle(postgres),
+            postgres=postgres,
             master_password=password_file.read_text().strip(),
             cache_bytes=cache_size,
             takes_handovers=not no_handover,
             shared_handover_dir=handover_dir.absolute() if handover_dir else None,
-            settings=tuple(parse(setting).items()),
+            settings=_ENGINE.parse_settings(setting),
             access_keys=access_keys.absolute() if access_keys else None,
             known_as=known_as,
             encrypt=encrypt,

@@ -1,40 +1,25 @@
-"""The agent: reports to the control plane, and carries out its orders, one life after another."""
+"""The agent: reports to the control plane and runs one incarnation of the instance at a time."""
 
 from __future__ import annotations
 
 import asyncio
 import os
-import signal
 import time
-from collections.abc import Collection, Iterable, Mapping, Sequence
-from contextlib import suppress
-from dataclasses import replace
-from pathlib import Path
+from collections.abc import Iterator
 from subprocess import SubprocessError
-from typing import NoReturn
 
-import psycopg
+from prometheus_client import Metric
 
-from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.errors import BorealError, Moved, NotWriter, ProcessFailed
 from boreal.observability import logs
 from boreal.rpc.edge import calling, open_channel, volume_ref
 from boreal.rpc.generated import compute_pb2, control_pb2, control_pb2_grpc
-from boreal.types import InstanceName, VolumeId
-from compute_node.config import ComputeConfig
-from compute_node.engines.postgres.bundles.choice import BundleChoice
-from compute_node.engines.postgres.bundles.create_volume import create_volume
-from compute_node.engines.postgres.server.injection import (
-    DiskFault,
-    Fault,
-    ReplicaFailure,
-    injected,
-)
-from compute_node.engines.postgres.server.orphans import end_leftover
-from compute_node.engines.postgres.server.replica_status import ReplicaStatusFile
-from compute_node.engines.postgres.server.user_settings import UserSettings
+from boreal.types import VolumeId
+from compute_node.cluster_view import ClusterView
+from compute_node.engines import Engine, Instance, InstanceSpec
+from compute_node.heartbeat import Heartbeats
 from compute_node.incarnation import Incarnation, IncarnationState
-from compute_node.instance import Instance
+from compute_node.metrics import agent_metrics, status_metrics
 from compute_node.orders import (
     ClusterIdentity,
     Order,
@@ -43,119 +28,91 @@ from compute_node.orders import (
     order_from_wire,
     order_to_wire,
 )
-from compute_node.reporting import Reporting
-from compute_node.shipping.publisher import Publisher
-from compute_node.status import status_of, writing
+from compute_node.status import base_status
+from compute_node.storage.bundle_choice import BundleChoice
 from compute_node.storage.volume_client import VolumeClient
 
 _log = logs.Log()
 
 _CONTROL_TIMEOUT_S = 2.0
 _RETRY_S = 0.3
-_REPLICA_STATUS_S = 1.0
-"""Or at once when an instance does something else than before."""
-_CRASHED = 137
-"""As if it was killed."""
-_FIRST_BACKOFF_S = 0.1
-_LAST_BACKOFF_S = 10.0
-_FORGIVEN_S = 30.0
-"""A life that lasted so long did not fail at its start: the next one begins soon."""
-_SERVING = {IncarnationState.READER, IncarnationState.PROMOTING, IncarnationState.WRITER}
+_MIN_BACKOFF_S = 0.1
+_MAX_BACKOFF_S = 10.0
+_BACKOFF_RESET_S = 30.0
+"""An incarnation that lasted this long did not fail at startup, so the backoff is reset."""
 
 
 class Agent:
-    """One compute node.
+    """The supervisor of one compute node, for any engine.
 
-    `run` goes on until `request_stop`. It holds at most one Instance; when that ends, for whatever
-    reason but a request to stop, it begins the next life from storage. Invariant: what the control
-    plane hears under an identity is true of it, and once it hears a new one, no process of the
-    former is left.
+    It runs at most one Instance. When that ends without a stop request, the agent starts a new
+    incarnation from storage. Invariant: by the time the control plane hears of a new incarnation,
+    no process of the previous one is left.
     """
 
-    def __init__(self, config: ComputeConfig, engine: PostgresBinaries, shim: Path) -> None:
-        self._config = config
-        self._engine = engine
-        self._shim = shim
-        self._reporting = Reporting(config.control, self)
-        self._life = Incarnation(self._reporting.news)
+    def __init__(self, engine: Engine) -> None:
+        self.engine = engine
+        self.instance: Instance | None = None
+        """None between two incarnations. Read only."""
+        self._config = engine.config
+        self._heartbeats = Heartbeats(self._config.control, self)
+        self._incarnation = Incarnation(self._heartbeats.report_now)
         self._orders = Orders()
-        self._instance: Instance | None = None
-        self._bundles = (VolumeId(""), BundleChoice())
-        """Of the volume served last."""
-        self._members: Sequence[control_pb2.StorageNode] = ()
-        self._settings = UserSettings(config, engine)
-        self._instances: Sequence[control_pb2.InstanceStatus] = ()
-        self._others_changed = asyncio.Event()
-        self.told_at = time.monotonic()
-        """When the control plane answered last, monotonic. To read."""
-        self.lives = 0
-        """How often it began to serve; only ever grows."""
+        self._view = ClusterView()
+        self._bundle_choice = (VolumeId(""), BundleChoice())
+        """For the volume that was served last."""
+        self._starts = 0
         self._stopping = asyncio.Event()
 
     @property
     def writer(self) -> Instance:
-        """The instance, if it is the writer; NotWriter if not."""
-        if self._instance is None or self._life.state is not IncarnationState.WRITER:
-            raise NotWriter(f"{self._config.name} is {self._life.state.value}, not the writer")
-        return self._instance
+        """The instance. Raises NotWriter unless it is the writer."""
+        state = self._incarnation.state
+        if self.instance is None or state is not IncarnationState.WRITER:
+            raise NotWriter(f"{self._config.name} is {state.value}, not the writer")
+        return self.instance
 
     @property
     def takes_clients(self) -> bool:
-        """Whether clients are served here, in whichever role."""
-        return self._instance is not None and self._instance.takes_clients
-
-    @property
-    def state(self) -> IncarnationState:
-        """The state of the present life."""
-        return self._life.state
-
-    @property
-    def instance(self) -> Instance | None:
-        """The instance, whatever its role; None between two lives."""
-        return self._instance
-
-    @property
-    def publisher(self) -> Publisher:
-        """Where readers get the log; NotWriter if this is not the writer."""
-        writer = self._instance.writer if self._instance else None
-        if writer is None:
-            raise NotWriter(f"{self._config.name} is {self._life.state.value}, not the writer")
-        return writer.publisher
-
-    @property
-    def members(self) -> Sequence[control_pb2.StorageNode]:
-        """The storage fleet, as last told."""
-        return self._members
+        """Whether clients may connect, in either role."""
+        return self.instance is not None and self.instance.takes_clients
 
     def request_stop(self) -> None:
-        """End cleanly."""
+        """Make `run` shut down cleanly."""
         self._stopping.set()
-        if self._instance:
-            self._instance.request_stop()
+        if self.instance:
+            self.instance.request_stop()
 
     async def run(self) -> None:
-        """Serve until asked to stop."""
-        await end_leftover(self._config.pgdata)
+        """Serve until `request_stop`."""
+        await self.engine.kill_orphans()
         async with asyncio.TaskGroup() as group:
-            helpers = [
-                group.create_task(self._reporting.run(), name="reporting"),
-                group.create_task(self._tell_postgres(), name="replica status"),
-            ]
-            lives = group.create_task(self._keep_living(), name="lives")
+            heartbeats = group.create_task(self._heartbeats.run(), name="heartbeats")
+            supervisor = group.create_task(self._supervise(), name="supervisor")
             await self._stopping.wait()
-            if self._life.state not in {IncarnationState.READER, IncarnationState.WRITER}:
-                lives.cancel()  # what is under way may wait for storage nodes without end
-            await asyncio.wait({lives})
-            for task in helpers:
-                task.cancel()
+            if self._incarnation.state not in {IncarnationState.READER, IncarnationState.WRITER}:
+                supervisor.cancel()  # a restore or promotion may wait for storage indefinitely
+            await asyncio.wait({supervisor})
+            heartbeats.cancel()
 
     # --- reporting -------------------------------------------------------------------------------
 
-    def status(self, *, links: bool = True) -> compute_pb2.ComputeStatus:
-        """What this node reports of itself. See `status_of`."""
-        return status_of(self._config, self._engine, self._life, self._instance, links=links)
+    def status(self) -> compute_pb2.ComputeStatus:
+        """The node's current status."""
+        instance = self.instance
+        status = instance.status() if instance else base_status(self._config, self._incarnation)
+        status.engine.CopyFrom(self.engine.info)
+        return status
 
-    def report(self) -> control_pb2.ComputeHeartbeatRequest:
+    def metrics(self) -> Iterator[Metric]:
+        """All metrics that are computed on the event loop."""
+        state = self._incarnation.state
+        yield from agent_metrics(state, self._starts, self._config.tier, self._view.age_s)
+        if self.instance is not None:
+            yield from status_metrics(self.instance.status(links=False))
+            yield from self.instance.metrics()
+
+    def next_heartbeat(self) -> control_pb2.ComputeHeartbeatRequest:
         """The next heartbeat."""
         known = self._orders.current
         return control_pb2.ComputeHeartbeatRequest(
@@ -167,187 +124,112 @@ class Agent:
             cluster=self._config.cluster,
         )
 
-    async def answered(
+    async def on_response(
         self,
         request: control_pb2.ComputeHeartbeatRequest,
-        answer: control_pb2.ComputeHeartbeatResponse,
+        response: control_pb2.ComputeHeartbeatResponse,
     ) -> None:
-        """Take the answer to a heartbeat."""
-        if _roles(answer.instances) != _roles(self._instances):
-            self._others_changed.set()
-        self._members, self._instances = answer.members, answer.instances
-        self.told_at = time.monotonic()
-        if self._instance:
-            await self._instance.set_members(answer.members)
-            self._instance.writer_at(self._writer_address())
-            self._instance.other_readers = self._other_readers()
-        await self._settings.take(dict(answer.settings))
-        if self._instance:
-            self._instance.configure(self._settings.accepted)
-        if request.status.incarnation == self._life.identity:  # else it is for a life that ended
-            told = answer.identity
-            self._orders.cluster = ClusterIdentity(id=told.id, inherited=told.inherited)
-            self._orders.give(order_from_wire(answer.order))
+        """Apply a heartbeat response: membership, settings, and the current order."""
+        self._view = ClusterView(members=response.members, instances=response.instances)
+        await self.engine.apply_settings(dict(response.settings))
+        if self.instance:
+            await self.instance.update(self._view)
+        # An order for an incarnation that has ended is void.
+        if request.status.incarnation == self._incarnation.identity:
+            identity = response.identity
+            self._orders.cluster = ClusterIdentity(id=identity.id, inherited=identity.inherited)
+            self._orders.give(order_from_wire(response.order))
 
-    async def describe_settings(
-        self, proposed: Mapping[str, str], names: Collection[str]
-    ) -> list[compute_pb2.SettingState]:
-        """How settings stand here, once those proposed were looked at; BadUsage if one is wrong."""
-        postgres = self._instance.postgres if self._instance and self.takes_clients else None
-        return await self._settings.describe(postgres, proposed, names)
+    # --- incarnations ----------------------------------------------------------------------------
 
-    def _writer_address(self) -> str | None:
-        """Of the writer's agent; of two that say they write, the older one was deposed."""
-        writers = [each for each in self._instances if each.alive and writing(each.status)]
-        newest = max(writers, key=lambda each: each.status.volume.epoch, default=None)
-        return newest.address if newest else None
-
-    def _other_readers(self) -> frozenset[InstanceName]:
-        """Silent ones too: a reader's queries run on while its agent cannot report."""
-        return frozenset(
-            InstanceName(each.status.instance)
-            for each in self._instances
-            if each.status.state == compute_pb2.READER and each.status.instance != self._config.name
-        )
-
-    async def _tell_postgres(self) -> NoReturn:
-        """Keep up what aurora_replica_status() shows."""
-        file = ReplicaStatusFile(self._config.pgdata, self._engine, self._config.loopback_network)
-        while True:
-            if self._life.state in _SERVING:
-                age_s = time.monotonic() - self.told_at
-                try:
-                    file.write(self._instances, self.status(links=False), age_s=age_s)
-                except OSError as error:
-                    _log.debug("replica status not written", reason=str(error))
-                self._inject(injected(self._config.pgdata))
-            with suppress(TimeoutError):
-                async with asyncio.timeout(_REPLICA_STATUS_S):
-                    await self._others_changed.wait()
-            self._others_changed.clear()
-
-    def _inject(self, fault: Fault | None) -> None:
-        """Do what a client asked for by SQL."""
-        if fault is None:
-            return
-        _log.warning("a client injects a fault", fault=str(fault))
-        if isinstance(fault, ReplicaFailure):
-            with suppress(NotWriter):
-                self.publisher.block(fault.replica, fault.share, fault.seconds)
-        elif isinstance(fault, DiskFault):
-            if self._instance and self._instance.writer:
-                self._instance.writer.shipper.inject(fault)
-        elif fault.agent:
-            os._exit(_CRASHED)  # PostgreSQL ends with us
-        elif self._instance is not None and (pid := self._instance.postgres.pid):
-            os.kill(pid, signal.SIGKILL)
-
-    # --- living ----------------------------------------------------------------------------------
-
-    async def _keep_living(self) -> None:
-        backoff_s = _FIRST_BACKOFF_S
+    async def _supervise(self) -> None:
+        failures = (BorealError, OSError, SubprocessError, *self.engine.errors)
+        backoff_s = _MIN_BACKOFF_S
         while not self._stopping.is_set():
-            began = time.monotonic()
+            began, failed = time.monotonic(), False
             try:
-                await self._live()
-                failed = False
-            except Moved as news:
-                _log.info("this life ended", reason=news.message)
-                failed = False
-            except (BorealError, OSError, SubprocessError, psycopg.Error) as error:
-                _log.error("this life ended", reason=str(error), kind=type(error).__name__)
+                await self._run_incarnation()
+            except Moved as moved:
+                _log.info("incarnation ended", reason=moved.message)
+            except failures as error:
+                _log.error("incarnation ended", reason=str(error), kind=type(error).__name__)
                 failed = True
-            # The new identity first: the control plane may wait for nothing else.
-            await self._end_former()
-            self._life, self._orders = Incarnation(self._reporting.news), Orders()
-            self._reporting.news()
-            if not failed or time.monotonic() - began > _FORGIVEN_S:
-                backoff_s = _FIRST_BACKOFF_S
+            # Report the new incarnation before backing off: a failover may be waiting for it.
+            await self._kill_orphans()
+            self._incarnation, self._orders = Incarnation(self._heartbeats.report_now), Orders()
+            self._heartbeats.report_now()
+            if not failed or time.monotonic() - began > _BACKOFF_RESET_S:
+                backoff_s = _MIN_BACKOFF_S
             if failed:
                 await asyncio.sleep(backoff_s)
-                backoff_s = min(2 * backoff_s, _LAST_BACKOFF_S)
+                backoff_s = min(2 * backoff_s, _MAX_BACKOFF_S)
 
-    async def _end_former(self) -> None:
-        """Return once nothing is left of the life that ended, be it when a disk answers again."""
+    async def _kill_orphans(self) -> None:
+        """Retry without limit: a process that waits for a hung disk cannot be killed."""
         while True:
             try:
-                return await end_leftover(self._config.pgdata)
+                return await self.engine.kill_orphans()
             except ProcessFailed as error:
-                _log.error("cannot begin anew yet", reason=error.message)
+                _log.error("cannot start a new incarnation yet", reason=error.message)
 
-    async def _live(self) -> None:
+    async def _run_incarnation(self) -> None:
         order = await self._orders.other_than(None)
         while order.kind not in {OrderKind.CREATE_VOLUME, OrderKind.READ, OrderKind.WRITE}:
             order = await self._orders.other_than(order)
         if order.start_over:
             return
         if order.kind is OrderKind.CREATE_VOLUME:
-            await self._create(order)
+            await self._bootstrap(order)
         else:
             await self._serve(order)
 
-    async def _create(self, order: Order) -> None:
-        self._life.become(IncarnationState.CREATING, f"ordered to create volume {order.volume}")
-        system_identifier = await create_volume(
-            self._config, self._engine, order.volume, order.epoch, self._members
-        )
+    async def _bootstrap(self, order: Order) -> None:
+        why = f"ordered to create volume {order.volume}"
+        self._incarnation.become(IncarnationState.CREATING, why)
         request = control_pb2.VolumeCreatedRequest(
             volume=volume_ref(order.volume, order.epoch),
             instance=self._config.name,
-            system_identifier=system_identifier,
+            system_identifier=await self.engine.bootstrap(order, self._view),
             cluster=self._config.cluster,
         )
         async with open_channel(self._config.control) as channel:
-            await self._tell_created(control_pb2_grpc.ControlStub(channel), request)
-
-    async def _tell_created(
-        self,
-        stub: control_pb2_grpc.ControlAsyncStub,
-        request: control_pb2.VolumeCreatedRequest,
-    ) -> None:
-        while True:
-            try:
-                with calling("the control plane", "VolumeCreated"):
-                    await stub.VolumeCreated(request, timeout=_CONTROL_TIMEOUT_S)
-            except BorealError as error:
-                if not error.retryable:
-                    raise
-                await asyncio.sleep(_RETRY_S)
-            else:
-                return
+            stub: control_pb2_grpc.ControlAsyncStub = control_pb2_grpc.ControlStub(channel)
+            while True:
+                try:
+                    with calling("the control plane", "VolumeCreated"):
+                        await stub.VolumeCreated(request, timeout=_CONTROL_TIMEOUT_S)
+                except BorealError as error:
+                    if not error.retryable:
+                        raise
+                    await asyncio.sleep(_RETRY_S)
+                else:
+                    return
 
     async def _serve(self, order: Order) -> None:
-        fleet = VolumeClient(order.volume, order.epoch)
-        if self._bundles[0] != order.volume:
-            self._bundles = (order.volume, BundleChoice())
+        if self._bundle_choice[0] != order.volume:
+            self._bundle_choice = (order.volume, BundleChoice())
+        storage = VolumeClient(order.volume, order.epoch)
         try:
-            await fleet.set_members(self._members)
-            self.lives += 1
-            instance = self._instance = Instance(
-                replace(self._config, settings=self._settings.accepted),
-                self._engine,
-                self._shim,
-                fleet,
-                self._life,
-                self._bundles[1],
-                self._reporting.news,
+            await storage.set_members(self._view.members)
+            if not self._stopping.is_set():
+                await self._run_instance(storage, self._bundle_choice[1])
+        finally:
+            await storage.close()
+
+    async def _run_instance(self, storage: VolumeClient, choice: BundleChoice) -> None:
+        self._starts += 1
+        instance = self.instance = self.engine.new_instance(
+            InstanceSpec(
+                storage=storage,
+                incarnation=self._incarnation,
+                orders=self._orders,
+                bundle_choice=choice,
+                view=self._view,
+                report_now=self._heartbeats.report_now,
             )
-            instance.writer_at(self._writer_address())
-            instance.other_readers = self._other_readers()
-            if self._stopping.is_set():
-                return
-            await self._live_on(instance)
-        finally:
-            self._instance = None
-            await fleet.close()
-
-    async def _live_on(self, instance: Instance) -> None:
+        )
         try:
-            await instance.run(self._orders)
+            await instance.run()
         finally:
-            served = instance.has_served or self._stopping.is_set()
-            self._bundles[1].ended(instance.bundle_end, served=served)
-
-
-def _roles(instances: Iterable[control_pb2.InstanceStatus]) -> set[tuple[str, int, bool]]:
-    return {(each.status.instance, each.status.state, each.alive) for each in instances}
+            self.instance = None
+            choice.ended(instance.bundle_end, served=instance.has_served or self._stopping.is_set())

@@ -5,23 +5,13 @@ from __future__ import annotations
 from dataclasses import dataclass
 from pathlib import Path
 
-from boreal.engines.postgres.installation import BUNDLED
-from boreal.rpc.identity import AUTHORITY_FILE, PUBLIC_CERTIFICATE_FILE, PUBLIC_KEY_FILE
 from boreal.types import InstanceName
-from compute_node.engines.postgres.shim import ClientTls
 
-SLOT = "boreal"
-"""The replication slot through which the writer's WAL leaves PostgreSQL."""
-SHIPPER_NAME = "boreal_storage"
-"""`application_name` of the agent: the only synchronous standby, whose word lets commits go. Not a
-name that a user's subscription might have, for then its word would."""
 ADMIN = "boreal_admin"
 """The internal superuser: only over the unix socket, only for the agent's own OS account."""
 MASTER = "boreal"
 """The user's master role. Not a superuser."""
-DATABASE = "postgres"
-LOCALE = "C.UTF-8"
-"""The volume's."""
+DATABASE, SLOT = "postgres", "boreal"  # TEMPORARY: now in engines.postgres.names
 
 
 Settings = tuple[tuple[str, str], ...]
@@ -43,8 +33,8 @@ class ComputeConfig:
     """Of the agent's own gRPC service."""
     postgres_port: int
     master_password: str
-    postgres: str = BUNDLED
-    """The directory of an installed PostgreSQL 16, or the one that comes with Boreal."""
+    postgres: str | None = None
+    """`--postgres`: an installation directory or `bundled`; None: the default."""
     cluster: str = ""
     """Whose instance it is; empty: of the first one that the storage nodes served."""
     tier: int = 1
@@ -89,17 +79,6 @@ class ComputeConfig:
     def run_dir(self) -> Path:
         """Unix sockets: PostgreSQL's, the page service's and the feed's."""
         return self.data_dir / "run"
-
-    @property
-    def client_tls(self) -> ClientTls | None:
-        """What PostgreSQL shows its clients; copies, since its account must get at them."""
-        if self.tls_dir is None:
-            return None
-        return ClientTls(
-            certificate=self.run_dir / PUBLIC_CERTIFICATE_FILE,
-            key=self.run_dir / PUBLIC_KEY_FILE,
-            authority=self.run_dir / AUTHORITY_FILE,
-        )
 
     @property
     def page_socket(self) -> Path:

@@ -12,15 +12,18 @@ a failover could take back what that one has applied (shim/decoding.c).
 
 from __future__ import annotations
 
+import asyncio
 import mmap
 import os
+import time
 from collections.abc import Callable, Iterable
 from pathlib import Path
+from typing import Protocol
 
-from boreal.engines.postgres.binaries import Account
 from boreal.quorum import SIX_WAY
 from boreal.quorum.lease import held_until
 from boreal.types import Lsn
+from compute_node.orders import Orders
 
 _SUFFIX = ".lease"
 _BYTES = 24
@@ -32,6 +35,13 @@ HELD_BACK = 1
 """A time long past: no message of a client gets through."""
 
 
+class FileOwner(Protocol):
+    """The OS account of the database server."""
+
+    def own(self, path: Path, /) -> None:
+        """Make the account the owner of `path`."""
+
+
 def last_durable(socket: Path) -> Lsn | None:
     """How far the agent that listened at `socket` knew its log durable; None: it wrote none."""
     words = memoryview(socket.with_name(socket.name + _SUFFIX).read_bytes()).cast("Q")
@@ -41,7 +51,7 @@ def last_durable(socket: Path) -> Lsn | None:
 class Lease:
     """The agent's side of the file beside `socket`. `close` unmaps it; the file stays."""
 
-    def __init__(self, socket: Path, account: Account) -> None:
+    def __init__(self, socket: Path, account: FileOwner) -> None:
         path = socket.with_name(socket.name + _SUFFIX)
         descriptor = os.open(path, os.O_RDWR | os.O_CREAT, 0o600)
         try:
@@ -82,3 +92,28 @@ class Lease:
         """Unmap it."""
         self._words.release()
         self._map.close()
+
+
+class FormerLease:
+    """Until when the writer before us may still serve reads to its clients."""
+
+    def __init__(self, orders: Orders, clock: Callable[[], float] = time.monotonic) -> None:
+        self._orders = orders
+        self._clock = clock
+        self._until: float | None = None
+
+    def fenced(self, until: float) -> None:
+        """A write quorum refuses it; it may hold its lease until then, on our clock."""
+        self._until = until
+
+    async def ended(self) -> None:
+        """Return once it has run out, or nothing of that writer runs any more."""
+        while self._until is not None and self._clock() < self._until:
+            order = self._orders.current
+            if order is not None and order.former_gone:
+                return
+            try:
+                async with asyncio.timeout(self._until - self._clock()):
+                    await self._orders.other_than(order)
+            except TimeoutError:
+                return

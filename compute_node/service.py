@@ -3,17 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
+from contextlib import aclosing
 from typing import Any
 
 from grpc import aio
 
+from boreal.errors import NotNow
 from boreal.rpc.generated import compute_pb2, compute_pb2_grpc
 from boreal.types import NodeName
-from compute_node import pausing
 from compute_node.agent import Agent
-from compute_node.engines.postgres.server.activity import Activity
-from compute_node.verify.run import verify
 
+_NOT_SERVING = "it is starting, stopping or changing its role"
 _Context = aio.ServicerContext[Any, Any]
 
 
@@ -33,7 +33,8 @@ class ComputeService(compute_pb2_grpc.ComputeServicer):
         self, request_iterator: AsyncIterator[compute_pb2.FollowerReport], context: _Context
     ) -> AsyncIterator[compute_pb2.LogPiece]:
         """Give a reader the log."""
-        async for piece in self._agent.publisher.follow(request_iterator):
+        instance = self._agent.instance or self._agent.writer  # the latter raises NotWriter
+        async for piece in instance.follow(request_iterator):
             yield piece
 
     async def TakeBundle(
@@ -50,29 +51,36 @@ class ComputeService(compute_pb2_grpc.ComputeServicer):
         self, request: compute_pb2.DescribeSettingsRequest, context: _Context
     ) -> compute_pb2.DescribeSettingsResponse:
         """Look at settings that somebody proposes, and tell how some stand."""
-        found = await self._agent.describe_settings(request.proposed, request.names)
+        agent = self._agent
+        found = await agent.engine.describe_settings(
+            agent.instance, request.proposed, request.names
+        )
         return compute_pb2.DescribeSettingsResponse(settings=found)
 
     async def ListHotPages(
         self, request: compute_pb2.ListHotPagesRequest, context: _Context
     ) -> compute_pb2.ListHotPagesResponse:
         """Tell a reader what is worth fetching."""
-        return compute_pb2.ListHotPagesResponse(lines=await self._agent.writer.hot_pages.own())
+        return compute_pb2.ListHotPagesResponse(lines=await self._agent.writer.list_hot_pages())
 
     async def GetActivity(
         self, request: compute_pb2.GetActivityRequest, context: _Context
     ) -> compute_pb2.Activity:
         """Tell whether clients use this instance."""
-        now = await pausing.activity_of(self._agent.instance)
-        return compute_pb2.Activity(busy=now.busy, client_sessions=now.client_sessions)
+        instance = self._agent.instance
+        if instance is None or not instance.takes_clients:
+            return compute_pb2.Activity(busy=_NOT_SERVING)
+        return await instance.activity()
 
     async def PreparePause(
         self, request_iterator: AsyncIterator[compute_pb2.Activity], context: _Context
     ) -> AsyncIterator[compute_pb2.PreparePauseResponse]:
         """Keep an idle instance ready to be stopped, until the caller ends the stream."""
         async for request in request_iterator:
-            seen = Activity(busy=request.busy, client_sessions=request.client_sessions)
-            async with pausing.prepared(self._agent.instance, seen):
+            instance = self._agent.instance
+            if instance is None or not instance.takes_clients:
+                raise NotNow(_NOT_SERVING)
+            async with instance.prepare_pause(request):
                 yield compute_pb2.PreparePauseResponse()
                 await anext(request_iterator, None)
             return
@@ -82,5 +90,6 @@ class ComputeService(compute_pb2_grpc.ComputeServicer):
     ) -> AsyncIterator[compute_pb2.VerifyEvent]:
         """Compare PostgreSQL's pages with storage's."""
         nodes = [NodeName(name) for name in request.nodes]
-        async for event in verify(self._agent.writer, nodes):
-            yield event
+        async with aclosing(self._agent.writer.verify(nodes)) as events:
+            async for event in events:
+                yield event

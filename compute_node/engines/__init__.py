@@ -1,1 +1,174 @@
-"""The engine-specific half of an instance."""
+"""The engine seam: what the agent needs of a database engine.
+
+The agent, its orders and heartbeats, the lease, `shipping` and `storage` are the same for every
+engine. An engine is a subpackage whose module `engine` exports `ENGINE`, a subclass of `Engine`.
+"""
+
+from __future__ import annotations
+
+import importlib
+from abc import ABC, abstractmethod
+from collections.abc import (
+    AsyncGenerator,
+    AsyncIterator,
+    Callable,
+    Collection,
+    Iterable,
+    Iterator,
+    Mapping,
+)
+from contextlib import AbstractAsyncContextManager
+from dataclasses import dataclass
+from typing import ClassVar
+
+from prometheus_client import Metric
+
+from boreal.errors import BadUsage
+from boreal.rpc.generated import compute_pb2
+from boreal.types import Lsn, NodeName
+from compute_node.cluster_view import ClusterView
+from compute_node.config import ComputeConfig, Settings
+from compute_node.incarnation import Incarnation
+from compute_node.orders import Order, Orders
+from compute_node.storage.bundle_choice import BundleChoice
+from compute_node.storage.volume_client import BundlePut, VolumeClient
+
+_NAMES = ("postgres",)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class InstanceSpec:
+    """What the agent gives an instance for one incarnation. The agent closes `storage`."""
+
+    storage: VolumeClient
+    incarnation: Incarnation
+    orders: Orders
+    bundle_choice: BundleChoice
+    view: ClusterView
+    """The view at the start; later ones arrive through `Instance.update`."""
+    report_now: Callable[[], None]
+    """Sends a heartbeat at once. Does not block."""
+
+
+class Instance(ABC):
+    """One incarnation of a database server, restored from storage, as a reader or the writer."""
+
+    @abstractmethod
+    async def run(self) -> None:
+        """Restore, serve, and follow the orders, moving the incarnation through its states.
+
+        Returns after `request_stop` or after stepping down. Raises ProcessFailed if the server
+        exits, StaleEpoch if another writer takes over, Moved if the cluster switches volumes.
+        """
+
+    @abstractmethod
+    def request_stop(self) -> None:
+        """Make `run` shut down cleanly."""
+
+    @abstractmethod
+    async def update(self, view: ClusterView) -> None:
+        """Apply the latest heartbeat response."""
+
+    @property
+    @abstractmethod
+    def takes_clients(self) -> bool:
+        """Whether clients may connect."""
+
+    @property
+    @abstractmethod
+    def has_served(self) -> bool:
+        """Whether it reached the role it was last ordered to take, so its bundle is usable."""
+
+    @property
+    @abstractmethod
+    def bundle_end(self) -> Lsn:
+        """The end LSN of the newest bundle it knows; 0 before it has read one."""
+
+    @abstractmethod
+    def status(self, *, links: bool = True) -> compute_pb2.ComputeStatus:
+        """Its status except for `engine`. `links` adds the writer's links, the costly part."""
+
+    @abstractmethod
+    def metrics(self) -> Iterator[Metric]:
+        """The metrics of its server and role. Runs on the event loop."""
+
+    @abstractmethod
+    async def activity(self) -> compute_pb2.Activity:
+        """Client activity, for auto-pause. A server that does not answer counts as busy."""
+
+    @abstractmethod
+    def prepare_pause(self, seen: compute_pb2.Activity) -> AbstractAsyncContextManager[None]:
+        """A context in which no client is or can be connected, and a clean stop loses nothing.
+
+        Raises NotNow if there was activity since `seen`, or if a stop would lose data.
+        """
+
+    @abstractmethod
+    def follow(
+        self, reports: AsyncIterator[compute_pb2.FollowerReport]
+    ) -> AsyncIterator[compute_pb2.LogPiece]:
+        """Stream the durable log to a reader's agent. Raises NotWriter."""
+
+    @abstractmethod
+    async def take_bundle(self) -> BundlePut:
+        """Take a bundle and store it on a write quorum. Writer only."""
+
+    @abstractmethod
+    async def list_hot_pages(self) -> str:
+        """The pages in the buffer pool, for a reader's prewarm. Writer only."""
+
+    @abstractmethod
+    def verify(self, nodes: Collection[NodeName]) -> AsyncGenerator[compute_pb2.VerifyEvent]:
+        """Compare the server's pages with those of `nodes` (empty: all). Writer only."""
+
+
+class Engine(ABC):
+    """A database engine on one compute node. It outlives the node's incarnations."""
+
+    errors: ClassVar[tuple[type[Exception], ...]] = ()
+    """Exceptions of its client library. They end an incarnation, not the agent."""
+    info: compute_pb2.Engine
+    """Its version and extensions, as reported to the control plane."""
+
+    def __init__(self, config: ComputeConfig) -> None:
+        """Subclasses locate their binaries here, and raise BadUsage if those are unusable."""
+        self.config = config
+
+    @staticmethod
+    @abstractmethod
+    def parse_settings(items: Iterable[str]) -> Settings:
+        """Parse `--setting NAME=VALUE` options."""
+
+    @abstractmethod
+    async def bootstrap(self, order: Order, view: ClusterView) -> int:
+        """Create the ordered volume with an empty database; return its system identifier."""
+
+    @abstractmethod
+    def new_instance(self, spec: InstanceSpec) -> Instance:
+        """An instance that has not started yet."""
+
+    @abstractmethod
+    async def kill_orphans(self) -> None:
+        """Kill the processes of earlier incarnations. Raises ProcessFailed if one remains."""
+
+    @abstractmethod
+    async def apply_settings(self, chosen: Mapping[str, str]) -> None:
+        """Validate the cluster's settings and keep the valid ones. Called for every heartbeat."""
+
+    @abstractmethod
+    async def describe_settings(
+        self, instance: Instance | None, proposed: Mapping[str, str], names: Collection[str]
+    ) -> list[compute_pb2.SettingState]:
+        """The state of `names` if `proposed` were set. Raises BadUsage for an invalid value."""
+
+    @abstractmethod
+    def disk_metrics(self) -> Iterator[Metric]:
+        """Metrics that scan the data directory. Runs in a thread."""
+
+
+def engine_named(name: str) -> type[Engine]:
+    """Import an engine. Raises BadUsage for an unknown name."""
+    if name not in _NAMES:
+        raise BadUsage(f"there is no engine {name!r}; this release has {', '.join(_NAMES)}")
+    engine: type[Engine] = importlib.import_module(f"{__name__}.{name}.engine").ENGINE
+    return engine

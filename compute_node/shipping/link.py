@@ -29,7 +29,7 @@ from boreal.rpc import edge, framed_streams
 from boreal.rpc.generated import storage_pb2, storage_pb2_grpc
 from boreal.types import Lsn, NodeName, format_lsn
 from boreal.waiting import until_beat_s
-from compute_node.shipping.ailment import Ailment
+from compute_node.shipping.disk_fault import InjectedDiskFault
 from compute_node.shipping.latency import Latencies
 from compute_node.shipping.outbox import Batch, Outbox
 
@@ -156,7 +156,7 @@ class StorageLink:
         self.address = address
         """Used at the next connection."""
         self.state = LinkState.CONNECTING
-        self.ailment: Ailment | None = None
+        self.injected_fault: InjectedDiskFault | None = None
         self._outbox = outbox
         self._window = outbox.window
         self._timing = timing
@@ -221,7 +221,7 @@ class StorageLink:
     def _send(self, batch: Batch) -> None:
         if self._lane is None or self._outbox.fenced is not None:
             return
-        delay_s = self.ailment.delay_s() if self.ailment else 0.0
+        delay_s = self.injected_fault.delay_s() if self.injected_fault else 0.0
         if delay_s is None:
             self._lane.end(Unreachable(f"the disk of {self.address.name} fails, as a client asked"))
         elif delay_s:

@@ -18,9 +18,8 @@ from boreal.observability.histogram import Durations, Sizes
 from boreal.quorum import SIX_WAY, DurabilityTracker, Lineage, lease
 from boreal.rpc.generated import control_pb2
 from boreal.types import Lsn, NodeName, VolumeId
-from compute_node.engines.postgres.server.injection import DiskFault
-from compute_node.shipping.ailment import Ailment
 from compute_node.shipping.commit_latency import CommitLatency
+from compute_node.shipping.disk_fault import DiskFault, InjectedDiskFault
 from compute_node.shipping.group_commit import Waves
 from compute_node.shipping.link import (
     LinkReport,
@@ -133,7 +132,7 @@ class Shipper:
         """Have appends to one node suffer this, in place of what they did."""
         for index, name in enumerate(sorted(self._links)):
             if index == fault.index:
-                self._links[name].ailment = Ailment(fault)
+                self._links[name].injected_fault = InjectedDiskFault(fault)
 
     @property
     def window(self) -> LogWindow:

@@ -9,7 +9,7 @@ import time
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import islice
-from typing import Any, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 from boreal.errors import (
     BorealError,
@@ -32,7 +32,6 @@ from boreal.types import (
     VolumeId,
     format_lsn,
 )
-from compute_node.engines.postgres.shim.protocol import Run
 from compute_node.storage.client import (
     MAX_PAGES_PER_CALL,
     Addresses,
@@ -92,6 +91,17 @@ DEFAULT_LIMITS = VolumeClientLimits(
     ),
     changes=Deadlines(),
 )
+
+
+class Run(NamedTuple):
+    """Consecutive blocks of a relation fork."""
+
+    fork: RelationFork
+    first: BlockNumber
+    blocks: int
+
+    def __str__(self) -> str:
+        return f"{self.fork}:{self.first}+{self.blocks}"
 
 
 class VolumeClient:
@@ -230,7 +240,9 @@ class VolumeClient:
         what = Run(relation, first, count)
         return await self._read(path, what, ask, node, pages=True, vital=vital)
 
-    async def get_runs(self, runs: Sequence[Run], lsn: Lsn) -> list[list[bytes | None]]:
+    async def get_runs(
+        self, runs: Sequence[tuple[RelationFork, BlockNumber, int]], lsn: Lsn
+    ) -> list[list[bytes | None]]:
         """The pages of several runs, as `get_pages` gives those of one, by one call."""
         first, *more = runs
 
@@ -246,7 +258,7 @@ class VolumeClient:
 
         what = f"{len(runs)} runs of pages"
         pages = iter(await self._read(self.window_reads, what, ask, None, pages=True))
-        return [list(islice(pages, run.blocks)) for run in runs]
+        return [list(islice(pages, blocks)) for _, _, blocks in runs]
 
     async def list_relations(
         self, lsn: Lsn, *, node: NodeName | None = None

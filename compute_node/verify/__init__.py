@@ -1,1 +1,1 @@
-"""`boreal verify`: are storage's pages PostgreSQL's own, on every node?"""
+"""Entry point of the `boreal verify` worker; the code is in `engines.postgres.verify`."""

@@ -4,7 +4,7 @@ Method: the rule on values, against a storage with three bundles.
 """
 
 from boreal.types import Lsn
-from compute_node.engines.postgres.bundles.choice import BundleChoice
+from compute_node.storage.bundle_choice import BundleChoice
 
 BUNDLES = (Lsn(300), Lsn(200), Lsn(100))
 

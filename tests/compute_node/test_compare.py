@@ -14,7 +14,12 @@ import pytest
 from boreal.engines.postgres.pages import PageKind
 from boreal.errors import ProcessFailed
 from boreal.types import PAGE_BYTES, RELATION_SEGMENT_BLOCKS, BlockNumber, Fork, RelationFork
-from compute_node.verify.compare import Comparer, differences, disagreements, read_local
+from compute_node.engines.postgres.verify.compare import (
+    Comparer,
+    differences,
+    disagreements,
+    read_local,
+)
 from tests.compute_node.heap_pages import heap_page
 
 FIRST = BlockNumber(70)

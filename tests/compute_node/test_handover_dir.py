@@ -14,7 +14,7 @@ from compute_node.engines.postgres.server.configuration import (
     write_configuration,
 )
 from compute_node.incarnation import Incarnation
-from compute_node.status import status_of
+from compute_node.status import base_status
 
 ENGINE = PostgresBinaries(home=Path("/nowhere"), account=Account.current())
 
@@ -44,7 +44,7 @@ def prepared(told: ComputeConfig) -> str:
 
 
 def advertised(told: ComputeConfig) -> str:
-    return status_of(told, ENGINE, Incarnation(lambda: None), None).handover
+    return base_status(told, Incarnation()).handover
 
 
 def test_it_is_in_the_run_directory(tmp_path: Path) -> None:

@@ -15,7 +15,8 @@ from contextlib import ExitStack, asynccontextmanager
 import psycopg
 import pytest
 
-from compute_node.config import ADMIN, DATABASE, MASTER
+from compute_node.config import ADMIN, MASTER
+from compute_node.engines.postgres.names import DATABASE
 from compute_node.engines.postgres.server.own_session import (
     PINNED,
     RESERVED,

@@ -9,8 +9,8 @@ from __future__ import annotations
 import asyncio
 
 from boreal.types import Epoch, VolumeId
+from compute_node.lease import FormerLease
 from compute_node.orders import Order, OrderKind, Orders
-from compute_node.promotion import FormerLease
 
 
 def write(*, former_gone: bool) -> Order:

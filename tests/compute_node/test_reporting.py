@@ -16,7 +16,7 @@ from typing import Any
 from boreal.errors import MalformedRequest, NotNow
 from boreal.rpc.edge import make_server
 from boreal.rpc.generated import control_pb2
-from compute_node.reporting import Reporting
+from compute_node.heartbeat import Heartbeats
 from tests.compute_node.agent_kit import add_control, until
 from tests.support.ports import free_ports
 
@@ -47,10 +47,10 @@ class Node:
     def __init__(self) -> None:
         self.heard: list[str] = []
 
-    def report(self) -> control_pb2.ComputeHeartbeatRequest:
+    def next_heartbeat(self) -> control_pb2.ComputeHeartbeatRequest:
         return control_pb2.ComputeHeartbeatRequest(pid=len(self.heard))
 
-    async def answered(
+    async def on_response(
         self,
         request: control_pb2.ComputeHeartbeatRequest,
         answer: control_pb2.ComputeHeartbeatResponse,
@@ -73,9 +73,9 @@ async def serving(control: Control, port: int) -> AsyncIterator[None]:
 
 
 @asynccontextmanager
-async def reporting(port: int, *, every_s: float) -> AsyncIterator[tuple[Node, Reporting]]:
+async def reporting(port: int, *, every_s: float) -> AsyncIterator[tuple[Node, Heartbeats]]:
     node = Node()
-    line = Reporting(f"127.0.0.1:{port}", node, every_s=every_s, wait_ms=20_000)
+    line = Heartbeats(f"127.0.0.1:{port}", node, every_s=every_s, wait_ms=20_000)
     task = asyncio.create_task(line.run())
     try:
         yield node, line
@@ -114,7 +114,7 @@ async def test_news_do_not_wait_and_what_waits_goes_on_waiting() -> None:
     control, (port,) = Control(), free_ports(1)
     async with serving(control, port), reporting(port, every_s=60) as (node, line):
         await until(lambda: len(control.calls) == 1, "a call")
-        line.news()
+        line.report_now()
         await until(lambda: len(control.calls) == 2, "the call that tells the news")
         assert control.cut == 0
         control.answers.put_nowait("first")

@@ -25,16 +25,15 @@ from boreal.errors import (
 )
 from boreal.types import PAGE_BYTES, Epoch, Fork, Lsn, NodeName, RelationFork, VolumeId
 from compute_node.engines.postgres.server.server import Connection
-from compute_node.storage.volume_client import VolumeClient
-from compute_node.verify.comparison import (
+from compute_node.engines.postgres.verify.comparison import (
     Difference,
     Finding,
     NotCompared,
     Verification,
     comparison,
 )
-from compute_node.verify.nodes import split_by_majority
-from compute_node.verify.targets import (
+from compute_node.engines.postgres.verify.nodes import split_by_majority
+from compute_node.engines.postgres.verify.targets import (
     RUN_BLOCKS,
     Target,
     catalogued,
@@ -42,6 +41,7 @@ from compute_node.verify.targets import (
     runs,
     with_storage,
 )
+from compute_node.storage.volume_client import VolumeClient
 from tests.compute_node.digest_node import DigestNode
 from tests.compute_node.fleet_node import running
 from tests.compute_node.heap_pages import heap_page

@@ -15,13 +15,13 @@ import pytest
 from boreal.errors import ProcessFailed, Unreachable
 from boreal.rpc.generated import compute_pb2, control_pb2
 from boreal.types import PAGE_BYTES, Epoch, Fork, NodeName, RelationFork, VolumeId
-from compute_node.config import DATABASE
+from compute_node.engines.postgres.names import DATABASE
 from compute_node.engines.postgres.server.own_session import open_raw_session
 from compute_node.engines.postgres.server.pgdata import relation_files
 from compute_node.engines.postgres.server.server import Connection
-from compute_node.verify.process import Wanted
-from compute_node.verify.run import compared
-from compute_node.verify.targets import catalogued
+from compute_node.engines.postgres.verify.process import Wanted
+from compute_node.engines.postgres.verify.run import compared
+from compute_node.engines.postgres.verify.targets import catalogued
 from tests.compute_node.digest_node import DigestNode
 from tests.compute_node.fleet_node import running
 from tests.support.stock_postgres import StockPostgres, stock_postgres

@@ -15,7 +15,8 @@ import psycopg
 import pytest
 from psycopg import pq
 
-from compute_node.config import ADMIN, DATABASE, MASTER, SHIPPER_NAME, SLOT
+from compute_node.config import ADMIN, MASTER
+from compute_node.engines.postgres.names import DATABASE, SHIPPER_NAME, SLOT
 from compute_node.engines.postgres.server import catalog
 from compute_node.engines.postgres.server.replication_client import WalStream
 from compute_node.engines.postgres.server.server import make_durable

@@ -34,8 +34,9 @@ from boreal.types import (
     wal_file_name,
     wal_segment_start,
 )
-from compute_node.config import ADMIN, DATABASE, LOCALE, ComputeConfig
+from compute_node.config import ADMIN, ComputeConfig
 from compute_node.engines.postgres.bundles.bundle import Bundle, collect_files
+from compute_node.engines.postgres.names import DATABASE, LOCALE
 from compute_node.engines.postgres.server import catalog, control_file, pgdata
 from compute_node.shipping.shipper import Shipper, storage_addresses
 from compute_node.storage.client import MAX_IMPORT_PAGES, PageRun

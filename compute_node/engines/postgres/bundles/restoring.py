@@ -13,7 +13,6 @@ from boreal.threads import in_thread
 from boreal.types import Epoch, format_lsn
 from compute_node.config import ComputeConfig
 from compute_node.engines.postgres.bundles import bundle
-from compute_node.engines.postgres.bundles.choice import BundleChoice
 from compute_node.engines.postgres.bundles.unlogged_keeping import without_appendix
 from compute_node.engines.postgres.cache_reuse.files import KeptFiles
 from compute_node.engines.postgres.cache_reuse.record import open_account
@@ -24,6 +23,7 @@ from compute_node.engines.postgres.server.configuration import (
     write_configuration,
 )
 from compute_node.engines.postgres.walsender.log_source import LogSource, view_log
+from compute_node.storage.bundle_choice import BundleChoice
 from compute_node.storage.client import BundleManifest
 from compute_node.storage.volume_client import VolumeClient
 

@@ -31,11 +31,11 @@ from boreal.errors import BorealError, NotNow
 from boreal.observability import logs
 from boreal.quorum import RecoveryPlan
 from boreal.types import WAL_SEGMENT_BYTES, Lsn, Timeline, format_lsn, parse_lsn, wal_file_name
-from compute_node.config import SLOT
+from compute_node.engines.postgres.context import InstanceContext
+from compute_node.engines.postgres.names import SLOT
 from compute_node.engines.postgres.server import slots
 from compute_node.engines.postgres.server.server import Connection
 from compute_node.engines.postgres.server.slots import KEPT_FOR_SLOTS_MIB, Slot, Slots
-from compute_node.parts import Parts
 from compute_node.storage.volume_client import MAX_READ_LOG_BYTES
 
 LOADED_REVISION = 1
@@ -71,7 +71,7 @@ class SlotKeeper:
 
     def __init__(
         self,
-        parts: Parts,
+        parts: InstanceContext,
         plan: RecoveryPlan,
         stored: Slots,
         *,

@@ -21,11 +21,11 @@ from boreal.errors import BorealError, CorruptData
 from boreal.observability import logs
 from boreal.types import wal_file_name, wal_segment_start
 from compute_node.engines.postgres.bundles.slot_keeping import LOADED_REVISION
+from compute_node.engines.postgres.context import InstanceContext
 from compute_node.engines.postgres.server import slots
 from compute_node.engines.postgres.server.pgdata import AGENT_DIRECTORY
 from compute_node.engines.postgres.server.server import Connection
 from compute_node.engines.postgres.server.slots import Slots
-from compute_node.parts import Parts
 
 _LOADED_FROM = f"{AGENT_DIRECTORY}/slots"
 """shim/slots.c has it, too."""
@@ -36,7 +36,7 @@ _LOGICAL = (
 _log = logs.Log()
 
 
-async def load_slots(parts: Parts) -> Slots:
+async def load_slots(parts: InstanceContext) -> Slots:
     """Give PostgreSQL, a standby, the slots that the volume has; return them.
 
     To be called once no other writer can store any. Slots that were made here, on a reader, end,
@@ -58,7 +58,7 @@ async def load_slots(parts: Parts) -> Slots:
     return found
 
 
-async def _load(parts: Parts, found: Slots) -> None:
+async def _load(parts: InstanceContext, found: Slots) -> None:
     await asyncio.to_thread(_lay_out_states, parts, found)
     await parts.postgres.load_shim()
     async with parts.postgres.connect() as session:
@@ -77,7 +77,7 @@ async def _end_own(session: Connection) -> None:
         await session.execute("select pg_drop_replication_slot(%s)", (name,))
 
 
-def _lay_out_states(parts: Parts, found: Slots) -> None:
+def _lay_out_states(parts: InstanceContext, found: Slots) -> None:
     pgdata, account = parts.config.pgdata, parts.engine.account
     shutil.rmtree(pgdata / _LOADED_FROM, ignore_errors=True)
     for name, state in found.states.items():
@@ -85,7 +85,7 @@ def _lay_out_states(parts: Parts, found: Slots) -> None:
             _write(directory, f"{slots.DIRECTORY}/{name}/state", state, account)
 
 
-def _lay_out_others(parts: Parts, found: Slots) -> None:
+def _lay_out_others(parts: InstanceContext, found: Slots) -> None:
     for path, content in found.others.items():
         _write(parts.config.pgdata, path, content, parts.engine.account)
     _forget_foreword(parts)
@@ -101,7 +101,7 @@ def _write(directory: Path, path: str, content: bytes, account: Account) -> None
         account.own(made)
 
 
-def _forget_foreword(parts: Parts) -> None:
+def _forget_foreword(parts: InstanceContext) -> None:
     """Remove what a bundle brought along that is not the volume's log (foreword.py)."""
     first = wal_file_name(0, wal_segment_start(parts.restored_redo))[8:]
     for path in (parts.config.pgdata / "pg_wal").glob("[0-9A-F]" * 24):

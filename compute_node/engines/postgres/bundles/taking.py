@@ -13,7 +13,7 @@ from boreal.observability import logs
 from boreal.types import Lsn, Timeline, format_lsn
 from boreal.waiting import until_beat_s
 from compute_node.engines.postgres.bundles import bundle
-from compute_node.parts import Parts
+from compute_node.engines.postgres.context import InstanceContext
 from compute_node.shipping.shipper import Shipper
 from compute_node.storage.volume_client import BundlePut
 
@@ -38,7 +38,7 @@ class Bundling:
 
     def __init__(
         self,
-        parts: Parts,
+        parts: InstanceContext,
         shipper: Shipper,
         timeline: Timeline,
         on_stored: Callable[[Lsn], None],

@@ -20,7 +20,8 @@ from typing import Protocol, Self, cast
 
 from boreal.errors import BadUsage
 from boreal.observability import logs
-from compute_node.config import ADMIN, DATABASE, MASTER
+from compute_node.config import ADMIN, MASTER
+from compute_node.engines.postgres.names import DATABASE
 from compute_node.engines.postgres.server import injection
 from compute_node.engines.postgres.server.own_session import Connection
 from compute_node.engines.postgres.server.replica_status import create_functions_sql

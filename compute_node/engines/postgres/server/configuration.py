@@ -16,7 +16,8 @@ from boreal.errors import BadUsage, CorruptData
 from boreal.instance_size import read_size
 from boreal.memory import memory_limit_bytes
 from boreal.rpc.identity import AUTHORITY_FILE, PUBLIC_CERTIFICATE_FILE, PUBLIC_KEY_FILE
-from compute_node.config import ADMIN, LOCALE, SHIPPER_NAME, ComputeConfig
+from compute_node.config import ADMIN, ComputeConfig
+from compute_node.engines.postgres.names import LOCALE, SHIPPER_NAME
 from compute_node.engines.postgres.server import control_file, prewarm
 from compute_node.engines.postgres.server.catalog import IAM_USERS
 from compute_node.engines.postgres.server.own_session import RESERVED

@@ -19,6 +19,7 @@ from typing import Final
 
 from boreal.quorum import SIX_WAY
 from compute_node.engines.postgres.server.pgdata import AGENT_DIRECTORY
+from compute_node.shipping.disk_fault import DiskFault
 
 _FILE: Final = f"{AGENT_DIRECTORY}/injected"
 _MOST_BYTES: Final = 1000
@@ -135,19 +136,6 @@ class ReplicaFailure:
     share: float
     """Of the time."""
     seconds: int
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class DiskFault:
-    """The writer's appends to one storage node are to fail, or to be late."""
-
-    index: int
-    """Among the nodes by name, from 0."""
-    share: float
-    """Of the appends."""
-    seconds: int
-    delays_s: tuple[float, float] | None
-    """The least and the most; None: they fail."""
 
 
 Fault = Crash | ReplicaFailure | DiskFault

@@ -19,7 +19,8 @@ import psycopg
 from psycopg import pq
 
 from boreal.observability import logs
-from compute_node.config import ADMIN, DATABASE
+from compute_node.config import ADMIN
+from compute_node.engines.postgres.names import DATABASE
 
 Connection = psycopg.AsyncConnection[tuple[object, ...]]
 

@@ -14,16 +14,18 @@ from pathlib import Path
 from typing import Any, NoReturn
 from weakref import WeakSet
 
+import psutil
 import psycopg
 
 from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.errors import ProcessFailed
-from boreal.local.process_record import kernel_state
 from boreal.observability import logs
+from boreal.rpc.identity import AUTHORITY_FILE, PUBLIC_CERTIFICATE_FILE, PUBLIC_KEY_FILE
 from boreal.types import Lsn, parse_lsn, record_end_before
 from boreal.waiting import until_beat_s
-from compute_node.config import DATABASE, ComputeConfig, Settings
+from compute_node.config import ComputeConfig, Settings
 from compute_node.engines.postgres import extension, shim
+from compute_node.engines.postgres.names import DATABASE
 from compute_node.engines.postgres.server import own_session
 from compute_node.engines.postgres.server.configuration import (
     write_access,
@@ -86,7 +88,7 @@ class Postgres:
             self._config.page_socket,
             cache_limited=self._config.cache_bytes > 0,
             handover=self._config.handover_socket,
-            tls=self._config.client_tls,
+            tls=_client_tls(self._config),
         )
         ours[extension.SOCKET_VARIABLE] = str(self._config.login_socket)
         environment = self._engine.environment(ours)
@@ -291,11 +293,29 @@ async def done_or_frozen(
     frozen = looks = 0
     while not (await asyncio.wait({task}, timeout=look_s))[0]:
         looks += 1
-        frozen = frozen + 1 if any(kernel_state(pid) == "T" for pid in pids) else 0
+        frozen = frozen + 1 if any(map(_is_stopped, pids)) else 0
         if frozen == _FROZEN_LOOKS:
             raise ProcessFailed("PostgreSQL is frozen")
         if looks % _LATE_LOOKS == 0:
             _log.warning("PostgreSQL is late with an answer", seconds=round(looks * look_s))
+
+
+def _is_stopped(pid: int) -> bool:
+    try:
+        return psutil.Process(pid).status() == psutil.STATUS_STOPPED
+    except psutil.NoSuchProcess:
+        return False
+
+
+def _client_tls(config: ComputeConfig) -> shim.ClientTls | None:
+    """The copies of the certificate files that PostgreSQL's OS account can read."""
+    if config.tls_dir is None:
+        return None
+    return shim.ClientTls(
+        certificate=config.run_dir / PUBLIC_CERTIFICATE_FILE,
+        key=config.run_dir / PUBLIC_KEY_FILE,
+        authority=config.run_dir / AUTHORITY_FILE,
+    )
 
 
 def _forget(task: asyncio.Task[Connection]) -> None:

@@ -21,7 +21,7 @@ from compute_node.storage.volume_client import VolumeClient
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Parts:
+class InstanceContext:
     """One restored PostgreSQL and what serves it. All of it is the instance's to close."""
 
     config: ComputeConfig

@@ -126,7 +126,13 @@ class Comparer:
         """Start one for the files of the data directory `path`."""
         return cls(
             await asyncio.create_subprocess_exec(
-                *(sys.executable, "-P", "-m", "compute_node.verify.compare", str(path)),
+                *(
+                    sys.executable,
+                    "-P",
+                    "-m",
+                    "compute_node.engines.postgres.verify.compare",
+                    str(path),
+                ),
                 stdin=asyncio.subprocess.PIPE,
                 stdout=asyncio.subprocess.PIPE,
                 limit=_MAX_ANSWER_BYTES,

@@ -15,7 +15,7 @@ import psycopg
 
 from boreal.engines.postgres.pages import PageKind
 from boreal.types import PAGE_BYTES, RELATION_SEGMENT_BLOCKS, Fork, RelationFork
-from compute_node.config import DATABASE
+from compute_node.engines.postgres.names import DATABASE
 from compute_node.engines.postgres.server import pgdata
 from compute_node.engines.postgres.server.server import Connection
 

@@ -2,15 +2,22 @@
 
 from __future__ import annotations
 
+import asyncio
 import time
-from contextlib import suppress
-from dataclasses import dataclass
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+from pathlib import Path
 from typing import Final, LiteralString, cast
 
 import psutil
+import psycopg
 
+from boreal.errors import NotNow, OversizeRequest
+from boreal.rpc.generated.compute_pb2 import Activity
 from compute_node.config import ADMIN
-from compute_node.engines.postgres.server import prewarm
+from compute_node.engines import Instance
+from compute_node.engines.postgres.bundles.unlogged_keeping import check_size
+from compute_node.engines.postgres.server import prewarm, sequences, unlogged
 from compute_node.engines.postgres.server.server import Postgres
 
 _AUTHENTICATION_S: Final = 60.0
@@ -30,18 +37,42 @@ _QUERY: LiteralString = """
         (select array_agg(pid) from pg_stat_activity)"""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Activity:
-    """The use of one PostgreSQL. It was idle between two looks that are equal and not busy."""
-
-    busy: str
-    """What uses it now; empty: nothing does."""
-    client_sessions: int
-    """Changes with every client session, however short. Its value has no meaning."""
+async def current_activity(postgres: Postgres) -> Activity:
+    """Current activity. The server was idle between two results that are equal and not busy."""
+    try:
+        return await _query(postgres)
+    except (psycopg.Error, psutil.Error) as error:
+        return Activity(busy=f"PostgreSQL does not answer: {error}")
 
 
-async def look(postgres: Postgres) -> Activity:
-    """Ask PostgreSQL. psycopg.Error if it does not answer."""
+@asynccontextmanager
+async def prepared(
+    instance: Instance, postgres: Postgres, pgdata: Path, seen: Activity, *, writer: bool
+) -> AsyncIterator[None]:
+    """A context in which no client is or can be connected, and a clean stop loses nothing.
+
+    Raises NotNow if there was activity since `seen`, or more unlogged data than a stop keeps.
+    """
+    if writer:
+        try:
+            check_size(await asyncio.to_thread(unlogged.find, pgdata))
+        except OversizeRequest as error:
+            raise NotNow(f"its unlogged tables would be emptied: {error.message}") from error
+    # First, so that no session can begin between the check and the stop.
+    postgres.refuse_clients()
+    try:
+        now = await current_activity(postgres)
+        if now.busy or now != seen or not instance.takes_clients:
+            raise NotNow(now.busy or "a client was connected a moment ago")
+        if writer:
+            await sequences.log_positions(postgres)
+        yield
+    finally:
+        if instance.takes_clients:
+            postgres.admit_clients()
+
+
+async def _query(postgres: Postgres) -> Activity:
     session = await postgres.session()
     # Before the query, so that a child which logs in meanwhile is seen by one of the two.
     recent = _recent_children(postgres.pid)

@@ -30,10 +30,16 @@ from boreal.errors import BorealError, CorruptData
 from boreal.rpc.edge import fork_to_wire
 from boreal.rpc.generated import compute_pb2
 from boreal.types import PAGE_BYTES, BlockNumber, Lsn, NodeName, RelationFork
+from compute_node.engines.postgres.verify.compare import (
+    Comparer,
+    PageFault,
+    differences,
+    disagreements,
+    read_local,
+)
+from compute_node.engines.postgres.verify.nodes import RETRY_S, VerifyNodes, split_by_majority
+from compute_node.engines.postgres.verify.targets import Piece, Run, Target, local_blocks
 from compute_node.storage.volume_client import VolumeClient
-from compute_node.verify.compare import Comparer, PageFault, differences, disagreements, read_local
-from compute_node.verify.nodes import RETRY_S, VerifyNodes, split_by_majority
-from compute_node.verify.targets import Piece, Run, Target, local_blocks
 
 _ATTEMPTS = 3
 """A page that differs is looked at again after a checkpoint: it may just have been written."""

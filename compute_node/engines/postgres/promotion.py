@@ -16,45 +16,21 @@ from boreal.quorum import RecoveryPlan
 from boreal.types import Epoch, InstanceName, format_lsn
 from compute_node.engines.postgres.bundles.slot_loading import load_slots
 from compute_node.engines.postgres.bundles.unlogged_keeping import bring_back
+from compute_node.engines.postgres.context import InstanceContext
 from compute_node.engines.postgres.server import catalog, subscriptions
 from compute_node.engines.postgres.server.conflicts import Conflicts
 from compute_node.engines.postgres.server.server import query_lsn
+from compute_node.engines.postgres.writer import Writer, connect_stream
 from compute_node.incarnation import IncarnationState
+from compute_node.lease import FormerLease
 from compute_node.orders import Orders
-from compute_node.parts import Parts
 from compute_node.storage.recovery import recover
-from compute_node.writer import Writer, connect_stream
 
 _REPLAY_POLL_S = 0.005
 
 _log = logs.Log()
 
 Spawn = Callable[[Coroutine[Any, Any, Any], str], asyncio.Task[Any]]
-
-
-class FormerLease:
-    """Until when the writer before us may still serve reads to its clients."""
-
-    def __init__(self, orders: Orders, clock: Callable[[], float] = time.monotonic) -> None:
-        self._orders = orders
-        self._clock = clock
-        self._until: float | None = None
-
-    def fenced(self, until: float) -> None:
-        """A write quorum refuses it; it may hold its lease until then, on our clock."""
-        self._until = until
-
-    async def ended(self) -> None:
-        """Return once it has run out, or nothing of that writer runs any more."""
-        while self._until is not None and self._clock() < self._until:
-            order = self._orders.current
-            if order is not None and order.former_gone:
-                return
-            try:
-                async with asyncio.timeout(self._until - self._clock()):
-                    await self._orders.other_than(order)
-            except TimeoutError:
-                return
 
 
 class _Watch:
@@ -72,7 +48,11 @@ class _Watch:
 
 
 async def promote(
-    parts: Parts, epoch: Epoch, orders: Orders, spawn: Spawn, readers: Collection[InstanceName] = ()
+    parts: InstanceContext,
+    epoch: Epoch,
+    orders: Orders,
+    spawn: Spawn,
+    readers: Collection[InstanceName] = (),
 ) -> Writer:
     """Take the volume over under `epoch`; return the writer, which serves by then.
 
@@ -118,7 +98,7 @@ async def promote(
     return writer
 
 
-async def _replay(parts: Parts, plan: RecoveryPlan) -> None:
+async def _replay(parts: InstanceContext, plan: RecoveryPlan) -> None:
     """Have PostgreSQL replay all there is, whoever is in the way."""
     parts.fleet.follow_lineage(plan.lineage.last.epoch)
     await parts.source.extend(plan.end)

@@ -3,12 +3,24 @@
 from __future__ import annotations
 
 import random
+from dataclasses import dataclass
 from time import monotonic
 
-from compute_node.engines.postgres.server.injection import DiskFault
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class DiskFault:
+    """The writer's appends to one storage node are to fail, or to be late."""
+
+    index: int
+    """Among the nodes by name, from 0."""
+    share: float
+    """Of the appends."""
+    seconds: int
+    delays_s: tuple[float, float] | None
+    """The least and the most; None: they fail."""
 
 
-class Ailment:
+class InjectedDiskFault:
     """One such fault, from now on."""
 
     def __init__(self, fault: DiskFault) -> None:

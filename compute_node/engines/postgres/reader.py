@@ -12,16 +12,16 @@ import psycopg
 from boreal.errors import Internal
 from boreal.observability import logs
 from boreal.types import Epoch, Lsn, format_lsn
-from compute_node.config import SLOT
-from compute_node.draining import rehearse
 from compute_node.engines.postgres.cache_reuse.files import MAX_LOG_BYTES
+from compute_node.engines.postgres.context import InstanceContext
+from compute_node.engines.postgres.draining import rehearse
+from compute_node.engines.postgres.names import SLOT
 from compute_node.engines.postgres.server import catalog
 from compute_node.engines.postgres.server.client_sessions import Usage
 from compute_node.engines.postgres.server.server import Postgres
 from compute_node.engines.postgres.server.slots import has_new_mappings
 from compute_node.engines.postgres.walsender.follower import Follower, Progress
 from compute_node.engines.postgres.walsender.replay import ReplayLag
-from compute_node.parts import Parts
 from compute_node.storage.reach import Sight
 
 _LOOK_S = 0.02
@@ -38,7 +38,7 @@ class Reader:
     from it what was long past when he connected.
     """
 
-    def __init__(self, parts: Parts, on_admitted: Callable[[], None]) -> None:
+    def __init__(self, parts: InstanceContext, on_admitted: Callable[[], None]) -> None:
         """`on_admitted` is called when clients are let in."""
         self._parts = parts
         self._on_admitted = on_admitted

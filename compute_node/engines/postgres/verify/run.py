@@ -9,36 +9,17 @@ from __future__ import annotations
 
 import asyncio
 import sys
-from collections.abc import AsyncGenerator, AsyncIterator, Sequence
-from contextlib import aclosing, asynccontextmanager
+from collections.abc import AsyncGenerator, AsyncIterator
+from contextlib import asynccontextmanager
 
 from boreal.errors import ProcessFailed
 from boreal.frames import FrameReader
-from boreal.rpc.edge import error_from_wire, identity_directory
+from boreal.rpc.edge import error_from_wire
 from boreal.rpc.generated import common_pb2, compute_pb2
-from boreal.types import NodeName
-from compute_node.instance import Instance
-from compute_node.verify.process import FAILURE, Wanted
+from compute_node.engines.postgres.verify.process import FAILURE, Wanted
 
 _READ_BYTES = 64 * 1024
 _STOP_S = 5.0
-
-
-async def verify(
-    writer: Instance, nodes: Sequence[NodeName]
-) -> AsyncIterator[compute_pb2.VerifyEvent]:
-    """Compare every page of every relation; `nodes` empty means every storage node."""
-    wanted = Wanted(
-        pgdata=writer.pgdata,
-        identity=identity_directory(),
-        volume=writer.fleet.volume,
-        epoch=writer.fleet.epoch,
-        names=tuple(nodes),
-        members=tuple(writer.fleet.nodes),
-    )
-    async with aclosing(compared(wanted)) as events:
-        async for event in events:
-            yield event
 
 
 async def compared(wanted: Wanted) -> AsyncGenerator[compute_pb2.VerifyEvent]:

@@ -14,15 +14,16 @@ from boreal.observability import logs
 from boreal.quorum import SIX_WAY, DurabilityTracker, RecoveryPlan
 from boreal.types import InstanceName, Lsn, Timeline, format_lsn
 from boreal.waiting import until_beat_s
-from compute_node.config import ADMIN, SHIPPER_NAME, SLOT, ComputeConfig
+from compute_node.config import ADMIN, ComputeConfig
 from compute_node.engines.postgres.bundles.slot_keeping import SlotKeeper
 from compute_node.engines.postgres.bundles.taking import Bundling
+from compute_node.engines.postgres.context import InstanceContext
+from compute_node.engines.postgres.names import SHIPPER_NAME, SLOT
 from compute_node.engines.postgres.pages.read_point import keep_read_point
 from compute_node.engines.postgres.server.replication_client import WalStream
 from compute_node.engines.postgres.server.slots import Slots
 from compute_node.incarnation import IncarnationState
 from compute_node.lease import Lease
-from compute_node.parts import Parts
 from compute_node.shipping.floors import GcHorizons
 from compute_node.shipping.publisher import Publisher
 from compute_node.shipping.shipper import Shipper, storage_addresses
@@ -65,7 +66,11 @@ class Writer:
     """
 
     def __init__(
-        self, parts: Parts, plan: RecoveryPlan, stream: WalStream, stored: Slots | None = None
+        self,
+        parts: InstanceContext,
+        plan: RecoveryPlan,
+        stream: WalStream,
+        stored: Slots | None = None,
     ) -> None:
         """`stored` are the replication slots that PostgreSQL got from the former writer."""
         self._parts = parts

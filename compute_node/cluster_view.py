@@ -1,0 +1,46 @@
+"""The storage nodes and instances of a cluster, as the control plane last reported them."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+
+from boreal.rpc.generated import compute_pb2, control_pb2
+from boreal.types import InstanceName
+
+_WRITING = {compute_pb2.PROMOTING, compute_pb2.WRITER}
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ClusterView:
+    """The membership part of one heartbeat response."""
+
+    members: Sequence[control_pb2.StorageNode] = ()
+    instances: Sequence[control_pb2.InstanceStatus] = ()
+    received_at: float = field(default_factory=time.monotonic)
+
+    @property
+    def age_s(self) -> float:
+        """Time since the control plane sent it."""
+        return time.monotonic() - self.received_at
+
+    @property
+    def writer_address(self) -> str | None:
+        """The address of the writer's agent. Of two writers, the older epoch's was deposed."""
+        writers = [each for each in self.instances if each.alive and each.status.state in _WRITING]
+        newest = max(writers, key=lambda each: each.status.volume.epoch, default=None)
+        return newest.address if newest else None
+
+    @property
+    def roles(self) -> set[tuple[str, int, bool]]:
+        """Name, state and liveness of every instance, for detecting changes."""
+        return {(each.status.instance, each.status.state, each.alive) for each in self.instances}
+
+    def readers_other_than(self, name: InstanceName) -> frozenset[InstanceName]:
+        """Includes silent readers: their queries keep running while their agent cannot report."""
+        return frozenset(
+            InstanceName(each.status.instance)
+            for each in self.instances
+            if each.status.state == compute_pb2.READER and each.status.instance != name
+        )

@@ -1,0 +1,79 @@
+"""PostgreSQL's implementation of the engine seam (`compute_node.engines`)."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from dataclasses import replace
+
+import psycopg
+from prometheus_client import Metric
+
+from boreal.engines.postgres.binaries import find_binaries
+from boreal.engines.postgres.installation import settle
+from boreal.engines.postgres.settings import parse
+from boreal.rpc.generated import compute_pb2
+from compute_node.cluster_view import ClusterView
+from compute_node.config import ComputeConfig, Settings
+from compute_node.engines import Engine, Instance, InstanceSpec
+from compute_node.engines.postgres import extension, shim
+from compute_node.engines.postgres.bundles.create_volume import create_volume
+from compute_node.engines.postgres.instance import PostgresInstance
+from compute_node.engines.postgres.metrics import disk_metrics
+from compute_node.engines.postgres.server.orphans import end_leftover
+from compute_node.engines.postgres.server.user_settings import UserSettings
+from compute_node.orders import Order
+
+
+class PostgresEngine(Engine):
+    """Stock PostgreSQL 16 with Boreal's shim and extension."""
+
+    errors = (psycopg.Error,)
+
+    def __init__(self, config: ComputeConfig) -> None:
+        config.engine_dir.mkdir(parents=True, exist_ok=True)
+        binaries = self._binaries = find_binaries(config.engine_dir, settle(config.postgres))
+        super().__init__(replace(config, module=extension.build_if_possible(config.engine_dir)))
+        self._shim = shim.build(config.engine_dir)
+        self._settings = UserSettings(self.config, binaries)
+        self.info = compute_pb2.Engine(
+            version=binaries.version, origin=binaries.origin, extensions=binaries.extensions
+        )
+
+    @staticmethod
+    def parse_settings(items: Iterable[str]) -> Settings:
+        """Names are lowercased, as in pg_settings."""
+        return tuple(parse(items).items())
+
+    async def bootstrap(self, order: Order, view: ClusterView) -> int:
+        """Run initdb, import its pages, and store the first bundle."""
+        return await create_volume(
+            self.config, self._binaries, order.volume, order.epoch, view.members
+        )
+
+    def new_instance(self, spec: InstanceSpec) -> Instance:
+        """It starts with the settings accepted so far."""
+        return PostgresInstance(self.config, self._binaries, self._shim, self._settings, spec)
+
+    async def kill_orphans(self) -> None:
+        """Kill every PostgreSQL process that runs in PGDATA."""
+        await end_leftover(self.config.pgdata)
+
+    async def apply_settings(self, chosen: Mapping[str, str]) -> None:
+        """Settings are validated by a trial start of PostgreSQL."""
+        await self._settings.take(chosen)
+
+    async def describe_settings(
+        self, instance: Instance | None, proposed: Mapping[str, str], names: Collection[str]
+    ) -> list[compute_pb2.SettingState]:
+        """Values come from pg_settings, so this raises NotNow until the instance serves."""
+        postgres = None
+        if isinstance(instance, PostgresInstance) and instance.takes_clients:
+            postgres = instance.postgres
+        return await self._settings.describe(postgres, proposed, names)
+
+    def disk_metrics(self) -> Iterator[Metric]:
+        """The disk space that relation files take."""
+        return disk_metrics(self.config.pgdata)
+
+
+ENGINE = PostgresEngine

@@ -1,0 +1,517 @@
+"""One life of a compute node: restored from storage, reading, and, when told to, writing.
+
+Every instance starts as a reader; the writer is a reader that was promoted by the control plane.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import signal
+from collections.abc import (
+    AsyncGenerator,
+    AsyncIterator,
+    Collection,
+    Coroutine,
+    Iterator,
+)
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, suppress
+from dataclasses import replace
+from pathlib import Path
+from typing import Any, NoReturn
+
+import psycopg
+from prometheus_client import Metric
+
+from boreal.engines.postgres.binaries import PostgresBinaries
+from boreal.errors import (
+    BorealError,
+    Internal,
+    Moved,
+    NotWriter,
+    ProcessFailed,
+    StaleEpoch,
+)
+from boreal.observability import logs
+from boreal.rpc.edge import identity_directory, volume_ref
+from boreal.rpc.generated import compute_pb2
+from boreal.types import Epoch, Lsn, NodeName
+from compute_node.cluster_view import ClusterView
+from compute_node.config import ComputeConfig
+from compute_node.engines import Instance, InstanceSpec
+from compute_node.engines.postgres.auto_pause import current_activity, prepared
+from compute_node.engines.postgres.bundles.restoring import restore
+from compute_node.engines.postgres.bundles.unlogged_keeping import clean_end, keep, worth_keeping
+from compute_node.engines.postgres.context import InstanceContext
+from compute_node.engines.postgres.draining import drain, part_with_subscribers
+from compute_node.engines.postgres.metrics import (
+    cache_metrics,
+    page_metrics,
+    reader_metrics,
+    statistics_metrics,
+)
+from compute_node.engines.postgres.pages.cache import BoundedCache, RelationFiles, keep_within
+from compute_node.engines.postgres.pages.direct import DirectConnections
+from compute_node.engines.postgres.pages.prefetch_planner import PrefetchPlanner
+from compute_node.engines.postgres.pages.service import PageService
+from compute_node.engines.postgres.pages.shared_prefetch_cache import Shelves
+from compute_node.engines.postgres.promotion import Spawn, promote
+from compute_node.engines.postgres.reader import Reader
+from compute_node.engines.postgres.server.capacity import Capacity
+from compute_node.engines.postgres.server.hot_pages import HotPages
+from compute_node.engines.postgres.server.injection import Crash, Fault, ReplicaFailure, injected
+from compute_node.engines.postgres.server.logins import Logins, checker
+from compute_node.engines.postgres.server.prewarm import Warming
+from compute_node.engines.postgres.server.replica_status import ReplicaStatusFile
+from compute_node.engines.postgres.server.server import Postgres
+from compute_node.engines.postgres.server.statistics import Statistics
+from compute_node.engines.postgres.server.user_settings import UserSettings
+from compute_node.engines.postgres.verify.process import Wanted
+from compute_node.engines.postgres.verify.run import compared
+from compute_node.engines.postgres.walsender.server import Feed
+from compute_node.engines.postgres.writer import Writer
+from compute_node.incarnation import IncarnationState
+from compute_node.lease import Lease
+from compute_node.metrics import follower_metrics, storage_read_metrics, writer_metrics
+from compute_node.orders import Order, OrderKind
+from compute_node.shipping.disk_fault import DiskFault
+from compute_node.shipping.shipper import storage_addresses
+from compute_node.status import base_status, followers_to_wire, links_to_wire
+from compute_node.storage.volume_client import BundlePut
+
+_log = logs.Log()
+
+_FINAL_BUNDLE_S = 20.0
+_TASKS_END_S = 10.0
+_REPLICA_STATUS_S = 1.0
+_EXIT_AS_IF_KILLED = 137
+_SERVING = {IncarnationState.READER, IncarnationState.PROMOTING, IncarnationState.WRITER}
+
+
+class PostgresInstance(Instance):
+    """A restored PostgreSQL and the services that the agent runs for it.
+
+    When `run` returns or raises, nothing that it started is left.
+    """
+
+    def __init__(
+        self,
+        config: ComputeConfig,
+        engine: PostgresBinaries,
+        shim: Path,
+        settings: UserSettings,
+        spec: InstanceSpec,
+    ) -> None:
+        config = self._config = replace(config, settings=settings.accepted)
+        self._engine = engine
+        self._user_settings = settings
+        self._settings = config.settings
+        self._spec = spec
+        self._fleet = spec.storage
+        self._life = spec.incarnation
+        self._view = spec.view
+        self._roles_changed = asyncio.Event()
+        self._lines = DirectConnections(spec.storage, config.name)
+        self.postgres = Postgres(config, engine, shim)
+        self._stop_requested = asyncio.Event()
+        self._clean_end: Lsn | None = None
+        """The end of the WAL after a writer's clean shutdown, when its files are complete."""
+        self._fenced: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._parts: InstanceContext | None = None
+        self._hot_pages = HotPages(
+            config, self.postgres, spec.incarnation, lambda: self._view.writer_address
+        )
+        self._statistics = Statistics(self.postgres)
+        self._cache: BoundedCache | None = None
+        self._reader: Reader | None = None
+        """Set during the restore. It stops running when the promotion begins."""
+        self._writer: Writer | None = None
+        """Set when the promotion ends."""
+
+    # --- state -----------------------------------------------------------------------------------
+
+    @property
+    def _vdl(self) -> Lsn:
+        """How far the log is durable, as known here."""
+        if self._writer:
+            return self._writer.shipper.vdl
+        return self._parts.source.durable if self._parts else Lsn(0)
+
+    @property
+    def bundle_end(self) -> Lsn:
+        """The end of the newest bundle known here."""
+        if self._writer:
+            return self._writer.bundling.end
+        return self._parts.restored_end if self._parts else Lsn(0)
+
+    @property
+    def takes_clients(self) -> bool:
+        """Whether clients are welcome."""
+        if self._life.state is IncarnationState.READER and self._reader:
+            return self._reader.takes_clients
+        return self._life.state is IncarnationState.WRITER
+
+    @property
+    def _cut_off(self) -> bool:
+        """Whether it is known that too few storage nodes answer for a writer to do its work."""
+        if self._writer:
+            return self._writer.shipper.cut_off
+        if self._life.state is IncarnationState.PROMOTING:
+            return False  # a reader's sight is not kept up any more
+        return self._reader is not None and self._reader.cut_off
+
+    @property
+    def has_served(self) -> bool:
+        """Whether it did what it was last told to: its bundle was as good as any."""
+        if self._life.state is IncarnationState.PROMOTING:
+            return False
+        return self._writer is not None or (self._reader is not None and self._reader.takes_clients)
+
+    def request_stop(self) -> None:
+        """Ask for a clean end: final bundle, PostgreSQL's fast shutdown."""
+        self._stop_requested.set()
+
+    def status(self, *, links: bool = True) -> compute_pb2.ComputeStatus:
+        """The shared fields, plus WAL positions by role."""
+        status = base_status(self._config, self._life)
+        status.volume.CopyFrom(volume_ref(self._fleet.volume, self._fleet.epoch))
+        status.vdl = self._vdl
+        status.bundle_end_lsn = self.bundle_end
+        status.postgres_pid = self.postgres.pid
+        status.takes_clients = self.takes_clients
+        status.cut_off = self._cut_off
+        if writer := self._writer:
+            status.timeline = writer.timeline
+            status.flush_lsn = writer.shipper.end
+            status.shipped_bytes = writer.shipper.shipped_bytes
+            if links:
+                status.links.extend(links_to_wire(writer.shipper.links))
+            status.followers.extend(followers_to_wire(writer.publisher.followers))
+        elif self._reader and self._parts:
+            status.replay_lsn = self._reader.replayed
+            status.replay_lag_us = self._reader.lag_us
+            status.received_lsn = self._parts.source.received
+        return status
+
+    def metrics(self) -> Iterator[Metric]:
+        """Metrics of the cache, PostgreSQL, page reads and the current role."""
+        evicted_bytes = self._cache.evicted_bytes if self._cache else 0
+        yield from cache_metrics(self._config.cache_bytes, evicted_bytes)
+        if self._statistics.latest is not None:
+            yield from statistics_metrics(self._statistics.latest)
+        if self._parts is not None:
+            yield from page_metrics(self._parts.pages)
+        yield from storage_read_metrics(self._fleet)
+        if writer := self._writer:
+            yield from writer_metrics(writer.shipper, writer.lease, writer.pgmrpl)
+            yield from follower_metrics(writer.publisher.followers, self._vdl)
+        elif self._reader:
+            yield from reader_metrics(self._reader, self._vdl, self._hot_pages.listed)
+
+    # --- requests --------------------------------------------------------------------------------
+
+    async def update(self, view: ClusterView) -> None:
+        """Pass on membership and changed settings. Some settings need a new incarnation."""
+        if view.roles != self._view.roles:
+            self._roles_changed.set()
+        self._view = view
+        if self._reader:
+            self._reader.writer_at(view.writer_address)
+        if (settings := self._user_settings.accepted) != self._settings:
+            self._settings = settings
+            if self._parts:
+                self.postgres.configure(settings)
+        await self._fleet.set_members(view.members)
+        if self._writer:
+            self._writer.shipper.set_members(storage_addresses(view.members))
+
+    async def activity(self) -> compute_pb2.Activity:
+        """Sessions, subscriptions and replication slots count as activity."""
+        return await current_activity(self.postgres)
+
+    def prepare_pause(self, seen: compute_pb2.Activity) -> AbstractAsyncContextManager[None]:
+        """See `auto_pause.prepared`."""
+        return prepared(self, self.postgres, self._config.pgdata, seen, writer=bool(self._writer))
+
+    def follow(
+        self, reports: AsyncIterator[compute_pb2.FollowerReport]
+    ) -> AsyncIterator[compute_pb2.LogPiece]:
+        """Works until shutdown, so readers also get the WAL of a writer that steps down."""
+        return self._require_writer().publisher.follow(reports)
+
+    async def take_bundle(self) -> BundlePut:
+        """Take a base backup without relation files."""
+        return await self._require_writer().bundling.take()
+
+    async def list_hot_pages(self) -> str:
+        """The contents of shared_buffers."""
+        return await self._hot_pages.own()
+
+    def verify(self, nodes: Collection[NodeName]) -> AsyncGenerator[compute_pb2.VerifyEvent]:
+        """Compare every page of every relation, in a worker process."""
+        wanted = Wanted(
+            pgdata=self._config.pgdata,
+            identity=identity_directory(),
+            volume=self._fleet.volume,
+            epoch=self._fleet.epoch,
+            names=tuple(nodes),
+            members=tuple(self._fleet.nodes),
+        )
+        return compared(wanted)
+
+    def _require_writer(self) -> Writer:
+        if self._writer is None:
+            raise NotWriter(f"{self._config.name} is {self._life.state.value}, not the writer")
+        return self._writer
+
+    # --- lifecycle -------------------------------------------------------------------------------
+
+    async def run(self) -> None:
+        """Live, and do as ordered."""
+        self._life.become(IncarnationState.RESTORING, "ordered to serve the volume")
+        try:
+            async with asyncio.TaskGroup() as group, AsyncExitStack() as stack:
+                await self._serve(group, stack)
+        except BaseExceptionGroup as failures:
+            # Several tasks may fall over the same end; the first one names it.
+            raise first_of(failures) from None
+        finally:
+            await self.postgres.stop(signal.SIGQUIT)
+        if self._clean_end is not None:
+            await keep(self._fleet, self._config.pgdata, self._clean_end)
+
+    async def _serve(self, group: asyncio.TaskGroup, stack: AsyncExitStack) -> None:
+        tasks: set[asyncio.Task[Any]] = set()
+
+        def spawn(work: Coroutine[Any, Any, Any], name: str) -> asyncio.Task[Any]:
+            task = group.create_task(work, name=name)
+            tasks.add(task)
+            return task
+
+        async def end_tasks() -> None:
+            for task in tasks:
+                task.cancel()
+            if tasks:
+                await asyncio.wait(tasks, timeout=_TASKS_END_S)
+
+        parts = self._parts = await self._start(stack)
+        if self._settings != self._config.settings:  # they changed meanwhile
+            self.postgres.configure(self._settings)
+        # Before the parts are closed: a thread of theirs may be at work in one of them.
+        stack.push_async_callback(end_tasks)
+        reader = self._reader = Reader(parts, self._spec.report_now)
+        reader.writer_at(self._view.writer_address)
+        spawn(self._watch_fence(), "fence")
+        spawn(self._watch_postgres(), "watch")
+        # Before PostgreSQL is consistent, for even that far it may not get under the old epoch.
+        reading = spawn(reader.run(), "reader")
+        await self.postgres.wait_ready()
+        self._life.become(IncarnationState.READER, "PostgreSQL is consistent")
+        reader.consistent()
+        spawn(self.postgres.watch_answers(), "health check")
+        spawn(self._exchange_files(), "replica status")
+        spawn(parts.capacity.keep(self.postgres), "capacity")
+        spawn(self._hot_pages.run(), "hot pages")
+        spawn(self._lines.give_notice(parts.pages.direct), "notices")
+        if self._config.metrics_port is not None:
+            spawn(self._statistics.run(), "statistics")
+        if self._config.cache_bytes:
+            spawn(self._bound_cache(parts.pages), "cache")
+        obeying = spawn(self._obey(parts, reader, reading, spawn), "orders")
+        stop = spawn(self._stop_requested.wait(), "stop")
+        await asyncio.wait({obeying, stop}, return_when=asyncio.FIRST_COMPLETED)
+        if not obeying.done():
+            obeying.cancel()
+            await self._end()
+
+    async def _start(self, stack: AsyncExitStack) -> InstanceContext:
+        """Restore, and start PostgreSQL and what serves it; `stack` ends that."""
+        config = self._config
+        manifest, source = await restore(
+            config, self._engine, self._fleet, self._spec.bundle_choice
+        )
+        feed = await Feed.start(source, socket_dir=config.feed_dir, port=config.postgres_port)
+        stack.push_async_callback(feed.close)
+        pages = await PageService.start(
+            self._fleet,
+            socket=config.page_socket,
+            account=self._engine.account,
+            on_fenced=self._on_fenced,
+            lines=self._lines,
+        )
+        stack.push_async_callback(pages.close)
+        shelves = Shelves(config.page_socket, self._engine.account, pages.losses)
+        foresight = PrefetchPlanner(
+            config.pgdata, pages.ahead, shelves, redo=manifest.redo, end=manifest.end
+        )
+        stack.push_async_callback(foresight.close)
+        pages.watcher = foresight
+        feed.tell(foresight)
+        lease = Lease(config.page_socket, self._engine.account)
+        stack.callback(lease.close)
+        warming = Warming(config, self._engine)
+        stack.callback(warming.close)
+        logins = await Logins.start(
+            checker(config), socket=config.login_socket, account=self._engine.account
+        )
+        stack.callback(logins.close)
+        capacity = Capacity(config, self._engine.account)
+        self.postgres.start()
+        return InstanceContext(
+            config=config,
+            engine=self._engine,
+            life=self._life,
+            fleet=self._fleet,
+            postgres=self.postgres,
+            source=source,
+            feed=feed,
+            pages=pages,
+            lease=lease,
+            warming=warming,
+            hot_pages=self._hot_pages,
+            capacity=capacity,
+            restored_redo=manifest.redo,
+            restored_end=manifest.end,
+        )
+
+    async def _bound_cache(self, pages: PageService) -> None:
+        config = self._config
+        files = RelationFiles(config.pgdata)
+        self._cache = BoundedCache(files, pages.losses, config.cache_bytes)
+        await keep_within(self._cache, self.postgres, self._fleet, pages, self._life)
+
+    async def _exchange_files(self) -> NoReturn:
+        """Refresh the file behind aurora_replica_status(), and pick up injected faults."""
+        config = self._config
+        file = ReplicaStatusFile(config.pgdata, self._engine, config.loopback_network)
+        while True:
+            if self._life.state in _SERVING:
+                view = self._view
+                try:
+                    file.write(view.instances, self.status(links=False), age_s=view.age_s)
+                except OSError as error:
+                    _log.debug("replica status not written", reason=str(error))
+                if fault := injected(config.pgdata):
+                    self._inject(fault)
+            with suppress(TimeoutError):
+                async with asyncio.timeout(_REPLICA_STATUS_S):
+                    await self._roles_changed.wait()
+            self._roles_changed.clear()
+
+    def _inject(self, fault: Fault) -> None:
+        _log.warning("a client injects a fault", fault=str(fault))
+        if isinstance(fault, Crash):
+            if fault.agent:
+                os._exit(_EXIT_AS_IF_KILLED)  # PostgreSQL exits with its parent
+            os.kill(self.postgres.pid, signal.SIGKILL)
+        elif self._writer and isinstance(fault, ReplicaFailure):
+            self._writer.publisher.block(fault.replica, fault.share, fault.seconds)
+        elif self._writer and isinstance(fault, DiskFault):
+            self._writer.shipper.inject(fault)
+
+    def _on_fenced(self, error: StaleEpoch) -> None:
+        if not self._fenced.done():
+            self._fenced.set_exception(error)
+
+    async def _watch_fence(self) -> None:
+        await self._fenced
+
+    async def _watch_postgres(self) -> None:
+        code = await self.postgres.exited()
+        if self._life.state is not IncarnationState.STOPPING:
+            raise ProcessFailed(f"PostgreSQL ended by itself with exit code {code}")
+
+    async def _end(self) -> None:
+        if self._life.state is IncarnationState.WRITER:
+            try:
+                async with asyncio.timeout(_FINAL_BUNDLE_S):
+                    await self.take_bundle()
+            except (TimeoutError, BorealError, OSError, psycopg.Error) as error:
+                _log.warning("stopping without a final bundle", reason=str(error))
+            await self._part_with_subscribers()
+        self._life.become(IncarnationState.STOPPING, "asked to stop")
+        await self._shut_down()
+
+    async def _part_with_subscribers(self) -> None:
+        """Have them end where the next writer begins with them."""
+        if self._writer:
+            try:
+                await part_with_subscribers(self.postgres)
+            except psycopg.Error as error:
+                _log.warning("subscribers may get some changes again", reason=str(error))
+            await self._writer.slots.save_confirmed()
+
+    async def _shut_down(self) -> None:
+        """Have PostgreSQL write all it has, which takes longer than to end it."""
+        if self._parts:
+            self._parts.warming.close()
+        await self.postgres.stop(signal.SIGINT)
+        if self._writer:
+            vdl = self._writer.shipper.vdl
+            self._clean_end = await asyncio.to_thread(clean_end, self._config.pgdata, vdl)
+
+    # --- orders --------------------------------------------------------------------------------
+
+    async def _obey(
+        self, parts: InstanceContext, reader: Reader, reading: asyncio.Task[Any], spawn: Spawn
+    ) -> None:
+        """Do as ordered; returns once this instance made way for another writer."""
+        promotion: asyncio.Task[None] | None = None
+        order: Order | None = None
+        while True:
+            order = await self._spec.orders.other_than(order)
+            self._check(order, writes=promotion is not None)
+            if order.kind is OrderKind.READ and promotion is None:
+                await reader.follow(order.epoch)
+            elif order.kind is OrderKind.WRITE and promotion is None:
+                self._life.become(
+                    IncarnationState.PROMOTING, f"ordered to write under {order.epoch}"
+                )
+                reading.cancel()
+                await asyncio.wait({reading})  # a reader takes over any newer epoch it hears of
+                promotion = spawn(self._become_writer(parts, order.epoch, spawn), "promote")
+            elif order.kind is OrderKind.YIELD and promotion is not None:
+                await promotion
+                await self._make_way(parts.lease)
+                return
+
+    def _check(self, order: Order, *, writes: bool) -> None:
+        """Raise what ends this life if it cannot go on under such an order."""
+        if order.kind is OrderKind.WAIT:
+            return
+        if order.kind is OrderKind.CREATE_VOLUME:
+            raise Internal(f"an instance of volume {self._fleet.volume} was to create another one")
+        if order.volume != self._fleet.volume:
+            raise Moved(f"the cluster went from volume {self._fleet.volume} to {order.volume}")
+        if order.start_over or (writes and order.epoch > self._fleet.epoch):
+            raise StaleEpoch(
+                f"this instance was to write, and was superseded: {order.epoch} is another's epoch",
+                promised_epoch=order.epoch,
+            )
+
+    async def _become_writer(self, parts: InstanceContext, epoch: Epoch, spawn: Spawn) -> None:
+        readers = self._view.readers_other_than(self._config.name)
+        self._writer = await promote(parts, epoch, self._spec.orders, spawn, readers)
+
+    async def _make_way(self, lease: Lease) -> None:
+        """Let another instance write: nothing that was acknowledged or is under way gets lost."""
+        self._life.become(IncarnationState.YIELDING, "ordered to make way for another writer")
+        unlogged = False
+        try:
+            await drain(self._config, self.postgres, lease)
+            await self._part_with_subscribers()
+            unlogged = await asyncio.to_thread(worth_keeping, self._config.pgdata)
+        except (BorealError, OSError, psycopg.Error, TimeoutError) as error:
+            # What was acknowledged is durable; the next writer finds it without our help.
+            _log.warning("making way without being drained", reason=str(error))
+        self._life.become(IncarnationState.STOPPING, "made way for another writer")
+        if unlogged:
+            await self._shut_down()
+        else:
+            await self.postgres.stop(signal.SIGQUIT)
+
+
+def first_of(failures: BaseExceptionGroup[BaseException]) -> BaseException:
+    """The first failure of a task group, however deeply it is nested."""
+    first = failures.exceptions[0]
+    return first_of(first) if isinstance(first, BaseExceptionGroup) else first

@@ -1,0 +1,154 @@
+"""Metrics that are specific to PostgreSQL: its statistics, its page service and WAL replay."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from contextlib import suppress
+from copy import copy
+from pathlib import Path
+
+from prometheus_client import Metric
+
+from boreal.observability.metrics import counter, counters, gauge, histograms
+from boreal.types import Lsn
+from compute_node.engines.postgres.pages.service import PagePath, PageService
+from compute_node.engines.postgres.reader import Reader
+from compute_node.engines.postgres.server.statistics import EngineStatistics
+
+_BLOCK_BYTES = 512
+"""The unit of st_blocks on every file system (stat(2))."""
+
+
+def disk_metrics(pgdata: Path) -> Iterator[Metric]:
+    """What PGDATA takes. Looks at every file: not for an event loop."""
+    try:
+        folders = [pgdata / "global", *(pgdata / "base").iterdir()]
+        blocks = sum(map(_blocks_in, folders))
+    except OSError:  # it is being made anew
+        return
+    yield gauge(
+        "boreal_cache_local_bytes",
+        "Pages in local files: storage is not asked for them.",
+        blocks * _BLOCK_BYTES,
+    )
+
+
+def _blocks_in(folder: Path) -> int:
+    """What its files take, in stat(2)'s blocks.
+
+    Cheaper than to look which are a relation's, which nearly all are: there are a thousand, and
+    what the scrape's thread does delays commits.
+    """
+    blocks = 0
+    with os.scandir(folder) as entries:
+        for entry in entries:
+            with suppress(FileNotFoundError):
+                blocks += entry.stat(follow_symlinks=False).st_blocks
+    return blocks
+
+
+def cache_metrics(limit_bytes: int, evicted_bytes: int) -> Iterator[Metric]:
+    """Metrics of the local page cache."""
+    yield gauge(
+        "boreal_cache_limit_bytes",
+        "Bound on the pages in local files; 0: none.",
+        limit_bytes,
+    )
+    yield counter(
+        "boreal_cache_evicted_bytes_total",
+        "Pages taken out of local files to keep within the bound.",
+        evicted_bytes,
+    )
+
+
+def statistics_metrics(latest: EngineStatistics) -> Iterator[Metric]:
+    """Counters from pg_stat_database."""
+    yield counters(
+        "boreal_postgres_transactions_total",
+        "Transactions that ended, read-only ones and the agent's own included.",
+        ("outcome",),
+        [(("commit",), latest.commits), (("rollback",), latest.rollbacks)],
+    )
+    yield counters(
+        "boreal_postgres_blocks_total",
+        "Blocks that PostgreSQL asked for, by whether shared_buffers had them.",
+        ("found",),
+        [(("hit",), latest.blocks_hit), (("read",), latest.blocks_read)],
+    )
+    yield gauge(
+        "boreal_postgres_sessions",
+        "Sessions of PostgreSQL, the agent's own included.",
+        latest.sessions,
+    )
+
+
+def page_metrics(pages: PageService) -> Iterator[Metric]:
+    """Metrics of the shim's page requests."""
+    counters_now, direct = pages.counters, pages.direct
+    waits = {path: copy(took) for path, took in counters_now.took.items()}
+    waits[PagePath.STORAGE].add(direct.took, direct.sum_us)
+    yield histograms(
+        "boreal_page_request_seconds",
+        "What PostgreSQL waited for pages that were not in its local files: they had been fetched "
+        "ahead, a storage node was asked, or they had been cut off.",
+        ("path",),
+        (((path.value,), took) for path, took in waits.items()),
+    )
+    yield counter(
+        "boreal_page_direct_requests_total",
+        "Those of these requests that a storage node answered by a direct line, past the agent.",
+        sum(direct.took),
+    )
+    yield counters(
+        "boreal_page_answers_total",
+        "Pages in the answers to these requests; zero: the page was empty.",
+        ("content",),
+        [
+            (("page",), counters_now.pages + direct.pages),
+            (("zero",), counters_now.zeros + direct.zeros),
+        ],
+    )
+    yield counter(
+        "boreal_page_failures_total",
+        "Requests that ended in an I/O error for PostgreSQL.",
+        counters_now.failures,
+    )
+    yield counter(
+        "boreal_page_cuts_total",
+        "Truncations and drops of files that PostgreSQL reported.",
+        counters_now.cuts,
+    )
+    if pages.reads.read_point is not None:
+        yield gauge(
+            "boreal_page_read_point_bytes",
+            "The position in the log as of which a writer's missing pages are read.",
+            pages.reads.read_point,
+        )
+
+
+def reader_metrics(reader: Reader, vdl: Lsn, hot_pages: int) -> Iterator[Metric]:
+    """Metrics of WAL replay on a reader."""
+    yield gauge(
+        "boreal_reader_replayed_bytes",
+        "PostgreSQL has replayed up to this position.",
+        reader.replayed,
+    )
+    yield gauge(
+        "boreal_reader_hot_pages",
+        "Pages in the writer's shared buffers, which this reader fetches if it is promoted.",
+        hot_pages,
+    )
+    yield gauge(
+        "boreal_reader_lag_bytes",
+        "Durable log, as far as this reader knows, that PostgreSQL has not replayed.",
+        max(0, vdl - reader.replayed),
+    )
+    yield gauge(
+        "boreal_reader_lag_seconds",
+        "How long the oldest log given to PostgreSQL waits to be replayed.",
+        reader.lag_us / 1e6,
+    )
+    yield gauge(
+        "boreal_reader_follows", "1 while it gets the log live from the writer.", reader.follows
+    )

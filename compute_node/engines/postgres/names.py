@@ -1,0 +1,9 @@
+"""Names of the objects that Boreal creates in PostgreSQL."""
+
+DATABASE = "postgres"
+LOCALE = "C.UTF-8"
+SLOT = "boreal"
+"""The physical replication slot from which the agent streams the writer's WAL."""
+SHIPPER_NAME = "boreal_storage"
+"""`application_name` of the agent, the only synchronous standby. It must differ from any name that
+a user's subscription is likely to have, or that subscription could acknowledge commits."""

@@ -1,0 +1,1 @@
+"""`boreal verify`: are storage's pages PostgreSQL's own, on every node?"""

@@ -1,0 +1,240 @@
+"""The process that `boreal verify` runs in: `python -m compute_node.verify.process`.
+
+It reads what to compare from standard input, which the agent keeps open as long as anybody wants to
+know, and writes frames (boreal.frames) to standard output: of a kind byte, then a `VerifyEvent` or
+the error it ended with.
+
+PostgreSQL is found by its data directory, and storage nodes are asked over connections of its own.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import sys
+from collections.abc import AsyncGenerator, AsyncIterator, Coroutine, Iterable
+from contextlib import aclosing, asynccontextmanager
+from pathlib import Path
+from typing import BinaryIO, NamedTuple, Self, TypeVar
+
+import uvloop
+
+from boreal.errors import ProcessFailed
+from boreal.frames import frame
+from boreal.observability import logs
+from boreal.rpc.edge import error_to_wire, expected, use_identity
+from boreal.rpc.generated import compute_pb2, control_pb2
+from boreal.rpc.identity import Identity
+from boreal.types import Epoch, Lsn, NodeName, VolumeId
+from compute_node.engines.postgres.server.own_session import open_raw_session, open_session
+from compute_node.engines.postgres.server.server import Connection, make_durable
+from compute_node.engines.postgres.verify.comparison import (
+    Difference,
+    Finding,
+    NotCompared,
+    Verification,
+    comparison,
+)
+from compute_node.engines.postgres.verify.targets import catalogued, runs, with_storage
+from compute_node.storage.volume_client import VolumeClient
+
+EVENT, FAILURE = b"E", b"F"
+"""The kinds of frames."""
+
+_T = TypeVar("_T")
+_APPLICATION = "boreal_verify"
+_NICENESS = 5
+"""Commits first."""
+_RUNS_A_NODE = 2
+"""Under way at once, so that no node waits for the others."""
+_PROGRESS_PAGES = 256
+_PORT_LINE, _SOCKET_LINE = 3, 4
+
+
+class Wanted(NamedTuple):
+    """What is to be compared. On the wire: a line for each field, the nodes' the last."""
+
+    pgdata: Path
+    identity: Path | None
+    """Where this cluster's certificates are; None: connections are unencrypted."""
+    volume: VolumeId
+    epoch: Epoch
+    names: tuple[NodeName, ...]
+    """Of the storage nodes; none: all."""
+    members: tuple[control_pb2.StorageNode, ...]
+
+    def lines(self) -> bytes:
+        """As `read` takes it."""
+        members = (member.SerializeToString().hex() for member in self.members)
+        fields = (
+            *(str(self.pgdata), str(self.identity or ""), self.volume, str(self.epoch)),
+            *(" ".join(self.names), " ".join(members)),
+        )
+        return "".join(f"{each}\n" for each in fields).encode()
+
+    @classmethod
+    def read(cls, file: BinaryIO) -> Self:
+        """What `lines` wrote."""
+        pgdata, identity, volume, epoch, names, members = (
+            file.readline().decode().rstrip("\n") for _ in cls._fields
+        )
+        return cls(
+            pgdata=Path(pgdata),
+            identity=Path(identity) if identity else None,
+            volume=VolumeId(volume),
+            epoch=Epoch(int(epoch)),
+            names=tuple(map(NodeName, names.split())),
+            members=tuple(
+                control_pb2.StorageNode.FromString(bytes.fromhex(member))
+                for member in members.split()
+            ),
+        )
+
+
+class _Postgres:
+    """The running PostgreSQL of a data directory, as its pid file describes it."""
+
+    def __init__(self, path: Path) -> None:
+        try:
+            lines = (path / "postmaster.pid").read_text().splitlines()
+            self._port, self._directory = int(lines[_PORT_LINE]), lines[_SOCKET_LINE]
+        except (FileNotFoundError, IndexError) as error:
+            raise ProcessFailed("PostgreSQL does not run; verify again once it does") from error
+
+    @asynccontextmanager
+    async def connect(self, database: bytes) -> AsyncIterator[Connection]:
+        """A superuser's connection that returns text as bytes."""
+        async with await open_raw_session(
+            host=self._directory, port=self._port, application=_APPLICATION, database=database
+        ) as connection:
+            yield connection
+
+    async def checkpoint(self) -> Lsn:
+        """Bring its pages to its files; an LSN up to which the log of them is durable."""
+        async with await open_session(
+            host=self._directory, port=self._port, application=_APPLICATION
+        ) as connection:
+            await connection.execute("checkpoint")
+            return await make_durable(connection)
+
+
+async def compare(wanted: Wanted) -> AsyncIterator[compute_pb2.VerifyEvent]:
+    """Compare every page of every relation; the events as the agent's Verify gives them."""
+    postgres = _Postgres(wanted.pgdata)
+    fleet = VolumeClient(wanted.volume, wanted.epoch)
+    try:
+        await fleet.set_members(wanted.members)
+        async with comparison(
+            wanted.pgdata, postgres.checkpoint, fleet, wanted.names
+        ) as verification:
+            async for event in _events(verification, postgres, wanted.pgdata):
+                yield event
+    finally:
+        await fleet.close()
+
+
+async def _events(
+    verification: Verification, postgres: _Postgres, pgdata: Path
+) -> AsyncIterator[compute_pb2.VerifyEvent]:
+    compared = verification.nodes.names
+    listed, silent = await catalogued(postgres.connect, pgdata)
+    sizes, found = await verification.sizes(listed)
+    targets, orphans = with_storage(listed, sizes)
+    summary = compute_pb2.VerifySummary(
+        pages=sum(target.blocks for target in (*targets, *orphans)),
+        relations=len({(target.database, target.name) for target in targets}),
+        databases=len({target.database for target in targets}),
+        nodes=compared,
+        orphans=len(orphans),
+        orphan_pages=sum(target.blocks for target in orphans),
+    )
+
+    def told(finding: Finding) -> compute_pb2.VerifyEvent:
+        if isinstance(finding, Difference):
+            summary.differences += 1
+        else:
+            summary.not_compared += 1
+        return finding.event()
+
+    for database, reason in silent.items():
+        yield told(NotCompared(database=database, reason=f"its catalogs cannot be read: {reason}"))
+    for finding in found:
+        yield told(finding)
+    done = last_told = 0
+    checks = (verification.check(run) for run in runs((*targets, *orphans)))
+    async with aclosing(_in_window(checks, _RUNS_A_NODE * len(compared))) as checked:
+        async for run, found in checked:
+            for finding in found:
+                yield told(finding)
+            done += run.blocks
+            if done - last_told >= _PROGRESS_PAGES or done == summary.pages:
+                last_told = done
+                progress = compute_pb2.VerifyProgress(pages_done=done, pages_total=summary.pages)
+                yield compute_pb2.VerifyEvent(progress=progress)
+    for name, error in verification.nodes.lost.items():
+        reason = f"it was not compared to the end: {error.message}"
+        yield told(NotCompared(node=name, reason=reason))
+    summary.lsn = verification.lsn
+    yield compute_pb2.VerifyEvent(summary=summary)
+
+
+async def _in_window(calls: Iterable[Coroutine[None, None, _T]], width: int) -> AsyncGenerator[_T]:
+    """Run the calls, `width` at a time; yields their results as they come."""
+    running: set[asyncio.Task[_T]] = set()
+    try:
+        for call in calls:
+            running.add(asyncio.create_task(call))
+            if len(running) == width:
+                done, running = await asyncio.wait(running, return_when=asyncio.FIRST_COMPLETED)
+                for task in done:
+                    yield task.result()
+        for ended in asyncio.as_completed(running):
+            yield await ended
+    finally:
+        for task in running:
+            task.cancel()
+        await asyncio.gather(*running, return_exceptions=True)
+
+
+# --- the process ---------------------------------------------------------------------------------
+
+
+async def _tell(wanted: Wanted, answers: BinaryIO) -> None:
+    def write(kind: bytes, body: bytes) -> None:
+        answers.write(frame(kind + body))
+        answers.flush()
+
+    # In a thread: whoever reads slowly holds up the comparison, but not the answers of the nodes.
+    try:
+        async for event in compare(wanted):
+            await asyncio.to_thread(write, EVENT, event.SerializeToString())
+    except Exception as error:  # noqa: BLE001 - the edge: the agent raises it again
+        failure = error_to_wire(expected(error))
+        await asyncio.to_thread(write, FAILURE, failure.SerializeToString())
+
+
+async def _abandoned(requests: BinaryIO) -> None:
+    """Return once nobody wants to know any more: standard input ends."""
+    reader = asyncio.StreamReader()
+    loop = asyncio.get_running_loop()
+    await loop.connect_read_pipe(lambda: asyncio.StreamReaderProtocol(reader), requests)
+    await reader.read()
+
+
+async def _run(wanted: Wanted) -> None:
+    telling = asyncio.create_task(_tell(wanted, sys.stdout.buffer))
+    abandoned = asyncio.create_task(_abandoned(sys.stdin.buffer))
+    await asyncio.wait({telling, abandoned}, return_when=asyncio.FIRST_COMPLETED)
+    for task in (telling, abandoned):
+        task.cancel()
+    await asyncio.gather(telling, abandoned, return_exceptions=True)
+
+
+def main() -> None:
+    """The process's entry."""
+    os.nice(_NICENESS)
+    wanted = Wanted.read(sys.stdin.buffer)
+    logs.configure("verify")
+    if wanted.identity is not None:
+        use_identity(Identity.load(wanted.identity))
+    uvloop.run(_run(wanted))
