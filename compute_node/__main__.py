@@ -12,6 +12,7 @@ from typing import Any
 import click
 import uvloop
 
+from boreal.engines import POSTGRES
 from boreal.errors import BorealError
 from boreal.names import ENVIRONMENT_PREFIX
 from boreal.observability import logs
@@ -26,7 +27,7 @@ from compute_node.config import ComputeConfig
 from compute_node.engines import engine_named
 from compute_node.service import ComputeService
 
-_ENGINE = engine_named("postgres")
+_ENGINE = engine_named(POSTGRES)
 """Imported with this module, so that the fork server preloads it."""
 
 _log = logs.Log()

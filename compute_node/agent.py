@@ -34,6 +34,7 @@ from compute_node.storage.volume_client import VolumeClient
 
 _log = logs.Log()
 
+_FAILURES: tuple[type[Exception], ...] = (BorealError, OSError, SubprocessError)
 _CONTROL_TIMEOUT_S = 2.0
 _RETRY_S = 0.3
 _MIN_BACKOFF_S = 0.1
@@ -143,7 +144,7 @@ class Agent:
     # --- incarnations ----------------------------------------------------------------------------
 
     async def _supervise(self) -> None:
-        failures = (BorealError, OSError, SubprocessError, *self.engine.errors)
+        failures = _FAILURES + self.engine.errors
         backoff_s = _MIN_BACKOFF_S
         while not self._stopping.is_set():
             began, failed = time.monotonic(), False

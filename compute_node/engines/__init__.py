@@ -6,7 +6,6 @@ engine. An engine is a subpackage whose module `engine` exports `ENGINE`, a subc
 
 from __future__ import annotations
 
-import importlib
 from abc import ABC, abstractmethod
 from collections.abc import (
     AsyncGenerator,
@@ -19,11 +18,12 @@ from collections.abc import (
 )
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass
+from importlib import import_module
 from typing import ClassVar
 
 from prometheus_client import Metric
 
-from boreal.errors import BadUsage
+from boreal.engines import lookup
 from boreal.rpc.generated import compute_pb2
 from boreal.types import Lsn, NodeName
 from compute_node.cluster_view import ClusterView
@@ -32,8 +32,6 @@ from compute_node.incarnation import Incarnation
 from compute_node.orders import Order, Orders
 from compute_node.storage.bundle_choice import BundleChoice
 from compute_node.storage.volume_client import BundlePut, VolumeClient
-
-_NAMES = ("postgres",)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -125,6 +123,8 @@ class Instance(ABC):
 class Engine(ABC):
     """A database engine on one compute node. It outlives the node's incarnations."""
 
+    name: ClassVar[str]
+    """Its name in `boreal.engines`, which has its WAL and page formats."""
     errors: ClassVar[tuple[type[Exception], ...]] = ()
     """Exceptions of its client library. They end an incarnation, not the agent."""
     info: compute_pb2.Engine
@@ -167,8 +167,6 @@ class Engine(ABC):
 
 
 def engine_named(name: str) -> type[Engine]:
-    """Import an engine. Raises BadUsage for an unknown name."""
-    if name not in _NAMES:
-        raise BadUsage(f"there is no engine {name!r}; this release has {', '.join(_NAMES)}")
-    engine: type[Engine] = importlib.import_module(f"{__name__}.{name}.engine").ENGINE
+    """Import an engine. Raises as `boreal.engines.lookup` does for an unknown name."""
+    engine: type[Engine] = import_module(f"{__name__}.{lookup(name).name}.engine").ENGINE
     return engine

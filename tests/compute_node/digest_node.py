@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from typing import Any
 
-from boreal.engines.postgres.pages import digest_pages
+from boreal.engines.page_digest import digest_pages
 from boreal.rpc.edge import fork_from_wire
 from boreal.rpc.generated import storage_pb2
 from tests.compute_node.fleet_node import FleetNode

@@ -16,8 +16,9 @@ from pathlib import Path
 
 import pytest
 
+from boreal.engines.postgres.timelines import TimelineStart, timelines_of
 from boreal.errors import BelowLogStart, EngineError, Refused, Unreachable
-from boreal.quorum import Lineage, TimelineStart
+from boreal.quorum import Lineage
 from boreal.types import PAGE_BYTES, Epoch, Lsn, Timeline, parse_lsn, wal_segment_start
 from compute_node.engines.postgres.server import protocol
 from compute_node.engines.postgres.server.replication_client import TimelineEnd, WalStream
@@ -60,7 +61,7 @@ class LogInMemory:
             self._changed.notify_all()
 
     def timelines(self) -> Sequence[TimelineStart]:
-        return self.lineage.timelines()
+        return timelines_of(self.lineage)
 
     async def read(self, start: Lsn, end: Lsn) -> bytes:
         assert start < end <= self.durable
@@ -406,7 +407,7 @@ async def test_a_standby_is_asked_until_it_has_replayed_all(tmp_path: Path) -> N
 
 
 def test_timelines_and_their_history() -> None:
-    timelines = Lineage.of([(1, 100), (4, 0x1_0000_0200), (5, 0x1_0000_0300)]).timelines()
+    timelines = timelines_of(Lineage.of([(1, 100), (4, 0x1_0000_0200), (5, 0x1_0000_0300)]))
     assert timeline_after(timelines, Timeline(1)) == (2, 0x1_0000_0200)
     assert timeline_after(timelines, Timeline(3)) is None
     with pytest.raises(Refused):

@@ -14,6 +14,7 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
+from boreal.engines.postgres.timelines import timelines_of
 from boreal.errors import CorruptWal, Internal, StaleEpoch
 from boreal.quorum import Lineage
 from boreal.rpc.generated import compute_pb2
@@ -213,7 +214,7 @@ async def test_a_new_writer_cuts_above_what_was_fed_and_goes_on() -> None:
             second.commit(700)
             storage.hold(log.end, vdl=fed)
             await caught_up(reader, log)
-            assert reader.source.timelines() == list(lineage.timelines())
+            assert reader.source.timelines() == list(timelines_of(lineage))
             assert await reader.log() == log.data
             assert reader.source.epoch == reader.fleet.epoch == 2
             # The former writer has nothing to say any more.
@@ -330,5 +331,5 @@ async def test_whatever_happens_the_log_is_right(steps: list[tuple[str, Any]]) -
         storage.hold(log.end)
         await caught_up(reader, log)
         assert await reader.log() == log.data
-        assert reader.source.timelines() == list(lineage.timelines())
+        assert reader.source.timelines() == list(timelines_of(lineage))
         await serving.__aexit__(None, None, None)

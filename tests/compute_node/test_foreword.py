@@ -16,10 +16,10 @@ from pathlib import Path
 import psycopg
 import pytest
 
+from boreal.engines.postgres.timelines import TimelineStart
 from boreal.engines.postgres.wal import Rmgr, WalDecoder
 from boreal.engines.postgres.wal.rmgr import XactInfo, XlogInfo
 from boreal.errors import NotNow
-from boreal.quorum import TimelineStart
 from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Lsn, Timeline
 from boreal.waiting import wait_until
 from compute_node.engines.postgres.bundles import bundle

@@ -15,6 +15,7 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from typing import Any
 
+from boreal.engines.postgres.timelines import timelines_of
 from boreal.quorum import Lineage
 from boreal.rpc.generated import storage_pb2
 from boreal.types import Epoch, InstanceName, Lsn, Timeline, parse_lsn
@@ -107,7 +108,7 @@ class RealWriter(LiveWriter):
             socket_dir=server.socket_directory, port=5432, user="postgres"
         )
         await stream.ensure_slot(SLOT)
-        timeline = self.lineage.timelines()[-1].timeline
+        timeline = timelines_of(self.lineage)[-1].timeline
         task = asyncio.create_task(
             stream.stream(slot=SLOT, start=self.window.end, timeline=timeline, on_wal=self.on_wal)
         )

@@ -13,8 +13,9 @@ from dataclasses import replace
 
 import pytest
 
+from boreal.engines.postgres.timelines import TimelineStart
 from boreal.errors import BorealError, CorruptData, QuorumUnavailable, StaleEpoch, Unreachable
-from boreal.quorum import Lineage, SegmentState, TimelineStart
+from boreal.quorum import Lineage, SegmentState
 from boreal.types import Epoch, Lsn, NodeName, Timeline, VolumeId
 from compute_node.engines.postgres.walsender.log_source import Held, LogSource, view_log
 from compute_node.storage.client import SegmentPosition

@@ -8,6 +8,7 @@ from dataclasses import replace
 import psycopg
 from prometheus_client import Metric
 
+from boreal.engines import POSTGRES
 from boreal.engines.postgres.binaries import find_binaries
 from boreal.engines.postgres.installation import settle
 from boreal.engines.postgres.settings import parse
@@ -27,6 +28,7 @@ from compute_node.orders import Order
 class PostgresEngine(Engine):
     """Stock PostgreSQL 16 with Boreal's shim and extension."""
 
+    name = POSTGRES
     errors = (psycopg.Error,)
 
     def __init__(self, config: ComputeConfig) -> None:

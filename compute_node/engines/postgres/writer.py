@@ -9,6 +9,7 @@ import time
 from collections.abc import Collection
 from typing import NoReturn
 
+from boreal.engines.postgres.timelines import timelines_of
 from boreal.errors import Internal, Unreachable
 from boreal.observability import logs
 from boreal.quorum import SIX_WAY, DurabilityTracker, RecoveryPlan
@@ -108,7 +109,7 @@ class Writer:
     @property
     def timeline(self) -> Timeline:
         """The timeline it writes."""
-        return self._plan.lineage.timelines()[-1].timeline
+        return timelines_of(self._plan.lineage)[-1].timeline
 
     @property
     def lease(self) -> Lease:
@@ -187,7 +188,7 @@ class Writer:
         plan, stream = self._plan, self._stream
         full = asyncio.Event()
         relief = asyncio.create_task(self._relieve(full))
-        former, ours = plan.lineage.timelines()[-2:]
+        former, ours = timelines_of(plan.lineage)[-2:]
 
         def on_wal(start: Lsn, data: bytes) -> None:
             if self.shipper.fenced:

@@ -27,6 +27,7 @@ from typing import NoReturn
 
 import psycopg
 
+from boreal.engines.postgres.timelines import timelines_of
 from boreal.errors import BorealError, NotNow
 from boreal.observability import logs
 from boreal.quorum import RecoveryPlan
@@ -121,7 +122,7 @@ class SlotKeeper:
 
     def _timeline_at(self, end: Lsn) -> Timeline:
         """That of a segment's last byte, which PostgreSQL names the file by."""
-        timelines = self._plan.lineage.timelines()
+        timelines = timelines_of(self._plan.lineage)
         return [each.timeline for each in timelines if each.start < end][-1]
 
     # --- as time passes --------------------------------------------------------------------------

@@ -25,7 +25,8 @@ from itertools import chain
 from pathlib import Path
 from typing import Any
 
-from boreal.engines.postgres.pages import PageKind, digest_pages, page_lsn
+from boreal.engines.page_digest import digest_pages
+from boreal.engines.postgres.pages import PageKind, page_lsn
 from boreal.errors import BorealError, CorruptData
 from boreal.rpc.edge import fork_to_wire
 from boreal.rpc.generated import compute_pb2

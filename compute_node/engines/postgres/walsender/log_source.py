@@ -11,10 +11,10 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import NamedTuple, NoReturn
 
+from boreal.engines.postgres.timelines import TimelineStart, timelines_of
 from boreal.engines.postgres.wal.boundaries import RecordEnds
 from boreal.errors import BorealError, Internal, QuorumUnavailable, StaleEpoch
 from boreal.observability import logs
-from boreal.quorum import TimelineStart
 from boreal.types import Epoch, Lsn, NodeName, format_lsn
 from compute_node.engines.postgres.walsender.log_view import Held, LogView, view_log
 from compute_node.shipping.wal_buffer import LogWindow
@@ -89,7 +89,7 @@ class LogSource:
         A writer's timeline exists for its readers once something it wrote is durable. Told of it
         any earlier, a standby would count it as used, and number its own promotion one too high.
         """
-        return [t for t in self._view.lineage.timelines() if t.start < self._durable]
+        return [t for t in timelines_of(self._view.lineage) if t.start < self._durable]
 
     async def read(self, start: Lsn, end: Lsn) -> bytes:
         """The log's bytes [start, end), from memory or from any node that has them."""

@@ -13,8 +13,8 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Protocol
 
+from boreal.engines.postgres.timelines import TimelineStart
 from boreal.observability import logs
-from boreal.quorum import TimelineStart
 from boreal.types import Lsn
 from compute_node.engines.postgres.walsender.session import FeedSession, FeedSource, StandbyProgress
 

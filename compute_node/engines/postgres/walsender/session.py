@@ -11,9 +11,9 @@ from dataclasses import dataclass, replace
 from itertools import pairwise
 from typing import Any, Protocol
 
+from boreal.engines.postgres.timelines import TimelineStart
 from boreal.errors import BorealError, MalformedRequest, OversizeRequest, Refused
 from boreal.observability import logs
-from boreal.quorum import TimelineStart
 from boreal.types import PAGE_BYTES, Lsn, Timeline, format_lsn, parse_lsn
 from compute_node.engines.postgres.server import protocol
 
