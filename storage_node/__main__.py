@@ -15,7 +15,7 @@ from pathlib import Path
 import click
 import uvloop
 
-from boreal.engines.postgres.redo import native
+from boreal import libraries
 from boreal.errors import BadUsage, BorealError
 from boreal.files import allow_open_files
 from boreal.names import ENVIRONMENT_PREFIX
@@ -138,7 +138,7 @@ def run(
     try:
         take_identity(config.tls_dir, insecure=insecure)
         config.keys.check()
-        native.library()  # the page process needs it: say here what is missing
+        libraries.path("boreal_native")  # report a broken installation here, not in the child
         with only_process_of(config.data_dir):
             uvloop.run(serve(config, start_pages))
     except BorealError as error:

@@ -10,12 +10,12 @@ The file holds nothing that must survive: after a crash each process writes its 
 
 from __future__ import annotations
 
+import ctypes
 import mmap
 import os
 from pathlib import Path
 from typing import Self
 
-from boreal.engines.postgres.native import mapped_address
 from boreal.errors import CorruptData
 from boreal.types import Epoch, Lsn
 
@@ -29,6 +29,12 @@ _MAGIC_WORD, _PROMISED, _START, _SCL, _VDL, _PGMRPL = range(6)
 _GENERATION, _DROPPED, _LINEAGE_EPOCH, _FLOOR, _JOINING = range(7, 12)
 # Written by the page process:
 _INDEXED, _FAILURE_SEQUENCE, _FAILURE_BYTES, _RETIRED = range(16, 20)
+
+
+def mapped_address(file: mmap.mmap) -> int:
+    """The address of a writable mapping, for C. Valid until the mapping is closed."""
+    # No reference to the buffer is kept: it would prevent closing the mapping.
+    return ctypes.addressof(ctypes.c_char.from_buffer(file))
 
 
 class SharedState:

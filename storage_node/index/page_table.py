@@ -15,8 +15,8 @@ from functools import cache
 from types import SimpleNamespace
 from typing import Any, Final
 
+from boreal import libraries
 from boreal.engines.interface import ScanBatch
-from boreal.engines.postgres import native
 from storage_node.index.entries import PAGE_KEY_BYTES
 
 LISTED: Final = struct.Struct(f"<{PAGE_KEY_BYTES}s7xQ")
@@ -53,7 +53,7 @@ class _Counts(ctypes.Structure):
 def _functions() -> SimpleNamespace:
     return SimpleNamespace(
         **{
-            name: prototype(*types)((f"boreal_table_{name}", native.required()))
+            name: prototype(*types)((f"boreal_table_{name}", libraries.load("boreal_native")))
             for prototype, functions in ((ctypes.PYFUNCTYPE, _BRIEF), (ctypes.CFUNCTYPE, _LONG))
             for name, types in functions.items()
         }

@@ -16,9 +16,10 @@ from typing import Final
 
 import google_crc32c
 
-from boreal.engines.postgres import native
+from boreal import libraries
 from boreal.types import Lsn
 from storage_node.index.page_table import LISTED
+from storage_node.shared_state import mapped_address
 
 _EXTENT_BLOCKS: Final = 256
 """Their keys differ in the last byte only."""
@@ -39,13 +40,15 @@ class Recency:
         """Nothing is known yet of layers that end at or below `unmarked_to`."""
         table = mmap.mmap(-1, 8 * _EXTENTS * _EXTENT_BLOCKS, mmap.MAP_PRIVATE)
         self._marks = memoryview(table).cast("Q")
-        self._address = ctypes.c_void_p(native.mapped_address(table))
+        self._address = ctypes.c_void_p(mapped_address(table))
         self.unmarked_to = unmarked_to
 
     def mark(self, listed: bytes) -> None:
         """A layer has these pages, each LISTED. Before it is read from, and by one thread only."""
         count = ctypes.c_size_t(len(listed) // LISTED.size)
-        native.required().boreal_mark(self._address, ctypes.c_uint32(_EXTENTS), listed, count)
+        libraries.load("boreal_native").boreal_mark(
+            self._address, ctypes.c_uint32(_EXTENTS), listed, count
+        )
 
     def bound(self, key: bytes) -> int:
         """All sealed entries of the page are below this LSN."""

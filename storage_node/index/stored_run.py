@@ -10,7 +10,7 @@ import ctypes
 from array import array
 from collections.abc import Sequence
 
-from boreal.engines.postgres import native
+from boreal import libraries
 from boreal.types import PAGE_BYTES
 
 
@@ -29,7 +29,7 @@ class StoredRun:
         The first page of the run is block `first`.
         """
         keys, values = zip(*rows, strict=True) if rows else ((), ())
-        native.required().boreal_stored_pages(
+        libraries.load("boreal_native").boreal_stored_pages(
             ctypes.c_size_t(len(rows)),
             b"".join(keys),
             b"".join(values),

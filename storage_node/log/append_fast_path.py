@@ -8,33 +8,16 @@ from __future__ import annotations
 import ctypes
 import struct
 from functools import cache
-from pathlib import Path
 from typing import Final, NamedTuple
 
-from boreal.compiling import Library
-from boreal.engines.postgres import native
-from boreal.errors import BadUsage, ProcessFailed
-from boreal.observability import logs
+from boreal import libraries
 from boreal.types import Epoch, Lsn
 from storage_node.log.segment_file import SegmentFile
 from storage_node.shared_state import SharedState
 
-LIBRARY: Final = Library(
-    name="boreal_append",
-    what="what appends to the log",
-    sources=(
-        Path(__file__).with_suffix(".c"),
-        Path(__file__).with_name("append_thread.c"),
-        native.FOLDER / "log.c",
-    ),
-    headers=(Path(__file__).with_suffix(".h"), native.FOLDER / "log.h"),
-    include=native.FOLDER,
-)
 _PLACE: Final = struct.Struct("=qQQQQQQQQQQQQ32sQQ")
 """quick_append.h: struct place."""
 _DISK_FAILED: Final = -1
-
-_log = logs.Log()
 
 
 class Taken(NamedTuple):
@@ -126,10 +109,6 @@ class QuickAppend:
 
 
 @cache
-def quick_append() -> QuickAppend | None:
-    """The process's own; None, and a warning, if it cannot be compiled."""
-    try:
-        return QuickAppend(native.load(LIBRARY))
-    except (BadUsage, ProcessFailed, OSError) as error:
-        _log.warning("log is appended by Python alone, which takes longer", reason=str(error))
-        return None
+def quick_append() -> QuickAppend:
+    """The one instance of this process."""
+    return QuickAppend(libraries.load("boreal_append"))

@@ -92,10 +92,9 @@ class _Connection(FramedConnection[storage_pb2.AppendRequest]):
         self._in_a_row = 0
         if self._lending is None:
             own = cast("socket.socket", self.transport.get_extra_info("socket"))
-            quick = quick_append()
-            if own.family != socket.AF_UNIX or quick is None:
+            if own.family != socket.AF_UNIX:
                 return
-            self._lending = Lending(quick.library, own.fileno(), self._back)
+            self._lending = Lending(quick_append().library, own.fileno(), self._back)
             asyncio.get_running_loop().add_reader(self._lending.told, self._told, self._lending)
         if self.transport.is_closing() or self.transport.get_write_buffer_size():
             return

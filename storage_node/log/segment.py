@@ -327,7 +327,7 @@ class Segment:
         """
         self.recall()
         state, file = self._state, self._log.last_file
-        if self._quick is None or self.closed or self.joining or state.fenced:
+        if self.closed or self.joining or state.fenced:
             return None
         if file is None:
             return self._take_sealed(frame, most_lag_bytes) if self.vault.sealed else None
@@ -349,7 +349,7 @@ class Segment:
     def _take_sealed(self, frame: bytes, most_lag_bytes: int) -> bytes | None:
         """As `take`: C does all but what there is to encrypt, and the writing of it."""
         state, log, shared = self.state, self._log, self.shared
-        if self._quick is None or log.written != state.scl:
+        if log.written != state.scl:
             return None
         found = self._quick.look(
             self._volume,

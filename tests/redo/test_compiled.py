@@ -18,7 +18,7 @@ from tempfile import TemporaryFile
 import google_crc32c
 import pytest
 
-from boreal.engines.postgres.redo import Step, native
+from boreal.engines.postgres.redo import Step
 from boreal.engines.postgres.redo.dispatch import NativeRedo
 from boreal.engines.postgres.redo.native import RedoRun
 from boreal.engines.postgres.wal import Rmgr, WalRecord
@@ -154,7 +154,7 @@ def test_damaged_records_are_survived() -> None:
 @pytest.mark.long
 def test_damaged_records_are_survived_under_address_sanitizer() -> None:
     run_sanitized(
-        native.LIBRARY,
+        "boreal_redo",
         "from tests.redo.test_compiled import redo_garbage\n"
         "assert redo_garbage(library, 2, 4000) > 1000",
     )

@@ -7,9 +7,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from boreal.compiling import compiler
 from boreal.types import WAL_SEGMENT_BYTES
 from storage_node.log.volume_log import find_segments
+from tests.support.compiler import compiler
 
 _SOURCE = Path(__file__).with_suffix(".c")
 

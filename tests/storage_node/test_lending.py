@@ -96,7 +96,7 @@ async def until_lent(copy: Copy, writer: Writer) -> None:
 async def test_the_log_is_the_same(tmp_path: Path, seed: int) -> None:
     chance = random.Random(seed)
     lent, python = Copy(tmp_path / "lent", START), Copy(tmp_path / "python", START)
-    python.segment._quick = None
+    python.segment.take = lambda *_: None
     appends = 0
     async with writer_of(lent) as writer:
         while python.segment.state.scl < START + WAL_SEGMENT_BYTES:

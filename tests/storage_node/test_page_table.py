@@ -19,8 +19,7 @@ import pytest
 from google_crc32c import value as crc
 
 from boreal.engines.interface import ScanBatch
-from boreal.engines.postgres import native
-from boreal.engines.postgres.native.scanner import NativeScanner
+from boreal.engines.postgres.native.scanner import scanner
 from boreal.engines.postgres.pages.visibility import HEAP_BLOCKS_PER_PAGE
 from boreal.engines.postgres.wal.block_refs import BlockRefDecoder
 from boreal.errors import CorruptWal, IngestStopped
@@ -112,7 +111,7 @@ def log_at_random(seed: int) -> None:
         noted(found)
 
     wal = random_log(chance)
-    decoder = BlockRefDecoder(wal.start, both, NativeScanner(native.required()))
+    decoder = BlockRefDecoder(wal.start, both, scanner())
     with suppress(CorruptWal, IngestStopped):  # one of its records was cut short
         list(decoder.feed(bytes(wal.data)))
     model, clears = Model(), dict[bytes, list[tuple[int, int]]]()
@@ -145,9 +144,9 @@ def test_what_a_scan_found_is_given_back(seed: int) -> None:
 @pytest.mark.parametrize("seeds", [5, pytest.param(500, marks=pytest.mark.long)])
 def test_it_stays_within_its_memory(seeds: int) -> None:
     run_sanitized(
-        native.LIBRARY,
-        "from boreal import native\n"
-        "native.required = lambda: library\n"
+        "boreal_native",
+        "from boreal import libraries\n"
+        "libraries.load = lambda _: library\n"
         "from tests.storage_node.test_page_table import entries_at_random, log_at_random\n"
         f"for seed in range(100, {100 + seeds}): entries_at_random(seed); log_at_random(seed)",
     )

@@ -18,12 +18,13 @@ from pathlib import Path
 
 import pytest
 
+from boreal import libraries
 from boreal.frames import frame
 from boreal.rpc.edge import volume_ref
 from boreal.rpc.generated import storage_pb2
 from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Epoch, Lsn, VolumeId
 from storage_node.log.append import AppendHandler
-from storage_node.log.append_fast_path import LIBRARY, QuickAppend
+from storage_node.log.append_fast_path import QuickAppend
 from storage_node.log.segment import Segment
 from storage_node.log.volumes import Volumes
 from storage_node.pressure import Pressure
@@ -90,7 +91,7 @@ class Copy:
 def pair(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> tuple[Copy, Copy]:
     quick = Copy(tmp_path / "c", START)
     slow = Copy(tmp_path / "python", START)
-    monkeypatch.setattr(slow.segment, "_quick", None)
+    monkeypatch.setattr(slow.segment, "take", lambda *_: None)
     return quick, slow
 
 
@@ -98,7 +99,7 @@ def pair(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> tuple[Copy, Copy]:
 def encrypted_pair(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> tuple[Copy, Copy]:
     quick = Copy(tmp_path / "sealed-c", START, encrypted=True)
     slow = Copy(tmp_path / "sealed-python", START, encrypted=True)
-    monkeypatch.setattr(slow.segment, "_quick", None)
+    monkeypatch.setattr(slow.segment, "take", lambda *_: None)
     return quick, slow
 
 
@@ -234,14 +235,14 @@ def append_garbage(library: ctypes.CDLL, home: Path, seed: int, rounds: int) -> 
 
 
 def test_no_frame_is_taken_for_another(tmp_path: Path) -> None:
-    library = ctypes.CDLL(str(LIBRARY.build(tmp_path)))
+    library = libraries.load("boreal_append")
     assert 100 < append_garbage(library, tmp_path, 1, 2000) < 1900
 
 
 @pytest.mark.long
 def test_garbage_is_survived_under_address_sanitizer(tmp_path: Path) -> None:
     run_sanitized(
-        LIBRARY,
+        "boreal_append",
         "from pathlib import Path\n"
         "from tests.storage_node.test_quick_append import append_garbage\n"
         f"assert append_garbage(library, Path({str(tmp_path)!r}), 2, 20000)",

@@ -11,7 +11,6 @@ from pathlib import Path
 
 import pytest
 
-from boreal.engines.postgres import native
 from boreal.engines.postgres.redo.dispatch import NativeRedo
 from boreal.engines.postgres.wal import WalRecord
 from boreal.errors import BorealError
@@ -104,9 +103,9 @@ def _no_log(start: Lsn, limit: Lsn) -> WalRecord:
 
 def test_rows_that_are_none_are_left_out() -> None:
     run_sanitized(
-        native.LIBRARY,
-        "from boreal import native\n"
-        "native.required = lambda: library\n"
+        "boreal_native",
+        "from boreal import libraries\n"
+        "libraries.load = lambda _: library\n"
         "from tests.storage_node.test_stored_run import garbage\n"
         "garbage()",
     )

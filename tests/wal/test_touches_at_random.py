@@ -13,8 +13,8 @@ import struct
 
 import pytest
 
+from boreal import libraries
 from boreal.engines.interface import SCANNED_PAGE
-from boreal.engines.postgres import native
 from boreal.engines.postgres.native.scanner import NativeScanner, scanner
 from boreal.engines.postgres.wal import Rmgr
 from boreal.engines.postgres.wal.block_refs import (
@@ -101,14 +101,12 @@ def scan_garbage(library: ctypes.CDLL, seed: int, rounds: int) -> None:
 
 
 def test_garbage_is_survived() -> None:
-    library = native.library()
-    assert library is not None
-    scan_garbage(library, 1, 50)
+    scan_garbage(libraries.load("boreal_native"), 1, 50)
 
 
 @pytest.mark.long
 def test_garbage_is_survived_under_address_sanitizer() -> None:
     run_sanitized(
-        native.LIBRARY,
+        "boreal_native",
         "from tests.wal.test_touches_at_random import scan_garbage; scan_garbage(library, 2, 500)",
     )

@@ -7,8 +7,8 @@ import mmap
 import struct
 from typing import Final
 
+from boreal import libraries
 from boreal.engines.interface import SCANNED_PAGE, ScanBatch
-from boreal.engines.postgres import native
 from boreal.engines.postgres.wal.block_refs import SCANNED_REFERENCE, Scanner
 from boreal.types import Lsn
 
@@ -54,7 +54,6 @@ class NativeScanner:
         )
 
 
-def scanner() -> Scanner | None:
-    """The scanner for one decoder; None where there is no compiled one."""
-    library = native.library()
-    return None if library is None else NativeScanner(library)
+def scanner() -> Scanner:
+    """Return a new scanner; each decoder needs its own."""
+    return NativeScanner(libraries.load("boreal_native"))

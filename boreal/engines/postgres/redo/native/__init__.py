@@ -10,26 +10,11 @@ import ctypes
 from array import array
 from collections.abc import Callable, Sequence
 from enum import IntEnum
-from functools import cache
-from pathlib import Path
 
-from boreal.compiling import Library
-from boreal.engines.postgres import native
+from boreal import libraries
 from boreal.engines.postgres.wal import BlockRef, Rmgr, WalRecord
 from boreal.types import PAGE_BYTES, Lsn, PageKey
 
-_FOLDER = Path(__file__).parent
-LIBRARY = Library(
-    name="boreal_redo",
-    what="storage's redo",
-    sources=(
-        *(_FOLDER / f"{name}.c" for name in ("apply", "record", "page", "tuple")),
-        *(_FOLDER / f"{name}.c" for name in ("heap", "heap2", "btree")),
-        native.FOLDER / "log.c",
-    ),
-    headers=(_FOLDER / "redo.h", native.FOLDER / "log.h"),
-    include=native.FOLDER,
-)
 RMGRS = frozenset((Rmgr.HEAP, Rmgr.HEAP2, Rmgr.BTREE))
 
 _Page = ctypes.c_char * PAGE_BYTES
@@ -77,15 +62,9 @@ class _Run(ctypes.Structure):
     )
 
 
-def build(into: Path) -> Path:
-    """Compile the library into the directory `into`, as `Library.build` does."""
-    return LIBRARY.build(into)
-
-
-@cache
 def library() -> ctypes.CDLL:
-    """The library, compiled if it was not yet. BadUsage, ProcessFailed: see `Library.build`."""
-    return native.load(LIBRARY)
+    """The C library `boreal_redo`."""
+    return libraries.load("boreal_redo")
 
 
 def redo(page: bytearray, record: WalRecord, block: BlockRef) -> tuple[Outcome, str]:
