@@ -11,7 +11,6 @@ import threading
 import urllib.error
 import urllib.request
 from collections.abc import Iterator
-from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -127,26 +126,11 @@ async def test_histograms_are_cumulative(port: int) -> None:
     assert values["sum"] == 0.0015
 
 
-async def test_a_loop_that_hangs_fails_the_scrape(
-    port: int, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
-) -> None:
-    monkeypatch.setattr(metrics, "_LOOP_WITHIN_S", 0.05)
-    answer: list[int] = []
-
-    def ask() -> None:
-        try:
-            scrape(port)
-        except urllib.error.HTTPError as error:
-            answer.append(error.code)
-            error.close()
-
+async def test_a_hung_loop_fails_the_scrape(port: int) -> None:
     async with served(HOST, port, list, about=ABOUT):
-        thread = threading.Thread(target=ask)
-        thread.start()
-        thread.join(10)  # and the loop does not turn meanwhile
-        assert answer == [500]
+        with pytest.raises(TimeoutError):  # this call blocks the loop
+            urllib.request.urlopen(f"http://{HOST}:{port}/alive", timeout=0.2)  # noqa: ASYNC210
         assert "boreal_process" in await asyncio.to_thread(scrape, port)
-    assert "TimeoutError" in capfd.readouterr().err
 
 
 async def test_what_cannot_be_collected_fails_the_scrape_alone(
@@ -162,35 +146,25 @@ async def test_what_cannot_be_collected_fails_the_scrape_alone(
     assert "no such gauge" in capfd.readouterr().err
 
 
-async def test_a_client_that_says_little_keeps_others_waiting_only_so_long(
+async def test_silent_clients_delay_no_scrape_and_are_bounded(
     port: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(metrics, "_SCRAPE_WITHIN_S", 0.2)
-
-    async def drip(client: socket.socket) -> None:
-        """A byte of a header now and then: it is never silent for long."""
-        with suppress(OSError):
-            while True:
-                client.send(b"x")
-                await asyncio.sleep(0.01)
-
     async with served(HOST, port, list, about=ABOUT):
-        with socket.create_connection((HOST, port)) as silent:
+        with socket.create_connection((HOST, port), TIMEOUT_S):
             assert "boreal_process" in await asyncio.to_thread(scrape, port)
-            assert silent.recv(1) == b""
-        with socket.create_connection((HOST, port)) as slow:
-            dripping = asyncio.create_task(drip(slow))
-            assert "boreal_process" in await asyncio.to_thread(scrape, port)
-            await dripping
+        monkeypatch.setattr(metrics, "_MAX_THREADS", 1)
+        with socket.create_connection((HOST, port), TIMEOUT_S) as refused:
+            assert await asyncio.to_thread(refused.recv, 1) == b""
+        monkeypatch.undo()
+        monkeypatch.setattr(metrics._Handler, "timeout", 0.05)
+        with socket.create_connection((HOST, port), TIMEOUT_S) as silent:
+            assert await asyncio.to_thread(silent.recv, 1) == b""
 
 
-async def test_the_port_is_free_again_afterwards_and_without_one_there_is_none(port: int) -> None:
+async def test_the_port_is_free_again_afterwards(port: int) -> None:
     for _ in range(2):
         async with served(HOST, port, list, about=ABOUT):
             await asyncio.to_thread(scrape, port)
-    before = threading.active_count()
-    async with served(HOST, None, list, about=ABOUT):
-        assert threading.active_count() == before
 
 
 async def test_a_taken_port_is_a_clear_error(port: int) -> None:

@@ -1,8 +1,7 @@
-"""Histograms for hot paths: counted by powers of two, read when somebody scrapes
-(boreal.observability.metrics).
+"""Histograms with power-of-two buckets, cheap enough for hot paths.
 
-One thread observes; another one that reads may find a sum that is one observation ahead of the
-counts, so readers hop onto that thread. An observation costs 0.2 to 0.4 µs and no memory.
+An observation takes 0.2 to 0.4 µs and allocates nothing. They are not thread-safe: read a histogram
+on the thread that observes.
 """
 
 from __future__ import annotations
@@ -12,12 +11,12 @@ from itertools import accumulate
 from typing import NamedTuple
 
 _WIDTHS = 65
-"""Of integers, in bits: 0 to 64."""
+"""Bit lengths of integers: 0 to 64."""
 _MICROSECONDS = 1_000_000
 
 
 class Reading(NamedTuple):
-    """What a histogram has seen since it was made."""
+    """A snapshot of a histogram."""
 
     buckets: Sequence[tuple[float, int]]
     """(bound, observations at or below it), ascending."""
@@ -26,7 +25,7 @@ class Reading(NamedTuple):
 
 
 class Durations:
-    """How long something took, in seconds, to the microsecond."""
+    """A histogram of durations in seconds, with microsecond resolution."""
 
     __slots__ = ("_counts", "_first", "_last", "_sum_us")
 
@@ -37,18 +36,18 @@ class Durations:
         self._sum_us = 0
 
     def observe(self, seconds: float) -> None:
-        """One more, that took so long; below 580,000 years."""
+        """Count one duration; it must be below 2**64 µs."""
         micros = int(seconds * 1e6)
         self._counts[micros.bit_length()] += 1
         self._sum_us += micros
 
     def add(self, counts: Sequence[int], sum_us: int) -> None:
-        """Many that were counted elsewhere, by their width in bits and in µs."""
+        """Merge observations counted elsewhere: counts by bit length of the µs, and their sum."""
         self._counts = [own + more for own, more in zip(self._counts, counts, strict=True)]
         self._sum_us += sum_us
 
     def reading(self) -> Reading:
-        """What there is. A duration cut to whole µs that has b bits was below 2**b µs."""
+        """A snapshot. A duration cut to whole µs that has b bits was below 2**b µs."""
         upto = list(accumulate(self._counts))
         widths = range(self._first, self._last + 1)
         buckets = [(2**width / _MICROSECONDS, upto[width]) for width in widths]
@@ -56,7 +55,7 @@ class Durations:
 
 
 class Sizes:
-    """How large something was: non-negative integers."""
+    """A histogram of non-negative integers."""
 
     __slots__ = ("_counts", "_first", "_last", "_sum")
 
@@ -67,12 +66,12 @@ class Sizes:
         self._sum = 0
 
     def observe(self, size: int) -> None:
-        """One more, of that size; below 2**64."""
+        """Count one size; it must be below 2**64."""
         self._counts[size.bit_length()] += 1
         self._sum += size
 
     def reading(self) -> Reading:
-        """What there is. An integer of b bits is at most 2**b - 1."""
+        """A snapshot. An integer of b bits is at most 2**b - 1."""
         upto = list(accumulate(self._counts))
         widths = range(self._first, self._last + 1)
         buckets = [(float(2**width - 1), upto[width]) for width in widths]

@@ -1,6 +1,6 @@
-"""Structured logs: one JSON object a line on standard error, which the starter sends to a file.
+"""Structured logging on the standard library: one JSON object per line on standard error.
 
-By hand: to load a library for it took a fifth of each process's start, and a cluster has fifteen.
+structlog is not used because importing it costs each process 0.13 s and 7 MiB.
 """
 
 from __future__ import annotations
@@ -11,57 +11,52 @@ import sys
 import traceback
 from contextlib import suppress
 from datetime import UTC, datetime
+from functools import partial
+from typing import Any
 
 
-class _Settings:
-    """Of this process."""
+class _JsonHandler(logging.Handler):
+    """Writes to the current `sys.stderr`. The handler's name is the name of the process."""
 
-    process: str | None = None
-    level = logging.INFO
+    def emit(self, record: logging.LogRecord) -> None:
+        line = dict(vars(record)["fields"])
+        if record.exc_info and (error := record.exc_info[1]):
+            line["exception"] = "".join(traceback.format_exception(error)).rstrip()
+        line["event"] = record.msg
+        if self.name:
+            line["process"] = self.name
+        line["level"] = record.levelname.lower()
+        line["timestamp"] = f"{datetime.fromtimestamp(record.created, UTC):%Y-%m-%dT%H:%M:%S.%f}Z"
+        text = json.dumps(line, default=repr)
+        with suppress(OSError, ValueError):  # a full disk or a closed file must not be fatal
+            sys.stderr.write(f"{text}\n")
+            sys.stderr.flush()
+
+
+_handler = _JsonHandler()
+_logger = logging.getLogger("boreal")
+_logger.addHandler(_handler)
+_logger.setLevel(logging.INFO)
+_logger.propagate = False
 
 
 def configure(process: str, *, level: int = logging.INFO) -> None:
-    """Set up logging for a service process, by its name in the cluster: sn-1, db-1, ..."""
-    _Settings.process, _Settings.level = process, level
+    """Set the log level, and the process's name in the cluster: sn-1, db-1, ..."""
+    _handler.name = process
+    _logger.setLevel(level)
+
+
+def _emit(level: int, event: str, /, *, exc_info: Any = None, **fields: object) -> None:
+    _logger.log(level, event, exc_info=exc_info, extra={"fields": fields})
 
 
 class Log:
-    """Tells what happened, as `event`, with `fields` of its own.
+    """A logger whose keyword arguments become JSON fields: `log.info("paused", cluster=name)`.
 
-    `exc_info` is an exception, or True for the one being handled; its traceback is told.
+    `exc_info` adds a traceback, as in `logging`.
     """
 
-    def debug(self, event: str, **fields: object) -> None:
-        """For whoever looks for a fault."""
-        _tell(logging.DEBUG, event, fields)
-
-    def info(self, event: str, **fields: object) -> None:
-        """In the course of things."""
-        _tell(logging.INFO, event, fields)
-
-    def warning(self, event: str, **fields: object) -> None:
-        """Something is missing or wrong, and work goes on."""
-        _tell(logging.WARNING, event, fields)
-
-    def error(self, event: str, **fields: object) -> None:
-        """Something failed."""
-        _tell(logging.ERROR, event, fields)
-
-
-def _tell(level: int, event: str, fields: dict[str, object]) -> None:
-    if level < _Settings.level:
-        return
-    error = fields.pop("exc_info", None)
-    if error is True:
-        error = sys.exception()
-    if isinstance(error, BaseException):
-        fields["exception"] = "".join(traceback.format_exception(error)).rstrip()
-    fields["event"] = event
-    if _Settings.process is not None:
-        fields["process"] = _Settings.process
-    fields["level"] = logging.getLevelName(level).lower()
-    fields["timestamp"] = f"{datetime.now(UTC).replace(tzinfo=None).isoformat()}Z"
-    line = json.dumps(fields, default=repr)
-    with suppress(OSError, ValueError):  # a full disk, or a closed file: nobody is to end of it
-        sys.stderr.write(f"{line}\n")
-        sys.stderr.flush()
+    debug = staticmethod(partial(_emit, logging.DEBUG))
+    info = staticmethod(partial(_emit, logging.INFO))
+    warning = staticmethod(partial(_emit, logging.WARNING))
+    error = staticmethod(partial(_emit, logging.ERROR))

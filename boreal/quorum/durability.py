@@ -1,4 +1,4 @@
-"""From acks to the VDL."""
+"""Computes the VDL (volume durable LSN) from the storage nodes' acknowledgements."""
 
 from __future__ import annotations
 
@@ -12,18 +12,17 @@ from boreal.types import Lsn, NodeName, format_lsn
 class DurabilityTracker:
     """One writer's view of how far its log is durable.
 
-    It begins at `durable`, the start of the writer's epoch, and may be made only once a write
-    quorum holds the log up to there under the writer's lineage (`RecoveryPlan.carried_out`): below
-    it, four SCLs prove nothing. From then on it counts only segments that adopted that lineage.
-    Whoever asks a segment for its position must compare the lineage in the answer before reporting
-    its SCL here.
+    It starts at `durable`, the start of the writer's epoch. Create it only once a write quorum
+    holds the log up to there under the writer's lineage (`RecoveryPlan.carried_out`): before that,
+    four SCLs prove nothing. It counts only segments that adopted that lineage, so callers must
+    check the lineage in a segment's answer before they report its SCL.
 
-    Invariant: the VDL never shrinks, and at least `rule.write` of the segments reported an SCL at
-    or past it.
+    Invariant: the VDL never decreases, and at least `rule.write` segments reported an SCL at or
+    past it.
 
-    The VDL is a byte position. A commit is durable when its record's end is at or below it; the cut
-    that recovery makes lies at a record's end, so the bytes of an unfinished record may sit below
-    the VDL and still be cut: nothing was ever acknowledged on their account.
+    The VDL is a byte position. A commit is durable when its record's end is at or below it.
+    Recovery truncates at a record's end, so it may drop the bytes of an incomplete record below the
+    VDL: no commit was acknowledged for them.
     """
 
     def __init__(self, rule: QuorumRule, durable: Lsn) -> None:
@@ -43,9 +42,9 @@ class DurabilityTracker:
 
     @property
     def held_everywhere(self) -> Lsn | None:
-        """Every segment of the volume holds all below it; None while one has not reported.
+        """The LSN below which all segments hold the log; None until each has reported.
 
-        A segment that is away counts with what it reported last: it will want the rest.
+        An absent segment counts with its last report, because it will need the rest.
         """
         if len(self._scls) < self._rule.copies:
             return None

@@ -1,20 +1,19 @@
-"""The writer's lease: how long it may go on serving reads without asking anybody.
+"""The writer's lease: how long it may serve reads without hearing from storage.
 
-That a deposed writer *acknowledges* nothing is the quorum's work. But it could still answer queries
-from what it has in memory, with data that its successor changed since. So it serves only while it
-holds its lease, and its successor admits nobody before that has run out.
+The quorum keeps a deposed writer from acknowledging commits, but it could still serve stale reads.
+So a writer serves only while it holds its lease, and its successor admits no client until that
+lease has expired.
 
-Nobody grants the lease: it follows from what the storage nodes acknowledged. Whoever takes the
-volume over fences `rule.write` of the nodes, and so leaves `copies - write` of them at most. Of any
-one more than that, at least one was fenced; and had the writer's message before it was. So:
+The lease is not granted: it follows from the storage nodes' acknowledgements. A successor fences
+`rule.write` nodes and leaves at most `copies - write`. Any set one larger than that includes a
+fenced node, which received the writer's message before the fence. So:
+- the writer holds its lease for LEASE_S after the (copies - write + 1)-th latest *send* time of
+  acknowledged messages;
+- each node's answer to Fence says how long ago it last accepted a writer's message; the shortest of
+  these times bounds the fenced writer's lease.
 
-- the writer holds its lease until the (copies - write + 1)-th latest *send* time of messages that
-  nodes have acknowledged, plus LEASE_S;
-- a node tells in its answer to Fence how long ago it last took a message of a writer; no lease of
-  the fenced one reaches further than the shortest of these silences says.
-
-Each side reads its own monotonic clock and none is compared with another; only their rates must
-agree, to within DRIFT. Pure: times are seconds of the caller's monotonic clock.
+Each side reads only its own monotonic clock. The clocks' rates must agree to within DRIFT. Times
+are seconds of the caller's clock.
 """
 
 from __future__ import annotations
@@ -41,16 +40,16 @@ def held_until(rule: QuorumRule, contacts: Iterable[float]) -> float | None:
 def cut_off(rule: QuorumRule, heard: Iterable[float], now: float) -> bool:
     """Whether too few nodes answer a writer for any commit to be acknowledged.
 
-    `heard` has for each node when it last answered anything. One that has not for as long as a
-    lease lasts counts as out of reach: a link in health is used several times in that.
+    `heard` has each node's last answer time. A node silent for LEASE_S counts as unreachable: a
+    healthy connection is used several times within that.
     """
     return sum(now - at <= LEASE_S for at in heard) < rule.write
 
 
 def former_holds_until(answered_at: float, silent_s: Iterable[float]) -> float:
-    """Until when a writer that was fenced may at most hold its lease.
+    """The latest time at which a fenced writer's lease can expire.
 
-    `answered_at` is when the answers of a write quorum to Fence were in, `silent_s` what each said
-    of how long, at the least, it had not heard from the writer it now refuses.
+    `answered_at` is when a write quorum had answered Fence. `silent_s` has each node's lower bound
+    on the time since it last heard from the fenced writer.
     """
     return answered_at + max(0.0, LEASE_S - min(silent_s, default=0.0))

@@ -1,4 +1,4 @@
-"""Which writer epoch wrote which part of the log, and where two such histories part."""
+"""Lineage: which writer epoch wrote which range of the log, and where two histories diverge."""
 
 from __future__ import annotations
 
@@ -74,9 +74,9 @@ class Lineage:
         return Lineage(tuple(entry for entry in self.entries if entry.start < lsn))
 
     def parts_from(self, other: Lineage) -> Lsn | None:
-        """The LSN up to which bytes of both lineages are the same bytes; None if they are equal.
+        """The LSN at which two lineages diverge; None if they are equal.
 
-        Past the first entry in which they differ, either side may hold what the other never saw.
+        Past the first entry in which they differ, either side may hold bytes the other never saw.
         """
         common = 0
         for mine, theirs in zip(self.entries, other.entries, strict=False):

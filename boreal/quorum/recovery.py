@@ -1,4 +1,4 @@
-"""What a new writer does with the log it finds: which log it takes over, and where it cuts it."""
+"""Crash recovery of a volume: which segment's log a new writer takes, and where it truncates it."""
 
 from __future__ import annotations
 
@@ -65,10 +65,10 @@ def choose_source(
 def plan_recovery(
     rule: QuorumRule, epoch: Epoch, answers: Mapping[NodeName, SegmentState], record_end: Lsn
 ) -> RecoveryPlan:
-    """Cut the chosen log at `record_end`, the end of its last complete WAL record.
+    """Truncate the chosen log at `record_end`, the end of its last complete record.
 
-    Made once for an epoch, then only carried out. Every epoch starts at a record's end, so a cut
-    below the newest start the source has reached means that its log was misread.
+    An epoch makes this plan once. Every epoch starts at a record's end, so a `record_end` below the
+    newest start that the source has reached means that its log was misread.
     """
     source = choose_source(rule, epoch, answers)
     state = answers[source]

@@ -1,11 +1,12 @@
-"""When a segment that lost all it held may count as a copy again.
+"""Rejoining the quorum after a segment lost its data.
 
-It forgot two things: log that it acknowledged, and epochs that it promised. So it refuses every
-call until it has made up for both, which takes a read quorum of the *other* segments to answer.
-Whatever was acknowledged or promised with its former self's help is with three more of the five
-others, and any three that answer include one of those (3 + 3 > 5). What is acknowledged or promised
-after they answered did not count on it. Two or three segments may be in this state at once: each of
-them is missing among those that have it, but among those that could answer, too.
+The segment has forgotten both the log it acknowledged and the epochs it promised. It refuses every
+call until it has recovered both from a read quorum of the *other* segments.
+
+Anything acknowledged or promised with its help before the loss is also on three of the five others,
+and any three that answer include one of those (3 + 3 > 5). Anything acknowledged after they
+answered did not count on it. This also holds with two or three segments rejoining at once: each is
+missing from the holders, but also from those that can answer.
 """
 
 from __future__ import annotations
@@ -20,15 +21,15 @@ from boreal.types import Epoch, Lsn
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Bar:
-    """What others held and had promised at one moment, after the loss."""
+class RejoinBarrier:
+    """The highest promised epoch and position among the other segments, taken after the loss."""
 
     promised: Epoch
     position: tuple[Epoch, Lsn]
     """SegmentState.position: compared as a pair, as recovery does."""
 
     @classmethod
-    def of(cls, rule: QuorumRule, others: Collection[SegmentState]) -> Bar:
+    def of(cls, rule: QuorumRule, others: Collection[SegmentState]) -> RejoinBarrier:
         """Where the other segments stand; QuorumUnavailable if too few of them answered."""
         if len(others) < rule.read:
             raise QuorumUnavailable(

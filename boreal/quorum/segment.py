@@ -1,7 +1,7 @@
-"""What one segment may accept: the rules a storage node applies to every call about its log.
+"""The acceptance rules that a storage node applies to every call on a segment's log.
 
-The storage node keeps a `SegmentState` durable and asks it before it touches the log; the state
-never sees the bytes themselves.
+The node stores a `SegmentState` durably and consults it before it touches the log. The state never
+sees the log's bytes.
 """
 
 from __future__ import annotations
@@ -27,11 +27,10 @@ class Accepted(NamedTuple):
 class SegmentState:
     """One segment of one volume.
 
-    Invariant: `start <= scl`, and no adopted lineage ever parts below `start` (`trim` sees to it);
-    `vdl` is a durable point some writer told of, so no adopted lineage
-    ever parts below a record's end at or below it; `promised` is never below the lineage's last
-    epoch and never shrinks. While `promised` is above it, the segment is *fenced*: it has promised
-    a new writer to stay as it is, and accepts no bytes from anyone.
+    Invariants: `start <= scl`. No adopted lineage diverges below `start` (see `trim`), nor below a
+    record's end at or below `vdl`, which is a durable point reported by some writer. `promised`
+    never decreases and is never below the lineage's last epoch. While it is above, the segment is
+    *fenced*: it has promised a new writer not to change, and accepts no appends.
     """
 
     promised: Epoch
@@ -111,8 +110,7 @@ class SegmentState:
     def fence(self, epoch: Epoch) -> SegmentState:
         """Promise `epoch`. Make the result durable before answering.
 
-        The answer tells the SCL for good: an append accepted earlier is either counted in it or
-        never acknowledged.
+        The answer's SCL is final: an earlier append is either included in it or never acknowledged.
         """
         self.check_epoch(epoch)
         return replace(self, promised=epoch)
@@ -165,14 +163,14 @@ class SegmentState:
         return Accepted(at=self.scl, skip=skip, state=after)
 
     def trim(self, floor: Lsn) -> SegmentState:
-        """Keep the log from `floor` on only; a floor that is lower than before changes nothing.
+        """Garbage-collect the log below `floor`. A lower floor than before changes nothing.
 
-        `floor` lies at or below a record's end that is durable and that every segment of the volume
-        holds: below it no lineage parts, recovery looks for no record, and nobody lacks anything.
-        Only the writer can know all of that. Checked here is what a segment can know.
+        `floor` must be at or below a durable record's end that every segment holds: below it no
+        lineage diverges, recovery reads nothing, and no peer needs to catch up. Only the writer
+        knows all that; this checks what a segment can.
 
-        Make the result durable *before* the log is dropped, else a crash in between would leave a
-        segment that says it holds what is gone.
+        Make the result durable *before* dropping the log, or a crash in between leaves a segment
+        that claims log it no longer has.
         """
         if floor <= self.start:
             return self

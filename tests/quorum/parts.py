@@ -9,7 +9,7 @@ from dataclasses import dataclass, field, replace
 from boreal.quorum import (
     SIX_WAY,
     Accepted,
-    Bar,
+    RejoinBarrier,
     DurabilityTracker,
     Lineage,
     RecoveryPlan,
@@ -59,11 +59,11 @@ class Rules:
     def restarted(self, state: SegmentState) -> SegmentState:
         return state
 
-    def bar(self, others: Collection[SegmentState]) -> Bar:
-        return Bar.of(SIX_WAY, others)
+    def barrier(self, others: Collection[SegmentState]) -> RejoinBarrier:
+        return RejoinBarrier.of(SIX_WAY, others)
 
-    def clear(self, bar: Bar, state: SegmentState) -> SegmentState | None:
-        return bar.clear(state)
+    def clear(self, barrier: RejoinBarrier, state: SegmentState) -> SegmentState | None:
+        return barrier.clear(state)
 
     def lost(self, tracker: DurabilityTracker, node: NodeName) -> None:
         """A writer is told by a segment that it holds nothing of the volume."""
@@ -220,7 +220,7 @@ class Segment:
     up: bool = True
     lost: bool = False
     """Its disk was, and it does not hold again what makes it a copy."""
-    bar: Bar | None = None
+    barrier: RejoinBarrier | None = None
     """What it must hold for that."""
     checked: SegmentState | None = None
     """The state the invariants were last checked in; no byte changes without a new one."""

@@ -309,7 +309,7 @@ class Simulation:
 
     def _lose(self, segment: Segment) -> None:
         """The node refuses everyone from now on; its connections broke with its former self."""
-        segment.up, segment.lost, segment.bar = False, True, None
+        segment.up, segment.lost, segment.barrier = False, True, None
         self.messages = [m for m in self.messages if m.node != segment.name]
         for writer in self.writers.values():
             writer.positions.pop(segment.name, None)
@@ -322,12 +322,12 @@ class Simulation:
 
     def _rejoin(self, segment: Segment, choose: Choose) -> None:
         others = [s for s in self.segments.values() if s.up and s.state]
-        if segment.bar is None:
+        if segment.barrier is None:
             answers = [other.known for other in others]
             for _ in range(choose(max(1, 1 + len(answers) - SIX_WAY.read))):
                 del answers[choose(len(answers))]
             with suppress(QuorumUnavailable):
-                segment.bar = self.rules.bar(answers)
+                segment.barrier = self.rules.barrier(answers)
             return
         peer = others[choose(len(others))] if others else None
         if peer is None or peer.known.fenced:
@@ -335,7 +335,7 @@ class Simulation:
         start = peer.known.start
         scl = Lsn(max(start, peer.known.scl - choose(2) * choose(MAX_APPEND_BYTES)))
         copy = replace(peer.known, scl=scl, vdl=min(peer.known.vdl, scl))
-        if (state := self.rules.clear(segment.bar, copy)) is not None:
+        if (state := self.rules.clear(segment.barrier, copy)) is not None:
             segment.state, segment.log, segment.dropped = state, peer.log[:scl], start
             segment.indexed, segment.checked = b"", None
             segment.up, segment.lost = True, False

@@ -15,7 +15,7 @@ from boreal.errors import Internal, QuorumUnavailable
 from boreal.quorum import (
     SIX_WAY,
     Accepted,
-    Bar,
+    RejoinBarrier,
     DurabilityTracker,
     Lineage,
     RecoveryPlan,
@@ -165,17 +165,17 @@ class ReadersBelievedAnywhere(Rules):
 class RejoinByOneOther(Rules):
     """Whoever answers first will do."""
 
-    def bar(self, others: Collection[SegmentState]) -> Bar:
+    def barrier(self, others: Collection[SegmentState]) -> RejoinBarrier:
         first = min(others, key=lambda state: state.position, default=None)
-        return Bar.of(SIX_WAY, [first] * 4 if first else [])
+        return RejoinBarrier.of(SIX_WAY, [first] * 4 if first else [])
 
 
 class RejoinEmpty(Rules):
     """The rest will come."""
 
-    def clear(self, bar: Bar, state: SegmentState) -> SegmentState | None:
+    def clear(self, barrier: RejoinBarrier, state: SegmentState) -> SegmentState | None:
         empty = replace(state, scl=state.start, vdl=state.start)
-        return replace(empty, promised=max(state.promised, bar.promised))
+        return replace(empty, promised=max(state.promised, barrier.promised))
 
 
 class TrimWhatIsDurable(Rules):
