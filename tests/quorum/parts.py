@@ -9,10 +9,10 @@ from dataclasses import dataclass, field, replace
 from boreal.quorum import (
     SIX_WAY,
     Accepted,
-    RejoinBarrier,
     DurabilityTracker,
     Lineage,
     RecoveryPlan,
+    RejoinBarrier,
     SegmentState,
     choose_source,
     plan_recovery,

@@ -8,7 +8,7 @@ from __future__ import annotations
 import pytest
 
 from boreal.errors import QuorumUnavailable
-from boreal.quorum import SIX_WAY, RejoinBarrier, Lineage, SegmentState
+from boreal.quorum import SIX_WAY, Lineage, RejoinBarrier, SegmentState
 from boreal.types import Epoch, Lsn
 
 ONE = Lineage.of([(1, 0)])
@@ -28,7 +28,9 @@ def test_three_others_must_tell() -> None:
 
 
 def test_it_must_hold_what_the_best_of_them_holds() -> None:
-    barrier = RejoinBarrier.of(SIX_WAY, [state(TWO, 60), state(TWO, 70), state(ONE, 90), state(TWO, 50)])
+    barrier = RejoinBarrier.of(
+        SIX_WAY, [state(TWO, 60), state(TWO, 70), state(ONE, 90), state(TWO, 50)]
+    )
     assert barrier.clear(state(TWO, 69)) is None
     assert barrier.clear(state(ONE, 95)) is None
     assert barrier.clear(state(TWO, 70)) == state(TWO, 70)
@@ -37,6 +39,8 @@ def test_it_must_hold_what_the_best_of_them_holds() -> None:
 
 
 def test_it_promises_what_they_promised() -> None:
-    barrier = RejoinBarrier.of(SIX_WAY, [state(TWO, 60), state(TWO, 60, 5), state(TWO, 60), state(TWO, 60, 3)])
+    barrier = RejoinBarrier.of(
+        SIX_WAY, [state(TWO, 60), state(TWO, 60, 5), state(TWO, 60), state(TWO, 60, 3)]
+    )
     assert barrier.clear(state(TWO, 60)) == state(TWO, 60, 5)
     assert barrier.clear(state(TWO, 60, 7)) == state(TWO, 60, 7)

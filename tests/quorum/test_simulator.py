@@ -15,10 +15,10 @@ from boreal.errors import Internal, QuorumUnavailable
 from boreal.quorum import (
     SIX_WAY,
     Accepted,
-    RejoinBarrier,
     DurabilityTracker,
     Lineage,
     RecoveryPlan,
+    RejoinBarrier,
     SegmentState,
 )
 from boreal.types import Epoch, Lsn, NodeName
