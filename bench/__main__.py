@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import signal
 import sys
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import asdict
@@ -18,21 +17,18 @@ from rich.progress import BarColumn, Progress, SpinnerColumn, TextColumn, TimeEl
 
 from bench import accounting, bulk_report, machine, report
 from bench.choice import make_system
+from bench.harness import command_errors, dir_option, ignore_interrupts, results_option
 from bench.plan import BASELINE, BULK_SYSTEMS, Chore, Plan, Script, SystemName
 from bench.runner import BulkOutcome, Failure, Outcome, Runner, Undone
 from bench.systems import System
 from bench.workspace import make_workspace, require_disk
 from boreal.engines.postgres.binaries import PostgresBinaries, find_binaries
-from boreal.errors import BorealError
 
-_RESULTS = Path(__file__).parent / "results"
-_DIRECTORY = Path("/var/tmp")
 _FILE_COLUMNS = 220
 """The width of the tables where standard output is no terminal."""
 _MAX_CLIENTS = 80
 """PostgreSQL's default is 100 connections, and Boreal's agent needs some for itself."""
 _ROWS, _ROWS_A_CORE = 1_000_000, 250_000
-_INTERRUPTS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
 
 class _Table(StrEnum):
@@ -92,19 +88,8 @@ def _client_count(word: str) -> int:
     help="Just one of the two tables: pgbench's loads, or everyday bulk work (COPY, CREATE INDEX, "
     "VACUUM, ...), for which only --rows, --rounds and --systems count.",
 )
-@click.option(
-    "--dir",
-    "directory",
-    default=_DIRECTORY,
-    type=click.Path(exists=True, file_okay=False, path_type=Path),
-    help="Where the data go while it runs: on a real disk, with room for some GB.",
-)
-@click.option(
-    "--results",
-    default=_RESULTS,
-    type=click.Path(file_okay=False, path_type=Path),
-    help="Where the JSON file goes.",
-)
+@dir_option
+@results_option
 def main(
     *,
     seconds: int,
@@ -140,14 +125,8 @@ def main(
         chores=() if only is _Table.PGBENCH else tuple(Chore),
         rows=rows,
     )
-    for number in _INTERRUPTS:
-        signal.signal(number, signal.default_int_handler)
-    try:
+    with command_errors():
         failed = _bench(plan, directory, results)
-    except BorealError as error:
-        raise click.ClickException(error.message) from error
-    except KeyboardInterrupt:
-        raise click.ClickException("interrupted; everything is removed") from None
     sys.exit(1 if failed else 0)
 
 
@@ -155,7 +134,7 @@ def _bench(plan: Plan, directory: Path, results: Path) -> bool:
     """Run it all, print and write the report. True if any load failed."""
     require_disk(directory)
     date = datetime.now(UTC)
-    facts: dict[str, object] = {
+    metadata: dict[str, object] = {
         "date": date.isoformat(timespec="seconds"),
         "plan": asdict(plan),
         "baseline": BASELINE,
@@ -168,15 +147,15 @@ def _bench(plan: Plan, directory: Path, results: Path) -> bool:
             f"about {plan.estimate_s() / 60:.0f} minutes, in {workspace}"
         )
         engine = find_binaries(workspace)
-        facts["versions"] = machine.describe_versions(engine)
+        metadata["versions"] = machine.describe_versions(engine)
         with _started(plan, engine, workspace, display) as systems:
             runner = Runner(plan, systems, engine, display.show)
-            facts["systems"] = {name: asdict(runner.prepare(name)) for name in plan.systems}
+            metadata["systems"] = {name: asdict(runner.prepare(name)) for name in plan.systems}
             loads, chores = _measure(runner, display)
             titles = {name: system.title for name, system in systems.items()}
             path = results / f"{date:%Y%m%d-%H%M%S}.json"
-            facts["bulk"] = bulk_report.records(chores)
-            report.write_json(report.as_json(loads, facts), path)
+            metadata["bulk"] = bulk_report.records(chores)
+            report.write_json(report.as_json(loads, metadata), path)
     console = Console(width=None if sys.stdout.isatty() else _FILE_COLUMNS)
     if loads:
         _print_loads(console, loads, titles)
@@ -227,8 +206,7 @@ def _started(
         yield systems
     finally:
         display.show("stopping", 0)
-        for number in _INTERRUPTS:  # a second Ctrl-C must not leave servers behind
-            signal.signal(number, signal.SIG_IGN)
+        ignore_interrupts()
         with contextlib.ExitStack() as stops:  # one that cannot be stopped does not save the others
             for system in systems.values():
                 stops.callback(system.stop)

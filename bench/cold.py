@@ -34,17 +34,17 @@ import psutil
 import psycopg
 
 from bench import load
-from bench.load import Target, percentile
-from bench.plan import Cell, Script
-from bench.single import (
-    DIRECTORY,
-    RESULTS,
-    boreal_alone,
+from bench.harness import (
+    command_errors,
+    dir_option,
     drain,
+    fresh_cluster,
+    results_option,
     say,
-    told_in_words,
     write_result,
 )
+from bench.load import Target, percentile
+from bench.plan import Cell, Script
 from bench.systems import Boreal
 from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.errors import ProcessFailed
@@ -304,15 +304,14 @@ def _timed(
 @click.option("--lookups", default=2000, type=click.IntRange(10), help="Random reads.")
 @click.option("--chain", default=32, type=click.IntRange(0, 100), help="Records on each page.")
 @click.option("--rounds", default=3, type=click.IntRange(1), help="Of scans and lookups.")
-@click.option("--dir", "directory", default=DIRECTORY,
-              type=click.Path(exists=True, file_okay=False, path_type=Path))  # fmt: skip
-@click.option("--results", default=RESULTS, type=click.Path(file_okay=False, path_type=Path))
+@dir_option
+@results_option
 def main(*, mb: int, lookups: int, chain: int, rounds: int, directory: Path, results: Path) -> None:
     """Measure cold reads on a cluster of its own; writes a JSON file. Leaves nothing else."""
     scale = max(1, round(mb * 2**20 / _SCALE_BYTES))
-    with told_in_words(), boreal_alone(directory, _OPTIONS) as (engine, boreal, facts):
+    with command_errors(), fresh_cluster(directory, _OPTIONS) as (engine, boreal, metadata):
         done = measure(engine, boreal, scale=scale, lookups=lookups, chain=chain, rounds=rounds)
-        path = write_result(results, "cold", {**facts, "scale": scale, **asdict(done)})
+        path = write_result(results, "cold", {**metadata, "scale": scale, **asdict(done)})
     print(f"sequential scan  {done.scan.mb_per_s:.0f} MB/s")
     for name in ("cold_1", "cold_8", "warm_8", "restarted_8"):
         print(f"{name:<16} {median(getattr(each, name) for each in done.rounds):.0f} lookups/s")

@@ -1,283 +1,237 @@
-"""`make failover`: what clients notice of a failover, and whether everything holds meanwhile.
+"""`make failover`: how long clients stall in a failover, measured with the lab's ledger and faults.
 
-A cluster of its own with readers; pgbench and a few clients that commit row after row through the
-writer endpoint and note every acknowledgement (bench/ledger.py). Then the writer fails, again and
-again and each time in the next way (bench/faults.py), and is afterwards moved on purpose. A frozen
-writer goes on a second after the new one's first commit, so that it meets a cluster that went on
-without it.
+Ledger clients and pgbench (TPC-B) run through the writer endpoint. In each round the writer fails
+in the next way, or is switched over. A frozen writer is resumed one second after the new writer's
+first commit. The stall is the longest gap between two commits of one ledger client. Clients
+reconnect at once, and time out after one second, since nothing else reveals a frozen server.
 
-The stall is the longest wait of any of those clients for its next acknowledgement. They reconnect
-at once, and give up a connection that says nothing for a second: nobody else can tell a client that
-its server is frozen.
-
-Judged is, with exit code 1: no acknowledged commit is missing on any instance; acknowledgements
-obey one order, so there never were two writers; no session that still holds its server for the
-writer is shown less than was acknowledged; every old writer comes back as a reader by itself.
+The exit code is 1 if an instance lacks an acknowledged commit, two instances acknowledged at once,
+a deposed writer served a stale read, the epoch did not rise, or an old writer did not rejoin.
 """
 
 from __future__ import annotations
 
-import contextlib
 import shutil
+import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterator, Sequence
-from dataclasses import asdict
+from collections import Counter
+from collections.abc import Sequence
+from dataclasses import asdict, dataclass
 from itertools import cycle, islice
 from pathlib import Path
+from statistics import median
+from typing import Any
 
 import click
 
 from bench import load
-from bench.background import Pgbench
-from bench.control import Control, is_reader, serving_writer
-from bench.faults import MIXED, UNPLANNED, Kind, inject
-from bench.ledger import (
-    SCHEMA,
-    Ack,
-    LedgerClient,
-    Watcher,
-    longest_gap_s,
-    rows_shown,
-    written_to,
-)
-from bench.rounds import Found, Plan, Round, judge, summary
-from bench.session import Session
-from bench.single import DIRECTORY, RESULTS, boreal_alone, told_in_words, write_result
-from bench.systems import Boreal
+from bench.harness import command_errors, dir_option, fresh_cluster, results_option, write_result
 from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.errors import BorealError, ProcessFailed
 from boreal.local import cluster
-from boreal.rpc.generated import control_pb2
+from boreal.rpc.generated.control_pb2 import Event
 from boreal.waiting import wait_until
+from lab.deployments.local import LocalDeployment
+from lab.experiment import Action, FaultKind
+from lab.faults.journal import UndoAction
+from lab.faults.schedule import ScheduledFault
+from lab.roles import topology_of
+from lab.workloads.ledger_run import LedgerRun
+from lab.workloads.pgbench import Pgbench, PgbenchClients
 
-_SERVED_S = 60.0
-"""How long a round may take to have a new writer, and then its old one back as a reader."""
+_FAULTS = {
+    "postgres-killed": FaultKind.KILL_POSTGRES,
+    "agent-killed": FaultKind.KILL_AGENT,
+    "frozen": FaultKind.FREEZE,
+    "agent-frozen": FaultKind.FREEZE_AGENT,
+}
+_PLANNED = "planned"
+_MIXED = (
+    *("postgres-killed", "agent-killed", "frozen"),
+    *("postgres-killed", "agent-killed", "agent-frozen"),
+)
+_REJOIN_TIMEOUT_S = 60.0
 _RESUME_AFTER_S = 1.0
-_LEDGER_PAUSE_S = 0.005
-_WATCH_PATIENCE_S = 20.0
+_LEDGER_RATE = 200
 
 
-class Experiment:
-    """The rounds of one run on a running cluster."""
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Round:
+    """One failover."""
 
-    def __init__(self, engine: PostgresBinaries, boreal: Boreal, plan: Plan) -> None:
-        self._directory = boreal.directory
-        self._control = Control(boreal.directory)
-        self._plan = plan
-        dsn = boreal.target.dsn
-        self._clients = [
-            LedgerClient(dsn, number, pause_s=_LEDGER_PAUSE_S)
-            for number in range(plan.ledger_clients)
-        ]
-        config = cluster.load(boreal.directory)
-        self._names = config.instance_names
-        self._watchers = [
-            Watcher(config.instance_dsn(name), name, client=0, patience_s=_WATCH_PATIENCE_S)
-            for name in self._names
-        ]
-        self._load = Pgbench(
-            engine, boreal.target, boreal.directory, plan.load_clients, plan.load_rate
-        )
-        self.found = Found()
+    number: int
+    kind: str
+    old_writer: str
+    new_writer: str
+    old_epoch: int
+    new_epoch: int
+    noticed_s: float | None
+    """From the fault to the control plane's FAILOVER_STARTED event."""
+    took_s: float | None
+    """From then until the new writer served."""
+    stall_s: float
+    returned_s: float
+    """From the fault, or the end of a freeze, until the old writer was a reader."""
 
-    def run(self) -> None:
-        """All rounds, then the checks; what was found is in `found`, also if it fails half-way."""
-        with contextlib.ExitStack() as running:
-            for worker in (*self._clients, *self._watchers):
-                running.enter_context(worker)
-            running.enter_context(self._load)
-            for number, kind in enumerate(self._plan.kinds, start=1):
-                this = self._round(number, kind)
-                self.found.rounds.append(this)
-                print(this, flush=True)
-            self._settled()
-        self._check()
-
-    def _round(self, number: int, kind: Kind) -> Round:
-        before = self._settled()
-        self._progress("before the round", lambda ack: ack.writer == before.writer)
-        time.sleep(self._plan.pause_s)
-        seen = max((event.id for event in self._control.events()), default=0)
-        began_s, began_unix_s = time.monotonic(), time.time()
-        undo = None
-        if kind is Kind.PLANNED:
-            self._control.fail_over()
-        else:
-            undo = inject(kind, self._directory, before.writer)
-        self._progress("after the fault", lambda ack: ack.writer != before.writer)
-        self._load.restart()  # a pgbench that is connected to a frozen server waits for ever
-        if undo is not None:
-            time.sleep(_RESUME_AFTER_S)
-            undo()
-        undone_s = time.monotonic() if undo is not None else began_s
-        after = self._await_reader(before.writer)
-        events = self._control.events(seen)
-        started = _first(events, control_pb2.Event.FAILOVER_STARTED)
-        completed = _first(events, control_pb2.Event.FAILOVER_COMPLETED)
-        return Round(
-            number=number,
-            kind=kind,
-            old_writer=before.writer,
-            new_writer=after.writer,
-            old_epoch=before.volume.epoch,
-            new_epoch=after.volume.epoch,
-            noticed_s=started.unix_ms / 1000 - began_unix_s if started else None,
-            took_s=completed.took_ms / 1000 if completed else None,
-            stall_s=max(longest_gap_s(client.acks, began_s) for client in self._clients),
-            returned_s=time.monotonic() - undone_s,
+    def __str__(self) -> str:
+        noticed = "      " if self.noticed_s is None else f"{self.noticed_s:5.2f}s"
+        return (
+            f"{self.number:3}  {self.kind:<16} {self.old_writer:>5} → {self.new_writer:<5}  "
+            f"epoch {self.old_epoch:>3} → {self.new_epoch:<3}  noticed {noticed}  "
+            f"stall {self.stall_s:5.2f}s  back {self.returned_s:5.2f}s"
         )
 
-    def _settled(self) -> control_pb2.ClusterStatus:
-        """Wait until there is a writer and everybody else is a reader."""
 
-        def settled() -> control_pb2.ClusterStatus | None:
-            status = self._control.try_status()
-            if status is None or serving_writer(status) is None:
-                return None
-            others = [name for name in self._names if name != status.writer]
-            return status if all(is_reader(status, name) for name in others) else None
+def _await_roles(deployment: LocalDeployment) -> tuple[str, int]:
+    """Wait until there is a writer and all other instances are readers; the writer and epoch."""
 
-        return _within(settled, "no writer with every other instance as its reader")
+    def writer() -> tuple[str, int] | None:
+        status = deployment.status()
+        found = topology_of(status)
+        if found.writer is None or len(found.readers) + 1 < len(status["compute"]):
+            return None
+        return found.writer, status["volume"]["epoch"]
 
-    def _await_reader(self, name: str) -> control_pb2.ClusterStatus:
-        def returned() -> control_pb2.ClusterStatus | None:
-            status = self._control.try_status()
-            if status is None or serving_writer(status) is None:
-                return None
-            return status if is_reader(status, name) else None
-
-        return _within(returned, f"{name}, the old writer, did not come back as a reader")
-
-    def _progress(self, when: str, condition: Callable[[Ack], bool]) -> None:
-        for client in self._clients:
-            if not client.wait_for(condition, _SERVED_S):
-                raise ProcessFailed(
-                    f"a client had no commit acknowledged for {_SERVED_S:.0f} s {when}; its last "
-                    f"words: {client.last_failure}"
-                )
-
-    def _check(self) -> None:
-        found = self.found
-        acks = [ack for client in self._clients for ack in client.acks]
-        found.acknowledged = len(acks)
-        found.looks = sum(len(watcher.sights) for watcher in self._watchers)
-        for client in self._clients:
-            for kind, count in client.failures.items():
-                found.failures[kind] = found.failures.get(kind, 0) + count
-        config = cluster.load(self._directory)
-        sights = [sight for watcher in self._watchers for sight in watcher.sights]
-        end = written_to(config.dsn, patience_s=_SERVED_S)
-        present = {
-            str(name): rows_shown(config.instance_dsn(name), end, patience_s=_SERVED_S)
-            for name in self._names
-        }
-        found.violations += judge(found.rounds, acks, sights, present)
+    failure = ProcessFailed("there is no writer, or an instance did not rejoin as a reader")
+    return wait_until(writer, timeout_s=_REJOIN_TIMEOUT_S, otherwise=lambda: failure, poll_s=0.05)
 
 
-def _first(
-    events: Sequence[control_pb2.Event], kind: control_pb2.Event.Kind.ValueType
-) -> control_pb2.Event | None:
-    return next((event for event in events if event.kind == kind), None)
-
-
-def _within(
-    condition: Callable[[], control_pb2.ClusterStatus | None], otherwise: str
-) -> control_pb2.ClusterStatus:
-    found = wait_until(
-        condition,
-        timeout_s=_SERVED_S,
-        otherwise=lambda: ProcessFailed(f"{otherwise}, for {_SERVED_S:.0f} s"),
-        poll_s=0.05,
+def _round(deployment: LocalDeployment, ledger: LedgerRun, number: int, kind: str) -> Round:
+    old_writer, old_epoch = _await_roles(deployment)
+    seen = max((event.id for event in deployment.events()), default=0)
+    began_s, began_unix_s = time.monotonic(), time.time()
+    if kind == _PLANNED:
+        deployment.fail_over("")
+    else:
+        action = Action(kind=_FAULTS[kind], targets=(old_writer,), for_s=0)
+        deployment.inject(ScheduledFault(at_s=0, action=action, seed=0), action.targets)
+    ledger.progress(other_than=old_writer)
+    undone_s = began_s
+    if kind.endswith("frozen"):
+        time.sleep(_RESUME_AFTER_S)
+        deployment.undo({old_writer: UndoAction.RESUME})
+        undone_s = time.monotonic()
+    new_writer, new_epoch = _await_roles(deployment)
+    first = {event.kind: event for event in reversed(deployment.events(seen))}
+    started, completed = first.get(Event.FAILOVER_STARTED), first.get(Event.FAILOVER_COMPLETED)
+    return Round(
+        number=number,
+        kind=kind,
+        old_writer=old_writer,
+        new_writer=new_writer,
+        old_epoch=old_epoch,
+        new_epoch=new_epoch,
+        noticed_s=started.unix_ms / 1000 - began_unix_s if started else None,
+        took_s=completed.took_ms / 1000 if completed else None,
+        returned_s=time.monotonic() - undone_s,
+        stall_s=ledger.longest_stall_s(began_s),
     )
-    if found is None:
-        raise ProcessFailed(otherwise)
-    return found
 
 
-# --- the command ---------------------------------------------------------------------------------
+def _tpcb(engine: PostgresBinaries, directory: Path, scale: int) -> Pgbench:
+    script = directory / "tpcb.pgbench"
+    show = (engine.tool("pgbench"), "--show-script=tpcb-like")
+    builtin = subprocess.run(show, capture_output=True, text=True, check=True).stderr
+    script.write_text(builtin.replace(":scale", str(scale)))
+    return Pgbench(name="pgbench", options={"file": str(script)}, seed=1)
 
 
-@contextlib.contextmanager
-def _logs_kept(directory: Path, results: Path, found: Found) -> Iterator[None]:
-    """If something does not hold or fails, keep the processes' logs: the cluster is removed."""
-    try:
-        yield
-    except BorealError as error:
-        found.violations.append(error.message)
-    if found.violations:
-        kept = results / f"failover-logs-{time.strftime('%Y%m%d-%H%M%S')}"
-        shutil.copytree(directory / "logs", kept)
-        print(f"The logs of its processes are in {kept}", flush=True)
+def _measure(directory: Path, tpcb: Pgbench, plan: dict[str, Any]) -> dict[str, Any]:
+    """Run all rounds. An error is reported as a violation, with the rounds before it."""
+    deployment = LocalDeployment(cluster.load(directory))
+    dsn, instances = deployment.dsn(), deployment.instance_dsns()
+    ledger = LedgerRun(
+        dsn, clients=plan["ledger_clients"], rate=_LEDGER_RATE, timeout_s=1, instances=instances
+    )
+    pgbench = PgbenchClients(tpcb, dsn, clients=plan["load_clients"], rate=plan["load_rate"])
+    rounds: list[Round] = []
+    with deployment.connected(), ledger:
+        pgbench.start()
+        try:
+            for number, kind in enumerate(plan["kinds"], start=1):
+                ledger.progress()
+                time.sleep(plan["pause_s"])
+                rounds.append(_round(deployment, ledger, number, kind))
+                print(rounds[-1], flush=True)
+            violations = ledger.violations()
+        except BorealError as error:
+            violations = [error.message]
+        finally:
+            pgbench.stop()
+    violations += [
+        f"round {r.number} did not raise the epoch" for r in rounds if r.new_epoch <= r.old_epoch
+    ]
+    return {
+        "holds": not violations,
+        "stalls": _stalls(rounds),
+        "rounds": [asdict(each) for each in rounds],
+        "violations": violations,
+        "acknowledged": len(ledger.commits),
+        "looks": len(ledger.watchers.stop()),
+        "failures": Counter(
+            op.sqlstate or ("UnknownOutcome" if op.steps else "Unreachable") for op in ledger.errors
+        ),
+    }
+
+
+def _stalls(rounds: Sequence[Round]) -> dict[str, dict[str, float]]:
+    groups = {"unplanned": [each.stall_s for each in rounds if each.kind != _PLANNED]}
+    for kind in (*_FAULTS, _PLANNED):
+        groups[kind] = [each.stall_s for each in rounds if each.kind == kind]
+    return {
+        kind: {"rounds": len(stalls), "p50_s": median(stalls), "worst_s": max(stalls)}
+        for kind, stalls in groups.items()
+        if stalls
+    }
+
+
+def _print_summary(found: dict[str, Any]) -> None:
+    for kind, each in found["stalls"].items():
+        stall = f"stall p50 {each['p50_s']:.2f} s, worst {each['worst_s']:.2f} s"
+        print(f"{kind:<16} {each['rounds']:3} rounds   {stall}")
+    failures = ", ".join(f"{kind} ({n})" for kind, n in sorted(found["failures"].items())) or "-"
+    print(f"{found['acknowledged']:,} commits acknowledged, {found['looks']:,} watcher reads")
+    print(f"sessions ended with {failures}")
+    for each in found["violations"]:
+        print(f"VIOLATED: {each}")
+    print("it holds" if found["holds"] else "it does NOT hold")
 
 
 @click.command(context_settings={"show_default": True})
-@click.option("--unplanned", default=20, type=click.IntRange(0), help="Rounds.")
-@click.option("--planned", default=5, type=click.IntRange(0), help="Rounds.")
+@click.option("--unplanned", default=20, type=click.IntRange(0), help="Rounds with a fault.")
+@click.option("--planned", default=5, type=click.IntRange(0), help="Rounds with a switchover.")
 @click.option(
     "--kind",
     "kinds",
     multiple=True,
-    type=click.Choice([str(kind) for kind in UNPLANNED]),
-    help="Of the unplanned, in turn; all of them unless given.",
+    type=click.Choice(list(_FAULTS)),
+    help="Faults to use in turn.  [default: all]",
 )
 @click.option("--readers", default=2, type=click.IntRange(1, 15))
-@click.option("--scale", default=5, type=click.IntRange(1, 1000), help="Of pgbench's tables.")
-@click.option("--load-clients", default=4, type=click.IntRange(1, 80), help="Of pgbench.")
-@click.option("--load-rate", default=0, type=click.IntRange(0), help="tps; 0: what it can.")
+@click.option("--scale", default=5, type=click.IntRange(1, 1000), help="pgbench's scale factor.")
+@click.option("--load-clients", default=4, type=click.IntRange(1, 80), help="pgbench clients.")
+@click.option("--load-rate", default=0, type=click.IntRange(0), help="pgbench tps; 0: unlimited.")
 @click.option("--ledger-clients", default=2, type=click.IntRange(1, 40))
 @click.option("--pause", "pause_s", default=2.0, help="Seconds of load before each round.")
-@click.option("--dir", "directory", default=DIRECTORY,
-              type=click.Path(exists=True, file_okay=False, path_type=Path))  # fmt: skip
-@click.option("--results", default=RESULTS, type=click.Path(file_okay=False, path_type=Path))
+@dir_option
+@results_option
 def main(
-    *,
-    unplanned: int,
-    planned: int,
-    kinds: Sequence[str],
-    readers: int,
-    scale: int,
-    load_clients: int,
-    load_rate: int,
-    ledger_clients: int,
-    pause_s: float,
-    directory: Path,
-    results: Path,
+    unplanned: int, planned: int, kinds: Sequence[str], directory: Path, results: Path, **plan: Any
 ) -> None:
-    """Fail over again and again on a cluster of its own; writes a JSON file."""
-    in_turn = [Kind(kind) for kind in kinds] or MIXED
-    plan = Plan(
-        kinds=[*islice(cycle(in_turn), unplanned), *([Kind.PLANNED] * planned)],
-        readers=readers,
-        scale=scale,
-        load_clients=load_clients,
-        load_rate=load_rate,
-        ledger_clients=ledger_clients,
-        pause_s=pause_s,
-    )
-    with (
-        told_in_words(),
-        boreal_alone(directory, ["--readers", str(readers)]) as (engine, boreal, facts),
-    ):
-        load.fill(engine, boreal.target, scale, 120 + 60 * scale)
-        with Session(boreal.target.dsn, patience_s=_SERVED_S) as session:
-            session.query(SCHEMA)
-        experiment = Experiment(engine, boreal, plan)
-        found = experiment.found
-        with _logs_kept(boreal.directory, results, found):
-            experiment.run()
-        content = {
-            **facts,
-            "plan": asdict(plan),
-            "holds": not found.violations,
-            "stalls": {name: asdict(each) for name, each in found.stalls().items()},
-            **asdict(found),
-        }
-        path = write_result(results, "failover", content)
-    for line in summary(found):
-        print(line)
+    """Fail over repeatedly on a temporary cluster, and write a JSON file."""
+    plan["kinds"] = [*islice(cycle(kinds or _MIXED), unplanned), *[_PLANNED] * planned]
+    options = ["--readers", str(plan["readers"])]
+    with command_errors(), fresh_cluster(directory, options) as (engine, boreal, metadata):
+        load.fill(engine, boreal.target, plan["scale"], 120 + 60 * plan["scale"])
+        found = _measure(boreal.directory, _tpcb(engine, boreal.directory, plan["scale"]), plan)
+        path = write_result(results, "failover", {**metadata, "plan": plan, **found})
+        if not found["holds"]:
+            logs = shutil.copytree(boreal.directory / "logs", path.with_suffix(".logs"))
+            print(f"The cluster's logs are in {logs}")
+    _print_summary(found)
     print(f"Written to {path}")
-    sys.exit(1 if found.violations else 0)
+    sys.exit(0 if found["holds"] else 1)
 
 
 if __name__ == "__main__":

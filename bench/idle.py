@@ -10,7 +10,7 @@ import click
 import psutil
 
 from bench import accounting
-from bench.single import DIRECTORY, boreal_alone, say, told_in_words
+from bench.harness import command_errors, dir_option, fresh_cluster, say
 
 _CALM_AFTER_S = 20
 """A new cluster takes its first bundle, and its nodes ask each other more often."""
@@ -27,11 +27,10 @@ def _memory_bytes(usages: accounting.Usages) -> int:
 
 @click.command(context_settings={"show_default": True})
 @click.option("--seconds", default=60, type=click.IntRange(1), help="How long it is watched.")
-@click.option("--dir", "directory", default=DIRECTORY,
-              type=click.Path(exists=True, file_okay=False, path_type=Path))  # fmt: skip
+@dir_option
 def main(*, seconds: int, directory: Path) -> None:
     """Measure a new cluster of its own. Leaves nothing."""
-    with told_in_words(), boreal_alone(directory) as (_, boreal, _):
+    with command_errors(), fresh_cluster(directory) as (_, boreal, _):
         say(f"doing nothing for {_CALM_AFTER_S} + {seconds} s")
         time.sleep(_CALM_AFTER_S)
         trees = boreal.trees()

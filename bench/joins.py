@@ -15,7 +15,7 @@ from typing import LiteralString
 import click
 import psycopg
 
-from bench.single import DIRECTORY, boreal_alone, drain, say, told_in_words
+from bench.harness import command_errors, dir_option, drain, fresh_cluster, say
 from bench.systems import Boreal
 from boreal.errors import ProcessFailed
 
@@ -53,12 +53,11 @@ def _seconds(boreal: Boreal, query: LiteralString, *, by_tcp: bool, ahead: bool)
 
 @click.command(context_settings={"show_default": True})
 @click.option("--rounds", default=3, type=click.IntRange(1), help="The median counts.")
-@click.option("--dir", "directory", default=DIRECTORY,
-              type=click.Path(exists=True, file_okay=False, path_type=Path))  # fmt: skip
+@dir_option
 def main(*, rounds: int, directory: Path) -> None:
     """Measure on a cluster of its own. Leaves nothing."""
     options = ("--setting", "pg_prewarm.autoprewarm=off")
-    with told_in_words(), boreal_alone(directory, options) as (_, boreal, _):
+    with command_errors(), fresh_cluster(directory, options) as (_, boreal, _):
         say("filling")
         with psycopg.connect(boreal.target.dsn, autocommit=True) as connection:
             for statement in _FILL:

@@ -14,32 +14,38 @@ from __future__ import annotations
 
 import contextlib
 import re
-import subprocess
 import sys
 import threading
 import time
 from collections.abc import Iterable, Sequence
 from dataclasses import asdict, dataclass
 from pathlib import Path
-from typing import Self
+from typing import Any, Self
 
 import click
+import psycopg
 
-from bench.control import Control
-from bench.load import Target, parse_summary, percentile
-from bench.session import Session
-from bench.single import DIRECTORY, RESULTS, boreal_alone, say, told_in_words, write_result
+from bench.harness import (
+    command_errors,
+    dir_option,
+    fresh_cluster,
+    results_option,
+    say,
+    write_result,
+)
+from bench.load import Target, parse_summary, percentile, pgbench
+from bench.postgres import query
 from bench.systems import Boreal
 from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.errors import BorealError, Internal, ProcessFailed
 from boreal.local import cluster
-from boreal.waiting import wait_until
+from lab.workloads.session import retrying
 
 _SCHEMA = "create table beats (id bigserial primary key, at timestamptz not null)"
 _WRITE = "insert into beats (at) values (clock_timestamp());\n"
 _READ = """
-    select id, extract(epoch from clock_timestamp()) - extract(epoch from at)
-    from beats where id > $1
+    select id, extract(epoch from clock_timestamp() - at)::float8
+    from beats where id > %s
 """
 _WINDOW = 500
 """Rows commit out of the order of their ids, but not by so many."""
@@ -116,19 +122,16 @@ class Follower:
 
     def _run(self) -> None:
         try:
-            with Session(self._dsn, patience_s=_PATIENCE_S) as session:
+            with psycopg.connect(self._dsn, autocommit=True, prepare_threshold=None) as session:
                 self._follow(session)
-        except BorealError as error:
-            self._failure = error
+        except psycopg.Error as error:
+            self._failure = ProcessFailed(f"polling a reader failed: {error}")
 
-    def _follow(self, session: Session) -> None:
+    def _follow(self, session: psycopg.Connection[tuple[Any, ...]]) -> None:
         unseen = Unseen()
         began = time.monotonic()
         while not self._stopping.is_set():
-            rows = [
-                (int(str(row)), float(str(lag_s)))
-                for row, lag_s in session.query(_READ, str(unseen.below))
-            ]
+            rows = session.execute(_READ, (unseen.below,)).fetchall()
             fresh = unseen.take(row for row, _ in rows)
             self.seen += len(fresh)
             counted_s = time.monotonic() - began - self._warm_up_s
@@ -199,26 +202,9 @@ def write_steadily(
     """Run pgbench at `rate` commits a second."""
     script = directory / "beat.sql"
     script.write_text(_WRITE)
-    done = subprocess.run(
-        [
-            *(
-                str(engine.tool("pgbench")),
-                "--no-vacuum",
-                f"--file={script}",
-                "--protocol=prepared",
-            ),
-            *(f"--rate={rate}", f"--client={clients}", "--jobs=1", f"--time={seconds:.0f}"),
-        ],
-        env=engine.environment(target.environment()),
-        stdin=subprocess.DEVNULL,
-        capture_output=True,
-        text=True,
-        timeout=seconds + _PATIENCE_S,
-        check=False,
-    )
-    if done.returncode != 0:
-        raise ProcessFailed(f"pgbench failed: {done.stderr.strip()[-300:]}")
-    return parse_written(done.stdout)
+    options = (f"--rate={rate}", f"--client={clients}", "--jobs=1", f"--time={seconds:.0f}")
+    arguments = ("--no-vacuum", f"--file={script}", "--protocol=prepared", *options)
+    return parse_written(pgbench(engine, target, arguments, seconds + _PATIENCE_S))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -236,7 +222,6 @@ def measure(
     engine: PostgresBinaries,
     boreal: Boreal,
     *,
-    readers: Sequence[str],
     rate: int,
     clients: int,
     seconds: float,
@@ -244,10 +229,10 @@ def measure(
 ) -> Measured:
     """Write, and read on every reader meanwhile."""
     config = cluster.load(boreal.directory)
-    with Session(boreal.target.dsn, patience_s=_PATIENCE_S) as session:
-        session.query(_SCHEMA)
+    readers = [name for name in config.instance_names if name != boreal.writer()["name"]]
+    query(boreal.target, _SCHEMA)
     for name in readers:
-        _await_table(config.instance_dsn(name))
+        retrying(config.instance_dsn(name), lambda session: session.execute("table beats"))
     followers = {name: Follower(config.instance_dsn(name), warm_up_s) for name in readers}
     with contextlib.ExitStack() as running:
         for follower in followers.values():
@@ -265,16 +250,6 @@ def measure(
     )
 
 
-def _await_table(dsn: str) -> None:
-    def there() -> bool:
-        with Session(dsn, patience_s=_PATIENCE_S) as session:
-            return session.query("select to_regclass('beats') is not null") == [("t",)]
-
-    wait_until(
-        there, timeout_s=_PATIENCE_S, otherwise=lambda: ProcessFailed("a reader does not follow")
-    )
-
-
 def _await_all_seen(followers: Sequence[Follower], written: int) -> None:
     deadline = time.monotonic() + _PATIENCE_S
     while any(each.seen < written for each in followers) and time.monotonic() < deadline:
@@ -289,9 +264,8 @@ def _await_all_seen(followers: Sequence[Follower], written: int) -> None:
 @click.option("--warm-up", "warm_up_s", default=5.0, type=click.FloatRange(0), help="Seconds.")
 @click.option("--clients", default=16, type=click.IntRange(1, 80), help="That write.")
 @click.option("--readers", default=1, type=click.IntRange(1, 15))
-@click.option("--dir", "directory", default=DIRECTORY,
-              type=click.Path(exists=True, file_okay=False, path_type=Path))  # fmt: skip
-@click.option("--results", default=RESULTS, type=click.Path(file_okay=False, path_type=Path))
+@dir_option
+@results_option
 def main(
     *,
     rate: int,
@@ -304,13 +278,13 @@ def main(
 ) -> None:
     """Measure the readers' lag on a cluster of its own; writes a JSON file."""
     options = ["--readers", str(readers)]
-    with told_in_words(), boreal_alone(directory, options) as (engine, boreal, facts):
+    with command_errors(), fresh_cluster(directory, options) as (engine, boreal, metadata):
         done = measure(
-            engine, boreal, readers=_reader_names(boreal), rate=rate, clients=clients,
+            engine, boreal, rate=rate, clients=clients,
             seconds=seconds, warm_up_s=warm_up_s,
         )  # fmt: skip
         plan = {"rate": rate, "seconds": seconds, "clients": clients, "readers": readers}
-        path = write_result(results, "lag", {**facts, "plan": plan, **asdict(done)})
+        path = write_result(results, "lag", {**metadata, "plan": plan, **asdict(done)})
     held = "" if done.written.tps >= _HELD * rate else f"; the rate of {rate} was NOT held"
     print(
         f"{done.written.tps:,.0f} commits a second of {done.written.commit_ms:.1f} ms on average, "
@@ -323,13 +297,6 @@ def main(
         print(f"VIOLATED: {count} commits never were seen on {name}")
     print(f"Written to {path}")
     sys.exit(1 if missing else 0)
-
-
-def _reader_names(boreal: Boreal) -> list[str]:
-    status = Control(boreal.directory).try_status()
-    if status is None:
-        raise ProcessFailed("the control plane does not answer")
-    return [name for name in cluster.load(boreal.directory).instance_names if name != status.writer]
 
 
 if __name__ == "__main__":

@@ -131,8 +131,7 @@ def percentile(ordered: Sequence[float], percent: float) -> float:
 
 def fill(engine: PostgresBinaries, target: Target, scale: int, deadline_s: float) -> None:
     """Make pgbench's tables."""
-    command = [str(engine.tool("pgbench")), "--initialize", "--quiet", f"--scale={scale}"]
-    _run(command, engine.environment(target.environment()), deadline_s, lambda: None)
+    pgbench(engine, target, ("--initialize", "--quiet", f"--scale={scale}"), deadline_s)
 
 
 def run(
@@ -140,8 +139,7 @@ def run(
 ) -> Load:
     """Run one load, calling `on_tick` several times a second. ProcessFailed if a client failed."""
     with tempfile.TemporaryDirectory(prefix="pgbench-") as scratch:
-        command = [
-            str(engine.tool("pgbench")),
+        arguments = [
             "--no-vacuum",
             *cell.script.options,
             f"--client={cell.clients}",
@@ -152,8 +150,7 @@ def run(
             f"--sampling-rate={SAMPLING_RATE}",
         ]
         cpu_before_s = _children_cpu_s()
-        environment = engine.environment(target.environment())
-        output = _run(command, environment, seconds + _GRACE_S, on_tick)
+        output = pgbench(engine, target, arguments, seconds + _GRACE_S, on_tick)
         cpu_s = _children_cpu_s() - cpu_before_s
         latencies: list[float] = []
         for path in Path(scratch).iterdir():
@@ -175,12 +172,16 @@ def _children_cpu_s() -> float:
     return usage.ru_utime + usage.ru_stime
 
 
-def _run(
-    command: Sequence[str],
-    environment: dict[str, str],
+def pgbench(
+    engine: PostgresBinaries,
+    target: Target,
+    arguments: Sequence[str],
     deadline_s: float,
-    on_tick: Callable[[], None],
+    on_tick: Callable[[], None] = lambda: None,
 ) -> str:
+    """Run pgbench and return its standard output. ProcessFailed if it fails or is late."""
+    command = (str(engine.tool("pgbench")), *arguments)
+    environment = engine.environment(target.environment())
     tick_s = 0.2
     with (
         tempfile.TemporaryFile("w+") as stdout,

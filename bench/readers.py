@@ -17,27 +17,25 @@ import click
 import psutil
 
 from bench import load
-from bench.session import Session
-from bench.single import (
-    DIRECTORY,
-    RESULTS,
-    boreal_alone,
+from bench.harness import (
+    command_errors,
+    dir_option,
     drain,
+    fresh_cluster,
+    results_option,
     say,
-    told_in_words,
     write_result,
 )
+from bench.postgres import query
 from bench.systems import Boreal
 from boreal.engines.postgres.binaries import PostgresBinaries
-from boreal.errors import EngineError, ProcessFailed, UnknownOutcome, Unreachable
+from boreal.errors import ProcessFailed
 from boreal.local import cluster, process_tree
 from boreal.waiting import wait_until
 
 _SCALE_BYTES = 15.0 * 2**20
 """Of pgbench's tables and indexes, for each unit of its scale."""
-_QUESTION = "select aid from pgbench_accounts where aid = $1"
 _BOUND_S = 60.0
-_PATIENCE_S = 10.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -72,19 +70,18 @@ def measure(engine: PostgresBinaries, boreal: Boreal, *, scale: int, readers: in
     drain(boreal)
     say("waiting for the pages to be stored")
     settle_s = boreal.settle()
-    with Session(boreal.target.dsn, patience_s=_BOUND_S) as session:
-        ((size,),) = session.query("select pg_database_size(current_database())")
+    ((size,),) = query(boreal.target, "select pg_database_size(current_database())")
     added = []
     for _ in range(readers):
         added.append(_add(boreal))
         say(f"{added[-1].name} answered after {added[-1].answered_s:.2f} s")
     config = cluster.load(boreal.directory)
     for name in config.instance_names:
-        if not _answers(config.instance_dsn(name), 2):
+        if not _answers(config.instance_dsn(name)):
             raise ProcessFailed(f"{name} does not answer")
     return Measured(
         settle_s=settle_s,
-        database_bytes=int(str(size)),
+        database_bytes=size,
         added=added,
         memory_bytes={name: _memory_bytes(boreal.pids()[name]) for name in config.instance_names},
     )
@@ -97,7 +94,7 @@ def _add(boreal: Boreal) -> Added:
     config = cluster.load(boreal.directory)
     (name,) = set(config.instance_names) - before
     wait_until(
-        lambda: _answers(config.instance_dsn(name), 1),
+        lambda: _answers(config.instance_dsn(name)),
         timeout_s=_BOUND_S,
         otherwise=lambda: ProcessFailed(f"{name} does not answer"),
     )
@@ -108,11 +105,10 @@ def _add(boreal: Boreal) -> Added:
     )
 
 
-def _answers(dsn: str, key: int) -> bool:
+def _answers(dsn: str) -> bool:
     try:
-        with Session(dsn, patience_s=_PATIENCE_S) as session:
-            return session.query(_QUESTION, str(key)) == [(str(key),)]
-    except (Unreachable, UnknownOutcome, EngineError):
+        return query(load.Target.parse(dsn), "select aid from pgbench_accounts where aid = 1") != []
+    except ProcessFailed:
         return False
 
 
@@ -139,15 +135,14 @@ def _memory_bytes(agent_pid: int) -> int:
 @click.command(context_settings={"show_default": True})
 @click.option("--mb", default=2048, type=click.IntRange(10), help="Size of the database, MiB.")
 @click.option("--readers", default=15, type=click.IntRange(1, 15), help="How many are added.")
-@click.option("--dir", "directory", default=DIRECTORY,
-              type=click.Path(exists=True, file_okay=False, path_type=Path))  # fmt: skip
-@click.option("--results", default=RESULTS, type=click.Path(file_okay=False, path_type=Path))
+@dir_option
+@results_option
 def main(*, mb: int, readers: int, directory: Path, results: Path) -> None:
     """Add readers to a database in a cluster of its own; writes a JSON file."""
     scale = max(1, round(mb * 2**20 / _SCALE_BYTES))
-    with told_in_words(), boreal_alone(directory) as (engine, boreal, facts):
+    with command_errors(), fresh_cluster(directory) as (engine, boreal, metadata):
         done = measure(engine, boreal, scale=scale, readers=readers)
-        path = write_result(results, "readers", {**facts, "scale": scale, **asdict(done)})
+        path = write_result(results, "readers", {**metadata, "scale": scale, **asdict(done)})
     print(f"a database of {done.database_bytes / 2**20:,.0f} MiB")
     for each in done.added:
         print(

@@ -220,10 +220,10 @@ def _cost_of_endpoint(cell: Cell, whole: Mapping[SystemName, Measurement]) -> li
     return [text]
 
 
-def as_json(outcomes: Sequence[Outcome], facts: Mapping[str, object]) -> str:
-    """Everything, for programs: `facts` about the run, and its loads' `outcomes`."""
+def as_json(outcomes: Sequence[Outcome], metadata: Mapping[str, object]) -> str:
+    """Everything, for programs: `metadata` about the run, and its loads' `outcomes`."""
     records = [_record(outcomes, outcome) for outcome in outcomes]
-    return json.dumps({**facts, "outcomes": records}, indent=2, allow_nan=False) + "\n"
+    return json.dumps({**metadata, "outcomes": records}, indent=2, allow_nan=False) + "\n"
 
 
 def write_json(text: str, path: Path) -> None:

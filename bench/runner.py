@@ -13,7 +13,7 @@ from bench.accounting import Kind, Usages
 from bench.load import Load
 from bench.plan import Cell, Chore, Errand, Plan, SystemName, Turn
 from bench.postgres import is_encrypted, query
-from bench.systems import StorageState, System
+from bench.systems import StorageState, System, await_indexed
 from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.errors import BorealError
 from boreal.types import parse_lsn
@@ -23,9 +23,6 @@ _IDLE_CORES = 0.25
 _SETTLE_S = 30.0
 _SETTLE_STEP_S = 0.5
 _DRAIN_S = 120.0
-_DRAIN_STEP_S = 0.1
-_DRAINED_BYTES = 64 * 1024
-"""What an idle system writes by itself, and the beginning of a record, is no backlog."""
 _WARM_UP_S = 2
 _SETTINGS: LiteralString = (
     "SELECT name, current_setting(name) FROM pg_settings WHERE name IN ("
@@ -219,7 +216,7 @@ class Runner:
             ours_s += _client_s() - client_before_s
             storage = system.storage_state()
         self._report(f"{what}: waiting until it is idle", 1)
-        drain_s = self._drain(system)
+        drain_s = None if storage is None else await_indexed(system, _DRAIN_S)
         settle_s, settled = self._settle(system)
         shipped_after = system.shipped_bytes()
         return result, Cost(
@@ -242,18 +239,6 @@ class Runner:
 
         tick()
         return load.run(self._engine, self._systems[name].target, cell, self._plan.seconds, tick)
-
-    def _drain(self, system: System) -> float | None:
-        """Wait until storage has indexed its log; how long that took."""
-        began = time.monotonic()
-        while (waited_s := time.monotonic() - began) < _DRAIN_S:
-            state = system.storage_state()
-            if state is None:
-                return None
-            if state.backlog_bytes < _DRAINED_BYTES:
-                return waited_s
-            time.sleep(_DRAIN_STEP_S)
-        return None
 
     def _settle(self, system: System) -> tuple[float, bool]:
         """Wait until the system idles; how long that took, and whether it came to it."""

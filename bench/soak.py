@@ -26,7 +26,14 @@ import click
 import psutil
 
 from bench import load
-from bench.single import DIRECTORY, RESULTS, boreal_alone, say, told_in_words, write_result
+from bench.harness import (
+    command_errors,
+    dir_option,
+    fresh_cluster,
+    results_option,
+    say,
+    write_result,
+)
 from bench.systems import Boreal
 from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.errors import BorealError
@@ -412,9 +419,8 @@ def _pgbench(
     type=click.FloatRange(0, 1),
     help="How far from its mean a node's size may be.",
 )
-@click.option("--dir", "directory", default=DIRECTORY,
-              type=click.Path(exists=True, file_okay=False, path_type=Path))  # fmt: skip
-@click.option("--results", default=RESULTS, type=click.Path(file_okay=False, path_type=Path))
+@dir_option
+@results_option
 def main(
     *,
     minutes: float,
@@ -440,11 +446,11 @@ def main(
     )
     options = [] if retain_log_mib is None else ["--retain-log-mib", str(retain_log_mib)]
     options += [] if history_size is None else ["--history-size", history_size]
-    with told_in_words(), boreal_alone(directory, options) as (engine, boreal, facts):
+    with command_errors(), fresh_cluster(directory, options) as (engine, boreal, metadata):
         found = soak(engine, boreal, plan)
         verdict = judge(found.samples, found.throughput, found.errors, flatness)
         content = {
-            **facts,
+            **metadata,
             "plan": asdict(plan),
             "up_options": options,
             "holds": verdict.holds,

@@ -8,8 +8,6 @@ import asyncio
 import json
 import secrets
 import signal
-import subprocess
-import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -38,8 +36,10 @@ from boreal.rpc.generated import control_pb2, storage_pb2, storage_pb2_grpc
 from boreal.rpc.identity import Identity
 from boreal.waiting import wait_until
 from boreal_cli import status
+from lab import command
 
-_COMMAND_S = 180
+_DRAINED_BYTES = 64 * 1024
+"""Not a backlog: what an idle system writes, and the start of an incomplete record."""
 _SETTLE_S = 1800.0
 _STANDBYS = ("s1", "s2", "s3", "s4", "s5", "s6")
 
@@ -266,7 +266,7 @@ class Boreal:
         self.command("up", "--port", str(free_ports(1)[0]), *self._options)
         config = cluster.load(self._directory)
         self._target = Target.parse(config.dsn)
-        self._direct_target = Target.parse(config.instance_dsn(self._writer()["name"]))
+        self._direct_target = Target.parse(config.instance_dsn(self.writer()["name"]))
 
     @property
     def direct_target(self) -> Target:
@@ -303,7 +303,7 @@ class Boreal:
         return [name for name in names if self._processes.status(name).alive]
 
     def _ships_to_all(self) -> bool:
-        links = [link["state"] for link in self._writer()["links"]]
+        links = [link["state"] for link in self.writer()["links"]]
         return len(links) == SIX_WAY.copies and set(links) == {"streaming"}
 
     def pids(self) -> dict[str, int]:
@@ -319,7 +319,7 @@ class Boreal:
         return trees
 
     def shipped_bytes(self) -> int | None:
-        shipped: int | None = self._writer()["shipped_bytes"]
+        shipped: int | None = self.writer()["shipped_bytes"]
         return shipped
 
     def storage_state(self) -> StorageState | None:
@@ -383,7 +383,7 @@ class Boreal:
             for process in processes:
                 process_tree.send(process, signal.SIGCONT)
 
-    def _writer(self) -> Any:
+    def writer(self) -> Any:
         """The writer's line of the status."""
         found = self._status()
         return next(row for row in found["compute"] if row["name"] == found["writer"])
@@ -393,23 +393,18 @@ class Boreal:
 
     def command(self, verb: str, *arguments: str) -> str:
         """Run one `boreal` command on it; what that printed. ProcessFailed if it fails."""
-        command = [str(Path(sys.executable).with_name("boreal")), verb]
-        try:
-            # A session of its own: Ctrl-C on the terminal is for the bench, which then stops it.
-            done = subprocess.run(
-                [*command, "--data-dir", str(self._directory), *arguments],
-                stdin=subprocess.DEVNULL,
-                capture_output=True,
-                text=True,
-                timeout=_COMMAND_S,
-                check=False,
-                start_new_session=True,
-            )
-        except subprocess.TimeoutExpired as error:
-            raise ProcessFailed(f"boreal {verb} did not end within {_COMMAND_S} s") from error
-        if done.returncode != 0:
-            raise ProcessFailed(f"boreal {verb} failed: {(done.stderr or done.stdout).strip()}")
-        return done.stdout
+        return command.boreal(self._directory, verb, *arguments)
+
+
+def await_indexed(system: System, timeout_s: float) -> float | None:
+    """Wait until every storage node has indexed its WAL. The seconds waited, None on timeout."""
+    began = time.monotonic()
+    while (waited_s := time.monotonic() - began) < timeout_s:
+        state = system.storage_state()
+        if state is not None and state.backlog_bytes < _DRAINED_BYTES:
+            return waited_s
+        time.sleep(0.1)
+    return None
 
 
 async def _take_bundle(config: cluster.ClusterConfig) -> None:
@@ -427,7 +422,7 @@ async def _most_unsettled(found: control_pb2.ClusterStatus, identity: Identity |
                 channel
             )
             with calling(node.name, "GetIndexState"):
-                state = await stub.GetIndexState(request, timeout=_COMMAND_S)
+                state = await stub.GetIndexState(request, timeout=command.TIMEOUT_S)
             most = max(most, state.unsettled)
     return most
 

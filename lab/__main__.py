@@ -13,13 +13,14 @@ from rich.console import Console
 
 from boreal.errors import BadUsage, BorealError
 from boreal_cli.common import Verbs
-from lab import keeping, premises, runner, shelf
-from lab.result import Holds
-from lab.screen import Screen
-from lab.sites import containers
-from lab.where import AGAINST, Where, where_options
+from lab import artifacts, builtin_experiments, cluster_fixture, runner
+from lab.deployment_options import AGAINST, DeploymentOptions, deployment_options
+from lab.deployments import containers
+from lab.display import Display
+from lab.result import VerdictStatus
 
 _RESULTS = Path("lab-results")
+_MAX_SEEDS = 1_000_000
 _COMMAND = "boreal experiment"
 
 
@@ -31,11 +32,16 @@ def main() -> None:
     """
 
 
-def _seeds(_context: click.Context, _option: click.Parameter, text: str) -> range:
-    found = re.fullmatch(r"(\d{1,10})(?:-(\d{1,10}))?", text)
-    if found and (seeds := range(int(found[1]), int(found[2] or found[1]) + 1)):
-        return seeds
-    raise click.BadParameter(f"{text!r} is neither a number nor a range such as 1-20")
+def _seeds(_context: click.Context, _option: click.Parameter, text: str) -> list[int]:
+    seeds: list[int] = []
+    for part in text.split(","):
+        found = re.fullmatch(r"(\d{1,10})(?:-(\d{1,10}))?", part)
+        if not found or not (more := range(int(found[1]), int(found[2] or found[1]) + 1)):
+            raise click.BadParameter(f"{part!r} is neither a number nor a range such as 1-20")
+        if len(seeds) + len(more) > _MAX_SEEDS:
+            raise click.BadParameter(f"give at most {_MAX_SEEDS} seeds")
+        seeds += more
+    return seeds
 
 
 @main.command()
@@ -45,7 +51,7 @@ def _seeds(_context: click.Context, _option: click.Parameter, text: str) -> rang
     "seeds",
     default="1",
     show_default=True,
-    metavar="N|FIRST-LAST",
+    metavar="N|FIRST-LAST,...",
     callback=_seeds,
     help="Several follow each other on one cluster, up to the first that fails.",
 )
@@ -55,38 +61,42 @@ def _seeds(_context: click.Context, _option: click.Parameter, text: str) -> rang
     help="Where the page goes; the result as JSON and the history go beside it.  "
     f"[default: {_RESULTS}/NAME-SEED.html]",
 )
-@where_options
-def run(names: tuple[str, ...], seeds: range, report: Path | None, where: Where) -> None:
+@deployment_options
+def run(
+    names: tuple[str, ...], seeds: list[int], report: Path | None, options: DeploymentOptions
+) -> None:
     """Run experiments one after the other. Succeeds only if all expectations of all hold.
 
     The same seed makes the same choices: who is hit, and what clients ask.
     """
     if report and len(names) * len(seeds) > 1:
         raise BadUsage("--report names one file, for one experiment; leave it out for several")
-    experiments = [shelf.read(name) for name in names]
-    for experiment in experiments if where.against != "local" else ():
+    experiments = [builtin_experiments.read(name) for name in names]
+    for experiment in experiments if options.against != "local" else ():
         containers.check(experiment)
     (report.parent if report else _RESULTS).mkdir(parents=True, exist_ok=True)
-    screen = Screen(Console())
-    for left in premises.undo_leftovers():
-        screen.tell(f"removed {left}, which an experiment that was killed had left")
-    outcomes = Counter[Holds]()
+    display = Display(Console())
+    for left in cluster_fixture.undo_leftovers():
+        display.log(f"removed {left}, which an experiment that was killed had left")
+    outcomes = Counter[VerdictStatus]()
     for experiment, name in zip(experiments, names, strict=True):
-        screen.tell(f"{experiment.name}: {experiment.description}")
-        with where.site(experiment, screen) as site:
+        display.log(f"{experiment.name}: {experiment.description}")
+        with options.deployment(experiment, display) as deployment:
             for seed in seeds:
-                command = f"{_COMMAND} run {shlex.quote(name)} --seed {seed}{where.words}"
-                result = runner.run(experiment, seed, site, screen, command)
-                screen.verdicts(result)
+                command = f"{_COMMAND} run {shlex.quote(name)} --seed {seed}{options.words}"
+                result = runner.run(experiment, seed, deployment, display, command)
+                display.verdicts(result)
                 page = report or _RESULTS / f"{experiment.name}-{seed}.html"
-                for what, path in keeping.keep(result, page, site.home / "logs").items():
-                    screen.tell(f"{what:<8}{path}")
+                for what, path in artifacts.save(
+                    result, page, deployment.state_dir / "logs"
+                ).items():
+                    display.log(f"{what:<8}{path}")
                 outcomes[result.holds] += 1
-                if result.holds is Holds.FAILED:
+                if result.holds is VerdictStatus.FAILED:
                     break
     if outcomes.total() > 1:
-        screen.tell(", ".join(f"{outcomes[each]} {each}" for each in Holds))
-    if outcomes.keys() - {Holds.PASSED}:
+        display.log(", ".join(f"{outcomes[each]} {each}" for each in VerdictStatus))
+    if outcomes.keys() - {VerdictStatus.PASSED}:
         raise SystemExit(1)
 
 
@@ -94,8 +104,8 @@ def run(names: tuple[str, ...], seeds: range, report: Path | None, where: Where)
 @click.option("--against", type=AGAINST, default="local", help="Only those that can be run there.")
 def list_(against: str) -> None:
     """List the experiments that come with Boreal."""
-    for each in map(shelf.read, shelf.names()):
-        if against == "local" or each.deeds <= containers.DEEDS:
+    for each in map(builtin_experiments.read, builtin_experiments.names()):
+        if against == "local" or not containers.unsupported(each):
             click.echo(f"{each.name:<28}{each.description}")
 
 
@@ -103,7 +113,7 @@ def list_(against: str) -> None:
 @click.argument("name")
 def show(name: str) -> None:
     """Print one of them, to begin a file of your own with."""
-    click.echo(shelf.text(name), nl=False)
+    click.echo(builtin_experiments.text(name), nl=False)
 
 
 @main.command()
@@ -113,7 +123,7 @@ def check(files: tuple[str, ...]) -> None:
     wrong = 0
     for name in files:
         try:
-            experiment = shelf.read(name)
+            experiment = builtin_experiments.read(name)
         except (BorealError, OSError) as error:
             wrong += 1
             click.echo(str(error), err=True)
@@ -129,15 +139,15 @@ def check(files: tuple[str, ...]) -> None:
 
 
 @main.command()
-@where_options
-def undo(where: Where) -> None:
+@deployment_options
+def undo(options: DeploymentOptions) -> None:
     """Undo what an experiment left that was killed itself. The next `run` does it, too.
 
     Clusters that it had made are deleted.
     """
-    done = [f"removed {path}" for path in premises.undo_leftovers()]
-    if there := where.there:
-        done += [f"{name} is at work again" for name in premises.undo(there)]
+    done = [f"removed {path}" for path in cluster_fixture.undo_leftovers()]
+    if there := options.there:
+        done += [f"{name} is at work again" for name in cluster_fixture.undo(there)]
     click.echo("\n".join(done) or "there was nothing to undo")
 
 

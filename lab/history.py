@@ -11,6 +11,10 @@ from dataclasses import asdict, dataclass
 from enum import StrEnum
 from typing import Any
 
+END, CLONE, WATCH = ("end",), ("clone",), ("watch",)
+"""The first step of the reads that the lab makes itself: of the final state, of a clone's state,
+and by a stale-read watcher."""
+
 
 class Outcome(StrEnum):
     """What a client knows of an operation."""
@@ -40,6 +44,12 @@ class Operation:
     instance: str = ""
     """That answered."""
     error: str = ""
+    sqlstate: str = ""
+
+    @property
+    def marker(self) -> tuple[Any, ...] | None:
+        """END, CLONE or WATCH; None for a client's operation."""
+        return self.steps[0] if self.steps and self.steps[0] in (END, CLONE, WATCH) else None
 
 
 def to_lines(operations: Iterable[Operation]) -> Iterator[str]:

@@ -8,7 +8,7 @@ from enum import StrEnum
 from lab.history import Operation
 
 
-class Holds(StrEnum):
+class VerdictStatus(StrEnum):
     """How an expectation fared."""
 
     PASSED = "passed"
@@ -23,7 +23,7 @@ class Verdict:
 
     expectation: str
     """As the experiment has it."""
-    holds: Holds
+    holds: VerdictStatus
     summary: str
     """One sentence for people, with the figures."""
     evidence: tuple[str, ...] = ()
@@ -66,7 +66,10 @@ class Result:
     verdicts: tuple[Verdict, ...]
 
     @property
-    def holds(self) -> Holds:
+    def holds(self) -> VerdictStatus:
         """All in all: the worst, where failed is worse than void."""
         found = {verdict.holds for verdict in self.verdicts}
-        return next((each for each in (Holds.FAILED, Holds.VOID) if each in found), Holds.PASSED)
+        return next(
+            (each for each in (VerdictStatus.FAILED, VerdictStatus.VOID) if each in found),
+            VerdictStatus.PASSED,
+        )

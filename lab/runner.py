@@ -7,7 +7,7 @@ import time
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from datetime import datetime
 from typing import Self
 
@@ -15,32 +15,32 @@ import psycopg
 
 from boreal.errors import BadUsage, BorealError, ProcessFailed
 from boreal.load_aware_timeout import LoadAwareTimeout
-from lab import judging
+from lab import verdicts
 from lab.checkers import EXPECTATIONS
-from lab.experiment import PAGES_AGREE, WHOLE_AGAIN, Experiment, Load, Words
+from lab.deployments.deployment import Deployment
+from lab.display import Display
+from lab.experiment import PAGES_AGREE, WHOLE_AGAIN, Experiment, FaultKind, Vocabulary, WorkloadSpec
 from lab.faults.injector import Injector
 from lab.faults.schedule import plan
 from lab.history import Operation, Outcome
-from lab.result import Fault, Result, Verdict
-from lab.screen import Screen
-from lab.sites.site import Site
-from lab.standing import SMALL_LAG_BYTES, Told, lacking, roles, spans
+from lab.result import Fault, Result, Verdict, VerdictStatus
+from lab.roles import SMALL_LAG_BYTES, Status, roles, spans, unhealthy
 from lab.workloads import KINDS, Workload
-from lab.workloads.clients import Clients
+from lab.workloads.clients import Clients, Watchers, final_reads
+from lab.workloads.ledger import WATCH_OPTION, Ledger
 from lab.workloads.pgbench import Pgbench, PgbenchClients
 
-WORDS = Words(kinds=tuple(KINDS), expectations=EXPECTATIONS)
-_MOST_FAULTS_AT_A_TIME = 32
-_USUALLY_WHOLE_WITHIN_S = 60.0
+VOCABULARY = Vocabulary(kinds=tuple(KINDS), expectations=EXPECTATIONS)
+_MAX_CONCURRENT_FAULTS = 32
+_DEFAULT_RECOVERY_S = 60.0
 _CONNECT_TIMEOUT_S = 10
-_LAST_READ_WITHIN_S = 30.0
 _POLL_S = 0.1
 _ROLES_S = 0.5
 
 Clock = Callable[[], float]
 
 
-def workload(load: Load, seed: int) -> Workload:
+def workload(load: WorkloadSpec, seed: int) -> Workload:
     """What an experiment asks for. BadUsage, with the line, if its options are wrong."""
     try:
         return KINDS[load.kind](name=load.name, options=load.options, seed=seed)
@@ -48,34 +48,37 @@ def workload(load: Load, seed: int) -> Workload:
         raise BadUsage(f"{load.place}: {error.message}") from error
 
 
-def run(experiment: Experiment, seed: int, site: Site, screen: Screen, command: str) -> Result:
+def run(
+    experiment: Experiment, seed: int, deployment: Deployment, display: Display, command: str
+) -> Result:
     """Run it on a cluster that no other experiment uses; whatever happens, undo its faults.
 
     `command` is what repeats it. ProcessFailed if the cluster is not whole to begin with.
     """
-    if missing := _await_whole(site.ask, _USUALLY_WHOLE_WITHIN_S):
+    if missing := _await_healthy(deployment.status, _DEFAULT_RECOVERY_S):
         raise ProcessFailed(
             f"the cluster is not whole, so nothing was done to it; it lacks {missing}. Start what "
             "is missing; on this machine `boreal up` does"
         )
-    dsn = site.dsn()
     began_at, began = datetime.now().astimezone(), time.monotonic()
 
     def clock() -> float:
         return time.monotonic() - began
 
     with (
-        _roles_watched(site, clock) as changes,
-        _Loads(experiment.loads, seed, dsn, clock) as loads,
+        _roles_watched(deployment, clock) as changes,
+        _Workloads(experiment.loads, seed, deployment, clock) as loads,
     ):
-        faults = _inflict(experiment, seed, site, loads, screen, clock)
-        whole = _whole_again(experiment, site, screen)
-        with screen.waiting("the last reads ..."):
-            operations = [*loads.stop(), *loads.last_reads()]
+        faults = _run_faults(experiment, seed, deployment, loads, display, clock)
+        whole = _recovery_verdict(experiment, deployment, display)
+        with display.waiting("the last reads ..."):
+            loads.stop()
+            loads.read_final_state(display, on_instances=whole.holds is VerdictStatus.PASSED)
+        operations = loads.history
         duration_s = clock()
-        verdicts = {WHOLE_AGAIN: whole, **judging.of_faults(faults)}
+        cluster_verdicts = {WHOLE_AGAIN: whole, **verdicts.faults_verdict(faults)}
         if any(each.name == PAGES_AGREE for each in experiment.expectations):
-            verdicts[PAGES_AGREE] = _pages_agree(site, screen)
+            cluster_verdicts[PAGES_AGREE] = _pages_verdict(deployment, display)
     return Result(
         name=experiment.name,
         description=experiment.description,
@@ -86,12 +89,14 @@ def run(experiment: Experiment, seed: int, site: Site, screen: Screen, command: 
         operations=tuple(sorted(operations, key=lambda operation: operation.ended_s)),
         faults=tuple(sorted(faults, key=lambda fault: fault.began_s)),
         roles=spans(changes, duration_s),
-        verdicts=judging.judge(experiment.expectations, operations, verdicts),
+        verdicts=verdicts.judge(experiment.expectations, operations, cluster_verdicts),
     )
 
 
 @contextmanager
-def _roles_watched(site: Site, clock: Clock) -> Iterator[list[tuple[float, Mapping[str, str]]]]:
+def _roles_watched(
+    deployment: Deployment, clock: Clock
+) -> Iterator[list[tuple[float, Mapping[str, str]]]]:
     """Afterwards the list says when instances changed their roles, and what all were then."""
     changes: list[tuple[float, Mapping[str, str]]] = []
     over = threading.Event()
@@ -99,7 +104,7 @@ def _roles_watched(site: Site, clock: Clock) -> Iterator[list[tuple[float, Mappi
     def watch() -> None:
         while not over.is_set():
             with suppress(BorealError):  # who ends just now may answer anything; we look again
-                at_s, found = clock(), roles(site.ask())
+                at_s, found = clock(), roles(deployment.status())
                 if not changes or changes[-1][1] != found:
                     changes.append((at_s, found))
             over.wait(_ROLES_S)
@@ -113,19 +118,26 @@ def _roles_watched(site: Site, clock: Clock) -> Iterator[list[tuple[float, Mappi
         watching.result()
 
 
-class _Loads:
-    """All clients of all workloads; from `with` on they work, and after it none does."""
+class _Workloads:
+    """The clients of all workloads. They run within `with`."""
 
-    def __init__(self, loads: Sequence[Load], seed: int, dsn: str, clock: Clock) -> None:
-        self._dsn = dsn
+    def __init__(
+        self, loads: Sequence[WorkloadSpec], seed: int, deployment: Deployment, clock: Clock
+    ) -> None:
+        self._dsn, self._instances = deployment.dsn(), deployment.instance_dsns()
         self._workloads = [workload(load, seed) for load in loads]
-        self._all = [
-            PgbenchClients(each, dsn, clients=load.clients, rate=load.rate, clock=clock)
-            if isinstance(each, Pgbench)
-            else Clients(each, dsn, clients=load.clients, rate=load.rate, clock=clock)
-            for each, load in zip(self._workloads, loads, strict=True)
-        ]
-        self._running: list[Clients | PgbenchClients] = []
+        self.ledgers = [each for each in self._workloads if isinstance(each, Ledger)]
+        self._clients: list[Clients | PgbenchClients] = []
+        for each, load in zip(self._workloads, loads, strict=True):
+            each.clock = clock
+            self._clients.append(
+                PgbenchClients(each, self._dsn, clients=load.clients, rate=load.rate)
+                if isinstance(each, Pgbench)
+                else Clients(each, self._dsn, clients=load.clients, rate=load.rate)
+            )
+        self._running = ExitStack()
+        self.history: list[Operation] = []
+        """Complete after `stop`."""
 
     def __enter__(self) -> Self:
         try:
@@ -133,98 +145,111 @@ class _Loads:
                 for each in self._workloads:
                     each.prepare(session)
         except psycopg.Error as error:
-            raise ProcessFailed(f"the workloads' tables could not be made: {error}") from error
-        try:
-            for clients in self._all:
-                self._running.append(clients)
-                clients.start()
-        except BaseException:
-            self.stop()
-            raise
+            raise ProcessFailed(f"cannot create the workloads' tables: {error}") from error
+        watched = [each for each in self.ledgers if each.options[WATCH_OPTION]]
+        with ExitStack() as running:
+            for clients in (*self._clients, *(Watchers(each, self._instances) for each in watched)):
+                self._start(clients, running)
+            self._running = running.pop_all()
         return self
 
     def __exit__(self, *exc: object) -> None:
         self.stop()
 
+    def _start(self, clients: Clients | PgbenchClients | Watchers, running: ExitStack) -> None:
+        clients.start()
+        running.callback(lambda: self.history.extend(clients.stop()))
+
     @property
     def progress(self) -> int:
-        """Operations that were acknowledged."""
-        return sum(clients.progress.get(Outcome.OK, 0) for clients in self._all)
+        """The number of acknowledged operations."""
+        return sum(clients.progress.get(Outcome.OK, 0) for clients in self._clients)
 
-    def stop(self) -> list[Operation]:
-        """End them; the history since the start."""
-        found: list[Operation] = []
-        while self._running:
-            found += self._running.pop().stop()
-        return found
+    def stop(self) -> None:
+        """Stop the clients, and collect their histories."""
+        self._running.close()
 
-    def last_reads(self) -> list[Operation]:
-        """What the workloads have left; nothing of those that could not be read in time."""
-        return [found for each in self._workloads if (found := self._last_read(each))]
-
-    def _last_read(self, of: Workload) -> Operation | None:
-        patience = LoadAwareTimeout(_LAST_READ_WITHIN_S)
-        while not patience.is_over():
+    def read_final_state(self, display: Display, *, on_instances: bool) -> None:
+        """Add the final reads to the history. If they fail, the verdicts on them are void."""
+        for each in self._workloads:
             try:
-                with psycopg.connect(self._dsn, connect_timeout=_CONNECT_TIMEOUT_S) as session:
-                    return of.end(session)
-            except psycopg.Error:
-                time.sleep(_POLL_S)
-        return None
+                self.history += final_reads(
+                    each, self._dsn, self._instances if on_instances else {}
+                )
+            except ProcessFailed as error:
+                display.log(f"cannot read the final state of {each.name}: {error.message}")
 
 
 # --- faults --------------------------------------------------------------------------------------
 
 
-def _inflict(
-    experiment: Experiment, seed: int, site: Site, loads: _Loads, screen: Screen, clock: Clock
+def _run_faults(
+    experiment: Experiment,
+    seed: int,
+    deployment: Deployment,
+    loads: _Workloads,
+    display: Display,
+    clock: Clock,
 ) -> list[Fault]:
     """Keep the load on for as long as the file says, with its faults; all are undone afterwards."""
     over = threading.Event()
-    injector = Injector(site, clock, over, lambda text: screen.tell(text, clock()))
-    pending = deque(plan(experiment.occasions, experiment.duration_s, seed))
+    injector = Injector(deployment, clock, over, lambda text: display.log(text, clock()))
+    pending = deque(plan(experiment.triggers, experiment.duration_s, seed))
     under_way: list[Future[Fault]] = []
+    clones: list[Fault] = []
     try:
-        with ThreadPoolExecutor(_MOST_FAULTS_AT_A_TIME) as pool:
+        with ThreadPoolExecutor(_MAX_CONCURRENT_FAULTS) as pool:
             try:
-                with screen.load(experiment.duration_s) as show:
-                    while (now_s := clock()) < experiment.duration_s:
-                        while pending and pending[0].at_s <= now_s:
-                            under_way.append(pool.submit(injector.carry_out, pending.popleft()))
-                        show(now_s, loads.progress)
-                        time.sleep(_POLL_S)
+                with display.load(experiment.duration_s) as show:
+                    # The schedule pauses during a clone, which needs the control plane.
+                    while (now_s := clock() - _duration_s(clones)) < experiment.duration_s:
+                        if not pending or pending[0].at_s > now_s:
+                            show(now_s, loads.progress)
+                            time.sleep(_POLL_S)
+                        elif (due := pending.popleft()).action.kind is FaultKind.CLONE:
+                            fault, reads = injector.clone(loads.ledgers)
+                            clones.append(fault)
+                            loads.history += reads
+                        else:
+                            under_way.append(pool.submit(injector.execute, due))
             finally:
                 over.set()
-        return [each.result() for each in under_way]
+        return clones + [each.result() for each in under_way]
     finally:
         injector.undo()
+
+
+def _duration_s(faults: Sequence[Fault]) -> float:
+    return sum(each.ended_s - each.began_s for each in faults)
 
 
 # --- the cluster afterwards ----------------------------------------------------------------------
 
 
-def _await_whole(ask: Callable[[], Told], within_s: float, lag_bytes: int = SMALL_LAG_BYTES) -> str:
+def _await_healthy(
+    status: Callable[[], Status], within_s: float, lag_bytes: int = SMALL_LAG_BYTES
+) -> str:
     """Who is still missing after that time; nobody: the cluster is whole."""
-    patience = LoadAwareTimeout(within_s)
-    while (missing := lacking(ask(), lag_bytes)) and not patience.is_over():
+    timeout = LoadAwareTimeout(within_s)
+    while (missing := unhealthy(status(), lag_bytes)) and not timeout.is_over():
         time.sleep(_ROLES_S)
     return missing
 
 
-def _whole_again(experiment: Experiment, site: Site, screen: Screen) -> Verdict:
+def _recovery_verdict(experiment: Experiment, deployment: Deployment, display: Display) -> Verdict:
     said = (each.bound for each in experiment.expectations if each.name == WHOLE_AGAIN)
-    within_s = next(said, None) or _USUALLY_WHOLE_WITHIN_S
+    within_s = next(said, None) or _DEFAULT_RECOVERY_S
     began = time.monotonic()
-    with screen.waiting("the cluster becomes whole again ..."):
-        missing = _await_whole(site.ask, within_s)
-    return judging.of_recovery(missing, time.monotonic() - began)
+    with display.waiting("the cluster becomes whole again ..."):
+        missing = _await_healthy(deployment.status, within_s)
+    return verdicts.recovery_verdict(missing, time.monotonic() - began)
 
 
-def _pages_agree(site: Site, screen: Screen) -> Verdict:
-    with screen.waiting("the pages of all storage nodes are compared ..."):
-        if missing := _await_whole(site.ask, _USUALLY_WHOLE_WITHIN_S, lag_bytes=0):
-            return judging.of_pages_unseen(f"{missing} did not catch up")
+def _pages_verdict(deployment: Deployment, display: Display) -> Verdict:
+    with display.waiting("the pages of all storage nodes are compared ..."):
+        if missing := _await_healthy(deployment.status, _DEFAULT_RECOVERY_S, lag_bytes=0):
+            return verdicts.pages_void_verdict(f"{missing} did not catch up")
         try:
-            return judging.of_pages(*site.verify())
+            return verdicts.pages_verdict(*deployment.verify())
         except BorealError as error:  # the history is still worth its verdicts
-            return judging.of_pages_unseen(error.message)
+            return verdicts.pages_void_verdict(error.message)

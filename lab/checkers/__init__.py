@@ -7,9 +7,9 @@ from types import MappingProxyType
 
 from lab.checkers.consistent import Consistent
 from lab.checkers.expectation import Expectation
+from lab.checkers.liveness import EnoughHappened, LongestStall
 from lab.checkers.loss import NothingLost
 from lab.checkers.order import NoReadGoesBack, OneWriter
-from lab.checkers.pace import EnoughHappened, LongestStall
 from lab.checkers.sums import SumsAreConserved
 
 __all__ = ["EXPECTATIONS", "Expectation"]

@@ -20,7 +20,7 @@ from typing import NamedTuple
 
 from lab.checkers.cycles import components, short_cycle
 from lab.checkers.dependencies import Dependency, Kind, dependencies, gather, impossible
-from lab.checkers.expectation import Expectation, Findings, by_workload, told
+from lab.checkers.expectation import Expectation, Findings, by_workload, describe
 from lab.history import Operation
 
 
@@ -66,17 +66,17 @@ class Consistent(Expectation):
     WORKLOADS = frozenset({"append"})
 
     def _find(self, operations: Sequence[Operation], _bound: float) -> Findings:
-        reads, against = 0, list[str]()
+        reads, violations = 0, list[str]()
         for own in by_workload(operations).values():
             lists = gather(own)
             if not lists.reads:
                 continue  # another kind's, most likely
             reads += len(lists.reads)
-            against += impossible(lists)
-            against += _anomalies(own, list(dependencies(lists)), _level(own))
-        names = sorted({story.partition(":")[0] for story in against})
+            violations += impossible(lists)
+            violations += _anomalies(own, list(dependencies(lists)), _level(own))
+        names = sorted({story.partition(":")[0] for story in violations})
         summary = f"{reads} reads of lists show {', '.join(names) or 'no anomaly'}."
-        return Findings(judged=reads, summary=summary, against=against)
+        return Findings(judged=reads, summary=summary, violations=violations)
 
 
 def _level(operations: Sequence[Operation]) -> _Level:
@@ -95,7 +95,7 @@ def _anomalies(
     known: set[int] = set()
     for search in searches:
         for cycle in _cycles(len(operations), found, search, known):
-            story = [*_told(operations, cycle[:_SHOWN]), "and so on"][: len(cycle)]
+            story = [*_describe_cycle(operations, cycle[:_SHOWN]), "and so on"][: len(cycle)]
             yield f"{_name(cycle, search)}: {'; '.join(story)}"
 
 
@@ -150,9 +150,9 @@ def _name(cycle: Sequence[Dependency], search: _Search) -> str:
     return "G-nonadjacent" if search.apart else "G2-item"
 
 
-def _told(operations: Sequence[Operation], cycle: Sequence[Dependency]) -> Iterator[str]:
+def _describe_cycle(operations: Sequence[Operation], cycle: Sequence[Dependency]) -> Iterator[str]:
     for each in cycle:
-        former, later = told(operations[each.former]), told(operations[each.later])
+        former, later = describe(operations[each.former]), describe(operations[each.later])
         match each.kind:
             case Kind.WRITE_WRITE:
                 yield f"{later} appended {each.value} to {each.key} after {former} had"

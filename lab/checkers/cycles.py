@@ -9,7 +9,7 @@ from collections.abc import Collection, Iterator, Sequence
 
 Graph = Sequence[Sequence[int]]
 
-_MOST_VISITS = 1_000_000
+_MAX_VISITS = 1_000_000
 """Of nodes, in search of a shorter cycle: to find the shortest takes long in a large component."""
 
 
@@ -66,7 +66,7 @@ def short_cycle(graph: Graph, component: Collection[int]) -> list[int]:
     visits = 0
     for start in component:
         most = len(shortest) - 1 if shortest else len(component)
-        if most < 2 or visits > _MOST_VISITS:
+        if most < 2 or visits > _MAX_VISITS:
             break
         cycle, visited = _cycle(graph, inside, start, most)
         shortest = cycle or shortest

@@ -12,7 +12,7 @@ from enum import IntEnum
 from itertools import pairwise
 from typing import NamedTuple
 
-from lab.checkers.expectation import told
+from lab.checkers.expectation import describe
 from lab.history import Operation, Outcome
 
 
@@ -83,7 +83,7 @@ def impossible(lists: Lists) -> Iterator[str]:
     """What no isolation level allows, whatever else happened: by its usual name, with the story."""
     for read in lists.reads:
         for name, seen in [*_odd_read(lists, read), *_odd_values(lists, read)]:
-            yield f"{name}: {told(lists.operations[read.reader])} saw in {read.key} {seen}"
+            yield f"{name}: {describe(lists.operations[read.reader])} saw in {read.key} {seen}"
 
 
 def _odd_read(lists: Lists, read: Read) -> Iterator[tuple[str, str]]:

@@ -9,12 +9,12 @@ from dataclasses import dataclass
 from typing import ClassVar
 
 from boreal.errors import BadUsage
-from lab.history import Operation, Outcome
-from lab.result import Holds, Verdict
+from lab.history import WATCH, Operation, Outcome
+from lab.result import Verdict, VerdictStatus
 
 EVERY_KIND = frozenset({"append", "bank", "ledger", "register", "set", "script", "pgbench"})
 
-_FEWEST = 10
+_MIN_JUDGED = 10
 _SHOWN = 10
 
 
@@ -24,10 +24,10 @@ class Findings:
 
     judged: int
     """How much there was to judge."""
-    fewest: float = _FEWEST
+    minimum: float = _MIN_JUDGED
     """With less, that nothing contradicts it means nothing."""
     summary: str
-    against: Sequence[str] = ()
+    violations: Sequence[str] = ()
     """What contradicts the expectation."""
 
 
@@ -41,18 +41,18 @@ class Expectation(ABC):
     """It judges what these kinds do: an experiment needs one of them."""
     BOUND: ClassVar[str] = ""
     """What its bound is a number of; empty: it takes none."""
-    USUAL: ClassVar[float | None] = None
+    DEFAULT_BOUND: ClassVar[float | None] = None
     """The bound, if none is given; None: one has to be."""
 
     def judge(self, operations: Sequence[Operation], bound: object | None = None) -> Verdict:
         """Judge a whole history. BadUsage for a bound that can't be, whatever the history is."""
         found = self._find(operations, self._checked(bound))
-        holds = Holds.PASSED if found.judged >= found.fewest else Holds.VOID
+        holds = VerdictStatus.PASSED if found.judged >= found.minimum else VerdictStatus.VOID
         return Verdict(
             expectation=self.NAME,
-            holds=Holds.FAILED if found.against else holds,
+            holds=VerdictStatus.FAILED if found.violations else holds,
             summary=found.summary,
-            evidence=tuple(found.against[:_SHOWN]),
+            evidence=tuple(found.violations[:_SHOWN]),
         )
 
     def _checked(self, bound: object | None) -> float:
@@ -60,7 +60,7 @@ class Expectation(ABC):
             if bound is not None:
                 raise BadUsage(f"{self.NAME} takes no bound; it was given {bound!r}")
             return 0.0
-        bound = self.USUAL if bound is None else bound
+        bound = self.DEFAULT_BOUND if bound is None else bound
         if isinstance(bound, bool) or not isinstance(bound, int | float) or not bound > 0:
             raise BadUsage(f"{self.NAME} needs a number of {self.BOUND}; it was given {bound!r}")
         return float(bound)
@@ -68,11 +68,6 @@ class Expectation(ABC):
     @abstractmethod
     def _find(self, operations: Sequence[Operation], bound: float, /) -> Findings:
         """Look for what contradicts it."""
-
-
-def is_end(operation: Operation) -> bool:
-    """Whether it is the look at the state that the run has left, not a client's."""
-    return operation.steps[:1] == (("end",),)
 
 
 def acknowledged(operations: Iterable[Operation]) -> list[Operation]:
@@ -88,7 +83,9 @@ def by_workload(operations: Iterable[Operation]) -> Mapping[str, list[Operation]
     return found
 
 
-def told(operation: Operation) -> str:
+def describe(operation: Operation) -> str:
     """An operation, for people."""
     who = f"{operation.workload}'s client {operation.client}"
+    if operation.marker == WATCH:
+        who = f"the watcher of {operation.instance}"
     return f"{who} at {operation.asked_s:.3f} to {operation.ended_s:.3f} s"

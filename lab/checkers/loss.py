@@ -1,56 +1,68 @@
-"""Whether what clients were told is what is there at the end."""
+"""Durability: compares the recorded writes with the state that was read afterwards."""
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator, Sequence
 
-from lab.checkers.expectation import Expectation, Findings, by_workload, is_end, told
-from lab.history import Operation, Outcome
+from lab.checkers.expectation import Expectation, Findings, by_workload, describe
+from lab.history import CLONE, END, Operation, Outcome
 
 _Item = tuple[int, int]
-"""A list, a client or nothing, and what was put there."""
+"""A key (list, client, or 0 for a set) and a value."""
 
 
 class NothingLost(Expectation):
-    """What has an unknown outcome may be there or not."""
+    """Checks every final read and every read of a clone. Unknown outcomes may go either way."""
 
     NAME = "nothing-lost"
-    DESCRIPTION = "All that was acknowledged is there at the end, and nothing that was refused."
+    DESCRIPTION = "Every acknowledged write is present at the end, and no rejected one."
     WORKLOADS = frozenset({"append", "ledger", "set"})
 
     def _find(self, operations: Sequence[Operation], _bound: float) -> Findings:
-        judged, against, unread = 0, list[str](), list[str]()
+        judged, violations, unread = 0, list[str](), list[str]()
         for name, own in by_workload(operations).items():
-            written = [(each, item) for each in own for item in _written(each)]
-            if written and not any(map(is_end, own)):
+            written = {item: each for each in own for item in _written(each)}
+            if written and not any(each.marker == END for each in own):
                 unread.append(name)
                 continue
-            present = {item for each in own if is_end(each) for item in _shown(each)}
             judged += len(written)
-            for each, item in written:
-                if each.outcome is Outcome.OK and item not in present:
-                    against.append(f"{item[1]} of {told(each)} was acknowledged and is not there")
-                if each.outcome is Outcome.FAILED and item in present:
-                    against.append(f"{item[1]} of {told(each)} was refused and is there")
-        summary = f"Of {judged} writes, {len(against)} were lost, or are there though refused."
+            for state in (each for each in own if each.marker in (END, CLONE)):
+                violations += _compare(written, state) if written else ()
+        summary = f"{judged} writes were checked: {len(violations)} lost or wrongly present."
         if unread:
-            summary += f" What is there at the end was not read of {', '.join(unread)}."
-        return Findings(judged=0 if unread else judged, summary=summary, against=against)
+            summary += f" The final state of {', '.join(unread)} could not be read."
+        return Findings(judged=0 if unread else judged, summary=summary, violations=violations)
+
+
+def _compare(written: dict[_Item, Operation], state: Operation) -> Iterator[str]:
+    present = Counter(_shown(state))
+    for item, write in written.items():
+        due = state.marker == END or write.ended_s < state.asked_s
+        if write.outcome is Outcome.OK and due and item not in present:
+            yield f"{item[1]} of {describe(write)} was acknowledged; {state.instance} lacks it"
+        if write.outcome is Outcome.FAILED and item in present:
+            yield f"{item[1]} of {describe(write)} was rejected; {state.instance} has it"
+    for item, times in present.items():
+        if item not in written:
+            yield f"{item[1]} under key {item[0]} was never written; {state.instance} has it"
+        elif times > 1:
+            yield f"{item[1]} of {describe(written[item])} is {times} times on {state.instance}"
 
 
 def _written(operation: Operation) -> Iterator[_Item]:
     for step in operation.steps:
         match step:
-            case ("append" | "insert", place, value, *_):
-                yield place, value
+            case ("append" | "insert", key, value, *_):
+                yield key, value
             case ("add", element):
                 yield 0, element
 
 
-def _shown(end: Operation) -> Iterator[_Item]:
-    for step in end.steps:
+def _shown(state: Operation) -> Iterator[_Item]:
+    for step in state.steps:
         match step:
-            case ("r" | "rows", place, values):
-                yield from ((place, value) for value in values)
+            case ("r" | "rows", key, values):
+                yield from ((key, value) for value in values)
             case ("elements", elements):
                 yield from ((0, element) for element in elements)

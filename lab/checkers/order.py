@@ -10,11 +10,11 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
-from lab.checkers.expectation import Expectation, Findings, acknowledged, told
+from lab.checkers.expectation import Expectation, Findings, acknowledged, describe
 from lab.history import Operation
 
 
-class _Sight(NamedTuple):
+class _Observation(NamedTuple):
     """A point in the history of something that only grows."""
 
     operation: Operation
@@ -32,23 +32,25 @@ class NoReadGoesBack(Expectation):
     WORKLOADS = frozenset({"ledger", "register"})
 
     def _find(self, operations: Sequence[Operation], _bound: float) -> Findings:
-        sights = defaultdict(list)
+        observations = defaultdict(list)
         for each in acknowledged(operations):
             for step in each.steps:
                 match step:
                     case ("read" | "newest", place, state) | ("insert", place, state, _, _):
-                        sights[each.workload, place].append(_Sight(each, state, state))
+                        observations[each.workload, place].append(_Observation(each, state, state))
                     case ("write", place, state):
-                        sights[each.workload, place].append(_Sight(each, state - 1, state))
-        against = [
-            f"{told(later.operation)} saw {later.saw} of {place},"
-            f" but {told(former.operation)} had seen {former.left}"
-            for (_, place), own in sights.items()
+                        observations[each.workload, place].append(
+                            _Observation(each, state - 1, state)
+                        )
+        violations = [
+            f"{describe(later.operation)} saw {later.saw} of {place},"
+            f" but {describe(former.operation)} had seen {former.left}"
+            for (_, place), own in observations.items()
             for former, later in _out_of_order(own)
         ]
-        judged = sum(map(len, sights.values()))
-        summary = f"{len(against)} of {judged} reads and writes went back."
-        return Findings(judged=judged, summary=summary, against=against)
+        judged = sum(map(len, observations.values()))
+        summary = f"{len(violations)} of {judged} reads and writes went back."
+        return Findings(judged=judged, summary=summary, violations=violations)
 
 
 class OneWriter(Expectation):
@@ -64,46 +66,48 @@ class OneWriter(Expectation):
     WORKLOADS = frozenset({"ledger"})
 
     def _find(self, operations: Sequence[Operation], _bound: float) -> Findings:
-        timelines, places = list[_Sight](), list[_Sight]()
+        timelines, places = list[_Observation](), list[_Observation]()
         writers = defaultdict[int, set[str]](set)
         for each in acknowledged(operations):
             for step in each.steps:
                 match step:
                     case ("insert", _, _, timeline, lsn):
-                        timelines.append(_Sight(each, timeline, timeline))
-                        places.append(_Sight(each, lsn, lsn))
+                        timelines.append(_Observation(each, timeline, timeline))
+                        places.append(_Observation(each, lsn, lsn))
                         writers[timeline].add(each.instance)
-        against = [
+        violations = [
             f"{' and '.join(sorted(names))} wrote on the same timeline, {timeline}"
             for timeline, names in writers.items()
             if len(names) > 1
         ]
-        for what, sights in (("timeline", timelines), ("LSN", places)):
-            against += [
+        for what, observations in (("timeline", timelines), ("LSN", places)):
+            violations += [
                 f"{_wrote(later)} at {what} {later.saw}, after {_wrote(former)} at {former.saw}"
-                for former, later in _out_of_order(sights)
+                for former, later in _out_of_order(observations)
             ]
         names = sorted(set().union(*writers.values()))
         summary = (
             f"{len(places)} writes were acknowledged, by {', '.join(names) or 'nobody'};"
-            f" {len(against)} show two writers at a time."
+            f" {len(violations)} show two writers at a time."
         )
-        return Findings(judged=len(places), summary=summary, against=against)
+        return Findings(judged=len(places), summary=summary, violations=violations)
 
 
-def _wrote(insert: _Sight) -> str:
-    return f"{insert.operation.instance} wrote for {told(insert.operation)}"
+def _wrote(insert: _Observation) -> str:
+    return f"{insert.operation.instance} wrote for {describe(insert.operation)}"
 
 
-def _out_of_order(sights: Iterable[_Sight]) -> Iterator[tuple[_Sight, _Sight]]:
+def _out_of_order(
+    observations: Iterable[_Observation],
+) -> Iterator[tuple[_Observation, _Observation]]:
     """Pairs of which the later one saw an older state. Of each offender, one pair."""
-    by_asked = sorted(sights, key=lambda sight: sight.operation.asked_s)
-    by_ended = iter(sorted(by_asked, key=lambda sight: sight.operation.ended_s))
+    by_asked = sorted(observations, key=lambda observation: observation.operation.asked_s)
+    by_ended = iter(sorted(by_asked, key=lambda observation: observation.operation.ended_s))
     ended, newest = next(by_ended, None), None
-    for sight in by_asked:
-        while ended and ended.operation.ended_s < sight.operation.asked_s:
+    for observation in by_asked:
+        while ended and ended.operation.ended_s < observation.operation.asked_s:
             if newest is None or ended.left > newest.left:
                 newest = ended
             ended = next(by_ended, None)
-        if newest and sight.saw < newest.left:
-            yield newest, sight
+        if newest and observation.saw < newest.left:
+            yield newest, observation

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from lab.checkers.expectation import Expectation, Findings, acknowledged, told
+from lab.checkers.expectation import Expectation, Findings, acknowledged, describe
 from lab.history import Operation
 
 
@@ -23,12 +23,12 @@ class SumsAreConserved(Expectation):
             if step[0] == "total"
         ]
         wrong = [
-            f"{told(each)} found {found} of {put_in}"
-            for each, found, put_in in totals
-            if found != put_in
+            f"{describe(each)} found {found} of {expected}"
+            for each, found, expected in totals
+            if found != expected
         ]
         return Findings(
             judged=len(totals),
             summary=f"{len(wrong)} of {len(totals)} totals were wrong.",
-            against=wrong,
+            violations=wrong,
         )

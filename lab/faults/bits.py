@@ -19,12 +19,12 @@ from boreal.errors import BadUsage
 from boreal.files import write_atomic
 from boreal.types import PAGE_BYTES
 
-_MOST_A_FILE = 4096
+_MAX_FLIPS_PER_FILE = 4096
 _NEWEST_FILES = 2
-_SPARED_PAGES = 2
+_SKIPPED_TAIL_PAGES = 2
 """At the log's end, where damage looks like a write that a crash broke off."""
-_AROUND_BYTES = 16
-_WITHIN = range(64, 1024)
+_CONTEXT_BYTES = 16
+_PAGE_OFFSETS = range(64, 1024)
 """Of a page: past its header, and within any value that LMDB gives pages of its own."""
 _LMDB_PAGE_BYTES = os.sysconf("SC_PAGESIZE")
 _LMDB_HEAD = struct.Struct("=Q2xH")
@@ -34,17 +34,17 @@ _OVERFLOW = 4
 
 class _Flip(NamedTuple):
     offset: int
-    sound: str
+    original: str
     flipped: str
 
 
-def flip(data_dir: Path, node: str, luck: int) -> None:
+def flip(data_dir: Path, node: str, seed: int) -> None:
     """Flip them, in a node that stands still. BadUsage if it has nothing."""
-    chance = random.Random(luck)  # noqa: S311 - it is to be repeated
+    rng = random.Random(seed)  # noqa: S311 - it is to be repeated
     # Each once: a clone shares files of the log, and two flips could hide each other.
     files = {file[1].stat().st_ino: file for file in _files(data_dir / node)}
     flips = {
-        pattern: [_choose(path, page, chance) for page in islice(pages, _MOST_A_FILE)]
+        pattern: [_choose(path, page, rng) for page in islice(pages, _MAX_FLIPS_PER_FILE)]
         for pattern, path, pages in files.values()
     }
     if not any(flips.values()):
@@ -72,7 +72,7 @@ def _files(node: Path) -> Iterator[tuple[str, Path, Iterator[int]]]:
 
 def _log_pages(path: Path) -> Iterator[int]:
     written = len(path.read_bytes().rstrip(b"\0"))
-    yield from range(0, written - _SPARED_PAGES * PAGE_BYTES, PAGE_BYTES)
+    yield from range(0, written - _SKIPPED_TAIL_PAGES * PAGE_BYTES, PAGE_BYTES)
 
 
 def _stored_pages(path: Path) -> Iterator[int]:
@@ -85,21 +85,21 @@ def _stored_pages(path: Path) -> Iterator[int]:
                 yield number * _LMDB_PAGE_BYTES
 
 
-def _choose(path: Path, page: int, chance: random.Random) -> _Flip:
-    offset = page + chance.choice(_WITHIN)
+def _choose(path: Path, page: int, rng: random.Random) -> _Flip:
+    offset = page + rng.choice(_PAGE_OFFSETS)
     with path.open("rb", buffering=0) as file:
-        sound = os.pread(file.fileno(), _AROUND_BYTES, offset)
-    flipped = bytes([sound[0] ^ 1 << chance.randrange(8)]) + sound[1:]
-    return _Flip(offset, sound.hex(), flipped.hex())
+        original = os.pread(file.fileno(), _CONTEXT_BYTES, offset)
+    flipped = bytes([original[0] ^ 1 << rng.randrange(8)]) + original[1:]
+    return _Flip(offset, original.hex(), flipped.hex())
 
 
 def _change(data_dir: Path, node: str, *, back: bool) -> None:
     for pattern, flips in json.loads(_note(data_dir, node).read_text()).items():
         for path in (data_dir / node).glob(pattern):
             with path.open("r+b", buffering=0) as file:
-                for offset, sound, flipped in flips:
-                    found, wanted = (flipped, sound) if back else (sound, flipped)
-                    if os.pread(file.fileno(), _AROUND_BYTES, offset).hex() == found:
+                for offset, original, flipped in flips:
+                    found, wanted = (flipped, original) if back else (original, flipped)
+                    if os.pread(file.fileno(), _CONTEXT_BYTES, offset).hex() == found:
                         os.pwrite(file.fileno(), bytes.fromhex(wanted), offset)
 
 

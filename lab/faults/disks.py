@@ -5,22 +5,15 @@ from __future__ import annotations
 from collections.abc import Iterable
 from pathlib import Path
 
-from boreal.compiling import Library
+from boreal import libraries
 from boreal.local.cluster import ClusterConfig
 from boreal.local.processes import LocalProcesses
 from lab.faults.network import command_line
 
-_LIBRARY = Library(
-    name="lab-disk",
-    what="the disk for experiments",
-    sources=(Path(__file__).with_name("disk.c"),),
-    headers=(),
-)
 
-
-def exchange(config: ClusterConfig, name: str, fault: str) -> int:
+def restart_with_preload(config: ClusterConfig, name: str, fault: str) -> int:
     """Restart a node on such a disk, which is sound until it is spoilt; its pid."""
-    library = _LIBRARY.build(config.engine_dir)
+    library = libraries.path("boreal_disk_faults")
     variables = {
         "LD_PRELOAD": library,
         "LAB_DISK": config.data_dir / name,
@@ -32,7 +25,7 @@ def exchange(config: ClusterConfig, name: str, fault: str) -> int:
     return LocalProcesses(config.data_dir).restart(name, command)
 
 
-def spoil(config: ClusterConfig, names: Iterable[str]) -> None:
+def enable_fault(config: ClusterConfig, names: Iterable[str]) -> None:
     """From now on the disks have their faults."""
     for name in names:
         _flag(config, name).touch()

@@ -2,30 +2,42 @@
 
 from __future__ import annotations
 
+import secrets
 import threading
 from collections.abc import Callable, Sequence
 
-from boreal.errors import BorealError, Refused, Unreachable
+from boreal.errors import BorealError, ProcessFailed, Refused, Unreachable
 from boreal.load_aware_timeout import LoadAwareTimeout
-from lab import standing
-from lab.experiment import OF_DISKS, OF_THE_NETWORK, READER, Action, Deed
-from lab.faults.journal import Journal, Remedy
-from lab.faults.schedule import Planned
+from boreal.names import CONTROL
+from boreal.waiting import wait_until
+from lab.deployments.deployment import Deployment
+from lab.experiment import DISK_FAULTS, NETWORK_FAULTS, READER, Action, FaultKind
+from lab.faults import clone
+from lab.faults.journal import Journal, UndoAction
+from lab.faults.schedule import ScheduledFault
 from lab.faults.targets import choose
+from lab.history import Operation
 from lab.result import Fault
-from lab.sites.site import Site
+from lab.roles import topology_of
+from lab.workloads import Workload
 
-_REMEDIES = {
-    **dict.fromkeys((Deed.KILL, Deed.RESTART, Deed.LOST_DISK), Remedy.START),
-    Deed.FREEZE: Remedy.RESUME,
-    Deed.FLIPPED_BITS: Remedy.FLIP_BACK,
-    **dict.fromkeys(OF_DISKS, Remedy.RESTORE),
-    **dict.fromkeys(OF_THE_NETWORK, Remedy.REACH),
+_FREEZES = {FaultKind.FREEZE, FaultKind.FREEZE_AGENT, FaultKind.FREEZE_POSTGRES}
+_UNDO_ACTIONS = {
+    **dict.fromkeys(FaultKind, UndoAction.START),
+    **dict.fromkeys(_FREEZES, UndoAction.RESUME),
+    FaultKind.FLIPPED_BITS: UndoAction.FLIP_BACK,
+    **dict.fromkeys(DISK_FAULTS, UndoAction.RESTORE),
+    **dict.fromkeys(NETWORK_FAULTS, UndoAction.REACH),
 }
-_RUNS = {*OF_DISKS, *OF_THE_NETWORK, Deed.FLIPPED_BITS}
-"""What a process suffers while it runs."""
-_SOMEBODY_TIMEOUT_S = 10.0
+_NOT_SELF_HEALING = {
+    *DISK_FAULTS,
+    *NETWORK_FAULTS,
+    *(FaultKind.FLIPPED_BITS, FaultKind.FREEZE_AGENT, FaultKind.FREEZE_POSTGRES),
+}
+"""Faults that may last although the process is reported as running."""
+_TARGET_TIMEOUT_S = 10.0
 """How long a fault waits for somebody to hit: there may be no writer at this moment."""
+_CONTROL_TIMEOUT_S = 60.0
 _POLL_S = 0.1
 
 
@@ -37,53 +49,73 @@ class Injector:
 
     def __init__(
         self,
-        site: Site,
+        deployment: Deployment,
         clock: Callable[[], float],
         over: threading.Event,
-        tell: Callable[[str], None],
+        log: Callable[[str], None],
     ) -> None:
-        self._site = site
+        self._deployment = deployment
         self._clock = clock
         self._over = over
-        self._tell = tell
-        self._journal = Journal(site.home)
+        self._log = log
+        self._journal = Journal(deployment.state_dir)
         self._lock = threading.Lock()
 
-    def carry_out(self, planned: Planned) -> Fault:
+    def execute(self, scheduled: ScheduledFault) -> Fault:
         """Do it, wait, undo it; what came of it."""
-        action = planned.action
-        if action.deed is Deed.FAILOVER:
+        action = scheduled.action
+        if action.kind is FaultKind.FAILOVER:
             began_s, hit = self._fail_over(action.targets[0])
         else:
-            began_s, hit = self._strike(planned)
+            began_s, hit = self._inject(scheduled)
         if not hit:
-            self._tell(f"{action}: there was nobody to be hit")
+            self._log(f"{action}: there was nobody to be hit")
         return Fault(title=str(action), began_s=began_s, ended_s=self._clock(), hit=hit)
+
+    def clone(self, workloads: Sequence[Workload]) -> tuple[Fault, list[Operation]]:
+        """Run the `clone` action, once the control plane is up; return it with its reads."""
+        name, began_s = f"lab-{secrets.token_hex(4)}", self._clock()
+        wait_until(
+            lambda: (
+                CONTROL not in self._journal.open
+                and self._deployment.status()["control"]["answers"]
+            ),
+            timeout_s=_CONTROL_TIMEOUT_S,
+            otherwise=lambda: ProcessFailed("cannot clone: the control plane is down for too long"),
+            poll_s=_POLL_S,
+        )
+        with self._lock:
+            self._journal.add((name,), UndoAction.DROP)
+        self._log(f"clone {name}")
+        reads = clone.read_back(self._deployment.state_dir, name, workloads)
+        self._deployment.undo({name: UndoAction.DROP})
+        self._close((name,))
+        return Fault(title="clone", began_s=began_s, ended_s=self._clock(), hit=(name,)), reads
 
     def undo(self) -> None:
         """Undo whatever is not undone yet."""
         with self._lock:
-            remedies = self._journal.open
-            self._site.mend(remedies)
-            self._journal.close(remedies)
+            undo_actions = self._journal.open
+            self._deployment.undo(undo_actions)
+            self._journal.close(undo_actions)
 
-    def _strike(self, planned: Planned) -> tuple[float, tuple[str, ...]]:
-        action = planned.action
-        names = self._claim(planned)
+    def _inject(self, scheduled: ScheduledFault) -> tuple[float, tuple[str, ...]]:
+        action = scheduled.action
+        names = self._claim(scheduled)
         if not names:
             return self._clock(), ()
-        self._site.prepare(planned, names)
+        self._deployment.prepare(scheduled, names)
         began_s = self._clock()
         # To prepare may take until the end, on a busy machine: that would be no fault.
-        hit = () if self._over.is_set() else self._site.strike(planned, names)
-        self._tell(f"{action.deed} {', '.join(hit)}")
-        left = self._leave(names, action)
-        self._site.mend(dict.fromkeys(left, _REMEDIES[action.deed]))
+        hit = () if self._over.is_set() else self._deployment.inject(scheduled, names)
+        self._log(f"{action.kind} {', '.join(hit)}")
+        left = self._hold(names, action)
+        self._deployment.undo(dict.fromkeys(left, _UNDO_ACTIONS[action.kind]))
         self._close(left)
-        self._tell(f"  over: {action.deed} {', '.join(hit)}")
+        self._log(f"  over: {action.kind} {', '.join(hit)}")
         return began_s, hit
 
-    def _leave(self, names: Sequence[str], action: Action) -> list[str]:
+    def _hold(self, names: Sequence[str], action: Action) -> list[str]:
         """Leave them alone for as long as was said; who is to be mended then.
 
         Others bring some back before: the control plane does that for instances and endpoints.
@@ -92,8 +124,8 @@ class Injector:
         while left and (rest_s := end_s - self._clock()) > 0:
             if self._over.wait(min(rest_s, _POLL_S)):
                 break
-            if action.deed not in _RUNS:
-                back = list(filter(self._site.is_back, left))
+            if action.kind not in _NOT_SELF_HEALING:
+                back = list(filter(self._deployment.has_recovered, left))
                 self._close(back)
                 left = [name for name in left if name not in back]
         return left
@@ -103,38 +135,38 @@ class Injector:
             with self._lock:
                 self._journal.close(names)
 
-    def _claim(self, planned: Planned) -> tuple[str, ...]:
+    def _claim(self, scheduled: ScheduledFault) -> tuple[str, ...]:
         """Find whom to hit and write them down; nobody if there is nobody in time."""
-        patience = LoadAwareTimeout(_SOMEBODY_TIMEOUT_S)
-        action = planned.action
+        timeout = LoadAwareTimeout(_TARGET_TIMEOUT_S)
+        action = scheduled.action
         while True:
-            present = standing.standing(self._site.ask())
+            present = topology_of(self._deployment.status())
             with self._lock:
-                names = choose(action.targets, present, self._journal.open, planned.luck)
+                names = choose(action.targets, present, self._journal.open, scheduled.seed)
                 if names:
-                    self._journal.add(names, _REMEDIES[action.deed])
+                    self._journal.add(names, _UNDO_ACTIONS[action.kind])
                     return names
-            if self._over.wait(_POLL_S) or patience.is_over():
+            if self._over.wait(_POLL_S) or timeout.is_over():
                 return ()
 
     def _fail_over(self, target: str) -> tuple[float, tuple[str, ...]]:
         """Have the writer's role moved: when, and who had it. Nobody if that is not to be had."""
-        patience = LoadAwareTimeout(_SOMEBODY_TIMEOUT_S)
+        timeout = LoadAwareTimeout(_TARGET_TIMEOUT_S)
         refusal = "there is no writer that could yield"
         while True:
-            former, began_s = standing.standing(self._site.ask()).writer, self._clock()
+            former, began_s = topology_of(self._deployment.status()).writer, self._clock()
             if former and former != target:
                 try:
-                    writer = self._site.fail_over("" if target == READER else target)
-                    self._tell(f"failover from {former} to {writer}")
+                    writer = self._deployment.fail_over("" if target == READER else target)
+                    self._log(f"failover from {former} to {writer}")
                 except (Refused, Unreachable) as error:
                     refusal = error.message
                 except BorealError as error:
                     # It had begun. What became of it is what the experiment is about.
-                    self._tell(f"no answer to the failover from {former}: {error.message}")
+                    self._log(f"no answer to the failover from {former}: {error.message}")
                     return began_s, (former,)
                 else:
                     return began_s, (former,)
-            if self._over.wait(_POLL_S) or patience.is_over():
-                self._tell(f"no failover: {refusal}")
+            if self._over.wait(_POLL_S) or timeout.is_over():
+                self._log(f"no failover: {refusal}")
                 return began_s, ()

@@ -11,7 +11,7 @@ from boreal.errors import BadUsage
 from boreal.files import write_atomic
 
 
-class Remedy(StrEnum):
+class UndoAction(StrEnum):
     """What undoes a fault of a process."""
 
     START = "start"
@@ -19,6 +19,8 @@ class Remedy(StrEnum):
     RESTORE = "restore"
     """Its disk."""
     FLIP_BACK = "flip back"
+    DROP = "drop"
+    """Drop the clone of that name."""
     REACH = "reach"
     """It and the others, again."""
 
@@ -35,20 +37,20 @@ class Journal:
         self._open = _read(self._path)
 
     @property
-    def open(self) -> Mapping[str, Remedy]:
+    def open(self) -> Mapping[str, UndoAction]:
         """What each process needs."""
         return dict(self._open)
 
-    def add(self, names: Iterable[str], remedy: Remedy) -> None:
+    def add(self, names: Iterable[str], undo_action: UndoAction) -> None:
         """To be called before it is done to them."""
-        self._write(self._open | dict.fromkeys(names, remedy))
+        self._write(self._open | dict.fromkeys(names, undo_action))
 
     def close(self, names: Iterable[str]) -> None:
         """They are mended."""
         gone = set(names)
         self._write({name: each for name, each in self._open.items() if name not in gone})
 
-    def _write(self, entries: dict[str, Remedy]) -> None:
+    def _write(self, entries: dict[str, UndoAction]) -> None:
         if entries:
             write_atomic(self._path, json.dumps(entries) + "\n")
         else:
@@ -56,9 +58,12 @@ class Journal:
         self._open = entries
 
 
-def _read(path: Path) -> dict[str, Remedy]:
+def _read(path: Path) -> dict[str, UndoAction]:
     try:
-        return {name: Remedy(remedy) for name, remedy in json.loads(path.read_text()).items()}
+        return {
+            name: UndoAction(undo_action)
+            for name, undo_action in json.loads(path.read_text()).items()
+        }
     except FileNotFoundError:
         return {}
     except (ValueError, AttributeError) as error:

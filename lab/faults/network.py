@@ -13,9 +13,9 @@ from boreal.local import cluster, command_lines
 from boreal.local.cluster import ClusterConfig
 from boreal.local.processes import LocalProcesses
 from boreal.rpc.via import VARIABLE
-from lab.experiment import Action, Deed
+from lab.experiment import Action, FaultKind
+from lab.faults.network_rules import NetworkRules, Rule
 from lab.faults.proxy import hosts, ports
-from lab.faults.weather import Rule, Weather
 
 _PROXY = "network"
 """Its name as a process."""
@@ -26,7 +26,7 @@ _POLL_S = 0.05
 def command_line(config: ClusterConfig, name: str) -> tuple[str, ...]:
     """How a process is started, which finds the others by the proxy if there is one."""
     words = command_lines.command_line(config, name)
-    if not Weather(config.data_dir).exists:
+    if not NetworkRules(config.data_dir).exists:
         return words
     return ("env", f"{VARIABLE}={hosts(config)[name]}", *words)
 
@@ -42,12 +42,12 @@ def begin(config: ClusterConfig) -> None:
             "lists them), or leave out --data-dir"
         )
     processes = LocalProcesses(config.data_dir)
-    Weather(config.data_dir).begin()
+    NetworkRules(config.data_dir).begin()
     words = (sys.executable, "-P", "-m", "lab.faults.proxy", str(config.data_dir))
     processes.restart(_PROXY, words)
-    patience = LoadAwareTimeout(_READY_WITHIN_S)
+    timeout = LoadAwareTimeout(_READY_WITHIN_S)
     while not _listens(config):
-        if patience.is_over() or not processes.status(_PROXY).alive:
+        if timeout.is_over() or not processes.status(_PROXY).alive:
             raise processes.failure(_PROXY, "did not come to stand between the processes")
         time.sleep(_POLL_S)
     _stop(config)
@@ -56,10 +56,10 @@ def begin(config: ClusterConfig) -> None:
 
 def end(config: ClusterConfig) -> None:
     """Have them meet as before. Nothing happens if they do."""
-    weather = Weather(config.data_dir)
-    if weather.exists:
+    network_rules = NetworkRules(config.data_dir)
+    if network_rules.exists:
         _stop(config)  # by the proxy: they have something to tell each other at their end
-        weather.end()
+        network_rules.end()
         LocalProcesses(config.data_dir).stop(_PROXY)
         _start(config)
 
@@ -97,17 +97,17 @@ def rules(action: Action, hit: Sequence[str], towards: Sequence[str]) -> tuple[R
             senders=tuple(senders),
             receivers=tuple(receivers),
             until=until,
-            cut=action.deed in (Deed.CUT_OFF, Deed.MUTE, Deed.DEAF),
+            cut=action.kind in (FaultKind.CUT_OFF, FaultKind.MUTE, FaultKind.DEAF),
             delay_s=action.by_s,
             loss=action.share,
         )
 
-    match action.deed:
-        case Deed.MUTE:
+    match action.kind:
+        case FaultKind.MUTE:
             return (rule(hit, towards),)
-        case Deed.DEAF:
+        case FaultKind.DEAF:
             return (rule(towards, hit),)
-        case Deed.CUT_OFF | Deed.SLOW_NETWORK | Deed.LOSSY_NETWORK:
+        case FaultKind.CUT_OFF | FaultKind.SLOW_NETWORK | FaultKind.LOSSY_NETWORK:
             return rule(hit, towards), rule(towards, hit)
         case _:
-            raise Internal(f"{action.deed} is no matter of the network")
+            raise Internal(f"{action.kind} is no matter of the network")

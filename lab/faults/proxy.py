@@ -1,7 +1,7 @@
 """`python -m lab.faults.proxy DATA_DIR`: the network between the processes of a local cluster.
 
 Each process has a host of its own here, at which the ports of all the others are (boreal.rpc.via).
-So the proxy knows who speaks to whom, and treats the bytes as the weather is (lab.faults.weather).
+So the proxy knows both ends of a connection, and applies lab.faults.network_rules to it.
 It ends with the file that has the weather.
 
 Bounded: _MOST_UNDER_WAY pieces of _PIECE_BYTES each way of a connection.
@@ -24,11 +24,11 @@ import uvloop
 from boreal.local import cluster
 from boreal.local.cluster import ClusterConfig
 from boreal.names import CONTROL, ENDPOINTS, HOST
-from lab.faults.weather import Weather, is_cut, lag_s
+from lab.faults.network_rules import NetworkRules, is_cut, lag_s
 
-_PIECE_BYTES: Final = 64 * 1024
-_MOST_UNDER_WAY: Final = 64
-_LOOK_S: Final = 0.02
+_CHUNK_BYTES: Final = 64 * 1024
+_MAX_IN_FLIGHT: Final = 64
+_POLL_S: Final = 0.02
 
 
 def hosts(config: ClusterConfig) -> dict[str, str]:
@@ -48,56 +48,59 @@ def ports(config: ClusterConfig) -> dict[int, str]:
     return found
 
 
-class Sky:
+class RuleCache:
     """The weather, looked at often."""
 
-    def __init__(self, weather: Weather) -> None:
-        self._weather = weather
-        self._rules = weather.rules
+    def __init__(self, network_rules: NetworkRules) -> None:
+        self._network_rules = network_rules
+        self._rules = network_rules.rules
         self._changed = asyncio.Event()
-        self._luck = random.Random()  # noqa: S311 - how long a packet takes is nobody's secret
+        self._rng = random.Random()  # noqa: S311 - how long a packet takes is nobody's secret
 
     async def watch(self) -> None:
         """Look until there is none."""
         while True:
             try:
-                rules = self._weather.rules
+                rules = self._network_rules.rules
             except FileNotFoundError:
                 return
             if rules != self._rules:
                 self._rules = rules
                 self._changed.set()
                 self._changed = asyncio.Event()
-            await asyncio.sleep(_LOOK_S)
+            await asyncio.sleep(_POLL_S)
 
     def lag_s(self, sender: str, receiver: str, size: int) -> float:
         """How much longer so many bytes take."""
-        return lag_s(self._rules, sender, receiver, time.monotonic(), size, self._luck)
+        return lag_s(self._rules, sender, receiver, time.monotonic(), size, self._rng)
 
-    async def passes(self, sender: str, receiver: str) -> None:
+    async def await_path(self, sender: str, receiver: str) -> None:
         """Return once there is a way from the one to the other."""
         while is_cut(self._rules, sender, receiver, time.monotonic()):
             await self._changed.wait()
 
 
-async def carry(
-    sky: Sky, way: tuple[str, str], reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+async def forward(
+    cache: RuleCache,
+    way: tuple[str, str],
+    reader: asyncio.StreamReader,
+    writer: asyncio.StreamWriter,
 ) -> None:
     """Take bytes from the first process of `way` to the second, until it has no more; then say so.
 
     Also that it has no more takes its time: who is cut off does not learn that the other died.
     """
-    pieces: asyncio.Queue[tuple[float, bytes]] = asyncio.Queue(_MOST_UNDER_WAY)
+    pieces: asyncio.Queue[tuple[float, bytes]] = asyncio.Queue(_MAX_IN_FLIGHT)
     loop = asyncio.get_running_loop()
 
     async def take() -> None:
         due = 0.0
         while True:
             try:
-                piece = await reader.read(_PIECE_BYTES)
+                piece = await reader.read(_CHUNK_BYTES)
             except ConnectionError:
                 piece = b""
-            due = max(due, loop.time() + sky.lag_s(*way, len(piece)))
+            due = max(due, loop.time() + cache.lag_s(*way, len(piece)))
             await pieces.put((due, piece))
             if not piece:
                 return
@@ -107,7 +110,7 @@ async def carry(
             due, piece = await pieces.get()
             if (rest_s := due - loop.time()) > 0:
                 await asyncio.sleep(rest_s)
-            await sky.passes(*way)
+            await cache.await_path(*way)
             if not piece:
                 break
             writer.write(piece)
@@ -123,7 +126,7 @@ async def carry(
 
 
 async def relay(
-    sky: Sky,
+    cache: RuleCache,
     caller: str,
     callee: str,
     port: int,
@@ -132,12 +135,12 @@ async def relay(
     """Serve one connection that `caller` made to a port of `callee`."""
     writers = [own[1]]
     try:
-        await sky.passes(caller, callee)
-        there = await asyncio.open_connection(HOST, port, limit=_PIECE_BYTES)
+        await cache.await_path(caller, callee)
+        there = await asyncio.open_connection(HOST, port, limit=_CHUNK_BYTES)
         writers.append(there[1])
         async with asyncio.TaskGroup() as ways:
-            ways.create_task(carry(sky, (caller, callee), own[0], there[1]))
-            ways.create_task(carry(sky, (callee, caller), there[0], own[1]))
+            ways.create_task(forward(cache, (caller, callee), own[0], there[1]))
+            ways.create_task(forward(cache, (callee, caller), there[0], own[1]))
     except OSError:
         own[1].transport.abort()  # nobody listens there
     finally:
@@ -145,10 +148,12 @@ async def relay(
             writer.close()
 
 
-async def serve(names: Mapping[str, str], whose: Mapping[int, str], weather: Weather) -> None:
+async def serve(
+    names: Mapping[str, str], whose: Mapping[int, str], network_rules: NetworkRules
+) -> None:
     """Stand between the processes whose hosts and ports these are, for as long as there is any
     weather."""
-    sky = Sky(weather)
+    cache = RuleCache(network_rules)
     servers = []
     try:
         for caller, host in names.items():
@@ -161,11 +166,11 @@ async def serve(names: Mapping[str, str], whose: Mapping[int, str], weather: Wea
                     callee: str = callee,
                     port: int = port,
                 ) -> None:
-                    await relay(sky, caller, callee, port, (reader, writer))
+                    await relay(cache, caller, callee, port, (reader, writer))
 
-                server = await asyncio.start_server(come, host, port, limit=_PIECE_BYTES)
+                server = await asyncio.start_server(come, host, port, limit=_CHUNK_BYTES)
                 servers.append(server)
-        await sky.watch()
+        await cache.watch()
     finally:
         for server in servers:
             server.close()
@@ -177,7 +182,7 @@ def main() -> None:
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
     config = cluster.load(data_dir)
-    uvloop.run(serve(hosts(config), ports(config), Weather(data_dir)))
+    uvloop.run(serve(hosts(config), ports(config), NetworkRules(data_dir)))
 
 
 if __name__ == "__main__":

@@ -9,13 +9,13 @@ from itertools import pairwise
 from statistics import median
 from typing import Final
 
-from lab.history import Operation, Outcome
+from lab.history import CLONE, WATCH, Operation, Outcome
 from lab.result import Result, Span
 
 OTHERS: Final = "others"
 _WIDTHS_S: Final = (0.5, 1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600)
 _MOST_BUCKETS: Final = 240
-_MOST_WORKLOADS: Final = 4
+_MAX_WORKLOADS: Final = 4
 _MOST_ERRORS: Final = 8
 _SHORTEST_STALL_S: Final = 1.0
 _UNUSUAL: Final = 10
@@ -62,7 +62,7 @@ class Figures:
 
 def figures(result: Result) -> Figures:
     """Those of one run."""
-    operations = result.operations
+    operations = [each for each in result.operations if each.marker not in (CLONE, WATCH)]
     extent_s = max([result.duration_s, 0.001, *(each.ended_s for each in operations)])
     width_s = next((w for w in _WIDTHS_S if extent_s <= w * _MOST_BUCKETS), extent_s / 240)
     count = max(1, round(extent_s / width_s)) if operations else 0
@@ -70,7 +70,7 @@ def figures(result: Result) -> Figures:
     for each in operations:
         groups[min(max(int(each.ended_s / width_s), 0), count - 1)].append(each)
     busiest = Counter(each.workload for each in operations).most_common()
-    names = {name: name for name, _ in busiest[:_MOST_WORKLOADS]}
+    names = {name: name for name, _ in busiest[:_MAX_WORKLOADS]}
     edges = [*(index * width_s for index in range(count)), extent_s]
     errors = Counter(each.error for each in operations if each.outcome is not Outcome.OK)
     return Figures(

@@ -13,7 +13,7 @@ from lab.report.charts import MOST_FAULTS, draw
 from lab.report.figures import Bucket, Figures, figures
 from lab.report.markup import Markup, element, together
 from lab.report.words import lasting, moment, number, shortened
-from lab.result import Fault, Holds, Result, Span, Verdict
+from lab.result import Fault, Result, Span, Verdict, VerdictStatus
 
 _STYLE: Final = Markup(Path(__file__).with_name("page.css").read_text("utf-8"))
 _SCRIPT: Final = Markup(Path(__file__).with_name("page.js").read_text("utf-8"))
@@ -24,7 +24,7 @@ _POLICY: Final = (
 """Nothing is fetched, and no script runs but the page's own."""
 _WIDTHS: Final = {"wide": 1120, "medium": 700, "narrow": 358}
 """The drawing is made for each, since text that shrinks with it could not be read on a phone."""
-_MARKS: Final = {Holds.PASSED: "✓", Holds.FAILED: "✕", Holds.VOID: "–"}
+_MARKS: Final = {VerdictStatus.PASSED: "✓", VerdictStatus.FAILED: "✕", VerdictStatus.VOID: "–"}
 _LONGEST_TEXT: Final = 1000
 _MOST_ROLES: Final = 400
 
@@ -88,13 +88,13 @@ def _began(at: str) -> str:
         return _text(at)
 
 
-def _badge(holds: Holds) -> Markup:
+def _badge(holds: VerdictStatus) -> Markup:
     return element("strong", f"{_MARKS[holds]} {holds}", class_=f"badge {holds}")
 
 
 def _overall(result: Result) -> str:
     expected = len(result.verdicts)
-    held = sum(verdict.holds is Holds.PASSED for verdict in result.verdicts)
+    held = sum(verdict.holds is VerdictStatus.PASSED for verdict in result.verdicts)
     return f"{held} of {expected} expectations held" if expected else "Nothing was expected"
 
 

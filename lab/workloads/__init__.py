@@ -15,9 +15,9 @@ from lab.workloads.ledger import Ledger
 from lab.workloads.pgbench import Pgbench
 from lab.workloads.register import Register
 from lab.workloads.script import Script
-from lab.workloads.workload import Unfinished, Workload
+from lab.workloads.workload import TransactionError, Workload
 
-__all__ = ["KINDS", "Unfinished", "Workload"]
+__all__ = ["KINDS", "TransactionError", "Workload"]
 
 KINDS: Mapping[str, type[Workload]] = MappingProxyType(
     {

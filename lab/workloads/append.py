@@ -11,7 +11,7 @@ from lab.workloads.workload import Session, Step, Workload
 
 _LENGTH = 64
 """About so long lists get, then others are begun: each read takes as long as its list is."""
-_MOST_STEPS = 4
+_MAX_STEPS = 4
 _READS = 0.5
 
 
@@ -29,12 +29,12 @@ class Append(Workload):
 
     def _plan(self, _client: int, random: Random) -> Sequence[Step]:
         keys = self.options["keys"]
-        first = next(self._unused) // (keys * _LENGTH) * keys
+        first = next(self._unique_numbers) // (keys * _LENGTH) * keys
         steps: list[Step] = []
-        for _ in range(random.randint(1, _MOST_STEPS)):
+        for _ in range(random.randint(1, _MAX_STEPS)):
             key = first + random.randrange(keys)
             reads = random.random() < _READS
-            steps.append(("r", key, None) if reads else ("append", key, next(self._unused)))
+            steps.append(("r", key, None) if reads else ("append", key, next(self._unique_numbers)))
         # All lock rows in the same order: PostgreSQL takes a second to find a deadlock.
         return [("isolation", self.options["isolation"]), *sorted(steps, key=itemgetter(1))]
 

@@ -8,7 +8,7 @@ from types import MappingProxyType
 
 from lab.workloads.workload import Session, Step, Workload
 
-_EACH = 100
+_INITIAL_BALANCE = 100
 _READS = 0.25
 
 
@@ -22,24 +22,27 @@ class Bank(Workload):
         self._run(session, "create table {} (account int primary key, balance int not null)")
         accounts = self.options["accounts"]
         self._run(
-            session, "insert into {} select n, %s from generate_series(1, %s) n", _EACH, accounts
+            session,
+            "insert into {} select n, %s from generate_series(1, %s) n",
+            _INITIAL_BALANCE,
+            accounts,
         )
 
     def _plan(self, _client: int, random: Random) -> Sequence[Step]:
         accounts = self.options["accounts"]
         if random.random() < _READS:
-            return [("total", None, accounts * _EACH)]
-        giver, taker = random.randint(1, accounts), random.randint(1, accounts)
-        return [("transfer", giver, taker, random.randint(1, _EACH))]
+            return [("total", None, accounts * _INITIAL_BALANCE)]
+        payer, payee = random.randint(1, accounts), random.randint(1, accounts)
+        return [("transfer", payer, payee, random.randint(1, _INITIAL_BALANCE))]
 
     def _do(self, session: Session, step: Step) -> Step:
         match step:
-            case ("total", _, put_in):
+            case ("total", _, expected):
                 ((found,),) = self._run(session, "select sum(balance) from {}")
-                return "total", int(found), put_in
-            case ("transfer", giver, taker, amount):
+                return "total", int(found), expected
+            case ("transfer", payer, payee, amount):
                 # In order of their numbers: two transfers never wait for each other.
-                for account, change in sorted([(giver, -amount), (taker, amount)]):
+                for account, change in sorted([(payer, -amount), (payee, amount)]):
                     self._run(
                         session,
                         "update {} set balance = balance + %s where account = %s",
@@ -49,4 +52,4 @@ class Bank(Workload):
         return step
 
     def _state(self, session: Session) -> Sequence[Step]:
-        return [self._do(session, ("total", None, self.options["accounts"] * _EACH))]
+        return [self._do(session, ("total", None, self.options["accounts"] * _INITIAL_BALANCE))]

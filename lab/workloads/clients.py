@@ -1,4 +1,4 @@
-"""Clients that run a workload at the writer endpoint and write down what they were told."""
+"""Client threads that run a workload and record its history, stale-read watchers, final reads."""
 
 from __future__ import annotations
 
@@ -7,42 +7,27 @@ import time
 from collections import Counter
 from collections.abc import Callable, Mapping
 from contextlib import closing
-from itertools import count
-from math import ceil
+from functools import partial
 from random import Random
-from typing import TypeVar
 
 import psycopg
-from psycopg.abc import PQGen
 
 from boreal.errors import ProcessFailed
 from lab.history import Operation, Outcome
-from lab.workloads.workload import Step, Unfinished, Workload, instance_of
+from lab.workloads.ledger import Ledger
+from lab.workloads.session import TimedSession, retrying
+from lab.workloads.workload import Session, Step, TransactionError, Workload, instance_of
 
-_RETRY_S = 0.1
 _STOP_S = 60.0
 _ROLLED_BACK = "40"
-"""The class of what a client has to expect, and tries again (PostgreSQL documentation, appendix A):
-the session goes on."""
-_T = TypeVar("_T")
-
-
-class _Session(psycopg.Connection[tuple[object, ...]]):
-    """Waits for an answer until `deadline_s` and no longer.
-
-    A server that is frozen keeps its connections, and nothing ever comes over them.
-    """
-
-    deadline_s = float("inf")
-    """On time.monotonic."""
-
-    def wait(self, gen: PQGen[_T], interval: float = 0.1, timeout: float | None = None) -> _T:
-        left_s = max(0.0, self.deadline_s - time.monotonic())
-        return super().wait(gen, interval, left_s if timeout is None else min(timeout, left_s))
+"""SQLSTATE class of serialization failures and deadlocks: the session stays usable."""
+_WATCH_RATE = 50
+_WATCH_TIMEOUT_S = 20.0
+"""Longer than a freeze: a session that outlives its writer's epoch is the one to watch."""
 
 
 class Clients:
-    """Several at once, each with a session of its own. They reconnect for ever."""
+    """Threads with one session each. They reconnect until they are stopped."""
 
     def __init__(
         self,
@@ -51,103 +36,101 @@ class Clients:
         *,
         clients: int,
         rate: float | None,
-        clock: Callable[[], float],
-        patience_s: float = 2.0,
+        timeout_s: float = 2.0,
+        retry_s: float = 0.1,
+        transaction: Callable[[Session, int, Random], tuple[Step, ...]] | None = None,
     ) -> None:
-        """`rate` is how many operations a second all of them ask for; None: as many as can be.
+        """`rate` is in operations per second, for all clients together; None: unlimited.
 
-        `patience_s` is how long each waits for a transaction. Whoever was served by a server that
-        froze asks another one only after that, so a stall lasts as long at least.
+        `timeout_s` bounds each transaction. A client of a frozen server reconnects only after that,
+        so a stall lasts at least as long. `transaction` replaces the workload's own.
         """
         self._workload = workload
+        self._transaction = transaction or workload.transaction
         self._dsn = dsn
         self._interval_s = clients / rate if rate else 0.0
-        self._clock = workload.clock = clock
-        self._patience_s = patience_s
-        self._numbers = count(1)
-        self._operations: list[Operation] = []
+        self._clock = workload.clock
+        self._timeout_s = timeout_s
+        self._retry_s = retry_s
+        self.history: list[Operation] = []
+        """Grows while they run."""
         self._outcomes: Counter[Outcome] = Counter()
-        self._noting = threading.Lock()
+        self._lock = threading.Lock()
         self._stopping = threading.Event()
         self._threads = [
             threading.Thread(
                 target=self._run,
-                args=(place, self._interval_s * place / clients),
-                name=f"{workload.name} {place}",
+                args=(index, self._interval_s * index / clients),
+                name=f"{workload.name} {index}",
                 daemon=True,
             )
-            for place in range(clients)
+            for index in range(clients)
         ]
 
     def start(self) -> None:
-        """Once; the workload is prepared."""
+        """Call once, after the workload's `prepare`."""
         for thread in self._threads:
             thread.start()
 
     def stop(self) -> list[Operation]:
-        """End after the transactions under way; all that was asked, in the order in which it ended.
+        """End after the transactions in progress, and return the history by end time.
 
-        ProcessFailed if a client broke down or does not end.
+        ProcessFailed if a thread crashed or does not end.
         """
-        broken = [thread.name for thread in self._threads if not thread.is_alive()]
+        running = not self._stopping.is_set()
+        crashed = [thread.name for thread in self._threads if running and not thread.is_alive()]
         self._stopping.set()
         deadline_s = time.monotonic() + _STOP_S
         for thread in self._threads:
             thread.join(max(0.0, deadline_s - time.monotonic()))
-        late = [thread.name for thread in self._threads if thread.is_alive()]
-        if broken or late:
-            raise ProcessFailed(f"clients broke down: {broken}; clients do not end: {late}")
-        return sorted(self._operations, key=lambda operation: operation.ended_s)
+        stuck = [thread.name for thread in self._threads if thread.is_alive()]
+        if crashed or stuck:
+            raise ProcessFailed(f"clients that crashed: {crashed}; that do not stop: {stuck}")
+        return sorted(self.history, key=lambda operation: operation.ended_s)
 
     @property
     def progress(self) -> Mapping[Outcome, int]:
-        """How many operations ended, and how, up to now."""
-        with self._noting:
+        """The number of operations so far, by outcome."""
+        with self._lock:
             return dict(self._outcomes)
 
-    def _run(self, place: int, first_s: float) -> None:
-        random = Random(f"{self._workload.seed} {self._workload.name} {place}")  # noqa: S311
-        client = next(self._numbers)
+    def _run(self, index: int, first_s: float) -> None:
+        random = Random(f"{self._workload.seed} {self._workload.name} {index}")  # noqa: S311
+        client = next(self._workload.client_numbers)
         self._stopping.wait(first_s)
         while not self._stopping.is_set():
             asked_s = self._clock()
             try:
-                with closing(self._connect()) as session:
-                    client = self._ask(session, client, random, asked_s)
+                with closing(TimedSession.open(self._dsn, self._timeout_s)) as session:
+                    client = self._use(session, client, random, asked_s)
             except psycopg.Error as error:
-                self._note(client, asked_s, Outcome.FAILED, error=error)
-            self._stopping.wait(_RETRY_S)
+                self._record(client, asked_s, Outcome.FAILED, error=error)
+            self._stopping.wait(self._retry_s)
 
-    def _connect(self) -> _Session:
-        # psycopg takes whole seconds, two at least.
-        session = _Session.connect(self._dsn, connect_timeout=ceil(self._patience_s))
-        session.deadline_s = time.monotonic() + self._patience_s
-        return session
+    def _use(self, session: TimedSession, client: int, random: Random, asked_s: float) -> int:
+        """Run transactions until the session breaks; return the client number to continue with.
 
-    def _ask(self, session: _Session, client: int, random: Random, asked_s: float) -> int:
-        """Ask until the session is of no more use; the number under which the client goes on.
-
-        It has waited for the first answer since `asked_s`, when it began to connect.
+        The first operation includes the time to connect, which began at `asked_s`.
         """
         instance = instance_of(session)
         while not self._stopping.is_set():
-            session.deadline_s = time.monotonic() + self._patience_s
+            session.deadline_s = time.monotonic() + self._timeout_s
             try:
-                steps = self._workload.transaction(session, client, random)
-            except Unfinished as end:
-                self._note(client, asked_s, end.outcome, end.steps, instance, end.error)
+                steps = self._transaction(session, client, random)
+            except TransactionError as end:
+                self._record(client, asked_s, end.outcome, end.steps, instance, end.error)
                 if end.outcome is Outcome.UNKNOWN:
-                    return next(self._numbers)
+                    return next(self._workload.client_numbers)
                 if not (end.error.sqlstate or "").startswith(_ROLLED_BACK):
                     return client
                 session.rollback()
             else:
-                self._note(client, asked_s, Outcome.OK, steps, instance)
+                self._record(client, asked_s, Outcome.OK, steps, instance)
             self._stopping.wait(asked_s + self._interval_s - self._clock())
             asked_s = self._clock()
         return client
 
-    def _note(
+    def _record(
         self,
         client: int,
         asked_s: float,
@@ -165,7 +148,52 @@ class Clients:
             steps=steps,
             instance=instance,
             error=str(error).strip() if error else "",
+            sqlstate=(error and error.sqlstate) or "",
         )
-        with self._noting:
-            self._operations.append(operation)
+        with self._lock:
+            self.history.append(operation)
             self._outcomes[outcome] += 1
+
+
+class Watchers:
+    """Stale-read watchers: a session on each instance's own port, running `Ledger.watch`."""
+
+    def __init__(self, ledger: Ledger, instances: Mapping[str, str]) -> None:
+        self._all = [
+            Clients(
+                ledger,
+                dsn,
+                clients=1,
+                rate=_WATCH_RATE,
+                timeout_s=_WATCH_TIMEOUT_S,
+                transaction=ledger.watch,
+            )
+            for dsn in instances.values()
+        ]
+
+    def start(self) -> None:
+        """Call once."""
+        for each in self._all:
+            each.start()
+
+    def stop(self) -> list[Operation]:
+        """Return the reads that were answered. An instance that refuses shows nothing stale."""
+        return [op for each in self._all for op in each.stop() if op.steps]
+
+
+def final_reads(workload: Workload, dsn: str, instances: Mapping[str, str]) -> list[Operation]:
+    """Read the final state at the writer endpoint, and on each instance once it has caught up.
+
+    ProcessFailed if one does not answer or catch up: its state says nothing about lost writes.
+    """
+    reads = [retrying(dsn, workload.read_state)]
+    lsn = retrying(dsn, TimedSession.flush_lsn)
+    read = partial(_read_after_replay, workload, lsn)
+    return reads + [retrying(each, read) for each in instances.values()]
+
+
+def _read_after_replay(workload: Workload, lsn: str, session: Session) -> Operation:
+    replayed = "select not pg_is_in_recovery() or pg_last_wal_replay_lsn() >= %s::pg_lsn"
+    if session.execute(replayed, (lsn,)).fetchone() != (True,):
+        raise psycopg.OperationalError(f"{instance_of(session)} has not replayed WAL up to {lsn}")
+    return workload.read_state(session)

@@ -17,7 +17,7 @@ class Elements(Workload):
         self._run(session, "create table {} (element int primary key)")
 
     def _plan(self, _client: int, _random: Random) -> Sequence[Step]:
-        return [("add", next(self._unused))]
+        return [("add", next(self._unique_numbers))]
 
     def _do(self, session: Session, step: Step) -> Step:
         self._run(session, "insert into {} values (%s)", step[1])

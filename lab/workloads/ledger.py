@@ -4,10 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from random import Random
+from types import MappingProxyType
+from weakref import WeakSet
 
+from lab.history import WATCH
 from lab.workloads.workload import Session, Step, Workload
 
+WATCH_OPTION = "watch-instances"
 _READS = 0.25
+_NEWEST = "select coalesce(max(number), 0) from {} where client = %s"
 
 
 class Ledger(Workload):
@@ -19,11 +24,34 @@ class Ledger(Workload):
     """
 
     DESCRIPTION = "Each client inserts consecutive numbers, and looks for the newest of others."
+    OPTIONS = MappingProxyType({WATCH_OPTION: False})
 
     def __init__(self, *, name: str, options: Mapping[str, object], seed: int) -> None:
         super().__init__(name=name, options=options, seed=seed)
         self._newest: dict[int, int] = {}
-        """What each client has tried."""
+        """The last number that each client tried to insert."""
+        self._last_acknowledged = 0
+        """The client whose insert was acknowledged last."""
+        self._on_writer = WeakSet[Session]()
+
+    def transaction(self, session: Session, client: int, random: Random) -> tuple[Step, ...]:
+        """Run one transaction, and note the client of an acknowledged insert for `watch`."""
+        steps = super().transaction(session, client, random)
+        if steps[0][0] == "insert":
+            self._last_acknowledged = client
+        return steps
+
+    def watch(self, session: Session, _client: int, _random: Random) -> tuple[Step, ...]:
+        """Read the row that was acknowledged last, if this instance considers itself the writer.
+
+        A deposed writer must fail this read, or block: it must not answer with its old state.
+        """
+        session.autocommit = True
+        if session not in self._on_writer:  # a server never goes back into recovery
+            if self._run(session, "select pg_is_in_recovery()") == [(True,)]:
+                return ()
+            self._on_writer.add(session)
+        return WATCH, self._do(session, ("newest", self._last_acknowledged, None))
 
     def _create(self, session: Session) -> None:
         self._run(session, "create table {} (client int, number int, primary key (client, number))")
@@ -38,8 +66,7 @@ class Ledger(Workload):
     def _do(self, session: Session, step: Step) -> Step:
         match step:
             case ("newest", client, _):
-                newest = "select coalesce(max(number), 0) from {} where client = %s"
-                return "newest", client, self._run(session, newest, client)[0][0]
+                return "newest", client, self._run(session, _NEWEST, client)[0][0]
             case ("insert", client, number):
                 ((file, lsn),) = self._run(
                     session,

@@ -8,7 +8,7 @@ import tempfile
 import threading
 import time
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from concurrent.futures import Future, ThreadPoolExecutor
 from itertools import count
 from pathlib import Path
@@ -21,7 +21,7 @@ from lab.workloads.script import Script
 
 _ROUND_S = 2
 """A client of pgbench that lost its session makes no other. So pgbench is run again and again."""
-_PATIENCE_S = 10.0
+_TIMEOUT_S = 10.0
 _RETRY_S = 0.2
 _SCRIPT = "script.pgbench"
 """A copy of the user's file in plain UTF-8: pgbench would send a byte order mark to the server."""
@@ -43,10 +43,9 @@ class PgbenchClients:
         *,
         clients: int,
         rate: float | None,
-        clock: Callable[[], float],
     ) -> None:
         self._workload = workload
-        self._clock = workload.clock = clock
+        self._clock = workload.clock
         self._clients = clients
         where = conninfo_to_dict(dsn)
         isolation = workload.options["isolation"].replace(" ", "\\ ")
@@ -103,7 +102,7 @@ class PgbenchClients:
                 env={**self._environment, "PGBENCH_RANDOM_SEED": f"{self._workload.seed}{number}"},
                 stdin=subprocess.DEVNULL,
                 capture_output=True,
-                timeout=_ROUND_S + _PATIENCE_S,
+                timeout=_ROUND_S + _TIMEOUT_S,
                 check=False,
             )
         except subprocess.TimeoutExpired:

@@ -14,7 +14,7 @@ import psycopg
 from psycopg import IsolationLevel, sql
 
 from boreal.errors import BadUsage
-from lab.history import Operation, Outcome
+from lab.history import END, Operation, Outcome
 
 Session = psycopg.Connection[tuple[Any, ...]]
 Step = tuple[Any, ...]
@@ -27,12 +27,12 @@ _LEVELS = MappingProxyType(
         "serializable": IsolationLevel.SERIALIZABLE,
     }
 )
-_MOST = 100_000
-_LONGEST_NAME_BYTES = 63  # PostgreSQL cuts what is longer
+_MAX_OPTION = 100_000
+_MAX_NAME_BYTES = 63  # PostgreSQL cuts what is longer
 _COMPLETION_UNKNOWN = "40003"  # PostgreSQL documentation, appendix A
 
 
-class Unfinished(Exception):
+class TransactionError(Exception):
     """A transaction that was not acknowledged."""
 
     def __init__(self, outcome: Outcome, steps: tuple[Step, ...], error: psycopg.Error) -> None:
@@ -66,16 +66,22 @@ class Workload(ABC):
         self.options: dict[str, Any] = {**defaults, **options}
         self._isolation = _LEVELS[self.options[_ISOLATION]]
         table = f"lab_{name}"
-        if len(table.encode()) > _LONGEST_NAME_BYTES:
+        if len(table.encode()) > _MAX_NAME_BYTES:
             raise BadUsage(f"workload {name}: its name is too long for a table's; shorten it")
         self._table = sql.Identifier(table)
-        self._unused = count(1)
+        self.client_numbers = count(1)
+        self._unique_numbers = count(1)
         """Numbers that no other transaction has."""
 
     def prepare(self, session: Session) -> None:
         """Make the table anew, whatever a former run has left."""
-        self._run(session, "drop table if exists {}")
+        self.drop(session)
         self._create(session)
+        session.commit()
+
+    def drop(self, session: Session) -> None:
+        """Drop the table."""
+        self._run(session, "drop table if exists {}")
         session.commit()
 
     def transaction(self, session: Session, client: int, random: Random) -> tuple[Step, ...]:
@@ -91,16 +97,16 @@ class Workload(ABC):
             session.commit()
         except psycopg.Error as error:
             outcome = Outcome.UNKNOWN if committing and not _refused(error) else Outcome.FAILED
-            raise Unfinished(outcome, tuple(steps), error) from error
+            raise TransactionError(outcome, tuple(steps), error) from error
         return tuple(steps)
 
-    def end(self, session: Session) -> Operation:
+    def read_state(self, session: Session) -> Operation:
         """Read the state that the run has left, once its clients have stopped.
 
         Its first step is ("end",), its client 0. psycopg.Error: try again.
         """
         asked_s = self.clock()
-        steps = (("end",), *self._state(session))
+        steps = (END, *self._state(session))
         instance = instance_of(session)
         return Operation(
             workload=self.name,
@@ -157,8 +163,11 @@ def _check(who: str, option: str, value: object, defaults: Mapping[str, int | st
     if option == _ISOLATION:
         if value not in [*_LEVELS]:
             raise BadUsage(f"{who}: {option} is {value!r}; it can be {', '.join(_LEVELS)}")
+    elif isinstance(defaults[option], bool):
+        if not isinstance(value, bool):
+            raise BadUsage(f"{who}: {option} is {value!r}; it must be true or false")
     elif isinstance(defaults[option], str):
         if not isinstance(value, str):
             raise BadUsage(f"{who}: {option} is {value!r}; it must be text")
-    elif type(value) is not int or not 1 <= value <= _MOST:
-        raise BadUsage(f"{who}: {option} is {value!r}; it must be a number from 1 to {_MOST}")
+    elif type(value) is not int or not 1 <= value <= _MAX_OPTION:
+        raise BadUsage(f"{who}: {option} is {value!r}; it must be a number from 1 to {_MAX_OPTION}")

@@ -10,7 +10,7 @@ import random
 import pytest
 
 from bench.lag import Follower, Lag, Unseen, Written, parse_written
-from boreal.errors import Unreachable
+from boreal.errors import ProcessFailed
 from boreal.waiting import wait_until
 from tests.support.stock_postgres import stock_postgres
 from tests.support.waiting import TIMEOUT_S
@@ -70,7 +70,7 @@ def test_a_follower_sees_what_is_written() -> None:
         lag = follower.lag()
         assert lag.commits == 40
         assert 0 < lag.p50_ms <= lag.worst_ms
-    with Follower("host=127.0.0.1 port=1 user=nobody", warm_up_s=0) as nobody:
+    with Follower(dsn, warm_up_s=0) as nobody:
         pass
-    with pytest.raises(Unreachable):
+    with pytest.raises(ProcessFailed):
         nobody.lag()

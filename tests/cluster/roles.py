@@ -2,24 +2,37 @@
 
 from __future__ import annotations
 
+import asyncio
 from typing import Any
 
-from bench.control import Control, is_reader, serving_writer
-from boreal.rpc.generated import control_pb2
+from boreal.client.control import connect, if_reachable
+from boreal.rpc.generated import compute_pb2, control_pb2
 from tests.cluster.local import LocalCluster, until
 from tests.support.waiting import TIMEOUT_S
 
 
+def ask_control(cluster: LocalCluster, call):
+    """Return the result of the coroutine `call(control_client)`."""
+
+    async def ask():
+        async with connect(cluster.config) as control:
+            return await call(control)
+
+    return asyncio.run(ask())
+
+
 def settled(cluster: LocalCluster) -> control_pb2.ClusterStatus:
-    """The cluster's status, once there is a writer and every other instance reads."""
-    control = Control(cluster.directory)
+    """The cluster's status, once there is a writer and every other instance is a reader."""
 
     def status() -> control_pb2.ClusterStatus | None:
-        found = control.try_status()
-        if found is None or serving_writer(found) is None:
+        found = ask_control(cluster, lambda control: if_reachable(control.cluster_status()))
+        if found is None:
             return None
-        others = [name for name in cluster.instances if name != found.writer]
-        return found if all(is_reader(found, name) for name in others) else None
+        alive = {each.status.instance: each.status for each in found.instances if each.alive}
+        writer = alive.get(found.writer, compute_pb2.ComputeStatus())
+        readers = {n for n, s in alive.items() if s.state == compute_pb2.READER and s.takes_clients}
+        writes = writer.state == compute_pb2.WRITER and writer.volume.epoch == found.volume.epoch
+        return found if writes and readers >= set(cluster.instances) - {found.writer} else None
 
     return until(status, TIMEOUT_S, "a writer, and all others its readers")
 

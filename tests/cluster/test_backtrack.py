@@ -16,7 +16,8 @@ from typing import NamedTuple
 
 import pytest
 
-from tests.cluster.local import LocalCluster, RecordingClient, until
+from lab.workloads.ledger_run import LedgerRun
+from tests.cluster.local import LocalCluster, until
 from tests.support.waiting import TIMEOUT_S
 
 READERS = 1
@@ -67,7 +68,7 @@ def text(unix_s: float) -> str:
 @contextmanager
 def load(cluster: LocalCluster) -> Iterator[None]:
     """Somebody else writes, and begins anew whenever his session ends."""
-    with RecordingClient(cluster, f"load {time.time()}"):
+    with LedgerRun(cluster.dsn):
         yield
 
 

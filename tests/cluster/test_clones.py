@@ -12,20 +12,20 @@ from pathlib import Path
 import pytest
 
 from boreal.local.cluster import directory_of
+from lab.workloads.ledger_run import LedgerRun
 from tests.cluster.clones import clone, names, volumes
-from tests.cluster.local import LocalCluster, RecordingClient, check_ledgers, until
+from tests.cluster.local import LocalCluster, until
 from tests.support.waiting import TIMEOUT_S
 
 
 @pytest.mark.timeout(900)
 def test_clones_go_their_own_ways(cluster: LocalCluster) -> None:
     before = volumes(cluster)
-    with RecordingClient(cluster, "original") as client:
+    with LedgerRun(cluster.dsn) as client:
         client.progress(20)
-        acknowledged = set(client.ledger.acknowledged)
+        acknowledged = client.rows()
         with clone(cluster, "dev") as dev:
-            rows = {n for (n,) in dev.query("select n from ledger where client = 'original'")}
-            assert acknowledged <= rows
+            assert acknowledged <= set(dev.query("select client, number from lab_ledger"))
             dev.query("insert into ledger values ('dev', 1)")
             assert "dev" in names(cluster)
             cluster.boreal("snapshot", "kept", "--from=dev", timeout_s=TIMEOUT_S)
@@ -39,7 +39,7 @@ def test_clones_go_their_own_ways(cluster: LocalCluster) -> None:
         assert again.query("select count(*) from ledger where client = 'dev'") == [(1,)]
         cluster.boreal("drop", "again", "--yes", timeout_s=TIMEOUT_S)
         client.progress(20)
-    check_ledgers(cluster, client)
+    assert client.violations() == []
     assert cluster.query("select count(*) from ledger where client = 'dev'") == [(0,)]
     assert names(cluster) == ["main"]
     until(lambda: volumes(cluster) == before, TIMEOUT_S, "what was dropped to be deleted")

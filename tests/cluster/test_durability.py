@@ -2,7 +2,7 @@
 
 Method: clients that write down every acknowledged row, on a real cluster; processes are killed with
 SIGKILL in mid-write; afterwards every acknowledged row must be there, once, and no other than those
-somebody sent. See local.RecordingClient.
+somebody sent. See lab.workloads.ledger_run.
 """
 
 from __future__ import annotations
@@ -16,7 +16,8 @@ import pytest
 
 from boreal.rpc.generated import storage_pb2
 from boreal.types import parse_lsn
-from tests.cluster.local import NODES, LocalCluster, RecordingClient, check_ledgers, until
+from lab.workloads.ledger_run import LedgerRun
+from tests.cluster.local import NODES, LocalCluster, until
 from tests.support.waiting import TIMEOUT_S
 
 pytestmark = pytest.mark.timeout(900)
@@ -37,7 +38,7 @@ def test_a_lost_zone_goes_unnoticed_and_a_third_node_only_delays(cluster: LocalC
         assert initializing.returncode == 0, output
     with (
         cluster.pgbench("-n", "-c", "4", "-T", "10", "-R", "50") as load,
-        RecordingClient(cluster, "zone") as client,
+        LedgerRun(cluster.dsn) as client,
     ):
         client.progress(20)
         cluster.boreal("kill", "sn-1")
@@ -46,13 +47,13 @@ def test_a_lost_zone_goes_unnoticed_and_a_third_node_only_delays(cluster: LocalC
         assert client.errors == []
 
         cluster.boreal("kill", "sn-3")
-        acknowledged = len(client.ledger.acknowledged)
+        acknowledged = len(client.commits)
         # A commit under way when the third node fell may still have had its four; no other has.
         with cluster.connect(options="-c statement_timeout=2000") as connection:
             assert connection.execute("select count(*) from pgbench_branches").fetchone() == (1,)
-        assert len(client.ledger.acknowledged) <= acknowledged + 1
+        assert len(client.commits) <= acknowledged + 1
         cluster.boreal("restart", "sn-3")
-        client.progress(20, timeout_s=TIMEOUT_S)
+        client.progress(20)
         assert client.errors == []
         client.stop()
         output = load.communicate(timeout=TIMEOUT_S)[0]
@@ -62,7 +63,7 @@ def test_a_lost_zone_goes_unnoticed_and_a_third_node_only_delays(cluster: LocalC
     cluster.boreal("restart", "sn-1")
     cluster.boreal("restart", "sn-2")
     until(lambda: all_caught_up(cluster), TIMEOUT_S, "the nodes that were away to catch up")
-    check_ledgers(cluster, client)
+    assert client.violations() == []
 
 
 @pytest.mark.long
@@ -71,7 +72,7 @@ def test_the_compute_node_holds_nothing_that_matters(
     cluster: LocalCluster, nodes_down: tuple[str, ...]
 ) -> None:
     epoch = cluster.status()["volume"]["epoch"]
-    with RecordingClient(cluster, f"compute-{len(nodes_down)}") as client:
+    with LedgerRun(cluster.dsn) as client:
         client.progress(30)
         for node in nodes_down:
             cluster.boreal("kill", node)
@@ -79,7 +80,7 @@ def test_the_compute_node_holds_nothing_that_matters(
         shutil.rmtree(cluster.directory / "db-1" / "pgdata", ignore_errors=True)
         client.progress(30)
     assert client.errors, "the client never noticed; was anything killed?"
-    check_ledgers(cluster, client)
+    assert client.violations() == []
     assert cluster.status()["volume"]["epoch"] > epoch
     for node in nodes_down:
         cluster.boreal("restart", node)
@@ -87,24 +88,24 @@ def test_the_compute_node_holds_nothing_that_matters(
 
 
 def test_postgres_alone_dies(cluster: LocalCluster) -> None:
-    with RecordingClient(cluster, "postgres") as client:
+    with LedgerRun(cluster.dsn) as client:
         client.progress(20)
         pid_file = cluster.directory / "db-1" / "pgdata" / "postmaster.pid"
         postmaster = int(pid_file.read_text().split()[0])
         cluster.kill_pid(postmaster, "postgres")
         client.progress(20)
-    check_ledgers(cluster, client)
+    assert client.violations() == []
 
 
 def test_everything_dies_at_once(cluster: LocalCluster) -> None:
-    with RecordingClient(cluster, "everything") as client:
+    with LedgerRun(cluster.dsn) as client:
         client.progress(30)
         # The control plane first: it would start the compute node again.
         for name in ("control", *NODES, "db-1"):
             cluster.boreal("kill", name)
         client.stop()
     cluster.up()
-    check_ledgers(cluster, client)
+    assert client.violations() == []
     until(lambda: all_caught_up(cluster), TIMEOUT_S, "the nodes to agree")
 
 

@@ -12,10 +12,12 @@ from concurrent.futures import ThreadPoolExecutor
 import psycopg
 import pytest
 
-from bench.faults import Kind, inject, postmaster
 from boreal.local import process_tree
 from boreal.local.processes import LocalProcesses
-from tests.cluster.local import LocalCluster, RecordingClient, check_ledgers, until
+from lab.experiment import FaultKind
+from lab.faults.signals import inject, postgres_processes
+from lab.workloads.ledger_run import LedgerRun
+from tests.cluster.local import LocalCluster, until
 from tests.cluster.roles import await_answer, settled
 from tests.support.waiting import TIMEOUT_S
 
@@ -100,10 +102,10 @@ def test_a_statement_is_cancelled_through_them(cluster: LocalCluster, role: str)
 
 def test_connections_wait_for_the_next_writer(cluster: LocalCluster) -> None:
     before = settled(cluster)
-    tree = process_tree.tree(postmaster(cluster.directory, before.writer))
+    postmaster, *_ = postgres_processes(cluster.directory, before.writer)
     with ThreadPoolExecutor(_HELD_CLIENTS) as threads:
-        inject(Kind.POSTGRES_KILLED, cluster.directory, before.writer)
-        until(lambda: not process_tree.exists(tree[0]), TIMEOUT_S, "the writer to be gone")
+        inject(FaultKind.KILL_POSTGRES, cluster.directory, before.writer)
+        until(lambda: not process_tree.exists(postmaster), TIMEOUT_S, "the writer to be gone")
         held = [threads.submit(who, cluster.dsn, 60) for _ in range(_HELD_CLIENTS)]
         answers = {each.result(timeout=TIMEOUT_S) for each in held}
     after = settled(cluster)
@@ -116,7 +118,7 @@ def test_readers_are_left_out_while_they_are_away(cluster: LocalCluster) -> None
     writer = settled(cluster).writer
     one, other = cluster.reader_names()
     processes = LocalProcesses(cluster.directory)
-    with RecordingClient(cluster, "frozen") as client:
+    with LedgerRun(cluster.dsn) as client:
         for frozen, led_to in ((one, other), (other, writer)):
             processes.pause(frozen)
             await_readers(cluster, led_to)
@@ -126,7 +128,7 @@ def test_readers_are_left_out_while_they_are_away(cluster: LocalCluster) -> None
         await_readers(cluster, one, other)
         client.progress(10)
     assert client.errors == []
-    check_ledgers(cluster, client)
+    assert client.violations() == []
 
 
 def await_readers(cluster: LocalCluster, *names: str) -> None:
@@ -153,12 +155,12 @@ def test_they_lead_on_without_a_control_plane(cluster: LocalCluster) -> None:
 def test_a_move_is_followed(cluster: LocalCluster) -> None:
     before = settled(cluster)
     target = cluster.reader_names()[0]
-    with RecordingClient(cluster, "move") as client:
+    with LedgerRun(cluster.dsn) as client:
         client.progress(10)
         cluster.boreal("failover", f"--target={target}")
         assert who(cluster.dsn) == target
         client.progress(10)
-    check_ledgers(cluster, client)
+    assert client.violations() == []
     settled(cluster)
     await_readers(cluster, *cluster.reader_names())
     assert before.writer in cluster.reader_names()

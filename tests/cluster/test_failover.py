@@ -3,7 +3,7 @@ never a second one, and the old one comes back as a reader by itself.
 
 Method: one cluster of three instances, db-3 of the first tier. Clients commit row after row through
 the writer endpoint and note who acknowledged what; watchers look at each instance as long as it
-holds itself for the writer (bench/ledger.py has both, and the rules they are judged by). Three
+holds itself for the writer (lab.workloads.ledger_run). Three
 frozen storage nodes stop a failover half-way for as long as is needed.
 """
 
@@ -11,28 +11,19 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager
+from contextlib import contextmanager
 
 import psutil
 import psycopg
 import pytest
 
-from bench.control import Control
-from bench.faults import UNPLANNED, Kind, inject
-from bench.ledger import (
-    SCHEMA,
-    Ack,
-    LedgerClient,
-    Watcher,
-    lost,
-    out_of_order,
-    shared_timelines,
-    stale,
-)
 from boreal.local.processes import LocalProcesses
 from boreal.rpc.generated import compute_pb2
+from lab.experiment import FaultKind
+from lab.faults.signals import inject
+from lab.workloads.ledger_run import LedgerRun
 from tests.cluster.local import LocalCluster, until
-from tests.cluster.roles import await_answer, await_replay, settled
+from tests.cluster.roles import ask_control, await_answer, await_replay, settled
 from tests.support.waiting import TIMEOUT_S
 
 READERS = 1
@@ -46,8 +37,6 @@ _NODES = ("sn-1", "sn-3", "sn-5")
 @pytest.fixture(name="cluster", scope="module")
 def _cluster(cluster: LocalCluster) -> Iterator[LocalCluster]:
     cluster.boreal("add-reader", "--tier=0")
-    cluster.query("drop table ledger")
-    cluster.query(SCHEMA)
     settled(cluster)
     yield cluster
     if cluster.writer_name() == _FIRST_TIER:
@@ -55,64 +44,17 @@ def _cluster(cluster: LocalCluster) -> Iterator[LocalCluster]:
     cluster.boreal("remove-reader", _FIRST_TIER)
 
 
-class Observed:
-    """Clients and watchers at work, and what must hold when they are done."""
-
-    def __init__(self, cluster: LocalCluster, first_client: int) -> None:
-        self._cluster = cluster
-        self.clients = [
-            LedgerClient(cluster.dsn, number, pause_s=0.05)
-            for number in (first_client, first_client + 1)
-        ]
-        self.watchers = [
-            Watcher(cluster.dsn_of(name), name, first_client, patience_s=20, pause_s=0.05)
-            for name in cluster.instances
-        ]
-
-    def progress(self, *, by: str | None = None, other_than: str | None = None) -> None:
-        """Wait until every client has another commit acknowledged, by whom it is to be."""
-
-        def meant(ack: Ack) -> bool:
-            return by in {None, ack.writer} and ack.writer != other_than
-
-        for client in self.clients:
-            assert client.wait_for(meant, TIMEOUT_S), (
-                f"no commit acknowledged by {by or 'anybody'}; {client.last_failure}"
-            )
-
-    @property
-    def acks(self) -> list[Ack]:
-        """Of all clients."""
-        return [ack for client in self.clients for ack in client.acks]
-
-    def check(self) -> None:
-        """What was acknowledged is everywhere, in one order, and no writer hid any of it."""
-        acks = self.acks
-        await_replay(self._cluster)
-        for name in self._cluster.instances:
-            rows = self._cluster.query(
-                "select client, number from ledger", self._cluster.dsn_of(name)
-            )
-            assert lost(acks, {(client, number) for client, number in rows}) == [], name
-        assert out_of_order(acks) == []
-        assert shared_timelines(acks) == {}
-        assert stale([sight for each in self.watchers for sight in each.sights], acks) == []
-
-
 @contextmanager
-def observed(cluster: LocalCluster) -> Iterator[Observed]:
-    """Clients and watchers until the end of the block; then, all being settled, the check."""
-    ((first,),) = cluster.query("select coalesce(max(client), 0) + 1 from ledger")
-    everybody = Observed(cluster, first)
-    with ExitStack() as running:
-        for worker in (*everybody.clients, *everybody.watchers):
-            running.enter_context(worker)
-        everybody.progress()
-        yield everybody
+def observed(cluster: LocalCluster) -> Iterator[LedgerRun]:
+    """Run ledger clients and stale-read watchers during the block, and check them afterwards."""
+    instances = {name: cluster.dsn_of(name) for name in cluster.instances}
+    with LedgerRun(cluster.dsn, clients=2, timeout_s=1, instances=instances) as clients:
+        await_replay(cluster)
+        clients.progress()
+        yield clients
         settled(cluster)
-        everybody.progress()
-        until(lambda: len(everybody.acks) > 10, TIMEOUT_S, "enough commits to judge by")
-    everybody.check()
+        clients.progress(5)
+    assert clients.violations() == []
 
 
 def failovers_since(cluster: LocalCluster, count: int) -> list[str]:
@@ -164,18 +106,24 @@ def test_a_snapshot_on_another_reader_survives_the_new_writers_vacuum(
 @pytest.mark.parametrize(
     "kind",
     [
-        pytest.param(kind, marks=pytest.mark.long if "agent" in kind.value else ())
-        for kind in UNPLANNED
+        FaultKind.KILL_POSTGRES,
+        FaultKind.FREEZE,
+        pytest.param(FaultKind.KILL_AGENT, marks=[pytest.mark.long, pytest.mark.safety]),
+        pytest.param(FaultKind.FREEZE_AGENT, marks=[pytest.mark.long, pytest.mark.safety]),
     ],
 )
-def test_a_writer_that_fails_is_replaced(cluster: LocalCluster, kind: Kind) -> None:
+def test_a_writer_that_fails_is_replaced(cluster: LocalCluster, kind: FaultKind) -> None:
     before = settled(cluster)
+    processes = LocalProcesses(cluster.directory)
     with observed(cluster) as clients:
-        undo = inject(kind, cluster.directory, before.writer)
+        if kind is FaultKind.FREEZE:
+            processes.pause(before.writer)
+        else:
+            inject(kind, cluster.directory, before.writer)
         clients.progress(other_than=before.writer)
-        if undo is not None:
-            clients.progress()  # the cluster has gone on for a while
-            undo()
+        if kind in (FaultKind.FREEZE, FaultKind.FREEZE_AGENT):
+            clients.progress()  # the new writer is ahead when the old one resumes
+            processes.resume(before.writer)
         after = settled(cluster)
         assert after.writer != before.writer
         assert after.volume.epoch > before.volume.epoch
@@ -201,13 +149,12 @@ def test_the_first_tier_takes_over_and_it_is_told(cluster: LocalCluster) -> None
 def test_a_session_of_a_deposed_writer_ends(cluster: LocalCluster) -> None:
     before = settled(cluster)
     with observed(cluster) as clients, cluster.connect(cluster.dsn_of(before.writer)) as session:
-        undo = inject(Kind.AGENT_FROZEN, cluster.directory, before.writer)
-        assert undo is not None
+        inject(FaultKind.FREEZE_AGENT, cluster.directory, before.writer)
         clients.progress(other_than=before.writer)
         with ThreadPoolExecutor() as threads:
-            asked = threads.submit(session.execute, "select max(number) from ledger")
+            asked = threads.submit(session.execute, "select max(number) from lab_ledger")
             clients.progress()
-            undo()
+            LocalProcesses(cluster.directory).resume(before.writer)
             with pytest.raises(psycopg.OperationalError):
                 asked.result(timeout=TIMEOUT_S)
 
@@ -245,7 +192,7 @@ def test_transactions_may_end_before_a_writer_is_moved(cluster: LocalCluster) ->
             working.execute, "insert into moved select 2 from pg_advisory_lock(7) returning n"
         )
         until(lambda: _waits(cluster), TIMEOUT_S, "the statement to run")
-        Control(cluster.directory).fail_over()
+        ask_control(cluster, lambda control: control.failover(""))
         assert work.result(timeout=TIMEOUT_S).fetchall() == [(2,)]
         with pytest.raises(psycopg.OperationalError):
             idle.execute("commit")
@@ -278,7 +225,7 @@ def stopped_half_way(cluster: LocalCluster, writer: str) -> Iterator[str]:
     for node in _NODES:
         processes.pause(node)
     try:
-        inject(Kind.POSTGRES_KILLED, cluster.directory, writer)
+        inject(FaultKind.KILL_POSTGRES, cluster.directory, writer)
         yield until(lambda: _promoting(cluster, writer), TIMEOUT_S, "a reader to be appointed")
     finally:
         for node in _NODES:
@@ -324,9 +271,9 @@ def test_nothing_is_decided_while_there_is_no_control_plane(cluster: LocalCluste
     with observed(cluster) as clients:
         cluster.boreal("kill", "control")
         clients.progress(by=before.writer)
-        cluster.query("select count(*) from ledger", cluster.reader_dsn)
-        inject(Kind.POSTGRES_KILLED, cluster.directory, before.writer)
-        cluster.query("select count(*) from ledger", cluster.dsn_of(reader))
+        cluster.query("select count(*) from lab_ledger", cluster.reader_dsn)
+        inject(FaultKind.KILL_POSTGRES, cluster.directory, before.writer)
+        cluster.query("select count(*) from lab_ledger", cluster.dsn_of(reader))
         assert _promoting(cluster) is None
         cluster.boreal("restart", "control")
         clients.progress()

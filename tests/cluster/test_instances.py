@@ -8,7 +8,8 @@ from __future__ import annotations
 import psycopg
 import pytest
 
-from tests.cluster.local import LocalCluster, RecordingClient, check_ledgers, until
+from lab.workloads.ledger_run import LedgerRun
+from tests.cluster.local import LocalCluster, until
 from tests.support.waiting import TIMEOUT_S
 
 READERS = 1
@@ -101,13 +102,13 @@ def _seen(cluster: LocalCluster, instance: str, table: str) -> bool:
 @pytest.mark.long
 def test_a_restarted_writer_is_a_reader_and_there_is_a_writer(cluster: LocalCluster) -> None:
     former = cluster.writer_name()
-    with RecordingClient(cluster, "restart") as client:
+    with LedgerRun(cluster.dsn) as client:
         client.progress(20)
         cluster.boreal("restart", former)
         with cluster.connect() as connection:
             connection.execute("insert into ledger values ('after', 1)")
         client.progress(20)
-    check_ledgers(cluster, client)
+    assert client.violations() == []
     assert cluster.writer_name() != former
     assert number(cluster, cluster.dsn_of(former), "select pg_is_in_recovery()::int") == 1
 

@@ -13,8 +13,9 @@ import time
 import pytest
 
 from boreal.local.cluster import directory_of
+from lab.workloads.ledger_run import LedgerRun
 from tests.cluster.clones import names, volumes
-from tests.cluster.local import BOREAL, LocalCluster, RecordingClient, check_ledgers, until
+from tests.cluster.local import BOREAL, LocalCluster, until
 from tests.support.waiting import TIMEOUT_S
 
 COMMAND = "the command"
@@ -46,9 +47,9 @@ def disturbed(cluster: LocalCluster, chance: random.Random, verb: str, *argument
 @pytest.mark.parametrize("seed", range(12))
 def test_a_clone_is_whole_or_gone(cluster: LocalCluster, seed: int) -> None:
     chance, before = random.Random(seed), volumes(cluster)
-    with RecordingClient(cluster, f"original {seed}") as client:
+    with LedgerRun(cluster.dsn) as client:
         client.progress(20)
-        acknowledged = set(client.ledger.acknowledged)
+        acknowledged = client.rows()
         disturbed(cluster, chance, "clone", "dev")
         if "dev" in names(cluster):
             cluster.boreal("up", "--cluster=dev")
@@ -56,12 +57,11 @@ def test_a_clone_is_whole_or_gone(cluster: LocalCluster, seed: int) -> None:
             cluster.boreal("drop", "dev", "--yes", check=False)
             cluster.boreal("clone", "dev")
         dev = LocalCluster(directory_of(cluster.directory, "dev"))
-        rows = dev.query(f"select n from ledger where client = '{client.name}'")
-        assert acknowledged <= {n for (n,) in rows}
+        assert acknowledged <= set(dev.query("select client, number from lab_ledger"))
         disturbed(cluster, chance, "drop", "dev", "--yes")
         cluster.boreal("drop", "dev", "--yes", check=False)
         client.progress(20)
-    check_ledgers(cluster, client)
+    assert client.violations() == []
     assert names(cluster) == ["main"]
     assert not dev.directory.exists()
     until(lambda: volumes(cluster) == before, TIMEOUT_S, "what was dropped to be deleted")

@@ -17,7 +17,8 @@ from contextlib import ExitStack, contextmanager
 import psutil
 import pytest
 
-from tests.cluster.local import LocalCluster, RecordingClient, check_ledgers, until
+from lab.workloads.ledger_run import LedgerRun
+from tests.cluster.local import LocalCluster, until
 from tests.support.waiting import TIMEOUT_S
 
 READERS = 2
@@ -68,12 +69,12 @@ def _trouble(cluster: LocalCluster, after: int) -> list[str]:
 @pytest.mark.long  # in short: tests/control_plane/test_control_presence.py
 def test_who_is_starved_keeps_his_role_and_who_is_killed_loses_it(cluster: LocalCluster) -> None:
     writer, before = cluster.writer_name(), len(cluster.events())
-    with starved(cluster), RecordingClient(cluster, "patient") as client:
-        client.progress(20, timeout_s=TIMEOUT_S)
+    with starved(cluster), LedgerRun(cluster.dsn) as client:
+        client.progress(20)
         assert _trouble(cluster, before) == []
         cluster.boreal("kill", writer, timeout_s=TIMEOUT_S)
         until(lambda: _trouble(cluster, before), TIMEOUT_S, "the writer to be missed")
-        client.progress(1, timeout_s=TIMEOUT_S)
+        client.progress(1)
         client.stop()
         assert cluster.writer_name() != writer
-    check_ledgers(cluster, client)
+    assert client.violations() == []

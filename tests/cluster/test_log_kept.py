@@ -9,11 +9,10 @@ from __future__ import annotations
 import pytest
 
 from boreal.types import WAL_SEGMENT_BYTES, parse_lsn
+from lab.workloads.ledger_run import LedgerRun
 from tests.cluster.local import (
     NODES,
     LocalCluster,
-    RecordingClient,
-    check_ledgers,
     local_cluster,
     until,
 )
@@ -60,9 +59,8 @@ def scl(cluster: LocalCluster, name: str) -> int:
 @pytest.mark.timeout(900)
 def test_log_is_dropped_once_nobody_needs_it_and_not_before() -> None:
     with local_cluster("--retain-log-mib=16", "--history-size=0") as cluster:
-        cluster.query("create table ledger (client text, n int)")
         cluster.query("create table filled (n int)")
-        with RecordingClient(cluster, "one") as client:
+        with LedgerRun(cluster.dsn) as client:
             began = max(starts(cluster).values())
             go_on(cluster, 6)
             dropped = moved_past(cluster, began)
@@ -93,6 +91,6 @@ def test_log_is_dropped_once_nobody_needs_it_and_not_before() -> None:
 
             cluster.kill_cold()
             client.progress(20)
-        check_ledgers(cluster, client)
+        assert client.violations() == []
         for node in cluster.status()["storage"]:
             assert node["failure"] is None

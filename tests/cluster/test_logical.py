@@ -24,8 +24,9 @@ import pytest
 from boreal.local.cluster import directory_of
 from compute_node.config import ADMIN, DATABASE
 from compute_node.engines.postgres.server.slots import KEPT_FOR_SLOTS_MIB
+from lab.workloads.ledger_run import LedgerRun
 from tests.cluster.clones import clone
-from tests.cluster.local import LocalCluster, RecordingClient, check_ledgers, until
+from tests.cluster.local import LocalCluster, until
 from tests.cluster.roles import await_new_life, settled
 from tests.cluster.test_aws import available, deleted
 from tests.support.aws_account import Account
@@ -40,7 +41,11 @@ FAILOVERS = 25
 pytestmark = pytest.mark.timeout(1800)
 
 LEDGER = "create table ledger (client text, n int, primary key (client, n))"
-ROWS = "select client, n from ledger order by 1, 2"
+LAB_TABLES = [
+    f"create table lab_{name} (client int, number int, primary key (client, number))"
+    for name in ("stream", "once")
+]
+ROWS = "table ledger union all select client::text, number from lab_stream order by 1, 2"
 SENT = "select n from sent order by n"
 SUBSCRIPTIONS = (
     "select subname::text, subenabled, subslotname::text from pg_subscription order by 1"
@@ -51,7 +56,8 @@ INSERTED = re.compile(rb"N\x00\x02t....(\w+)t....(\d+)\n", re.DOTALL)
 
 @pytest.fixture(name="cluster", scope="module")
 def _cluster(cluster: LocalCluster) -> LocalCluster:
-    cluster.query("create publication changes for table ledger")
+    cluster.query("; ".join(LAB_TABLES))
+    cluster.query("create publication changes for table ledger, lab_stream, lab_once")
     administer(cluster, "alter role boreal replication")
     return cluster
 
@@ -59,7 +65,7 @@ def _cluster(cluster: LocalCluster) -> LocalCluster:
 @pytest.fixture(name="stock", scope="module")
 def _stock() -> Iterator[StockPostgres]:
     with stock_postgres() as running:
-        running.run(LEDGER)
+        running.run(LEDGER, *LAB_TABLES)
         yield running
 
 
@@ -130,16 +136,16 @@ def test_subscribers_go_on_whoever_writes(cluster: LocalCluster, stock: StockPos
     cluster.query("select pg_create_logical_replication_slot('stream', 'pgoutput')")
     execute(stock, f"create subscription follower connection '{cluster.dsn}' publication changes")
     with pg_recvlogical(cluster, "stream") as received:
-        with RecordingClient(cluster, "a") as client:
-            client.progress(50, TIMEOUT_S)
+        with LedgerRun(cluster.dsn, "stream", create=False) as client:
+            client.progress(50)
             cluster.boreal("failover")
-            client.progress(50, TIMEOUT_S)
+            client.progress(50)
             settled(cluster)
             writer = cluster.writer_name()
             killed = kill(cluster, writer)
-            client.progress(50, TIMEOUT_S)
+            client.progress(50)
             await_new_life(cluster, writer, killed)
-        check_ledgers(cluster, client)
+        assert client.violations() == []
         rows = await_equal(cluster, stock)
         until(lambda: set(received.rows()) == set(rows), TIMEOUT_S, "all of them to be received")
     cluster.boreal("down", timeout_s=TIMEOUT_S)
@@ -322,12 +328,12 @@ def test_a_planned_failover_sends_nothing_twice(cluster: LocalCluster) -> None:
     """Also not to a `pg_recvlogical`, which remembers nothing of what it has."""
     cluster.query("select pg_create_logical_replication_slot('once', 'pgoutput')")
     with pg_recvlogical(cluster, "once") as received:
-        with RecordingClient(cluster, "once") as client:
+        with LedgerRun(cluster.dsn, "once", create=False) as client:
             for _ in range(FAILOVERS):
-                client.progress(50, TIMEOUT_S)
+                client.progress(50)
                 cluster.boreal("failover")
                 settled(cluster)
-        rows = [row for row in cluster.query(ROWS) if row[0] == "once"]
+        rows = cluster.query("select client::text, number from lab_once")
         until(lambda: set(received.rows()) >= set(rows), TIMEOUT_S, "all of them to be received")
         twice = [row for row, times in Counter(received.rows()).items() if times > 1]
         assert not twice

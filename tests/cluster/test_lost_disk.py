@@ -10,7 +10,8 @@ import shutil
 
 import pytest
 
-from tests.cluster.local import LocalCluster, RecordingClient, check_ledgers, until
+from lab.workloads.ledger_run import LedgerRun
+from tests.cluster.local import LocalCluster, until
 from tests.support.waiting import TIMEOUT_S
 
 
@@ -39,7 +40,7 @@ def whole(cluster: LocalCluster) -> None:
 @pytest.mark.timeout(900)
 def test_a_lost_zone_and_one_more(cluster: LocalCluster) -> None:
     """No commit can be acknowledged until one of them is a copy again."""
-    with RecordingClient(cluster, "lost zone") as client:
+    with LedgerRun(cluster.dsn) as client:
         client.progress(20)
         lose_disk(cluster, "sn-1", "sn-3", "sn-4")
         client.progress(20)
@@ -47,17 +48,18 @@ def test_a_lost_zone_and_one_more(cluster: LocalCluster) -> None:
         assert "0  pages differ" in cluster.boreal("verify")
         cluster.kill_cold()
         client.progress(20)
-    check_ledgers(cluster, client)
+    assert client.violations() == []
 
 
 @pytest.mark.long
+@pytest.mark.safety
 @pytest.mark.timeout(900)
 def test_two_lost_disks(cluster: LocalCluster) -> None:
     cluster.query(
         "create table filled as select n, repeat('x', 500) from generate_series(1, 9000) n"
     )
     cluster.query("create unlogged table fleeting as select n from generate_series(1, 9000) n")
-    with RecordingClient(cluster, "lost disks") as client:
+    with LedgerRun(cluster.dsn) as client:
         client.progress(20)
         lose_disk(cluster, "sn-3", "sn-6")
         until(lambda: "lost" in str(failures(cluster)), TIMEOUT_S, "the loss to be noticed")
@@ -72,7 +74,7 @@ def test_two_lost_disks(cluster: LocalCluster) -> None:
         client.progress(20)
         cluster.kill_cold()
         client.progress(20)
-    check_ledgers(cluster, client)
+    assert client.violations() == []
     cluster.boreal("restart", "sn-1")
     cluster.boreal("restart", "sn-2")
     whole(cluster)

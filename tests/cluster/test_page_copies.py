@@ -9,7 +9,8 @@ from __future__ import annotations
 
 import pytest
 
-from tests.cluster.local import NODES, RecordingClient, check_ledgers, local_cluster
+from lab.workloads.ledger_run import LedgerRun
+from tests.cluster.local import NODES, local_cluster
 from tests.cluster.test_log_kept import go_on, moved_past, starts
 from tests.cluster.test_lost_disk import lose_disk, whole
 
@@ -19,9 +20,8 @@ KEEPERS = ("sn-1", "sn-3", "sn-5")
 @pytest.mark.timeout(900)
 def test_one_node_of_each_zone_makes_pages() -> None:
     with local_cluster("--page-copies=3", "--retain-log-mib=16", "--history-size=0") as cluster:
-        cluster.query("create table ledger (client text, n int, primary key (client, n))")
         cluster.query("create table filled (n int)")
-        with RecordingClient(cluster, "one") as client:
+        with LedgerRun(cluster.dsn) as client:
             began = max(starts(cluster).values())
             go_on(cluster, 5)
             moved_past(cluster, began)
@@ -41,7 +41,7 @@ def test_one_node_of_each_zone_makes_pages() -> None:
             cluster.boreal("restart", "sn-3")
             cluster.boreal("restart", "sn-5")
             whole(cluster)
-        check_ledgers(cluster, client)
+        assert client.violations() == []
         verified = cluster.boreal("verify")
         assert "0  pages differ" in verified
         assert "sn-1, sn-3, sn-5" in verified

@@ -16,7 +16,8 @@ from typing import Any, Self
 import psycopg
 import pytest
 
-from tests.cluster.local import LocalCluster, RecordingClient, check_ledgers, until
+from lab.workloads.ledger_run import LedgerRun
+from tests.cluster.local import LocalCluster, until
 from tests.cluster.roles import await_answer, await_new_life, await_replay, settled
 from tests.support.waiting import TIMEOUT_S
 
@@ -345,7 +346,7 @@ def test_storage_has_the_pages_that_everybody_sees(cluster: LocalCluster) -> Non
 
 def test_readers_hold_nobody_up(cluster: LocalCluster) -> None:
     readers = cluster.reader_names()
-    with RecordingClient(cluster, "frozen readers") as client:
+    with LedgerRun(cluster.dsn) as client:
         client.progress(10)
         for name in readers:
             cluster.boreal("pause", name)
@@ -356,7 +357,7 @@ def test_readers_hold_nobody_up(cluster: LocalCluster) -> None:
     assert client.errors == []
     settled(cluster)
     await_replay(cluster)
-    count = "select count(*) from ledger where client = 'frozen readers'"
+    count = "select count(*) from lab_ledger"
     expected = cluster.query(count)
     for name in readers:
         assert cluster.query(count, cluster.dsn_of(name)) == expected
@@ -383,7 +384,7 @@ def test_a_frozen_reader_holds_up_no_remote_apply_for_long(cluster: LocalCluster
 def test_a_reader_comes_back(cluster: LocalCluster, how: str) -> None:
     before = settled(cluster)
     name = cluster.reader_names()[0]
-    with RecordingClient(cluster, f"reader {how}") as client:
+    with LedgerRun(cluster.dsn) as client:
         client.progress(10)
         former = cluster.instance_status(name).incarnation
         cluster.boreal(how, name)
@@ -393,9 +394,9 @@ def test_a_reader_comes_back(cluster: LocalCluster, how: str) -> None:
     after = settled(cluster)
     assert (after.writer, after.volume.epoch) == (before.writer, before.volume.epoch)
     await_replay(cluster, name)
-    count = f"select count(*) from ledger where client = 'reader {how}'"
+    count = "select count(*) from lab_ledger"
     assert cluster.query(count, cluster.dsn_of(name)) == cluster.query(count)
-    check_ledgers(cluster, client)
+    assert client.violations() == []
 
 
 def test_a_reader_is_added_and_removed(cluster: LocalCluster) -> None:

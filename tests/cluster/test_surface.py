@@ -15,7 +15,8 @@ import pytest
 
 from boreal.local import cluster as clusters
 from boreal.types import PAGE_BYTES
-from tests.cluster.local import LocalCluster, RecordingClient, check_ledgers
+from lab.workloads.ledger_run import LedgerRun
+from tests.cluster.local import LocalCluster
 from tests.support.waiting import TIMEOUT_S
 
 pytestmark = pytest.mark.timeout(900)
@@ -175,7 +176,7 @@ def test_a_storage_nodes_log_is_postgres_wal(cluster: LocalCluster) -> None:
 
 @pytest.mark.long
 def test_down_leaves_nothing_and_up_goes_on(cluster: LocalCluster) -> None:
-    with RecordingClient(cluster, "down") as client:
+    with LedgerRun(cluster.dsn) as client:
         client.progress(30)
     before = {process.pid for process in _processes_of(cluster)}
     assert len(before) >= len(clusters.ZONES) + 2
@@ -183,7 +184,7 @@ def test_down_leaves_nothing_and_up_goes_on(cluster: LocalCluster) -> None:
     assert _processes_of(cluster) == []
     cluster.boreal("down")
     cluster.up()
-    check_ledgers(cluster, client)
+    assert client.violations() == []
 
 
 def _processes_of(cluster: LocalCluster) -> list[psutil.Process]:

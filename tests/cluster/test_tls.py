@@ -41,8 +41,9 @@ from boreal.rpc.generated import (
 )
 from boreal.rpc.identity import PEER_NAME, Identity
 from boreal.types import VolumeId
+from lab.workloads.ledger_run import LedgerRun
 from tests.cluster.lending import Lender
-from tests.cluster.local import LocalCluster, RecordingClient, check_ledgers, until
+from tests.cluster.local import LocalCluster, until
 from tests.support.ports import free_ports
 from tests.support.waiting import TIMEOUT_S
 
@@ -252,12 +253,12 @@ def test_a_process_without_a_certificate_is_not_taken_in(
 def test_commits_go_on_beside_them(cluster: LocalCluster, foreign: Path) -> None:
     """Who knocks in vain holds nobody up."""
     frames = [node.frames_port for node in cluster.config.storage]
-    with RecordingClient(cluster, "beside") as client:
+    with LedgerRun(cluster.dsn) as client:
         for port in frames * 5:
             answer(port, b"", context_of(cluster, foreign, Intruder.FOREIGN))
         client.progress(20)
     assert client.errors == []
-    check_ledgers(cluster, client)
+    assert client.violations() == []
 
 
 # --- clients -------------------------------------------------------------------------------------

@@ -1,7 +1,7 @@
 """Goal: a cluster in containers keeps what it acknowledged, whatever is killed or cut off.
 
 Method: `make compose-up` builds the image and starts the cluster; clients that write down every
-acknowledged commit go on through the writer endpoint all the while (bench.ledger); containers are
+acknowledged commit go on through the writer endpoint all the while (LedgerRun); containers are
 killed by `docker kill`, partitioned by `docker network disconnect`, and looked at by `boreal
 --control`, from outside. At the end every acknowledged commit must be there, and the order of the
 acknowledgements must be that of the log. Afterwards nothing is left.
@@ -24,7 +24,7 @@ import psycopg
 import pytest
 from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
-from bench.ledger import SCHEMA, LedgerClient, longest_gap_s, lost, out_of_order, shared_timelines
+from lab.workloads.ledger_run import LedgerRun
 from tests.cluster.local import BOREAL, until
 from tests.deploy.composed import REPOSITORY, ComposedCluster, composed_cluster
 from tests.deploy.docker_engine import docker, engine, need_base_image, run
@@ -47,13 +47,11 @@ class Running:
     """The cluster, and who writes to it all the while."""
 
     cluster: ComposedCluster
-    clients: tuple[LedgerClient, ...]
+    ledger: LedgerRun
 
     def progress(self) -> None:
         """Every client gets a commit acknowledged that it had not asked for before."""
-        for client in self.clients:
-            count = len(client.acks)
-            until(lambda: len(client.acks) > count + 1, _AWAY_S, "a commit")  # noqa: B023
+        self.ledger.progress()
 
 
 @pytest.fixture(scope="module")
@@ -62,14 +60,8 @@ def running() -> Iterator[Running]:
         stack.enter_context(engine())
         need_base_image()
         cluster = stack.enter_context(composed_cluster())
-        cluster.query(SCHEMA)
-        clients = tuple(
-            LedgerClient(cluster.dsn, number, patience_s=_PATIENCE_S, pause_s=0.01)
-            for number in range(_CLIENTS)
-        )
-        for client in clients:
-            stack.enter_context(client)
-        yield Running(cluster, clients)
+        ledger = LedgerRun(cluster.dsn, clients=_CLIENTS, rate=100, timeout_s=_PATIENCE_S)
+        yield Running(cluster, stack.enter_context(ledger))
 
 
 def whole(cluster: ComposedCluster) -> None:
@@ -158,7 +150,7 @@ def test_a_storage_zone_dies_unnoticed(running: Running) -> None:
     with cluster.pgbench("-i", "-q", "-s", "1") as initializing:
         output = initializing.communicate(timeout=120)[0]
     assert initializing.returncode == 0, output
-    failures = [sum(client.failures.values()) for client in running.clients]
+    failures = len(running.ledger.errors)
     with cluster.pgbench("-n", "-c", "4", "-T", "12") as load:
         running.progress()
         cluster.kill("sn-3", "sn-4")
@@ -168,7 +160,7 @@ def test_a_storage_zone_dies_unnoticed(running: Running) -> None:
         output = load.communicate(timeout=120)[0]
     assert load.returncode == 0, output
     assert "number of failed transactions: 0 " in output
-    assert [sum(client.failures.values()) for client in running.clients] == failures
+    assert len(running.ledger.errors) == failures
     cluster.start("sn-3", "sn-4")
     whole(cluster)
 
@@ -202,7 +194,7 @@ def test_any_two_kinds_crash_at_once(running: Running, kinds: tuple[str, str]) -
     running.progress()
     cluster.boreal("wait", "--readers=2")
     whole(cluster)
-    gap_s = max(longest_gap_s(client.acks, began) for client in running.clients)
+    gap_s = running.ledger.longest_stall_s(began)
     print(f"\n{' and '.join(kinds)} crashed: writes stood still for {gap_s:.1f} s at the most")
 
 
@@ -337,7 +329,7 @@ def test_awss_tools_work(running: Running) -> None:
     answer = account.aws(
         f"rds-data execute-statement --resource-arn {found['DBClusterArn']} "
         f"--secret-arn '{found['MasterUserSecret']['SecretArn']}' "
-        "--sql 'select count(*) > 0 from ledger'"
+        "--sql 'select count(*) > 0 from lab_ledger'"
     )
     assert answer["records"] == [[{"booleanValue": True}]]
     before = cluster.writer()
@@ -364,18 +356,5 @@ def test_a_token_lets_in(running: Running) -> None:
 
 
 def test_every_acknowledged_commit_is_there(running: Running) -> None:
-    for client in running.clients:
-        client.stop()
-    acks = [ack for client in running.clients for ack in client.acks]
-    rows = running.cluster.query("select client, number from ledger")
-    present = {(int(client), int(number)) for client, number in rows}
-    assert len(acks) > 100
-    assert lost(acks, present) == []
-    assert out_of_order(acks) == []
-    assert shared_timelines(acks) == {}
-    sent = {(ack.client, ack.number) for ack in acks}
-    unknown = {
-        (at, number) for at, client in enumerate(running.clients) for number in client.unknown
-    }
-    assert present <= sent | unknown
-    print(f"{len(acks)} commits acknowledged, all there; {len(unknown)} of unknown outcome")
+    assert running.ledger.violations() == []
+    assert len(running.ledger.commits) > 100

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from random import Random
 
 from lab.history import Operation, Outcome
-from lab.result import Fault, Holds, Result, Span, Verdict
+from lab.result import Fault, Result, Span, Verdict, VerdictStatus
 
 KILLED_S, PROMOTED_S, BACK_S = 1 / 3, 2.0, 6.0
 """When, as a part of the run, the writer dies; how long later there is another; it is a reader."""
@@ -19,7 +19,7 @@ def example(*, duration_s: float = 120, clients: int = 12, seed: int = 7) -> Res
     killed_s, lost_s, found_s = (duration_s * part for part in (KILLED_S, LOST_S, FOUND_S))
     promoted_s = killed_s + PROMOTED_S
 
-    def ask(client: int, workload: str) -> Iterator[Operation]:
+    def status(client: int, workload: str) -> Iterator[Operation]:
         now_s = random.random() / 10
         while now_s < duration_s:
             took_s = random.lognormvariate(-4.6 if workload == "bank" else -5.3, 0.45)
@@ -51,7 +51,7 @@ def example(*, duration_s: float = 120, clients: int = 12, seed: int = 7) -> Res
     operations = [
         each
         for client in range(clients)
-        for each in ask(client, "lookups" if client % 3 == 0 else "bank")
+        for each in status(client, "lookups" if client % 3 == 0 else "bank")
     ]
     return Result(
         name="Kill the writer, then lose a zone",
@@ -101,12 +101,12 @@ def example(*, duration_s: float = 120, clients: int = 12, seed: int = 7) -> Res
         verdicts=(
             Verdict(
                 expectation="no acknowledged transfer is lost",
-                holds=Holds.PASSED,
+                holds=VerdictStatus.PASSED,
                 summary="All 31,204 acknowledged transfers are there.",
             ),
             Verdict(
                 expectation="reads are never older than 100 ms",
-                holds=Holds.FAILED,
+                holds=VerdictStatus.FAILED,
                 summary="2 of 18,377 reads missed a transfer acknowledged more than 100 ms before.",
                 evidence=(
                     "client 3 read account 17 = 940 at 74.212 s; 915 was acknowledged at 74.058 s",
@@ -115,12 +115,12 @@ def example(*, duration_s: float = 120, clients: int = 12, seed: int = 7) -> Res
             ),
             Verdict(
                 expectation="no stall is longer than 5 s",
-                holds=Holds.PASSED,
+                holds=VerdictStatus.PASSED,
                 summary="The longest of 1 stall lasted 2.0 s.",
             ),
             Verdict(
                 expectation="a backtrack loses nothing before its moment",
-                holds=Holds.VOID,
+                holds=VerdictStatus.VOID,
                 summary="Nobody backtracked.",
             ),
         ),

@@ -15,7 +15,7 @@ from hypothesis import strategies as some
 from lab.checkers import EXPECTATIONS
 from lab.checkers.cycles import components, short_cycle
 from lab.history import Operation, from_lines, to_lines
-from lab.result import Holds
+from lab.result import VerdictStatus
 from tests.lab.histories import FAILED, LEVELS, UNKNOWN, names, operation, simulated
 
 judge = EXPECTATIONS["consistent"].judge
@@ -100,7 +100,7 @@ def test_an_anomaly_is_found_where_it_is_forbidden(anomaly: str, level: str) -> 
     verdict = judge(history(level, transactions))
     forbidden = LEVELS.index(level) >= LEVELS.index(weakest)
     assert names(verdict.evidence) == ({anomaly} if forbidden else set())
-    assert verdict.holds is (Holds.FAILED if forbidden else Holds.VOID)
+    assert verdict.holds is (VerdictStatus.FAILED if forbidden else VerdictStatus.VOID)
 
 
 def test_a_value_of_a_failed_transaction_is_seen() -> None:
@@ -121,7 +121,7 @@ def test_each_anomaly_among_much_else() -> None:
 
 @pytest.mark.parametrize("seed", range(20))
 def test_what_keeps_its_promise_passes(seed: int) -> None:
-    assert judge(simulated(seed, "serializable", clients=1)).holds is Holds.PASSED
+    assert judge(simulated(seed, "serializable", clients=1)).holds is VerdictStatus.PASSED
     for level in LEVELS[:2]:
         kept = simulated(seed, level)
         assert judge(kept).evidence == ()

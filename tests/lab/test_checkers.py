@@ -13,7 +13,7 @@ from boreal.errors import BadUsage
 from lab.checkers import EXPECTATIONS
 from lab.checkers.expectation import EVERY_KIND
 from lab.history import Operation, Outcome
-from lab.result import Holds, Verdict
+from lab.result import Verdict, VerdictStatus
 from lab.workloads import KINDS
 from tests.lab.histories import FAILED, OK, UNKNOWN, operation
 
@@ -37,7 +37,7 @@ def test_each_says_what_it_judges() -> None:
         assert name == expectation.NAME
         assert expectation.DESCRIPTION
         assert expectation.WORKLOADS <= EVERY_KIND
-        assert judge(name, bound=1 if expectation.BOUND else None).holds is Holds.VOID
+        assert judge(name, bound=1 if expectation.BOUND else None).holds is VerdictStatus.VOID
 
 
 @pytest.mark.parametrize(
@@ -74,19 +74,26 @@ def test_nothing_lost(write: Any, end: Any) -> None:
     def left(there: list[int]) -> Verdict:
         return judge("nothing-lost", *written, operation(("end",), end(there), client=0))
 
-    assert left([*range(20), 21]).holds is Holds.PASSED
+    assert left([*range(20), 21]).holds is VerdictStatus.PASSED
     lost, odd = left(list(range(1, 20))), left(list(range(21)))
-    assert (lost.holds, odd.holds) == (Holds.FAILED, Holds.FAILED)
+    assert (lost.holds, odd.holds) == (VerdictStatus.FAILED, VerdictStatus.FAILED)
     assert ["0 of w's client 3" in each for each in lost.evidence] == [True]
     assert ["20 of w's client 3" in each for each in odd.evidence] == [True]
-    assert judge("nothing-lost", *written).holds is Holds.VOID
+    assert judge("nothing-lost", *written).holds is VerdictStatus.VOID
+    assert ["never written" in each for each in left([*range(20), 99]).evidence] == [True]
+    assert ["2 times" in each for each in left([*range(20), 7]).evidence] == [True]
+    # A second instance must have all rows; a clone, those acknowledged before it was made.
+    final = operation(("end",), end([*range(20)]))
+    for marker, asked_s, lost_rows in (("end", 0, 1), ("clone", 0, 0), ("clone", 1, 1)):
+        state = operation((marker,), end([*range(19)]), asked_s=asked_s)
+        assert len(judge("nothing-lost", *written, final, state).evidence) == lost_rows
 
 
 def test_no_read_goes_back() -> None:
     register = in_turn(("write", 1, 5), ("read", 1, 5), ("read", 2, 0), ("write", 1, 6))
     ledger = in_turn(("insert", 4, 5, 1, 1), ("newest", 4, 5), ("newest", 3, 0))
     early = operation(("read", 1, 5), asked_s=4.05)  # while 6 was being written
-    assert judge("no-read-goes-back", *register * 3, early).holds is Holds.PASSED
+    assert judge("no-read-goes-back", *register * 3, early).holds is VerdictStatus.PASSED
     assert judge("no-read-goes-back", *ledger).evidence == ()
     for history, offender in (
         (register, ("read", 1, 5)),
@@ -104,24 +111,24 @@ def insert(timeline: int, lsn: int, asked_s: float, instance: str) -> Operation:
 def test_one_writer() -> None:
     failover = [insert(1, at * MB, at, "db-1") for at in range(10)]
     failover += [insert(2, at * MB - 9, at, "db-2") for at in range(10, 20)]
-    assert judge("one-writer", *failover).holds is Holds.PASSED
+    assert judge("one-writer", *failover).holds is VerdictStatus.PASSED
     slow = operation(("insert", 1, 1, 1, 9 * MB), asked_s=9.5, ended_s=15)
-    assert judge("one-writer", *failover, slow).holds is Holds.PASSED
+    assert judge("one-writer", *failover, slow).holds is VerdictStatus.PASSED
     for offender in (
         insert(1, 99 * MB, 12, "db-1"),  # the former writer goes on
         insert(3, 15 * MB, 30, "db-3"),  # the log went back
         insert(2, 99 * MB, 30, "db-3"),  # two on one timeline
     ):
         verdict = judge("one-writer", *failover, offender)
-        assert verdict.holds is Holds.FAILED
+        assert verdict.holds is VerdictStatus.FAILED
 
 
 def test_sums_are_conserved() -> None:
     totals = in_turn(*[("total", 1000, 1000), ("transfer", 1, 2, 5)] * 10)
     failed = operation(("total", None, 1000), outcome=FAILED)
-    assert judge("sums-are-conserved", *totals, failed).holds is Holds.PASSED
+    assert judge("sums-are-conserved", *totals, failed).holds is VerdictStatus.PASSED
     wrong = judge("sums-are-conserved", *totals, operation(("total", 995, 1000)))
-    assert wrong.holds is Holds.FAILED
+    assert wrong.holds is VerdictStatus.FAILED
     assert "found 995 of 1000" in wrong.evidence[0]
 
 
@@ -144,11 +151,13 @@ def test_the_longest_stall() -> None:
     assert not stall((0, 5, UNKNOWN), *((n / 10, n / 10 + 0.1, OK) for n in range(50)))
     late_end = operation(("end",), asked_s=0, ended_s=99)
     assert judge("longest-stall", late_end, bound=1).evidence == ()
+    watcher = [operation(("watch",), asked_s=n / 10) for n in range(50)]
+    assert judge("longest-stall", operation(ended_s=5), *watcher, bound=1).evidence
 
 
 def test_enough_happened() -> None:
     history = [*in_turn(*[("add", 1)] * 20), operation(("end",)), operation(outcome=UNKNOWN)]
-    assert judge("enough-happened", *history, bound=20).holds is Holds.PASSED
-    assert judge("enough-happened", *history, bound=21).holds is Holds.VOID
-    assert judge("enough-happened", *history).holds is Holds.VOID
-    assert judge("enough-happened", *history * 5).holds is Holds.PASSED
+    assert judge("enough-happened", *history, bound=20).holds is VerdictStatus.PASSED
+    assert judge("enough-happened", *history, bound=21).holds is VerdictStatus.VOID
+    assert judge("enough-happened", *history).holds is VerdictStatus.VOID
+    assert judge("enough-happened", *history * 5).holds is VerdictStatus.PASSED

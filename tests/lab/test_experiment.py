@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 from boreal.errors import BadUsage
-from lab import shelf
-from lab.experiment import Action, Deed, Expected, Experiment, parse
-from lab.runner import WORDS, workload
+from lab import builtin_experiments
+from lab.experiment import Action, ExpectationSpec, Experiment, FaultKind, parse
+from lab.runner import VOCABULARY, workload
 
 _BEGINNING = """\
 duration: 30s
@@ -27,16 +27,16 @@ expectations:
 
 
 def _parse(text: str) -> Experiment:
-    return parse(text, "mine.yaml", "mine", WORDS)
+    return parse(text, "mine.yaml", "mine", VOCABULARY)
 
 
 def _with_faults(faults: str, cluster: str = "{readers: 1}") -> Experiment:
     return _parse(f"cluster: {cluster}\n{_BEGINNING}faults: {faults}{_END}")
 
 
-@pytest.mark.parametrize("name", shelf.names())
+@pytest.mark.parametrize("name", builtin_experiments.names())
 def test_what_comes_with_boreal_is_good_and_short(name: str) -> None:
-    experiment = shelf.read(name)
+    experiment = builtin_experiments.read(name)
     assert experiment.description
     assert experiment.duration_s <= 60
 
@@ -44,7 +44,7 @@ def test_what_comes_with_boreal_is_good_and_short(name: str) -> None:
 def test_the_manuals_example_is_good() -> None:
     manual = (Path(__file__).parents[2] / "docs" / "lab.md").read_text()
     (example,) = re.findall(r"```yaml\n(.*?)```", manual, re.DOTALL)
-    assert len(_parse(example).occasions) == 2
+    assert len(_parse(example).triggers) == 2
 
 
 def test_everything_that_can_be_said() -> None:
@@ -73,13 +73,13 @@ def test_everything_that_can_be_said() -> None:
     (load,) = found.loads
     assert (load.name, load.kind, load.clients, load.rate) == ("payments", "bank", 3, 2.5)
     assert load.options == {"accounts": 7, "isolation": "serializable"}
-    once, again = found.occasions
+    once, again = found.triggers
     assert (once.at_s, once.every_s, again.at_s, again.every_s) == (10, None, 8, 8)
-    assert once.choices == (Action(deed=Deed.KILL, targets=("zone-a", "writer"), for_s=15),)
-    assert [action.deed for action in again.choices] == [Deed.FREEZE, Deed.FAILOVER]
+    assert once.choices == (Action(kind=FaultKind.KILL, targets=("zone-a", "writer"), for_s=15),)
+    assert [action.kind for action in again.choices] == [FaultKind.FREEZE, FaultKind.FAILOVER]
     assert found.expectations == (
-        Expected(name="sums-are-conserved", bound=None),
-        Expected(name="longest-stall", bound=2),
+        ExpectationSpec(name="sums-are-conserved", bound=None),
+        ExpectationSpec(name="longest-stall", bound=2),
     )
 
 
@@ -165,7 +165,7 @@ def _with_script(directory: Path, kind: str = "script") -> str:
 
 
 def _statements(name: str) -> bytes:
-    (load,) = shelf.read(name).loads
+    (load,) = builtin_experiments.read(name).loads
     return workload(load, seed=1).statements
 
 
@@ -175,7 +175,7 @@ def test_a_script_is_found_beside_the_experiment_and_else_in_the_current_directo
     monkeypatch.chdir(tmp_path)
     name = _with_script(Path("lab"))
     with pytest.raises(BadUsage, match=r"line 3: .*/lab/load.sql or .*/load.sql"):
-        shelf.read(name)
+        builtin_experiments.read(name)
     Path("load.sql").write_text("select 1")
     assert _statements(name) == b"select 1"
     Path("lab/load.sql").write_text("select 2")
@@ -207,7 +207,7 @@ def test_a_script_that_cannot_run_is_refused(
 ) -> None:
     (tmp_path / "load.sql").write_bytes(content)
     with pytest.raises(BadUsage, match=said):
-        shelf.read(_with_script(tmp_path, kind))
+        builtin_experiments.read(_with_script(tmp_path, kind))
 
 
 @pytest.mark.parametrize(

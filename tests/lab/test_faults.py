@@ -12,13 +12,13 @@ import pytest
 
 from boreal.errors import BadUsage
 from boreal.names import ZONES
-from lab.experiment import Action, Deed, Occasion
+from lab.experiment import Action, FaultKind, Trigger
 from lab.faults import bits
-from lab.faults.journal import Journal, Remedy
+from lab.faults.journal import Journal, UndoAction
 from lab.faults.schedule import plan
-from lab.faults.targets import Standing, choose
+from lab.faults.targets import Topology, choose
 
-_ALL = Standing(
+_ALL = Topology(
     writer="db-1",
     readers=("db-2", "db-3"),
     running=frozenset({"control", "endpoints", *ZONES, "db-1", "db-2", "db-3"}),
@@ -26,18 +26,18 @@ _ALL = Standing(
 
 
 def _action(*targets: str) -> Action:
-    return Action(deed=Deed.KILL, targets=targets, for_s=5)
+    return Action(kind=FaultKind.KILL, targets=targets, for_s=5)
 
 
 def test_a_plan_is_in_order_and_ends_before_the_load() -> None:
-    occasions = (
-        Occasion(at_s=8, every_s=8, choices=(_action("writer"), _action("reader"))),
-        Occasion(at_s=10, every_s=None, choices=(_action("control"),)),
+    triggers = (
+        Trigger(at_s=8, every_s=8, choices=(_action("writer"), _action("reader"))),
+        Trigger(at_s=10, every_s=None, choices=(_action("control"),)),
     )
-    planned = plan(occasions, duration_s=24, seed=1)
-    assert [each.at_s for each in planned] == [8, 10, 16]
-    assert planned == plan(occasions, duration_s=24, seed=1)
-    assert len({plan(occasions, duration_s=24, seed=seed) for seed in range(10)}) > 1
+    scheduled = plan(triggers, duration_s=24, seed=1)
+    assert [each.at_s for each in scheduled] == [8, 10, 16]
+    assert scheduled == plan(triggers, duration_s=24, seed=1)
+    assert len({plan(triggers, duration_s=24, seed=seed) for seed in range(10)}) > 1
 
 
 @pytest.mark.parametrize(
@@ -50,25 +50,25 @@ def test_a_plan_is_in_order_and_ends_before_the_load() -> None:
     ],
 )
 def test_words_mean_processes(targets: tuple[str, ...], hit: set[str]) -> None:
-    for luck in range(5):
-        assert set(choose(targets, _ALL, (), luck)) == hit
+    for seed in range(5):
+        assert set(choose(targets, _ALL, (), seed)) == hit
 
 
 def test_a_zone_and_one_more_are_three_nodes() -> None:
-    for luck in range(20):
-        assert len(set(choose(("storage-node", "zone"), _ALL, (), luck))) == 3
+    for seed in range(20):
+        assert len(set(choose(("storage-node", "zone"), _ALL, (), seed))) == 3
 
 
 def test_who_is_hit_already_is_spared() -> None:
-    spared = {"sn-1", "sn-2", "sn-3", "sn-5"}
-    chosen = {choose(("storage-node",), _ALL, spared, luck) for luck in range(20)}
+    excluded = {"sn-1", "sn-2", "sn-3", "sn-5"}
+    chosen = {choose(("storage-node",), _ALL, excluded, seed) for seed in range(20)}
     assert chosen == {("sn-4",), ("sn-6",)}
-    assert choose(("zone",), _ALL, spared, 1) == ()
-    assert choose(("writer", "sn-1"), _ALL, spared, 1) == ()
+    assert choose(("zone",), _ALL, excluded, 1) == ()
+    assert choose(("writer", "sn-1"), _ALL, excluded, 1) == ()
 
 
 def test_nobody_is_hit_where_nobody_is() -> None:
-    nobody = Standing(writer=None, readers=(), running=frozenset())
+    nobody = Topology(writer=None, readers=(), running=frozenset())
     for word in ("writer", "reader", "storage-node", "zone", "zone-a", "control"):
         assert choose((word,), nobody, (), 1) == ()
 
@@ -76,11 +76,11 @@ def test_nobody_is_hit_where_nobody_is() -> None:
 def test_the_journal_outlives_its_writer(tmp_path: Path) -> None:
     (tmp_path / "run").mkdir()
     journal = Journal(tmp_path)
-    journal.add(["sn-1", "sn-2"], Remedy.START)
-    journal.add(["db-1"], Remedy.RESUME)
+    journal.add(["sn-1", "sn-2"], UndoAction.START)
+    journal.add(["db-1"], UndoAction.RESUME)
     journal.close(["sn-1"])
     found = Journal(tmp_path)
-    assert found.open == {"sn-2": Remedy.START, "db-1": Remedy.RESUME}
+    assert found.open == {"sn-2": UndoAction.START, "db-1": UndoAction.RESUME}
     found.close(found.open)
     assert list((tmp_path / "run").iterdir()) == []
 
@@ -96,11 +96,11 @@ def test_bits_are_flipped_back_in_log_that_is_shared_and_renamed(tmp_path: Path)
     first, clone = (tmp_path / f"sn-1/volumes/{name}/log/{1:08}{1:016}" for name in "ab")
     for directory in (first.parent, clone.parent, tmp_path / "run"):
         directory.mkdir(parents=True)
-    sound = b"x" * 8192 * 502
-    first.write_bytes(sound)
+    original = b"x" * 8192 * 502
+    first.write_bytes(original)
     clone.hardlink_to(first)
-    bits.flip(tmp_path, "sn-1", luck=1)
-    assert first.read_bytes().count(b"x") == len(sound) - 500
+    bits.flip(tmp_path, "sn-1", seed=1)
+    assert first.read_bytes().count(b"x") == len(original) - 500
     clone.rename(clone.with_name(f"{2:08}{1:016}"))
     bits.flip_back(tmp_path, "sn-1")
-    assert first.read_bytes() == sound
+    assert first.read_bytes() == original

@@ -17,19 +17,19 @@ from pathlib import Path
 import pytest
 
 from boreal.names import HOST
-from lab.experiment import Action, Deed
+from lab.experiment import Action, FaultKind
 from lab.faults.network import rules
+from lab.faults.network_rules import NetworkRules, Rule, is_cut, lag_s
 from lab.faults.proxy import serve
-from lab.faults.weather import Rule, Weather, is_cut, lag_s
 from tests.support.waiting import TIMEOUT_S
 
 _LONG = 1e12
 _CALLERS = {"db-1": "127.0.77.201", "db-2": "127.0.77.202"}
 
 
-def _cut(deed: Deed, *towards: str) -> set[tuple[str, str]]:
+def _cut(kind: FaultKind, *towards: str) -> set[tuple[str, str]]:
     """Which ways are closed when it is done to sn-1 and sn-2."""
-    action = Action(deed=deed, targets=("zone-a",), for_s=60)
+    action = Action(kind=kind, targets=("zone-a",), for_s=60)
     made = rules(action, ("sn-1", "sn-2"), towards)
     names = ("sn-1", "sn-2", "sn-3", "control")
     ways = [(one, other) for one in names for other in names if one != other]
@@ -39,47 +39,47 @@ def _cut(deed: Deed, *towards: str) -> set[tuple[str, str]]:
 def test_a_group_is_cut_off_from_all_others_and_not_from_itself() -> None:
     out = {(node, other) for node in ("sn-1", "sn-2") for other in ("sn-3", "control")}
     into = {(other, node) for node, other in out}
-    assert _cut(Deed.MUTE) == out
-    assert _cut(Deed.DEAF) == into
-    assert _cut(Deed.CUT_OFF) == out | into
-    assert _cut(Deed.MUTE, "control") == {("sn-1", "control"), ("sn-2", "control")}
-    assert _cut(Deed.SLOW_NETWORK) == set()
+    assert _cut(FaultKind.MUTE) == out
+    assert _cut(FaultKind.DEAF) == into
+    assert _cut(FaultKind.CUT_OFF) == out | into
+    assert _cut(FaultKind.MUTE, "control") == {("sn-1", "control"), ("sn-2", "control")}
+    assert _cut(FaultKind.SLOW_NETWORK) == set()
 
 
 def test_what_is_lost_comes_late_the_more_so_the_more_it_is() -> None:
     rule = Rule(senders=("a",), receivers=(), until=_LONG, loss=0.05)
-    luck = random.Random(1)
+    seed = random.Random(1)
 
     def share_late(size: int) -> float:
-        return sum(lag_s([rule], "a", "b", 0.0, size, luck) > 0 for _ in range(4000)) / 4000
+        return sum(lag_s([rule], "a", "b", 0.0, size, seed) > 0 for _ in range(4000)) / 4000
 
     assert share_late(100) == pytest.approx(0.05, abs=0.02)
     assert share_late(14_480) == pytest.approx(1 - 0.95**11, abs=0.03)
-    assert lag_s([rule], "b", "a", 0.0, 10**6, luck) == 0
-    assert lag_s([replace(rule, until=0.0)], "a", "b", 0.0, 10**6, luck) == 0
+    assert lag_s([rule], "b", "a", 0.0, 10**6, seed) == 0
+    assert lag_s([replace(rule, until=0.0)], "a", "b", 0.0, 10**6, seed) == 0
     slow = replace(rule, loss=0.0, delay_s=0.1)
-    lags = [lag_s([slow], "a", "b", 0.0, 100, luck) for _ in range(1000)]
+    lags = [lag_s([slow], "a", "b", 0.0, 100, seed) for _ in range(1000)]
     assert min(lags) >= 0.05
     assert max(lags) <= 0.15
 
 
 def test_rules_end_by_themselves_and_with_whom_they_are_about(tmp_path: Path) -> None:
     (tmp_path / "run").mkdir()
-    weather, read = Weather(tmp_path), Weather(tmp_path)
-    assert not weather.exists
-    weather.begin()
+    network_rules, read = NetworkRules(tmp_path), NetworkRules(tmp_path)
+    assert not network_rules.exists
+    network_rules.begin()
     rule = Rule(senders=("a",), receivers=("b",), until=_LONG, cut=True)
     other = Rule(senders=("c",), receivers=(), until=_LONG, delay_s=1.0)
-    weather.add(rule, other, replace(rule, until=time.monotonic()))
+    network_rules.add(rule, other, replace(rule, until=time.monotonic()))
     assert read.rules == [rule, other]
-    weather.clear(["b"])
+    network_rules.clear(["b"])
     assert read.rules == [other]
-    weather.end()
+    network_rules.end()
     assert not read.exists
 
 
 @pytest.fixture
-async def echo(tmp_path: Path) -> AsyncIterator[tuple[int, Weather]]:
+async def echo(tmp_path: Path) -> AsyncIterator[tuple[int, NetworkRules]]:
     """The port of a server that sends back what it gets, behind the proxy as `sn-1`."""
 
     async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -88,13 +88,13 @@ async def echo(tmp_path: Path) -> AsyncIterator[tuple[int, Weather]]:
         writer.close()
 
     (tmp_path / "run").mkdir()
-    weather = Weather(tmp_path)
-    weather.begin()
+    network_rules = NetworkRules(tmp_path)
+    network_rules.begin()
     async with await asyncio.start_server(answer, HOST, 0) as server:
         port = server.sockets[0].getsockname()[1]
-        proxy = asyncio.create_task(serve(_CALLERS, {port: "sn-1"}, weather))
-        yield port, weather
-        weather.end()
+        proxy = asyncio.create_task(serve(_CALLERS, {port: "sn-1"}, network_rules))
+        yield port, network_rules
+        network_rules.end()
         await asyncio.wait_for(proxy, TIMEOUT_S)
 
 
@@ -107,7 +107,7 @@ async def _connect(caller: str, port: int) -> tuple[asyncio.StreamReader, asynci
                 await asyncio.sleep(0.01)
 
 
-async def test_bytes_go_both_ways_and_so_does_the_end(echo: tuple[int, Weather]) -> None:
+async def test_bytes_go_both_ways_and_so_does_the_end(echo: tuple[int, NetworkRules]) -> None:
     reader, writer = await _connect("db-1", echo[0])
     sent = random.Random(1).randbytes(5_000_000)
     writer.write(sent)
@@ -116,15 +116,17 @@ async def test_bytes_go_both_ways_and_so_does_the_end(echo: tuple[int, Weather])
     writer.close()
 
 
-@pytest.mark.parametrize("deed", [Deed.CUT_OFF, Deed.MUTE, Deed.DEAF])
-async def test_nothing_passes_a_cut_before_it_ends(echo: tuple[int, Weather], deed: Deed) -> None:
+@pytest.mark.parametrize("kind", [FaultKind.CUT_OFF, FaultKind.MUTE, FaultKind.DEAF])
+async def test_nothing_passes_a_cut_before_it_ends(
+    echo: tuple[int, NetworkRules], kind: FaultKind
+) -> None:
     """And a process that has nothing to do with it notices nothing."""
-    port, weather = echo
+    port, network_rules = echo
     reader, writer = await _connect("db-1", port)
     writer.write(b"before")
     assert await asyncio.wait_for(reader.readexactly(6), TIMEOUT_S) == b"before"
-    made = rules(Action(deed=deed, targets=("db-1",), for_s=1.0), ("db-1",), ())
-    weather.add(*made)
+    made = rules(Action(kind=kind, targets=("db-1",), for_s=1.0), ("db-1",), ())
+    network_rules.add(*made)
     other_reader, other_writer = await _connect("db-2", port)
     with suppress(TimeoutError):
         while True:  # what is on its way when it begins may pass
@@ -140,14 +142,14 @@ async def test_nothing_passes_a_cut_before_it_ends(echo: tuple[int, Weather], de
 
 async def test_a_port_where_nobody_listens_breaks_the_connection(tmp_path: Path) -> None:
     (tmp_path / "run").mkdir()
-    weather = Weather(tmp_path)
-    weather.begin()
+    network_rules = NetworkRules(tmp_path)
+    network_rules.begin()
     async with await asyncio.start_server(lambda *_: None, HOST, 0) as server:
         port = server.sockets[0].getsockname()[1]
-    proxy = asyncio.create_task(serve(_CALLERS, {port: "sn-1"}, weather))
+    proxy = asyncio.create_task(serve(_CALLERS, {port: "sn-1"}, network_rules))
     reader, writer = await _connect("db-1", port)
     with pytest.raises((ConnectionError, asyncio.IncompleteReadError)):
         await asyncio.wait_for(reader.readexactly(1), TIMEOUT_S)
     writer.close()
-    weather.end()
+    network_rules.end()
     await asyncio.wait_for(proxy, TIMEOUT_S)

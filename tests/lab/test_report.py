@@ -16,7 +16,7 @@ import pytest
 import lab.report
 from lab.history import Operation, Outcome
 from lab.report import as_json, render
-from lab.result import Fault, Holds, Result, Span, Verdict
+from lab.result import Fault, Result, Span, Verdict, VerdictStatus
 from tests.lab.report_example import example
 
 HOSTILE = "\"'><script>alert(1)</script><img src=x onerror=alert(1)>&lt;-->\x00\ud800\u202e"
@@ -104,7 +104,9 @@ def _filled_with(text: str) -> Result:
         operations=(operation, replace(operation, outcome=Outcome.OK, ended_s=5)),
         faults=(Fault(title=text, began_s=1, ended_s=2, hit=(text,)),),
         roles={text: (span,)},
-        verdicts=(Verdict(expectation=text, holds=Holds.FAILED, summary=text, evidence=(text,)),),
+        verdicts=(
+            Verdict(expectation=text, holds=VerdictStatus.FAILED, summary=text, evidence=(text,)),
+        ),
     )
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 import json
 import signal
 import subprocess
+from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -18,8 +19,9 @@ from boreal.local.process_record import ProcessState
 from boreal.local.processes import LocalProcesses
 from boreal.rpc.via import VARIABLE
 from lab.__main__ import main
-from tests.cluster.local import BOREAL, LocalCluster, local_cluster, until
-from tests.support.waiting import TIMEOUT_S
+from lab.history import CLONE, END, WATCH, from_lines
+from tests.cluster.local import BOREAL, LocalCluster, local_cluster
+from tests.support.waiting import TIMEOUT_S, until
 
 _FROZEN = """\
 description: A storage node hangs for longer than anybody waits.
@@ -30,6 +32,24 @@ faults:
   - {at: 0s, for: 10min, freeze: sn-1}
 expectations:
   - nothing-lost
+"""
+_CHAOS = """\
+duration: 9s
+workloads:
+  ledger: {clients: 2, rate: 60, options: {watch-instances: true}}
+faults:
+  - {at: 0s, for: 9s, kill: storage-node}
+  - {at: 1s, clone: cluster}
+  - {at: 2s, kill-postgres: db-1}
+  - {at: 3s, kill-backend: db-2}
+  - {at: 4s, for: 1s, kill: control}
+  - {at: 4s, for: 3s, freeze: storage-node}
+expectations:
+  - nothing-lost
+  - one-writer
+  - no-read-goes-back
+  - pages-agree
+  - enough-happened: 20
 """
 _CUT_OFF = """\
 duration: 10s
@@ -56,6 +76,8 @@ def _experiment(*arguments: str) -> subprocess.Popen[str]:
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
         text=True,
+        # A shell starts background jobs with SIGINT ignored, and children inherit that.
+        preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_DFL),  # noqa: PLW1509
     )
 
 
@@ -79,6 +101,19 @@ def test_a_writer_dies_under_load(cluster: LocalCluster, tmp_path: Path) -> None
     assert "writer" in titles
     assert page.with_suffix(".history.jsonl").stat().st_size
     assert cluster.writer_name() != former
+
+
+def test_overlapping_faults_and_a_clone(cluster: LocalCluster, tmp_path: Path) -> None:
+    file, page = tmp_path / "chaos.yaml", tmp_path / "chaos.html"
+    file.write_text(_CHAOS)
+    options = (f"--data-dir={cluster.directory}", f"--report={page}")
+    code, output = _outcome(_experiment("run", str(file), *options))
+    assert code == 0, output
+    with page.with_suffix(".history.jsonl").open() as lines:
+        markers = Counter(each.marker for each in from_lines(lines))
+    assert (markers[CLONE], markers[END]) == (2, 3)
+    assert markers[WATCH]
+    assert "lab-" not in cluster.boreal("clusters")
 
 
 def test_a_writer_is_cut_off_and_nothing_stays_between(
@@ -120,10 +155,11 @@ def test_flipped_bits_are_real_and_are_flipped_back(cluster: LocalCluster, tmp_p
 @pytest.mark.parametrize(
     ("arguments", "why"),
     [
-        ("disks-ail --against=compose", "containers can only suffer"),
+        ("disks-ail --against=compose", "containers support only"),
+        ("agent-frozen --against=compose", "freeze-agent, watch-instances"),
         ("zone-lost --against=compose --data-dir=x", "is for local clusters"),
         ("zone-lost --against=kubernetes --context=x", "go together"),
-        ("zone-lost --seed=5-2", "nor a range"),
+        ("zone-lost --seed=1,5-2", "nor a range"),
         ("zone-lost --seed=1-2 --report=x.html", "leave it out for several"),
     ],
 )
@@ -157,4 +193,4 @@ def _await_state(
         assert running is None or running.poll() is None, running.communicate()[0]
         return LocalProcesses(cluster.directory).status("sn-1").state is state
 
-    until(reached, TIMEOUT_S, f"sn-1 to be {state.value}")
+    until(reached, f"sn-1 to be {state.value}")

@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from typing import Any
 
-from lab import judging
-from lab.experiment import Expected
-from lab.result import Fault, Holds, Span
-from lab.standing import lacking, roles, spans, standing
+from lab import verdicts
+from lab.experiment import ExpectationSpec
+from lab.result import Fault, Span, VerdictStatus
+from lab.roles import roles, spans, topology_of, unhealthy
 
 
 def _status(**changes: dict[str, Any]) -> dict[str, Any]:
@@ -36,16 +36,16 @@ def test_roles_are_what_clients_meet() -> None:
     assert roles(_status()) == {"db_1": "writer", "db_2": "reader"}
     assert roles(_status(db_1={"epoch": 6}))["db_1"] == "away"  # it was deposed
     assert roles(_status(db_2={"takes_clients": False}))["db_2"] == "away"
-    assert standing(_status(db_1={"takes_clients": None})).writer is None
-    assert standing(_status()).zones == {"sn_1": "a", "sn_2": "a"}
+    assert topology_of(_status(db_1={"takes_clients": None})).writer is None
+    assert topology_of(_status()).zones == {"sn_1": "a", "sn_2": "a"}
 
 
 def test_a_cluster_is_whole_when_nobody_is_missing() -> None:
-    assert lacking(_status()) == ""
-    assert lacking(_status(db_1={"role": None, "takes_clients": None})) == "a writer, db_1"
-    assert lacking(_status(control={"process": "paused"})) == "control"
+    assert unhealthy(_status()) == ""
+    assert unhealthy(_status(db_1={"role": None, "takes_clients": None})) == "a writer, db_1"
+    assert unhealthy(_status(control={"process": "paused"})) == "control"
     for change in ({"process": "dead"}, {"alive": None}, {"lag_bytes": 1 << 30}, {"failure": "x"}):
-        assert lacking(_status(sn_2=change)) == "sn_2"
+        assert unhealthy(_status(sn_2=change)) == "sn_2"
 
 
 def test_roles_follow_each_other_without_a_gap() -> None:
@@ -62,14 +62,16 @@ def test_a_fault_that_hit_nobody_makes_a_run_void() -> None:
     def fault(*hit: str) -> Fault:
         return Fault(title="kill writer", began_s=1, ended_s=2, hit=hit)
 
-    assert judging.of_faults([]) == {}
-    assert judging.of_faults([fault("db-1")])["faults-hit"].holds is Holds.PASSED
-    assert judging.of_faults([fault("db-1"), fault()])["faults-hit"].holds is Holds.VOID
+    assert verdicts.faults_verdict([]) == {}
+    assert verdicts.faults_verdict([fault("db-1")])["faults-hit"].holds is VerdictStatus.PASSED
+    assert (
+        verdicts.faults_verdict([fault("db-1"), fault()])["faults-hit"].holds is VerdictStatus.VOID
+    )
 
 
 def test_a_run_in_which_nothing_happened_is_void() -> None:
-    verdicts = judging.judge([Expected(name="nothing-lost", bound=None)], [], {})
-    assert {each.expectation: each.holds for each in verdicts} == {
-        "nothing-lost": Holds.VOID,
-        "enough-happened": Holds.VOID,
+    judged = verdicts.judge([ExpectationSpec(name="nothing-lost", bound=None)], [], {})
+    assert {each.expectation: each.holds for each in judged} == {
+        "nothing-lost": VerdictStatus.VOID,
+        "enough-happened": VerdictStatus.VOID,
     }

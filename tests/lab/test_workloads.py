@@ -8,6 +8,7 @@ from __future__ import annotations
 import signal
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
 from random import Random
@@ -17,20 +18,20 @@ import psycopg
 import pytest
 
 from boreal.errors import BadUsage
-from boreal.waiting import wait_until
 from lab.checkers import EXPECTATIONS
 from lab.history import Operation, Outcome
-from lab.result import Holds
-from lab.workloads import KINDS, Unfinished, Workload
+from lab.result import VerdictStatus
+from lab.workloads import KINDS, TransactionError, Workload
 from lab.workloads.clients import Clients
+from lab.workloads.ledger_run import LedgerRun
 from lab.workloads.pgbench import PgbenchClients
-from tests.cluster.local import until
+from lab.workloads.session import TimedSession
+from tests.compute_node.stock_standby import stock_standby
 from tests.lab.histories import LEVELS
 from tests.support.stock_postgres import StockPostgres, stock_postgres
-from tests.support.waiting import TIMEOUT_S
+from tests.support.waiting import TIMEOUT_S, until
 
 _BOUNDS = {"longest-stall": TIMEOUT_S, "enough-happened": 100}
-_BEGAN_S = time.monotonic()
 
 
 @pytest.fixture(scope="module")
@@ -53,10 +54,6 @@ def dsn(postgres: StockPostgres) -> str:
     return f"host={postgres.socket_directory} port=5432 user=postgres dbname=postgres"
 
 
-def clock() -> float:
-    return time.monotonic() - _BEGAN_S
-
-
 def make(kind: str, **options: object) -> Workload:
     return KINDS[kind](name=f"my {kind}", options=options, seed=7)
 
@@ -69,28 +66,24 @@ class Run:
         self._workload = workload
         with psycopg.connect(self._dsn) as session:
             workload.prepare(session)
-        self._clients = Clients(workload, self._dsn, clients=clients, rate=None, clock=clock)
+        self._clients = Clients(workload, self._dsn, clients=clients, rate=None)
         self._clients.start()
 
     def wait_for(self, outcome: Outcome, more: int) -> None:
         goal = self._clients.progress.get(outcome, 0) + more
-        wait_until(
-            lambda: self._clients.progress.get(outcome, 0) >= goal,
-            timeout_s=TIMEOUT_S,
-            otherwise=lambda: AssertionError(f"{self._clients.progress}, but not {goal} {outcome}"),
-        )
+        until(lambda: self._clients.progress.get(outcome, 0) >= goal, f"{goal} times {outcome}")
 
     def stop(self) -> list[Operation]:
         """All that happened; it obeys every expectation that judges it."""
         history = self._clients.stop()
         with psycopg.connect(self._dsn) as session:
-            history.append(self._workload.end(session))
+            history.append(self._workload.read_state(session))
         assert [each.ended_s for each in history] == sorted(each.ended_s for each in history)
         kind = next(name for name, kind in KINDS.items() if type(self._workload) is kind)
         for name, expectation in EXPECTATIONS.items():
             if kind in expectation.WORKLOADS:
                 verdict = expectation.judge(history, _BOUNDS.get(name))
-                assert verdict.holds is Holds.PASSED, verdict
+                assert verdict.holds is VerdictStatus.PASSED, verdict
         return history
 
 
@@ -135,6 +128,8 @@ def test_a_server_that_freezes(postgres: StockPostgres) -> None:
         process.suspend()
     try:
         run.wait_for(Outcome.FAILED, 3)
+        with pytest.raises(psycopg.OperationalError):
+            TimedSession.open(dsn(postgres), 0.1)
     finally:
         for process in frozen:
             process.resume()
@@ -171,7 +166,7 @@ def test_what_is_certain_of_a_transaction_that_ended_badly(
         )
     with (
         closing(psycopg.connect(dsn(postgres))) as session,
-        pytest.raises(Unfinished) as ended,
+        pytest.raises(TransactionError) as ended,
     ):
         workload.transaction(session, 1, Random(1))
     assert ended.value.outcome is outcome
@@ -184,7 +179,7 @@ def test_pgbench_goes_on_after_it_lost_its_sessions(
     file = tmp_path / "my@load"
     file.write_text("\\set n random(1, 9)\ninsert into drawn values (:n);\n", encoding="utf-8-sig")
     workload = make("pgbench", file=str(file))
-    clients = PgbenchClients(workload, dsn(postgres), clients=2, rate=50, clock=clock)
+    clients = PgbenchClients(workload, dsn(postgres), clients=2, rate=50)
     end = (
         "select pg_terminate_backend(pid) from pg_stat_activity where query like 'insert into dr%'"
     )
@@ -197,14 +192,51 @@ def test_pgbench_goes_on_after_it_lost_its_sessions(
         session.execute("create table drawn (n int)")
         clients.start()
         try:
-            until(hit, TIMEOUT_S, "pgbench to lose a session")
+            until(hit, "pgbench to lose a session")
             goal = clients.progress.get(Outcome.OK, 0) + 20
-            until(lambda: clients.progress.get(Outcome.OK, 0) > goal, TIMEOUT_S, "more rows")
+            until(lambda: clients.progress.get(Outcome.OK, 0) > goal, "more rows")
         finally:
             history = clients.stop()
         ((rows,),) = session.execute("select count(*) from drawn where n between 1 and 9")
     assert 0 <= rows - clients.progress[Outcome.OK] <= 2 * clients.progress[Outcome.UNKNOWN]
-    assert all(each.asked_s <= each.ended_s <= clock() for each in history)
+    assert all(each.asked_s <= each.ended_s <= time.monotonic() for each in history)
+
+
+def test_a_ledger_run_finds_lost_rows_and_stale_reads(postgres: StockPostgres) -> None:
+    """Deleting rows makes the server look like a writer that lost its newest commits."""
+    with LedgerRun(dsn(postgres), rate=200, instances={"me": dsn(postgres)}) as run:
+        run.progress(20, by="me")
+    assert run.violations() == []
+    assert run.rows() == {(int(c), int(n)) for c, n in postgres.run("table lab_ledger")}
+
+    def watcher_is_misled() -> bool:
+        postgres.run("delete from lab_ledger")
+        history = [op for each in run.watchers._all for op in each.history]
+        return any(op.steps[1][2] == 0 and op.asked_s > since_s for op in history if op.steps)
+
+    with LedgerRun(dsn(postgres), rate=5, instances={"me": dsn(postgres)}) as run:
+        run.progress(2)
+        since_s = time.monotonic()
+        until(watcher_is_misled)
+    found = "\n".join(run.violations())
+    assert "was acknowledged; me lacks it" in found
+    assert "no-read-goes-back: the watcher of me" in found
+
+
+def test_the_final_read_waits_for_a_lagging_reader(postgres: StockPostgres) -> None:
+    postgres.stop()
+    with stock_standby(postgres) as standby, ThreadPoolExecutor() as threads:
+        postgres.start()
+        standby.start({"primary_conninfo": dsn(postgres).replace(" dbname=postgres", "")})
+        standby.run("select pg_wal_replay_pause()")
+        until(lambda: standby.run("select pg_get_wal_replay_pause_state()") == [("paused",)])
+        with LedgerRun(dsn(postgres), rate=200, instances={"standby": dsn(standby)}) as run:
+            run.progress(10)
+        violations = threads.submit(run.violations)
+        with pytest.raises(TimeoutError):
+            violations.result(timeout=1)
+        standby.run("select pg_wal_replay_resume()")
+        assert violations.result(timeout=TIMEOUT_S) == []
 
 
 def test_options() -> None:
@@ -215,6 +247,7 @@ def test_options() -> None:
         ("bank", {"accounts": "3"}, "must be a number"),
         ("register", {"isolation": "none"}, "it can be read committed, repeatable read"),
         ("append", {"isolation": ["serializable"]}, "it can be"),
+        ("ledger", {"watch-instances": "yes"}, "must be true or false"),
         ("script", {}, "`file` can't be read"),
         ("script", {"file": 3}, "must be text"),
     ):

@@ -6,34 +6,34 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from boreal.local.process_record import ProcessState
-from lab.faults.targets import Standing
+from lab.faults.targets import Topology
 from lab.result import Span
 
 SMALL_LAG_BYTES = 4 * 1024 * 1024
 """A storage node that is behind by less goes with the load."""
-WRITER, AWAY = "writer", "away"
+WRITER, UNAVAILABLE = "writer", "away"
 
-Told = Mapping[str, Any]
+Status = Mapping[str, Any]
 """What `boreal status --json` prints."""
 
 
-def roles(told: Told) -> dict[str, str]:
+def roles(status: Status) -> dict[str, str]:
     """What each instance is to clients: writer, reader or away."""
-    return {each["name"]: _role(each, told) for each in told["compute"]}
+    return {each["name"]: _role(each, status) for each in status["compute"]}
 
 
-def _role(instance: Told, told: Told) -> str:
-    deposed = instance["role"] == WRITER and instance["epoch"] != told["volume"]["epoch"]
-    return instance["role"] if instance["takes_clients"] and not deposed else AWAY
+def _role(instance: Status, status: Status) -> str:
+    deposed = instance["role"] == WRITER and instance["epoch"] != status["volume"]["epoch"]
+    return instance["role"] if instance["takes_clients"] and not deposed else UNAVAILABLE
 
 
-def standing(told: Told) -> Standing:
+def topology_of(status: Status) -> Topology:
     """Whom a fault could hit."""
-    found = roles(told)
-    processes = (told["control"], told["endpoints"], *told["storage"], *told["compute"])
-    letters = dict(zip(sorted({node["zone"] for node in told["storage"]}), "abc", strict=False))
-    return Standing(
-        zones={node["name"]: letters.get(node["zone"], "") for node in told["storage"]},
+    found = roles(status)
+    processes = (status["control"], status["endpoints"], *status["storage"], *status["compute"])
+    letters = dict(zip(sorted({node["zone"] for node in status["storage"]}), "abc", strict=False))
+    return Topology(
+        zones={node["name"]: letters.get(node["zone"], "") for node in status["storage"]},
         writer=next((name for name, role in found.items() if role == WRITER), None),
         readers=tuple(name for name, role in found.items() if role == "reader"),
         running=frozenset(
@@ -42,23 +42,25 @@ def standing(told: Told) -> Standing:
     )
 
 
-def lacking(told: Told, lag_bytes: int = SMALL_LAG_BYTES) -> str:
+def unhealthy(status: Status, lag_bytes: int = SMALL_LAG_BYTES) -> str:
     """Who keeps the cluster from being whole, for people; nothing: it is."""
-    found = roles(told)
-    missing = [name for name, role in found.items() if role == AWAY]
+    found = roles(status)
+    missing = [name for name, role in found.items() if role == UNAVAILABLE]
     if WRITER not in found.values():
         missing.insert(0, "a writer")
-    missing += [each["name"] for each in (told["control"], told["endpoints"]) if not _runs(each)]
-    missing += [node["name"] for node in told["storage"] if not _works(node, lag_bytes)]
+    missing += [
+        each["name"] for each in (status["control"], status["endpoints"]) if not _runs(each)
+    ]
+    missing += [node["name"] for node in status["storage"] if not _works(node, lag_bytes)]
     return ", ".join(missing)
 
 
-def _works(node: Told, lag_bytes: int) -> bool:
+def _works(node: Status, lag_bytes: int) -> bool:
     behind = node["lag_bytes"] is None or node["lag_bytes"] > lag_bytes
     return bool(_runs(node) and node["alive"] and not behind and not node["failure"])
 
 
-def _runs(process: Told) -> bool:
+def _runs(process: Status) -> bool:
     return bool(process["process"] == ProcessState.RUNNING.value)
 
 

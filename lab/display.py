@@ -8,15 +8,19 @@ from contextlib import contextmanager
 from rich.console import Console
 from rich.progress import BarColumn, Progress, TextColumn
 
-from lab.result import Holds, Result
+from lab.result import Result, VerdictStatus
 
-_STYLES = {Holds.PASSED: "bold green", Holds.FAILED: "bold red", Holds.VOID: "bold yellow"}
+_STYLES = {
+    VerdictStatus.PASSED: "bold green",
+    VerdictStatus.FAILED: "bold red",
+    VerdictStatus.VOID: "bold yellow",
+}
 
 Show = Callable[[float, int], None]
 """Seconds gone, operations done."""
 
 
-class Screen:
+class Display:
     """A bar at the bottom where there is a terminal, and a line for each event everywhere.
 
     Any thread may tell. Users' words are shown as they are, without rich's markup.
@@ -25,7 +29,7 @@ class Screen:
     def __init__(self, console: Console) -> None:
         self._console = console
 
-    def tell(self, text: str, at_s: float | None = None) -> None:
+    def log(self, text: str, at_s: float | None = None) -> None:
         """One line; with the time, if the load is on."""
         when = "        " if at_s is None else f"{at_s:6.1f}s "
         self._console.print(f"{when} {text}", markup=False, highlight=False, soft_wrap=True)
@@ -34,7 +38,7 @@ class Screen:
     def waiting(self, for_what: str) -> Iterator[None]:
         """Something that takes a while."""
         if not self._console.is_terminal:
-            self.tell(for_what)
+            self.log(for_what)
         with self._console.status(for_what):
             yield
 
@@ -58,9 +62,9 @@ class Screen:
         for each in result.verdicts:
             self._line(each.holds, f"{each.expectation:<{width}}  {each.summary}")
             for evidence in each.evidence:
-                self.tell(f"  {evidence}")
+                self.log(f"  {evidence}")
         self._line(result.holds, result.name)
 
-    def _line(self, holds: Holds, text: str) -> None:
+    def _line(self, holds: VerdictStatus, text: str) -> None:
         self._console.print(f"{holds:>7}", style=_STYLES[holds], end="  ", highlight=False)
         self._console.print(text, markup=False, highlight=False, soft_wrap=True)

@@ -8,24 +8,24 @@ from pathlib import Path
 from boreal.errors import BadUsage
 from lab import runner
 from lab.document import MAX_CHARACTERS, suggestion
-from lab.experiment import Experiment, Load, parse
+from lab.experiment import Experiment, WorkloadSpec, parse
 from lab.text_file import read_text
 from lab.workloads import KINDS
 
-_SHIPPED = Path(__file__).with_name("experiments")
+_DIRECTORY = Path(__file__).with_name("experiments")
 _MAX_BYTES = 4 * MAX_CHARACTERS
 
 
 def names() -> list[str]:
     """Those that come with Boreal."""
-    return sorted(path.stem for path in _SHIPPED.glob("*.yaml"))
+    return sorted(path.stem for path in _DIRECTORY.glob("*.yaml"))
 
 
 def text(name: str) -> str:
     """One of them, as it was written. BadUsage if there is none of that name."""
     if name not in names():
         raise BadUsage(f"no experiment {name!r} comes with Boreal; {suggestion(name, names())}")
-    return (_SHIPPED / f"{name}.yaml").read_text()
+    return (_DIRECTORY / f"{name}.yaml").read_text()
 
 
 def read(name: str) -> Experiment:
@@ -40,14 +40,14 @@ def read(name: str) -> Experiment:
             f"{name} is neither a file nor an experiment that comes with Boreal; "
             f"{suggestion(path.stem, names())}"
         )
-    experiment = parse(content, source, path.stem, runner.WORDS)
+    experiment = parse(content, source, path.stem, runner.VOCABULARY)
     loads = tuple(_with_file_located(load, path.parent) for load in experiment.loads)
     for load in loads:
         runner.workload(load, seed=1)  # only it knows its options
     return replace(experiment, loads=loads)
 
 
-def _with_file_located(load: Load, directory: Path) -> Load:
+def _with_file_located(load: WorkloadSpec, directory: Path) -> WorkloadSpec:
     """Find a workload's `file`: in the experiment's `directory`, else in the current one."""
     file = load.options.get("file")
     if not isinstance(file, str) or "file" not in KINDS[load.kind].OPTIONS:

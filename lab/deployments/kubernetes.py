@@ -5,7 +5,8 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from lab.sites.containers import Containers, run
+from lab.command import run
+from lab.deployments.containers import ContainerDeployment
 
 KIND_CONTEXT: Final = "kind-boreal"
 KIND_ENDPOINT: Final = "127.0.0.1:55432"
@@ -17,7 +18,7 @@ _RUNNING = (
 )
 
 
-class Kubernetes(Containers):
+class Kubernetes(ContainerDeployment):
     """Always by a context that was named: kubectl's current one may be anybody's cluster."""
 
     how_to_start = "deploy/kind/up.sh"

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import os
 import select
-import shlex
 import subprocess
 import threading
 from abc import ABC, abstractmethod
@@ -23,62 +22,49 @@ from boreal.local.process_record import ProcessState
 from boreal.names import CONTROL, DATABASE, MASTER_USER
 from boreal.rpc.edge import error_from_wire
 from boreal.rpc.generated import common_pb2, compute_pb2
-from lab.experiment import Deed, Experiment
-from lab.faults.journal import Remedy
-from lab.faults.schedule import Planned
-from lab.sites.site import Compared
-from lab.standing import Told
+from lab.command import TIMEOUT_S, run
+from lab.deployments.deployment import VerifyResult
+from lab.experiment import Experiment, FaultKind
+from lab.faults.journal import UndoAction
+from lab.faults.schedule import ScheduledFault
+from lab.roles import Status
+from lab.workloads.ledger import WATCH_OPTION
 
-DEEDS: Final = frozenset({Deed.KILL, Deed.FREEZE, Deed.RESTART, Deed.FAILOVER})
+FAULT_KINDS: Final = frozenset(
+    {FaultKind.KILL, FaultKind.FREEZE, FaultKind.RESTART, FaultKind.FAILOVER}
+)
 """The others need a proxy or a library in the processes, or their files."""
-_BYSTANDER: Final = "aws"
+_PROBE_HOST: Final = "aws"
 """It reaches the control plane, and no fault hits it."""
-_COMMAND_S = 120.0
 _VERIFY_S = 3600.0
 
 Ask = Callable[..., Any]
 
 
+def unsupported(experiment: Experiment) -> list[str]:
+    """The experiment's faults and options that need a local cluster."""
+    watches = any(load.options.get(WATCH_OPTION) for load in experiment.loads)
+    return [*sorted(experiment.fault_kinds - FAULT_KINDS), *[WATCH_OPTION] * watches]
+
+
 def check(experiment: Experiment) -> None:
-    """BadUsage if it has faults that cannot be done to containers."""
-    if others := experiment.deeds - DEEDS:
+    """BadUsage if the experiment cannot run in containers."""
+    if words := unsupported(experiment):
         raise BadUsage(
-            f"{experiment.name} has {', '.join(sorted(others))}, and containers can only suffer "
-            f"{', '.join(sorted(DEEDS))}. Run it without --against"
+            f"{experiment.name} uses {', '.join(words)}; containers support only the faults "
+            f"{', '.join(sorted(FAULT_KINDS))}. Run it without --against"
         )
 
 
-def run(*command: str, also_good: int = 0) -> str:
-    """What a program printed. BadUsage if it is not installed, ProcessFailed if it fails."""
-    try:
-        # A session of its own: Ctrl-C is for the runner, which has faults to undo.
-        done = subprocess.run(
-            command,
-            stdin=subprocess.DEVNULL,
-            capture_output=True,
-            text=True,
-            timeout=_COMMAND_S,
-            check=False,
-            start_new_session=True,
-        )
-    except FileNotFoundError:
-        raise BadUsage(f"{command[0]} is not installed, or not on the PATH") from None
-    except subprocess.TimeoutExpired:
-        raise ProcessFailed(f"`{shlex.join(command)}` did not end in {_COMMAND_S:g} s") from None
-    if done.returncode not in {0, also_good}:
-        raise ProcessFailed(f"`{shlex.join(command)}` failed: {done.stderr.strip()}")
-    return done.stdout
-
-
-class Containers(ABC):
-    """A `Site`. Processes are named as in a local cluster; one may be several containers."""
+class ContainerDeployment(ABC):
+    """A `Deployment`. Processes are named as in a local cluster; one may be several containers."""
 
     how_to_start: str
 
     def __init__(self, name: str) -> None:
         """`name` tells it from other clusters."""
         state = Path(os.environ.get("XDG_STATE_HOME") or Path.home() / ".local" / "state")
-        self.home = state / "boreal" / quote(name, safe="")
+        self.state_dir = state / "boreal" / quote(name, safe="")
         self._ask: Ask
 
     @abstractmethod
@@ -106,7 +92,7 @@ class Containers(ABC):
     @contextmanager
     def connected(self) -> Iterator[None]:
         """BadUsage if the cluster does not run."""
-        with self._probe(_BYSTANDER) as self._ask:
+        with self._probe(_PROBE_HOST) as self._ask:
             yield
 
     def dsn(self) -> str:
@@ -118,20 +104,29 @@ class Containers(ABC):
             host=host, port=port, user=MASTER_USER, password=password, dbname=DATABASE
         )
 
-    def ask(self) -> Told:
+    def instance_dsns(self) -> Mapping[str, str]:
+        """Empty: instances publish no ports."""
+        return {}
+
+    def status(self) -> Status:
         """Who reports to the control plane runs. Of the endpoints the clients tell."""
-        told: Told = self._ask("status")
-        for each in (told["control"], told["endpoints"], *told["storage"], *told["compute"]):
+        status: Status = self._ask("status")
+        for each in (
+            status["control"],
+            status["endpoints"],
+            *status["storage"],
+            *status["compute"],
+        ):
             if each.get("alive", each.get("answers", True)):
                 each["process"] = ProcessState.RUNNING.value
-        return told
+        return status
 
     def fail_over(self, target: str) -> str:
         """By a probe of its own: roles are looked at meanwhile."""
-        with self._probe(_BYSTANDER) as ask:
+        with self._probe(_PROBE_HOST) as ask:
             return str(ask("failover", target))
 
-    def verify(self) -> Compared:
+    def verify(self) -> VerifyResult:
         """From beside the control plane, which may talk to instances."""
         with self._probe(CONTROL, _VERIFY_S) as ask:
             differing, summary = ask("verify")
@@ -144,8 +139,8 @@ class Containers(ABC):
         raise BadUsage(f"no container of {name} runs; {self.how_to_start} starts the cluster")
 
     @contextmanager
-    def _probe(self, beside: str, within_s: float = _COMMAND_S) -> Iterator[Ask]:
-        command = (*self.inside(self.one_of(beside)), "python3", "-m", "lab.sites.probe")
+    def _probe(self, beside: str, within_s: float = TIMEOUT_S) -> Iterator[Ask]:
+        command = (*self.inside(self.one_of(beside)), "python3", "-m", "lab.deployments.probe")
         process = subprocess.Popen(
             command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, start_new_session=True
         )
@@ -168,32 +163,32 @@ class Containers(ABC):
 
     # --- faults ----------------------------------------------------------------------------------
 
-    def prepare(self, planned: Planned, names: Sequence[str]) -> None:  # noqa: B027
+    def prepare(self, scheduled: ScheduledFault, names: Sequence[str]) -> None:  # noqa: B027
         """None of DEEDS needs anything."""
 
-    def strike(self, planned: Planned, names: Sequence[str]) -> tuple[str, ...]:
+    def inject(self, scheduled: ScheduledFault, names: Sequence[str]) -> tuple[str, ...]:
         """All at about the same moment."""
-        deed = planned.action.deed
+        kind = scheduled.action.kind
 
         def hit(container: str) -> None:
-            if deed is Deed.FREEZE:
+            if kind is FaultKind.FREEZE:
                 run(*self.signalling(container, "STOP"))
             else:
-                self.end(container, cleanly=deed is Deed.RESTART)
+                self.end(container, cleanly=kind is FaultKind.RESTART)
 
         with ThreadPoolExecutor() as pool:
             found = dict(zip(names, pool.map(self.containers, names), strict=True))
             list(pool.map(hit, [each for its in found.values() for each in its]))
         return tuple(name for name in names if found[name])
 
-    def is_back(self, name: str) -> bool:  # noqa: ARG002
+    def has_recovered(self, name: str) -> bool:  # noqa: ARG002
         """It is not asked: each question would be a process."""
         return False
 
-    def mend(self, remedies: Mapping[str, Remedy]) -> None:
+    def undo(self, undo_actions: Mapping[str, UndoAction]) -> None:
         """Thaw, or start."""
-        for name, remedy in remedies.items():
-            if remedy is Remedy.RESUME:
+        for name, undo_action in undo_actions.items():
+            if undo_action is UndoAction.RESUME:
                 for container in self.containers(name):
                     run(*self.signalling(container, "CONT"))
             else:

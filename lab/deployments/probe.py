@@ -1,4 +1,4 @@
-"""`python -m lab.sites.probe`: asks a cluster in containers from one of them.
+"""`python -m lab.deployments.probe`: asks a cluster in containers from one of them.
 
 There it has a certificate, and reaches the instances and whichever control plane leads. It answers
 each line of JSON with one, and ends with its input: also when its runner is killed.
@@ -18,7 +18,7 @@ from boreal.errors import BorealError
 from boreal.rpc.edge import error_to_wire
 from boreal.rpc.identity import Identity
 from boreal_cli import status
-from lab.sites.link import compare
+from lab.deployments.control_connection import compare
 
 
 async def _answer(place: RemoteCluster, remote: ControlClient, question: list[str]) -> object:

@@ -14,18 +14,18 @@ from typing import Any
 import click
 
 from boreal.errors import BadUsage
-from lab import premises
+from lab import cluster_fixture
+from lab.deployments.compose import Compose
+from lab.deployments.deployment import Deployment
+from lab.deployments.kubernetes import KIND_CONTEXT, KIND_ENDPOINT, Kubernetes
+from lab.display import Display
 from lab.experiment import Experiment
-from lab.screen import Screen
-from lab.sites.compose import Compose
-from lab.sites.kubernetes import KIND_CONTEXT, KIND_ENDPOINT, Kubernetes
-from lab.sites.site import Site
 
 AGAINST = click.Choice(("local", "compose", "kubernetes"))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Where:
+class DeploymentOptions:
     """BadUsage if the options do not go together."""
 
     against: str
@@ -49,7 +49,7 @@ class Where:
         return "".join(f" --{name} {shlex.quote(str(it))}" for name, it in given.items() if it)
 
     @property
-    def there(self) -> Path | Site | None:
+    def there(self) -> Path | Deployment | None:
         """The cluster that is there already; None: each experiment gets a new one."""
         if self.against == "compose":
             return Compose(os.environ.get("COMPOSE_PROJECT_NAME") or "boreal")
@@ -57,18 +57,20 @@ class Where:
             return Kubernetes(self.context or KIND_CONTEXT, self.endpoint or KIND_ENDPOINT)
         return self.data_dir and self.data_dir.absolute()
 
-    def site(self, experiment: Experiment, screen: Screen) -> AbstractContextManager[Site]:
+    def deployment(
+        self, experiment: Experiment, display: Display
+    ) -> AbstractContextManager[Deployment]:
         """Within it the cluster is this experiment's alone."""
         there = self.there
         if there is None:
-            return premises.temporary(experiment, screen)
+            return cluster_fixture.temporary(experiment, display)
         if isinstance(there, Path):
-            return premises.borrowed(there, experiment, screen)
-        return premises.in_containers(there, experiment)
+            return cluster_fixture.existing(there, experiment, display)
+        return cluster_fixture.in_containers(there, experiment)
 
 
-def where_options(command: Callable[..., None]) -> Callable[..., None]:
-    """The command gets them as its argument `where`."""
+def deployment_options(command: Callable[..., None]) -> Callable[..., None]:
+    """The command gets them as its argument `options`."""
 
     @click.option(
         "--against",
@@ -86,8 +88,10 @@ def where_options(command: Callable[..., None]) -> Callable[..., None]:
     @click.option("--context", help=f"Of kubectl.  [default: {KIND_CONTEXT}]")
     @click.option("--endpoint", metavar="HOST:PORT", help="Of the writer in that context.")
     @wraps(command)
-    def with_where(**given: Any) -> None:
-        where = Where(**{each.name: given.pop(each.name) for each in fields(Where)})
-        command(where=where, **given)
+    def with_options(**given: Any) -> None:
+        options = DeploymentOptions(
+            **{each.name: given.pop(each.name) for each in fields(DeploymentOptions)}
+        )
+        command(options=options, **given)
 
-    return with_where
+    return with_options

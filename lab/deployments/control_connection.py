@@ -10,14 +10,14 @@ from typing import Any, Self, TypeVar
 from boreal.client.control import ControlClient, connect
 from boreal.errors import Internal
 from boreal.local.cluster import ClusterConfig
-from lab.sites.site import Compared
+from lab.deployments.deployment import VerifyResult
 
 _START_TIMEOUT_S = 30.0
 
 _T = TypeVar("_T")
 
 
-class Link:
+class ControlConnection:
     """To be used within `with`. (gRPC's asyncio does not bear several event loops at a time.)"""
 
     def __init__(self, config: ClusterConfig) -> None:
@@ -49,7 +49,7 @@ class Link:
             await self._over.wait()
 
 
-async def compare(remote: ControlClient) -> Compared:
+async def compare(remote: ControlClient) -> VerifyResult:
     """Storage's pages with the writer's."""
     differing: list[str] = []
     summary = None

@@ -20,114 +20,116 @@ from boreal.local.processes import LocalProcesses
 from boreal.names import CONTROL
 from boreal_cli.lifecycle import bring_up, take_down
 from boreal_cli.prepare import UpOptions
+from lab.deployments.deployment import Deployment
+from lab.deployments.local import LocalDeployment
+from lab.display import Display
 from lab.experiment import Experiment
 from lab.faults import network
 from lab.faults.journal import Journal
-from lab.screen import Screen
-from lab.sites.local import Local
-from lab.sites.site import Site
 
-_PLACE = Path("/var/tmp")  # noqa: S108 - each directory in it is made by mkdtemp
+_PARENT_DIR = Path("/var/tmp")  # noqa: S108 - each directory in it is made by mkdtemp
 """On a disk, unlike /tmp on many machines; and PostgreSQL's account gets there."""
 _PREFIX = "boreal-lab-"
 _LOCK = Path("run/experiment.lock")
 
 
 @contextmanager
-def temporary(experiment: Experiment, screen: Screen) -> Iterator[Site]:
+def temporary(experiment: Experiment, display: Display) -> Iterator[Deployment]:
     """A new cluster, gone without a trace afterwards."""
-    directory = Path(tempfile.mkdtemp(prefix=_PREFIX, dir=_PLACE))
-    with _alone(directory):
+    directory = Path(tempfile.mkdtemp(prefix=_PREFIX, dir=_PARENT_DIR))
+    with _exclusive(directory):
         try:
             directory.chmod(0o755)  # PostgreSQL's account must get in
             (port,) = free_ports(1)
-            with screen.waiting("a new cluster starts ..."):
+            with display.waiting("a new cluster starts ..."):
                 options = UpOptions(
                     data_dir=directory, postgres_port=port, readers=experiment.readers
                 )
                 config = bring_up(options)
-            with _local(config, experiment, screen) as site:
-                yield site
+            with _local(config, experiment, display) as deployment:
+                yield deployment
         finally:
-            with screen.waiting("the cluster is deleted ..."):
+            with display.waiting("the cluster is deleted ..."):
                 _discard(directory)
 
 
 @contextmanager
-def borrowed(data_dir: Path, experiment: Experiment, screen: Screen) -> Iterator[Site]:
+def existing(data_dir: Path, experiment: Experiment, display: Display) -> Iterator[Deployment]:
     """The cluster that is there, which stays. BadUsage if it has too few readers."""
     config = cluster.load(data_dir)
     _check_readers(experiment, len(config.compute), f"`boreal add-reader{where_option(data_dir)}`")
-    with _alone(data_dir):
+    with _exclusive(data_dir):
         _undo_local(config)
         try:
-            with _local(config, experiment, screen) as site:
-                yield site
+            with _local(config, experiment, display) as deployment:
+                yield deployment
         finally:
             network.end(config)
 
 
 @contextmanager
-def in_containers(site: Site, experiment: Experiment) -> Iterator[Site]:
+def in_containers(deployment: Deployment, experiment: Experiment) -> Iterator[Deployment]:
     """The same of a cluster in containers."""
-    with _alone(site.home):
-        _undo(site)
-        with site.connected():
-            if instances := site.ask()["compute"]:  # else its control plane is only starting
+    with _exclusive(deployment.state_dir):
+        _undo(deployment)
+        with deployment.connected():
+            if instances := deployment.status()[
+                "compute"
+            ]:  # else its control plane is only starting
                 _check_readers(experiment, len(instances), "another instance")
-            yield site
+            yield deployment
 
 
 @contextmanager
-def _local(config: ClusterConfig, experiment: Experiment, screen: Screen) -> Iterator[Site]:
+def _local(config: ClusterConfig, experiment: Experiment, display: Display) -> Iterator[Deployment]:
     if experiment.needs_proxy:
-        with screen.waiting("a proxy comes between the processes ..."):
+        with display.waiting("a proxy comes between the processes ..."):
             network.begin(config)
-    site = Local(config)
-    with site.connected():
-        yield site
+    deployment = LocalDeployment(config)
+    with deployment.connected():
+        yield deployment
 
 
-def _check_readers(experiment: Experiment, instances: int, remedy: str) -> None:
+def _check_readers(experiment: Experiment, instances: int, undo_action: str) -> None:
     if instances <= experiment.readers:
         raise BadUsage(
             f"readers that this experiment needs: {experiment.readers}; that the cluster has: "
-            f"{instances - 1}. Run {remedy}, or let it make a cluster of its own"
+            f"{instances - 1}. Run {undo_action}, or let it make a cluster of its own"
         )
 
 
 def undo_leftovers() -> list[Path]:
     """Remove the clusters that killed runners left; which they were."""
-    found = [path for path in _PLACE.glob(f"{_PREFIX}*") if _is_ours(path)]
+    found = [path for path in _PARENT_DIR.glob(f"{_PREFIX}*") if _is_ours(path)]
     return [path for path in found if _discard_if_left(path)]
 
 
-def undo(where: Path | Site) -> list[str]:
+def undo(where: Path | Deployment) -> list[str]:
     """Undo what a killed runner did to this cluster; to which processes."""
     if not isinstance(where, Path):
-        with _alone(where.home):
+        with _exclusive(where.state_dir):
             return _undo(where)
     config = cluster.load(where)
-    with _alone(where):
+    with _exclusive(where):
         return _undo_local(config)
 
 
 def _undo_local(config: ClusterConfig) -> list[str]:
-    mended = _undo(Local(config))
+    undone = _undo(LocalDeployment(config))
     network.end(config)
-    return mended
+    return undone
 
 
-def _undo(site: Site) -> list[str]:
-    journal = Journal(site.home)
-    remedies = journal.open
-    site.mend(remedies)
-    journal.close(remedies)
-    return sorted(remedies)
+def _undo(deployment: Deployment) -> list[str]:
+    journal = Journal(deployment.state_dir)
+    undo_actions = journal.open
+    deployment.undo(undo_actions)
+    journal.close(undo_actions)
+    return sorted(undo_actions)
 
 
 @contextmanager
-def _alone(data_dir: Path) -> Iterator[None]:
+def _exclusive(data_dir: Path) -> Iterator[None]:
     def busy(holder: str) -> BadUsage:
         return BadUsage(f"an experiment (pid {holder}) runs on the cluster in {data_dir}")
 
@@ -150,7 +152,7 @@ def _is_ours(directory: Path) -> bool:
 
 def _discard_if_left(directory: Path) -> bool:
     try:
-        with _alone(directory):
+        with _exclusive(directory):
             _discard(directory)
     except BadUsage:  # its runner lives
         return False

@@ -6,7 +6,7 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Sequence
 from itertools import pairwise
 
-from lab.checkers.expectation import EVERY_KIND, Expectation, Findings, acknowledged, is_end
+from lab.checkers.expectation import EVERY_KIND, Expectation, Findings, acknowledged
 from lab.history import Operation
 
 _IDLE_S = 1.0
@@ -22,14 +22,14 @@ class LongestStall(Expectation):
     BOUND = "seconds"
 
     def _find(self, operations: Sequence[Operation], bound: float) -> Findings:
-        asked = [each for each in operations if not is_end(each)]
+        asked = [each for each in operations if not each.marker]
         stalls = sorted(_stalls(asked), key=_length_s, reverse=True)
         longest_s = _length_s(stalls[0]) if stalls else 0.0
         return Findings(
             judged=len(asked),
             summary=f"The longest time without an answer was {longest_s:.3f} s"
             f" of the {bound:g} s that are allowed.",
-            against=[
+            violations=[
                 f"nobody was answered from {stall[0]:.3f} to {stall[1]:.3f} s"
                 for stall in stalls
                 if _length_s(stall) > bound
@@ -44,13 +44,13 @@ class EnoughHappened(Expectation):
     DESCRIPTION = "At least so many operations were acknowledged; fewer prove nothing."
     WORKLOADS = EVERY_KIND
     BOUND = "operations"
-    USUAL = 100
+    DEFAULT_BOUND = 100
 
     def _find(self, operations: Sequence[Operation], bound: float) -> Findings:
-        happened = sum(not is_end(each) for each in acknowledged(operations))
+        happened = sum(not each.marker for each in acknowledged(operations))
         return Findings(
             judged=happened,
-            fewest=bound,
+            minimum=bound,
             summary=f"{happened} operations were acknowledged of the {bound:g} that are needed.",
         )
 

@@ -7,10 +7,10 @@ from pathlib import Path
 
 from lab.history import to_lines
 from lab.report import as_json, render
-from lab.result import Holds, Result
+from lab.result import Result, VerdictStatus
 
 
-def keep(result: Result, page: Path, logs: Path) -> dict[str, Path]:
+def save(result: Result, page: Path, logs: Path) -> dict[str, Path]:
     """Write the three files, and copy the `logs` of a run that did not pass; what is where."""
     history, document = page.with_suffix(".history.jsonl"), page.with_suffix(".json")
     # The history first: should the others fail, it has all that they are made of.
@@ -19,6 +19,6 @@ def keep(result: Result, page: Path, logs: Path) -> dict[str, Path]:
     document.write_text(as_json(result) + "\n")
     page.write_text(render(result))
     kept = {"report": page, "result": document, "history": history}
-    if result.holds is not Holds.PASSED and logs.is_dir():
+    if result.holds is not VerdictStatus.PASSED and logs.is_dir():
         kept["logs"] = shutil.copytree(logs, page.with_suffix(".logs"), dirs_exist_ok=True)
     return kept

@@ -18,10 +18,10 @@ from boreal.files import write_atomic
 
 _SEGMENT_BYTES: Final = 1448
 """What a packet carries (Ethernet, with TCP's timestamps)."""
-_RESENT_S: Final = 0.2
+_RETRANSMIT_S: Final = 0.2
 """TCP waits at least so long before it sends again what was lost (tcp(7))."""
 
-_CHANGING: Final = threading.Lock()
+_WRITE_LOCK: Final = threading.Lock()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -54,19 +54,19 @@ def is_cut(rules: Iterable[Rule], sender: str, receiver: str, now: float) -> boo
 
 
 def lag_s(
-    rules: Iterable[Rule], sender: str, receiver: str, now: float, size: int, luck: random.Random
+    rules: Iterable[Rule], sender: str, receiver: str, now: float, size: int, rng: random.Random
 ) -> float:
     """How much longer so many bytes take on their way."""
     lag = 0.0
     for rule in rules:
         if rule.until > now and rule.concerns(sender, receiver):
-            lag += rule.delay_s * luck.uniform(0.5, 1.5)
+            lag += rule.delay_s * rng.uniform(0.5, 1.5)
             arrives = (1 - rule.loss) ** (1 + size // _SEGMENT_BYTES)
-            lag += 0.0 if luck.random() < arrives else _RESENT_S
+            lag += 0.0 if rng.random() < arrives else _RETRANSMIT_S
     return lag
 
 
-class Weather:
+class NetworkRules:
     """The file with the rules. One process writes it, the proxy reads it."""
 
     def __init__(self, data_dir: Path) -> None:
@@ -98,12 +98,12 @@ class Weather:
 
     def add(self, *rules: Rule) -> None:
         """Have them apply beside those there are."""
-        with _CHANGING:
+        with _WRITE_LOCK:
             self._write((*self.rules, *rules))
 
     def clear(self, names: Collection[str]) -> None:
         """End every rule that was made for one of these processes."""
-        with _CHANGING:
+        with _WRITE_LOCK:
             left = [r for r in self.rules if not {*r.senders, *r.receivers}.intersection(names)]
             self._write(left)
 

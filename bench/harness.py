@@ -6,7 +6,6 @@ import contextlib
 import json
 import signal
 import sys
-import time
 from collections.abc import Iterator, Mapping, Sequence
 from datetime import UTC, datetime
 from pathlib import Path
@@ -14,43 +13,59 @@ from pathlib import Path
 import click
 
 from bench import machine, report
-from bench.systems import Boreal
+from bench.systems import Boreal, await_indexed
 from bench.workspace import make_workspace, require_disk
 from boreal.engines.postgres.binaries import PostgresBinaries, find_binaries
 from boreal.errors import BorealError, ProcessFailed
 
-RESULTS = Path(__file__).parent / "results"
-DIRECTORY = Path("/var/tmp")
 _INTERRUPTS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
-_DRAINED_BYTES = 64 * 1024
 _DRAIN_S = 1800.0
+
+dir_option = click.option(
+    "--dir",
+    "directory",
+    default=Path("/var/tmp"),
+    type=click.Path(exists=True, file_okay=False, path_type=Path),
+    help="Where the data go during the run: a real disk with some GB free.",
+)
+results_option = click.option(
+    "--results",
+    default=Path(__file__).parent / "results",
+    type=click.Path(file_okay=False, path_type=Path),
+    help="Where the JSON file goes.",
+)
 
 
 @contextlib.contextmanager
-def boreal_alone(
+def fresh_cluster(
     directory: Path, options: Sequence[str] = ()
 ) -> Iterator[tuple[PostgresBinaries, Boreal, dict[str, object]]]:
     """A cluster started fresh, and the facts of the run; afterwards neither it nor its data."""
     require_disk(directory)
-    facts: dict[str, object] = {
+    metadata: dict[str, object] = {
         "date": datetime.now(UTC).isoformat(timespec="seconds"),
         "machine": machine.describe_machine(directory),
     }
     with make_workspace(directory) as workspace:
         engine = find_binaries(workspace)
-        facts["versions"] = machine.describe_versions(engine)
+        metadata["versions"] = machine.describe_versions(engine)
         boreal = Boreal(workspace / "boreal", options=options)
         try:
             boreal.start()
-            yield engine, boreal, facts
+            yield engine, boreal, metadata
         finally:
-            for number in _INTERRUPTS:  # a second Ctrl-C must not leave servers behind
-                signal.signal(number, signal.SIG_IGN)
+            ignore_interrupts()
             boreal.stop()
 
 
+def ignore_interrupts() -> None:
+    """Call before cleaning up: a second Ctrl-C must not leave servers running."""
+    for number in _INTERRUPTS:
+        signal.signal(number, signal.SIG_IGN)
+
+
 @contextlib.contextmanager
-def told_in_words() -> Iterator[None]:
+def command_errors() -> Iterator[None]:
     """Errors and interrupts of a command, as people see them."""
     for number in _INTERRUPTS:
         signal.signal(number, signal.default_int_handler)
@@ -69,13 +84,9 @@ def say(text: str) -> None:
 
 def drain(boreal: Boreal) -> float:
     """Wait until every storage node has indexed its log; how long that took."""
-    began = time.monotonic()
-    while (waited_s := time.monotonic() - began) < _DRAIN_S:
-        state = boreal.storage_state()
-        if state is not None and state.backlog_bytes < _DRAINED_BYTES:
-            return waited_s
-        time.sleep(0.2)
-    raise ProcessFailed(f"storage did not index its log within {_DRAIN_S:.0f} s")
+    if (waited_s := await_indexed(boreal, _DRAIN_S)) is None:
+        raise ProcessFailed(f"storage did not index its WAL within {_DRAIN_S:.0f} s")
+    return waited_s
 
 
 def write_result(results: Path, name: str, content: Mapping[str, object]) -> Path:

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from boreal.names import ENDPOINTS
-from lab.sites.containers import Containers, run
+from lab.command import run
+from lab.deployments.containers import ContainerDeployment
 
 
-class Compose(Containers):
+class Compose(ContainerDeployment):
     """Found by its project's labels, so no other container of such a name is hit."""
 
     how_to_start = "`make compose-up`"

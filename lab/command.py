@@ -1,0 +1,41 @@
+"""Runs external programs: docker, kubectl and the `boreal` command."""
+
+from __future__ import annotations
+
+import shlex
+import subprocess
+import sys
+from pathlib import Path
+
+from boreal.errors import BadUsage, ProcessFailed
+
+TIMEOUT_S = 180.0
+
+
+def run(*command: str, also_good: int = 0) -> str:
+    """Return a program's output. BadUsage if it is not installed, ProcessFailed if it fails."""
+    try:
+        # In its own session: Ctrl-C must reach only the caller, which has to clean up.
+        done = subprocess.run(
+            command,
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            timeout=TIMEOUT_S,
+            check=False,
+            start_new_session=True,
+        )
+    except FileNotFoundError:
+        raise BadUsage(f"{command[0]} is not installed, or not on the PATH") from None
+    except subprocess.TimeoutExpired:
+        raise ProcessFailed(f"`{shlex.join(command)}` did not end in {TIMEOUT_S:g} s") from None
+    if done.returncode not in {0, also_good}:
+        reason = (done.stderr or done.stdout).strip()
+        raise ProcessFailed(f"`{shlex.join(command)}` failed: {reason}")
+    return done.stdout
+
+
+def boreal(data_dir: Path, verb: str, *arguments: str) -> str:
+    """Run a `boreal` verb on the local cluster in `data_dir`, and return its output."""
+    program = (sys.executable, "-P", "-m", "boreal.command.main")
+    return run(*program, verb, f"--data-dir={data_dir}", *arguments)

@@ -1,0 +1,158 @@
+"""A cluster of processes on this machine: every deed can be done there."""
+
+from __future__ import annotations
+
+import shutil
+import threading
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+
+from boreal.errors import BadUsage
+from boreal.local.cluster import ClusterConfig
+from boreal.local.processes import LocalProcesses, ProcessState
+from boreal.names import CONTROL
+from boreal.rpc.generated import control_pb2
+from boreal_cli import status
+from boreal_cli.reporter import Silent
+from boreal_cli.starting import Start
+from lab.deployments.control_connection import ControlConnection, compare
+from lab.deployments.deployment import VerifyResult
+from lab.experiment import DISK_FAULTS, INSTANCE_FAULTS, NETWORK_FAULTS, FaultKind
+from lab.faults import bits, clone, disks, network, signals
+from lab.faults.journal import UndoAction
+from lab.faults.network_rules import NetworkRules
+from lab.faults.schedule import ScheduledFault
+from lab.faults.targets import choose
+from lab.roles import Status, topology_of
+
+
+class LocalDeployment:
+    """A `Deployment`."""
+
+    def __init__(self, config: ClusterConfig) -> None:
+        self.state_dir = config.data_dir
+        self._config = config
+        self._processes = LocalProcesses(config.data_dir)
+        self._control = ControlConnection(config)
+        self._rules_lock = threading.Lock()
+
+    def connected(self) -> ControlConnection:
+        """Once."""
+        return self._control
+
+    def dsn(self) -> str:
+        """As `boreal dsn`."""
+        return self._config.dsn
+
+    def instance_dsns(self) -> Mapping[str, str]:
+        """As `boreal dsn --instance`."""
+        return {name: self._config.instance_dsn(name) for name in self._config.instance_names}
+
+    def events(self, after: int = 0) -> Sequence[control_pb2.Event]:
+        """As `boreal events`."""
+        return self._control.call(lambda remote: remote.events(after))
+
+    def status(self) -> Status:
+        """As `boreal status`."""
+        return status.to_json(self._control.call(partial(status.gather_by, self._config)))
+
+    def fail_over(self, target: str) -> str:
+        """As `boreal failover`."""
+        return self._control.call(lambda remote: remote.failover(target)).writer
+
+    def verify(self) -> VerifyResult:
+        """As `boreal verify`."""
+        return self._control.call(compare)
+
+    def prepare(self, scheduled: ScheduledFault, names: Sequence[str]) -> None:
+        """Return once nodes are at work on disks that can have the fault."""
+        if fault := DISK_FAULTS.get(scheduled.action.kind):
+            pids = [disks.restart_with_preload(self._config, name, fault) for name in names]
+            for name, pid in zip(names, pids, strict=True):
+                self._await_node(name, pid)
+
+    def inject(self, scheduled: ScheduledFault, names: Sequence[str]) -> tuple[str, ...]:
+        """By signals, the proxy, or the node's files."""
+        kind = scheduled.action.kind
+        if kind in NETWORK_FAULTS:
+            return self._add_network_rules(scheduled, names)
+        if kind in DISK_FAULTS:
+            disks.enable_fault(self._config, names)
+        elif kind is FaultKind.RESTART:
+            self._processes.stop(*names)
+        elif kind is FaultKind.FREEZE:
+            names = _apply(self._processes.pause, names)
+        elif kind in INSTANCE_FAULTS:
+            names = _apply(
+                partial(signals.inject, kind, self.state_dir, seed=scheduled.seed), names
+            )
+        elif kind is FaultKind.FLIPPED_BITS:
+            names = _apply(partial(self._flip, seed=scheduled.seed), names)
+        else:
+            names = _apply(self._processes.kill, names)
+            for name in names if kind is FaultKind.LOST_DISK else ():
+                shutil.rmtree(self.state_dir / name)
+        return tuple(names)
+
+    def has_recovered(self, name: str) -> bool:
+        """The control plane starts instances and endpoints again."""
+        return self._processes.status(name).state is ProcessState.RUNNING
+
+    def undo(self, undo_actions: Mapping[str, UndoAction]) -> None:
+        """The control plane first: whoever starts asks it for work."""
+        for name in sorted(undo_actions, key=lambda name: name != CONTROL):
+            match undo_actions[name]:
+                case UndoAction.START:
+                    self._start(name)
+                case UndoAction.RESTORE:
+                    disks.restore(self._config, name)
+                case UndoAction.FLIP_BACK:
+                    self._processes.stop(name)
+                    bits.flip_back(self.state_dir, name)
+                    self._start(name)
+                case UndoAction.REACH:
+                    with self._rules_lock:
+                        NetworkRules(self.state_dir).clear((name,))
+                case UndoAction.DROP:
+                    clone.drop(self.state_dir, name)
+                case UndoAction.RESUME:
+                    _apply(self._processes.resume, (name,))
+
+    def _start(self, name: str) -> None:
+        self._processes.start(name, network.command_line(self._config, name))
+
+    def _await_node(self, name: str, pid: int) -> None:
+        start = Start(self._config, self._processes, Silent())
+        self._control.call(lambda _: start.await_one(name, pid))
+
+    def _flip(self, name: str, seed: int) -> None:
+        self._processes.pause(name)  # or it might write between our read and our write
+        try:
+            bits.flip(self.state_dir, name, seed)
+        finally:
+            self._processes.resume(name)
+
+    def _add_network_rules(
+        self, scheduled: ScheduledFault, names: Sequence[str]
+    ) -> tuple[str, ...]:
+        """Nobody is hit where nobody is whom they would not reach."""
+        action = scheduled.action
+        towards: tuple[str, ...] = ()
+        if action.towards:
+            towards = choose(action.towards, topology_of(self.status()), names, scheduled.seed)
+            if not towards:
+                return ()
+        with self._rules_lock:
+            NetworkRules(self.state_dir).add(*network.rules(action, names, towards))
+        return tuple(names)
+
+
+def _apply(inject: Callable[[str], object], names: Sequence[str]) -> list[str]:
+    hit = []
+    for name in names:
+        try:
+            inject(name)
+        except BadUsage:  # it does not run, or has nothing to be hit
+            continue
+        hit.append(name)
+    return hit

@@ -1,0 +1,63 @@
+"""Faults that signal one part of an instance: its agent, its PostgreSQL or one backend."""
+
+from __future__ import annotations
+
+import signal
+from pathlib import Path
+from random import Random
+
+import psutil
+
+from boreal.errors import BadUsage
+from boreal.local import process_tree
+from boreal.local.processes import LocalProcesses
+from boreal.waiting import wait_until
+from lab.experiment import FaultKind
+
+_START_TIMEOUT_S = 10.0
+"""How long a fault waits for PostgreSQL in an instance that is restarting."""
+
+
+def inject(kind: FaultKind, data_dir: Path, name: str, seed: int = 0) -> None:
+    """Apply one of INSTANCE_FAULTS to instance `name`. BadUsage if that part is not running.
+
+    `LocalProcesses.resume` undoes a freeze.
+    """
+    if kind in (FaultKind.KILL_AGENT, FaultKind.FREEZE_AGENT):
+        number = signal.SIGKILL if kind is FaultKind.KILL_AGENT else signal.SIGSTOP
+        process_tree.send(_agent(data_dir, name), number)
+        return
+    postmaster, *children = wait_until(
+        lambda: postgres_processes(data_dir, name),
+        timeout_s=_START_TIMEOUT_S,
+        otherwise=lambda: BadUsage(f"PostgreSQL is not running in {name}"),
+    )
+    if kind is FaultKind.FREEZE_POSTGRES:
+        process_tree.freeze(postmaster)
+    elif kind is FaultKind.KILL_POSTGRES:
+        process_tree.send(postmaster, signal.SIGKILL)
+    else:
+        process_tree.send(Random(seed).choice(children), signal.SIGKILL)  # noqa: S311
+
+
+def postgres_processes(data_dir: Path, name: str) -> list[psutil.Process]:
+    """The instance's postmaster, then its children; empty until it has started a child."""
+    pgdata = data_dir / name / "pgdata"
+    try:
+        postmaster = psutil.Process(int((pgdata / "postmaster.pid").read_text().split()[0]))
+        # The file may be stale, and its pid reused.
+        is_ours = postmaster.name() == "postgres" and str(pgdata) in postmaster.cmdline()
+        children = postmaster.children() if is_ours else []
+    except (FileNotFoundError, IndexError, psutil.Error):
+        return []
+    return [postmaster, *children] if children else []
+
+
+def _agent(data_dir: Path, name: str) -> psutil.Process:
+    pid = LocalProcesses(data_dir).status(name).pid
+    try:
+        if pid is not None:
+            return psutil.Process(pid)
+    except psutil.NoSuchProcess as error:
+        raise BadUsage(f"{name} has just exited") from error
+    raise BadUsage(f"{name} is not running")

@@ -1,0 +1,118 @@
+"""The ledger workload outside an experiment, for tests and benchmarks that script their faults."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Mapping
+from itertools import pairwise
+from typing import Self
+
+from boreal.errors import ProcessFailed
+from boreal.waiting import wait_until
+from lab.checkers import EXPECTATIONS
+from lab.history import Operation, Outcome
+from lab.workloads.clients import Clients, Watchers, final_reads
+from lab.workloads.ledger import Ledger
+from lab.workloads.session import retrying
+
+_CHECKS = ("nothing-lost", "one-writer", "no-read-goes-back")
+_WAIT_S = 240.0
+
+Row = tuple[int, int]
+"""Client and number."""
+
+
+class LedgerRun:
+    """Ledger clients that run within `with`, on table `lab_<name>`. Times are time.monotonic's."""
+
+    def __init__(
+        self,
+        dsn: str,
+        name: str = "ledger",
+        *,
+        clients: int = 1,
+        rate: float = 30,
+        timeout_s: float = _WAIT_S,
+        instances: Mapping[str, str] | None = None,
+        create: bool = True,
+    ) -> None:
+        """`rate` is per client. `instances` (name to DSN) are watched, and read by `violations`.
+
+        Without `create` the table must exist and be empty.
+        """
+        self._dsn, self._instances = dsn, instances or {}
+        self._ledger = Ledger(name=name, options={}, seed=1)
+        if create:
+            retrying(dsn, self._ledger.prepare)
+        self._clients = [
+            Clients(self._ledger, dsn, clients=1, rate=rate, timeout_s=timeout_s, retry_s=0.02)
+            for _ in range(clients)
+        ]
+        self.watchers = Watchers(self._ledger, self._instances)
+
+    def __enter__(self) -> Self:
+        for clients in self._clients:
+            clients.start()
+        self.watchers.start()
+        return self
+
+    def __exit__(self, *exc: object) -> None:
+        self.stop()
+
+    def stop(self) -> list[Operation]:
+        """End after the transactions in progress, and return the history. May be called again."""
+        return [*(op for each in self._clients for op in each.stop()), *self.watchers.stop()]
+
+    @property
+    def commits(self) -> list[Operation]:
+        """The inserts that have been acknowledged so far."""
+        return [op for each in self._clients for op in _commits(each)]
+
+    @property
+    def errors(self) -> list[Operation]:
+        """The operations that failed, or whose outcome is unknown."""
+        return [op for each in self._clients for op in each.history if op.outcome is not Outcome.OK]
+
+    def rows(self, *, acked_before_s: float = float("inf"), sent_after_s: float = 0) -> set[Row]:
+        """The acknowledged rows, optionally only those of a time range."""
+        return {
+            op.steps[0][1:3]
+            for op in self.commits
+            if op.ended_s < acked_before_s and op.asked_s > sent_after_s
+        }
+
+    def progress(self, commits: int = 1, *, by: str = "", other_than: str = "") -> None:
+        """Wait until each client has `commits` more, sent from now on. ProcessFailed on timeout.
+
+        `by` and `other_than` restrict the instance that acknowledges them.
+        """
+        now_s, seen = time.monotonic(), [len(each.history) for each in self._clients]
+
+        def counts(op: Operation) -> bool:
+            return op.asked_s > now_s and by in ("", op.instance) and op.instance != other_than
+
+        def done() -> bool:
+            recent = map(_commits, self._clients, seen)
+            return all(sum(map(counts, ops)) >= commits for ops in recent)
+
+        def failure() -> ProcessFailed:
+            last = [op.error for op in self.errors[-1:]]
+            return ProcessFailed(f"no {commits} commits by {by or 'a writer'}; last error: {last}")
+
+        wait_until(done, timeout_s=_WAIT_S, otherwise=failure)
+
+    def longest_stall_s(self, since_s: float = 0) -> float:
+        """The longest gap between two commits of one client that ended after `since_s`."""
+        gaps = (pair for each in self._clients for pair in pairwise(_commits(each)))
+        return max((b.ended_s - a.ended_s for a, b in gaps if b.ended_s >= since_s), default=0.0)
+
+    def violations(self) -> list[str]:
+        """Stop, read the table, and describe each lost write, stale read and second writer."""
+        history = self.stop() + final_reads(self._ledger, self._dsn, self._instances)
+        verdicts = [EXPECTATIONS[name].judge(history) for name in _CHECKS]
+        return [f"{each.expectation}: {line}" for each in verdicts for line in each.evidence]
+
+
+def _commits(clients: Clients, first: int = 0) -> list[Operation]:
+    recent = clients.history[first:]
+    return [op for op in recent if op.outcome is Outcome.OK and op.steps[0][0] == "insert"]
