@@ -5,11 +5,12 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Mapping, Sequence
 
-from boreal.engines.postgres.settings import Chosen, admit
+from boreal.engines.postgres.settings import admit
 from boreal.errors import BadUsage, BorealError, Refused
 from boreal.observability import logs
 from boreal.rpc.edge import calling, open_channel
 from boreal.rpc.generated import compute_pb2, compute_pb2_grpc, control_pb2
+from boreal.settings_store import SettingsStore
 
 _ANSWER_S = 20.0
 _LISTING_S = 5.0
@@ -21,7 +22,7 @@ _Settings = list[compute_pb2.SettingState]
 
 
 async def change_settings(
-    chosen: Chosen,
+    chosen: SettingsStore,
     request: control_pb2.ChangeSettingsRequest,
     instances: Sequence[control_pb2.InstanceStatus],
 ) -> control_pb2.ChangeSettingsResponse:

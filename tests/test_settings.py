@@ -11,9 +11,6 @@ import pytest
 
 from boreal.engines.postgres.formulas import evaluate
 from boreal.engines.postgres.settings import (
-    FILE,
-    MOST,
-    Chosen,
     admit,
     check,
     evaluated,
@@ -22,6 +19,7 @@ from boreal.engines.postgres.settings import (
 )
 from boreal.errors import BadUsage, CorruptData
 from boreal.instance_size import Size
+from boreal.settings_store import FILE, MAX_SETTINGS, SettingsStore
 from tests.support.stock_postgres import laid_out
 
 
@@ -114,14 +112,14 @@ def test_only_numeric_settings_have_formulas() -> None:
 
 
 def test_they_outlive_the_process(tmp_path: Path) -> None:
-    chosen = Chosen(tmp_path)
+    chosen = SettingsStore(tmp_path)
     assert chosen.settings == {}
     chosen.change({"work_mem": "64MB", "jit": "off"})
     chosen.change({"Work_Mem": "32MB"}, reset=["JIT", "never_set"])
-    assert Chosen(tmp_path).settings == chosen.settings == {"work_mem": "32MB"}
+    assert SettingsStore(tmp_path).settings == chosen.settings == {"work_mem": "32MB"}
     with pytest.raises(BadUsage, match="at most"):
-        chosen.change({f"my.n{n}": "" for n in range(MOST)})
-    assert Chosen(tmp_path).settings == {"work_mem": "32MB"}
+        chosen.change({f"my.n{n}": "" for n in range(MAX_SETTINGS)})
+    assert SettingsStore(tmp_path).settings == {"work_mem": "32MB"}
     (tmp_path / FILE).write_text("[1]")
     with pytest.raises(CorruptData, match="settings"):
-        Chosen(tmp_path)
+        SettingsStore(tmp_path)

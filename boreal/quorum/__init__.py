@@ -33,7 +33,7 @@ The proof needs five conditions that a segment cannot check by itself:
 """
 
 from boreal.quorum.durability import DurabilityTracker
-from boreal.quorum.lineage import EpochStart, Lineage, TimelineStart
+from boreal.quorum.lineage import EpochStart, Lineage
 from boreal.quorum.recovery import RecoveryPlan, choose_source, plan_recovery
 from boreal.quorum.rejoin import RejoinBarrier
 from boreal.quorum.rule import SIX_WAY, QuorumRule
@@ -51,7 +51,6 @@ __all__ = [
     "RecoveryPlan",
     "RejoinBarrier",
     "SegmentState",
-    "TimelineStart",
     "choose_source",
     "plan_recovery",
 ]

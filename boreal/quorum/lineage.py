@@ -7,20 +7,13 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from boreal.errors import Internal
-from boreal.types import Epoch, Lsn, Timeline
+from boreal.types import Epoch, Lsn
 
 
 class EpochStart(NamedTuple):
     """Writer epoch `epoch` wrote the bytes from `start` on."""
 
     epoch: Epoch
-    start: Lsn
-
-
-class TimelineStart(NamedTuple):
-    """PostgreSQL timeline `timeline` holds the bytes from `start` on."""
-
-    timeline: Timeline
     start: Lsn
 
 
@@ -87,13 +80,3 @@ class Lineage:
             line.entries[common].start for line in (self, other) if len(line.entries) > common
         ]
         return min(starts) if starts else None
-
-    def timelines(self) -> tuple[TimelineStart, ...]:
-        """The PostgreSQL timelines this history amounts to, oldest first.
-
-        Each promotion opens a timeline, numbered from 1 without gaps. A writer of which no record
-        survived left no timeline behind: its successor starts at the same LSN and is numbered the
-        same. Nobody can tell, provided a timeline is announced only once it holds a durable record.
-        """
-        starts = sorted({entry.start for entry in self.entries})
-        return tuple(TimelineStart(Timeline(n), start) for n, start in enumerate(starts, start=1))

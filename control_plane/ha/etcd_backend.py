@@ -10,10 +10,10 @@ from contextlib import closing
 from pathlib import Path
 from typing import Final
 
-from boreal.engines.postgres.settings import FILE as SETTINGS
 from boreal.errors import BorealError, OversizeRequest, Refused
 from boreal.observability import logs
 from boreal.rpc.generated import etcd_pb2
+from boreal.settings_store import FILE as SETTINGS
 from control_plane.ha.etcd import Etcd
 
 MOST_BYTES: Final = 1_400_000

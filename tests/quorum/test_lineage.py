@@ -7,6 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from boreal.engines.postgres.timelines import timelines_of
 from boreal.errors import Internal
 from boreal.quorum import Lineage
 from boreal.types import Epoch, Lsn
@@ -61,7 +62,7 @@ def test_histories_part_where_one_may_hold_what_the_other_never_saw(
 
 def test_each_start_opens_a_timeline_and_equal_starts_one_only() -> None:
     history = lineage((1, 0), (4, 100), (5, 100), (9, 250))
-    assert history.timelines() == ((1, 0), (2, 100), (3, 250))
+    assert timelines_of(history) == ((1, 0), (2, 100), (3, 250))
 
 
 @given(st.lists(st.integers(0, 50), min_size=1, max_size=6), st.integers(0, 60))

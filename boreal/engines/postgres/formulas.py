@@ -11,7 +11,7 @@ from typing import Final
 
 from boreal.errors import BadUsage
 
-_MOST_CHARACTERS: Final = 256
+_MAX_CHARACTERS: Final = 256
 _START: Final = re.compile(r"\s*(\$?\{|[a-z]+\s*\(|DBInstance)", re.IGNORECASE)
 _ALPHABET: Final = re.compile(r"[\w\s{}(),.*/+$-]*", re.ASCII)
 _AS_PYTHON: Final = str.maketrans("{}", "()", "$")
@@ -41,14 +41,14 @@ def evaluate(formula: str, *, memory_bytes: int, cpus: int) -> int:
         return math.trunc(_value(_parse(formula), variables))
     except (SyntaxError, ValueError, TypeError, LookupError, ArithmeticError):
         raise BadUsage(
-            f"the formula {formula!r} cannot be evaluated. Use up to {_MOST_CHARACTERS} characters "
+            f"the formula {formula!r} cannot be evaluated. Use up to {_MAX_CHARACTERS} characters "
             "of numbers, + - * /, DBInstanceClassMemory, DBInstanceVCPU, GREATEST, LEAST, SUM and "
             "log, and do not divide by 0"
         ) from None
 
 
 def _parse(formula: str) -> ast.expr:
-    if len(formula) > _MOST_CHARACTERS or not _ALPHABET.fullmatch(formula):
+    if len(formula) > _MAX_CHARACTERS or not _ALPHABET.fullmatch(formula):
         raise ValueError(formula)
     if re.search(r"\d[a-z_]", formula, re.IGNORECASE):  # a unit, or one of Python's notations
         raise ValueError(formula)

@@ -1,32 +1,28 @@
-"""PostgreSQL's settings as users choose them: which there may be, and where they are kept.
+"""Validation of the PostgreSQL settings that users choose.
 
-The control plane keeps them for all instances (`Chosen`); every instance takes them over by its
-heartbeats. What Boreal itself depends on nobody may change: `refusal` says why.
+The control plane stores them (`boreal.settings_store`) and sends them to every instance with its
+heartbeat answers. Settings that Boreal depends on are reserved: `refusal` gives the reason.
 """
 
 from __future__ import annotations
 
-import json
 import re
 from collections.abc import Callable, Iterable, Mapping
-from pathlib import Path
 from types import MappingProxyType
 
+from boreal import settings_store
 from boreal.engines.postgres import formulas
 from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.engines.postgres.trial_start import Setting, trial_start
-from boreal.errors import BadUsage, CorruptData
-from boreal.files import write_atomic
+from boreal.errors import BadUsage
 from boreal.instance_size import Size
 from boreal.memory import memory_limit_bytes
+from boreal.settings_store import SettingsStore
 
-FILE = "settings.json"
-"""In the control plane's directory."""
+Chosen, FILE = SettingsStore, settings_store.FILE  # TEMPORARY
 PRELOADED = "shared_preload_libraries"
-"""What users name there is loaded after what Boreal needs."""
-MOST = 400
-"""PostgreSQL has some 360, and extensions add theirs."""
-MOST_CHARACTERS = 8192
+"""Users' libraries are loaded after Boreal's."""
+_MAX_VALUE_CHARACTERS = 8192
 """Of one value."""
 FORCE_SSL = "rds.force_ssl"
 LOGICAL_REPLICATION = "rds.logical_replication"
@@ -39,8 +35,8 @@ LEAST: Mapping[str, int] = MappingProxyType(
         "max_replication_slots": 10,
     }
 )
-"""Every volume begins with these, and a standby needs as much as the writer before it had. Too few
-slots would leave none for the one by which the log gets to storage."""
+"""Minimum values. Every volume starts with these, and a standby needs at least its writer's. With
+fewer slots none might be left for shipping WAL to storage."""
 
 _IDENTIFIER = r"[a-z_\x80-\U0010ffff][a-z0-9_\x80-\U0010ffff]{0,62}"
 _NAME = re.compile(rf"{_IDENTIFIER}(\.{_IDENTIFIER})?")
@@ -54,17 +50,17 @@ _TYPICAL_SIZE = Size(cpus=2, memory_mib=16_384)
 
 _ADDRESSES = "clients reach every instance at the endpoints, which must find it"
 _LOCAL_FILES = "the local files are a cache; durability is the storage nodes' work"
-_REPLAY = "an instance replays the volume's log by it"
-_LOG = "the volume keeps the log"
+_REPLAY = "an instance needs it to replay the volume's WAL"
+_WAL = "the volume stores the WAL"
 _TLS = "TLS is not PostgreSQL's work here: see docs/connecting.md"
-_PLACES = "an instance's files are where Boreal lays them out"
-_COMMITS = "commits wait for four of six storage nodes by it"
-_HOLES = "it would hide damage, or make some"
-_OWN = "Boreal keeps connections for its own sessions"
+_PATHS = "an instance's files are where Boreal lays them out"
+_COMMITS = "it makes commits wait for four of six storage nodes"
+_CORRUPTION = "it would hide or cause corruption"
+_AGENT_SESSIONS = "Boreal keeps connections for its own sessions"
 _LOGINS = "Boreal's own sessions could not log in, or not in time"
 _DIRECTIVE = "it is a directive to read other files, not a setting"
 
-_KEPT: Mapping[str, str] = MappingProxyType(
+_RESERVED: Mapping[str, str] = MappingProxyType(
     {
         **dict.fromkeys(("listen_addresses", "port", "cluster_name"), _ADDRESSES),
         **dict.fromkeys(("unix_socket_directories", "unix_socket_group"), _ADDRESSES),
@@ -78,43 +74,45 @@ _KEPT: Mapping[str, str] = MappingProxyType(
         **dict.fromkeys(("wal_receiver_timeout", "wal_retrieve_retry_interval"), _REPLAY),
         **dict.fromkeys(("restore_command", "recovery_end_command"), _REPLAY),
         **dict.fromkeys(("recovery_min_apply_delay", "wal_receiver_create_temp_slot"), _REPLAY),
-        **dict.fromkeys(("archive_mode", "archive_command", "archive_library"), _LOG),
-        **dict.fromkeys(("archive_cleanup_command", "archive_timeout"), _LOG),
-        **dict.fromkeys(("wal_level", "wal_keep_size", "wal_compression"), _LOG),
-        "max_slot_wal_keep_size": "a slot keeps at most 2 GB of the volume's log",
-        "wal_consistency_checking": _LOG,
+        **dict.fromkeys(("archive_mode", "archive_command", "archive_library"), _WAL),
+        **dict.fromkeys(("archive_cleanup_command", "archive_timeout"), _WAL),
+        **dict.fromkeys(("wal_level", "wal_keep_size", "wal_compression"), _WAL),
+        "max_slot_wal_keep_size": "a slot keeps at most 2 GB of WAL",
+        "wal_consistency_checking": _WAL,
         **dict.fromkeys(("synchronous_standby_names", "wal_sender_timeout"), _COMMITS),
-        **dict.fromkeys(("config_file", "data_directory", "hba_file", "ident_file"), _PLACES),
-        **dict.fromkeys(("external_pid_file", "dynamic_shared_memory_type"), _PLACES),
-        **dict.fromkeys(("logging_collector", "log_destination", "log_directory"), _PLACES),
-        **dict.fromkeys(("ignore_checksum_failure", "ignore_invalid_pages"), _HOLES),
-        **dict.fromkeys(("zero_damaged_pages", "ignore_system_indexes"), _HOLES),
-        **dict.fromkeys(("allow_system_table_mods", "allow_in_place_tablespaces"), _HOLES),
-        "superuser_reserved_connections": _OWN,
-        "reserved_connections": _OWN,
+        **dict.fromkeys(("config_file", "data_directory", "hba_file", "ident_file"), _PATHS),
+        **dict.fromkeys(("external_pid_file", "dynamic_shared_memory_type"), _PATHS),
+        **dict.fromkeys(("logging_collector", "log_destination", "log_directory"), _PATHS),
+        **dict.fromkeys(("ignore_checksum_failure", "ignore_invalid_pages"), _CORRUPTION),
+        **dict.fromkeys(("zero_damaged_pages", "ignore_system_indexes"), _CORRUPTION),
+        **dict.fromkeys(("allow_system_table_mods", "allow_in_place_tablespaces"), _CORRUPTION),
+        "superuser_reserved_connections": _AGENT_SESSIONS,
+        "reserved_connections": _AGENT_SESSIONS,
         **dict.fromkeys(("db_user_namespace", "pre_auth_delay", "post_auth_delay"), _LOGINS),
         **dict.fromkeys(("include", "include_dir", "include_if_exists"), _DIRECTIVE),
-        "rds.extensions": "drivers tell Aurora by it",
+        "rds.extensions": "drivers use it to detect Aurora",
     }
 )
-_KEPT_BEGINNINGS = MappingProxyType({"recovery_target": _REPLAY, "ssl": _TLS, "debug_": _HOLES})
+_RESERVED_PREFIXES = MappingProxyType(
+    {"recovery_target": _REPLAY, "ssl": _TLS, "debug_": _CORRUPTION}
+)
 
 
 def refusal(name: str) -> str | None:
-    """Why nobody may change this setting; None: who likes may."""
+    """Why users may not change this setting; None if they may."""
     name = name.lower()  # PostgreSQL ignores the case of names
     if not (_NAME.fullmatch(name) and name.isprintable()):
         return (
             "postgresql.conf takes only names of letters, digits and underscores with at most one "
             "dot, such as app.jwt_secret"
         )
-    if reason := _KEPT.get(name):
+    if reason := _RESERVED.get(name):
         return reason
-    return next((why for start, why in _KEPT_BEGINNINGS.items() if name.startswith(start)), None)
+    return next((why for start, why in _RESERVED_PREFIXES.items() if name.startswith(start)), None)
 
 
 def parse(items: Iterable[str]) -> dict[str, str]:
-    """Take NAME=VALUE apart. Names are as PostgreSQL shows them, so in small letters."""
+    """Split NAME=VALUE items. Names become lower case, as PostgreSQL shows them."""
     chosen: dict[str, str] = {}
     for item in items:
         name, equals, value = item.partition("=")
@@ -125,13 +123,13 @@ def parse(items: Iterable[str]) -> dict[str, str]:
 
 
 def admit(chosen: Mapping[str, str]) -> None:
-    """Refuse, with the reason, what Boreal depends on, and what is out of bounds."""
+    """Raise BadUsage for a reserved setting, or a value out of bounds."""
     for name, value in chosen.items():
         if why := refusal(name):
             raise BadUsage(f"{name} cannot be changed: {why}")
-        if len(value) > MOST_CHARACTERS or not value.isprintable():
+        if len(value) > _MAX_VALUE_CHARACTERS or not value.isprintable():
             raise BadUsage(
-                f"the value of {name} is no line of at most {MOST_CHARACTERS} characters"
+                f"the value of {name} must be one line of at most {_MAX_VALUE_CHARACTERS} characters"
             )
         if name.lower() in {FORCE_SSL, LOGICAL_REPLICATION} and value.lower() not in _BOOLEANS:
             raise BadUsage(f'parameter "{name}" requires a Boolean value: 0 or 1, not {value!r}')
@@ -148,17 +146,17 @@ def preloaded(engine: PostgresBinaries, asked: str) -> list[str]:
     return [*always, *filter(None, (asked,))]
 
 
-def _by_themselves(engine: PostgresBinaries, chosen: Mapping[str, str]) -> str:
+def _standalone_conf(engine: PostgresBinaries, chosen: Mapping[str, str]) -> str:
     return render({**chosen, PRELOADED: ", ".join(preloaded(engine, chosen.get(PRELOADED, "")))})
 
 
 def catalog(engine: PostgresBinaries) -> Mapping[str, Setting]:
     """The settings that this PostgreSQL and its common extensions have, by name."""
-    return trial_start(engine, _by_themselves(engine, {}))
+    return trial_start(engine, _standalone_conf(engine, {}))
 
 
 def evaluated(engine: PostgresBinaries, chosen: Mapping[str, str], size: Size) -> dict[str, str]:
-    """These, with each formula replaced by its value for an instance of that size."""
+    """The settings, with each formula replaced by its value for an instance of that size."""
     values = dict(chosen)
     for name, value in chosen.items():
         known = catalog(engine).get(name) if formulas.is_formula(value) else None
@@ -178,14 +176,14 @@ def check(
     size: Size = _TYPICAL_SIZE,
     file_of: Callable[[Mapping[str, str]], str] | None = None,
 ) -> Mapping[str, Setting]:
-    """Start a PostgreSQL with these; return all its settings. BadUsage, with why, if they are bad.
+    """Validate settings by a trial start, and return all its settings. BadUsage if it fails.
 
-    An instance passes its size, and `file_of`, which makes the very file that it will write.
+    An instance passes its size, and `file_of`, which makes the exact file that it will write.
     """
     admit(chosen)
     _check_preloaded(engine, chosen.get(PRELOADED, ""))
     values = evaluated(engine, chosen, size)
-    found = trial_start(engine, file_of(values) if file_of else _by_themselves(engine, values))
+    found = trial_start(engine, file_of(values) if file_of else _standalone_conf(engine, values))
     for name, least in LEAST.items():
         if int(found[name].value) < least:
             raise BadUsage(
@@ -196,49 +194,10 @@ def check(
 
 
 def _check_preloaded(engine: PostgresBinaries, libraries: str) -> None:
-    """PostgreSQL looks for these only when it starts, and then does not without them."""
+    """BadUsage if a library is missing: PostgreSQL would not start."""
     for name in filter(None, (word.strip().strip('"') for word in libraries.split(","))):
         if not engine.has_library(name):
             raise BadUsage(
                 f"{PRELOADED}: PostgreSQL has no library {name!r}. Install it for every instance, "
                 "or see `boreal up --postgres`"
             )
-
-
-class Chosen:
-    """The settings of one cluster, in a file. A change is durable when it returns."""
-
-    def __init__(self, directory: Path, keep: Callable[[bytes], None] = lambda _: None) -> None:
-        """`keep` gets the whole file before a change of it counts."""
-        self._path = directory / FILE
-        self._keep = keep
-        try:
-            content = json.loads(self._path.read_text())
-            self._settings = {str(name).lower(): str(value) for name, value in content.items()}
-        except FileNotFoundError:
-            self._settings = {}
-        except (ValueError, AttributeError) as error:
-            raise CorruptData(f"{self._path} does not hold settings: {error}") from error
-
-    @property
-    def settings(self) -> Mapping[str, str]:
-        """By name."""
-        return self._settings
-
-    def after(self, chosen: Mapping[str, str], reset: Iterable[str] = ()) -> dict[str, str]:
-        """The settings as that change would leave them."""
-        gone = {name.strip().lower() for name in reset}
-        settled = {name: value for name, value in self._settings.items() if name not in gone}
-        settled |= {name.lower(): value for name, value in chosen.items()}
-        if len(settled) > MOST:
-            raise BadUsage(f"a cluster keeps at most {MOST} settings; reset some")
-        return settled
-
-    def change(self, chosen: Mapping[str, str], reset: Iterable[str] = ()) -> None:
-        """Set some, and forget others."""
-        settled = self.after(chosen, reset)
-        if settled != self._settings:
-            content = json.dumps(settled, indent=2, sort_keys=True) + "\n"
-            self._keep(content.encode())
-            write_atomic(self._path, content)
-            self._settings = settled
