@@ -22,7 +22,7 @@ from boreal.settings_store import SettingsStore
 Chosen, FILE = SettingsStore, settings_store.FILE  # TEMPORARY
 PRELOADED = "shared_preload_libraries"
 """Users' libraries are loaded after Boreal's."""
-_MAX_VALUE_CHARACTERS = 8192
+_MAX_CHARACTERS = 8192
 """Of one value."""
 FORCE_SSL = "rds.force_ssl"
 LOGICAL_REPLICATION = "rds.logical_replication"
@@ -127,9 +127,9 @@ def admit(chosen: Mapping[str, str]) -> None:
     for name, value in chosen.items():
         if why := refusal(name):
             raise BadUsage(f"{name} cannot be changed: {why}")
-        if len(value) > _MAX_VALUE_CHARACTERS or not value.isprintable():
+        if len(value) > _MAX_CHARACTERS or not value.isprintable():
             raise BadUsage(
-                f"the value of {name} must be one line of at most {_MAX_VALUE_CHARACTERS} characters"
+                f"the value of {name} must be one line of at most {_MAX_CHARACTERS} characters"
             )
         if name.lower() in {FORCE_SSL, LOGICAL_REPLICATION} and value.lower() not in _BOOLEANS:
             raise BadUsage(f'parameter "{name}" requires a Boolean value: 0 or 1, not {value!r}')
