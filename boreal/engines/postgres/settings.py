@@ -19,7 +19,8 @@ from boreal.instance_size import Size
 from boreal.memory import memory_limit_bytes
 from boreal.settings_store import SettingsStore
 
-Chosen, FILE = SettingsStore, settings_store.FILE  # TEMPORARY
+Chosen = SettingsStore  # TEMPORARY
+FILE = settings_store.FILE  # TEMPORARY
 PRELOADED = "shared_preload_libraries"
 """Users' libraries are loaded after Boreal's."""
 _MAX_CHARACTERS = 8192
