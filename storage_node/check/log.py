@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from boreal.engines.postgres.wal import WalDecoder, last_record_end
+from boreal.engines.interface import Decoder, LogFormat
 from boreal.errors import CorruptData, CorruptWal, IngestStopped
 from boreal.quorum import Lineage
 from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Lsn, format_lsn
@@ -16,6 +16,7 @@ from storage_node.check.report import Report
 from storage_node.encryption import PLAIN, Vault
 from storage_node.log.sealed_file import SEALED_PAGE_BYTES, SealedPages
 from storage_node.log.segment_file import Sidecar, Tail, page_is_sound, sidecar_path
+from storage_node.log.state_file import StoredState
 from storage_node.log.tail import ProvenTail, SegmentImage, prove_tail
 from storage_node.log.volume_log import find_segments, timeline_at
 
@@ -39,9 +40,8 @@ class CheckedLog:
 
 def check_log(
     directory: Path,
-    start: Lsn,
-    vdl: Lsn,
-    lineage: Lineage,
+    stored: StoredState,
+    log_format: LogFormat,
     report: Report,
     vault: Vault = PLAIN,
 ) -> CheckedLog:
@@ -52,12 +52,13 @@ def check_log(
     are taken up again at the next page that is sound. Where the log ends is judged as the node does
     when it starts: after a power failure the last checksums may be older than their pages.
     """
+    start, vdl, lineage = stored.kept_from, stored.vdl, stored.lineage
     segments = {at: path for at, path in find_segments(directory).items() if at >= start}
     if not segments and vdl <= start:
         return CheckedLog(start=start, end=start, records=array("Q"), whole=True)
     last = max(segments, default=start)
-    records = _Records(start, report)
-    tail = None if vault.sealed else _prove(segments, last)
+    records = _Records(start, log_format, report)
+    tail = None if vault.sealed else _prove(segments, last, log_format)
     if tail is not None and tail.torn:
         report.damage(
             f"the end of the log does not match its checksums; it is proven up to "
@@ -85,7 +86,7 @@ def check_log(
     return CheckedLog(start=start, end=end, records=records.starts, whole=not records.interrupted)
 
 
-def _prove(segments: Mapping[Lsn, Path], last: Lsn) -> ProvenTail | None:
+def _prove(segments: Mapping[Lsn, Path], last: Lsn, log_format: LogFormat) -> ProvenTail | None:
     """The end of the log, from its last two files; None if there are no checksums to begin with."""
     images = []
     for at in (Lsn(last - WAL_SEGMENT_BYTES), last):
@@ -99,7 +100,7 @@ def _prove(segments: Mapping[Lsn, Path], last: Lsn) -> ProvenTail | None:
         data = path.read_bytes().ljust(WAL_SEGMENT_BYTES, b"\0")
         images.append(SegmentImage(start=at, data=data, crcs=list(sidecar.crcs), tail=sidecar.tail))
         sidecar.close()
-    return prove_tail(images, last_record_end) if images else None
+    return prove_tail(images, log_format.last_record_end) if images else None
 
 
 class _Segment:
@@ -219,17 +220,18 @@ class _Segment:
 class _Records:
     """Decodes what is sound of the log; after an interruption it begins anew."""
 
-    def __init__(self, start: Lsn, report: Report) -> None:
+    def __init__(self, start: Lsn, log_format: LogFormat, report: Report) -> None:
+        self._format = log_format
         self._report = report
         self._next = start
-        self._decoder: WalDecoder | None = WalDecoder(start)
+        self._decoder: Decoder | None = self._format.decoder(start)
         self.starts = array("Q")
         self.interrupted = False
 
     def interrupt(self, at: Lsn) -> None:
         """The next bytes to come are those from the page `at` on."""
         self._next = at
-        self._decoder = WalDecoder(at)
+        self._decoder = self._format.decoder(at)
         self.interrupted = True
 
     def feed(self, data: bytes) -> None:
@@ -237,7 +239,7 @@ class _Records:
         self._next = Lsn(self._next + len(data))
         if self._decoder is None:
             # Behind a record that is wrong: any page will do to begin at.
-            self._decoder = WalDecoder(Lsn(self._next - len(data)))
+            self._decoder = self._format.decoder(Lsn(self._next - len(data)))
         try:
             before = len(self.starts)
             self.starts.extend(record.start for record in self._decoder.feed(data))

@@ -22,7 +22,8 @@ import click
 from rich.console import Console
 from rich.progress import BarColumn, DownloadColumn, Progress, TextColumn, TimeElapsedColumn
 
-from boreal.errors import BadUsage, BorealError, CorruptData, VolumeLocked
+from boreal import engines
+from boreal.errors import BadUsage, BorealError, CorruptData, MalformedRequest, VolumeLocked
 from boreal.types import Lsn, format_lsn
 from storage_node.check.log import check_log
 from storage_node.check.pages import check_pages
@@ -74,6 +75,7 @@ def check_volume(layout: VolumeLayout, watcher: Watcher) -> Report:
     except (BorealError, OSError) as error:
         report.damage(f"the state file cannot be trusted: {error}")
         return report
+    engine = engines.lookup(stored.facts.engine)
     report.count("state files")
     if stored.lineage.last.epoch > stored.promised:
         report.damage(
@@ -81,9 +83,9 @@ def check_volume(layout: VolumeLayout, watcher: Watcher) -> Report:
             f"but only {stored.promised} was promised",
             "keep this node stopped and report it: an invariant does not hold",
         )
-    log = check_log(layout.log, stored.kept_from, stored.vdl, stored.lineage, report, vault)
+    log = check_log(layout.log, stored, engine.log, report, vault)
     check_bundles(layout.bundles, log.start, report, vault)
-    check_pages(layout, stored.facts.base, log, report, vault)
+    check_pages(layout, stored.facts.base, log, report, engine.pages, vault)
     return report
 
 
@@ -202,7 +204,7 @@ def main(directory: Path, master_key: Path | None, master_key_command: str | Non
     try:
         keys = keys_of(master_key, master_key_command)
         damages = check_node(directory, Console(soft_wrap=True), keys)
-    except (BadUsage, VolumeLocked) as error:
+    except (BadUsage, MalformedRequest, VolumeLocked) as error:
         click.secho("error: ", fg="red", bold=True, nl=False, err=True)
         click.echo(error.message, err=True)
         sys.exit(_NOT_CHECKED)

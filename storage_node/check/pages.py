@@ -6,8 +6,9 @@ from array import array
 from bisect import bisect_left
 from pathlib import Path
 
+from boreal.engines.interface import PageFormat
 from boreal.errors import BorealError, CorruptData, NotMaterializable
-from boreal.types import PAGE_BYTES, BlockNumber, Lsn, PageKey, format_lsn
+from boreal.types import BlockNumber, Lsn, PageKey, format_lsn
 from storage_node.check.log import CheckedLog
 from storage_node.check.report import Report
 from storage_node.config import VolumeLayout
@@ -31,6 +32,7 @@ def check_pages(
     base: Base | None,
     log: CheckedLog,
     report: Report,
+    page_format: PageFormat,
     vault: Vault = PLAIN,
 ) -> None:
     """Check all that is kept below pages/ against its checksums, and what of it names the log.
@@ -42,7 +44,7 @@ def check_pages(
     if not layout.pages.exists():
         return  # no import has come here yet
     try:
-        store = PageStore(layout.pages, vault)
+        store = PageStore(layout.pages, page_format, vault)
     except BorealError as error:
         report.damage(error.message)
         return
@@ -67,7 +69,7 @@ def _check_imports(store: PageStore, report: Report) -> None:
                 read += 1  # left out when it was copied
             except BorealError as error:
                 report.damage(error.message)
-        report.count("imported pages", read, size_bytes=read * PAGE_BYTES)
+        report.count("imported pages", read, size_bytes=read * store.page_bytes)
 
 
 # --- the index -----------------------------------------------------------------------------------

@@ -9,9 +9,9 @@ Keys are big-endian, so that byte order is page order.
 from __future__ import annotations
 
 import struct
-from enum import IntEnum
 from typing import Final
 
+from boreal.engines.interface import EntryKind
 from boreal.types import BlockNumber, Fork, Lsn, PageKey, RelationFork
 
 FORK_KEY_BYTES: Final = 13
@@ -25,22 +25,7 @@ _DATABASE_KEY = struct.Struct(">II")
 KIND_BITS: Final = 7
 
 
-class Kind(IntEnum):
-    """What an entry stands for. Stored."""
-
-    CHANGE = 0
-    """Redo of the record turns the page before into the page after; if it changes it at all."""
-    BASE = 1
-    """The record holds the whole page."""
-    UNKNOWN = 2
-    """Nobody here can tell the page after."""
-    MAP_CLEAR = 3
-    """The record clears bits of this visibility map page."""
-    MAP_CUT = 4
-    """The record truncates the heap: bits past the cut are cleared on this map page."""
-
-
-_KINDS = tuple(Kind)
+_KINDS = tuple(EntryKind)
 
 
 def start_of(entry: int) -> Lsn:
@@ -48,7 +33,7 @@ def start_of(entry: int) -> Lsn:
     return Lsn(entry & ~KIND_BITS)
 
 
-def kind_of(entry: int) -> Kind:
+def kind_of(entry: int) -> EntryKind:
     """What the record does to the page."""
     return _KINDS[entry & KIND_BITS]
 

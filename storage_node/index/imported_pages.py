@@ -21,9 +21,9 @@ import google_crc32c
 import lmdb
 import psutil
 
-from boreal.engines.postgres.pages.layout import PageHeader, is_zero
+from boreal.engines.interface import PageFormat
 from boreal.errors import CorruptData, Internal, MalformedRequest, NotMaterializable
-from boreal.types import PAGE_BYTES, BlockNumber, Lsn, PageKey, RelationFork
+from boreal.types import BlockNumber, Lsn, PageKey, RelationFork
 from storage_node.disk import sync_directory
 from storage_node.encryption import PLAIN, Vault
 from storage_node.index.entries import fork_key, fork_of_key, page_key
@@ -68,9 +68,10 @@ class PageStore:
     Invariant: `imported` is None until `seal` made the import durable; from then on it is fixed.
     """
 
-    def __init__(self, directory: Path, vault: Vault = PLAIN) -> None:
+    def __init__(self, directory: Path, page_format: PageFormat, vault: Vault = PLAIN) -> None:
         """Open the store; whatever an unfinished import left behind is dropped."""
         self._vault = vault
+        self.page_bytes, self._free_space = page_format
         self.directory = directory
         self._path = directory / "imports"
         self._seal_path = directory / "imports.seal"
@@ -110,9 +111,10 @@ class PageStore:
     def add(self, fork: RelationFork, first_block: int, pages: bytes) -> None:
         """Take whole pages of a fork. No page at all still makes the fork exist."""
         rows = []
-        for n in range(len(pages) // PAGE_BYTES):
+        for n in range(len(pages) // self.page_bytes):
             key = page_key(PageKey(fork, BlockNumber(first_block + n)))
-            rows.append((key, pack_page(key, pages[n * PAGE_BYTES : (n + 1) * PAGE_BYTES])))
+            page = pages[n * self.page_bytes : (n + 1) * self.page_bytes]
+            rows.append((key, pack_page(key, page, self._free_space(page))))
         self._add(fork, first_block, rows)
 
     def leave_out(self, fork: RelationFork, block: int) -> None:
@@ -225,21 +227,17 @@ def _crc(key: bytes, blocks: int) -> int:
     return int(google_crc32c.value(key + blocks.to_bytes(4, "little")))
 
 
-def pack_page(key: bytes, page: bytes) -> bytes:
+def pack_page(key: bytes, page: bytes, free_space: tuple[int, int] = (0, 0)) -> bytes:
     """How a page is stored under `key`: behind a CRC of both, without the zeros of its hole.
 
     Most pages then fit into two LMDB pages instead of three.
     """
     crc = google_crc32c.value(key + page)
-    if is_zero(page):
-        return _PAGE_HEAD.pack(crc, 0, PAGE_BYTES)
-    header = PageHeader.of(page)
-    hole = header.upper - header.lower
-    if 0 < header.lower < header.upper <= PAGE_BYTES and (
-        page[header.lower : header.upper] == bytes(hole)
-    ):
-        head = _PAGE_HEAD.pack(crc, header.lower, hole)
-        return head + page[: header.lower] + page[header.upper :]
+    if page == bytes(len(page)):
+        return _PAGE_HEAD.pack(crc, 0, len(page))
+    lower, upper = free_space
+    if 0 < lower < upper <= len(page) and page[lower:upper] == bytes(upper - lower):
+        return _PAGE_HEAD.pack(crc, lower, upper - lower) + page[:lower] + page[upper:]
     return _PAGE_HEAD.pack(crc, 0, 0) + page
 
 
@@ -257,7 +255,7 @@ def sound_page(key: bytes, stored: bytes) -> bytes | None:
         return None
     crc, hole_offset, hole_length = _PAGE_HEAD.unpack_from(stored)
     split = _PAGE_HEAD.size + hole_offset
-    page = b"".join((stored[_PAGE_HEAD.size : split], bytes(hole_length), stored[split:]))
-    if len(page) != PAGE_BYTES:
+    if split > len(stored):
         return None
+    page = b"".join((stored[_PAGE_HEAD.size : split], bytes(hole_length), stored[split:]))
     return page if google_crc32c.extend(google_crc32c.value(key), page) == crc else None

@@ -136,7 +136,7 @@ class IndexView:
         within = range(blocks.start, min(blocks.stop, at.blocks))
         rows = newest_versions(self._versions, at.key, within, lsn)
         rows = self._still_newest(at, within, rows, lsn)
-        run = StoredRun(len(blocks))
+        run = StoredRun(len(blocks), self._index.page_format.page_bytes)
         with self._index.versions_in_place(rows) as found:
             run.take(found, first=blocks.start, since=at.ground)
         return run

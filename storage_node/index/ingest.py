@@ -13,14 +13,11 @@ from typing import Protocol
 
 import lmdb
 
-from boreal.engines.postgres.native.scanner import scanner
-from boreal.engines.postgres.redo import Redo
-from boreal.engines.postgres.wal.block_refs import BlockRefDecoder
+from boreal.engines.interface import LogFormat, Redo, ScanBatch
 from boreal.errors import BeyondLog, BorealError, IngestStopped, NotIndexedYet, UnknownVolume
 from boreal.observability import logs
 from boreal.types import Lsn, VolumeId, format_lsn
 from storage_node.index.page_index import PageIndex
-from storage_node.index.record_indexer import index_record
 from storage_node.shared_state import SharedState
 
 SLICE_S = 0.005
@@ -60,6 +57,7 @@ class Ingest:
         index: PageIndex,
         log: Log,
         shared: SharedState,
+        log_format: LogFormat,
         redo: Redo,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
@@ -68,6 +66,7 @@ class Ingest:
         self._log = log
         self._shared = shared
         self._clock = clock
+        self._log_format = log_format
         self._redo = redo
         self.on_work: Callable[[], None] = lambda: None
         """Called when a layer was frozen, to be sealed by somebody else."""
@@ -75,9 +74,7 @@ class Ingest:
         self._waiters: list[tuple[Lsn, asyncio.Future[None]]] = []
         self._failure: IngestStopped | None = None
         self._told = Lsn(0)
-        self._generation = shared.generation
-        self._decoder = BlockRefDecoder(index.indexed, index.layer.take, scanner())
-        self._covered = index.indexed
+        self._restart()
 
     @property
     def reached(self) -> Lsn:
@@ -153,8 +150,11 @@ class Ingest:
     def _restart(self) -> None:
         """Forget all bytes read but not indexed."""
         self._generation = self._shared.generation
-        self._decoder = BlockRefDecoder(self._index.indexed, self._index.layer.take, scanner())
-        self._covered = self._index.indexed
+        self._decoder = self._log_format.index_decoder(self._index.indexed, self._add_batch)
+        self._covered: Lsn = self._index.indexed
+
+    def _add_batch(self, batch: ScanBatch) -> None:
+        self._index.layer.take(batch)  # the open layer changes with each freeze
 
     async def _catch_up(self) -> None:
         """Index all there is now."""
@@ -197,7 +197,6 @@ class Ingest:
         if self._index.frozen is not None:
             return False  # whoever seals it wakes us
         self._index.freeze()
-        self._decoder.direct(self._index.layer.take)
         self.on_work()
         return True
 
@@ -206,7 +205,7 @@ class Ingest:
         until = self._clock() + SLICE_S
         try:
             for record in self._decoder.feed(data):
-                index_record(self._index.layer, record, self._redo)
+                self._redo.index(record, self._index.layer)
                 # The decoder's position is still at the record's start.
                 if self._clock() >= until:
                     self._index.layer.end = record.end

@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from boreal.engines.interface import SCANNED_PAGE, ScanBatch
+from boreal.engines.interface import SCANNED_PAGE, EntryKind, ScanBatch
 from boreal.types import Fork, Lsn, PageKey, RelationFork
-from storage_node.index.entries import Kind, page_key
+from storage_node.index.entries import page_key
 from storage_node.index.page_table import PageTable
 from storage_node.index.relation_metadata import Facts
 
@@ -57,24 +57,24 @@ class OpenLayer:
         for tablespace, database, relation, fork, block, _, end in SCANNED_PAGE.iter_unpack(
             found.extensions
         ):
-            self._reach(RelationFork(tablespace, database, relation, Fork(fork)), block, end)
+            self._extend(RelationFork(tablespace, database, relation, Fork(fork)), block, end)
 
     # --- records that were taken apart ---------------------------------------------------------
 
-    def touch(self, page: PageKey, start: int, kind: Kind) -> None:
+    def add(self, page: PageKey, start: int, kind: EntryKind) -> None:
         """The record at `start` does something to `page`."""
         self.pages.add(page_key(page), start | kind)
 
-    def reach(self, page: PageKey, lsn: int) -> None:
+    def extend(self, page: PageKey, lsn: int) -> None:
         """From `lsn` on the page's fork reaches at least to the page."""
-        self._reach(*page, lsn)
+        self._extend(*page, lsn)
 
     def create(self, fork: RelationFork, lsn: int) -> None:
         """From `lsn` on the fork exists."""
         if self._size(fork, lsn) == _ABSENT:
             self._resize(fork, lsn, 0)
 
-    def cut(self, fork: RelationFork, lsn: int, blocks: int) -> None:
+    def truncate(self, fork: RelationFork, lsn: int, blocks: int) -> None:
         """The fork is cut to `blocks` blocks if it is longer."""
         if self._size(fork, lsn) > blocks:
             self.facts.cut(fork, lsn, blocks)
@@ -106,7 +106,7 @@ class OpenLayer:
 
     # -------------------------------------------------------------------------------------------
 
-    def _reach(self, fork: RelationFork, block: int, lsn: int) -> None:
+    def _extend(self, fork: RelationFork, block: int, lsn: int) -> None:
         if block >= self._size(fork, lsn):
             self._resize(fork, lsn, block + 1)
 

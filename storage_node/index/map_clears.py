@@ -10,8 +10,8 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Sequence
 
-from boreal.engines.postgres.pages import visibility
-from storage_node.index.entries import Kind, start_of
+from boreal.engines.interface import EntryKind, Redo
+from storage_node.index.entries import start_of
 
 
 class MapClears:
@@ -28,7 +28,9 @@ class MapClears:
         self._starts = starts
         self._cleared = cleared
 
-    def apply(self, content: bytearray, entries: Sequence[int], begin: int, end: int) -> int:
+    def apply(
+        self, redo: Redo, content: bytearray, entries: Sequence[int], begin: int, end: int
+    ) -> int:
         """Do to the map page what its entries from `begin` on do, short of `end`, as far as they
         are in here; return the first that is not done."""
         if begin >= end:
@@ -36,10 +38,10 @@ class MapClears:
         starts, count = self._starts, len(self._starts)
         at = bisect_left(starts, start_of(entries[begin]))
         for number in range(begin, end):
-            start = entries[number] ^ Kind.MAP_CLEAR  # of any other kind it is no start at all
+            start = entries[number] ^ EntryKind.MAP_CLEAR  # of any other kind it is no start at all
             if at == count or starts[at] != start:
                 return number
             while at < count and starts[at] == start:  # an update may clear bits of two blocks
-                visibility.clear(content, *divmod(self._cleared[at], 4))
+                redo.clear_map_bits(content, self._cleared[at])
                 at += 1
         return end

@@ -35,6 +35,7 @@ from typing import Any, NamedTuple, TypeVar
 
 import lmdb
 
+from boreal.engines.interface import PageFormat
 from boreal.errors import BelowLogStart, CorruptData
 from boreal.observability import logs
 from boreal.types import Lsn, RelationFork, VolumeId, format_lsn
@@ -95,6 +96,7 @@ class PageIndex:
         path: Path,
         environment: Any,
         imported: Imported,
+        page_format: PageFormat,
         retain_bytes: int,
         chain_records: int,
         vault: Vault,
@@ -104,6 +106,7 @@ class PageIndex:
         """What opens the versions."""
         self._environment = environment
         self.imported = imported
+        self.page_format = page_format
         self.layer_bytes = max(
             min(LAYER_LOG_BYTES, retain_bytes // _LAYERS_RETAINED), _LEAST_LAYER_BYTES
         )
@@ -144,6 +147,7 @@ class PageIndex:
         cls,
         path: Path,
         imported: Imported,
+        page_format: PageFormat,
         *,
         log_start: Lsn,
         retain_bytes: int = RETAIN_LOG_BYTES,
@@ -160,7 +164,9 @@ class PageIndex:
             with environment.begin() as transaction:
                 meta = transaction.get(_META_KEY)
             if meta is not None and _META.unpack(meta)[:2] == (_FORMAT, imported.lsn):
-                index = cls(path, environment, imported, retain_bytes, chain_records, vault)
+                index = cls(
+                    path, environment, imported, page_format, retain_bytes, chain_records, vault
+                )
                 index._open_layers(log_start)
                 return index
             environment.close()
@@ -174,7 +180,7 @@ class PageIndex:
         environment = _open(path)
         if environment is None:
             raise OSError(f"cannot make a page index in {path}")
-        index = cls(path, environment, imported, retain_bytes, chain_records, vault)
+        index = cls(path, environment, imported, page_format, retain_bytes, chain_records, vault)
         with environment.begin(write=True) as transaction:
             index._put_facts(transaction, initial_sizes(imported.forks, imported.lsn))
             index._put_meta(transaction, sealed_to=imported.lsn, lowest=imported.lsn)

@@ -17,10 +17,11 @@ from boreal.types import PAGE_BYTES
 class StoredRun:
     """Pages back to back, with zeros where there is none; and which there are."""
 
-    __slots__ = ("pages", "there")
+    __slots__ = ("_page_bytes", "pages", "there")
 
-    def __init__(self, blocks: int) -> None:
-        self.pages = bytearray(blocks * PAGE_BYTES)
+    def __init__(self, blocks: int, page_bytes: int = PAGE_BYTES) -> None:  # TEMPORARY: default
+        self._page_bytes = page_bytes
+        self.pages = bytearray(blocks * self._page_bytes)
         self.there = bytearray(blocks)
 
     def take(self, rows: Sequence[tuple[bytes, bytes]], *, first: int, since: int) -> None:
@@ -37,6 +38,7 @@ class StoredRun:
             ctypes.c_uint32(first),
             ctypes.c_uint32(len(self.there)),
             ctypes.c_uint64(since),
+            ctypes.c_size_t(self._page_bytes),
             (ctypes.c_char * len(self.pages)).from_buffer(self.pages),
             (ctypes.c_char * len(self.there)).from_buffer(self.there),
         )
@@ -44,11 +46,11 @@ class StoredRun:
     def put(self, at: int, page: bytes | None) -> None:
         """Page number `at` is this one, made in another way; None: there is none."""
         if page is not None:
-            self.pages[at * PAGE_BYTES : (at + 1) * PAGE_BYTES] = page
+            self.pages[at * self._page_bytes : (at + 1) * self._page_bytes] = page
         self.there[at] = page is not None
 
     def page(self, at: int) -> bytes | None:
         """Page number `at`; None: there is none."""
         if not self.there[at]:
             return None
-        return memoryview(self.pages)[at * PAGE_BYTES : (at + 1) * PAGE_BYTES].tobytes()
+        return memoryview(self.pages)[at * self._page_bytes : (at + 1) * self._page_bytes].tobytes()

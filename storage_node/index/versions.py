@@ -23,6 +23,7 @@ from typing import Any, NamedTuple
 
 import google_crc32c
 
+from boreal.engines.interface import PageFormat
 from boreal.errors import CorruptData, NotMaterializable
 from boreal.types import Lsn, PageKey, format_lsn
 from storage_node.encryption import PLAIN, Vault
@@ -117,10 +118,12 @@ def opened(rows: list[tuple[bytes, bytes]], vault: Vault) -> list[tuple[bytes, b
     return [(key, vault.opened(value, version_place(key)) or b"") for key, value in rows]
 
 
-def version_row(page_key: bytes, lsn: int, content: bytes) -> tuple[bytes, bytes]:
+def version_row(
+    page_key: bytes, lsn: int, content: bytes, page_format: PageFormat
+) -> tuple[bytes, bytes]:
     """Key and value of a version."""
     key = page_key + _LSN.pack(lsn)
-    return key, pack_page(key, content)
+    return key, pack_page(key, content, page_format.free_space(content))
 
 
 def refusal_row(page_key: bytes, lsn: int, reason: Refusal, about: int) -> tuple[bytes, bytes]:

@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import os
 import shutil
+from dataclasses import replace
 from typing import Final
 
 from boreal.errors import BelowLogStart
@@ -29,10 +30,9 @@ from boreal.types import (
 from storage_node.config import VolumeLayout
 from storage_node.disk import sync_directory, telling_disk_full, write_durably
 from storage_node.encryption import PLAIN, Vault
-from storage_node.log.sealed_reader import open_log
 from storage_node.log.segment import Segment
 from storage_node.log.segment_file import segment_suffix, sidecar_path
-from storage_node.log.state_file import Base, VolumeMetadata, encode_state
+from storage_node.log.state_file import Base, encode_state
 from storage_node.log.volume_log import create_file, find_segments, timeline_of
 
 _COPIED_BYTES: Final = 1024 * 1024
@@ -74,13 +74,8 @@ class BranchDirectory:
         start = wal_segment_start(pages_from)
         with telling_disk_full():
             self._take_log(start)
-        facts = VolumeMetadata(
-            system_identifier=parent.facts.system_identifier,
-            start=lineage.entries[0].start,
-            base=Base(self._parent_id, pages_from) if parent.facts.pages else None,
-            pages=parent.facts.pages,
-            encrypted=parent.facts.encrypted,
-        )
+        base = Base(self._parent_id, pages_from) if parent.facts.pages else None
+        facts = replace(parent.facts, start=lineage.entries[0].start, base=base)
         state = SegmentState.branched(lineage, start)
         said = encode_state(facts, state, joining=False, sealed=self._vault.sealed)
         write_durably(scratch.state, said)
@@ -112,7 +107,7 @@ class BranchDirectory:
         timeline = timeline_of(self._lineage, begin)
         file = create_file(self._layout.scratch.log, timeline, begin, self._vault)
         try:
-            reader = open_log(self._parent.layout, self._parent.vault)
+            reader = self._parent.open_reader()
             try:
                 for at in range(begin, end, _COPIED_BYTES):
                     file.write(reader.read(Lsn(at), Lsn(min(at + _COPIED_BYTES, end))))

@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Final
 
-from boreal.engines.postgres.wal import last_record_end, times
+from boreal.engines.interface import LogFormat, ReadWal
 from boreal.errors import BelowLogStart, NoBundle
 from boreal.quorum import Lineage
 from boreal.types import PAGE_BYTES, Lsn, format_lsn
-from storage_node.log.sealed_reader import open_log
 from storage_node.log.segment import Segment
 
 _TAIL_BYTES: Final = 64 * 1024
@@ -47,14 +45,14 @@ def find_point(segment: Segment, wanted: Wanted) -> Point:
     BelowLogStart: the history that is kept does not reach back so far. CorruptWal.
     """
     state, bundles = segment.state, segment.bundles
-    log = open_log(segment.layout, segment.vault)
+    log = segment.open_reader()
     try:
         known = state.scl if wanted.at_rest else min(state.scl, state.vdl)
         upto = Lsn(min(known, wanted.lsn)) if wanted.lsn else known
-        end = _record_end(log.read, state.start, upto)
+        end = _record_end(segment.log_format, log.read, state.start, upto)
         goes_on = 0 < wanted.lsn <= known
         if wanted.unix_us:
-            found = times.before(log.read, state.start, end, wanted.unix_us)
+            found = segment.log_format.find_time(log.read, state.start, end, wanted.unix_us)
             if found is None:
                 raise _too_old(segment)
             # Replay cannot stop before the oldest bundle's end, which has the same commits if no
@@ -72,13 +70,13 @@ def find_point(segment: Segment, wanted: Wanted) -> Point:
     )
 
 
-def _record_end(read: Callable[[Lsn, Lsn], bytes], start: Lsn, upto: Lsn) -> Lsn:
+def _record_end(log_format: LogFormat, read: ReadWal, start: Lsn, upto: Lsn) -> Lsn:
     """The end of the last record at or below `upto`; BelowLogStart if there is none from `start`
     on."""
     tail = _TAIL_BYTES
     while upto > start:
         begin = Lsn(max(start, upto - tail) // PAGE_BYTES * PAGE_BYTES)
-        end = last_record_end(read(begin, upto), begin)
+        end = log_format.last_record_end(read(begin, upto), begin)
         if end is not None:
             return end
         if begin == start:

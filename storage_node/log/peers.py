@@ -113,11 +113,6 @@ class Peers:
         except BorealError:
             return {}
 
-    async def origin(self, name: NodeName, volume: VolumeId, epoch: Epoch) -> tuple[int, bool]:
-        """The system identifier of a volume that a peer holds, and whether it must be encrypted."""
-        position = await self._position(name, volume, epoch)
-        return position.system_identifier, position.encrypted
-
     async def log(
         self, name: NodeName, volume: VolumeId, epoch: Epoch, start: Lsn, end: Lsn
     ) -> AsyncGenerator[storage_pb2.LogChunk]:
@@ -181,18 +176,19 @@ class Peers:
     async def _state(self, name: NodeName, volume: VolumeId, epoch: Epoch) -> SegmentState | None:
         try:
             try:
-                position = await self._position(name, volume, epoch)
+                position = await self.position(name, volume, epoch)
             except StaleEpoch as stale:
                 # Epochs this node has missed: a question may be asked under the newer one.
                 newer = Epoch(stale.details.get("promised_epoch", epoch))
-                position = await self._position(name, volume, newer)
+                position = await self.position(name, volume, newer)
             return _state_of(position)
         except BorealError:
             return None  # away, or without the volume: not one to ask now
 
-    async def _position(
+    async def position(
         self, name: NodeName, volume: VolumeId, epoch: Epoch
     ) -> storage_pb2.Position:
+        """One peer's position in a volume."""
         request = storage_pb2.GetPositionRequest(volume=volume_ref(volume, epoch))
         with calling(name, "GetPosition"):
             return await self._stub(name).GetPosition(request, timeout=_POSITION_TIMEOUT_SECONDS)

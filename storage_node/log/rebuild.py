@@ -18,6 +18,7 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
+from boreal import engines
 from boreal.errors import BorealError, NoBundle, UnknownOutcome, Unreachable
 from boreal.observability import logs
 from boreal.quorum import SIX_WAY, Bar, SegmentState
@@ -110,10 +111,11 @@ class Rebuild:
                 )
         start = wal_segment_start(oldest_asked_for(index))
         newest = max(others.values(), key=lambda other: other.position)
-        system_identifier, encrypted = await self._peers.origin(source, volume, epoch)
+        origin = await self._peers.position(source, volume, epoch)
         facts = VolumeMetadata(
-            system_identifier=system_identifier,
-            encrypted=encrypted,
+            system_identifier=origin.system_identifier,
+            encrypted=origin.encrypted,
+            engine=engines.lookup(origin.engine).name,
             start=newest.lineage.entries[0].start,
         )
         own = replace(newest, promised=newest.lineage.last.epoch, start=start, scl=start, vdl=start)

@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from boreal.engines.postgres.wal import WalRecord, record_at, whole_record
+from boreal.engines.interface import LogFormat, Record
 from boreal.errors import CorruptData, CorruptWal
 from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Lsn, format_lsn
 from storage_node.config import VolumeLayout
@@ -29,9 +29,11 @@ _OPENED_SEGMENTS: Final = 2
 """So many are in memory, as far as they are read: 32 MiB a volume at the most."""
 
 
-def open_log(layout: VolumeLayout, vault: Vault) -> LogReader:
+def open_log(layout: VolumeLayout, log_format: LogFormat, vault: Vault) -> LogReader:
     """What reads the volume's log."""
-    return SealedLogReader(layout.root, vault) if vault.sealed else LogReader(layout.root)
+    if vault.sealed:
+        return SealedLogReader(layout.root, log_format, vault)
+    return LogReader(layout.root, log_format)
 
 
 class _SealedSegment:
@@ -121,17 +123,17 @@ class _SealedSegment:
 class SealedLogReader(LogReader):
     """As LogReader, for an encrypted volume."""
 
-    def __init__(self, volume_dir: Path, vault: Vault) -> None:
-        super().__init__(volume_dir)
+    def __init__(self, volume_dir: Path, log_format: LogFormat, vault: Vault) -> None:
+        super().__init__(volume_dir, log_format)
         self._vault = vault
         self._in_memory: list[_SealedSegment] = []
         """Those that C was given lately, the last one last."""
 
-    def record(self, start: Lsn, limit: Lsn) -> WalRecord:
+    def record(self, start: Lsn, limit: Lsn) -> Record:
         """See LogReader."""
         end = min(start - start % PAGE_BYTES + PAGE_BYTES, limit)
-        found = whole_record(self.read(start, Lsn(end)), start)
-        return found or record_at(self.read, start, limit)
+        found = self._format.whole_record(self.read(start, Lsn(end)), start)
+        return found or self._format.record_at(self.read, start, limit)
 
     def segment_at(self, starts: Sequence[int]) -> tuple[Lsn, int] | None:
         """See LogReader. The descriptor is that of a file in memory."""

@@ -15,6 +15,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Self
 
+from boreal import engines
 from boreal.errors import (
     CorruptData,
     DiskFull,
@@ -40,7 +41,7 @@ from storage_node.log.append_thread import Lending
 from storage_node.log.bundles import BundleStore
 from storage_node.log.sealed_reader import open_log
 from storage_node.log.state_file import VolumeMetadata, encode_state, read_state
-from storage_node.log.volume_log import VolumeLog
+from storage_node.log.volume_log import LogReader, VolumeLog
 from storage_node.pressure import Pressure
 from storage_node.shared_state import SharedState
 
@@ -98,12 +99,13 @@ class Segment:
         self.layout = layout
         self._volume = layout.root.name.encode()
         stored = read_state(layout.state)
+        self.log_format = engines.lookup(stored.facts.engine).log
         self.vault = layout.vault(sealed=stored.sealed)
         """What opens its files."""
         self._quick = quick_append()
         sync_names(layout)
         self.facts, lineage = stored.facts, stored.lineage
-        self._log = VolumeLog(layout.log, stored.kept_from, lineage, self.vault)
+        self._log = VolumeLog(layout.log, stored.kept_from, lineage, self.log_format, self.vault)
         self._state = SegmentState(
             promised=stored.promised,
             lineage=lineage,
@@ -139,7 +141,7 @@ class Segment:
         if not self.facts.pages:
             self.shared.indexed = Lsn(_MAX_START)  # nobody is to wait for an index that is not
         self._publish()
-        self.reader = open_log(layout, self.vault)
+        self.reader = self.open_reader()
         self.bundles = BundleStore(layout.bundles, self.vault)
 
     @classmethod
@@ -173,6 +175,10 @@ class Segment:
         scratch.root.rename(layout.root)
         sync_directory(layout.root.parent)
         return cls(layout)
+
+    def open_reader(self) -> LogReader:
+        """Open another reader of the WAL, for use in another thread. The caller closes it."""
+        return open_log(self.layout, self.log_format, self.vault)
 
     # --- lending -------------------------------------------------------------------------------
 

@@ -10,6 +10,7 @@ from typing import Any
 
 from grpc import aio
 
+from boreal import engines
 from boreal.errors import BeyondLog, BorealError, MalformedRequest, OversizeRequest
 from boreal.frames import MAX_APPEND_BYTES
 from boreal.rpc.edge import epoch_of, lineage_from_wire, lineage_to_wire
@@ -44,6 +45,7 @@ def position_of(node: NodeName, segment: Segment) -> storage_pb2.Position:
         system_identifier=segment.facts.system_identifier,
         retired_lsn=segment.shared.retired if segment.facts.pages else 0,
         encrypted=segment.facts.encrypted,
+        engine=segment.facts.engine,
     )
 
 
@@ -78,6 +80,7 @@ class StorageLogService(storage_pb2_grpc.StorageLogServicer):
             system_identifier=request.system_identifier,
             start=Lsn(request.start_lsn),
             encrypted=request.encrypted,
+            engine=engines.lookup(request.engine).name,
         )
         volume = check_volume_id(request.volume.volume_id)
         segment = self._volumes.create(volume, epoch_of(request.volume), facts)

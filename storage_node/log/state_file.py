@@ -12,12 +12,15 @@ from typing import NamedTuple
 
 from google_crc32c import value
 
+from boreal.engines import POSTGRES
 from boreal.errors import CorruptData
 from boreal.quorum import Lineage, SegmentState
 from boreal.types import Epoch, Lsn, VolumeId
 
 _SEALED_FORMAT = 2
 """Of an encrypted volume's: an older Boreal must not take its log for damaged."""
+_ENGINE_FORMAT = 3
+"""A volume of another engine than PostgreSQL: an older release must not apply its own redo."""
 
 
 class Base(NamedTuple):
@@ -40,6 +43,8 @@ class VolumeMetadata:
     """False: it has none, only log."""
     encrypted: bool = False
     """Whether every copy must be encrypted. A node may also encrypt a copy that need not be."""
+    engine: str = POSTGRES
+    """Its name in boreal.engines."""
 
 
 class StoredState(NamedTuple):
@@ -72,7 +77,10 @@ def encode_state(
         "pages": facts.pages,
         **({"encrypted": True} if facts.encrypted else {}),
     }
-    body = json.dumps({"format": _SEALED_FORMAT, "sealed": fields} if sealed else fields).encode()
+    content: object = {"format": _SEALED_FORMAT, "sealed": fields} if sealed else fields
+    if facts.engine != POSTGRES:
+        content = {"format": _ENGINE_FORMAT, "engine": facts.engine, "volume": content}
+    body = json.dumps(content).encode()
     return b"%08x %s\n" % (value(body), body)
 
 
@@ -85,7 +93,9 @@ def read_state(path: Path) -> StoredState:
             "it makes its copy again from the others"
         )
     try:
-        said = json.loads(body)
+        said, engine = json.loads(body), POSTGRES
+        if said.get("format") == _ENGINE_FORMAT:
+            said, engine = said["volume"], said["engine"]
         sealed = said.get("format") == _SEALED_FORMAT
         fields = said["sealed"] if sealed else said
         base = fields.get("base")
@@ -96,6 +106,7 @@ def read_state(path: Path) -> StoredState:
                 base=Base(*base) if base else None,
                 pages=fields.get("pages", True),
                 encrypted=fields.get("encrypted", False),
+                engine=engine,
             ),
             promised=Epoch(fields["promised"]),
             lineage=Lineage.of(fields["lineage"]),

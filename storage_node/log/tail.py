@@ -22,7 +22,7 @@ _FIRST_IS_CONTRECORD = 0x0001
 _ZEROS = bytes(64 * 1024)
 
 LastRecordEnd = Callable[[bytes, Lsn], Lsn | None]
-"""boreal.engines.postgres.wal.last_record_end"""
+"""`LogFormat.last_record_end`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Protocol
 
-from boreal.engines.postgres.wal import WalRecord, last_record_end, record_at, whole_record
+from boreal.engines.interface import LogFormat, Record
 from boreal.errors import BelowLogStart, BeyondLog, CorruptData, CorruptWal
 from boreal.observability import logs
 from boreal.quorum import Lineage
@@ -149,6 +149,7 @@ class VolumeLog:
         directory: Path,
         start: Lsn,
         lineage: Lineage,
+        log_format: LogFormat,
         vault: Vault = PLAIN,
     ) -> None:
         """Open the log of [start, ...); what cannot be proven at its end is cut off.
@@ -170,7 +171,7 @@ class VolumeLog:
         if self._paths and vault.sealed:
             self._find_end()
         elif self._paths:
-            self._judge_tail()
+            self._judge_tail(log_format)
         self.rename(lineage)
 
     def write(self, data: bytes) -> None:
@@ -321,13 +322,13 @@ class VolumeLog:
                     self.cut(end)
                     return
 
-    def _judge_tail(self) -> None:
+    def _judge_tail(self, log_format: LogFormat) -> None:
         last = max(self._paths)
         judged = [at for at in (Lsn(last - WAL_SEGMENT_BYTES), last) if at in self._paths]
         files = {at: SegmentFile.open(self._paths[at], at) for at in judged}
         self._files.update(files)
         images = [_image(file) for file in files.values()]
-        proven = prove_tail(images, last_record_end)
+        proven = prove_tail(images, log_format.last_record_end)
         for image in images:
             if image.start < proven.end:
                 files[image.start].settle(
@@ -411,8 +412,9 @@ class LogReader:
     recent pages and a few open files, so that small reads are cheap.
     """
 
-    def __init__(self, volume_dir: Path) -> None:
+    def __init__(self, volume_dir: Path, log_format: LogFormat) -> None:
         """`volume_dir` is `<data-dir>/volumes/<volume id>`."""
+        self._format = log_format
         layout = VolumeLayout(root=volume_dir)
         self._directory = layout.log
         self._shared = SharedState(layout.shared)
@@ -459,7 +461,7 @@ class LogReader:
                 return data
         raise BeyondLog("the log is being cut; ask again", scl=self._shared.scl)
 
-    def record(self, start: Lsn, limit: Lsn) -> WalRecord:
+    def record(self, start: Lsn, limit: Lsn) -> Record:
         """The record known to begin at `start`; the log is complete to `limit`, which lies past it.
 
         Its own CRC proves most records, so the page around it need not be read and checked. Raises
@@ -471,9 +473,9 @@ class LogReader:
         if segment is not None:
             length = PAGE_BYTES - start % PAGE_BYTES
             data = os.pread(segment.descriptor, length, start - segment.start)
-            if (record := whole_record(data, start)) is not None:
+            if (record := self._format.whole_record(data, start)) is not None:
                 return record
-        return record_at(self.read, start, limit)
+        return self._format.record_at(self.read, start, limit)
 
     def segment_at(self, starts: Sequence[int]) -> tuple[Lsn, int] | None:
         """Where the segment file begins that has the first of some records, and its descriptor,

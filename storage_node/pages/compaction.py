@@ -252,7 +252,7 @@ class Compaction:
             if self._candidates.pop(key, None) is None:
                 continue  # it had its turn when the log was quiet
             if (path := await self._walked(key, turns, patient=quiet)) is not None:
-                rows.append(version_row(path.key, path.end, path.content))
+                rows.append(version_row(path.key, path.end, path.content, self._index.page_format))
                 self._counts.take(key, path.length)
             if len(rows) >= VERSIONS_A_COMMIT:
                 await self._index.store(rows)

@@ -17,25 +17,28 @@ from boreal.errors import (
 from boreal.rpc.edge import calling, fork_from_wire, fork_to_wire, open_channel
 from boreal.rpc.generated import storage_pb2, storage_pb2_grpc
 from boreal.threads import in_thread
-from boreal.types import PAGE_BYTES, Epoch, Fork, Lsn, RelationFork, format_lsn
+from boreal.types import Epoch, Fork, Lsn, RelationFork, format_lsn
 from storage_node.log.peers import oldest_asked_for
 from storage_node.pages.pacing import Turns
-from storage_node.pages.reads import MAX_BLOCKS, MAX_PAGES_A_MESSAGE, MAX_WAIT_S, read_pages
+from storage_node.pages.reads import (
+    MAX_BLOCKS,
+    MAX_MESSAGE_BYTES,
+    MAX_WAIT_S,
+    read_pages,
+    split_runs,
+)
 from storage_node.pages.volume import PageVolume
 
-_ZERO_PAGE: Final = bytes(PAGE_BYTES)
 _WORTH: Final = 1.5
 """So many times what the copy takes up must what it makes room for have."""
 
 
 async def exported(volume: PageVolume, lsn: Lsn) -> AsyncIterator[storage_pb2.ImportPagesRequest]:
     """All pages as of an LSN that the index has come to, as an import takes them, but its end."""
-    for fork, blocks in volume.relations(lsn).items():
-        # A fork of no blocks exists, too.
-        for begin in range(0, max(blocks, 1), MAX_PAGES_A_MESSAGE):
-            run = range(begin, min(begin + MAX_PAGES_A_MESSAGE, blocks))
-            async for message in _run(volume, fork, run, lsn):
-                yield message
+    forks = [(fork, range(blocks)) for fork, blocks in volume.relations(lsn).items()]
+    for fork, run in split_runs(forks, volume.page_bytes):
+        async for message in _run(volume, fork, run, lsn):
+            yield message
 
 
 async def take_over(branch: PageVolume, base: PageVolume, held_bytes: int) -> bool:
@@ -48,7 +51,7 @@ async def take_over(branch: PageVolume, base: PageVolume, held_bytes: int) -> bo
     lsn = branch.base.lsn
     if branch.store.imported is None:
         await base.wait_for(lsn, base.shared.lineage_epoch, MAX_WAIT_S)
-        size_bytes = sum(base.relations(lsn).values()) * PAGE_BYTES
+        size_bytes = sum(base.relations(lsn).values()) * base.page_bytes
         if held_bytes < _WORTH * size_bytes:
             return False
         free_bytes = shutil.disk_usage(branch.store.directory).free
@@ -85,7 +88,7 @@ async def _run(
             return
         message.left_out = True
     else:
-        message.pages = b"".join([page or _ZERO_PAGE for page in pages])
+        message.pages = b"".join([page or bytes(volume.page_bytes) for page in pages])
     yield message
 
 
@@ -148,11 +151,11 @@ async def copy_from_peer(volume: PageVolume, request: storage_pb2.CopyPagesReque
 def _store(volume: PageVolume, message: storage_pb2.ImportPagesRequest) -> None:
     """Store one message's pages. The last message need not carry any."""
     runs = [message, *message.more] if message.HasField("fork") or not message.last else []
-    if sum(len(run.pages) for run in runs) > MAX_PAGES_A_MESSAGE * PAGE_BYTES:
-        raise MalformedRequest(f"a message has {MAX_PAGES_A_MESSAGE} pages at most")
+    if sum(len(run.pages) for run in runs) > MAX_MESSAGE_BYTES:
+        raise MalformedRequest(f"a message holds at most {MAX_MESSAGE_BYTES} bytes of pages")
     for run in runs:
         fork, size = fork_from_wire(run.fork), len(run.pages)
-        count, rest = divmod(size, PAGE_BYTES)
+        count, rest = divmod(size, volume.page_bytes)
         if rest or run.first_block + count > MAX_BLOCKS:
             raise MalformedRequest(
                 f"{size} bytes from block {run.first_block} of {fork} are not whole pages"

@@ -27,7 +27,7 @@ from boreal.rpc.direct import (
     SERVED,
     TICKET_BYTES,
 )
-from boreal.types import PAGE_BYTES, Epoch, Fork, Lsn, RelationFork
+from boreal.types import Epoch, Fork, Lsn, RelationFork
 from storage_node.pages.reads import MAX_BLOCKS, PAGES_A_TURN
 from storage_node.pages.volume import PageVolumes
 
@@ -35,7 +35,6 @@ MAX_LINES: Final = 128
 """One more displaces the one longest unused: sessions keep theirs when they miss nothing more.
 There are as many places for tickets, and for far lines that have yet to show one."""
 TICKET_S: Final = 10.0
-_ZEROS: Final = bytes(PAGE_BYTES)
 
 _log = logs.Log()
 
@@ -178,9 +177,11 @@ class _Line(asyncio.Protocol):
         if volume is None:
             return None
         if len(blocks) == 1:
-            return volume.page(fork, blocks[0], lsn) or _ZEROS
+            return volume.page(fork, blocks[0], lsn) or bytes(volume.page_bytes)
         if not isinstance(blocks, range):
-            return b"".join(page or _ZEROS for page in volume.each(fork, blocks, lsn))
+            return b"".join(
+                page or bytes(volume.page_bytes) for page in volume.each(fork, blocks, lsn)
+            )
         run = volume.stored(fork, blocks, lsn, PAGES_A_TURN)
         return None if run is None else run.pages
 

@@ -21,7 +21,6 @@ from itertools import groupby
 from operator import attrgetter
 from typing import Final
 
-from boreal.engines.postgres.pages.layout import is_zero
 from boreal.errors import CorruptData, DamagedIndex, NotMaterializable, RedoFailed
 from boreal.observability import logs
 from boreal.types import BlockNumber, Lsn, PageKey, format_lsn
@@ -183,7 +182,9 @@ class Retirement:
         else:
             if not path.complete:
                 return path
-            self._rows.append(version_row(path.key, path.end, path.content))
+            self._rows.append(
+                version_row(path.key, path.end, path.content, self._index.page_format)
+            )
             self._superseded.append((path.key, path.end))
             job.pages_made += 1
         return None
@@ -247,8 +248,8 @@ class Retirement:
             _log.error("page is lost on this node", page=str(page), error=error.message)
             self._rows.append(refusal_row(key, lsn, Refusal.DAMAGED, 0))
         else:
-            if content is not None and not is_zero(content):
-                self._rows.append(version_row(key, lsn, content))
+            if content is not None and content != bytes(len(content)):
+                self._rows.append(version_row(key, lsn, content, self._index.page_format))
 
 
 def _last_entries(layers: Sequence[SealedLayer], until: Lsn) -> Iterator[tuple[bytes, int]]:

@@ -240,7 +240,7 @@ class Settling:
             return None
         if not path.complete:
             return path
-        self._rows.append(version_row(path.key, path.end, path.content))
+        self._rows.append(version_row(path.key, path.end, path.content, self._index.page_format))
         last = view.version(path.key, view.indexed)
         if last is not None and self._is_needless(view, path.page, last):
             self._needless.append(last.key)

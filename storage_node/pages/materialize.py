@@ -3,23 +3,14 @@
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from time import monotonic
 
-from boreal.engines.postgres.pages import visibility
-from boreal.engines.postgres.redo import Redo
-from boreal.engines.postgres.wal import (
-    BlockRef,
-    RelationTruncated,
-    VisibilityCleared,
-    WalRecord,
-    effects,
-)
-from boreal.errors import CorruptData, CorruptWal, NotMaterializable, RedoFailed
+from boreal.engines.interface import BatchRedo, EntryKind, Record, Redo
+from boreal.errors import CorruptData, NotMaterializable
 from boreal.observability import logs
 from boreal.observability.histogram import Durations, Sizes
 from boreal.types import (
-    PAGE_BYTES,
     BlockNumber,
     Fork,
     Lsn,
@@ -27,7 +18,7 @@ from boreal.types import (
     RelationFork,
     format_lsn,
 )
-from storage_node.index.entries import KIND_BITS, Kind, kind_of, page_key, start_of
+from storage_node.index.entries import KIND_BITS, kind_of, page_key, start_of
 from storage_node.index.index_view import IndexView
 from storage_node.index.map_clears import MapClears
 from storage_node.index.relation_metadata import Ground
@@ -40,16 +31,12 @@ _FIRST_RUN = 1024
 _SHORTEST_RUN = 8
 """Records offered to `RedoRun` at once, at first and after one that it refused: a page may have
 tens of thousands, each of a kind that it leaves alone."""
-_NEW_BEGINNINGS = frozenset((int(Kind.BASE), int(Kind.UNKNOWN)))
+_NEW_BEGINNINGS = frozenset((int(EntryKind.BASE), int(EntryKind.UNKNOWN)))
 """Before an entry of these kinds nothing counts."""
 _CACHED_RECORDS = 256
 _CACHED_RECORD_BYTES = 4 * 1024 * 1024
 
 _log = logs.Log()
-
-
-RedoRun = Callable[[bytearray, PageKey, Sequence[int], Lsn], tuple[int, Lsn]]
-"""boreal.engines.postgres.redo.native.RedoRun"""
 
 
 class Path:
@@ -108,19 +95,21 @@ class Materializer:
         self,
         *,
         imported_page: Callable[[PageKey], bytes | None],
-        record_at: Callable[[Lsn, Lsn], WalRecord],
+        record_at: Callable[[Lsn, Lsn], Record],
+        page_bytes: int,
         redo: Redo,
-        redo_run: RedoRun | None = None,
+        redo_run: BatchRedo | None = None,
         cached_pages: int = CACHED_PAGES,
     ) -> None:
         """`redo_run` does what `redo` does, for as many records as it can."""
         self.imported_page = imported_page
         self._record_at = record_at
+        self._page_bytes = page_bytes
         self._redo = redo
         self._redo_run = redo_run
         self._cache: OrderedDict[tuple[bytes, int], tuple[bytes, Lsn]] = OrderedDict()
         self._cached_pages = cached_pages
-        self._records: dict[Lsn, WalRecord] = {}
+        self._records: dict[Lsn, Record] = {}
         """By their start, the oldest first: those that are wanted again soon, as those of several
         pages are when pages are read in order. What is indexed never changes."""
         self._record_bytes = 0
@@ -167,7 +156,7 @@ class Materializer:
         """As `pages`, back to back."""
         if len(blocks) != 1:
             return self._complete(view.stored(fork, blocks, lsn), view, fork, blocks, lsn)
-        run = StoredRun(1)
+        run = StoredRun(1, self._page_bytes)
         run.put(0, self.one(view, fork, blocks.start, lsn))
         return run
 
@@ -261,10 +250,10 @@ class Materializer:
             start = start_of(entry)
             if number == len(entries) - 1 and self._ends_past(view, start, lsn):
                 entries.pop()
-            elif kind_of(entry) is Kind.UNKNOWN:
+            elif kind_of(entry) is EntryKind.UNKNOWN:
                 raise _unknown(page, start)
             else:
-                return bytes(PAGE_BYTES), start, number
+                return bytes(self._page_bytes), start, number
         return None, Lsn(0), 0
 
     def _ends_past(self, view: IndexView, start: Lsn, lsn: Lsn) -> bool:
@@ -285,7 +274,7 @@ class Materializer:
         run = _FIRST_RUN
         try:
             while path.next < until:
-                if path.clears and _clear_as_noted(content, path, until):
+                if path.clears and _clear_as_noted(self._redo, content, path, until):
                     continue
                 if self._redo_run is not None:
                     entries = path.entries[path.next : min(path.next + run, until)]
@@ -330,30 +319,17 @@ class Materializer:
         else:
             copied = self.imported_page(page) if ground.imported else None
         # No history at all: PostgreSQL does not log that it extends a fork by empty pages.
-        return copied if copied is not None else bytes(PAGE_BYTES), ground.since
+        return copied if copied is not None else bytes(self._page_bytes), ground.since
 
     def _apply(self, content: bytearray, path: Path, entry: int) -> Lsn:
         """Apply one record unless it ends past the path's LSN; its end."""
         record = self._record(start_of(entry), path.limit)
         if record.end > path.lsn:
             return record.end
-        kind, page = kind_of(entry), path.page
-        if kind is Kind.MAP_CLEAR:
-            for effect in effects(record):
-                if isinstance(effect, VisibilityCleared) and effect.page == page:
-                    visibility.clear(content, effect.heap_block, effect.bits)
-        elif kind is Kind.MAP_CUT:
-            for effect in effects(record):
-                if isinstance(effect, RelationTruncated):
-                    visibility.truncate(content, effect.blocks)
-        else:
-            try:
-                self._redo.apply(content, record, _block_of(record, page))
-            except CorruptWal as error:
-                raise RedoFailed(error.message, **error.details) from error
+        self._redo.apply(content, path.page, record, kind_of(entry))
         return record.end
 
-    def _record(self, start: Lsn, limit: Lsn, *, again: bool = False) -> WalRecord:
+    def _record(self, start: Lsn, limit: Lsn, *, again: bool = False) -> Record:
         """The record that begins at `start`, its CRC checked when it was read.
 
         `again`: it will be asked for again even if it is of one page.
@@ -377,7 +353,7 @@ class Materializer:
             self._cache.popitem(last=False)
 
 
-def _clear_as_noted(content: bytearray, path: Path, until: int) -> bool:
+def _clear_as_noted(redo: Redo, content: bytearray, path: Path, until: int) -> bool:
     """Apply entries, short of `until`, that can be without the log; whether there were any.
 
     Where their records end is not known then, but they do before the page's next one begins. So the
@@ -386,7 +362,7 @@ def _clear_as_noted(content: bytearray, path: Path, until: int) -> bool:
     begin = path.next
     until = min(until, len(path.entries) - 1)
     for clears in path.clears:
-        path.next = clears.apply(content, path.entries, path.next, until)
+        path.next = clears.apply(redo, content, path.entries, path.next, until)
     if path.next == begin:
         return False
     path.end = start_of(path.entries[path.next])
@@ -397,14 +373,4 @@ def _unknown(page: PageKey, start: Lsn) -> NotMaterializable:
     return NotMaterializable(
         f"{page} depends on the record at {format_lsn(start)}, which storage cannot redo",
         lsn=start,
-    )
-
-
-def _block_of(record: WalRecord, page: PageKey) -> BlockRef:
-    for block in record.blocks:
-        if block.page == page:
-            return block
-    raise CorruptWal(
-        f"the record at {format_lsn(record.start)} does not name {page}, as the index says",
-        lsn=record.start,
     )

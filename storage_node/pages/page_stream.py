@@ -17,7 +17,7 @@ from boreal.rpc.page_frames import framed
 from boreal.types import Epoch, Lsn, RelationFork
 from storage_node.framed import FramedConnection, FramedServer, Lane
 from storage_node.index.stored_run import StoredRun
-from storage_node.pages.reads import PAGES_A_TURN, message_runs, patience_s
+from storage_node.pages.reads import PAGES_A_TURN, patience_s, requested_runs, split_runs
 from storage_node.pages.volume import PageVolume, PageVolumes, Runs
 
 MAX_CALLS: Final = 256
@@ -80,7 +80,7 @@ class _Connection(FramedConnection[storage_pb2.PageCall]):
         try:
             asked = [(request.fork, request.first_block, request.count)]
             asked += [(each.fork, each.first_block, each.count) for each in request.more]
-            runs, lsn = message_runs(asked), Lsn(request.lsn)
+            runs, lsn = requested_runs(asked), Lsn(request.lsn)
             volume = self._volumes.ready(request.volume.volume_id, epoch_of(request.volume), lsn)
             is_little = sum([len(blocks) for _, blocks in runs]) <= PAGES_A_TURN
             if volume is not None and is_little and self._may_write.is_set():
@@ -111,7 +111,7 @@ class _Connection(FramedConnection[storage_pb2.PageCall]):
         lsn = Lsn(request.lsn)
         volume = await self._volumes.get(request.volume.volume_id, epoch_of(request.volume))
         await volume.wait_for(lsn, Epoch(request.lineage_epoch), patience_s(within_s))
-        made = 0
+        runs, made = list(split_runs(runs, volume.page_bytes)), 0
         for number, (fork, blocks) in enumerate(runs, start=1):
             while not self._may_write.is_set():
                 async with asyncio.timeout(within_s):

@@ -26,6 +26,7 @@ from pathlib import Path
 
 import uvloop
 
+from boreal import engines
 from boreal.observability import logs
 from boreal.observability.metrics import served
 from boreal.observability.process_title import retitle
@@ -50,6 +51,8 @@ again."""
 _AS_MODULE = ("-P", "-m", "storage_node.pages.process")
 _PR_SET_PDEATHSIG = 1
 _WAKE_UP = b"\1"
+_PRELOADED = engines.lookup().log, engines.lookup().redo
+"""Imported before any fork, so that the processes of a machine share the memory."""
 
 
 class PageProcess:

@@ -3,17 +3,18 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from typing import Final
 
 from boreal.errors import MalformedRequest, OversizeRequest
 from boreal.rpc.edge import fork_from_wire
 from boreal.rpc.generated import common_pb2
 from boreal.types import PAGE_BYTES, Lsn, RelationFork
-from storage_node.pages.volume import PageVolume
+from storage_node.pages.volume import PageVolume, Runs
 
 MAX_PAGES_A_CALL: Final = 1024
-MAX_PAGES_A_MESSAGE: Final = 128
+MAX_MESSAGE_BYTES: Final = 1024 * 1024
+"""Of pages in one message."""
 MAX_BLOCKS: Final = 0xFFFFFFFE
 MAX_WAIT_S: Final = 30.0
 PAGES_A_TURN: Final = 32
@@ -26,10 +27,10 @@ def patience_s(remaining_s: float) -> float:
     return min(remaining_s - min(remaining_s / 4, _ANSWER_S), MAX_WAIT_S)
 
 
-def message_runs(
+def requested_runs(
     asked: Iterable[tuple[common_pb2.RelationFork, int, int]],
 ) -> list[tuple[RelationFork, range]]:
-    """The (fork, first block, count) asked for, cut into what one message holds.
+    """The (fork, first block, count) asked for, as ranges of blocks.
 
     MalformedRequest or OversizeRequest if they are not 1 to MAX_PAGES_A_CALL pages that can exist.
     """
@@ -45,13 +46,18 @@ def message_runs(
         end = first + count
         if count == 0 or end - 1 > MAX_BLOCKS:
             raise MalformedRequest(f"blocks {first} to {end - 1} are no range")
-        runs += [
-            (fork_from_wire(fork), range(begin, min(begin + MAX_PAGES_A_MESSAGE, end)))
-            for begin in range(first, end, MAX_PAGES_A_MESSAGE)
-        ]
+        runs.append((fork_from_wire(fork), range(first, end)))
     if not runs:
         raise MalformedRequest("no pages were asked for")
     return runs
+
+
+def split_runs(runs: Runs, page_bytes: int) -> Iterator[tuple[RelationFork, range]]:
+    """Split runs so that each fits one message. An empty run is kept."""
+    step = MAX_MESSAGE_BYTES // page_bytes
+    for fork, blocks in runs:
+        for at in range(0, max(len(blocks), 1), step):
+            yield fork, blocks[at : at + step]
 
 
 async def read_pages(

@@ -17,7 +17,7 @@ from boreal.types import Epoch, Lsn
 from storage_node.config import check_volume_id
 from storage_node.pages.copying import copy_from_peer, exported, take_import, take_over
 from storage_node.pages.direct import Tickets
-from storage_node.pages.reads import MAX_WAIT_S, message_runs, patience_s, read_pages
+from storage_node.pages.reads import MAX_WAIT_S, patience_s, read_pages, requested_runs, split_runs
 from storage_node.pages.volume import PageVolumes
 
 _RELATIONS_A_MESSAGE = 2000
@@ -85,11 +85,11 @@ class PageService(storage_pb2_grpc.StoragePagesServicer):
         self, request: storage_pb2.DigestPagesRequest, context: _Context
     ) -> storage_pb2.PageDigest:
         """A hash of what GetPages would answer."""
-        runs = message_runs((r.fork, r.first_block, r.count) for r in request.ranges)
+        runs = requested_runs((r.fork, r.first_block, r.count) for r in request.ranges)
         volume = await self._volumes.get(request.volume.volume_id, epoch_of(request.volume))
         await volume.wait_for(Lsn(request.lsn), Epoch(request.lineage_epoch), _time_left(context))
         digest = PagesDigest()
-        for fork, blocks in runs:
+        for fork, blocks in split_runs(runs, volume.page_bytes):
             digest.add(await read_pages(volume, fork, blocks, Lsn(request.lsn)))
             await asyncio.sleep(0)
         return storage_pb2.PageDigest(sha256=digest.result())

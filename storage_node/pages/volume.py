@@ -8,8 +8,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 
-from boreal.engines.postgres.redo.dispatch import NativeRedo
-from boreal.engines.postgres.redo.native import RedoRun
+from boreal import engines
 from boreal.errors import (
     BelowLogStart,
     BorealError,
@@ -116,12 +115,14 @@ class PageVolume:
             raise UnknownVolume(f"{volume} is only being made")
         stored = read_state(layout.state)
         try:
+            self._engine = engines.lookup(stored.facts.engine)
             self._vault = layout.vault(sealed=stored.sealed)
         except BorealError:
             self.shared.close()
             raise
-        self.store = PageStore(layout.pages, self._vault)
-        self._log = open_log(layout, self._vault)
+        self.page_bytes = self._engine.pages.page_bytes
+        self.store = PageStore(layout.pages, self._engine.pages, self._vault)
+        self._log = open_log(layout, self._engine.log, self._vault)
         self._woken_at: tuple[int, ...] = ()
         self._materialization: _Materialization | None = None
         self._imported = asyncio.Event()
@@ -346,10 +347,11 @@ class PageVolume:
     def _make(
         self, imported: Imported, page: Callable[[PageKey], bytes | None]
     ) -> _Materialization:
-        log, shared, redo = self._log, self.shared, NativeRedo()
+        log, shared, engine = self._log, self.shared, self._engine
         index = PageIndex.open(
             self._layout.pages / "index",
             imported,
+            engine.pages,
             log_start=shared.start,
             retain_bytes=self._retain_log_bytes,
             chain_records=self._chain_records,
@@ -358,8 +360,9 @@ class PageVolume:
         materializer = Materializer(
             imported_page=page,
             record_at=log.record,
-            redo=redo,
-            redo_run=RedoRun(log.segment_at),
+            page_bytes=self.page_bytes,
+            redo=engine.redo,
+            redo_run=engine.redo.batch(log.segment_at),
         )
         retirement = Retirement(
             index=index,
@@ -367,7 +370,14 @@ class PageVolume:
             floor=lambda: shared.floor,
             retain_bytes=self._retain_log_bytes,
         )
-        ingest = Ingest(volume=self.volume, index=index, log=log, shared=shared, redo=redo)
+        ingest = Ingest(
+            volume=self.volume,
+            index=index,
+            log=log,
+            shared=shared,
+            log_format=engine.log,
+            redo=engine.redo,
+        )
         compaction = Compaction(
             volume=self.volume,
             index=index,

@@ -45,7 +45,7 @@ class Collecting(NativeRedo):
         self.changes: dict[tuple[int, int], Change] = {}
 
     def apply(self, page: bytearray, record: WalRecord, block: BlockRef) -> None:
-        """See `Redo.apply`."""
+        """See `BlockRedo.apply`."""
         if record.rmgr is self._rmgr:
             kind = (self._kind_of(record), block.id)
             if not block.will_init or kind not in self.changes:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from boreal.engines.postgres.pages import PageKind, is_zero, set_page_lsn
-from boreal.engines.postgres.redo import Redo, Step
+from boreal.engines.postgres.redo import BlockRedo, Step
 from boreal.engines.postgres.wal import BlockRef, Rmgr, WalRecord, effects
 from boreal.errors import BorealError
 from boreal.types import PAGE_BYTES, BlockNumber, Fork, PageKey, RelationFork, format_lsn
@@ -34,7 +34,7 @@ class Judge:
     After a difference the page goes on as PostgreSQL has it: each fault is told once.
     """
 
-    def __init__(self, files: RelationFiles, redo: Redo) -> None:
+    def __init__(self, files: RelationFiles, redo: BlockRedo) -> None:
         """`files` are those of a stopped cluster; records from there on must be fed."""
         self.pages = ReplayedPages(files)
         self.differences: list[Difference] = []

@@ -24,7 +24,7 @@ from pathlib import Path
 from typing import LiteralString
 
 from boreal.engines.postgres.pages import PageKind
-from boreal.engines.postgres.redo import Redo
+from boreal.engines.postgres.redo import BlockRedo
 from boreal.engines.postgres.redo.dispatch import NativeRedo
 from boreal.engines.postgres.wal import WalDecoder
 from boreal.types import WAL_SEGMENT_BYTES, Fork, Lsn, RelationFork, parse_lsn, record_end_before
@@ -127,7 +127,7 @@ class OracleRun:
 
 @contextmanager
 def oracle(
-    settings: Mapping[str, str] | None = None, redo: Redo | None = None
+    settings: Mapping[str, str] | None = None, redo: BlockRedo | None = None
 ) -> Iterator[OracleRun]:
     """A fresh server, all of whose log from initdb on will be judged."""
     with stock_postgres({**SETTINGS, **(settings or {})}) as server:

@@ -26,7 +26,7 @@ _ALL_VISIBLE = 0x0004
 _LOGGED_INFOMASK = 0x10 | 0x40 | 0x80 | 0x1000 | 0x2000 | 0xC000
 """KEYSHR_LOCK, EXCL_LOCK, LOCK_ONLY, IS_MULTI, UPDATED, MOVED (access/htup_details.h)."""
 _HINT_INFOMASK = 0x0F00
-"""XMIN_COMMITTED to XMAX_INVALID. Redo may lack one; one too many makes a wrong answer."""
+"""XMIN_COMMITTED to XMAX_INVALID. BlockRedo may lack one; one too many makes a wrong answer."""
 _FREE_SPACE_IS_FREE = frozenset((PageKind.HEAP, PageKind.BTREE, PageKind.HASH, PageKind.GIST))
 _UNLOGGED_INFOMASK = _HINT_INFOMASK | 0x20
 """And COMBOCID."""

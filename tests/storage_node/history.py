@@ -53,7 +53,7 @@ class State:
 
 
 class HistoryRedo:
-    """The stand-in, as a `Redo`."""
+    """The stand-in, as a `BlockRedo`."""
 
     def step(self, record: WalRecord, block: BlockRef) -> Step:
         if record.rmgr is Rmgr.HASH:

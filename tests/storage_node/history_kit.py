@@ -6,7 +6,8 @@ import asyncio
 from collections.abc import Awaitable, Iterator
 from pathlib import Path
 
-from boreal.engines.postgres.redo import Redo
+from boreal.engines.postgres.engine import ENGINE
+from boreal.engines.postgres.redo import BlockRedo
 from boreal.errors import NotMaterializable
 from boreal.types import BlockNumber, Lsn, PageKey, RelationFork
 from storage_node.index.imported_pages import PageStore
@@ -34,7 +35,7 @@ def history_segment(directory: Path, history: History) -> Segment:
 def history_store(segment: Segment, history: History) -> PageStore:
     """The history's first pages."""
     segment.layout.pages.mkdir(exist_ok=True)
-    store = PageStore(segment.layout.pages, segment.vault)
+    store = PageStore(segment.layout.pages, ENGINE.pages, segment.vault)
     store.begin()
     for fork, content in history.imported.items():
         store.add(fork, 0, content)
@@ -44,7 +45,7 @@ def history_store(segment: Segment, history: History) -> PageStore:
 
 def open_history(
     segment: Segment,
-    redo: Redo | None = None,
+    redo: BlockRedo | None = None,
     *,
     retain_bytes: int = RETAIN_BYTES,
     quiet_s: float = QUIET_S,
@@ -52,7 +53,7 @@ def open_history(
     """The volume's parts; what is on disk decides what they begin with."""
     return Indexed(
         segment,
-        PageStore(segment.layout.pages, segment.vault),
+        PageStore(segment.layout.pages, ENGINE.pages, segment.vault),
         redo=redo or HistoryRedo(),
         retain_bytes=retain_bytes,
         chain_records=CHAIN_RECORDS,
@@ -129,7 +130,7 @@ async def settled(parts: Indexed) -> None:
 def history_volume(
     directory: Path,
     history: History,
-    redo: Redo | None = None,
+    redo: BlockRedo | None = None,
     *,
     end: Lsn | None = None,
     quiet_s: float = QUIET_S,

@@ -38,6 +38,8 @@ VOLUME = VolumeId("vol-1")
 class NodeProcess:
     """One `python -m storage_node`. Keeps its ports and directory over restarts."""
 
+    module = "storage_node"
+
     def __init__(self, name: str, home: Path, control: str, tls_dir: Path | None = None) -> None:
         self.name = name
         self.data_dir = home / name
@@ -55,7 +57,7 @@ class NodeProcess:
     def command(self) -> list[str]:
         """How it is started."""
         return [
-            *(sys.executable, "-m", "storage_node", "--name", self.name, "--zone", "a"),
+            *(sys.executable, "-m", self.module, "--name", self.name, "--zone", "a"),
             *("--data-dir", str(self.data_dir), "--control", self._control),
             *("--log-port", str(self.log_port), "--frames-port", str(self.frames_port)),
             *("--pages-port", str(self.pages_port)),
@@ -151,11 +153,12 @@ class LogClient:
     stub: storage_pb2_grpc.StorageLogAsyncStub
     volume: VolumeId = VOLUME
 
-    async def create(self, epoch: int, start: int) -> None:
+    async def create(self, epoch: int, start: int, engine: str = "") -> None:
         request = storage_pb2.CreateVolumeRequest(
             volume=volume_ref(self.volume, epoch),
             system_identifier=42,
             start_lsn=start,
+            engine=engine,
         )
         with calling("node", "CreateVolume"):
             await self.stub.CreateVolume(request, timeout=TIMEOUT_S)

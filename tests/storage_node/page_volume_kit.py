@@ -7,9 +7,9 @@ from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
-from boreal.engines.postgres.redo import Redo
-from boreal.engines.postgres.redo.dispatch import NativeRedo
-from boreal.engines.postgres.redo.native import RedoRun
+from boreal.engines.postgres.engine import ENGINE
+from boreal.engines.postgres.redo import BlockRedo
+from boreal.engines.postgres.redo.postgres_redo import PostgresRedo
 from boreal.rpc.edge import fork_to_wire, volume_ref
 from boreal.rpc.generated import storage_pb2
 from boreal.types import PAGE_BYTES, Epoch, Fork, Lsn, NodeName, VolumeId
@@ -90,7 +90,7 @@ def import_messages(
 def fill_store(directory: Path, run: RecordedRun, vault: Vault = PLAIN) -> PageStore:
     """A sealed store of the run's first files."""
     directory.mkdir(parents=True, exist_ok=True)
-    store = PageStore(directory, vault)
+    store = PageStore(directory, ENGINE.pages, vault)
     store.begin()
     for fork, content in run.imported.items():
         if fork.fork is not Fork.FSM:
@@ -107,7 +107,7 @@ class Indexed:
         segment: Segment,
         store: PageStore,
         *,
-        redo: Redo | None = None,
+        redo: BlockRedo | None = None,
         retain_bytes: int = RETAIN_LOG_BYTES,
         chain_records: int = CHAIN_RECORDS,
         quiet_s: float = QUIET_S,
@@ -116,9 +116,11 @@ class Indexed:
         self.store = store
         assert store.imported is not None
         shared = segment.shared
+        records = PostgresRedo(redo) if redo else ENGINE.redo
         self.index = PageIndex.open(
             segment.layout.pages / "index",
             store.imported,
+            ENGINE.pages,
             log_start=shared.start,
             retain_bytes=retain_bytes,
             chain_records=chain_records,
@@ -129,13 +131,15 @@ class Indexed:
             index=self.index,
             log=segment.reader,
             shared=shared,
-            redo=redo or NativeRedo(),
+            log_format=ENGINE.log,
+            redo=records,
         )
         self.materializer = Materializer(
             imported_page=store.page,
             record_at=segment.reader.record,
-            redo=redo or NativeRedo(),
-            redo_run=None if redo else RedoRun(segment.reader.segment_at),
+            page_bytes=PAGE_BYTES,
+            redo=records,
+            redo_run=None if redo else records.batch(segment.reader.segment_at),
         )
         self.retirement = Retirement(
             index=self.index,

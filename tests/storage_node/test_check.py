@@ -17,6 +17,7 @@ from pathlib import Path
 import pytest
 from google_crc32c import value
 
+from boreal.engines.postgres.engine import ENGINE
 from boreal.engines.postgres.pages import set_page_lsn
 from boreal.rpc.generated import storage_pb2
 from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Fork, Lsn, RelationFork, wal_segment_start
@@ -97,7 +98,7 @@ class StoppedNode:
 
     def _import(self, vault: Vault) -> None:
         self.layout.pages.mkdir(exist_ok=True)
-        store = PageStore(self.layout.pages, vault)
+        store = PageStore(self.layout.pages, ENGINE.pages, vault)
         store.begin()
         page = bytearray(PAGE_BYTES)
         set_page_lsn(page, 77)

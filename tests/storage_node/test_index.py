@@ -7,6 +7,7 @@ three times: in the open layer, frozen, and sealed and opened again.
 
 from __future__ import annotations
 
+from boreal.engines.postgres.engine import ENGINE
 import asyncio
 import random
 from collections.abc import AsyncIterator, Iterator
@@ -18,7 +19,7 @@ import pytest
 from boreal.errors import CorruptData
 from boreal.types import BlockNumber, Fork, Lsn, PageKey, RelationFork
 from storage_node.index.entries import (
-    Kind,
+    EntryKind,
     kind_of,
     page_key,
     page_of_key,
@@ -43,7 +44,7 @@ def _page(fork: RelationFork, block: int) -> PageKey:
 
 
 def _open(path: Path, *, imported: Imported = IMPORTED, log_start: int = 0) -> PageIndex:
-    return PageIndex.open(path, imported, log_start=Lsn(log_start))
+    return PageIndex.open(path, imported, ENGINE.pages, log_start=Lsn(log_start))
 
 
 async def _seal(index: PageIndex) -> None:
@@ -100,22 +101,22 @@ def test_a_new_index_knows_the_import(stages: Stages) -> None:
 async def test_entries_are_of_one_page_ascending(stages: Stages) -> None:
     layer = stages.index.layer
     for start in (1104, 1200, 1304):
-        layer.touch(_page(HEAP, 1), start, Kind.CHANGE)
-    layer.touch(_page(HEAP, 0), 1352, Kind.BASE)
-    layer.touch(_page(MAP, 1), 1360, Kind.MAP_CLEAR)
+        layer.add(_page(HEAP, 1), start, EntryKind.CHANGE)
+    layer.add(_page(HEAP, 0), 1352, EntryKind.BASE)
+    layer.add(_page(MAP, 1), 1360, EntryKind.MAP_CLEAR)
     layer.end = Lsn(1400)
     async for view in stages.each():
         entries = view.entries(_page(HEAP, 1), 0, 9999)
         assert [(start_of(entry), kind_of(entry)) for entry in entries] == [
-            (1104, Kind.CHANGE),
-            (1200, Kind.CHANGE),
-            (1304, Kind.CHANGE),
+            (1104, EntryKind.CHANGE),
+            (1200, EntryKind.CHANGE),
+            (1304, EntryKind.CHANGE),
         ]
         assert view.entries(_page(HEAP, 1), 1200, 1304) == [1200]
         (only,) = view.entries(_page(HEAP, 0), 0, 9999)
-        assert (start_of(only), kind_of(only)) == (1352, Kind.BASE)
+        assert (start_of(only), kind_of(only)) == (1352, EntryKind.BASE)
         (only,) = view.entries(_page(MAP, 1), 0, 9999)
-        assert (start_of(only), kind_of(only)) == (1360, Kind.MAP_CLEAR)
+        assert (start_of(only), kind_of(only)) == (1360, EntryKind.MAP_CLEAR)
         assert view.entries(_page(MAP, 0), 0, 9999) == []
         assert view.entries(_page(OTHER, 1), 0, 9999) == []
         assert view.indexed == 1400, stages.now
@@ -124,21 +125,21 @@ async def test_entries_are_of_one_page_ascending(stages: Stages) -> None:
 async def test_entries_come_from_all_layers(stages: Stages) -> None:
     index = stages.index
     for start in (1104, 1200, 1304):
-        index.layer.touch(_page(HEAP, 1), start, Kind.CHANGE)
+        index.layer.add(_page(HEAP, 1), start, EntryKind.CHANGE)
         index.layer.end = Lsn(start + 40)
         if start < 1300:
             await _seal(index)
     index.freeze()
-    index.layer.touch(_page(HEAP, 1), 1400, Kind.BASE)
+    index.layer.add(_page(HEAP, 1), 1400, EntryKind.BASE)
     with index.view() as view:
-        assert view.entries(_page(HEAP, 1), 0, 9999) == [1104, 1200, 1304, 1400 | Kind.BASE]
+        assert view.entries(_page(HEAP, 1), 0, 9999) == [1104, 1200, 1304, 1400 | EntryKind.BASE]
         assert view.entries(_page(HEAP, 1), 1200, 1400) == [1200, 1304]
 
 
 async def test_sizes_have_versions(stages: Stages) -> None:
     layer = stages.index.layer
-    layer.reach(_page(HEAP, 8), 1100)
-    layer.cut(HEAP, 1200, 2)
+    layer.extend(_page(HEAP, 8), 1100)
+    layer.truncate(HEAP, 1200, 2)
     layer.drop(HEAP, 1300)
     layer.create(HEAP, 1400)
     layer.end = Lsn(1400)
@@ -149,9 +150,9 @@ async def test_sizes_have_versions(stages: Stages) -> None:
 
 async def test_a_cut_voids_only_what_lay_past_it(stages: Stages) -> None:
     layer = stages.index.layer
-    layer.cut(HEAP, 1200, 2)
-    layer.reach(_page(HEAP, 9), 1400)
-    layer.cut(HEAP, 1500, 7)
+    layer.truncate(HEAP, 1200, 2)
+    layer.extend(_page(HEAP, 9), 1400)
+    layer.truncate(HEAP, 1500, 7)
     layer.end = Lsn(1500)
     async for view in stages.each():
         assert view.ground(_page(HEAP, 1), 9999).imported
@@ -163,11 +164,11 @@ async def test_a_cut_voids_only_what_lay_past_it(stages: Stages) -> None:
 
 def test_a_page_cut_off_makes_its_fork_grow_again(stages: Stages) -> None:
     layer = stages.index.layer
-    layer.touch(_page(HEAP, 7), 1104, Kind.CHANGE)
-    layer.reach(_page(HEAP, 7), 1150)
-    layer.cut(HEAP, 1200, 4)
-    layer.touch(_page(HEAP, 7), 1304, Kind.CHANGE)
-    layer.reach(_page(HEAP, 7), 1350)
+    layer.add(_page(HEAP, 7), 1104, EntryKind.CHANGE)
+    layer.extend(_page(HEAP, 7), 1150)
+    layer.truncate(HEAP, 1200, 4)
+    layer.add(_page(HEAP, 7), 1304, EntryKind.CHANGE)
+    layer.extend(_page(HEAP, 7), 1350)
     layer.end = Lsn(1350)
     with stages.index.view() as view:
         assert [view.size(HEAP, lsn) for lsn in (1150, 1200, 1350)] == [8, 4, 8]
@@ -175,10 +176,10 @@ def test_a_page_cut_off_makes_its_fork_grow_again(stages: Stages) -> None:
 
 
 def _copied(layer: OpenLayer, copy: RelationFork) -> None:
-    layer.reach(_page(OTHER, 3), 1100)
+    layer.extend(_page(OTHER, 3), 1100)
     layer.copy_database((1663, 6), 1663, 7, 1200)
-    layer.reach(_page(OTHER, 4), 1300)
-    layer.reach(_page(copy, 5), 1400)
+    layer.extend(_page(OTHER, 4), 1300)
+    layer.extend(_page(copy, 5), 1400)
     layer.copy_database((1663, 7), 1663, 8, 1500)
     layer.drop_database(1663, 7, 1600)
     layer.end = Lsn(1600)
@@ -215,14 +216,14 @@ async def test_a_relation_dropped_from_a_copy_stays_in_the_source(stages: Stages
 async def test_what_lies_past_the_layers_end_can_be_taken_out(stages: Stages) -> None:
     """Indexing was interrupted in the middle of a record; it is indexed again."""
     layer = stages.index.layer
-    layer.touch(_page(HEAP, 1), 1104, Kind.CHANGE)
-    layer.reach(_page(HEAP, 4), 1150)
+    layer.add(_page(HEAP, 1), 1104, EntryKind.CHANGE)
+    layer.extend(_page(HEAP, 4), 1150)
     layer.end = Lsn(1150)
     for _ in range(2):
-        layer.touch(_page(HEAP, 1), 1152, Kind.CHANGE)
-        layer.touch(_page(HEAP, 2), 1152, Kind.BASE)
-        layer.reach(_page(HEAP, 9), 1200)
-        layer.cut(HEAP, 1200, 1)
+        layer.add(_page(HEAP, 1), 1152, EntryKind.CHANGE)
+        layer.add(_page(HEAP, 2), 1152, EntryKind.BASE)
+        layer.extend(_page(HEAP, 9), 1200)
+        layer.truncate(HEAP, 1200, 1)
         layer.cut_back()
         with stages.index.view() as view:
             assert view.entries(_page(HEAP, 1), 0, 9999) == [1104]
@@ -250,7 +251,7 @@ def _large_layer(index: PageIndex, pages: int) -> dict[PageKey, list[int]]:
     for number in range(pages):
         page = _page((HEAP, MAP, OTHER)[number % 3], number * 7919 % 1_000_003)
         for start in range(1104 + 8 * number, 1104 + 8 * number + 8 * (number % 5 + 1), 8):
-            index.layer.touch(page, start, Kind.CHANGE)
+            index.layer.add(page, start, EntryKind.CHANGE)
             expected.setdefault(page, []).append(start)
     index.layer.end = Lsn(1104 + 8 * pages + 64)
     return expected
@@ -277,7 +278,7 @@ async def test_pages_side_by_side_are_found_as_each_alone(tmp_path: Path) -> Non
     choose = random.Random(5)
     for start in range(1104, 1104 + 8 * 900, 8):
         for fork in (HEAP, MAP):
-            index.layer.touch(_page(fork, 50 + choose.randrange(400)), start, Kind.CHANGE)
+            index.layer.add(_page(fork, 50 + choose.randrange(400)), start, EntryKind.CHANGE)
     index.layer.end = Lsn(1104 + 8 * 900 + 64)
     await _seal(index)
     (layer,) = index.layers
@@ -299,7 +300,7 @@ async def test_only_layers_that_may_have_a_page_are_asked_for_it(tmp_path: Path)
     async def another_layer(begin: int) -> None:
         for start in range(begin, begin + 8 * 900, 8):
             page = _page(choose.choice((HEAP, MAP)), choose.randrange(4000))
-            index.layer.touch(page, start, Kind.CHANGE)
+            index.layer.add(page, start, EntryKind.CHANGE)
             expected.setdefault(page, []).append(start)
         index.layer.end = Lsn(begin + 7900)
         await _seal(index)
@@ -333,7 +334,7 @@ async def test_only_layers_that_may_have_a_page_are_asked_for_it(tmp_path: Path)
 async def test_layers_may_go_while_they_are_marked(tmp_path: Path) -> None:
     index = _open(tmp_path / "index")
     for begin in range(2000, 2000 + 6 * 8000, 8000):
-        index.layer.touch(_page(HEAP, begin), begin, Kind.CHANGE)
+        index.layer.add(_page(HEAP, begin), begin, EntryKind.CHANGE)
         index.layer.end = Lsn(begin + 7900)
         await _seal(index)
     index.close()
@@ -352,9 +353,9 @@ async def test_layers_may_go_while_they_are_marked(tmp_path: Path) -> None:
 def test_a_layer_is_full_at_so_many_pages(tmp_path: Path) -> None:
     index = _open(tmp_path / "index")
     for block in range(LAYER_PAGES - 1):
-        index.layer.touch(_page(HEAP, block), 1104, Kind.CHANGE)
+        index.layer.add(_page(HEAP, block), 1104, EntryKind.CHANGE)
     assert not index.layer.full
-    index.layer.touch(_page(HEAP, LAYER_PAGES), 1104, Kind.CHANGE)
+    index.layer.add(_page(HEAP, LAYER_PAGES), 1104, EntryKind.CHANGE)
     assert index.layer.full
     index.close()
 
@@ -362,8 +363,8 @@ def test_a_layer_is_full_at_so_many_pages(tmp_path: Path) -> None:
 async def _two_layers(path: Path) -> list[Path]:
     index = _open(path)
     for start in (1104, 1200):
-        index.layer.touch(_page(HEAP, 1), start, Kind.CHANGE)
-        index.layer.reach(_page(HEAP, start // 100), start + 40)
+        index.layer.add(_page(HEAP, 1), start, EntryKind.CHANGE)
+        index.layer.extend(_page(HEAP, start // 100), start + 40)
         index.layer.end = Lsn(start + 40)
         await _seal(index)
     paths = [layer.path for layer in index.layers]
@@ -411,12 +412,12 @@ async def test_a_layer_made_again_after_a_retirement_finds_the_sizes_of_then(
     index = _open(path)
 
     def grow(index: PageIndex, block: int, start: int) -> None:
-        index.layer.touch(_page(fork, block), start, Kind.CHANGE)
-        index.layer.reach(_page(fork, block), start + 40)
+        index.layer.add(_page(fork, block), start, EntryKind.CHANGE)
+        index.layer.extend(_page(fork, block), start + 40)
         index.layer.end = Lsn(start + 40)
 
     def cut(index: PageIndex) -> None:
-        index.layer.cut(fork, 1340, 900)
+        index.layer.truncate(fork, 1340, 900)
         index.layer.end = Lsn(1340)
 
     grow(index, 999, 1104)
@@ -451,7 +452,7 @@ async def test_a_damaged_layer_whose_log_is_gone_is_refused(tmp_path: Path) -> N
 async def test_a_layer_that_was_not_committed_is_removed(tmp_path: Path) -> None:
     path = tmp_path / "index"
     index = _open(path)
-    index.layer.touch(_page(HEAP, 1), 1104, Kind.CHANGE)
+    index.layer.add(_page(HEAP, 1), 1104, EntryKind.CHANGE)
     index.layer.end = Lsn(1144)
     index.freeze()
     assert index.frozen is not None

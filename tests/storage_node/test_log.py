@@ -16,6 +16,7 @@ from pathlib import Path
 import pytest
 
 from boreal.engines.postgres.binaries import Account
+from boreal.engines.postgres.engine import ENGINE
 from boreal.errors import BelowLogStart, BeyondLog, CorruptWal, LogGap, MalformedRequest
 from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Lsn, format_lsn
 from storage_node.log.segment import Segment, check_wal_pages
@@ -224,7 +225,7 @@ def test_a_cut_through_a_damaged_page_does_not_make_it_sound(segment: Segment, w
 @pytest.mark.parametrize("kept", [100_000, WAL_SEGMENT_BYTES, WAL_SEGMENT_BYTES + 9_000])
 def test_a_cut_leaves_zeros_and_other_readers_notice(segment: Segment, wal: Wal, kept: int) -> None:
     append(segment, wal, wal.switch)
-    reader = LogReader(segment.layout.root)
+    reader = LogReader(segment.layout.root, ENGINE.log)
     cut = Lsn(wal.start + kept)
     assert reader.read(Lsn(cut - 10), Lsn(cut + 10)) == wal.at(cut - 10, cut + 10)
     before = segment.shared.generation

@@ -10,10 +10,12 @@ from pathlib import Path
 
 import pytest
 
+from boreal.engines.interface import EntryKind
+from boreal.engines.postgres.engine import ENGINE
 from boreal.engines.postgres.pages import visibility
 from boreal.engines.postgres.pages.visibility import ALL_FROZEN, HEAP_BLOCKS_PER_PAGE, VALID_BITS
 from boreal.types import PAGE_BYTES, BlockNumber, Fork, Lsn, PageKey
-from storage_node.index.entries import Kind, start_of
+from storage_node.index.entries import start_of
 from storage_node.index.index_view import IndexView
 from storage_node.index.map_clears import MapClears
 from tests.storage_node.page_volume_kit import (
@@ -38,7 +40,7 @@ def _cleared(*pairs: tuple[int, int]) -> bytes:
 
 
 def _entries(*starts: int) -> list[int]:
-    return [start | Kind.MAP_CLEAR for start in starts]
+    return [start | EntryKind.MAP_CLEAR for start in starts]
 
 
 def _known(*items: tuple[int, int, int]) -> MapClears:
@@ -49,23 +51,25 @@ def test_a_run_of_records_is_applied_at_once() -> None:
     block = 3 * HEAP_BLOCKS_PER_PAGE + 17
     clears = _known((8, block, VALID_BITS), (16, 5, ALL_FROZEN), (16, 6, VALID_BITS), (24, 9, 3))
     page = bytearray(_FULL)
-    assert clears.apply(page, _entries(8, 16, 24), 0, 2) == 2
+    assert clears.apply(ENGINE.redo, page, _entries(8, 16, 24), 0, 2) == 2
     assert page == _cleared((17, VALID_BITS), (5, ALL_FROZEN), (6, VALID_BITS))
     page = bytearray(_FULL)
-    assert clears.apply(page, _entries(8, 16, 24), 1, 3) == 3
+    assert clears.apply(ENGINE.redo, page, _entries(8, 16, 24), 1, 3) == 3
     assert page == _cleared((5, ALL_FROZEN), (6, VALID_BITS), (9, VALID_BITS))
 
 
-@pytest.mark.parametrize("stranger", [12 * 8 | Kind.MAP_CLEAR, 16 | Kind.CHANGE, 16 | Kind.MAP_CUT])
+@pytest.mark.parametrize(
+    "stranger", [12 * 8 | EntryKind.MAP_CLEAR, 16 | EntryKind.CHANGE, 16 | EntryKind.MAP_TRUNCATE]
+)
 def test_it_stops_at_what_is_not_its_own(stranger: int) -> None:
     clears = _known((8, 1, 3), (16, 2, 3), (104, 3, 3))
     entries = [*_entries(8), stranger, *_entries(104)]
     page = bytearray(_FULL)
-    assert clears.apply(page, entries, 0, 3) == 1
+    assert clears.apply(ENGINE.redo, page, entries, 0, 3) == 1
     assert page == _cleared((1, VALID_BITS))
-    assert clears.apply(page, entries, 1, 3) == 1
-    assert clears.apply(page, entries, 3, 3) == 3
-    assert _known().apply(page, entries, 0, 3) == 0
+    assert clears.apply(ENGINE.redo, page, entries, 1, 3) == 1
+    assert clears.apply(ENGINE.redo, page, entries, 3, 3) == 3
+    assert _known().apply(ENGINE.redo, page, entries, 0, 3) == 0
 
 
 def _made(parts: Indexed, view: IndexView, page: PageKey, lsn: int, *, noted: bool) -> bytes:

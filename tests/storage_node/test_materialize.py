@@ -16,11 +16,13 @@ from pathlib import Path
 
 import pytest
 
+from boreal.engines.interface import EntryKind
+from boreal.engines.postgres.engine import ENGINE
 from boreal.engines.postgres.pages.layout import PageHeader, is_zero, page_lsn
 from boreal.engines.postgres.pages.masks import PageKind, mask_page
 from boreal.errors import CorruptData, CorruptWal, NotMaterializable
 from boreal.types import PAGE_BYTES, BlockNumber, Fork, Lsn, PageKey, RelationFork
-from storage_node.index.entries import Kind, kind_of, start_of
+from storage_node.index.entries import kind_of, start_of
 from storage_node.index.imported_pages import PageStore
 from storage_node.index.index_view import IndexView
 from tests.storage_node.page_volume_kit import (
@@ -155,7 +157,7 @@ async def test_the_run_exercises_what_it_should(
     indexed_through: Indexed, recorded_run: RecordedRun
 ) -> None:
     """An oracle that never met a truncation or a map clear proves nothing about them."""
-    kinds: set[Kind] = set()
+    kinds: set[EntryKind] = set()
     listed: list[set[RelationFork]] = []
     with indexed_through.index.view() as view:
         for snapshot in recorded_run.snapshots:
@@ -164,7 +166,13 @@ async def test_the_run_exercises_what_it_should(
                 for block in (BlockNumber(0), BlockNumber(1)):
                     entries = view.entries(PageKey(fork, block), 0, snapshot.lsn)
                     kinds |= {kind_of(entry) for entry in entries}
-    assert kinds >= {Kind.BASE, Kind.CHANGE, Kind.UNKNOWN, Kind.MAP_CLEAR, Kind.MAP_CUT}
+    assert kinds >= {
+        EntryKind.BASE,
+        EntryKind.CHANGE,
+        EntryKind.UNKNOWN,
+        EntryKind.MAP_CLEAR,
+        EntryKind.MAP_TRUNCATE,
+    }
     for earlier, later in itertools.pairwise(listed):
         assert later - earlier, "no relation was made"
     assert listed[0] - listed[1], "no relation was dropped"
@@ -244,7 +252,7 @@ async def test_a_flipped_bit_in_an_imported_page_is_never_served(
     at = raw.index(expected[-600:-500]) + 50
     raw[at] ^= 1
     data.write_bytes(raw)
-    reopened = PageStore(tmp_path)
+    reopened = PageStore(tmp_path, ENGINE.pages)
     with pytest.raises(CorruptData):
         reopened.page(page)
     assert reopened.page(PageKey(fork, BlockNumber(4))) == content[4 * PAGE_BYTES : 5 * PAGE_BYTES]

@@ -24,12 +24,13 @@ from boreal.types import PAGE_BYTES, Epoch, Lsn, RelationFork
 from storage_node.framed import MAX_CONNECTIONS, FramedServer
 from storage_node.index.stored_run import StoredRun
 from storage_node.pages.page_stream import MAX_CALLS, MAX_REQUEST_BYTES, page_lane
-from storage_node.pages.reads import MAX_PAGES_A_CALL, MAX_PAGES_A_MESSAGE
+from storage_node.pages.reads import MAX_MESSAGE_BYTES, MAX_PAGES_A_CALL
 from storage_node.pages.volume import PageVolume, PageVolumes, Runs
 from tests.storage_node.page_lane_kit import PageLaneClient, page_lane_client
 from tests.support.waiting import TIMEOUT_S
 
 INDEXED = Lsn(1000)
+MAX_PAGES_A_MESSAGE = MAX_MESSAGE_BYTES // PAGE_BYTES
 
 
 class Volume:
@@ -39,6 +40,7 @@ class Volume:
         self.waiting = 0
         self.reached = asyncio.Event()
         self.pages_made = 0
+        self.page_bytes = PAGE_BYTES
         self.failure: Exception | None = None
 
     async def wait_for(self, lsn: Lsn, lineage_epoch: Epoch, timeout_s: float) -> None:
@@ -63,7 +65,7 @@ class Volume:
         if self.failure is not None:
             raise self.failure
         self.pages_made += len(blocks)
-        run = StoredRun(len(blocks))
+        run = StoredRun(len(blocks), PAGE_BYTES)
         for at, block in enumerate(blocks):
             run.put(at, bytes([block % 256]) * PAGE_BYTES if block % 7 else None)
         return run
@@ -148,7 +150,7 @@ async def test_the_largest_call_comes_in_messages_that_pass(lane: Lane) -> None:
     async with page_lane_client(lane.port) as client:
         images = await client.images(client.begin(ask(0, MAX_PAGES_A_CALL)))
     assert [each.first_block for each in images] == list(
-        range(0, MAX_PAGES_A_CALL, MAX_PAGES_A_MESSAGE)
+        range(0, MAX_MESSAGE_BYTES, MAX_PAGES_A_CALL)
     )
     assert all(len(each.exists) == MAX_PAGES_A_MESSAGE for each in images)
     largest = storage_pb2.PageAnswer(call=2**64 - 1, images=images[0], last=True)

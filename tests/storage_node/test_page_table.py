@@ -18,13 +18,12 @@ from pathlib import Path
 import pytest
 from google_crc32c import value as crc
 
-from boreal.engines.interface import ScanBatch
+from boreal.engines.interface import EntryKind, ScanBatch
 from boreal.engines.postgres.native.scanner import scanner
 from boreal.engines.postgres.pages.visibility import HEAP_BLOCKS_PER_PAGE
 from boreal.engines.postgres.wal.block_refs import BlockRefDecoder
 from boreal.errors import CorruptWal, IngestStopped
 from boreal.types import Lsn
-from storage_node.index.entries import Kind
 from storage_node.index.layer import OpenLayer
 from storage_node.index.layer_file import LayerImage, SealedLayer
 from storage_node.index.page_table import LISTED
@@ -89,7 +88,7 @@ def entries_at_random(seed: int) -> None:
     blocks = chance.choice((1, 30, 3000, 1 << 32))
     for start in range(8, 8 * chance.choice((1, 2, 100, 6000)), 8):
         key = chance.choice(parts) + chance.randrange(blocks).to_bytes(4, "big")
-        model.setdefault(key, []).append(entry := start | chance.choice(list(Kind)))
+        model.setdefault(key, []).append(entry := start | chance.choice(list(EntryKind)))
         hot += [key] * (len(model[key]) % HOT_AT == 0)
         for _ in range(chance.choice((1, 2))):
             layer.pages.add(key, entry)
@@ -118,7 +117,7 @@ def log_at_random(seed: int) -> None:
     for start, name, heap_block, bits in noted.clears:
         cleared = heap_block % HEAP_BLOCKS_PER_PAGE * 4 + bits
         clears.setdefault(KEY.pack(*name), []).append((start, cleared))
-    touches = [(start, name, Kind.MAP_CLEAR) for start, name, _, _ in noted.clears]
+    touches = [(start, name, EntryKind.MAP_CLEAR) for start, name, _, _ in noted.clears]
     for start, name, kind in sorted([*touches, *noted.touches], key=lambda touch: touch[0]):
         entries = model.setdefault(KEY.pack(*name), [])
         entries += [start | kind] * (entries[-1:] != [start | kind])

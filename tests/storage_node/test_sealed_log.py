@@ -14,6 +14,7 @@ from pathlib import Path
 
 import pytest
 
+from boreal.engines.postgres.engine import ENGINE
 from boreal.errors import CorruptData, CorruptWal, VolumeLocked
 from boreal.quorum import Lineage
 from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Epoch, Lsn
@@ -259,6 +260,6 @@ def test_a_log_is_dropped_and_goes_on(tmp_path: Path, wal: Wal) -> None:
     segment = new_segment(tmp_path, wal.start, keys)
     append(segment, wal, wal.switch)
     second = Lsn(wal.start + WAL_SEGMENT_BYTES)
-    log = VolumeLog(segment.layout.log, second, segment.state.lineage, segment.vault)
+    log = VolumeLog(segment.layout.log, second, segment.state.lineage, ENGINE.log, segment.vault)
     assert log.end == wal.switch
     assert log.forget_below(Lsn(second + WAL_SEGMENT_BYTES)) == [log_file(segment, second)]

@@ -11,11 +11,12 @@ from pathlib import Path
 
 import pytest
 
-from boreal.engines.postgres.redo.dispatch import NativeRedo
+from boreal.engines.interface import EntryKind
+from boreal.engines.postgres.engine import ENGINE
 from boreal.engines.postgres.wal import WalRecord
 from boreal.errors import BorealError
 from boreal.types import PAGE_BYTES, BlockNumber, Fork, Lsn, PageKey, RelationFork
-from storage_node.index.entries import Kind, page_key
+from storage_node.index.entries import page_key
 from storage_node.index.imported_pages import Imported
 from storage_node.index.index_view import IndexView
 from storage_node.index.page_index import PageIndex
@@ -46,7 +47,7 @@ def random_rows(chance: random.Random) -> list[tuple[bytes, bytes]]:
             for lsn in sorted(
                 chance.sample(range(START, START + 900, 8), chance.choice((0, 1, 4)))
             ):
-                row = version_row(key, lsn, page(chance))
+                row = version_row(key, lsn, page(chance), ENGINE.pages)
                 if chance.random() < 0.05:
                     row = refusal_row(key, lsn, Refusal.UNKNOWN_RECORD, lsn)
                 elif chance.random() < 0.05:
@@ -68,19 +69,21 @@ def one_by_one(
 async def test_many_at_a_time_are_what_each_is_alone(tmp_path: Path, seed: int) -> None:
     chance = random.Random(seed)
     imported = Imported(lsn=START, forks=tuple((fork, BLOCKS) for fork in FORKS))
-    index = PageIndex.open(tmp_path / "index", imported, log_start=START)
+    index = PageIndex.open(tmp_path / "index", imported, ENGINE.pages, log_start=START)
     await index.store(random_rows(chance))
     if seed % 3 == 1:  # all before it is void
-        index.layer.cut(FORKS[1], START + 400, 10)
-        index.layer.reach(PageKey(FORKS[1], BlockNumber(BLOCKS - 1)), START + 400)
+        index.layer.truncate(FORKS[1], START + 400, 10)
+        index.layer.extend(PageKey(FORKS[1], BlockNumber(BLOCKS - 1)), START + 400)
     if seed % 3 == 2:
         for block in chance.sample(range(BLOCKS), 5):
-            index.layer.touch(PageKey(FORKS[1], BlockNumber(block)), START + 400, Kind.UNKNOWN)
+            index.layer.add(PageKey(FORKS[1], BlockNumber(block)), START + 400, EntryKind.UNKNOWN)
     index.layer.end = Lsn(START + 1000)
     if seed % 2:
         index.freeze()
         await index.seal()
-    made = Materializer(imported_page=lambda _: None, record_at=_no_log, redo=NativeRedo())
+    made = Materializer(
+        imported_page=lambda _: None, record_at=_no_log, page_bytes=PAGE_BYTES, redo=ENGINE.redo
+    )
     found = 0
     with index.view() as view:
         for fork in FORKS:
@@ -121,6 +124,6 @@ def garbage() -> None:
              chance.randbytes(chance.choice((0, 3, 8, 9, 100, 8192, 8200, 9000))))
             for _ in range(chance.randrange(12))
         ]  # fmt: skip
-        run = StoredRun(chance.randrange(1, 8))
+        run = StoredRun(chance.randrange(1, 8), PAGE_BYTES)
         run.take(rows, first=0, since=0)
         assert not any(run.there)

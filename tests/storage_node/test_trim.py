@@ -16,6 +16,7 @@ from pathlib import Path
 import pytest
 import pytest_asyncio
 
+from boreal.engines.postgres.engine import ENGINE
 from boreal.errors import BelowLogStart, Internal
 from boreal.quorum import Lineage
 from boreal.rpc.edge import open_channel, volume_ref
@@ -174,7 +175,7 @@ def test_a_new_writer_cuts_above_what_was_dropped(segment: Segment) -> None:
 
 
 def test_a_reader_lets_go_of_dropped_files_and_says_so(segment: Segment) -> None:
-    reader = LogReader(segment.layout.root)
+    reader = LogReader(segment.layout.root, ENGINE.log)
     for number in range(4):
         reader.read(segment_at(number), segment_at(number + 0.9))
     delete(segment, trimmed(segment, pgmrpl=segment_at(2), redo=segment_at(2)))
@@ -217,7 +218,7 @@ def test_orphaned_checksums_are_removed_too(tmp_path: Path, segment: Segment) ->
     segment.close()
     copy = tmp_path / "copy"
     shutil.copytree(segment.layout.log, copy)
-    log = VolumeLog(copy, segment_at(2), segment.state.lineage)
+    log = VolumeLog(copy, segment_at(2), segment.state.lineage, ENGINE.log)
     assert log.end == segment_at(4.5)
     log.close()
     assert len(list(copy.iterdir())) == 6

@@ -30,9 +30,10 @@ class PostgresEngine:
     @cached_property
     def redo(self) -> Redo:
         """See `Engine.redo`."""
+        from boreal.engines.postgres.redo.dispatch import NativeRedo
         from boreal.engines.postgres.redo.postgres_redo import PostgresRedo
 
-        return PostgresRedo()
+        return PostgresRedo(NativeRedo())
 
 
 ENGINE: Engine = PostgresEngine()

@@ -23,7 +23,7 @@ lsn_of(const uint8_t *key)
 
 /* The page of a row into `page`, which is zeros. False if it is none, or not what was stored. */
 static bool
-put_together(const uint8_t *key, const uint8_t *row, size_t length, uint8_t *page)
+put_together(const uint8_t *key, const uint8_t *row, size_t length, uint8_t *page, size_t page_bytes)
 {
 	size_t hole, hole_bytes;
 
@@ -31,11 +31,11 @@ put_together(const uint8_t *key, const uint8_t *row, size_t length, uint8_t *pag
 		return false;
 	hole = u16(row + 4);
 	hole_bytes = u16(row + 6);
-	if (hole + hole_bytes > PAGE_BYTES || length != ROW_HEAD + PAGE_BYTES - hole_bytes)
+	if (hole + hole_bytes > page_bytes || length != ROW_HEAD + page_bytes - hole_bytes)
 		return false;
 	memcpy(page, row + ROW_HEAD, hole);
-	memcpy(page + hole + hole_bytes, row + ROW_HEAD + hole, PAGE_BYTES - hole - hole_bytes);
-	return ~crc32c(crc32c(~0U, key, ROW_KEY), page, PAGE_BYTES) == u32(row);
+	memcpy(page + hole + hole_bytes, row + ROW_HEAD + hole, page_bytes - hole - hole_bytes);
+	return ~crc32c(crc32c(~0U, key, ROW_KEY), page, page_bytes) == u32(row);
 }
 
 /*
@@ -46,7 +46,7 @@ put_together(const uint8_t *key, const uint8_t *row, size_t length, uint8_t *pag
 EXPORT void
 boreal_stored_pages(size_t rows, const uint8_t *key, const uint8_t *value,
 					const uint32_t *lengths, uint32_t first, uint32_t blocks, uint64_t since,
-					uint8_t *pages, uint8_t *there)
+					size_t page_bytes, uint8_t *pages, uint8_t *there)
 {
 	for (size_t row = 0; row < rows; key += ROW_KEY, value += lengths[row++]) {
 		const uint32_t at = block_of(key) - first;
@@ -54,10 +54,10 @@ boreal_stored_pages(size_t rows, const uint8_t *key, const uint8_t *value,
 
 		if (at >= blocks || lsn_of(key) < since)
 			continue;
-		page = pages + (size_t) at * PAGE_BYTES;
-		if (put_together(key, value, lengths[row], page))
+		page = pages + (size_t) at * page_bytes;
+		if (put_together(key, value, lengths[row], page, page_bytes))
 			there[at] = 1;
 		else
-			memset(page, 0, PAGE_BYTES);
+			memset(page, 0, page_bytes);
 	}
 }

@@ -1,6 +1,6 @@
 """From records to pages: what a record does to each page it names.
 
-The seam is `Redo`. The index asks `step` of every block reference when it first meets the record;
+`BlockRedo.step` is called for every block reference when the record is indexed;
 materialization later calls `apply` for the records on a page's path. Values in, values out: nothing
 here does I/O.
 """
@@ -26,7 +26,7 @@ class Step(Enum):
     """This redo cannot tell the page after; the page is refused until its next base."""
 
 
-class Redo(Protocol):
+class BlockRedo(Protocol):
     """Knows PostgreSQL's records."""
 
     def step(self, record: WalRecord, block: BlockRef) -> Step:

@@ -57,10 +57,10 @@ _MANAGERS: Final[dict[Rmgr, _Manager]] = {
 
 
 class NativeRedo:
-    """Implements `Redo`."""
+    """Implements `BlockRedo`."""
 
     def step(self, record: WalRecord, block: BlockRef) -> Step:
-        """See `Redo.step`."""
+        """See `BlockRedo.step`."""
         if block.apply_image:
             # A compressed one is only met if a superuser turned wal_compression on.
             return Step.UNKNOWN if block.compressed else Step.BASE
@@ -76,7 +76,7 @@ class NativeRedo:
         return Step.CHANGE
 
     def apply(self, page: bytearray, record: WalRecord, block: BlockRef) -> None:
-        """See `Redo.apply`.
+        """See `BlockRedo.apply`.
 
         Raises CorruptWal where the record does not fit the page; `page` is then of no use.
         """

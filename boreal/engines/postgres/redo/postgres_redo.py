@@ -6,8 +6,7 @@ from typing import Final
 
 from boreal.engines.interface import BatchRedo, EntryKind, IndexWriter, SegmentAt
 from boreal.engines.postgres.pages import visibility
-from boreal.engines.postgres.redo import Step
-from boreal.engines.postgres.redo.dispatch import NativeRedo
+from boreal.engines.postgres.redo import BlockRedo, Step
 from boreal.engines.postgres.redo.native import RedoRun
 from boreal.engines.postgres.wal import (
     BlockRef,
@@ -36,8 +35,8 @@ _STORED_FORKS: Final = (Fork.MAIN, Fork.VM, Fork.INIT)
 class PostgresRedo:
     """Implements `boreal.engines.interface.Redo`."""
 
-    def __init__(self) -> None:
-        self._blocks = NativeRedo()
+    def __init__(self, blocks: BlockRedo) -> None:
+        self._blocks = blocks
 
     def index(self, record: WalRecord, into: IndexWriter) -> None:
         """See `Redo.index`."""

@@ -114,10 +114,6 @@ class BlockRefDecoder:
         """The end of the last record that was noted or handed out."""
         return self._stream.position
 
-    def direct(self, into: Touches) -> None:
-        """Tell this one from now on."""
-        self._stream.into = into
-
     def feed(self, data: bytes) -> Iterator[WalRecord]:
         """Take the next bytes; iterate to note the plain records and get the others, in order.
 
