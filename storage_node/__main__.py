@@ -26,6 +26,7 @@ from boreal.rpc.generated import storage_pb2_grpc
 from boreal.rpc.health import add_health
 from boreal.rpc.options import identity_options, take_identity
 from boreal.types import NodeName
+from storage_node.backpressure import Pressure
 from storage_node.config import HISTORY_BYTES, RETAIN_LOG_BYTES, StorageConfig
 from storage_node.key_options import key_options, keys_of
 from storage_node.log.append import AppendHandler
@@ -33,15 +34,14 @@ from storage_node.log.append_stream import append_lane
 from storage_node.log.branching import Branching
 from storage_node.log.catch_up import CatchUp
 from storage_node.log.detach_parent import TakeOver
+from storage_node.log.garbage_collection import LogTrimmer
 from storage_node.log.heartbeat import Heartbeat, Membership
 from storage_node.log.log_only_gc import PagesElsewhere
 from storage_node.log.metrics import log_metrics
 from storage_node.log.page_supervisor import PageProcess, PageSupervisor
 from storage_node.log.rebuild import Rebuild
 from storage_node.log.service import BundlesService, StorageLogService
-from storage_node.log.trim import LogTrimmer
 from storage_node.log.volumes import Volumes
-from storage_node.pressure import Pressure
 
 _GRACE_SECONDS = 0.5
 

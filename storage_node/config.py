@@ -9,8 +9,8 @@ from pathlib import Path
 
 from boreal.errors import MalformedRequest
 from boreal.types import NodeName, VolumeId
+from storage_node.backpressure import Pressure
 from storage_node.encryption import PLAIN, Keys, Vault
-from storage_node.pressure import Pressure
 
 RETAIN_LOG_BYTES = 256 * 1024 * 1024
 """How much log below the floor a volume keeps before its pages are stored instead."""

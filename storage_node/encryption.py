@@ -11,7 +11,7 @@ place is written.
 
     block    salt (16 bytes), number (8), the data encrypted, tag (16)
 
-**Sealed** are the log (storage_node.log.sealed_file), the pages a volume began with and the stored
+**Sealed** are the log (storage_node.log.encrypted_file), the pages a volume began with and the stored
 versions (storage_node.index), the bundles' contents and manifests, and replication slots.
 
 **In clear** is what tells nothing of a row's content, but something of the work done: the state

@@ -14,7 +14,7 @@ from boreal.quorum import Lineage
 from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Lsn, format_lsn
 from storage_node.check.report import Report
 from storage_node.encryption import PLAIN, Vault
-from storage_node.log.sealed_file import SEALED_PAGE_BYTES, SealedPages
+from storage_node.log.encrypted_file import SEALED_PAGE_BYTES, SealedPages
 from storage_node.log.segment_file import Sidecar, Tail, page_is_sound, sidecar_path
 from storage_node.log.state_file import StoredState
 from storage_node.log.tail import ProvenTail, SegmentImage, prove_tail

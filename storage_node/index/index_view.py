@@ -13,15 +13,15 @@ from boreal.types import Lsn, PageKey, RelationFork
 from storage_node.index.entries import PAGE_KEY_BYTES, fork_key, page_key
 from storage_node.index.layer_file import SealedLayer
 from storage_node.index.map_clears import MapClears
-from storage_node.index.relation_metadata import FACT_TABLES, FactView, Ground
-from storage_node.index.stored_run import StoredRun
-from storage_node.index.versions import (
+from storage_node.index.page_images import (
     Version,
     last_version,
     lsn_of_row,
     newest_versions,
     places_of_rows,
 )
+from storage_node.index.relation_metadata import FACT_TABLES, FactView, Ground
+from storage_node.index.stored_run import StoredRun
 
 if TYPE_CHECKING:
     from storage_node.index.page_index import PageIndex

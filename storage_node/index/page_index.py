@@ -7,7 +7,7 @@ sealed layers (storage_node.index.layer_file), the oldest of which go when their
 stored (storage_node.pages.garbage_collection). In LMDB, synced with every commit:
 
     sizes, cuts, databases   what happened to whole forks (storage_node.index.relation_metadata)
-    versions                 pages (storage_node.index.versions)
+    versions                 pages (storage_node.index.page_images)
     layers                   end -> begin: a layer counts once it is here
     points                   branch -> LSN: pages from there on are kept for that volume
     meta                     how far the layers reach, from which LSN on pages can be had, how far
@@ -43,18 +43,12 @@ from storage_node.config import CHAIN_RECORDS, RETAIN_LOG_BYTES
 from storage_node.encryption import PLAIN, Vault
 from storage_node.index.imported_pages import Imported, map_bytes
 from storage_node.index.index_view import ForkAt, IndexView
+from storage_node.index.last_written import Recency
 from storage_node.index.layer import LAYER_LOG_BYTES, OpenLayer
 from storage_node.index.layer_file import SUFFIX, LayerImage, SealedLayer, layer_path
+from storage_node.index.page_images import Version, delete_older, lsn_of_row, opened, store
 from storage_node.index.page_table import LISTED
-from storage_node.index.recency import Recency
 from storage_node.index.relation_metadata import Facts, initial_sizes
-from storage_node.index.versions import (
-    Version,
-    delete_older,
-    lsn_of_row,
-    opened,
-    store,
-)
 
 _LEAST_LAYER_BYTES = 64 * 1024
 _LAYERS_RETAINED = 16

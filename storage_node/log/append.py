@@ -9,10 +9,10 @@ from boreal.errors import BorealError, Internal
 from boreal.observability import logs
 from boreal.rpc.edge import error_to_wire
 from boreal.rpc.generated import storage_pb2
+from storage_node.backpressure import Pressure
 from storage_node.log.append_thread import Lending
 from storage_node.log.segment import Segment
 from storage_node.log.volumes import Volumes
-from storage_node.pressure import Pressure
 
 _log = logs.Log()
 
@@ -22,7 +22,7 @@ class Answers(NamedTuple):
 
     responses: list[storage_pb2.AppendResponse]
     delay_s: float
-    """The writer is to be told after so long (storage_node.pressure)."""
+    """The writer is to be told after so long (storage_node.backpressure)."""
     segment: Segment | None
     """The last one appended to."""
 

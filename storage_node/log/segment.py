@@ -34,15 +34,15 @@ from boreal.types import (
     format_lsn,
     wal_segment_start,
 )
+from storage_node.backpressure import Pressure
 from storage_node.config import VolumeLayout
 from storage_node.disk import disk_error, sync_directory, telling_disk_full, write_durably
 from storage_node.log.append_fast_path import Taken, quick_append
 from storage_node.log.append_thread import Lending
 from storage_node.log.bundles import BundleStore
-from storage_node.log.sealed_reader import open_log
+from storage_node.log.encrypted_reader import open_log
 from storage_node.log.state_file import VolumeMetadata, encode_state, read_state
 from storage_node.log.volume_log import LogReader, VolumeLog
-from storage_node.pressure import Pressure
 from storage_node.shared_state import SharedState
 
 _WAL_PAGE_START = struct.Struct("<HHIQ")

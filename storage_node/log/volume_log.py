@@ -21,7 +21,7 @@ from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Lsn, Timeline, format_ls
 from storage_node.config import VolumeLayout
 from storage_node.disk import sync_directory
 from storage_node.encryption import PLAIN, Vault
-from storage_node.log.sealed_file import SealedSegmentFile
+from storage_node.log.encrypted_file import SealedSegmentFile
 from storage_node.log.segment_file import (
     SEGMENT_PAGES,
     SegmentFile,

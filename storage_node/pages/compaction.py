@@ -23,12 +23,12 @@ from boreal.errors import BorealError, CorruptData, NotMaterializable
 from boreal.observability import logs
 from boreal.types import Lsn, VolumeId
 from storage_node.index.entries import page_of_key
+from storage_node.index.page_images import version_row
 from storage_node.index.page_index import PageIndex
-from storage_node.index.versions import version_row
 from storage_node.pages.garbage_collection import Retirement
 from storage_node.pages.idle_materialization import QUIET_S, Settling
 from storage_node.pages.materialize import Materializer, Path
-from storage_node.pages.pacing import Turns
+from storage_node.pages.throttle import Turns
 from storage_node.shared_state import SharedState
 
 RECORDS_A_TURN: Final = 32

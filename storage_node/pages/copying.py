@@ -19,7 +19,6 @@ from boreal.rpc.generated import storage_pb2, storage_pb2_grpc
 from boreal.threads import in_thread
 from boreal.types import Epoch, Fork, Lsn, RelationFork, format_lsn
 from storage_node.log.peers import oldest_asked_for
-from storage_node.pages.pacing import Turns
 from storage_node.pages.reads import (
     MAX_BLOCKS,
     MAX_MESSAGE_BYTES,
@@ -27,6 +26,7 @@ from storage_node.pages.reads import (
     read_pages,
     split_runs,
 )
+from storage_node.pages.throttle import Turns
 from storage_node.pages.volume import PageVolume
 
 _WORTH: Final = 1.5

@@ -27,11 +27,11 @@ from boreal.types import BlockNumber, Lsn, PageKey, format_lsn
 from storage_node.index.entries import page_key, page_of_key, start_of
 from storage_node.index.index_view import IndexView
 from storage_node.index.layer_file import PageEntries, SealedLayer
+from storage_node.index.metadata_gc import finish_copy, trim
+from storage_node.index.page_images import Refusal, refusal_row, version_row
 from storage_node.index.page_index import PageIndex
-from storage_node.index.trim_facts import finish_copy, trim
-from storage_node.index.versions import Refusal, refusal_row, version_row
 from storage_node.pages.materialize import Materializer, Path
-from storage_node.pages.pacing import Turns
+from storage_node.pages.throttle import Turns
 
 RECORDS_A_TURN: Final = 32
 VERSIONS_A_COMMIT: Final = 256

@@ -29,11 +29,11 @@ from boreal.types import Lsn, PageKey
 from storage_node.index.entries import page_key, page_of_key, start_of
 from storage_node.index.index_view import IndexView
 from storage_node.index.layer_file import SealedLayer
+from storage_node.index.page_images import Version, version_row
 from storage_node.index.page_index import PageIndex
 from storage_node.index.page_table import LISTED
-from storage_node.index.versions import Version, version_row
 from storage_node.pages.materialize import Materializer, Path
-from storage_node.pages.pacing import Turns
+from storage_node.pages.throttle import Turns
 
 QUIET_S: Final = 1.0
 """A volume is quiet when no log was indexed for so long."""

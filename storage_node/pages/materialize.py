@@ -21,9 +21,9 @@ from boreal.types import (
 from storage_node.index.entries import KIND_BITS, kind_of, page_key, start_of
 from storage_node.index.index_view import IndexView
 from storage_node.index.map_clears import MapClears
+from storage_node.index.page_images import Version
 from storage_node.index.relation_metadata import Ground
 from storage_node.index.stored_run import StoredRun
-from storage_node.index.versions import Version
 
 CACHED_PAGES = 1024
 """8 MiB a volume."""

@@ -8,7 +8,7 @@ second of processor time, and shares their memory. Later ones are executed.
 
 It runs at the priority of its parent. Queries, starts and failovers wait for its pages and for its
 index, and a process that gave up its priority could not take it back for them. What nobody waits
-for gives way by pausing (`storage_node.pages.pacing`, `storage_node.pages.compaction`).
+for gives way by pausing (`storage_node.pages.throttle`, `storage_node.pages.compaction`).
 """
 
 from __future__ import annotations

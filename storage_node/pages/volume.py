@@ -28,7 +28,7 @@ from storage_node.index.imported_pages import Imported, PageStore
 from storage_node.index.ingest import Ingest
 from storage_node.index.page_index import PageIndex
 from storage_node.index.stored_run import StoredRun
-from storage_node.log.sealed_reader import open_log
+from storage_node.log.encrypted_reader import open_log
 from storage_node.log.state_file import read_state
 from storage_node.pages.compaction import Compaction
 from storage_node.pages.garbage_collection import Retirement

@@ -16,7 +16,7 @@ from boreal.rpc.generated import storage_pb2
 from boreal.types import WAL_SEGMENT_BYTES, Epoch, Lsn, NodeName, VolumeId
 from storage_node.log.catch_up import MAX_PULL_BYTES, Pull, Stranded, TakeLineage, decide
 from tests.storage_node.node_process import LogClient, NodeProcess, fake_control, log_client
-from tests.support.waiting import TIMEOUT_S
+from tests.support.waiting import TIMEOUT_S, until_async
 
 START = Lsn(WAL_SEGMENT_BYTES)
 ONE = Lineage.of([(1, START)])
@@ -109,12 +109,6 @@ async def nodes(tmp_path: Path) -> AsyncIterator[list[NodeProcess]]:
                 node.stop()
 
 
-async def until(condition: Callable[[], Awaitable[bool]]) -> None:
-    async with asyncio.timeout(TIMEOUT_S):
-        while not await condition():
-            await asyncio.sleep(0.05)
-
-
 async def test_a_node_that_was_away_fetches_log_and_history(nodes: list[NodeProcess]) -> None:
     ahead, behind = nodes
     end = Lsn(START + WAL_SEGMENT_BYTES + 700_000)
@@ -131,7 +125,7 @@ async def test_a_node_that_was_away_fetches_log_and_history(nodes: list[NodeProc
         async def level() -> bool:
             return (await two.position(9)).scl == (await one.position(9)).scl
 
-        await until(level)
+        await until_async(level)
         assert await two.log(1, START, 0) == bytes(end - START)
 
         # An epoch this node hears of from nobody but its peer, which cuts what both hold.
@@ -140,7 +134,7 @@ async def test_a_node_that_was_away_fetches_log_and_history(nodes: list[NodeProc
         await one.fence(3)
         await one.adopt(3, third)
         await one.append(3, cut, b"\0" * 77)
-        await until(level)
+        await until_async(level)
         position = await two.position(3)
         assert (position.promised_epoch, position.scl) == (3, cut + 77)
         with pytest.raises(StaleEpoch):
@@ -169,7 +163,7 @@ async def test_of_many_volumes_those_that_are_behind_are_filled(nodes: list[Node
             found = (await two.stub.GetPositions(request, timeout=TIMEOUT_S)).positions
             return {n: found[n].scl - START for n in names} == dict.fromkeys(names, 0) | missed
 
-        await until(filled)
+        await until_async(filled)
 
 
 async def test_after_adopt_a_node_is_filled_from_its_peer(nodes: list[NodeProcess]) -> None:
@@ -187,5 +181,5 @@ async def test_after_adopt_a_node_is_filled_from_its_peer(nodes: list[NodeProces
         async def filled() -> bool:
             return (await two.position(2)).scl == START + 900_000
 
-        await until(filled)
+        await until_async(filled)
         assert await two.append(2, START + 900_000, bytes(5)) == START + 900_005

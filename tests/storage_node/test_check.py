@@ -25,7 +25,7 @@ from storage_node.check.node import check_volume
 from storage_node.check.report import Damage
 from storage_node.encryption import Keys, Vault
 from storage_node.index.imported_pages import PageStore
-from storage_node.log.sealed_file import PAGES_AT, TAILS_AT, place_of
+from storage_node.log.encrypted_file import PAGES_AT, TAILS_AT, place_of
 from storage_node.log.segment import Segment
 from storage_node.log.segment_file import sidecar_path
 from storage_node.log.volume_log import find_segments

@@ -65,7 +65,7 @@ async def test_reads_get_in_between_looks_that_find_nothing_to_do(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """There may be 100,000 of them, after a table was loaded and dropped."""
-    monkeypatch.setattr("storage_node.pages.pacing.TURN_S", 0.0)
+    monkeypatch.setattr("storage_node.pages.throttle.TURN_S", 0.0)
     parts = history_volume(tmp_path, make_history(31, 8 * 1024, calm=True), quiet_s=1e9)
     gone = RelationFork(1663, 5, 999_999, Fork.MAIN)
     compaction = parts.compaction

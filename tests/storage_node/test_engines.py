@@ -25,11 +25,11 @@ from storage_node.log.state_file import VolumeMetadata, read_state
 from storage_node.log.volumes import Volumes
 from tests.storage_node import toy_engine
 from tests.storage_node.node_process import VOLUME, NodeProcess, fake_control, log_client
-from tests.storage_node.page_lane_kit import page_lane_client
+from tests.storage_node.page_stream_kit import page_lane_client
 from tests.storage_node.page_volume_kit import storage_config
 from tests.storage_node.toy_engine import FILE, PAGE_BYTES
 from tests.support.ports import free_ports
-from tests.support.waiting import TIMEOUT_S, until
+from tests.support.waiting import TIMEOUT_S, until_async
 from tests.support.wal_builder import WalBuilder
 
 START = WAL_SEGMENT_BYTES
@@ -109,7 +109,7 @@ async def test_a_volume_and_its_rebuilt_copy_use_its_engine(tmp_path, known):
         async with open_channel(f"127.0.0.1:{first.pages_port}") as channel:
             stub = storage_pb2_grpc.StoragePagesStub(channel)
             request = storage_pb2.GetIndexStateRequest(volume=REF)
-            await until(lambda: _has_images(stub, request))
+            await until_async(lambda: _has_images(stub, request))
         assert await read(first, wal.end) == expected  # now from page images
 
         last.stop()
@@ -117,7 +117,7 @@ async def test_a_volume_and_its_rebuilt_copy_use_its_engine(tmp_path, known):
         control.volumes = [VOLUME]
         await asyncio.to_thread(last.start)
         state = last.data_dir / "volumes" / VOLUME / "state"
-        await until(lambda: state.exists() and not read_state(state).joining)
+        await until_async(lambda: state.exists() and not read_state(state).joining)
         assert read_state(state).facts.engine == "toy"
         assert await read(last, wal.end) == expected
     result = CliRunner().invoke(check, [str(first.data_dir)])
@@ -126,7 +126,7 @@ async def test_a_volume_and_its_rebuilt_copy_use_its_engine(tmp_path, known):
 
 async def _has_images(stub, request):
     state = await stub.GetIndexState(request)
-    return state.versions and not state.unsettled
+    return state.versions > 0 and not state.unsettled
 
 
 async def test_no_engine_means_postgres_and_an_unknown_one_is_refused(tmp_path):

@@ -7,7 +7,6 @@ three times: in the open layer, frozen, and sealed and opened again.
 
 from __future__ import annotations
 
-from boreal.engines.postgres.engine import ENGINE
 import asyncio
 import random
 from collections.abc import AsyncIterator, Iterator
@@ -16,6 +15,7 @@ from pathlib import Path
 
 import pytest
 
+from boreal.engines.postgres.engine import ENGINE
 from boreal.errors import CorruptData
 from boreal.types import BlockNumber, Fork, Lsn, PageKey, RelationFork
 from storage_node.index.entries import (
@@ -29,9 +29,9 @@ from storage_node.index.imported_pages import Imported
 from storage_node.index.index_view import IndexView
 from storage_node.index.layer import LAYER_PAGES, OpenLayer
 from storage_node.index.layer_file import LayerImage, SealedLayer
+from storage_node.index.metadata_gc import trim
 from storage_node.index.page_index import PageIndex
 from storage_node.index.relation_metadata import Ground
-from storage_node.index.trim_facts import trim
 
 HEAP = RelationFork(1663, 5, 100, Fork.MAIN)
 MAP = RelationFork(1663, 5, 100, Fork.VM)

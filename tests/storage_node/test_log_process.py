@@ -51,7 +51,7 @@ from tests.storage_node.node_process import (
 )
 from tests.storage_node.segment_kit import engine_wal
 from tests.support.ports import free_ports
-from tests.support.waiting import TIMEOUT_S
+from tests.support.waiting import TIMEOUT_S, until_async
 
 START = Lsn(3 * WAL_SEGMENT_BYTES)
 
@@ -87,18 +87,12 @@ async def is_ready(node: NodeProcess) -> bool:
     return True
 
 
-async def until_ready(node: NodeProcess) -> None:
-    async with asyncio.timeout(TIMEOUT_S):
-        while not await is_ready(node):
-            await asyncio.sleep(0.05)
-
-
 async def test_a_node_is_ready_only_while_it_has_every_volume(tmp_path: Path) -> None:
     async with fake_control() as (control, address):
         node = NodeProcess("sn-1", tmp_path, address)
         try:
             await started(node)
-            await until_ready(node)  # a new fleet has no volume
+            await until_async(lambda: is_ready(node))  # a new fleet has no volume
             control.volumes = [VolumeId("vol-1"), VolumeId("vol-2")]
             async with asyncio.timeout(TIMEOUT_S):
                 while await is_ready(node):
@@ -107,7 +101,7 @@ async def test_a_node_is_ready_only_while_it_has_every_volume(tmp_path: Path) ->
                 for volume in control.volumes:
                     assert not await is_ready(node)
                     await LogClient(stub=client.stub, volume=volume).create(1, START)
-            await until_ready(node)
+            await until_async(lambda: is_ready(node))
         finally:
             node.stop()
 
@@ -127,7 +121,7 @@ async def test_a_node_that_lacks_much_log_is_alive_but_not_ready(node: NodeProce
     async with log_client(node.address) as client:
         await client.create(1, START)
         await client.append(1, START, bytes(1000))
-        await until_ready(node)
+        await until_async(lambda: is_ready(node))
         with pytest.raises(LogGap):
             await client.append(1, START + 2 * WAL_SEGMENT_BYTES - 8, bytes(8))
         await check(node.address, ready=False, within_s=TIMEOUT_S)

@@ -24,7 +24,7 @@ from boreal.waiting import wait_until
 from storage_node.config import StorageConfig
 from storage_node.pages import process as page_process
 from storage_node.pages.process import PageProcess
-from tests.storage_node.page_lane_kit import page_lane_client
+from tests.storage_node.page_stream_kit import page_lane_client
 from tests.storage_node.page_volume_kit import (
     EPOCH,
     VOLUME,

@@ -29,7 +29,7 @@ from storage_node.pages.direct import Tickets
 from storage_node.pages.page_stream import page_lane
 from storage_node.pages.service import PageService
 from storage_node.pages.volume import PageVolumes
-from tests.storage_node.page_lane_kit import page_lane_client
+from tests.storage_node.page_stream_kit import page_lane_client
 from tests.storage_node.page_volume_kit import (
     EPOCH,
     VOLUME,

@@ -28,8 +28,8 @@ from storage_node.index.layer import OpenLayer
 from storage_node.index.layer_file import LayerImage, SealedLayer
 from storage_node.index.page_table import LISTED
 from tests.support.sanitized import run_sanitized
-from tests.wal.test_touches import Noted
-from tests.wal.test_touches_at_random import random_log
+from tests.wal.test_block_refs import Noted
+from tests.wal.test_block_refs_at_random import random_log
 
 HOT_AT = 4
 KEY = struct.Struct(">IIIBI")

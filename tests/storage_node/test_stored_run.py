@@ -19,9 +19,9 @@ from boreal.types import PAGE_BYTES, BlockNumber, Fork, Lsn, PageKey, RelationFo
 from storage_node.index.entries import page_key
 from storage_node.index.imported_pages import Imported
 from storage_node.index.index_view import IndexView
+from storage_node.index.page_images import Refusal, refusal_row, version_row
 from storage_node.index.page_index import PageIndex
 from storage_node.index.stored_run import StoredRun
-from storage_node.index.versions import Refusal, refusal_row, version_row
 from storage_node.pages.materialize import Materializer
 from tests.support.sanitized import run_sanitized
 

@@ -114,7 +114,7 @@ boreal_table_lay_out(const struct table *table, const struct listed *listed, siz
 	}
 }
 
-/* Raise the marks of these pages past their newest entries (storage_node/index/recency.py). */
+/* Raise the marks of these pages past their newest entries (storage_node/index/last_written.py). */
 EXPORT void
 boreal_mark(uint64_t *marks, uint32_t extents, const struct listed *page, size_t count)
 {

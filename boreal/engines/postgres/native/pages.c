@@ -1,6 +1,6 @@
 /*
  * Pages as a storage node keeps them, found in a list of rows and put back together
- * (storage_node/index/versions.py has the format).
+ * (storage_node/index/page_images.py has the format).
  */
 #include "log.h"
 

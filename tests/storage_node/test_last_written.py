@@ -6,8 +6,8 @@ import random
 
 from boreal.types import BlockNumber, Fork, Lsn, PageKey, RelationFork
 from storage_node.index.entries import fork_key, page_key
+from storage_node.index.last_written import Recency
 from storage_node.index.page_table import LISTED
-from storage_node.index.recency import Recency
 
 
 def test_bounds_hold_for_single_pages_and_across_extents() -> None:

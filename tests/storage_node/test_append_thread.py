@@ -23,7 +23,7 @@ from boreal.rpc.generated import storage_pb2
 from boreal.types import WAL_SEGMENT_BYTES, Epoch, Lsn
 from storage_node.log.append_stream import append_lane
 from tests.storage_node.segment_kit import reopened
-from tests.storage_node.test_quick_append import START, VOLUME, Copy, log_at, some_request
+from tests.storage_node.test_append_fast_path import START, VOLUME, Copy, log_at, some_request
 from tests.support.waiting import TIMEOUT_S
 
 HOST = "127.0.0.1"

@@ -7,7 +7,7 @@ from itertools import count
 
 import pytest
 
-from storage_node.pages.pacing import TURN_S, Turns
+from storage_node.pages.throttle import TURN_S, Turns
 
 
 class Clock:

@@ -17,9 +17,9 @@ from storage_node.index.entries import (
     fork_key,
     fork_of_key,
 )
+from storage_node.index.page_images import delete_older, lsn_of_row
 from storage_node.index.page_index import PageIndex, Tables
 from storage_node.index.relation_metadata import ABSENT
-from storage_node.index.versions import delete_older, lsn_of_row
 
 DELETIONS_A_COMMIT: Final = 2048
 _LSN = struct.Struct(">Q")

@@ -21,7 +21,7 @@ from boreal.types import BlockNumber, Lsn, PageKey
 from storage_node.index.entries import PAGE_KEY_BYTES
 from storage_node.index.index_view import IndexView
 from storage_node.index.page_index import PageIndex, Tables
-from storage_node.pages import pacing
+from storage_node.pages import throttle
 from tests.storage_node.history import History, HistoryRedo, make_history
 from tests.storage_node.history_kit import (
     CHAIN_RECORDS,
@@ -35,7 +35,7 @@ from tests.storage_node.history_kit import (
     settled,
 )
 from tests.storage_node.page_volume_kit import Indexed, running
-from tests.support.waiting import TIMEOUT_S
+from tests.support.waiting import TIMEOUT_S, until_async
 
 QUIET_S = 0.02
 
@@ -66,16 +66,10 @@ def _open(directory: Path, history: History, end: Lsn | None = None) -> Indexed:
     return history_volume(directory, history, _Counting(), end=end, quiet_s=QUIET_S)
 
 
-async def _until(condition: Callable[[], object]) -> None:
-    async with asyncio.timeout(TIMEOUT_S):
-        while not condition():
-            await asyncio.sleep(0.005)
-
-
 async def _settle(parts: Indexed, lsn: Lsn) -> None:
     async with running(parts) as ingest:
         await ingest.wait_for(lsn, TIMEOUT_S)
-        await _until(lambda: parts.compaction.unsettled == 0)
+        await until_async(lambda: parts.compaction.unsettled == 0)
 
 
 def _behind(view: IndexView, parts: Indexed, page: PageKey) -> int:
@@ -172,7 +166,7 @@ async def test_a_page_is_left_to_the_last_layer_that_tells_of_it(
     async with running(parts) as ingest:
         await ingest.wait_for(history.wal.end, TIMEOUT_S)
         parts.index.store = noting  # type: ignore[method-assign]
-        await _until(lambda: parts.compaction.unsettled == 0)
+        await until_async(lambda: parts.compaction.unsettled == 0)
     assert len({key[:PAGE_KEY_BYTES] for key in stored}) == len(stored) > 50
 
 
@@ -217,11 +211,11 @@ async def test_it_waits_while_log_comes_and_goes_on_after(tmp_path: Path, histor
     async with running(parts) as ingest:
         for state in history.states[6:]:
             next_write.clear()
-            await _until(lambda: next_write.is_set() or not parts.compaction.unsettled)
+            await until_async(lambda: next_write.is_set() or not parts.compaction.unsettled)
             append_history(parts.segment, history, state.lsn)
             ingest.wake()
             await ingest.wait_for(state.lsn, TIMEOUT_S)
-        await _until(lambda: parts.compaction.unsettled == 0)
+        await until_async(lambda: parts.compaction.unsettled == 0)
     for state in history.states[::5]:
         assert differences(parts, state) == [], f"at {state.lsn:X}"
     parts.close()
@@ -230,13 +224,13 @@ async def test_it_waits_while_log_comes_and_goes_on_after(tmp_path: Path, histor
 async def test_it_stops_when_log_comes(
     parts: Indexed, history: History, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(pacing, "TURN_S", 0)  # a page each
+    monkeypatch.setattr(throttle, "TURN_S", 0)  # a page each
     settling = parts.compaction._settling
     async with running(parts) as ingest:
         await ingest.wait_for(history.wal.end, TIMEOUT_S)
         await settled(parts)
     parts.index.settled_to = Lsn(0)
-    await _until(lambda: settling.quiet)
+    await until_async(lambda: settling.quiet)
     # Log that comes while its first turn is under way.
     give_way = settling._turns.give_way
     taken = 0
@@ -264,7 +258,7 @@ async def test_bursts_do_not_pile_up_versions(tmp_path: Path) -> None:
             append_history(parts.segment, history, state.lsn)
             ingest.wake()
             await ingest.wait_for(state.lsn, TIMEOUT_S)
-            await _until(lambda: parts.compaction.unsettled == 0)
+            await until_async(lambda: parts.compaction.unsettled == 0)
     with parts.index.view() as view:
         pages = list(_pages(view))
         entries = sum(len(view.entries(page, 0, view.indexed)) for page in pages)
@@ -339,4 +333,4 @@ async def test_killed_at_any_write_it_continues(
 async def _ended(parts: Indexed) -> None:
     await parts.ingest.wait_for(parts.segment.state.scl, TIMEOUT_S)
     await settled(parts)
-    await _until(lambda: parts.compaction.unsettled == 0)
+    await until_async(lambda: parts.compaction.unsettled == 0)

@@ -21,8 +21,8 @@ from boreal.frames import frame
 from boreal.rpc.generated import control_pb2
 from boreal.types import WAL_SEGMENT_BYTES, Lsn
 from boreal.waiting import wait_until
+from storage_node.backpressure import Pressure
 from storage_node.config import VolumeLayout
-from storage_node.pressure import Pressure
 from storage_node.shared_state import SharedState
 from tests.storage_node.node_process import (
     VOLUME,
@@ -34,7 +34,7 @@ from tests.storage_node.node_process import (
     lane_client,
     log_client,
 )
-from tests.support.waiting import TIMEOUT_S
+from tests.support.waiting import TIMEOUT_S, until_async
 
 START = Lsn(3 * WAL_SEGMENT_BYTES)
 MIB = 1 << 20
@@ -101,12 +101,6 @@ async def timed(lane: LaneClient, client: LogClient, at: int, size: int) -> tupl
     return Lsn(at), time.perf_counter() - started
 
 
-async def until(condition: Callable[[], Awaitable[bool]]) -> None:
-    async with asyncio.timeout(TIMEOUT_S):
-        while not await condition():
-            await asyncio.sleep(0.02)
-
-
 async def until_not_held(lane: LaneClient, client: LogClient, at: Lsn, size: int) -> None:
     """Append until an answer comes sooner than a held one can. A busy machine takes more tries."""
     took_s = HELD_S
@@ -139,7 +133,7 @@ async def test_acks_wait_while_the_index_lags_and_no_longer(
             async def told() -> bool:
                 return report_of(control[0]).ack_delay_us > 45_000
 
-            await until(told)
+            await until_async(told)
             assert report_of(control[0]).start_lsn == START
 
             # Neither a heartbeat nor a fence is held back.
@@ -200,4 +194,4 @@ async def test_a_dead_page_process_slows_but_never_stops_the_writer(
                 child.kill()
             return "not running" in report_of(control[0]).failure
 
-        await until(told)
+        await until_async(told)

@@ -22,7 +22,7 @@ from boreal.errors import CorruptData, CorruptWal, NotMaterializable, RedoFailed
 from boreal.types import BlockNumber, Lsn, PageKey, RelationFork
 from storage_node.index.entries import fork_of_key, page_key
 from storage_node.index.index_view import IndexView
-from storage_node.index.versions import Refusal, refusal_row
+from storage_node.index.page_images import Refusal, refusal_row
 from tests.storage_node.history import History, HistoryRedo, make_history
 from tests.storage_node.history_kit import (
     CHAIN_RECORDS,
@@ -33,7 +33,7 @@ from tests.storage_node.history_kit import (
     settled,
 )
 from tests.storage_node.page_volume_kit import Indexed, running
-from tests.support.waiting import TIMEOUT_S
+from tests.support.waiting import TIMEOUT_S, until_async
 
 
 @pytest.fixture(scope="module")
@@ -52,12 +52,6 @@ def _pages(history: History) -> Iterator[PageKey]:
     for fork, blocks in history.sizes.items():
         for block in range(blocks):
             yield PageKey(fork, BlockNumber(block))
-
-
-async def _until(condition: Callable[[], object]) -> None:
-    async with asyncio.timeout(TIMEOUT_S):
-        while not condition():
-            await asyncio.sleep(0.01)
 
 
 async def _run(parts: Indexed, history: History) -> None:
@@ -213,14 +207,14 @@ async def test_a_record_that_does_not_fit_holds_retirement_until_it_does(
     parts.segment.shared.floor = calm.wal.end
     async with running(parts) as ingest:
         await ingest.wait_for(calm.wal.end, TIMEOUT_S)
-        await _until(lambda: parts.compaction.held)
+        await until_async(lambda: bool(parts.compaction.held))
         assert parts.segment.shared.retired <= start
         with parts.index.view() as view, pytest.raises(RedoFailed):
             parts.materializer.page(view, page, calm.wal.end)
         redo.stumbles_at = 0
         parts.compaction._retire_at = 0.0
         parts.compaction.wake()
-        await _until(lambda: parts.segment.shared.retired > start)
+        await until_async(lambda: parts.segment.shared.retired > start)
         await settled(parts)
     assert parts.compaction.held == ""
     assert differences(parts, calm.states[-1]) == []
@@ -242,7 +236,7 @@ async def test_damaged_log_is_given_up_for_its_pages_alone(tmp_path: Path, calm:
     parts.segment.shared.floor = calm.wal.end
     async with running(parts) as ingest:
         await ingest.wait_for(calm.wal.end, TIMEOUT_S)
-        await _until(lambda: parts.segment.shared.retired > start)
+        await until_async(lambda: parts.segment.shared.retired > start)
         await settled(parts)
     assert parts.retirement.refused >= 1
     assert parts.compaction.held == ""
@@ -325,7 +319,7 @@ async def test_a_full_disk_holds_up_nothing_but_writes(parts: Indexed, history: 
     parts.index._write = refusing  # type: ignore[method-assign]
     parts.segment.shared.floor = history.wal.end
     async with running(parts) as ingest:
-        await _until(lambda: "written" in parts.segment.shared.failure)
+        await until_async(lambda: "written" in parts.segment.shared.failure)
         reached = [state for state in history.states if state.lsn <= ingest.reached]
         assert reached
         assert differences(parts, reached[-1]) == []

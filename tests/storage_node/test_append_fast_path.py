@@ -23,11 +23,11 @@ from boreal.frames import frame
 from boreal.rpc.edge import volume_ref
 from boreal.rpc.generated import storage_pb2
 from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Epoch, Lsn, VolumeId
+from storage_node.backpressure import Pressure
 from storage_node.log.append import AppendHandler
 from storage_node.log.append_fast_path import QuickAppend
 from storage_node.log.segment import Segment
 from storage_node.log.volumes import Volumes
-from storage_node.pressure import Pressure
 from tests.storage_node.segment_kit import new_keys, new_segment, reopened
 from tests.support.sanitized import run_sanitized
 
@@ -244,6 +244,6 @@ def test_garbage_is_survived_under_address_sanitizer(tmp_path: Path) -> None:
     run_sanitized(
         "boreal_append",
         "from pathlib import Path\n"
-        "from tests.storage_node.test_quick_append import append_garbage\n"
+        "from tests.storage_node.test_append_fast_path import append_garbage\n"
         f"assert append_garbage(library, Path({str(tmp_path)!r}), 2, 20000)",
     )

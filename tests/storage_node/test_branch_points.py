@@ -13,7 +13,7 @@ import pytest
 
 from boreal.errors import BelowLogStart
 from boreal.types import Lsn, VolumeId
-from storage_node.index.versions import is_needed
+from storage_node.index.page_images import is_needed
 from tests.storage_node.history import History, State, make_history
 from tests.storage_node.history_kit import (
     append_history,

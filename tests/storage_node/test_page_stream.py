@@ -26,8 +26,8 @@ from storage_node.index.stored_run import StoredRun
 from storage_node.pages.page_stream import MAX_CALLS, MAX_REQUEST_BYTES, page_lane
 from storage_node.pages.reads import MAX_MESSAGE_BYTES, MAX_PAGES_A_CALL
 from storage_node.pages.volume import PageVolume, PageVolumes, Runs
-from tests.storage_node.page_lane_kit import PageLaneClient, page_lane_client
-from tests.support.waiting import TIMEOUT_S
+from tests.storage_node.page_stream_kit import PageLaneClient, page_lane_client
+from tests.support.waiting import TIMEOUT_S, until_async
 
 INDEXED = Lsn(1000)
 MAX_PAGES_A_MESSAGE = MAX_MESSAGE_BYTES // PAGE_BYTES
@@ -105,12 +105,6 @@ def ask(first: int = 1, count: int = 1, lsn: int = 1) -> storage_pb2.GetPagesReq
 
 
 LATER = INDEXED + 1
-
-
-async def until(condition: object) -> None:
-    async with asyncio.timeout(TIMEOUT_S):
-        while not condition():  # type: ignore[operator]
-            await asyncio.sleep(0.005)
 
 
 async def check(client: PageLaneClient) -> None:
@@ -209,9 +203,9 @@ async def test_a_failure_is_told_and_the_connection_goes_on(
 async def test_a_call_that_is_taken_back_ends(lane: Lane) -> None:
     async with page_lane_client(lane.port) as client:
         late = [client.begin(ask(lsn=LATER)) for _ in range(3)]
-        await until(lambda: lane.volume.waiting == 3)
+        await until_async(lambda: lane.volume.waiting == 3)
         client.cancel(late[1])
-        await until(lambda: lane.volume.waiting == 2)
+        await until_async(lambda: lane.volume.waiting == 2)
         client.cancel(client.begin(ask(lsn=LATER)))  # before it began
         client.cancel(99)  # never was
         lane.volume.reached.set()
@@ -224,14 +218,14 @@ async def test_a_call_that_is_taken_back_ends(lane: Lane) -> None:
 async def test_calls_end_with_their_connection(lane: Lane) -> None:
     async with page_lane_client(lane.port) as client:
         client.begin(ask(lsn=LATER))
-        await until(lambda: lane.volume.waiting == 1)
-    await until(lambda: lane.volume.waiting == 0 and not lane.server.open)
+        await until_async(lambda: lane.volume.waiting == 1)
+    await until_async(lambda: lane.volume.waiting == 0 and not lane.server.open)
 
 
 async def test_calls_end_with_the_server(lane: Lane) -> None:
     async with page_lane_client(lane.port) as client:
         call = client.begin(ask(lsn=LATER))
-        await until(lambda: lane.volume.waiting == 1)
+        await until_async(lambda: lane.volume.waiting == 1)
         await lane.server.stop()
         with pytest.raises(EOFError):
             await client.answer(call)
@@ -248,7 +242,7 @@ async def test_more_calls_than_the_limit_are_refused(lane: Lane) -> None:
             await client.images(client.begin(ask()))
         assert lane.volume.waiting == MAX_CALLS
         client.cancel(calls[0])
-        await until(lambda: lane.volume.waiting == MAX_CALLS - 1)
+        await until_async(lambda: lane.volume.waiting == MAX_CALLS - 1)
         await check(client)
 
 
@@ -281,7 +275,7 @@ async def test_garbage_is_answered_and_hung_up_on(
         with pytest.raises(EOFError):
             await bad.answer(0)
         await check(good)
-        await until(lambda: len(lane.server.open) == 1)
+        await until_async(lambda: len(lane.server.open) == 1)
         assert lane.volume.waiting == 0
 
 
@@ -309,7 +303,7 @@ async def test_connections_over_the_limit_are_closed(lane: Lane) -> None:
             peer = stack.enter_context(socket.socket())
             peer.setblocking(False)
             await asyncio.get_running_loop().sock_connect(peer, ("127.0.0.1", lane.port))
-        await until(lambda: len(lane.server.open) == MAX_CONNECTIONS)
+        await until_async(lambda: len(lane.server.open) == MAX_CONNECTIONS)
         async with page_lane_client(lane.port) as client:
             with pytest.raises((EOFError, ConnectionError)):
                 await client.images(client.begin(ask()))

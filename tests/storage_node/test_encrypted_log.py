@@ -20,7 +20,7 @@ from boreal.quorum import Lineage
 from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Epoch, Lsn
 from storage_node.config import VolumeLayout
 from storage_node.encryption import Keys
-from storage_node.log.sealed_file import (
+from storage_node.log.encrypted_file import (
     PAGES_AT,
     SEALED_PAGE_BYTES,
     TAIL_ROOM_BYTES,

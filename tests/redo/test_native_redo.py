@@ -155,6 +155,6 @@ def test_damaged_records_are_survived() -> None:
 def test_damaged_records_are_survived_under_address_sanitizer() -> None:
     run_sanitized(
         "boreal_redo",
-        "from tests.redo.test_compiled import redo_garbage\n"
+        "from tests.redo.test_native_redo import redo_garbage\n"
         "assert redo_garbage(library, 2, 4000) > 1000",
     )

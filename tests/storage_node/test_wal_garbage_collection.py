@@ -35,7 +35,7 @@ from tests.storage_node.node_process import (
     log_client,
 )
 from tests.storage_node.segment_kit import new_segment, reopened
-from tests.support.waiting import TIMEOUT_S
+from tests.support.waiting import TIMEOUT_S, until_async
 
 START = Lsn(5 * WAL_SEGMENT_BYTES)
 MIB = 1 << 20
@@ -252,12 +252,6 @@ async def nodes(
             node.stop()
 
 
-async def until(condition: Callable[[], Awaitable[bool]], limit_s: float = TIMEOUT_S) -> None:
-    async with asyncio.timeout(limit_s):
-        while not await condition():
-            await asyncio.sleep(0.02)
-
-
 async def write(client: LogClient, at: int, end: int, *, pgmrpl: int = 0) -> Lsn:
     """Append up to `end`, told to be durable on a quorum."""
     while at < end:
@@ -307,14 +301,14 @@ async def test_a_node_killed_while_it_trims_never_lacks_what_it_says_it_has(
         async def settled() -> bool:
             return (await client.position(1)).start_lsn >= end - 4 * WAL_SEGMENT_BYTES
 
-        await until(settled)
+        await until_async(settled)
         kept = (end - (await client.position(1)).start_lsn) // WAL_SEGMENT_BYTES + 1
         log = node.data_dir / "volumes" / VOLUME / "log"
 
         async def deleted() -> bool:
             return len(list(log.iterdir())) <= 2 * kept
 
-        await until(deleted)
+        await until_async(deleted)
 
 
 async def test_a_node_that_was_away_finds_at_its_peer_what_it_lacks(
@@ -336,13 +330,13 @@ async def test_a_node_that_was_away_finds_at_its_peer_what_it_lacks(
         async def trimmed_ahead() -> bool:
             return (await one.position(1)).start_lsn == segment_at(2)
 
-        await until(trimmed_ahead)
+        await until_async(trimmed_ahead)
         await asyncio.to_thread(behind.start)
 
         async def level() -> bool:
             return (await two.position(1)).scl == end
 
-        await until(level)
+        await until_async(level)
         assert (await two.position(1)).start_lsn == START
         assert await two.log(1, START, 0) == bytes(end - START)
 
@@ -364,11 +358,11 @@ async def test_a_node_whose_log_nobody_continues_says_so(
         async def trimmed_ahead() -> bool:
             return (await one.position(1)).start_lsn == segment_at(2)
 
-        await until(trimmed_ahead)
+        await until_async(trimmed_ahead)
         await asyncio.to_thread(behind.start)
 
         async def told() -> bool:
             report = control[0].reports["sn-2"]
             return any("kept by no storage node" in each.failure for each in report.segments)
 
-        await until(told)
+        await until_async(told)

@@ -26,7 +26,7 @@ from boreal.errors import CorruptWal, IngestStopped
 from boreal.types import Lsn
 from tests.support.sanitized import run_sanitized
 from tests.support.wal_builder import WalBuilder, body
-from tests.wal.test_touches import Noted
+from tests.wal.test_block_refs import Noted
 
 RMGRS = (Rmgr.HEAP, Rmgr.HEAP, Rmgr.HEAP2, Rmgr.BTREE, Rmgr.GIN, Rmgr.GIST, Rmgr.CLOG, Rmgr.XACT)
 _BLOCKLESS = (Rmgr.CLOG, Rmgr.XACT)
@@ -108,5 +108,5 @@ def test_garbage_is_survived() -> None:
 def test_garbage_is_survived_under_address_sanitizer() -> None:
     run_sanitized(
         "boreal_native",
-        "from tests.wal.test_touches_at_random import scan_garbage; scan_garbage(library, 2, 500)",
+        "from tests.wal.test_block_refs_at_random import scan_garbage; scan_garbage(library, 2, 500)",
     )

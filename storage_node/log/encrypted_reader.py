@@ -18,7 +18,7 @@ from boreal.errors import CorruptData, CorruptWal
 from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Lsn, format_lsn
 from storage_node.config import VolumeLayout
 from storage_node.encryption import Vault
-from storage_node.log.sealed_file import SealedPages
+from storage_node.log.encrypted_file import SealedPages
 from storage_node.log.segment_file import SEGMENT_PAGES
 from storage_node.log.volume_log import LogReader, ReadSegment
 from storage_node.shared_state import SharedState
