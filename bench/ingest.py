@@ -20,11 +20,7 @@ from pathlib import Path
 
 import click
 
-from boreal.engines.postgres.native.scanner import scanner
-from boreal.engines.postgres.redo.dispatch import NativeRedo
-from boreal.engines.postgres.redo.native import RedoRun
-from boreal.engines.postgres.wal import WalDecoder
-from boreal.engines.postgres.wal.touches import TouchDecoder
+from boreal import engines
 from boreal.observability import logs
 from boreal.types import (
     PAGE_BYTES,
@@ -44,11 +40,11 @@ from storage_node.index.layer import LAYER_LOG_BYTES, OpenLayer
 from storage_node.index.page_index import PageIndex
 from storage_node.log.segment import Segment
 from storage_node.log.state_file import VolumeMetadata
-from storage_node.log.volume_log import LogReader
 from storage_node.pages.materialize import Materializer
 from tests.storage_node.recorded_run import read_relation_files
 from tests.support.stock_postgres import StockPostgres, stock_postgres
 
+_ENGINE = engines.lookup()
 _APPEND_BYTES = 1 << 20
 _CHUNK_BYTES = 32 * 1024
 _SETTINGS = {"full_page_writes": "off", "wal_level": "replica", "shared_buffers": "256MB"}
@@ -108,22 +104,21 @@ class _Volume:
     def __init__(self, home: Path, wal: PgbenchWal) -> None:
         self.wal = wal
         self.layout = VolumeLayout(root=home / "volume")
-        facts = VolumeMetadata(system_identifier=1, start=wal.start)
-        self.segment = Segment.create(self.layout, Epoch(1), facts)
+        metadata = VolumeMetadata(system_identifier=1, start=wal.start)
+        self.segment = Segment.create(self.layout, Epoch(1), metadata)
         for at in range(0, len(wal.data), _APPEND_BYTES):
             piece = wal.data[at : at + _APPEND_BYTES]
             self.segment.stage(1, wal.start + at, piece, wal.start + at + len(piece))
             self.segment.flush()
         self.layout.pages.mkdir()
-        self.store = PageStore(self.layout.pages)
+        self.store = PageStore(self.layout.pages, _ENGINE.pages)
         self.store.begin()
         for fork, content in wal.files.items():
             if fork.fork is not Fork.FSM:
                 self.store.add(fork, 0, content)
-        imported = self.store.seal(wal.import_lsn)
-        self.index = PageIndex.open(self.layout.pages / "index", imported, log_start=wal.start)
-        self.log = LogReader(self.layout.root)
-        self.redo = NativeRedo()
+        imported = self.store.finish(wal.import_lsn)
+        self.index = PageIndex.open(self.layout.pages / "index", imported, _ENGINE.pages, log_start=wal.start)
+        self.log = self.segment.open_reader()
 
 
 def _show(what: str, seconds: float, count: int, unit: str = "record") -> None:
@@ -137,7 +132,7 @@ def _show(what: str, seconds: float, count: int, unit: str = "record") -> None:
 
 def _decode(wal: PgbenchWal, records: int, open_layer: OpenLayer) -> None:
     begin = time.thread_time()
-    decoder = WalDecoder(wal.import_lsn)
+    decoder = _ENGINE.log.decoder(wal.import_lsn)
     data = wal.data[wal.import_lsn - wal.start :]
     for at in range(0, len(data), _CHUNK_BYTES):
         for _ in decoder.feed(data[at : at + _CHUNK_BYTES]):
@@ -145,9 +140,9 @@ def _decode(wal: PgbenchWal, records: int, open_layer: OpenLayer) -> None:
     _show("decode, every record parsed", time.thread_time() - begin, records)
     begin = time.thread_time()
     parsed = 0
-    touches = TouchDecoder(wal.import_lsn, open_layer.take, scanner())
+    scanning = _ENGINE.log.index_decoder(wal.import_lsn, open_layer.take)
     for at in range(0, len(data), _CHUNK_BYTES):
-        for _ in touches.feed(data[at : at + _CHUNK_BYTES]):
+        for _ in scanning.feed(data[at : at + _CHUNK_BYTES]):
             parsed += 1
     _show("decode and note plain records", time.thread_time() - begin, records)
     print(f"  of which were parsed: {parsed / records:.1%}")
@@ -161,7 +156,8 @@ async def _index(volume: _Volume, records: int) -> None:
         index=index,
         log=volume.log,
         shared=volume.segment.shared,
-        redo=volume.redo,
+        log_format=_ENGINE.log,
+        redo=_ENGINE.redo,
     )
     sealing = 0.0
     begin_all = time.process_time()
@@ -189,12 +185,13 @@ async def _index(volume: _Volume, records: int) -> None:
 
 
 def _materialize(volume: _Volume, most_seconds: float) -> None:
-    """Every page that changed, as retirement would make it; as many as the time allows."""
-    made = Materializer(
+    """Every page that changed, as garbage collection would make it; as many as the time allows."""
+    materializer = Materializer(
         imported_page=volume.store.page,
         record_at=volume.log.record,
-        redo=volume.redo,
-        redo_run=RedoRun(volume.log.segment_at),
+        page_bytes=_ENGINE.pages.page_bytes,
+        redo=_ENGINE.redo,
+        redo_run=_ENGINE.redo.batch(volume.log.segment_at),
         cached_pages=0,
     )
     applied = pages = longest = 0
@@ -206,10 +203,10 @@ def _materialize(volume: _Volume, most_seconds: float) -> None:
                 page = PageKey(fork, block)  # type: ignore[arg-type]
                 if not view.entries(page, 0, lsn):
                     continue
-                path = made.path(view, page, lsn)
-                made.walk(path, path.length)
-                applied += path.length
-                longest = max(longest, path.length)
+                chain = materializer.chain(view, page, lsn)
+                materializer.replay(chain, chain.length)
+                applied += chain.length
+                longest = max(longest, chain.length)
                 pages += 1
             if time.thread_time() - begin > most_seconds:
                 break
@@ -231,7 +228,7 @@ def main(*, scale: int, clients: int, seconds: int, materialize_seconds: float, 
     fill = ("-i", "-q", "-s", str(scale))
     transactions = ("-N", "-n", "-c", str(clients), "-j", "2", "-T", str(seconds))
     wal = record(fill) if load else record(fill, transactions)
-    decoder = WalDecoder(wal.import_lsn)
+    decoder = _ENGINE.log.decoder(wal.import_lsn)
     records = sum(1 for _ in decoder.feed(wal.data[wal.import_lsn - wal.start :]))
     size = wal.end - wal.import_lsn
     print(f"{records} records, {size / records:.0f} bytes a record")

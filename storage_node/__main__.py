@@ -26,17 +26,17 @@ from boreal.rpc.generated import storage_pb2_grpc
 from boreal.rpc.health import add_health
 from boreal.rpc.options import identity_options, take_identity
 from boreal.types import NodeName
-from storage_node.backpressure import Pressure
+from storage_node.backpressure import Backpressure
 from storage_node.config import HISTORY_BYTES, RETAIN_LOG_BYTES, StorageConfig
 from storage_node.key_options import key_options, keys_of
 from storage_node.log.append import AppendHandler
-from storage_node.log.append_stream import append_lane
+from storage_node.log.append_stream import append_server
 from storage_node.log.branching import Branching
 from storage_node.log.catch_up import CatchUp
-from storage_node.log.detach_parent import TakeOver
+from storage_node.log.detach_parent import ParentDetacher
 from storage_node.log.garbage_collection import LogTrimmer
 from storage_node.log.heartbeat import Heartbeat, Membership
-from storage_node.log.log_only_gc import PagesElsewhere
+from storage_node.log.log_only_gc import LogOnlyGc
 from storage_node.log.metrics import log_metrics
 from storage_node.log.page_supervisor import PageProcess, PageSupervisor
 from storage_node.log.rebuild import Rebuild
@@ -94,14 +94,14 @@ async def serve(config: StorageConfig, start_pages: Callable[[], PageProcess] | 
         # Others may be taken down on the strength of this. An empty disk has no unsound copy, and
         # only the control plane knows which volumes it lacks.
         complete = membership.known and set(membership.volumes) <= dict(volumes).keys()
-        return pages.running and complete and volumes.sound
+        return pages.running and complete and volumes.healthy
 
     add_health(server, ready)
-    lane = append_lane(appends)
+    stream = append_server(appends)
     try:
         listen(server, f"{config.host}:{config.log_port}")
         await server.start()
-        await lane.start(config.host, config.frames_port)
+        await stream.start(config.host, config.frames_port)
         metrics = served(
             config.host,
             config.metrics_port,
@@ -111,20 +111,25 @@ async def serve(config: StorageConfig, start_pages: Callable[[], PageProcess] | 
         )
         async with metrics, asyncio.TaskGroup() as tasks:
             heartbeat = Heartbeat(
-                config, volumes, membership, lambda: pages.running, lambda: branching.points, news
+                config,
+                volumes,
+                membership,
+                lambda: pages.running,
+                lambda: branching.branch_points,
+                news,
             )
             rebuild = Rebuild(config, volumes, membership)
-            heir = TakeOver(config, volumes, membership)
-            work = (heartbeat, catch_up, pages, LogTrimmer(volumes), rebuild, branching, heir)
+            detacher = ParentDetacher(config, volumes, membership)
+            work = (heartbeat, catch_up, pages, LogTrimmer(volumes), rebuild, branching, detacher)
             jobs = [tasks.create_task(job.run()) for job in work]
             if not config.keeps_pages:
-                jobs.append(tasks.create_task(PagesElsewhere(volumes, membership).run()))
+                jobs.append(tasks.create_task(LogOnlyGc(volumes, membership).run()))
             _log.info("storage node serves", volumes=[volume for volume, _ in volumes])
             await finished.wait()
             for job in jobs:
                 job.cancel()
     finally:
-        await lane.stop()
+        await stream.stop()
         await server.stop(_GRACE_SECONDS)
         volumes.close()
     _log.info("storage node stopped")
@@ -204,7 +209,7 @@ def run(
 )
 @click.option(
     "--index-lag-mib",
-    default=Pressure().soft_bytes >> 20,
+    default=Backpressure().soft_bytes >> 20,
     show_default=True,
     type=click.IntRange(1),
     help="Log that may wait for the page index before the writer is slowed, in MiB.",
@@ -262,11 +267,11 @@ def main(
         retain_log_bytes=retain_log_mib << 20,
         history_bytes=history_mib << 20,
         history_s=history_seconds or math.inf,
-        pressure=Pressure(soft_bytes=index_lag_mib << 20),
+        pressure=Backpressure(soft_bytes=index_lag_mib << 20),
         tls_dir=tls_dir.absolute() if tls_dir else None,
         keys=keys_of(master_key, master_key_command, on_request=encrypt_on_request),
     )
-    run(config, None if log_only else process.starter(config), insecure=insecure)
+    run(config, None if log_only else process.make_starter(config), insecure=insecure)
 
 
 if __name__ == "__main__":

@@ -9,8 +9,8 @@ from pathlib import Path
 
 from boreal.errors import MalformedRequest
 from boreal.types import NodeName, VolumeId
-from storage_node.backpressure import Pressure
-from storage_node.encryption import PLAIN, Keys, Vault
+from storage_node.backpressure import Backpressure
+from storage_node.encryption import NO_CIPHER, Keys, VolumeCipher
 
 RETAIN_LOG_BYTES = 256 * 1024 * 1024
 """How much log below the floor a volume keeps before its pages are stored instead."""
@@ -41,13 +41,13 @@ class VolumeLayout:
         """The volume's id."""
         return self.root.name.removeprefix(_SCRATCH)
 
-    def new_vault(self, *, required: bool = False) -> Vault:
+    def new_cipher(self, *, required: bool = False) -> VolumeCipher:
         """For a volume about to be made: encrypted if it or the node requires that."""
-        return self.keys.new_vault(self.root, self.volume, required=required)
+        return self.keys.new_cipher(self.root, self.volume, required=required)
 
-    def vault(self, *, sealed: bool) -> Vault:
+    def cipher(self, *, encrypted: bool) -> VolumeCipher:
         """What opens its files, by what its state file says. VolumeLocked, CorruptData."""
-        return self.keys.vault(self.root, self.volume) if sealed else PLAIN
+        return self.keys.cipher(self.root, self.volume) if encrypted else NO_CIPHER
 
     @property
     def log(self) -> Path:
@@ -115,7 +115,7 @@ class StorageConfig:
     """Unless that is older."""
     chain_records: int = CHAIN_RECORDS
     """A page as many records behind its newest stored version gets another."""
-    pressure: Pressure = field(default_factory=Pressure)
+    pressure: Backpressure = field(default_factory=Backpressure)
     """When the writer is slowed because the page index lags."""
     tls_dir: Path | None = None
     """Who the node's processes are (boreal.rpc.identity); None: unencrypted."""

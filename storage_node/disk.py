@@ -18,18 +18,18 @@ from pathlib import Path
 
 from boreal.errors import DiskFull
 
-_NO_ROOM = {errno.ENOSPC, errno.EDQUOT, errno.EFBIG}
+_NO_SPACE = {errno.ENOSPC, errno.EDQUOT, errno.EFBIG}
 
 
 def disk_error(error: OSError) -> OSError | DiskFull:
     """What to raise for an OSError of a write: DiskFull if it says that there is no room."""
-    if error.errno in _NO_ROOM:
+    if error.errno in _NO_SPACE:
         return DiskFull(f"no room on this node's disk ({error}); nothing was done")
     return error
 
 
 @contextmanager
-def telling_disk_full() -> Iterator[None]:
+def raising_disk_full() -> Iterator[None]:
     """Raise DiskFull for an OSError that says there is no room."""
     try:
         yield
@@ -56,7 +56,7 @@ def sync_directory(path: Path) -> None:
 def write_durably(path: Path, data: bytes) -> None:
     """Replace a file's content as a whole; durable on return."""
     scratch = path.with_name(path.name + ".new")
-    with telling_disk_full(), scratch.open("wb") as file:
+    with raising_disk_full(), scratch.open("wb") as file:
         file.write(data)
         file.flush()
         os.fsync(file.fileno())

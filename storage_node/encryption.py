@@ -55,7 +55,7 @@ SALT_BYTES: Final = 16
 TAG_BYTES: Final = 16
 _NUMBER_BYTES: Final = 8
 _HEAD_BYTES: Final = SALT_BYTES + _NUMBER_BYTES
-SEAL_BYTES: Final = _HEAD_BYTES + TAG_BYTES
+OVERHEAD_BYTES: Final = _HEAD_BYTES + TAG_BYTES
 """By so much a sealed block is longer than its data."""
 _NONCE_BYTES: Final = 12
 _NONCE_START: Final = bytes(_NONCE_BYTES - _NUMBER_BYTES)
@@ -66,43 +66,43 @@ _FORMAT: Final = 1
 _COMMAND_S: Final = 60.0
 
 
-class Vault:
+class VolumeCipher:
     """Seals and opens the blocks of one volume, from any thread of the process that made it."""
 
-    sealed = True
+    encrypted = True
 
     def __init__(self, data_key: bytes) -> None:
         self._data_key = data_key
-        self._name_key = _derived(data_key, b"names")
+        self._name_key = _derive(data_key, b"names")
         self._ciphers: dict[bytes, AESGCM] = {}
         self._salt = os.urandom(SALT_BYTES)
         self._cipher = self._cipher_of(self._salt)
         self._numbers = count()
         self._pid = os.getpid()
 
-    def seal(self, data: bytes, place: bytes) -> bytes:
-        """The block to be stored at `place`, which no other kind of block may share."""
+    def encrypt(self, data: bytes, aad: bytes) -> bytes:
+        """The block to be stored at `aad`, which no other kind of block may share."""
         if os.getpid() != self._pid:
             raise RuntimeError("a vault is not to be used on both sides of a fork")
         number = next(self._numbers).to_bytes(_NUMBER_BYTES, "big")
-        return self._salt + number + self._cipher.encrypt(_NONCE_START + number, data, place)
+        return self._salt + number + self._cipher.encrypt(_NONCE_START + number, data, aad)
 
-    def open(self, block: bytes, place: bytes) -> bytes:
-        """What was sealed for `place`. CorruptData if the block is anything else."""
-        data = self.opened(block, place)
+    def decrypt(self, block: bytes, aad: bytes) -> bytes:
+        """What was sealed for `aad`. CorruptData if the block is anything else."""
+        data = self.try_decrypt(block, aad)
         if data is None:
             raise CorruptData("a sealed block was altered, or belongs elsewhere")
         return data
 
-    def opened(self, block: bytes, place: bytes) -> bytes | None:
-        """As `open`; None if the block is anything else."""
-        if len(block) < SEAL_BYTES:
+    def try_decrypt(self, block: bytes, aad: bytes) -> bytes | None:
+        """As `decrypt`; None if the block is anything else."""
+        if len(block) < OVERHEAD_BYTES:
             return None
         salt = block[:SALT_BYTES]
         cipher = self._ciphers.get(salt) or self._cipher_of(salt)
         nonce = _NONCE_START + block[SALT_BYTES:_HEAD_BYTES]
         try:
-            return cipher.decrypt(nonce, memoryview(block)[_HEAD_BYTES:], place)
+            return cipher.decrypt(nonce, memoryview(block)[_HEAD_BYTES:], aad)
         except InvalidTag:
             return None
 
@@ -111,30 +111,30 @@ class Vault:
         return hmac_digest(self._name_key, digest, "sha256").hex()
 
     def _cipher_of(self, salt: bytes) -> AESGCM:
-        cipher = AESGCM(_derived(self._data_key, b"sealing", salt))
+        cipher = AESGCM(_derive(self._data_key, b"sealing", salt))
         if len(self._ciphers) >= _CIPHERS:
             self._ciphers = {}
         self._ciphers[salt] = cipher
         return cipher
 
 
-class Plain(Vault):
+class NoCipher(VolumeCipher):
     """Of a volume that is not encrypted: everything is stored as it is."""
 
-    sealed = False
+    encrypted = False
 
     def __init__(self) -> None:
         """It has no key."""
 
-    def seal(self, data: bytes, place: bytes) -> bytes:  # noqa: ARG002 - as the others
+    def encrypt(self, data: bytes, aad: bytes) -> bytes:  # noqa: ARG002 - as the others
         """The data."""
         return data
 
-    def open(self, block: bytes, place: bytes) -> bytes:  # noqa: ARG002
+    def decrypt(self, block: bytes, aad: bytes) -> bytes:  # noqa: ARG002
         """The block."""
         return block
 
-    def opened(self, block: bytes, place: bytes) -> bytes | None:  # noqa: ARG002
+    def try_decrypt(self, block: bytes, aad: bytes) -> bytes | None:  # noqa: ARG002
         """The block."""
         return block
 
@@ -143,7 +143,7 @@ class Plain(Vault):
         return digest.hex()
 
 
-PLAIN: Final = Plain()
+NO_CIPHER: Final = NoCipher()
 
 
 @dataclass(frozen=True)
@@ -173,7 +173,7 @@ class Keys:
                 return parse_key(self.file.read_bytes(), str(self.file))
             except OSError as error:
                 raise BadUsage(f"cannot read the master key {self.file}: {error}") from error
-        return parse_key(_output(self.command or ""), "what --master-key-command prints")
+        return parse_key(_run_key_command(self.command or ""), "what --master-key-command prints")
 
     def check(self) -> None:
         """Raise BadUsage if there should be a master key, and it cannot be had."""
@@ -183,9 +183,9 @@ class Keys:
     @property
     def name(self) -> str:
         """By which people can tell one master key from another."""
-        return _derived(self._master, b"name")[:4].hex()
+        return _derive(self._master, b"name")[:4].hex()
 
-    def new_vault(self, directory: Path, volume: str, *, required: bool = False) -> Vault:
+    def new_cipher(self, directory: Path, volume: str, *, required: bool = False) -> VolumeCipher:
         """For a volume to be made in `directory`: it gets a key file there if it is encrypted.
 
         VolumeLocked if encryption is `required` and the node has no master key.
@@ -196,24 +196,28 @@ class Keys:
                 "start it with --master-key or --master-key-command"
             )
         if not required and (not self or self.on_request):
-            return PLAIN
+            return NO_CIPHER
         data_key = os.urandom(KEY_BYTES)
         nonce = os.urandom(_NONCE_BYTES)
-        wrapped = nonce + self._wrapping.encrypt(nonce, data_key, _key_place(volume))
-        said = {"format": _FORMAT, "master": self.name, "wrapped": wrapped.hex()}
-        write_durably(directory / "key", json.dumps(said).encode() + b"\n")
-        return Vault(data_key)
+        wrapped = nonce + self._wrapping.encrypt(nonce, data_key, _key_aad(volume))
+        content = {"format": _FORMAT, "master": self.name, "wrapped": wrapped.hex()}
+        write_durably(directory / "key", json.dumps(content).encode() + b"\n")
+        return VolumeCipher(data_key)
 
-    def vault(self, directory: Path, volume: str) -> Vault:
+    def cipher(self, directory: Path, volume: str) -> VolumeCipher:
         """Of an encrypted volume. VolumeLocked without the right key, CorruptData."""
         path = directory / "key"
         try:
-            said = json.loads(path.read_bytes())
-            number, master, wrapped = said["format"], said["master"], bytes.fromhex(said["wrapped"])
+            content = json.loads(path.read_bytes())
+            number, master, wrapped = (
+                content["format"],
+                content["master"],
+                bytes.fromhex(content["wrapped"]),
+            )
         except (ValueError, LookupError, TypeError) as error:
-            raise _lost(path, "is no key file") from error
+            raise _unusable_key_file(path, "is no key file") from error
         except FileNotFoundError as error:
-            raise _lost(path, "is missing") from error
+            raise _unusable_key_file(path, "is missing") from error
         if number != _FORMAT:
             raise VolumeLocked(f"{path} is of format {number}: a newer Boreal made it; use that")
         if not self:
@@ -228,13 +232,13 @@ class Keys:
             )
         try:
             nonce, rest = wrapped[:_NONCE_BYTES], wrapped[_NONCE_BYTES:]
-            return Vault(self._wrapping.decrypt(nonce, rest, _key_place(volume)))
+            return VolumeCipher(self._wrapping.decrypt(nonce, rest, _key_aad(volume)))
         except (InvalidTag, ValueError) as error:
-            raise _lost(path, "was altered, or is another volume's") from error
+            raise _unusable_key_file(path, "was altered, or is another volume's") from error
 
     @property
     def _wrapping(self) -> AESGCM:
-        return AESGCM(_derived(self._master, b"wrapping"))
+        return AESGCM(_derive(self._master, b"wrapping"))
 
 
 def parse_key(text: bytes, source: str) -> bytes:
@@ -256,7 +260,7 @@ def _from_base64(text: bytes) -> bytes:
     return base64.b64decode(text, validate=True)
 
 
-def _output(command: str) -> bytes:
+def _run_key_command(command: str) -> bytes:
     try:
         done = subprocess.run(
             shlex.split(command),
@@ -274,16 +278,16 @@ def _output(command: str) -> bytes:
     return done.stdout
 
 
-def _lost(path: Path, what: str) -> CorruptData:
+def _unusable_key_file(path: Path, what: str) -> CorruptData:
     return CorruptData(
         f"{path} {what}, and without it nothing of this copy can be read. Put it back, or delete "
         f"{path.parent} and start the node again: it makes its copy again from the others"
     )
 
 
-def _key_place(volume: str) -> bytes:
+def _key_aad(volume: str) -> bytes:
     return b"boreal data key of " + volume.encode()
 
 
-def _derived(key: bytes, purpose: bytes, salt: bytes | None = None) -> bytes:
+def _derive(key: bytes, purpose: bytes, salt: bytes | None = None) -> bytes:
     return HKDF(SHA256(), KEY_BYTES, salt, b"boreal " + purpose).derive(key)

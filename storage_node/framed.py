@@ -22,7 +22,7 @@ _Request = TypeVar("_Request")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Lane(Generic[_Request]):
+class StreamSpec(Generic[_Request]):
     """What is spoken on a lane, and how much of it is held for a peer."""
 
     name: str
@@ -45,10 +45,14 @@ class FramedServer:
         self.open: set[FramedConnection[Any]] = set()
         self.stopped = False
 
-    async def start(self, host: str, port: int, guests: framed_streams.Guests | None = None) -> int:
+    async def start(
+        self, host: str, port: int, ticket_clients: framed_streams.Guests | None = None
+    ) -> int:
         """Listen, on any port if it is 0; the port. BadUsage if it is taken."""
         try:
-            self._listener = await framed_streams.listen(self.connection, host, port, guests)
+            self._listener = await framed_streams.listen(
+                self.connection, host, port, ticket_clients
+            )
         except OSError as error:
             raise BadUsage(f"cannot listen on {host}:{port}: {error.strerror or error}") from error
         return self._listener.port
@@ -77,11 +81,11 @@ class FramedConnection(asyncio.Protocol, ABC, Generic[_Request]):
 
     transport: asyncio.Transport
 
-    def __init__(self, lane: Lane[_Request], server: FramedServer) -> None:
-        self._lane = lane
+    def __init__(self, spec: StreamSpec[_Request], server: FramedServer) -> None:
+        self._spec = spec
         self._server = server
-        self._siblings = server.open
-        self._frames = FrameReader(lane.name, lane.limit_bytes)
+        self._connections = server.open
+        self._frames = FrameReader(spec.name, spec.limit_bytes)
 
     @abstractmethod
     def received(self, requests: Sequence[_Request], refusal: BorealError | None) -> None:
@@ -96,16 +100,16 @@ class FramedConnection(asyncio.Protocol, ABC, Generic[_Request]):
         ):  # a handshake may outlast the stop
             self.transport.abort()
             return
-        if len(self._siblings) >= MAX_CONNECTIONS:
+        if len(self._connections) >= MAX_CONNECTIONS:
             _log.warning(
                 "a lane connection over the limit was closed",
-                lane=self._lane.name,
+                spec=self._spec.name,
                 limit=MAX_CONNECTIONS,
             )
             self.transport.abort()
             return
-        self.transport.set_write_buffer_limits(high=self._lane.write_buffer_bytes)
-        self._siblings.add(self)
+        self.transport.set_write_buffer_limits(high=self._spec.write_buffer_bytes)
+        self._connections.add(self)
 
     def data_received(self, data: bytes) -> None:
         """A piece of the stream. All frames that arrive together are handled together."""
@@ -115,9 +119,9 @@ class FramedConnection(asyncio.Protocol, ABC, Generic[_Request]):
         refusal: BorealError | None = None
         try:
             for body in self._frames.feed(data):
-                requests.append(self._lane.decode(body))  # noqa: PERF401 - what came before a bad frame counts
+                requests.append(self._spec.decode(body))  # noqa: PERF401 - what came before a bad frame counts
         except DecodeError:
-            refusal = MalformedRequest(f"a frame on the {self._lane.name} lane is not a request")
+            refusal = MalformedRequest(f"a frame on the {self._spec.name} lane is not a request")
         except BorealError as error:
             refusal = error
         self.received(requests, refusal)
@@ -135,7 +139,7 @@ class FramedConnection(asyncio.Protocol, ABC, Generic[_Request]):
 
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 - the peer left
         """The peer is gone."""
-        self._siblings.discard(self)
+        self._connections.discard(self)
 
     def close(self) -> None:
         """Close it once its answers are sent."""

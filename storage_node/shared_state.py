@@ -26,9 +26,9 @@ _FAILURE_LIMIT_BYTES = 1024
 
 # Word numbers. Written by the log process:
 _MAGIC_WORD, _PROMISED, _START, _SCL, _VDL, _PGMRPL = range(6)
-_GENERATION, _DROPPED, _LINEAGE_EPOCH, _FLOOR, _JOINING = range(7, 12)
+_GENERATION, _DROPPED, _LINEAGE_EPOCH, _GC_HORIZON, _JOINING = range(7, 12)
 # Written by the page process:
-_INDEXED, _FAILURE_SEQUENCE, _FAILURE_BYTES, _RETIRED = range(16, 20)
+_INDEXED, _FAILURE_SEQUENCE, _FAILURE_BYTES, _GC_CUTOFF = range(16, 20)
 
 
 def mapped_address(file: mmap.mmap) -> int:
@@ -131,16 +131,16 @@ class SharedState:
         self._words[_PGMRPL] = lsn
 
     @property
-    def floor(self) -> Lsn:
+    def gc_horizon(self) -> Lsn:
         """Nobody asks for a page as of an LSN below it, and no bundle starts below it; 0: unknown.
 
         Only ever grows. The page process may forget what only older states of pages need.
         """
-        return Lsn(self._words[_FLOOR])
+        return Lsn(self._words[_GC_HORIZON])
 
-    @floor.setter
-    def floor(self, lsn: Lsn) -> None:
-        self._words[_FLOOR] = lsn
+    @gc_horizon.setter
+    def gc_horizon(self, lsn: Lsn) -> None:
+        self._words[_GC_HORIZON] = lsn
 
     @property
     def generation(self) -> int:
@@ -185,16 +185,16 @@ class SharedState:
         self._words[_INDEXED] = lsn
 
     @property
-    def retired(self) -> Lsn:
+    def gc_cutoff(self) -> Lsn:
         """The page process needs no byte of the log below it, durably; 0: it may need every one.
 
         The log process makes it 0 before a page process starts.
         """
-        return Lsn(self._words[_RETIRED])
+        return Lsn(self._words[_GC_CUTOFF])
 
-    @retired.setter
-    def retired(self, lsn: Lsn) -> None:
-        self._words[_RETIRED] = lsn
+    @gc_cutoff.setter
+    def gc_cutoff(self, lsn: Lsn) -> None:
+        self._words[_GC_CUTOFF] = lsn
 
     @property
     def failure(self) -> str:

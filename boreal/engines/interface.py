@@ -8,7 +8,7 @@ which an engine maps its own files.
 from __future__ import annotations
 
 import struct
-from collections.abc import Callable, Iterator, Sequence, Sized
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Sized
 from enum import IntEnum
 from typing import Any, Final, NamedTuple, Protocol
 
@@ -192,6 +192,19 @@ class Redo(Protocol):
         """Return a faster way to apply many records to one page, if the engine has one."""
 
 
+class SettingRules(Protocol):
+    """Which settings users may change. These checks need no running server."""
+
+    def parse(self, items: Iterable[str]) -> dict[str, str]:
+        """Split NAME=VALUE items and normalize the names. BadUsage if one is malformed."""
+
+    def refusal(self, name: str) -> str | None:
+        """Why users may not change this setting; None if they may."""
+
+    def admit(self, chosen: Mapping[str, str]) -> None:
+        """Raise BadUsage for a setting that Boreal reserves, or a value out of bounds."""
+
+
 class Engine(Protocol):
     """One database engine. Members are imported on first use."""
 
@@ -210,3 +223,7 @@ class Engine(Protocol):
     @property
     def redo(self) -> Redo:
         """Its redo."""
+
+    @property
+    def settings(self) -> SettingRules:
+        """Its rules for user settings."""

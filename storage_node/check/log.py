@@ -13,9 +13,9 @@ from boreal.errors import CorruptData, CorruptWal, IngestStopped
 from boreal.quorum import Lineage
 from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Lsn, format_lsn
 from storage_node.check.report import Report
-from storage_node.encryption import PLAIN, Vault
-from storage_node.log.encrypted_file import SEALED_PAGE_BYTES, SealedPages
-from storage_node.log.segment_file import Sidecar, Tail, page_is_sound, sidecar_path
+from storage_node.encryption import NO_CIPHER, VolumeCipher
+from storage_node.log.encrypted_file import ENCRYPTED_PAGE_BYTES, EncryptedPages
+from storage_node.log.segment_file import Sidecar, Tail, page_is_intact, sidecar_path
 from storage_node.log.state_file import StoredState
 from storage_node.log.tail import ProvenTail, SegmentImage, prove_tail
 from storage_node.log.volume_log import find_segments, timeline_at
@@ -43,7 +43,7 @@ def check_log(
     stored: StoredState,
     log_format: LogFormat,
     report: Report,
-    vault: Vault = PLAIN,
+    cipher: VolumeCipher = NO_CIPHER,
 ) -> CheckedLog:
     """Check the log kept from `start` on, which the writers of `lineage` wrote, durable to `vdl`.
 
@@ -58,7 +58,7 @@ def check_log(
         return CheckedLog(start=start, end=start, records=array("Q"), whole=True)
     last = max(segments, default=start)
     records = _Records(start, log_format, report)
-    tail = None if vault.sealed else _prove(segments, last, log_format)
+    tail = None if cipher.encrypted else _prove(segments, last, log_format)
     if tail is not None and tail.torn:
         report.damage(
             f"the end of the log does not match its checksums; it is proven up to "
@@ -72,8 +72,8 @@ def check_log(
             records.interrupt(Lsn(at + WAL_SEGMENT_BYTES))
             continue
         segment = _Segment(path, Lsn(at), lineage, report)
-        if vault.sealed:
-            filled = segment.check_sealed(records, vault)
+        if cipher.encrypted:
+            filled = segment.check_encrypted(records, cipher)
         else:
             filled = segment.check(records, tail if at > last - 2 * WAL_SEGMENT_BYTES else None)
         if filled:
@@ -136,11 +136,11 @@ class _Segment:
         finally:
             sidecar.close()
 
-    def check_sealed(self, records: _Records, vault: Vault) -> int:
+    def check_encrypted(self, records: _Records, cipher: VolumeCipher) -> int:
         """As `check`, of an encrypted volume."""
         with self._path.open("rb") as file:
             try:
-                pages = SealedPages(file.fileno(), self._start, vault)
+                pages = EncryptedPages(file.fileno(), self._start, cipher)
                 tail, _ = pages.newest()
             except CorruptData as error:
                 self._report.damage(error.message)
@@ -155,7 +155,7 @@ class _Segment:
                     page, what = b"", f"is damaged: {error.message}"
                 else:
                     what = self._displacement(page, lsn)
-                self._report.count("log pages", size_bytes=SEALED_PAGE_BYTES)
+                self._report.count("log pages", size_bytes=ENCRYPTED_PAGE_BYTES)
                 if what:
                     self._report.damage(
                         f"the log page at {format_lsn(lsn)} ({self._path.name}) {what}"
@@ -199,7 +199,7 @@ class _Segment:
     def _page_damage(self, page: bytes, lsn: Lsn, crcs: Sequence[int], tail: Tail) -> str:
         """What is wrong with a page; empty if nothing is."""
         number = (lsn - self._start) // PAGE_BYTES
-        if lsn < self._unjudged and not page_is_sound(page, number, crcs, tail):
+        if lsn < self._unjudged and not page_is_intact(page, number, crcs, tail):
             return "does not match its checksum"
         return self._displacement(page, lsn)
 

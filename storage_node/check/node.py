@@ -29,7 +29,7 @@ from storage_node.check.log import check_log
 from storage_node.check.pages import check_pages
 from storage_node.check.report import Damage, Report, Watcher
 from storage_node.config import VolumeLayout
-from storage_node.encryption import PLAIN, Keys, Vault
+from storage_node.encryption import NO_CIPHER, Keys, VolumeCipher
 from storage_node.key_options import key_options, keys_of
 from storage_node.log.bundles import BundleStore
 from storage_node.log.state_file import read_state
@@ -69,13 +69,13 @@ def check_volume(layout: VolumeLayout, watcher: Watcher) -> Report:
     report = Report(layout.root, watcher)
     try:
         stored = read_state(layout.state)
-        vault = layout.vault(sealed=stored.sealed)
+        cipher = layout.cipher(encrypted=stored.encrypted)
     except VolumeLocked:
         raise
     except (BorealError, OSError) as error:
         report.damage(f"the state file cannot be trusted: {error}")
         return report
-    engine = engines.lookup(stored.facts.engine)
+    engine = engines.lookup(stored.metadata.engine)
     report.count("state files")
     if stored.lineage.last.epoch > stored.promised:
         report.damage(
@@ -83,15 +83,17 @@ def check_volume(layout: VolumeLayout, watcher: Watcher) -> Report:
             f"but only {stored.promised} was promised",
             "keep this node stopped and report it: an invariant does not hold",
         )
-    log = check_log(layout.log, stored, engine.log, report, vault)
-    check_bundles(layout.bundles, log.start, report, vault)
-    check_pages(layout, stored.facts.base, log, report, engine.pages, vault)
+    log = check_log(layout.log, stored, engine.log, report, cipher)
+    check_bundles(layout.bundles, log.start, report, cipher)
+    check_pages(layout, stored.metadata.base, log, report, engine.pages, cipher)
     return report
 
 
-def check_bundles(directory: Path, log_start: Lsn, report: Report, vault: Vault = PLAIN) -> None:
+def check_bundles(
+    directory: Path, log_start: Lsn, report: Report, cipher: VolumeCipher = NO_CIPHER
+) -> None:
     """Check that each bundle has all its contents, as they were, and its log."""
-    store = BundleStore(directory, vault)
+    store = BundleStore(directory, cipher)
     try:
         store.slots()
     except CorruptData as error:

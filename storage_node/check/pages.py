@@ -12,7 +12,7 @@ from boreal.types import BlockNumber, Lsn, PageKey, format_lsn
 from storage_node.check.log import CheckedLog
 from storage_node.check.report import Report
 from storage_node.config import VolumeLayout
-from storage_node.encryption import PLAIN, Vault
+from storage_node.encryption import NO_CIPHER, VolumeCipher
 from storage_node.index.entries import PAGE_KEY_BYTES, page_of_key, start_of
 from storage_node.index.imported_pages import PageStore
 from storage_node.index.layer_file import SealedLayer, layer_path
@@ -33,7 +33,7 @@ def check_pages(
     log: CheckedLog,
     report: Report,
     page_format: PageFormat,
-    vault: Vault = PLAIN,
+    cipher: VolumeCipher = NO_CIPHER,
 ) -> None:
     """Check all that is kept below pages/ against its checksums, and what of it names the log.
 
@@ -44,16 +44,16 @@ def check_pages(
     if not layout.pages.exists():
         return  # no import has come here yet
     try:
-        store = PageStore(layout.pages, page_format, vault)
+        store = PageStore(layout.pages, page_format, cipher)
     except BorealError as error:
         report.damage(error.message)
         return
     try:
         if store.imported is not None:
             _check_imports(store, report)
-            _check_index(layout.pages / "index", store.imported.lsn, log, report, vault)
+            _check_index(layout.pages / "index", store.imported.lsn, log, report, cipher)
         elif base is not None:
-            _check_index(layout.pages / "index", base.lsn, log, report, vault)
+            _check_index(layout.pages / "index", base.lsn, log, report, cipher)
     finally:
         store.close()
 
@@ -75,13 +75,15 @@ def _check_imports(store: PageStore, report: Report) -> None:
 # --- the index -----------------------------------------------------------------------------------
 
 
-def _check_index(path: Path, imported: Lsn, log: CheckedLog, report: Report, vault: Vault) -> None:
+def _check_index(
+    path: Path, imported: Lsn, log: CheckedLog, report: Report, cipher: VolumeCipher
+) -> None:
     if not path.exists() and log.start <= imported:
         return  # it is made from the log at the next start
     try:
-        with stored_index(path, vault) as index:
+        with stored_index(path, cipher) as index:
             _check_layers(path, index, log, report)
-            _check_versions(index, log, report)
+            _check_images(index, log, report)
     except CorruptData as error:
         again = "remove pages/index and start the node: it is made again from the log"
         report.damage(error.message, again if log.start <= imported else "")
@@ -138,17 +140,17 @@ def _contains(ascending: array[int], number: int) -> bool:
     return at < len(ascending) and ascending[at] == number
 
 
-def _check_versions(index: StoredIndex, log: CheckedLog, report: Report) -> None:
+def _check_images(index: StoredIndex, log: CheckedLog, report: Report) -> None:
     """Each version is what was stored, and none is ahead of the log."""
     pages = size_bytes = 0
-    for version in index.versions():
+    for image in index.images():
         pages += 1
-        size_bytes += len(version.stored)
-        if not version.sound or version.lsn > log.end:
-            what = "is ahead of the log" if version.sound else "does not match its checksum"
-            page = page_of_key(version.key[:PAGE_KEY_BYTES])
+        size_bytes += len(image.stored)
+        if not image.valid or image.lsn > log.end:
+            what = "is ahead of the log" if image.valid else "does not match its checksum"
+            page = page_of_key(image.key[:PAGE_KEY_BYTES])
             report.damage(
-                f"the stored version of {page} at {format_lsn(version.lsn)} {what}",
+                f"the stored version of {page} at {format_lsn(image.lsn)} {what}",
                 _SERVED_BY_PEERS,
             )
         if pages % _PROGRESS_PAGES == 0:

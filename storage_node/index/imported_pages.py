@@ -25,14 +25,14 @@ from boreal.engines.interface import PageFormat
 from boreal.errors import CorruptData, Internal, MalformedRequest, NotMaterializable
 from boreal.types import BlockNumber, Lsn, PageKey, RelationFork
 from storage_node.disk import sync_directory
-from storage_node.encryption import PLAIN, Vault
+from storage_node.encryption import NO_CIPHER, VolumeCipher
 from storage_node.index.entries import fork_key, fork_of_key, page_key
 
 _PAGE_HEAD = struct.Struct("<IHH")
 """CRC, hole offset, hole length."""
 _FORK_VALUE = struct.Struct("<II")
 """CRC, size in blocks."""
-_SEAL = struct.Struct("<IQQQ")
+_MARKER = struct.Struct("<IQQQ")
 """CRC, import LSN, forks, pages."""
 
 
@@ -65,24 +65,26 @@ class Imported:
 class PageStore:
     """The imported pages of one volume, in `directory`.
 
-    Invariant: `imported` is None until `seal` made the import durable; from then on it is fixed.
+    Invariant: `imported` is None until `finish` made the import durable; from then on it is fixed.
     """
 
-    def __init__(self, directory: Path, page_format: PageFormat, vault: Vault = PLAIN) -> None:
+    def __init__(
+        self, directory: Path, page_format: PageFormat, cipher: VolumeCipher = NO_CIPHER
+    ) -> None:
         """Open the store; whatever an unfinished import left behind is dropped."""
-        self._vault = vault
+        self._cipher = cipher
         self.page_bytes, self._free_space = page_format
         self.directory = directory
         self._path = directory / "imports"
-        self._seal_path = directory / "imports.seal"
+        self._marker_path = directory / "imports.seal"
         self._environment: Any = None
         self._closed = False
         self._sizes: dict[RelationFork, int] = {}
         self._page_count = 0
         self._imported: Imported | None = None
-        if self._seal_path.exists():
+        if self._marker_path.exists():
             self._open_environment()
-            self._imported = self._read_sealed()
+            self._imported = self._read_marker()
 
     @property
     def imported(self) -> Imported | None:
@@ -127,14 +129,14 @@ class PageStore:
         count = len(rows)
         with self._environment.begin(write=True) as transaction:
             for key, stored in rows:
-                transaction.put(key, self._vault.seal(stored, _place(key)), db=self._pages)
+                transaction.put(key, self._cipher.encrypt(stored, _aad(key)), db=self._pages)
             self._sizes[fork] = max(self._sizes.get(fork, 0), first_block + count)
             key = fork_key(fork)
             size = _FORK_VALUE.pack(_crc(key, self._sizes[fork]), self._sizes[fork])
             transaction.put(key, size, db=self._forks)
         self._page_count += count
 
-    def seal(self, lsn: Lsn) -> Imported:
+    def finish(self, lsn: Lsn) -> Imported:
         """Make the import durable: its pages count as of `lsn`. MalformedRequest if it has gaps."""
         with self._environment.begin() as transaction:
             stored = transaction.stat(self._pages)["entries"]
@@ -144,14 +146,14 @@ class PageStore:
             )
         self._environment.sync(True)
         sync_directory(self._path)
-        body = _SEAL.pack(0, lsn, len(self._sizes), self._page_count)[4:]
-        scratch = self._seal_path.with_suffix(".new")
+        body = _MARKER.pack(0, lsn, len(self._sizes), self._page_count)[4:]
+        scratch = self._marker_path.with_suffix(".new")
         with scratch.open("wb") as file:
             file.write(struct.pack("<I", google_crc32c.value(body)) + body)
             file.flush()
             os.fsync(file.fileno())
-        scratch.replace(self._seal_path)
-        sync_directory(self._seal_path.parent)
+        scratch.replace(self._marker_path)
+        sync_directory(self._marker_path.parent)
         self._imported = Imported(lsn=lsn, forks=tuple(self._sizes.items()))
         return self._imported
 
@@ -167,7 +169,7 @@ class PageStore:
             stored = transaction.get(key)
         if stored is None:
             raise CorruptData(f"the imported page {page} is missing")
-        stored = self._vault.opened(stored, _place(key)) or b""
+        stored = self._cipher.try_decrypt(stored, _aad(key)) or b""
         if stored == _LEFT_OUT:
             raise NotMaterializable(f"{page} could not be made where it was copied from", lsn=0)
         return unpack_page(key, stored, f"the imported page {page}")
@@ -185,7 +187,7 @@ class PageStore:
     def _open_environment(self) -> None:
         self._path.mkdir(parents=True, exist_ok=True)
         try:
-            # Synced once, by `seal`: before that a crash loses nothing that counts.
+            # Synced once, by `finish`: before that a crash loses nothing that counts.
             self._environment = lmdb.open(
                 str(self._path),
                 map_size=map_bytes(self._path),
@@ -197,11 +199,14 @@ class PageStore:
         except lmdb.Error as error:
             raise CorruptData(f"the imported pages in {self._path} do not open: {error}") from error
 
-    def _read_sealed(self) -> Imported:
-        sealed = self._seal_path.read_bytes()
-        if len(sealed) != _SEAL.size or google_crc32c.value(sealed[4:]) != _SEAL.unpack(sealed)[0]:
-            raise CorruptData(f"{self._seal_path} is damaged")
-        _, lsn, fork_count, self._page_count = _SEAL.unpack(sealed)
+    def _read_marker(self) -> Imported:
+        marker = self._marker_path.read_bytes()
+        if (
+            len(marker) != _MARKER.size
+            or google_crc32c.value(marker[4:]) != _MARKER.unpack(marker)[0]
+        ):
+            raise CorruptData(f"{self._marker_path} is damaged")
+        _, lsn, fork_count, self._page_count = _MARKER.unpack(marker)
         with self._environment.begin(db=self._forks) as transaction:
             forks = tuple(_read_forks(transaction.cursor()))
         if len(forks) != fork_count:
@@ -210,7 +215,7 @@ class PageStore:
         return Imported(lsn=Lsn(lsn), forks=forks)
 
 
-def _place(key: bytes) -> bytes:
+def _aad(key: bytes) -> bytes:
     """Where an imported page is, for the vault."""
     return b"imports/" + key
 
@@ -243,13 +248,13 @@ def pack_page(key: bytes, page: bytes, free_space: tuple[int, int] = (0, 0)) -> 
 
 def unpack_page(key: bytes, stored: bytes, what: str) -> bytes:
     """The page `pack_page` stored; CorruptData, which calls it `what`, if it is not that."""
-    page = sound_page(key, stored)
+    page = try_unpack_page(key, stored)
     if page is None:
         raise CorruptData(f"{what} does not match its checksum")
     return page
 
 
-def sound_page(key: bytes, stored: bytes) -> bytes | None:
+def try_unpack_page(key: bytes, stored: bytes) -> bytes | None:
     """The page `pack_page` stored; None if it is not that."""
     if len(stored) < _PAGE_HEAD.size:
         return None

@@ -14,13 +14,13 @@ from storage_node.index.entries import PAGE_KEY_BYTES, fork_key, page_key
 from storage_node.index.layer_file import SealedLayer
 from storage_node.index.map_clears import MapClears
 from storage_node.index.page_images import (
-    Version,
-    last_version,
+    PageImage,
+    last_image,
     lsn_of_row,
-    newest_versions,
-    places_of_rows,
+    newest_images,
+    positions_of_rows,
 )
-from storage_node.index.relation_metadata import FACT_TABLES, FactView, Ground
+from storage_node.index.relation_metadata import METADATA_TABLES, MetadataView, PageOrigin
 from storage_node.index.stored_run import StoredRun
 
 if TYPE_CHECKING:
@@ -35,7 +35,7 @@ class ForkAt(NamedTuple):
 
     blocks: int
     """0 also where it does not exist."""
-    ground: int
+    origin: int
     """No version from this LSN on is void."""
     key: bytes
 
@@ -49,12 +49,12 @@ class IndexView:
     def __init__(self, transaction: Any, index: PageIndex) -> None:
         self._transaction = transaction
         self._index = index
-        self._versions = transaction.cursor(index.tables.versions)
-        self._vault = index.vault
+        self._images = transaction.cursor(index.tables.images)
+        self._cipher = index.cipher
         self._layers = index.layers
-        self._recency = index.recency
+        self._last_written = index.last_written
         self._memory = index.memory
-        self._facts: FactView | None = None
+        self._metadata: MetadataView | None = None
         self.indexed = index.indexed
 
     def __enter__(self) -> Self:
@@ -64,27 +64,27 @@ class IndexView:
         self._transaction.abort()
 
     @property
-    def retired(self) -> Lsn:
-        """As `PageIndex.retired`."""
-        return self._index.retired
+    def gc_cutoff(self) -> Lsn:
+        """As `PageIndex.gc_cutoff`."""
+        return self._index.gc_cutoff
 
     @property
-    def facts(self) -> FactView:
+    def metadata(self) -> MetadataView:
         """What happened to whole forks. Made on demand: it costs more than a stored page does."""
-        if self._facts is None:
+        if self._metadata is None:
             tables = self._index.tables
-            cursors = [self._transaction.cursor(getattr(tables, name)) for name in FACT_TABLES]
-            memory = [layer.facts for layer in reversed(self._memory)]
-            self._facts = FactView(cursors, memory, self._index.imported_lsn)
-        return self._facts
+            cursors = [self._transaction.cursor(getattr(tables, name)) for name in METADATA_TABLES]
+            memory = [layer.metadata for layer in reversed(self._memory)]
+            self._metadata = MetadataView(cursors, memory, self._index.imported_lsn)
+        return self._metadata
 
     def fork_at(self, fork: RelationFork, lsn: int) -> ForkAt:
         """A fork as of `lsn`. Quick from the second time on: readers stay at an LSN for a while."""
         known = self._index.forks_at
         found = known.get((fork, lsn))
         if found is None:
-            blocks, ground = self.size(fork, lsn) or 0, self.facts.latest_ground(fork, lsn)
-            found = ForkAt(blocks, ground, fork_key(fork))
+            blocks, origin = self.size(fork, lsn) or 0, self.metadata.latest_origin(fork, lsn)
+            found = ForkAt(blocks, origin, fork_key(fork))
             if len(known) >= _FORKS_KEPT:
                 known.clear()
             if lsn <= self.indexed:
@@ -93,26 +93,26 @@ class IndexView:
 
     def size(self, fork: RelationFork, lsn: int) -> int | None:
         """The fork's size in blocks; None where it does not exist."""
-        return self.facts.size(fork, lsn)
+        return self.metadata.size(fork, lsn)
 
-    def ground(self, page: PageKey, lsn: int) -> Ground:
+    def origin(self, page: PageKey, lsn: int) -> PageOrigin:
         """The newest thing at or below `lsn` that made all the page's earlier history void."""
         imported = self._index.imported_lsn
-        if self.fork_at(page.relation, lsn).ground == imported:  # never cut, nor copied
-            return Ground(imported, imported=True)
-        return self.facts.ground(page, lsn)
+        if self.fork_at(page.relation, lsn).origin == imported:  # never cut, nor copied
+            return PageOrigin(imported, imported=True)
+        return self.metadata.origin(page, lsn)
 
     def relations(self, lsn: int) -> dict[RelationFork, int]:
         """Every fork that exists at `lsn`, with its size in blocks."""
-        return self.facts.relations(lsn)
+        return self.metadata.relations(lsn)
 
     def is_record_end(self, lsn: int) -> bool:
         """Whether a record is known to end at `lsn`; False: it may or may not."""
         return lsn == self.indexed or any(layer.end == lsn for layer in self._layers)
 
-    def version(self, key: bytes, lsn: int) -> Version | None:
+    def image(self, key: bytes, lsn: int) -> PageImage | None:
         """The newest version at or below `lsn` of the page `key` (storage_node.index.entries)."""
-        return last_version(self._versions, key, lsn, self._vault)
+        return last_image(self._images, key, lsn, self._cipher)
 
     def stored_page(self, fork: ForkAt, block: int, lsn: int) -> bytes | None:
         """The page, if a version is all there is to know of it as of `lsn`: no record came after
@@ -120,33 +120,33 @@ class IndexView:
         if block >= fork.blocks:
             return None
         key = fork.key + block.to_bytes(4, "big")
-        version = last_version(self._versions, key, lsn, self._vault)
+        image = last_image(self._images, key, lsn, self._cipher)
         if (
-            version is None
-            or version.lsn < fork.ground
-            or version.lsn < self._recency.bound(key)
-            or any(layer.pages.newest(key) >= version.lsn for layer in self._memory)
+            image is None
+            or image.lsn < fork.origin
+            or image.lsn < self._last_written.bound(key)
+            or any(layer.pages.newest(key) >= image.lsn for layer in self._memory)
         ):
             return None
-        return version.intact()
+        return image.intact()
 
     def stored(self, fork: RelationFork, blocks: range, lsn: int) -> StoredRun:
         """The same of many pages, but for some that it may lack. CorruptData as `entries`."""
         at = self.fork_at(fork, lsn)
         within = range(blocks.start, min(blocks.stop, at.blocks))
-        rows = newest_versions(self._versions, at.key, within, lsn)
+        rows = newest_images(self._images, at.key, within, lsn)
         rows = self._still_newest(at, within, rows, lsn)
         run = StoredRun(len(blocks), self._index.page_format.page_bytes)
-        with self._index.versions_in_place(rows) as found:
-            run.take(found, first=blocks.start, since=at.ground)
+        with self._index.images_in_place(rows) as found:
+            run.take(found, first=blocks.start, since=at.origin)
         return run
 
     def _still_newest(
         self, fork: ForkAt, blocks: range, rows: list[bytes], lsn: int
     ) -> list[bytes]:
         """Those of the versions, given by their keys, after which no record came up to `lsn`."""
-        places = list(places_of_rows(rows))
-        bounds, first = self._recency.bounds(fork.key, blocks), blocks.start
+        places = list(positions_of_rows(rows))
+        bounds, first = self._last_written.bounds(fork.key, blocks), blocks.start
         newest: dict[bytes, int] = {}  # the oldest layer first: what stays is the newest of all
         doubted = {
             row[:PAGE_KEY_BYTES]: since
@@ -180,7 +180,7 @@ class IndexView:
         key = page_key(page)
         found: list[int] = []
         crc = google_crc32c.value(key)
-        for layer in self._layers_within(since, min(self._recency.bound(key), until)):
+        for layer in self._layers_within(since, min(self._last_written.bound(key), until)):
             found += layer.entries(key, crc)
         for memory in self._memory:
             found += memory.pages.entries(key, since)

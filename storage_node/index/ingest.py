@@ -25,7 +25,7 @@ SLICE_S = 0.005
 READ_BYTES = 256 * 1024
 """What is read at a time: less than a millisecond's work, if its records are plain."""
 _RETRY_S = 1.0
-_CUT_PAUSE_S = 0.01
+_TRUNCATION_PAUSE_S = 0.01
 
 _log = logs.Log()
 
@@ -73,7 +73,7 @@ class Ingest:
         self._awake = asyncio.Event()
         self._waiters: list[tuple[Lsn, asyncio.Future[None]]] = []
         self._failure: IngestStopped | None = None
-        self._told = Lsn(0)
+        self._reader_vdl = Lsn(0)
         self._restart()
 
     @property
@@ -90,9 +90,9 @@ class Ingest:
         """There may be something to do. Cheap; call it as often as you like."""
         self._awake.set()
 
-    def told_durable(self, lsn: Lsn) -> None:
+    def note_durable(self, lsn: Lsn) -> None:
         """A reader knows that the log is durable up to `lsn`."""
-        self._told = max(self._told, lsn)
+        self._reader_vdl = max(self._reader_vdl, lsn)
 
     async def wait_for(self, lsn: Lsn, timeout_s: float) -> None:
         """Return once `lsn` is reached. NotIndexedYet: not in time; IngestStopped: never."""
@@ -126,7 +126,7 @@ class Ingest:
             try:
                 await self._catch_up()
             except (lmdb.Error, OSError) as error:
-                self._index.layer.cut_back()
+                self._index.layer.roll_back()
                 _log.error("index cannot be read", volume=self._volume, error=str(error))
                 self._shared.failure = f"the index cannot be read: {error}"
                 self._restart()
@@ -134,7 +134,7 @@ class Ingest:
                 self._shared.failure = ""
                 continue
             except Exception as error:  # noqa: BLE001 - a bug stops this index, not the whole node
-                self._index.layer.cut_back()
+                self._index.layer.roll_back()
                 _log.error("index stopped by a bug", volume=self._volume, exc_info=error)
                 self._stop(f"{type(error).__name__}: {error}", self._index.indexed)
                 self._publish()
@@ -168,29 +168,29 @@ class Ingest:
                     self._index.indexed,
                 )
                 break
-            durable = max(self._shared.vdl, self._told)
+            durable = max(self._shared.vdl, self._reader_vdl)
             step = min(READ_BYTES, self._index.layer_bytes)
             bound = min(scl, durable, self._covered + step)
-            if bound <= self._covered or not self._has_room():
+            if bound <= self._covered or not self._ensure_capacity():
                 return
             try:
                 data = self._log.read(self._covered, Lsn(bound))
             except BeyondLog:
                 # The log is being cut; where it ends now is published in a moment.
-                await asyncio.sleep(_CUT_PAUSE_S)
+                await asyncio.sleep(_TRUNCATION_PAUSE_S)
                 continue
             except BorealError as error:
                 self._stop(error.message, Lsn(error.details.get("lsn", self._covered)))
                 break
             if self._shared.generation != self._generation:
                 continue  # what was read may be what has just been discarded
-            if await self._note(data):
+            if await self._index_chunk(data):
                 self._covered = Lsn(bound)
                 self._publish()
                 await asyncio.sleep(0)
         self._publish()
 
-    def _has_room(self) -> bool:
+    def _ensure_capacity(self) -> bool:
         """Whether the open layer takes more; a full one is frozen if it can be."""
         if not self._index.layer.full:
             return True
@@ -200,7 +200,7 @@ class Ingest:
         self.on_work()
         return True
 
-    async def _note(self, data: bytes) -> bool:
+    async def _index_chunk(self, data: bytes) -> bool:
         """Note the records that `data` completes, in slices; False if it must not go on."""
         until = self._clock() + SLICE_S
         try:
@@ -215,7 +215,7 @@ class Ingest:
             self._index.layer.end = self._decoder.position
         except BorealError as error:
             self._index.layer.end = self._decoder.position
-            self._index.layer.cut_back()
+            self._index.layer.roll_back()
             self._stop(error.message, Lsn(error.details.get("lsn", self._index.indexed)))
             return False
         return True

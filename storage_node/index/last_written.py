@@ -33,7 +33,7 @@ def _slot_of(key: bytes) -> int:
     return crc % _EXTENTS * _EXTENT_BLOCKS + key[-1]
 
 
-class Recency:
+class LastWrittenLsns:
     """For one volume."""
 
     def __init__(self, unmarked_to: Lsn) -> None:

@@ -13,7 +13,7 @@ from boreal.engines.interface import SCANNED_PAGE, EntryKind, ScanBatch
 from boreal.types import Fork, Lsn, PageKey, RelationFork
 from storage_node.index.entries import page_key
 from storage_node.index.page_table import PageTable
-from storage_node.index.relation_metadata import Facts
+from storage_node.index.relation_metadata import RelationMetadata
 
 LAYER_LOG_BYTES: Final = 16 * 1024 * 1024
 LAYER_PAGES: Final = 65_536
@@ -32,7 +32,7 @@ class OpenLayer:
     """Only grows; one task writes it.
 
     Invariant: `end` is a record's end; every record in [begin, end) is in here, once. While records
-    are being noted there are some past `end`; `cut_back` takes them out if that is interrupted.
+    are being noted there are some past `end`; `roll_back` takes them out if that is interrupted.
     """
 
     def __init__(self, begin: Lsn, size_of: SizeOf, *, log_bytes: int, hot_at: int) -> None:
@@ -41,7 +41,7 @@ class OpenLayer:
         self.begin = begin
         self.end = begin
         self.pages = PageTable(hot_at)
-        self.facts = Facts()
+        self.metadata = RelationMetadata()
         self._sizes: dict[RelationFork, int] = {}
         """The present ones, of the forks this layer has met."""
         self._size_of = size_of
@@ -77,31 +77,31 @@ class OpenLayer:
     def truncate(self, fork: RelationFork, lsn: int, blocks: int) -> None:
         """The fork is cut to `blocks` blocks if it is longer."""
         if self._size(fork, lsn) > blocks:
-            self.facts.cut(fork, lsn, blocks)
+            self.metadata.truncate(fork, lsn, blocks)
             self._resize(fork, lsn, blocks)
 
     def drop(self, fork: RelationFork, lsn: int) -> None:
         """The fork is gone, if it was there."""
         if self._size(fork, lsn) != _ABSENT:
-            self.facts.cut(fork, lsn, 0)
+            self.metadata.truncate(fork, lsn, 0)
             self._resize(fork, lsn, _ABSENT)
 
     def drop_database(self, tablespace: int, database: int, lsn: int) -> None:
         """All the database has in the tablespace is gone."""
-        self.facts.drop_database(tablespace, database, lsn)
+        self.metadata.drop_database(tablespace, database, lsn)
         self._sizes.clear()
 
     def copy_database(
         self, source: tuple[int, int], tablespace: int, database: int, lsn: int
     ) -> None:
         """The database has in the tablespace what `source` has."""
-        self.facts.copy_database(source, tablespace, database, lsn)
+        self.metadata.copy_database(source, tablespace, database, lsn)
         self._sizes.clear()
 
-    def cut_back(self) -> None:
+    def roll_back(self) -> None:
         """Take out what was noted of records past `end`. They may be noted again then."""
-        self.pages.cut_back(self.end)
-        self.facts.cut_back(self.end)
+        self.pages.roll_back(self.end)
+        self.metadata.roll_back(self.end)
         self._sizes.clear()
 
     # -------------------------------------------------------------------------------------------
@@ -118,5 +118,5 @@ class OpenLayer:
         return size
 
     def _resize(self, fork: RelationFork, lsn: int, blocks: int) -> None:
-        self.facts.resize(fork, lsn, None if blocks == _ABSENT else blocks)
+        self.metadata.resize(fork, lsn, None if blocks == _ABSENT else blocks)
         self._sizes[fork] = blocks

@@ -35,10 +35,10 @@ _CRC = struct.Struct("<I")
 _BLOCK_HEAD = struct.Struct("<II")
 """CRC of what follows, pages."""
 _ENTRY = struct.Struct("<Q")
-_SIDE_BY_SIDE: Final = 4
+_MIN_RANGE_KEYS: Final = 4
 """So many pages are found sooner by where they would be than by asking the filter for each."""
-_PAGES_A_BLOCK: Final = 64  # as in boreal/engines/postgres/native/layer.c
-_FILTER_BITS_A_PAGE = 8
+_PAGES_PER_BLOCK: Final = 64  # as in boreal/engines/postgres/native/layer.c
+_FILTER_BITS_PER_PAGE = 8
 SUFFIX: Final = ".layer"
 
 
@@ -63,14 +63,14 @@ class LayerImage:
         self.listed = layer.pages.listed()
         """Its pages, as `PageTable.listed` gives them."""
         self._pages = len(self.listed) // LISTED.size
-        self._count = -(-self._pages // _PAGES_A_BLOCK)
+        self._count = -(-self._pages // _PAGES_PER_BLOCK)
         """Of blocks."""
         self._blocks = bytearray(
             self._count * _BLOCK_HEAD.size
             + self._pages * (PAGE_KEY_BYTES + 4)
             + layer.pages.entry_count * _ENTRY.size
         )
-        self._filter_bytes = (1 << max(self._pages * _FILTER_BITS_A_PAGE, 64).bit_length()) // 8
+        self._filter_bytes = (1 << max(self._pages * _FILTER_BITS_PER_PAGE, 64).bit_length()) // 8
         self._index = bytearray(self._count * (PAGE_KEY_BYTES + 4) + self._filter_bytes)
         layer.pages.lay_out(self.listed, self._blocks, self._index)
 
@@ -142,7 +142,7 @@ class SealedLayer:
 
         For many of them at a fraction of what `entries` costs for each. CorruptData as there.
         """
-        if len(keys) < _SIDE_BY_SIDE:
+        if len(keys) < _MIN_RANGE_KEYS:
             for key in keys:
                 if entries := self.entries(key, google_crc32c.value(key)):
                     yield key, entries[-1]

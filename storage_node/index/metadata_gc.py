@@ -21,7 +21,7 @@ from storage_node.index.page_images import delete_older, lsn_of_row
 from storage_node.index.page_index import PageIndex, Tables
 from storage_node.index.relation_metadata import ABSENT
 
-DELETIONS_A_COMMIT: Final = 2048
+DELETIONS_PER_COMMIT: Final = 2048
 _LSN = struct.Struct(">Q")
 _BLOCKS = struct.Struct(">I")
 
@@ -55,66 +55,66 @@ async def trim(index: PageIndex, imported: Collection[RelationFork]) -> None:
     forks had then are asked for.
     """
     done = False
-    retired, points = index.retired, index.kept_points
-    upto = min([retired, *points])
+    gc_cutoff, branch_points = index.gc_cutoff, index.pinned_lsns
+    upto = min([gc_cutoff, *branch_points])
 
-    def delete_versions(transaction: Any, tables: Tables) -> None:
+    def delete_images(transaction: Any, tables: Tables) -> None:
         nonlocal done
-        done = _delete_void_versions(transaction, tables, retired, points)
+        done = _delete_dead_images(transaction, tables, gc_cutoff, branch_points)
 
     while not done:
-        await index.change(delete_versions)
+        await index.change(delete_images)
 
-    def delete_facts(transaction: Any, tables: Tables) -> None:
+    def delete_metadata(transaction: Any, tables: Tables) -> None:
         databases = {(fork.tablespace, fork.database) for fork in imported}
         dropped = _trim_databases(transaction, tables, upto, databases)
         _trim_sizes(transaction, tables, upto, imported, dropped)
-        _trim_cuts(transaction, tables, upto, imported, dropped)
+        _trim_truncations(transaction, tables, upto, imported, dropped)
 
-    await index.change(delete_facts)
+    await index.change(delete_metadata)
 
 
-def _delete_void_versions(
-    transaction: Any, tables: Tables, retired: int, points: Sequence[int]
+def _delete_dead_images(
+    transaction: Any, tables: Tables, gc_cutoff: int, branch_points: Sequence[int]
 ) -> bool:
     """Delete versions that a cut or a database's drop has made void; whether all are."""
-    versions = transaction.cursor(tables.versions)
-    left = DELETIONS_A_COMMIT
-    for key, value in transaction.cursor(tables.cuts):
+    images = transaction.cursor(tables.images)
+    left = DELETIONS_PER_COMMIT
+    for key, value in transaction.cursor(tables.truncations):
         lsn = _lsn(key)
-        if lsn <= retired:
-            left -= _delete_range(versions, key[:FORK_KEY_BYTES], value, lsn, left, points)
+        if lsn <= gc_cutoff:
+            left -= _delete_range(images, key[:FORK_KEY_BYTES], value, lsn, left, branch_points)
     for key, _ in transaction.cursor(tables.databases):
         lsn = _lsn(key)
-        if lsn <= retired:
-            left -= _delete_range(versions, key[:DATABASE_KEY_BYTES], b"", lsn, left, points)
+        if lsn <= gc_cutoff:
+            left -= _delete_range(images, key[:DATABASE_KEY_BYTES], b"", lsn, left, branch_points)
     return left > 0
 
 
 def _delete_range(
-    versions: Any, prefix: bytes, first: bytes, lsn: int, most: int, points: Sequence[int]
+    images: Any, prefix: bytes, first: bytes, lsn: int, most: int, branch_points: Sequence[int]
 ) -> int:
     """Delete versions below `lsn` of the pages from `prefix + first` on, about `most`; how many."""
     deleted = 0
-    found = most > 0 and versions.set_range(prefix + first)
+    found = most > 0 and images.set_range(prefix + first)
     while found and deleted < most:
-        key = versions.key()
+        key = images.key()
         if not key.startswith(prefix):
             break
         page = key[:PAGE_KEY_BYTES]
         if lsn_of_row(key) < lsn:
-            deleted += delete_older(versions, page, lsn, points)
+            deleted += delete_older(images, page, lsn, branch_points)
         # On to the next page: what is left of this one stays.
-        found = versions.set_range(page + b"\xff" * 8)
+        found = images.set_range(page + b"\xff" * 8)
     return deleted
 
 
 def _trim_databases(
-    transaction: Any, tables: Tables, retired: int, imported: Collection[tuple[int, int]]
+    transaction: Any, tables: Tables, gc_cutoff: int, imported: Collection[tuple[int, int]]
 ) -> dict[bytes, int]:
     """Keep the newest event of a database that was imported; return where each one's past ends."""
     dropped: dict[bytes, int] = {}
-    for key, rows in _by_prefix(transaction, tables.databases, DATABASE_KEY_BYTES, retired):
+    for key, rows in _by_prefix(transaction, tables.databases, DATABASE_KEY_BYTES, gc_cutoff):
         dropped[key] = _lsn(rows[-1])
         needed = database_of_key(key) in imported
         _delete(transaction, tables.databases, rows[:-1] if needed else rows)
@@ -124,12 +124,12 @@ def _trim_databases(
 def _trim_sizes(
     transaction: Any,
     tables: Tables,
-    retired: int,
+    gc_cutoff: int,
     imported: Collection[RelationFork],
     dropped: Mapping[bytes, int],
 ) -> None:
     """Keep each fork's newest size, unless it says that there is no such fork."""
-    for key, rows in _by_prefix(transaction, tables.sizes, FORK_KEY_BYTES, retired):
+    for key, rows in _by_prefix(transaction, tables.sizes, FORK_KEY_BYTES, gc_cutoff):
         (blocks,) = _BLOCKS.unpack(transaction.get(rows[-1], db=tables.sizes))
         gone = blocks == ABSENT and fork_of_key(key) not in imported
         void = _lsn(rows[-1]) < dropped.get(key[:DATABASE_KEY_BYTES], 0)
@@ -137,26 +137,26 @@ def _trim_sizes(
         _delete(transaction, tables.sizes, rows[: len(rows) - keep])
 
 
-def _trim_cuts(
+def _trim_truncations(
     transaction: Any,
     tables: Tables,
-    retired: int,
+    gc_cutoff: int,
     imported: Collection[RelationFork],
     dropped: Mapping[bytes, int],
 ) -> None:
     """Keep of a fork's cuts those that still hide something: imported pages."""
-    for key, rows in _by_prefix(transaction, tables.cuts, FORK_KEY_BYTES, retired):
+    for key, rows in _by_prefix(transaction, tables.truncations, FORK_KEY_BYTES, gc_cutoff):
         void_below = dropped.get(key[:DATABASE_KEY_BYTES], 0)
         hides_import = fork_of_key(key) in imported
         lowest = ABSENT
         deleted = []
         for row in reversed(rows):
-            (blocks,) = _BLOCKS.unpack(transaction.get(row, db=tables.cuts))
+            (blocks,) = _BLOCKS.unpack(transaction.get(row, db=tables.truncations))
             lsn = _lsn(row)
             if lsn <= void_below or blocks >= lowest or not hides_import:
                 deleted.append(row)
             lowest = min(lowest, blocks)
-        _delete(transaction, tables.cuts, deleted)
+        _delete(transaction, tables.truncations, deleted)
 
 
 def _by_prefix(

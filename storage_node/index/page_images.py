@@ -9,7 +9,7 @@ Where a page cannot be made (a record nobody here can redo, or damage) there is 
 a version: what rests on it is refused for the same reason, until the page's next base.
 
 Of an encrypted volume the values are sealed for their keys (storage_node.encryption): `store` and
-`Version` see to that, and a row as `version_row` makes it never gets to the disk as it is.
+`PageImage` see to that, and a row as `image_row` makes it never gets to the disk as it is.
 """
 
 from __future__ import annotations
@@ -26,9 +26,9 @@ import google_crc32c
 from boreal.engines.interface import PageFormat
 from boreal.errors import CorruptData, NotMaterializable
 from boreal.types import Lsn, PageKey, format_lsn
-from storage_node.encryption import PLAIN, Vault
+from storage_node.encryption import NO_CIPHER, VolumeCipher
 from storage_node.index.entries import FORK_KEY_BYTES, PAGE_KEY_BYTES
-from storage_node.index.imported_pages import pack_page, sound_page
+from storage_node.index.imported_pages import pack_page, try_unpack_page
 from storage_node.index.relation_metadata import seek_last
 
 _LSN = struct.Struct(">Q")
@@ -36,7 +36,7 @@ _PLACE = struct.Struct(f">{FORK_KEY_BYTES}xIQ")
 _REFUSAL = struct.Struct("<IHHQ")
 """CRC of key and the rest, 0xFFFF where a page has its hole, the reason, the LSN it is about."""
 _NO_PAGE = 0xFFFF
-_VERSIONS_A_PAGE = 8
+_IMAGES_PER_PAGE = 8
 
 
 class Refusal(IntEnum):
@@ -46,23 +46,23 @@ class Refusal(IntEnum):
     DAMAGED = 2
 
 
-class Version(NamedTuple):
+class PageImage(NamedTuple):
     """A version as it is stored."""
 
     key: bytes
     lsn: Lsn
     stored: bytes
-    vault: Vault = PLAIN
+    cipher: VolumeCipher = NO_CIPHER
 
     @property
-    def sound(self) -> bool:
+    def valid(self) -> bool:
         """Whether it is what was stored, be it a page or a refusal."""
         return self.intact() is not None or self._refusal() is not None
 
     def intact(self) -> bytes | None:
         """The page; None if there is none, for which `content` has the reason."""
-        stored = self.vault.opened(self.stored, version_place(self.key))
-        return None if stored is None else sound_page(self.key, stored)
+        stored = self.cipher.try_decrypt(self.stored, image_aad(self.key))
+        return None if stored is None else try_unpack_page(self.key, stored)
 
     def content(self, page: PageKey) -> bytes:
         """The page. CorruptData if it is damaged, or if it was when the version was made.
@@ -90,7 +90,7 @@ class Version(NamedTuple):
         )
 
     def _refusal(self) -> tuple[Refusal, int] | None:
-        stored = self.vault.opened(self.stored, version_place(self.key))
+        stored = self.cipher.try_decrypt(self.stored, image_aad(self.key))
         if stored is None or len(stored) != _REFUSAL.size:
             return None
         crc, mark, reason, lsn = _REFUSAL.unpack(stored)
@@ -99,26 +99,26 @@ class Version(NamedTuple):
         return Refusal(reason), lsn
 
 
-def version_place(key: bytes) -> bytes:
+def image_aad(key: bytes) -> bytes:
     """Where a version is, for the vault."""
     return b"versions/" + key
 
 
-def store(cursor: Any, rows: Sequence[tuple[bytes, bytes]], vault: Vault) -> None:
+def store(cursor: Any, rows: Sequence[tuple[bytes, bytes]], cipher: VolumeCipher) -> None:
     """Put versions and refusals into the table."""
-    if vault.sealed:
-        rows = [(key, vault.seal(value, version_place(key))) for key, value in rows]
+    if cipher.encrypted:
+        rows = [(key, cipher.encrypt(value, image_aad(key))) for key, value in rows]
     cursor.putmulti(rows)
 
 
-def opened(rows: list[tuple[bytes, bytes]], vault: Vault) -> list[tuple[bytes, bytes]]:
+def opened(rows: list[tuple[bytes, bytes]], cipher: VolumeCipher) -> list[tuple[bytes, bytes]]:
     """Rows of the table as they were given to `store`; empty where that cannot be."""
-    if not vault.sealed:
+    if not cipher.encrypted:
         return rows
-    return [(key, vault.opened(value, version_place(key)) or b"") for key, value in rows]
+    return [(key, cipher.try_decrypt(value, image_aad(key)) or b"") for key, value in rows]
 
 
-def version_row(
+def image_row(
     page_key: bytes, lsn: int, content: bytes, page_format: PageFormat
 ) -> tuple[bytes, bytes]:
     """Key and value of a version."""
@@ -133,23 +133,25 @@ def refusal_row(page_key: bytes, lsn: int, reason: Refusal, about: int) -> tuple
     return key, google_crc32c.value(key + rest).to_bytes(4, "little") + rest
 
 
-def last_version(cursor: Any, page_key: bytes, lsn: int, vault: Vault = PLAIN) -> Version | None:
+def last_image(
+    cursor: Any, page_key: bytes, lsn: int, cipher: VolumeCipher = NO_CIPHER
+) -> PageImage | None:
     """The page's newest version at or below `lsn`."""
     found = seek_last(cursor, page_key + _LSN.pack(lsn), PAGE_KEY_BYTES)
     if found is None:
         return None
     key, stored = found
-    return Version(key, Lsn(_LSN.unpack_from(key, PAGE_KEY_BYTES)[0]), stored, vault)
+    return PageImage(key, Lsn(_LSN.unpack_from(key, PAGE_KEY_BYTES)[0]), stored, cipher)
 
 
-def newest_versions(cursor: Any, fork_key: bytes, blocks: range, lsn: int) -> list[bytes]:
+def newest_images(cursor: Any, fork_key: bytes, blocks: range, lsn: int) -> list[bytes]:
     """The keys of the newest versions at or below `lsn` of a fork's blocks, in order.
 
     Looks at so many versions at most, and so lacks some where pages have many.
     """
     if not blocks or not cursor.set_range(fork_key + blocks.start.to_bytes(4, "big")):
         return []
-    most = _VERSIONS_A_PAGE * len(blocks)
+    most = _IMAGES_PER_PAGE * len(blocks)
     end = fork_key + blocks.stop.to_bytes(4, "big")
     keys = list(takewhile(end.__gt__, islice(cursor.iternext(values=False), most)))
     at = _LSN.pack(lsn)
@@ -165,21 +167,21 @@ def lsn_of_row(key: bytes) -> int:
     return lsn
 
 
-def places_of_rows(keys: Sequence[bytes]) -> Iterator[tuple[int, int]]:
+def positions_of_rows(keys: Sequence[bytes]) -> Iterator[tuple[int, int]]:
     """The block and the LSN in each of these keys."""
     return _PLACE.iter_unpack(b"".join(keys))
 
 
-def is_needed(lsn: int, until: int, points: Sequence[int]) -> bool:
+def is_needed(lsn: int, until: int, branch_points: Sequence[int]) -> bool:
     """Whether a version is the newest at or below one of the kept points, which are ascending.
 
     `until` is where it ends to be the newest: there is another one, or the page began anew.
     """
-    at = bisect_left(points, lsn)
-    return at < len(points) and points[at] < until
+    at = bisect_left(branch_points, lsn)
+    return at < len(branch_points) and branch_points[at] < until
 
 
-def delete_older(cursor: Any, page_key: bytes, lsn: int, points: Sequence[int] = ()) -> int:
+def delete_older(cursor: Any, page_key: bytes, lsn: int, branch_points: Sequence[int] = ()) -> int:
     """Delete a page's versions below `lsn` that no kept point needs; how many."""
     older = []
     found = cursor.set_range(page_key)
@@ -190,7 +192,7 @@ def delete_older(cursor: Any, page_key: bytes, lsn: int, points: Sequence[int] =
     useless = [
         each
         for each, until in zip(older, following, strict=False)
-        if not is_needed(each, until, points)
+        if not is_needed(each, until, branch_points)
     ]
     for each in useless:
         cursor.set_key(page_key + _LSN.pack(each))

@@ -40,24 +40,24 @@ from boreal.errors import BelowLogStart, CorruptData
 from boreal.observability import logs
 from boreal.types import Lsn, RelationFork, VolumeId, format_lsn
 from storage_node.config import CHAIN_RECORDS, RETAIN_LOG_BYTES
-from storage_node.encryption import PLAIN, Vault
+from storage_node.encryption import NO_CIPHER, VolumeCipher
 from storage_node.index.imported_pages import Imported, map_bytes
 from storage_node.index.index_view import ForkAt, IndexView
-from storage_node.index.last_written import Recency
+from storage_node.index.last_written import LastWrittenLsns
 from storage_node.index.layer import LAYER_LOG_BYTES, OpenLayer
 from storage_node.index.layer_file import SUFFIX, LayerImage, SealedLayer, layer_path
-from storage_node.index.page_images import Version, delete_older, lsn_of_row, opened, store
+from storage_node.index.page_images import PageImage, delete_older, lsn_of_row, opened, store
 from storage_node.index.page_table import LISTED
-from storage_node.index.relation_metadata import Facts, initial_sizes
+from storage_node.index.relation_metadata import RelationMetadata, initial_sizes
 
-_LEAST_LAYER_BYTES = 64 * 1024
+_MIN_LAYER_BYTES = 64 * 1024
 _LAYERS_RETAINED = 16
-_MARKED_A_TURN = 1024
+_MARKED_PER_SLICE = 1024
 _FORMAT = 2
-_META = struct.Struct(">IQQQ")
+_HEADER = struct.Struct(">IQQQ")
 """Format, import LSN, end of the last sealed layer, lowest LSN of which pages can be had."""
-_META_KEY = b"meta"
-_SETTLED_KEY = b"settled"
+_HEADER_KEY = b"meta"
+_MATERIALIZED_KEY = b"settled"
 _U64 = struct.Struct(">Q")
 
 _log = logs.Log()
@@ -68,11 +68,15 @@ class Tables(NamedTuple):
     """Handles of the LMDB tables."""
 
     sizes: Any
-    cuts: Any
+    truncations: Any
     databases: Any
-    versions: Any
+    images: Any
     layers: Any
-    points: Any
+    branch_points: Any
+
+
+_TABLE_NAMES = Tables(b"sizes", b"cuts", b"databases", b"versions", b"layers", b"points")
+"""The stored names."""
 
 
 class PageIndex:
@@ -81,8 +85,8 @@ class PageIndex:
     Besides every LSN from `lowest` on, it answers for the kept points.
 
     Invariant: the sealed layers, the frozen one and the open one follow each other without a gap
-    from `retired` to `indexed`. Every page that existed at any LSN from `lowest` on can be made
-    from its versions, those layers, and the log from `retired` on.
+    from `gc_cutoff` to `indexed`. Every page that existed at any LSN from `lowest` on can be made
+    from its versions, those layers, and the log from `gc_cutoff` on.
     """
 
     def __init__(
@@ -93,25 +97,25 @@ class PageIndex:
         page_format: PageFormat,
         retain_bytes: int,
         chain_records: int,
-        vault: Vault,
+        cipher: VolumeCipher,
     ) -> None:
         self._path = path
-        self.vault = vault
+        self.cipher = cipher
         """What opens the versions."""
         self._environment = environment
         self.imported = imported
         self.page_format = page_format
         self.layer_bytes = max(
-            min(LAYER_LOG_BYTES, retain_bytes // _LAYERS_RETAINED), _LEAST_LAYER_BYTES
+            min(LAYER_LOG_BYTES, retain_bytes // _LAYERS_RETAINED), _MIN_LAYER_BYTES
         )
         # Half a chain, rounded down to a power of two.
         self._hot_at = 1 << max(chain_records // 2, 1).bit_length() - 1
         self._thread = ThreadPoolExecutor(1, thread_name_prefix="index")
-        self.tables = Tables(*(environment.open_db(name.encode()) for name in Tables._fields))
+        self.tables = Tables(*(environment.open_db(name) for name in _TABLE_NAMES))
         self._sealed_to = self._lowest = imported.lsn
         self.layers: Sequence[SealedLayer] = ()
         """Oldest first. Replaced, never changed."""
-        self.recency = Recency(Lsn(0))
+        self.last_written = LastWrittenLsns(Lsn(0))
         """Which of them may have a page."""
         self.forks_at: dict[tuple[RelationFork, int], ForkAt] = {}
         """What views found out lately, for the next ones: the past does not change."""
@@ -120,17 +124,17 @@ class PageIndex:
         self.layer = self._new_layer(imported.lsn)
         """The open one."""
         with environment.begin() as transaction:
-            meta = transaction.get(_META_KEY)
-            settled = transaction.get(_SETTLED_KEY)
-        if meta is not None:
-            _, _, sealed_to, lowest = _META.unpack(meta)
+            header = transaction.get(_HEADER_KEY)
+            settled = transaction.get(_MATERIALIZED_KEY)
+        if header is not None:
+            _, _, sealed_to, lowest = _HEADER.unpack(header)
             self._sealed_to, self._lowest = Lsn(sealed_to), Lsn(lowest)
-        self.settled_to = Lsn(0) if settled is None else Lsn(_U64.unpack(settled)[0])
-        """As `note_settled` was told last."""
-        self._raising_to = self._lowest
+        self.materialized_to = Lsn(0) if settled is None else Lsn(_U64.unpack(settled)[0])
+        """As `set_materialized_to` was told last."""
+        self._pending_lowest = self._lowest
         """Where `lowest` will be once that is durable."""
-        with environment.begin(db=self.tables.points) as transaction:
-            self.points = {
+        with environment.begin(db=self.tables.branch_points) as transaction:
+            self.branch_points = {
                 VolumeId(branch.decode()): Lsn(_U64.unpack(lsn)[0])
                 for branch, lsn in transaction.cursor()
             }
@@ -146,7 +150,7 @@ class PageIndex:
         log_start: Lsn,
         retain_bytes: int = RETAIN_LOG_BYTES,
         chain_records: int = CHAIN_RECORDS,
-        vault: Vault = PLAIN,
+        cipher: VolumeCipher = NO_CIPHER,
     ) -> PageIndex:
         """Open the index at `path`, or begin a new one.
 
@@ -156,15 +160,15 @@ class PageIndex:
         environment = _open(path)
         if environment is not None:
             with environment.begin() as transaction:
-                meta = transaction.get(_META_KEY)
-            if meta is not None and _META.unpack(meta)[:2] == (_FORMAT, imported.lsn):
+                header = transaction.get(_HEADER_KEY)
+            if header is not None and _HEADER.unpack(header)[:2] == (_FORMAT, imported.lsn):
                 index = cls(
-                    path, environment, imported, page_format, retain_bytes, chain_records, vault
+                    path, environment, imported, page_format, retain_bytes, chain_records, cipher
                 )
                 index._open_layers(log_start)
                 return index
             environment.close()
-            _log.info("page index begins anew", path=str(path), had_content=meta is not None)
+            _log.info("page index begins anew", path=str(path), had_content=header is not None)
         if log_start > imported.lsn:
             raise CorruptData(
                 f"the page index in {path} cannot be read, and the log it was made from is gone "
@@ -174,10 +178,10 @@ class PageIndex:
         environment = _open(path)
         if environment is None:
             raise OSError(f"cannot make a page index in {path}")
-        index = cls(path, environment, imported, page_format, retain_bytes, chain_records, vault)
+        index = cls(path, environment, imported, page_format, retain_bytes, chain_records, cipher)
         with environment.begin(write=True) as transaction:
-            index._put_facts(transaction, initial_sizes(imported.forks, imported.lsn))
-            index._put_meta(transaction, sealed_to=imported.lsn, lowest=imported.lsn)
+            index._put_metadata(transaction, initial_sizes(imported.forks, imported.lsn))
+            index._put_header(transaction, sealed_to=imported.lsn, lowest=imported.lsn)
         index._open_layers(log_start)
         return index
 
@@ -194,7 +198,7 @@ class PageIndex:
         return self._lowest
 
     @property
-    def retired(self) -> Lsn:
+    def gc_cutoff(self) -> Lsn:
         """No byte of the log below it is needed any more; durably so."""
         return self.layers[0].begin if self.layers else self._sealed_to
 
@@ -214,10 +218,10 @@ class PageIndex:
         return (self.layer,) if self.frozen is None else (self.frozen, self.layer)
 
     @property
-    def version_count(self) -> int:
+    def image_count(self) -> int:
         """Stored versions."""
         with self._environment.begin() as transaction:
-            return int(transaction.stat(self.tables.versions)["entries"])
+            return int(transaction.stat(self.tables.images)["entries"])
 
     # --- reading -------------------------------------------------------------------------------
 
@@ -226,10 +230,10 @@ class PageIndex:
         return IndexView(self._environment.begin(), self)
 
     @contextmanager
-    def versions_in_place(self, keys: Sequence[bytes]) -> Iterator[list[tuple[bytes, bytes]]]:
+    def images_in_place(self, keys: Sequence[bytes]) -> Iterator[list[tuple[bytes, bytes]]]:
         """The rows with these keys that are still there. Uncopied, so good within this only."""
-        with self._environment.begin(buffers=not self.vault.sealed) as transaction:
-            yield opened(transaction.cursor(self.tables.versions).getmulti(keys), self.vault)
+        with self._environment.begin(buffers=not self.cipher.encrypted) as transaction:
+            yield opened(transaction.cursor(self.tables.images).getmulti(keys), self.cipher)
 
     # --- writing -------------------------------------------------------------------------------
 
@@ -249,14 +253,14 @@ class PageIndex:
             image = LayerImage(frozen)
             path = image.write(self._path)
             with self._environment.begin(write=True) as transaction:
-                self._put_facts(transaction, frozen.facts)
+                self._put_metadata(transaction, frozen.metadata)
                 layers = self.tables.layers
                 transaction.put(_U64.pack(frozen.end), _U64.pack(frozen.begin), db=layers)
-                self._put_meta(transaction, sealed_to=frozen.end)
+                self._put_header(transaction, sealed_to=frozen.end)
             return SealedLayer(path, verify=False), image.listed
 
         sealed, listed = await self._write(work)
-        self.recency.mark(listed)
+        self.last_written.mark(listed)
         self.layers = (*self.layers, sealed)
         self._sealed_to = sealed.end
         self.frozen = None
@@ -268,85 +272,85 @@ class PageIndex:
         """
         for layer in reversed(self.layers):
             pages = (LISTED.pack(page.key, page.entries[-1]) for page in layer.all())
-            while layer in self.layers and (listed := b"".join(islice(pages, _MARKED_A_TURN))):
-                self.recency.mark(listed)
+            while layer in self.layers and (listed := b"".join(islice(pages, _MARKED_PER_SLICE))):
+                self.last_written.mark(listed)
                 await asyncio.sleep(0)
-            self.recency.unmarked_to = layer.begin
-        self.recency.unmarked_to = Lsn(0)
+            self.last_written.unmarked_to = layer.begin
+        self.last_written.unmarked_to = Lsn(0)
 
     async def store(
         self,
         rows: Sequence[tuple[bytes, bytes]],
         superseded: Sequence[tuple[bytes, int]] = (),
-        needless: Sequence[bytes] = (),
+        redundant: Sequence[bytes] = (),
     ) -> None:
         """Make versions durable; delete those of `superseded` pages below an LSN, and those whose
-        keys are `needless`."""
+        keys are `redundant`."""
 
-        points = self.kept_points
+        branch_points = self.pinned_lsns
 
         def work() -> None:
             with self._environment.begin(write=True) as transaction:
-                cursor = transaction.cursor(self.tables.versions)
+                cursor = transaction.cursor(self.tables.images)
                 for key, lsn in superseded:
-                    delete_older(cursor, key, lsn, points)
-                for key in needless:
-                    transaction.delete(key, db=self.tables.versions)
-                store(cursor, rows, self.vault)
+                    delete_older(cursor, key, lsn, branch_points)
+                for key in redundant:
+                    transaction.delete(key, db=self.tables.images)
+                store(cursor, rows, self.cipher)
 
         await self._write(work)
 
-    async def keep_point(self, branch: VolumeId, lsn: Lsn) -> None:
-        """Keep pages as of `lsn` and later ones until `release_point`. BelowLogStart: some may be
+    async def pin_branch_point(self, branch: VolumeId, lsn: Lsn) -> None:
+        """Keep pages as of `lsn` and later ones until `unpin_branch_point`. BelowLogStart: some may be
         gone."""
-        if lsn < self._raising_to and lsn not in self.points.values():
+        if lsn < self._pending_lowest and lsn not in self.branch_points.values():
             raise BelowLogStart(
-                f"pages are kept as of {format_lsn(self._raising_to)} and later, not as of "
+                f"pages are kept as of {format_lsn(self._pending_lowest)} and later, not as of "
                 f"{format_lsn(lsn)}",
-                start_lsn=self._raising_to,
+                start_lsn=self._pending_lowest,
             )
-        self.points[branch] = lsn  # at once: a retirement may begin in the next moment
+        self.branch_points[branch] = lsn  # at once: a retirement may begin in the next moment
         await self.change(
             lambda transaction, tables: transaction.put(
-                branch.encode(), _U64.pack(lsn), db=tables.points
+                branch.encode(), _U64.pack(lsn), db=tables.branch_points
             )
         )
 
     @property
-    def kept_points(self) -> tuple[Lsn, ...]:
+    def pinned_lsns(self) -> tuple[Lsn, ...]:
         """As of them, too, pages can be had. Ascending."""
-        return tuple(sorted({*self.points.values()}))
+        return tuple(sorted({*self.branch_points.values()}))
 
-    async def release_point(self, branch: VolumeId) -> None:
+    async def unpin_branch_point(self, branch: VolumeId) -> None:
         """The branch needs nothing any more."""
         await self.change(
-            lambda transaction, tables: transaction.delete(branch.encode(), db=tables.points)
+            lambda transaction, tables: transaction.delete(branch.encode(), db=tables.branch_points)
         )
-        self.points.pop(branch, None)
+        self.branch_points.pop(branch, None)
 
     async def raise_lowest(self, lsn: Lsn) -> None:
         """From now on nobody gets a page as of an LSN below `lsn`; before anything is deleted."""
         if lsn <= self._lowest:
             return
-        self._raising_to = lsn
+        self._pending_lowest = lsn
 
         def work() -> None:
             with self._environment.begin(write=True) as transaction:
-                self._put_meta(transaction, lowest=lsn)
+                self._put_header(transaction, lowest=lsn)
 
         await self._write(work)
         self._lowest = lsn
 
-    async def note_settled(self, lsn: Lsn) -> None:
+    async def set_materialized_to(self, lsn: Lsn) -> None:
         """Pages are settled up to here (storage_node.pages.idle_materialization): remember it over
         a restart."""
 
         def work() -> None:
             with self._environment.begin(write=True) as transaction:
-                transaction.put(_SETTLED_KEY, _U64.pack(lsn))
+                transaction.put(_MATERIALIZED_KEY, _U64.pack(lsn))
 
         await self._write(work)
-        self.settled_to = lsn
+        self.materialized_to = lsn
 
     async def change(self, work: Callable[[Any, Tables], None]) -> None:
         """Do something else to the tables, in one transaction."""
@@ -385,25 +389,25 @@ class PageIndex:
     async def _write(self, work: Callable[[], _T]) -> _T:
         return await asyncio.get_running_loop().run_in_executor(self._thread, work)
 
-    def _put_facts(self, transaction: Any, facts: Facts) -> None:
+    def _put_metadata(self, transaction: Any, metadata: RelationMetadata) -> None:
         # What is there stays: found again it is the same, or was brought to its end since.
-        for name, rows in facts.rows():
+        for name, rows in metadata.rows():
             last = dict(rows).items()  # a record may resize a fork twice
             transaction.cursor(getattr(self.tables, name)).putmulti(last, overwrite=False)
 
-    def _put_meta(
+    def _put_header(
         self, transaction: Any, *, sealed_to: Lsn | None = None, lowest: Lsn | None = None
     ) -> None:
         """Change what is given. In a transaction, for several tasks have something to write."""
-        stored = transaction.get(_META_KEY)
-        before = (0, 0) if stored is None else _META.unpack(stored)[2:]
-        meta = _META.pack(
+        stored = transaction.get(_HEADER_KEY)
+        before = (0, 0) if stored is None else _HEADER.unpack(stored)[2:]
+        header = _HEADER.pack(
             _FORMAT,
             self.imported_lsn,
             before[0] if sealed_to is None else sealed_to,
             before[1] if lowest is None else lowest,
         )
-        transaction.put(_META_KEY, meta)
+        transaction.put(_HEADER_KEY, header)
 
     def _new_layer(self, begin: Lsn) -> OpenLayer:
         return OpenLayer(begin, self._size_of, log_bytes=self.layer_bytes, hot_at=self._hot_at)
@@ -430,25 +434,25 @@ class PageIndex:
                         f"made from is gone below {format_lsn(log_start)}: rebuild this node's "
                         "copy of the volume"
                     ) from error
-                self._go_back(begin, [end for first, end in rows if first >= begin])
+                self._rewind(begin, [end for first, end in rows if first >= begin])
                 break
         self.layers = tuple(opened)
-        self.recency = Recency(self._sealed_to)
+        self.last_written = LastWrittenLsns(self._sealed_to)
         kept = {layer.path for layer in opened}
         for path in self._path.glob(f"*{SUFFIX}"):
             if path not in kept:
                 path.unlink()
         self.layer = self._new_layer(self._sealed_to)
 
-    def _go_back(self, sealed_to: Lsn, ends: Sequence[Lsn]) -> None:
+    def _rewind(self, sealed_to: Lsn, ends: Sequence[Lsn]) -> None:
         # Facts past it stay: they are the same when they are found again.
         with self._environment.begin(write=True) as transaction:
             for end in ends:
                 transaction.delete(_U64.pack(end), db=self.tables.layers)
-            self._put_meta(transaction, sealed_to=sealed_to)
+            self._put_header(transaction, sealed_to=sealed_to)
             # What was damaged kept its pages from being settled.
-            self.settled_to = min(self.settled_to, sealed_to)
-            transaction.put(_SETTLED_KEY, _U64.pack(self.settled_to))
+            self.materialized_to = min(self.materialized_to, sealed_to)
+            transaction.put(_MATERIALIZED_KEY, _U64.pack(self.materialized_to))
         self._sealed_to = sealed_to
 
 
@@ -456,39 +460,37 @@ class StoredIndex:
     """What the index of a stopped node says of itself, true or not. For the offline check."""
 
     def __init__(
-        self, path: Path, vault: Vault, transaction: Any, *, layers: Any, versions: Any
+        self, path: Path, cipher: VolumeCipher, transaction: Any, *, layers: Any, images: Any
     ) -> None:
         """CorruptData if it does not say how far it reaches."""
-        meta = transaction.get(_META_KEY)
-        if meta is None or len(meta) != _META.size:
+        header = transaction.get(_HEADER_KEY)
+        if header is None or len(header) != _HEADER.size:
             raise CorruptData(f"the page index in {path} does not say what it is")
-        self.sealed_to = Lsn(_META.unpack(meta)[2])
+        self.sealed_to = Lsn(_HEADER.unpack(header)[2])
         """Where the last sealed layer ends."""
         self.layers = _layer_rows(transaction, layers)
         """Where each sealed layer begins and ends, the oldest first."""
-        self._vault = vault
-        self._versions = transaction.cursor(versions)
+        self._cipher = cipher
+        self._images = transaction.cursor(images)
 
-    def versions(self) -> Iterator[Version]:
+    def images(self) -> Iterator[PageImage]:
         """Every stored version, damaged ones too."""
-        for key, stored in self._versions:
-            yield Version(key, Lsn(lsn_of_row(key)), stored, self._vault)
+        for key, stored in self._images:
+            yield PageImage(key, Lsn(lsn_of_row(key)), stored, self._cipher)
 
 
 @contextmanager
-def stored_index(path: Path, vault: Vault = PLAIN) -> Iterator[StoredIndex]:
+def stored_index(path: Path, cipher: VolumeCipher = NO_CIPHER) -> Iterator[StoredIndex]:
     """The index at `path`, for reading only. CorruptData if it is none."""
     try:
         environment = lmdb.open(str(path), readonly=True, lock=False, create=False, max_dbs=8)
     except lmdb.Error as error:
         raise CorruptData(f"the page index in {path} does not open: {error}") from error
     try:
-        tables = {
-            name: environment.open_db(name.encode(), create=False)
-            for name in ("layers", "versions")
-        }
+        layers = environment.open_db(_TABLE_NAMES.layers, create=False)
+        images = environment.open_db(_TABLE_NAMES.images, create=False)
         with environment.begin() as transaction:
-            yield StoredIndex(path, vault, transaction, **tables)
+            yield StoredIndex(path, cipher, transaction, layers=layers, images=images)
     except lmdb.Error as error:
         raise CorruptData(f"the page index in {path} cannot be read: {error}") from error
     finally:

@@ -21,22 +21,22 @@ from storage_node.index.entries import PAGE_KEY_BYTES
 
 LISTED: Final = struct.Struct(f"<{PAGE_KEY_BYTES}s7xQ")
 """A page's key and its newest entry."""
-_FIRST_ROOM: Final = 64
+_FIRST_CAPACITY: Final = 64
 """Most pages have no more entries. The others are gone through twice."""
-_HOTTEST: Final = 1 << 31
+_MAX_HOT_AT: Final = 1 << 31
 
-_BRIEF: Final[dict[str, tuple[Any, ...]]] = {
+_HOLDING_GIL: Final[dict[str, tuple[Any, ...]]] = {
     "new": (c_void_p, c_uint32),
     "free": (None, c_void_p),
     "add": (c_bool, c_void_p, c_char_p, c_uint64),
-    "cut_back": (None, c_void_p, c_uint64),
+    "roll_back": (None, c_void_p, c_uint64),
     "take_hot": (None, c_void_p, c_void_p),
     "newest": (c_uint64, c_void_p, c_char_p),
     "newest_of": (c_bool, c_void_p, c_char_p, c_uint32, c_uint32, c_void_p),
     "entries": (c_size_t, c_void_p, c_char_p, c_uint64, c_size_t, c_void_p, c_void_p),
 }
 """These keep the GIL: to get it back may take a thousand times as long as they do."""
-_LONG: Final[dict[str, tuple[Any, ...]]] = {
+_RELEASING_GIL: Final[dict[str, tuple[Any, ...]]] = {
     "take": (c_bool, c_void_p, c_void_p),
     "list": (c_size_t, c_void_p, c_void_p, c_void_p),
     "lay_out": (None, c_void_p, c_char_p, c_size_t, c_void_p, c_void_p, c_size_t),
@@ -54,7 +54,10 @@ def _functions() -> SimpleNamespace:
     return SimpleNamespace(
         **{
             name: prototype(*types)((f"boreal_table_{name}", libraries.load("boreal_native")))
-            for prototype, functions in ((ctypes.PYFUNCTYPE, _BRIEF), (ctypes.CFUNCTYPE, _LONG))
+            for prototype, functions in (
+                (ctypes.PYFUNCTYPE, _HOLDING_GIL),
+                (ctypes.CFUNCTYPE, _RELEASING_GIL),
+            )
             for name, types in functions.items()
         }
     )
@@ -69,7 +72,7 @@ class PageTable:
     def __init__(self, hot_at: int) -> None:
         """A page is hot each time it has `hot_at` more entries, a power of two."""
         self._c = _functions()
-        self._table = self._c.new(min(hot_at, _HOTTEST))
+        self._table = self._c.new(min(hot_at, _MAX_HOT_AT))
         if not self._table:
             raise MemoryError("no room for a layer of the page index")
         weakref.finalize(self, self._c.free, self._table).atexit = False
@@ -99,15 +102,15 @@ class PageTable:
         if not self._c.take(self._table, found.address):
             raise MemoryError("no room for entries of the page index")
 
-    def cut_back(self, end: int) -> None:
+    def roll_back(self, end: int) -> None:
         """Take out the entries from `end` on."""
-        self._c.cut_back(self._table, end)
+        self._c.roll_back(self._table, end)
 
     def take_hot(self) -> list[bytes]:
         """The key of a page for each time it was hot since the last call."""
-        room = ctypes.create_string_buffer(self._counts.hots * PAGE_KEY_BYTES)
-        self._c.take_hot(self._table, room)
-        keys = room.raw
+        capacity = ctypes.create_string_buffer(self._counts.hots * PAGE_KEY_BYTES)
+        self._c.take_hot(self._table, capacity)
+        keys = capacity.raw
         return [keys[at : at + PAGE_KEY_BYTES] for at in range(0, len(keys), PAGE_KEY_BYTES)]
 
     def newest(self, key: bytes) -> int:
@@ -125,13 +128,13 @@ class PageTable:
 
     def entries(self, key: bytes, since: int = 0) -> list[int]:
         """The page's entries from `since` on, ascending."""
-        room = _FIRST_ROOM
+        capacity = _FIRST_CAPACITY
         while True:
-            entries = _words(room)
-            count = self._c.entries(self._table, key, since, room, _at(entries), None)
-            if count <= room:
+            entries = _words(capacity)
+            count = self._c.entries(self._table, key, since, capacity, _at(entries), None)
+            if count <= capacity:
                 return entries[:count][::-1].tolist()
-            room = count
+            capacity = count
 
     def clears(self, key: bytes, since: int = 0) -> tuple[array[int], array[int]]:
         """Of the plain records from `since` on that clear bits of this map page: their starts,

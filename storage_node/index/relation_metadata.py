@@ -1,7 +1,7 @@
 """What happened to whole forks and databases, by LSN: sizes, cuts, drops, copies.
 
 Three histories, each of (key, LSN) -> value: sizes and cuts by fork, databases by (tablespace,
-database). What is not sealed yet is in memory (`Facts`), the rest in LMDB tables under
+database). What is not sealed yet is in memory (`RelationMetadata`), the rest in LMDB tables under
 `key + LSN`, big-endian, so that "the newest at or below this LSN" is one seek. A view looks at the
 memory first: what is there is newer than anything on disk, or the same.
 
@@ -39,7 +39,7 @@ History = dict[bytes, list[tuple[int, bytes]]]
 """By key: (LSN, value), ascending."""
 
 
-class Ground(NamedTuple):
+class PageOrigin(NamedTuple):
     """What lies beneath a page's history: only what is at or past `since` counts.
 
     `source` is the page this one was copied from (as of `since`); if there is none the page began
@@ -52,11 +52,11 @@ class Ground(NamedTuple):
 
 
 @dataclass(slots=True)
-class Facts:
+class RelationMetadata:
     """What a stretch of log adds to the three histories."""
 
     sizes: History = field(default_factory=dict)
-    cuts: History = field(default_factory=dict)
+    truncations: History = field(default_factory=dict)
     databases: History = field(default_factory=dict)
 
     def resize(self, fork: RelationFork, lsn: int, blocks: int | None) -> None:
@@ -64,9 +64,9 @@ class Facts:
         value = _BLOCKS.pack(ABSENT if blocks is None else blocks)
         self.sizes.setdefault(fork_key(fork), []).append((lsn, value))
 
-    def cut(self, fork: RelationFork, lsn: int, blocks: int) -> None:
+    def truncate(self, fork: RelationFork, lsn: int, blocks: int) -> None:
         """Whatever the fork held at or past `blocks` before `lsn` is gone for good."""
-        self.cuts.setdefault(fork_key(fork), []).append((lsn, _BLOCKS.pack(blocks)))
+        self.truncations.setdefault(fork_key(fork), []).append((lsn, _BLOCKS.pack(blocks)))
 
     def drop_database(self, tablespace: int, database: int, lsn: int) -> None:
         """From `lsn` on nothing of the database's past is left in the tablespace."""
@@ -79,9 +79,9 @@ class Facts:
         key = database_key(tablespace, database)
         self.databases.setdefault(key, []).append((lsn, _SOURCE.pack(*source)))
 
-    def cut_back(self, end: int) -> None:
+    def roll_back(self, end: int) -> None:
         """Take out what happened after `end`."""
-        for name in FACT_TABLES:
+        for name in METADATA_TABLES:
             history: History = getattr(self, name)
             for key, items in list(history.items()):
                 while items and items[-1][0] > end:
@@ -91,7 +91,7 @@ class Facts:
 
     def rows(self) -> Iterator[tuple[str, list[tuple[bytes, bytes]]]]:
         """What goes into each table."""
-        for name in FACT_TABLES:
+        for name in METADATA_TABLES:
             history: History = getattr(self, name)
             yield (
                 name,
@@ -103,7 +103,7 @@ class Facts:
             )
 
 
-FACT_TABLES: Final = ("sizes", "cuts", "databases")
+METADATA_TABLES: Final = ("sizes", "truncations", "databases")
 
 
 class _Table:
@@ -140,15 +140,17 @@ class _Table:
         return found
 
 
-class FactView:
+class MetadataView:
     """All facts as of one LMDB transaction, for any LSN from the trimmed one to the indexed."""
 
-    def __init__(self, cursors: Sequence[Any], memory: Sequence[Facts], imported_lsn: Lsn) -> None:
-        """`cursors` in the order of FACT_TABLES; `memory` newest first."""
-        sizes, cuts, databases = cursors
-        self._sizes = _Table(sizes, [facts.sizes for facts in memory])
-        self._cuts = _Table(cuts, [facts.cuts for facts in memory])
-        self._databases = _Table(databases, [facts.databases for facts in memory])
+    def __init__(
+        self, cursors: Sequence[Any], memory: Sequence[RelationMetadata], imported_lsn: Lsn
+    ) -> None:
+        """`cursors` in the order of METADATA_TABLES; `memory` newest first."""
+        sizes, truncations, databases = cursors
+        self._sizes = _Table(sizes, [metadata.sizes for metadata in memory])
+        self._truncations = _Table(truncations, [metadata.truncations for metadata in memory])
+        self._databases = _Table(databases, [metadata.databases for metadata in memory])
         self._imported_lsn = imported_lsn
 
     def size(self, fork: RelationFork, lsn: int) -> int | None:
@@ -160,24 +162,28 @@ class FactView:
         at, source = event
         return None if source is None else self.size(_moved(fork, source), at - 1)
 
-    def ground(self, page: PageKey, lsn: int) -> Ground:
+    def origin(self, page: PageKey, lsn: int) -> PageOrigin:
         """The newest thing at or below `lsn` that made all the page's earlier history void."""
         fork, block = page
-        cut = self._cut(fork, block, lsn)
+        truncate = self._last_truncation(fork, block, lsn)
         event = self._database_event(fork.tablespace, fork.database, lsn)
-        if event is not None and event[0] > cut:
+        if event is not None and event[0] > truncate:
             at, source = event
             if source is None:
-                return Ground(Lsn(at))
-            return Ground(Lsn(at), PageKey(_moved(fork, source), block))
-        return Ground(Lsn(cut)) if cut else Ground(self._imported_lsn, imported=True)
+                return PageOrigin(Lsn(at))
+            return PageOrigin(Lsn(at), PageKey(_moved(fork, source), block))
+        return (
+            PageOrigin(Lsn(truncate)) if truncate else PageOrigin(self._imported_lsn, imported=True)
+        )
 
-    def latest_ground(self, fork: RelationFork, lsn: int) -> int:
+    def latest_origin(self, fork: RelationFork, lsn: int) -> int:
         """No page of the fork has a newer ground as of `lsn` than one at this LSN."""
-        cut = self._cuts.last(fork_key(fork), lsn)
+        truncate = self._truncations.last(fork_key(fork), lsn)
         event = self._database_event(fork.tablespace, fork.database, lsn)
         return max(
-            self._imported_lsn, 0 if cut is None else cut[0], 0 if event is None else event[0]
+            self._imported_lsn,
+            0 if truncate is None else truncate[0],
+            0 if event is None else event[0],
         )
 
     def relations(self, lsn: int) -> dict[RelationFork, int]:
@@ -237,24 +243,24 @@ class FactView:
             return None
         return found[0], _SOURCE.unpack(found[1]) if found[1] else None
 
-    def _cut(self, fork: RelationFork, block: int, lsn: int) -> int:
+    def _last_truncation(self, fork: RelationFork, block: int, lsn: int) -> int:
         """The newest cut at or below `lsn` that took `block`; 0 if none did."""
         key = fork_key(fork)
-        found = self._cuts.last(key, lsn)
+        found = self._truncations.last(key, lsn)
         while found is not None:
             at, value = found
             if _BLOCKS.unpack(value)[0] <= block:
                 return at
-            found = self._cuts.last(key, at - 1)
+            found = self._truncations.last(key, at - 1)
         return 0
 
 
-def initial_sizes(forks: Iterable[tuple[RelationFork, int]], lsn: int) -> Facts:
+def initial_sizes(forks: Iterable[tuple[RelationFork, int]], lsn: int) -> RelationMetadata:
     """The sizes a volume begins with."""
-    facts = Facts()
+    metadata = RelationMetadata()
     for fork, blocks in forks:
-        facts.resize(fork, lsn, blocks)
-    return facts
+        metadata.resize(fork, lsn, blocks)
+    return metadata
 
 
 def _moved(fork: RelationFork, database: tuple[int, int]) -> RelationFork:

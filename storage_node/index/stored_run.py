@@ -17,12 +17,12 @@ from boreal.types import PAGE_BYTES
 class StoredRun:
     """Pages back to back, with zeros where there is none; and which there are."""
 
-    __slots__ = ("_page_bytes", "pages", "there")
+    __slots__ = ("_page_bytes", "pages", "present")
 
     def __init__(self, blocks: int, page_bytes: int = PAGE_BYTES) -> None:  # TEMPORARY: default
         self._page_bytes = page_bytes
         self.pages = bytearray(blocks * self._page_bytes)
-        self.there = bytearray(blocks)
+        self.present = bytearray(blocks)
 
     def take(self, rows: Sequence[tuple[bytes, bytes]], *, first: int, since: int) -> None:
         """Take the pages of these versions, one a block, unless they are older than `since`.
@@ -36,21 +36,21 @@ class StoredRun:
             b"".join(values),
             array("I", map(len, values)).tobytes(),
             ctypes.c_uint32(first),
-            ctypes.c_uint32(len(self.there)),
+            ctypes.c_uint32(len(self.present)),
             ctypes.c_uint64(since),
             ctypes.c_size_t(self._page_bytes),
             (ctypes.c_char * len(self.pages)).from_buffer(self.pages),
-            (ctypes.c_char * len(self.there)).from_buffer(self.there),
+            (ctypes.c_char * len(self.present)).from_buffer(self.present),
         )
 
     def put(self, at: int, page: bytes | None) -> None:
         """Page number `at` is this one, made in another way; None: there is none."""
         if page is not None:
             self.pages[at * self._page_bytes : (at + 1) * self._page_bytes] = page
-        self.there[at] = page is not None
+        self.present[at] = page is not None
 
     def page(self, at: int) -> bytes | None:
         """Page number `at`; None: there is none."""
-        if not self.there[at]:
+        if not self.present[at]:
             return None
         return memoryview(self.pages)[at * self._page_bytes : (at + 1) * self._page_bytes].tobytes()

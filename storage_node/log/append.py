@@ -9,8 +9,8 @@ from boreal.errors import BorealError, Internal
 from boreal.observability import logs
 from boreal.rpc.edge import error_to_wire
 from boreal.rpc.generated import storage_pb2
-from storage_node.backpressure import Pressure
-from storage_node.log.append_thread import Lending
+from storage_node.backpressure import Backpressure
+from storage_node.log.append_thread import AppendThread
 from storage_node.log.segment import Segment
 from storage_node.log.volumes import Volumes
 
@@ -31,7 +31,7 @@ class AppendHandler:
     """Answers appends in order. What it acknowledges is durable."""
 
     def __init__(
-        self, volumes: Volumes, on_advance: Callable[[], None], pressure: Pressure
+        self, volumes: Volumes, on_advance: Callable[[], None], pressure: Backpressure
     ) -> None:
         """`on_advance` is called when there is more to make pages of; it must not wait."""
         self._volumes = volumes
@@ -40,11 +40,11 @@ class AppendHandler:
 
     def handle(self, requests: Iterable[storage_pb2.AppendRequest]) -> Answers:
         """One response for each request. Never raises."""
-        taken = [self._stage(request) for request in requests]
+        staged = [self._stage(request) for request in requests]
         flushed: dict[Segment, storage_pb2.AppendResponse] = {}
         responses = []
         delay_s, advanced = 0.0, False
-        for outcome in taken:
+        for outcome in staged:
             if not isinstance(outcome, Segment):
                 responses.append(storage_pb2.AppendResponse(error=error_to_wire(outcome)))
                 continue
@@ -60,16 +60,16 @@ class AppendHandler:
             self._on_advance()
         return Answers(responses, delay_s, next(reversed(flushed), None))
 
-    def take(self, segment: Segment, frame: bytes) -> bytes | None:
+    def append_frame(self, segment: Segment, frame: bytes) -> bytes | None:
         """The framed answer to a frame with an ordinary append to `segment`; None: `handle` it."""
-        answer = segment.take(frame, self._pressure.soft_bytes)
+        answer = segment.append_frame(frame, self._pressure.soft_bytes)
         if answer is not None:
             self._on_advance()
         return answer
 
-    def lend(self, segment: Segment, to: Lending) -> bool:
+    def attach_thread(self, segment: Segment, thread: AppendThread) -> bool:
         """Have its thread take ordinary appends; False: not now. Call `grown` as it does."""
-        return segment.lend(to, self._pressure.soft_bytes)
+        return segment.attach_thread(thread, self._pressure.soft_bytes)
 
     def grown(self) -> None:
         """Somebody else has appended."""
@@ -84,7 +84,7 @@ class AppendHandler:
             return error
         except OSError as error:
             return _unexpected(error)
-        segment.heard_writer(with_data=bool(data), pgmrpl=request.pgmrpl)
+        segment.note_writer_append(with_data=bool(data), pgmrpl=request.pgmrpl)
         return segment
 
     def _flush(self, segment: Segment) -> storage_pb2.AppendResponse:

@@ -13,7 +13,7 @@
 
 enum {
 	ZEROS_AHEAD = 128 * 1024,	/* segment_file.py says why */
-	MOST_LOG = 1024 * 1024,		/* in an append (boreal/frames.py) */
+	MAX_APPEND_BYTES = 1024 * 1024,		/* in an append (boreal/frames.py) */
 	LENGTH_BYTES = 4,			/* before each message */
 	CHECKSUMS_AT = 64,			/* in a file's sidecar */
 };
@@ -119,7 +119,7 @@ read_request(const uint8_t *at, const uint8_t *end, struct request *request)
 
 /* Whether every WAL page that begins in the data says that it belongs there, as most do. */
 static bool
-right_pages(const uint8_t *data, size_t bytes, uint64_t at)
+valid_page_headers(const uint8_t *data, size_t bytes, uint64_t at)
 {
 	for (size_t first = -at % PAGE_BYTES; first + 16 <= bytes; first += PAGE_BYTES)
 		if (u16(data + first) != LOG_PAGE_MAGIC || u64(data + first + 8) != at + first)
@@ -144,19 +144,19 @@ write_all(int file, const uint8_t *data, size_t bytes, off_t at)
 
 /* Take written bytes into the checksums. */
 static void
-absorb(struct place *place, const uint8_t *data, size_t bytes)
+update_checksums(struct append_state *append, const uint8_t *data, size_t bytes)
 {
-	uint32_t *checksums = (uint32_t *) ((uint8_t *) place->sidecar + CHECKSUMS_AT);
+	uint32_t *checksums = (uint32_t *) ((uint8_t *) append->sidecar + CHECKSUMS_AT);
 
 	while (bytes) {
-		size_t room = PAGE_BYTES - place->filled % PAGE_BYTES;
+		size_t room = PAGE_BYTES - append->filled % PAGE_BYTES;
 		size_t piece = bytes < room ? bytes : room;
 
-		place->crc = (uint32_t) ~crc32c(~(uint32_t) place->crc, data, piece);
-		place->filled += piece;
+		append->crc = (uint32_t) ~crc32c(~(uint32_t) append->crc, data, piece);
+		append->filled += piece;
 		if (piece == room) {
-			checksums[place->filled / PAGE_BYTES - 1] = (uint32_t) place->crc;
-			place->crc = 0;
+			checksums[append->filled / PAGE_BYTES - 1] = (uint32_t) append->crc;
+			append->crc = 0;
 		}
 		data += piece;
 		bytes -= piece;
@@ -179,7 +179,7 @@ publish(uint64_t *word, uint64_t value)
 }
 
 static uint64_t
-larger(uint64_t one, uint64_t other)
+max_u64(uint64_t one, uint64_t other)
 {
 	return one > other ? one : other;
 }
@@ -202,57 +202,57 @@ write_answer(uint8_t *answer, uint64_t scl)
 
 /* Whether a frame holds one AppendRequest of the present writer, for where the log ends. */
 static bool
-comes_next(const uint8_t *volume, size_t volume_bytes, const uint8_t *frame, size_t frame_bytes,
-		   const struct place *place, struct request *request)
+is_next_append(const uint8_t *volume, size_t volume_bytes, const uint8_t *frame, size_t frame_bytes,
+		   const struct append_state *append, struct request *request)
 {
 	return frame_bytes >= LENGTH_BYTES
 		&& __builtin_bswap32(u32(frame)) == frame_bytes - LENGTH_BYTES
 		&& read_request(frame + LENGTH_BYTES, frame + frame_bytes, request)
 		&& request->volume_bytes == volume_bytes
 		&& memcmp(request->volume, volume, volume_bytes) == 0
-		&& request->epoch == place->epoch && request->start == place->begin + place->filled;
+		&& request->epoch == append->epoch && request->start == append->begin + append->filled;
 }
 
 /* Whether a frame holds one AppendRequest, with the bytes that come next and nothing unusual. */
 static bool
-is_ordinary(const uint8_t *volume, size_t volume_bytes, const uint8_t *frame, size_t frame_bytes,
-			const struct place *place, struct request *request)
+is_fast_path(const uint8_t *volume, size_t volume_bytes, const uint8_t *frame, size_t frame_bytes,
+			const struct append_state *append, struct request *request)
 {
-	uint64_t scl = place->begin + place->filled, end, indexed;
+	uint64_t scl = append->begin + append->filled, end, indexed;
 
-	if (!comes_next(volume, volume_bytes, frame, frame_bytes, place, request)
-		|| !request->data_bytes || request->data_bytes > MOST_LOG
-		|| place->filled + request->data_bytes >= LOG_SEGMENT_BYTES
-		|| !right_pages(request->data, request->data_bytes, scl))
+	if (!is_next_append(volume, volume_bytes, frame, frame_bytes, append, request)
+		|| !request->data_bytes || request->data_bytes > MAX_APPEND_BYTES
+		|| append->filled + request->data_bytes >= LOG_SEGMENT_BYTES
+		|| !valid_page_headers(request->data, request->data_bytes, scl))
 		return false;
 	end = scl + request->data_bytes;
-	indexed = larger(place->shared[INDEXED], place->shared[START]);
-	return end <= indexed || end - indexed <= place->most_lag;
+	indexed = max_u64(append->shared[INDEXED], append->shared[START]);
+	return end <= indexed || end - indexed <= append->max_lag;
 }
 
 /* Note what the writer told besides its log, which now ends at `end`. */
 static void
-heed(struct place *place, const struct request *request, uint64_t end)
+note_positions(struct append_state *append, const struct request *request, uint64_t end)
 {
-	place->told_vdl = request->vdl;
-	place->vdl = larger(place->vdl, request->vdl < end ? request->vdl : end);
-	if (request->pgmrpl > place->shared[PGMRPL])
-		publish(place->shared + PGMRPL, request->pgmrpl);
+	append->writer_vdl = request->vdl;
+	append->vdl = max_u64(append->vdl, request->vdl < end ? request->vdl : end);
+	if (request->pgmrpl > append->shared[PGMRPL])
+		publish(append->shared + PGMRPL, request->pgmrpl);
 }
 
 int
-greet(const uint8_t *volume, size_t volume_bytes, const uint8_t *frame, size_t frame_bytes,
-	  struct place *place)
+keepalive(const uint8_t *volume, size_t volume_bytes, const uint8_t *frame, size_t frame_bytes,
+	  struct append_state *append)
 {
 	struct request request = {0};
-	uint64_t scl = place->begin + place->filled;
+	uint64_t scl = append->begin + append->filled;
 
-	if (!comes_next(volume, volume_bytes, frame, frame_bytes, place, &request)
+	if (!is_next_append(volume, volume_bytes, frame, frame_bytes, append, &request)
 		|| request.data_bytes)
 		return 0;
-	heed(place, &request, scl);
-	publish(place->shared + VDL, place->vdl);
-	return write_answer(place->answer, scl);
+	note_positions(append, &request, scl);
+	publish(append->shared + VDL, append->vdl);
+	return write_answer(append->answer, scl);
 }
 
 /*
@@ -260,19 +260,19 @@ greet(const uint8_t *volume, size_t volume_bytes, const uint8_t *frame, size_t f
  * written: the length of the answer once it is durable. 0: it is not that ordinary.
  */
 EXPORT int
-boreal_look(const uint8_t *volume, size_t volume_bytes, const uint8_t *frame, size_t frame_bytes,
-			struct place *place)
+boreal_parse_append(const uint8_t *volume, size_t volume_bytes, const uint8_t *frame, size_t frame_bytes,
+			struct append_state *append)
 {
 	struct request request = {0};
 	uint64_t end;
 
-	if (!is_ordinary(volume, volume_bytes, frame, frame_bytes, place, &request))
+	if (!is_fast_path(volume, volume_bytes, frame, frame_bytes, append, &request))
 		return 0;
-	place->data_at = request.data - frame;
-	place->data_bytes = request.data_bytes;
-	end = place->begin + place->filled + request.data_bytes;
-	heed(place, &request, end);
-	return write_answer(place->answer, end);
+	append->data_at = request.data - frame;
+	append->data_bytes = request.data_bytes;
+	end = append->begin + append->filled + request.data_bytes;
+	note_positions(append, &request, end);
+	return write_answer(append->answer, end);
 }
 
 /*
@@ -282,34 +282,34 @@ boreal_look(const uint8_t *volume, size_t volume_bytes, const uint8_t *frame, si
  */
 EXPORT int
 boreal_append(const uint8_t *volume, size_t volume_bytes, const uint8_t *frame, size_t frame_bytes,
-			  struct place *place)
+			  struct append_state *append)
 {
 	static uint8_t zeros[ZEROS_AHEAD];
 	struct request request = {0};
 	uint64_t end, began;
 
-	if (!is_ordinary(volume, volume_bytes, frame, frame_bytes, place, &request))
+	if (!is_fast_path(volume, volume_bytes, frame, frame_bytes, append, &request))
 		return 0;
-	end = place->begin + place->filled + request.data_bytes;
+	end = append->begin + append->filled + request.data_bytes;
 
-	place->written = larger(place->written, place->filled + request.data_bytes);
-	if (!write_all(place->file, request.data, request.data_bytes, place->filled))
+	append->written = max_u64(append->written, append->filled + request.data_bytes);
+	if (!write_all(append->file, request.data, request.data_bytes, append->filled))
 		return -1;
-	if (end - place->begin > place->zeroed && request.data_bytes < ZEROS_AHEAD) {
-		uint64_t from = end - place->begin, ahead = -from % ZEROS_AHEAD;
+	if (end - append->begin > append->zeroed && request.data_bytes < ZEROS_AHEAD) {
+		uint64_t from = end - append->begin, ahead = -from % ZEROS_AHEAD;
 
-		(void) !write_all(place->file, zeros, ahead, from);	/* it reads as zeros in any case */
-		place->zeroed = from + ahead;
+		(void) !write_all(append->file, zeros, ahead, from);	/* it reads as zeros in any case */
+		append->zeroed = from + ahead;
 	}
-	absorb(place, request.data, request.data_bytes);
+	update_checksums(append, request.data, request.data_bytes);
 	began = now_ns();
-	if (fdatasync(place->file) != 0)
+	if (fdatasync(append->file) != 0)
 		return -1;
-	place->sync_ns = now_ns() - began;
+	append->sync_ns = now_ns() - began;
 
-	publish(place->sidecar + TAIL, place->filled << 32 | place->crc);
-	publish(place->shared + SCL, end);
-	heed(place, &request, end);
-	publish(place->shared + VDL, place->vdl);
-	return write_answer(place->answer, end);
+	publish(append->sidecar + TAIL, append->filled << 32 | append->crc);
+	publish(append->shared + SCL, end);
+	note_positions(append, &request, end);
+	publish(append->shared + VDL, append->vdl);
+	return write_answer(append->answer, end);
 }

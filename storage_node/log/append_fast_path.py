@@ -15,35 +15,35 @@ from boreal.types import Epoch, Lsn
 from storage_node.log.segment_file import SegmentFile
 from storage_node.shared_state import SharedState
 
-_PLACE: Final = struct.Struct("=qQQQQQQQQQQQQ32sQQ")
+_APPEND_STATE: Final = struct.Struct("=qQQQQQQQQQQQQ32sQQ")
 """quick_append.h: struct place."""
 _DISK_FAILED: Final = -1
 
 
-class Taken(NamedTuple):
+class AppendResult(NamedTuple):
     """An append that is durable."""
 
     answer: bytes
     """Framed."""
     vdl: Lsn
     """What the segment knows of it now."""
-    told_vdl: Lsn
+    writer_vdl: Lsn
     """The writer's own, which may be ahead of the segment's log."""
     sync_s: float
 
 
-class QuickAppend:
+class FastAppend:
     """The compiled function with its memory. One call at a time."""
 
     def __init__(self, library: ctypes.CDLL) -> None:
         self.library = library
         """For who lends (storage_node.log.append_thread)."""
         self._append = library.boreal_append
-        self._look = library.boreal_look
-        for function in (self._append, self._look):
+        self._parse = library.boreal_parse_append
+        for function in (self._append, self._parse):
             function.argtypes = (*(ctypes.c_char_p, ctypes.c_size_t) * 2, ctypes.c_void_p)
-        self._place = bytearray(_PLACE.size)
-        self._address = ctypes.addressof(ctypes.c_char.from_buffer(self._place))
+        self._state = bytearray(_APPEND_STATE.size)
+        self._address = ctypes.addressof(ctypes.c_char.from_buffer(self._state))
 
     def __call__(
         self,
@@ -54,32 +54,32 @@ class QuickAppend:
         *,
         epoch: Epoch,
         vdl: Lsn,
-        most_lag_bytes: int,
-    ) -> Taken | None:
+        max_lag_bytes: int,
+    ) -> AppendResult | None:
         """Append what a framed AppendRequest brings to `file`, where the log ends. Durable, and
         told to `shared`.
 
-        None if it asks for anything but that, or the index lags by more than `most_lag_bytes`, or
+        None if it asks for anything but that, or the index lags by more than `max_lag_bytes`, or
         the disk failed it: then nothing was done that counts.
         """
-        place, before = self._place, file.progress
-        _PLACE.pack_into(
-            *(place, 0, file.descriptor, file.start, file.sidecar.address, shared.address),
-            *(epoch, vdl, most_lag_bytes, *before, 0, 0, b"", 0, 0),
+        state, before = self._state, file.progress
+        _APPEND_STATE.pack_into(
+            *(state, 0, file.descriptor, file.start, file.sidecar.address, shared.address),
+            *(epoch, vdl, max_lag_bytes, *before, 0, 0, b"", 0, 0),
         )
         length = self._append(volume, len(volume), frame, len(frame), self._address)
         if length == 0:
             return None
-        *_, vdl_now, _, filled, written, zeroed, crc, told, sync_ns, answer, _, _ = _PLACE.unpack(
-            place
+        *_, vdl_now, _, filled, written, zeroed, crc, writer_vdl, sync_ns, answer, _, _ = (
+            _APPEND_STATE.unpack(state)
         )
         if length == _DISK_FAILED:
             file.progress = before._replace(written=written, zeroed=before.filled)
             return None
         file.progress = type(before)(filled, written, zeroed, crc)
-        return Taken(answer[:length], Lsn(vdl_now), Lsn(told), sync_ns / 1e9)
+        return AppendResult(answer[:length], Lsn(vdl_now), Lsn(writer_vdl), sync_ns / 1e9)
 
-    def look(
+    def parse(
         self,
         volume: bytes,
         frame: bytes,
@@ -89,26 +89,28 @@ class QuickAppend:
         scl: Lsn,
         epoch: Epoch,
         vdl: Lsn,
-        most_lag_bytes: int,
-    ) -> tuple[bytes, Taken] | None:
+        max_lag_bytes: int,
+    ) -> tuple[bytes, AppendResult] | None:
         """The log that a framed AppendRequest brings, and what there is to say once it is durable.
 
         For an encrypted volume, whose log ends at `scl` in the file that begins at `begin`. None if
-        it asks for anything but that, or the index lags by more than `most_lag_bytes`.
+        it asks for anything but that, or the index lags by more than `max_lag_bytes`.
         """
-        place = self._place
-        _PLACE.pack_into(
-            *(place, 0, -1, begin, 0, shared.address, epoch, vdl, most_lag_bytes),
+        state = self._state
+        _APPEND_STATE.pack_into(
+            *(state, 0, -1, begin, 0, shared.address, epoch, vdl, max_lag_bytes),
             *(scl - begin, 0, 0, 0, 0, 0, b"", 0, 0),
         )
-        length = self._look(volume, len(volume), frame, len(frame), self._address)
+        length = self._parse(volume, len(volume), frame, len(frame), self._address)
         if length == 0:
             return None
-        *_, vdl_now, _, _, _, _, _, told, _, answer, at, size = _PLACE.unpack(place)
-        return frame[at : at + size], Taken(answer[:length], Lsn(vdl_now), Lsn(told), 0.0)
+        *_, vdl_now, _, _, _, _, _, writer_vdl, _, answer, at, size = _APPEND_STATE.unpack(state)
+        return frame[at : at + size], AppendResult(
+            answer[:length], Lsn(vdl_now), Lsn(writer_vdl), 0.0
+        )
 
 
 @cache
-def quick_append() -> QuickAppend:
+def fast_append() -> FastAppend:
     """The one instance of this process."""
-    return QuickAppend(libraries.load("boreal_append"))
+    return FastAppend(libraries.load("boreal_append"))

@@ -17,97 +17,97 @@
 #include "append_fast_path.h"
 
 enum {
-	ROOM = 1024 * 1024 + 4096,	/* for a frame with the most log there is in one */
+	BUFFER_BYTES = 1024 * 1024 + 4096,	/* for a frame with the most log there is in one */
 	LENGTH_BYTES = 4,
-	WIDTHS = 65,				/* boreal/observability/histogram.py */
+	BUCKETS = 65,				/* boreal/observability/histogram.py */
 };
 
 /* lending.py: _Lane. */
-struct lane {
-	struct place place;
+struct thread_state {
+	struct append_state append;
 	const uint8_t *volume;
 	uint64_t volume_bytes;
 	int64_t connection;
-	int64_t wanted;				/* an eventfd: readable once Python wants everything back */
-	int64_t told;				/* another one, which wakes Python */
+	int64_t stop;				/* an eventfd: readable once Python wants everything back */
+	int64_t wakeup;				/* another one, which wakes Python */
 	uint64_t watched;			/* Python looks at the log's growth by itself */
 	uint64_t ended;				/* something came that is not ours to answer */
-	uint64_t appends, told_vdl, heard_ns;	/* all that was taken; the writer's latest */
-	uint64_t sync_us, syncs[WIDTHS];	/* boreal.observability.histogram.Durations */
+	uint64_t appends, writer_vdl, heard_ns;	/* all that was taken; the writer's latest */
+	uint64_t sync_us, syncs[BUCKETS];	/* boreal.observability.histogram.Durations */
 	uint8_t *received;			/* what is not dealt with */
 	uint64_t received_bytes;
-	pthread_t thread;
+	pthread_t id;
 };
 
 static void
-tell(struct lane *lane)
+wake_python(struct thread_state *thread)
 {
 	uint64_t one = 1;
 
-	(void) !write(lane->told, &one, sizeof one);	/* it is readable already, if that fails */
+	(void) !write(thread->wakeup, &one, sizeof one);	/* it is readable already, if that fails */
 }
 
 static void
-count(struct lane *lane)
+count(struct thread_state *thread)
 {
-	uint64_t us = lane->place.sync_ns / 1000;
+	uint64_t us = thread->append.sync_ns / 1000;
 
-	lane->syncs[us ? 64 - __builtin_clzll(us) : 0]++;
-	lane->sync_us += us;
-	__atomic_store_n(&lane->appends, lane->appends + 1, __ATOMIC_RELEASE);
-	if (!__atomic_exchange_n(&lane->watched, 1, __ATOMIC_ACQ_REL))
-		tell(lane);
+	thread->syncs[us ? 64 - __builtin_clzll(us) : 0]++;
+	thread->sync_us += us;
+	__atomic_store_n(&thread->appends, thread->appends + 1, __ATOMIC_RELEASE);
+	if (!__atomic_exchange_n(&thread->watched, 1, __ATOMIC_ACQ_REL))
+		wake_python(thread);
 }
 
 /* Answer the frame that was received first. False: Python has to. */
 static bool
-answer(struct lane *lane, size_t frame_bytes)
+answer(struct thread_state *thread, size_t frame_bytes)
 {
-	struct place before = lane->place;
-	int length = greet(lane->volume, lane->volume_bytes, lane->received, frame_bytes, &lane->place);
-	bool greeted = length > 0;
+	struct append_state before = thread->append;
+	int length = keepalive(thread->volume, thread->volume_bytes, thread->received, frame_bytes, &thread->append);
+	bool is_keepalive = length > 0;
 
-	if (!greeted)
-		length = boreal_append(lane->volume, lane->volume_bytes, lane->received, frame_bytes,
-							   &lane->place);
+	if (!is_keepalive)
+		length = boreal_append(thread->volume, thread->volume_bytes, thread->received, frame_bytes,
+							   &thread->append);
 	if (length <= 0) {
 		if (length < 0) {			/* as QuickAppend does when the disk failed */
-			before.written = lane->place.written;
+			before.written = thread->append.written;
 			before.zeroed = before.filled;
 		}
-		lane->place = before;
+		thread->append = before;
 		return false;
 	}
-	lane->heard_ns = now_ns();
-	if (lane->place.told_vdl > lane->told_vdl)
-		lane->told_vdl = lane->place.told_vdl;
-	if (!greeted)
-		count(lane);
-	lane->received_bytes -= frame_bytes;
-	memmove(lane->received, lane->received + frame_bytes, lane->received_bytes);
+	thread->heard_ns = now_ns();
+	if (thread->append.writer_vdl > thread->writer_vdl)
+		thread->writer_vdl = thread->append.writer_vdl;
+	if (!is_keepalive)
+		count(thread);
+	thread->received_bytes -= frame_bytes;
+	memmove(thread->received, thread->received + frame_bytes, thread->received_bytes);
 	/* It has one append under way, and took every answer before: there is room for a few bytes. */
-	if (send(lane->connection, lane->place.answer, length, MSG_NOSIGNAL | MSG_DONTWAIT) != length)
-		shutdown(lane->connection, SHUT_RDWR);
+	if (send(thread->connection, thread->append.answer, length, MSG_NOSIGNAL | MSG_DONTWAIT) != length)
+		shutdown(thread->connection, SHUT_RDWR);
 	return true;
 }
 
 static void *
 serve(void *argument)
 {
-	struct lane *lane = argument;
+	struct thread_state *thread = argument;
 	struct pollfd events[] = {
-		{.fd = lane->connection, .events = POLLIN}, {.fd = lane->wanted, .events = POLLIN}};
+		{.fd = thread->connection, .events = POLLIN}, {.fd = thread->stop, .events = POLLIN}};
 
 	for (;;) {
 		ssize_t more;
 
-		if (lane->received_bytes >= LENGTH_BYTES) {
-			size_t frame_bytes = LENGTH_BYTES + (size_t) __builtin_bswap32(u32(lane->received));
+		if (thread->received_bytes >= LENGTH_BYTES) {
+			size_t frame_bytes = LENGTH_BYTES + (size_t) __builtin_bswap32(u32(thread->received));
 
-			if (frame_bytes > ROOM)
+			if (frame_bytes > BUFFER_BYTES)
 				break;
-			if (lane->received_bytes >= frame_bytes) {
-				if (!answer(lane, frame_bytes))
+			if (thread->received_bytes >= frame_bytes) {
+				if (!answer(thread, frame_bytes))
 					break;
 				continue;
 			}
@@ -116,53 +116,53 @@ serve(void *argument)
 			break;
 		if (events[1].revents)
 			return NULL;
-		more = recv(lane->connection, lane->received + lane->received_bytes,
-					ROOM - lane->received_bytes, MSG_DONTWAIT);
+		more = recv(thread->connection, thread->received + thread->received_bytes,
+					BUFFER_BYTES - thread->received_bytes, MSG_DONTWAIT);
 		if (more > 0)
-			lane->received_bytes += more;
+			thread->received_bytes += more;
 		else if (more == 0 || (errno != EAGAIN && errno != EINTR))
 			break;					/* the writer has gone: Python sees the same */
 	}
-	__atomic_store_n(&lane->ended, 1, __ATOMIC_RELEASE);
-	tell(lane);
+	__atomic_store_n(&thread->ended, 1, __ATOMIC_RELEASE);
+	wake_python(thread);
 	return NULL;
 }
 
 /* Begin to serve. False: there is no room for a thread, and nothing was done. */
 EXPORT bool
-boreal_lend(struct lane *lane)
+boreal_thread_start(struct thread_state *thread)
 {
 	sigset_t all, before;
 	bool began;
 
-	lane->received = malloc(ROOM);
-	if (lane->received == NULL)
+	thread->received = malloc(BUFFER_BYTES);
+	if (thread->received == NULL)
 		return false;
-	lane->received_bytes = 0;
+	thread->received_bytes = 0;
 	sigfillset(&all);				/* signals are for the threads that know what to do */
 	pthread_sigmask(SIG_SETMASK, &all, &before);
-	began = pthread_create(&lane->thread, NULL, serve, lane) == 0;
+	began = pthread_create(&thread->id, NULL, serve, thread) == 0;
 	pthread_sigmask(SIG_SETMASK, &before, NULL);
 	if (!began)
-		free(lane->received);
+		free(thread->received);
 	return began;
 }
 
 /* Serve no more. Returns once the append under way is done, and its answer sent. */
 EXPORT void
-boreal_recall(struct lane *lane)
+boreal_thread_stop(struct thread_state *thread)
 {
 	uint64_t count = 1;
 
-	(void) !write(lane->wanted, &count, sizeof count);
-	pthread_join(lane->thread, NULL);
-	(void) !read(lane->wanted, &count, sizeof count);
+	(void) !write(thread->stop, &count, sizeof count);
+	pthread_join(thread->id, NULL);
+	(void) !read(thread->stop, &count, sizeof count);
 }
 
 /* Forget what was received, which the caller has taken over. */
 EXPORT void
-boreal_release(struct lane *lane)
+boreal_thread_release(struct thread_state *thread)
 {
-	free(lane->received);
-	lane->received = NULL;
+	free(thread->received);
+	thread->received = NULL;
 }

@@ -17,11 +17,11 @@ from boreal.types import Epoch, Lsn
 from storage_node.log.segment_file import Progress, SegmentFile
 from storage_node.shared_state import SharedState
 
-_WIDTHS: Final = 65
+_BUCKETS: Final = 65
 """Of boreal.observability.histogram's counts."""
 
 
-class _Place(ctypes.Structure):
+class _AppendState(ctypes.Structure):
     """quick_append.h: struct place."""
 
     _fields_ = (
@@ -31,12 +31,12 @@ class _Place(ctypes.Structure):
         ("shared", ctypes.c_uint64),
         ("epoch", ctypes.c_uint64),
         ("vdl", ctypes.c_uint64),
-        ("most_lag", ctypes.c_uint64),
+        ("max_lag", ctypes.c_uint64),
         ("filled", ctypes.c_uint64),
         ("written", ctypes.c_uint64),
         ("zeroed", ctypes.c_uint64),
         ("crc", ctypes.c_uint64),
-        ("told_vdl", ctypes.c_uint64),
+        ("writer_vdl", ctypes.c_uint64),
         ("sync_ns", ctypes.c_uint64),
         ("answer", ctypes.c_uint8 * 32),
         ("data_at", ctypes.c_uint64),
@@ -44,23 +44,23 @@ class _Place(ctypes.Structure):
     )
 
 
-class _Lane(ctypes.Structure):
+class _ThreadState(ctypes.Structure):
     """lent_lane.c: struct lane."""
 
     _fields_ = (
-        ("place", _Place),
+        ("append", _AppendState),
         ("volume", ctypes.c_char_p),
         ("volume_bytes", ctypes.c_uint64),
         ("connection", ctypes.c_int64),
-        ("wanted", ctypes.c_int64),
-        ("told", ctypes.c_int64),
+        ("stop", ctypes.c_int64),
+        ("wakeup", ctypes.c_int64),
         ("watched", ctypes.c_uint64),
         ("ended", ctypes.c_uint64),
         ("appends", ctypes.c_uint64),
-        ("told_vdl", ctypes.c_uint64),
+        ("writer_vdl", ctypes.c_uint64),
         ("heard_ns", ctypes.c_uint64),
         ("sync_us", ctypes.c_uint64),
-        ("syncs", ctypes.c_uint64 * _WIDTHS),
+        ("syncs", ctypes.c_uint64 * _BUCKETS),
         ("received", ctypes.c_void_p),
         ("received_bytes", ctypes.c_uint64),
         ("thread", ctypes.c_uint64),
@@ -68,11 +68,11 @@ class _Lane(ctypes.Structure):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Taken:
+class AppendStats:
     """What was appended since the last look."""
 
     appends: int
-    told_vdl: Lsn
+    writer_vdl: Lsn
     """The writer's own, which may be ahead of the segment's log."""
     heard_at: float
     """When the writer was heard last, monotonic."""
@@ -80,27 +80,27 @@ class Taken:
     sync_us: int
 
 
-class Lending:
+class AppendThread:
     """One connection, lent again and again. Used by the event loop's thread alone."""
 
-    def __init__(self, library: ctypes.CDLL, connection: int, on_back: Callable[[bytes], None]):
-        """`on_back` is called when the connection is here again, with what was received and not
+    def __init__(self, library: ctypes.CDLL, connection: int, on_detach: Callable[[bytes], None]):
+        """`on_detach` is called when the connection is here again, with what was received and not
         dealt with. It must not wait."""
-        self._lend, self._recall = library.boreal_lend, library.boreal_recall
-        self._lend.restype = ctypes.c_bool
-        self._release = library.boreal_release
-        for function in (self._lend, self._recall, self._release):
-            function.argtypes = (ctypes.POINTER(_Lane),)
-        self.on_back = on_back
-        self.told = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
+        self._start, self._stop = library.boreal_thread_start, library.boreal_thread_stop
+        self._start.restype = ctypes.c_bool
+        self._release = library.boreal_thread_release
+        for function in (self._start, self._stop, self._release):
+            function.argtypes = (ctypes.POINTER(_ThreadState),)
+        self.on_detach = on_detach
+        self.wakeup = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
         """Readable when there is something to look at."""
-        self._wanted = os.eventfd(0, os.EFD_CLOEXEC)
-        self._lane = _Lane(connection=connection, wanted=self._wanted, told=self.told)
+        self._stop_event = os.eventfd(0, os.EFD_CLOEXEC)
+        self._state = _ThreadState(connection=connection, stop=self._stop_event, wakeup=self.wakeup)
         self._seen = (0, 0)
-        self._syncs = (0,) * _WIDTHS
+        self._syncs = (0,) * _BUCKETS
         self._sync_us = 0
 
-    def begin(
+    def attach(
         self,
         volume: bytes,
         file: SegmentFile,
@@ -108,57 +108,57 @@ class Lending:
         *,
         epoch: Epoch,
         vdl: Lsn,
-        most_lag_bytes: int,
+        max_lag_bytes: int,
     ) -> bool:
         """Lend the end of a volume's log, with the connection. False: it cannot be."""
-        lane, place, progress = self._lane, self._lane.place, file.progress
-        lane.volume, lane.volume_bytes = volume, len(volume)
-        lane.ended = lane.watched = 0
-        place.file, place.begin = file.descriptor, file.start
-        place.sidecar, place.shared = file.sidecar.address, shared.address
-        place.epoch, place.vdl, place.most_lag = epoch, vdl, most_lag_bytes
-        place.filled, place.written, place.zeroed, place.crc = progress
-        return bool(self._lend(ctypes.byref(lane)))
+        state, append, progress = self._state, self._state.append, file.progress
+        state.volume, state.volume_bytes = volume, len(volume)
+        state.ended = state.watched = 0
+        append.file, append.begin = file.descriptor, file.start
+        append.sidecar, append.shared = file.sidecar.address, shared.address
+        append.epoch, append.vdl, append.max_lag = epoch, vdl, max_lag_bytes
+        append.filled, append.written, append.zeroed, append.crc = progress
+        return bool(self._start(ctypes.byref(state)))
 
-    def end(self) -> tuple[Progress, bytes]:
+    def detach(self) -> tuple[Progress, bytes]:
         """Have both back: how far the file is written, and what the connection still brought."""
-        lane, place = self._lane, self._lane.place
-        self._recall(ctypes.byref(lane))
-        received = ctypes.string_at(lane.received, lane.received_bytes)
-        self._release(ctypes.byref(lane))
-        return Progress(place.filled, place.written, place.zeroed, place.crc), received
+        state, append = self._state, self._state.append
+        self._stop(ctypes.byref(state))
+        received = ctypes.string_at(state.received, state.received_bytes)
+        self._release(ctypes.byref(state))
+        return Progress(append.filled, append.written, append.zeroed, append.crc), received
 
-    def news(self) -> Taken | None:
+    def new_stats(self) -> AppendStats | None:
         """What was taken since this was asked last; None: nothing."""
-        lane = self._lane
-        seen = lane.appends, lane.heard_ns
+        state = self._state
+        seen = state.appends, state.heard_ns
         if seen == self._seen:
             return None
-        syncs, sync_us = tuple(lane.syncs), lane.sync_us
-        taken = Taken(
+        syncs, sync_us = tuple(state.syncs), state.sync_us
+        stats = AppendStats(
             appends=seen[0] - self._seen[0],
-            told_vdl=Lsn(lane.told_vdl),
+            writer_vdl=Lsn(state.writer_vdl),
             heard_at=seen[1] / 1e9,
             syncs=tuple(now - then for now, then in zip(syncs, self._syncs, strict=True)),
             sync_us=sync_us - self._sync_us,
         )
         self._seen, self._syncs, self._sync_us = seen, syncs, sync_us
-        return taken
+        return stats
 
-    def listen(self) -> bool:
-        """Have `told` tell of the next append. False: there was one already, so look again."""
-        self._lane.watched = 0
-        if self._lane.appends != self._seen[0]:
-            self._lane.watched = 1
+    def arm_wakeup(self) -> bool:
+        """Have `wakeup` tell of the next append. False: there was one already, so look again."""
+        self._state.watched = 0
+        if self._state.appends != self._seen[0]:
+            self._state.watched = 1
             return False
         return True
 
     @property
     def ended(self) -> bool:
         """Whether something came that is for others to answer."""
-        return bool(self._lane.ended)
+        return bool(self._state.ended)
 
     def close(self) -> None:
         """For good; it must not be lent."""
-        os.close(self.told)
-        os.close(self._wanted)
+        os.close(self.wakeup)
+        os.close(self._stop_event)

@@ -28,8 +28,8 @@ from boreal.types import (
     wal_segment_start,
 )
 from storage_node.config import VolumeLayout
-from storage_node.disk import sync_directory, telling_disk_full, write_durably
-from storage_node.encryption import PLAIN, Vault
+from storage_node.disk import raising_disk_full, sync_directory, write_durably
+from storage_node.encryption import NO_CIPHER, VolumeCipher
 from storage_node.log.segment import Segment
 from storage_node.log.segment_file import segment_suffix, sidecar_path
 from storage_node.log.state_file import Base, encode_state
@@ -52,7 +52,7 @@ class BranchDirectory:
         self._parent = parent
         self._layout = layout
         self._lineage = lineage
-        self._vault: Vault = PLAIN
+        self._cipher: VolumeCipher = NO_CIPHER
         """The branch's own, once it has begun."""
 
     def begin(self, bundle_end: Lsn) -> Lsn:
@@ -61,24 +61,24 @@ class BranchDirectory:
         From now on there is a directory: it is what the parent's page process looks for.
         """
         scratch = self._layout.scratch
-        with telling_disk_full():
+        with raising_disk_full():
             shutil.rmtree(scratch.root, ignore_errors=True)
             scratch.log.mkdir(parents=True)
-            self._vault = scratch.new_vault(required=self._parent.facts.encrypted)
-            manifest = self._parent.bundles.share(bundle_end, scratch.bundles, self._vault)
+            self._cipher = scratch.new_cipher(required=self._parent.metadata.must_encrypt)
+            manifest = self._parent.bundles.share(bundle_end, scratch.bundles, self._cipher)
         return _needed_from(manifest)
 
     def complete(self, pages_from: Lsn) -> Segment:
         """Take the log, make it count, and open it. BelowLogStart: the log is gone meanwhile."""
         parent, lineage, scratch = self._parent, self._lineage, self._layout.scratch
         start = wal_segment_start(pages_from)
-        with telling_disk_full():
+        with raising_disk_full():
             self._take_log(start)
-        base = Base(self._parent_id, pages_from) if parent.facts.pages else None
-        facts = replace(parent.facts, start=lineage.entries[0].start, base=base)
+        base = Base(self._parent_id, pages_from) if parent.metadata.pages else None
+        metadata = replace(parent.metadata, start=lineage.entries[0].start, base=base)
         state = SegmentState.branched(lineage, start)
-        said = encode_state(facts, state, joining=False, sealed=self._vault.sealed)
-        write_durably(scratch.state, said)
+        content = encode_state(metadata, state, joining=False, encrypted=self._cipher.encrypted)
+        write_durably(scratch.state, content)
         scratch.root.rename(self._layout.root)
         sync_directory(self._layout.root.parent)
         return Segment(self._layout)
@@ -93,7 +93,7 @@ class BranchDirectory:
             segment = Lsn(at)
             if segment not in files:
                 raise BelowLogStart("the log the branch begins with is dropped", start_lsn=partial)
-            if self._parent.vault.sealed or self._vault.sealed:
+            if self._parent.cipher.encrypted or self._cipher.encrypted:
                 self._copy(segment, Lsn(at + WAL_SEGMENT_BYTES))
                 continue
             name = f"{timeline_of(self._lineage, segment):08X}{segment_suffix(segment)}"
@@ -105,7 +105,7 @@ class BranchDirectory:
     def _copy(self, begin: Lsn, end: Lsn) -> None:
         """Copy what the file that begins at `begin` has below `end`."""
         timeline = timeline_of(self._lineage, begin)
-        file = create_file(self._layout.scratch.log, timeline, begin, self._vault)
+        file = create_file(self._layout.scratch.log, timeline, begin, self._cipher)
         try:
             reader = self._parent.open_reader()
             try:

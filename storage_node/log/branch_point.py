@@ -16,7 +16,7 @@ _TAIL_BYTES: Final = 64 * 1024
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Wanted:
+class RecoveryTarget:
     """Which state of a volume is wanted: that of an LSN, of a time, or without either the last."""
 
     lsn: int = 0
@@ -26,7 +26,7 @@ class Wanted:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Point:
+class BranchPoint:
     """Where a state ends, and what it takes to begin there."""
 
     lsn: Lsn
@@ -39,7 +39,7 @@ class Point:
     """Something follows that does not belong to the state: no later look would find it longer."""
 
 
-def find_point(segment: Segment, wanted: Wanted) -> Point:
+def find_point(segment: Segment, wanted: RecoveryTarget) -> BranchPoint:
     """Find a point in the log of this node. Reads much: for a thread.
 
     BelowLogStart: the history that is kept does not reach back so far. CorruptWal.
@@ -65,7 +65,7 @@ def find_point(segment: Segment, wanted: Wanted) -> Point:
         bundle_end = Lsn(bundles.manifest(end).end_lsn)
     except NoBundle:
         raise _too_old(segment) from None
-    return Point(
+    return BranchPoint(
         lsn=end, bundle_end=bundle_end, lineage=state.lineage.below(end), log_goes_on=goes_on
     )
 

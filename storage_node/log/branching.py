@@ -29,7 +29,7 @@ from boreal.rpc.generated import control_pb2, storage_pb2, storage_pb2_grpc
 from boreal.types import Lsn, VolumeId, format_lsn
 from storage_node.config import StorageConfig
 from storage_node.log.branch import BranchDirectory
-from storage_node.log.branch_point import Wanted, find_point
+from storage_node.log.branch_point import RecoveryTarget, find_point
 from storage_node.log.heartbeat import Membership
 from storage_node.log.segment import Segment
 from storage_node.log.volumes import Volumes
@@ -53,7 +53,7 @@ class Branching:
         on_made: Callable[[], None],
         on_news: Callable[[], None],
     ) -> None:
-        """`on_made` is called when there is a new volume or one less, `on_news` also when `points`
+        """`on_made` is called when there is a new volume or one less, `on_news` also when `branch_points`
         are others; they must not wait."""
         self._volumes = volumes
         self._membership = membership
@@ -64,7 +64,7 @@ class Branching:
         self._why = ""
 
     @property
-    def points(self) -> Iterable[control_pb2.PointAnswer]:
+    def branch_points(self) -> Iterable[control_pb2.PointAnswer]:
         """Where the branches begin that were asked about."""
         return self._answers.values()
 
@@ -83,7 +83,7 @@ class Branching:
                     self._answers[volume] = await self._answer(branch)
             if self._answers != before:
                 self._on_news()
-            unneeded = [v for v in membership.given_up if not self._volumes.resting_on(v)]
+            unneeded = [v for v in membership.abandoned if not self._volumes.branches_of(v)]
             deleted = [await self._delete(volume) for volume in unneeded]
             again_s = None if all(deleted) else _DELETE_AGAIN_S
             with suppress(TimeoutError):
@@ -94,7 +94,7 @@ class Branching:
 
     async def _answer(self, branch: control_pb2.Branch) -> control_pb2.PointAnswer:
         answer = control_pb2.PointAnswer(volume_id=branch.volume_id)
-        wanted = Wanted(
+        wanted = RecoveryTarget(
             lsn=Lsn(branch.wanted.lsn),
             unix_us=branch.wanted.unix_us,
             at_rest=branch.wanted.parent_rests,
@@ -110,7 +110,7 @@ class Branching:
                 lsn=point.lsn,
                 bundle_end_lsn=point.bundle_end,
                 lineage=lineage_to_wire(point.lineage),
-                system_identifier=segment.facts.system_identifier,
+                system_identifier=segment.metadata.system_identifier,
             )
         )
         answer.log_goes_on = point.log_goes_on
@@ -137,8 +137,8 @@ class Branching:
         _check_holds(parent, lineage)
         directory = BranchDirectory(parent_id, parent, self._config.volume(volume), lineage)
         pages_from = await asyncio.to_thread(directory.begin, Lsn(branch.point.bundle_end_lsn))
-        if parent.facts.pages:
-            await self._keep_point(parent_id, parent, pages_from, volume)
+        if parent.metadata.pages:
+            await self._pin_branch_point(parent_id, parent, pages_from, volume)
         segment = await asyncio.to_thread(directory.complete, pages_from)
         self._volumes.add(volume, segment)
         self._on_made()
@@ -151,7 +151,7 @@ class Branching:
             pages_from=format_lsn(pages_from),
         )
 
-    async def _keep_point(
+    async def _pin_branch_point(
         self, parent_id: VolumeId, parent: Segment, lsn: Lsn, branch: VolumeId
     ) -> None:
         """Have the page process keep what the branch rests on."""
@@ -191,5 +191,5 @@ def _check_holds(parent: Segment, lineage: Lineage) -> None:
         raise LineageNotAdopted(
             "the log here is of another history", promised_epoch=parent.state.promised
         )
-    if not parent.sound:
+    if not parent.healthy:
         raise LogGap(f"the parent's copy is not sound: {parent.failure}", scl=parent.state.scl)

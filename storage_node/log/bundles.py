@@ -30,7 +30,7 @@ from boreal.errors import CorruptData, MalformedRequest, NoBundle, OversizeReque
 from boreal.rpc.generated import storage_pb2
 from boreal.types import KEPT_BUNDLES, Lsn, format_lsn
 from storage_node.disk import sync_directory, write_durably
-from storage_node.encryption import PLAIN, Vault
+from storage_node.encryption import NO_CIPHER, VolumeCipher
 
 MAX_CONTENT_BYTES = 64 * 1024 * 1024
 """A content is held in memory on its way in and out. Larger files come in pieces."""
@@ -43,7 +43,7 @@ _MANIFEST = re.compile(r"([0-9A-F]{16})-([0-9A-F]{16})")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Oldest:
+class OldestBundle:
     """How far back bundles reach. Zeros: there are none, or one is damaged."""
 
     redo: Lsn
@@ -54,7 +54,7 @@ class Oldest:
     """A time as of which there is a state, at most a second after the first; 0: nobody knows."""
 
 
-_NOTHING = Oldest(redo=Lsn(0), end=Lsn(0), unix_s=0.0)
+_NOTHING = OldestBundle(redo=Lsn(0), end=Lsn(0), unix_s=0.0)
 
 
 class BundleStore:
@@ -65,8 +65,8 @@ class BundleStore:
     volume's only writer does.
     """
 
-    def __init__(self, directory: Path, vault: Vault = PLAIN) -> None:
-        self._vault = vault
+    def __init__(self, directory: Path, cipher: VolumeCipher = NO_CIPHER) -> None:
+        self._cipher = cipher
         self._contents = directory / "contents"
         self._manifests = directory / "manifests"
         self._slots = directory / "slots" / "newest"
@@ -74,20 +74,20 @@ class BundleStore:
         """Besides the newest few, bundles are kept that end in so much log before the last."""
         self.history_s = math.inf
         """Unless they are older than that, and not needed to go back so far."""
-        self._oldest: Oldest | None = None
+        self._oldest: OldestBundle | None = None
         self._changing = threading.Lock()
         """Calls come from worker threads; what one collects another may be about to name."""
 
     @classmethod
-    def create(cls, directory: Path, vault: Vault = PLAIN) -> Self:
+    def create(cls, directory: Path, cipher: VolumeCipher = NO_CIPHER) -> Self:
         """Make an empty store."""
-        store = cls(directory, vault)
+        store = cls(directory, cipher)
         store._contents.mkdir(parents=True)
         store._manifests.mkdir()
         return store
 
     @property
-    def oldest(self) -> Oldest:
+    def oldest(self) -> OldestBundle:
         """How far back the kept bundles reach. Cheap: looked up once, then kept up to date."""
         if self._oldest is None:
             try:
@@ -107,13 +107,13 @@ class BundleStore:
 
     def receive(self, digest: bytes) -> IncomingContent:
         """Begin to store one content."""
-        return IncomingContent(self._content(digest), digest, self._vault)
+        return IncomingContent(self._content(digest), digest, self._cipher)
 
     def read(self, digest: bytes) -> bytes:
         """One content. NoBundle if it is not stored, CorruptData if it does not match."""
         path = self._content(digest)
         try:
-            data = self._vault.opened(path.read_bytes(), _content_place(digest))
+            data = self._cipher.try_decrypt(path.read_bytes(), _content_aad(digest))
         except FileNotFoundError as error:
             raise NoBundle(f"no content {digest.hex()} is stored here") from error
         if data is None or hashlib.sha256(data).digest() != digest:
@@ -144,7 +144,9 @@ class BundleStore:
         bound = f" at or below {format_lsn(max_end_lsn)}" if max_end_lsn else ""
         raise NoBundle(f"no bundle{bound} is stored here")
 
-    def share(self, end: Lsn, directory: Path, vault: Vault = PLAIN) -> storage_pb2.BundleManifest:
+    def share(
+        self, end: Lsn, directory: Path, cipher: VolumeCipher = NO_CIPHER
+    ) -> storage_pb2.BundleManifest:
         """Make another store that has the bundle which ends at `end` too, and nothing else.
 
         Its contents are those of here, by another name; copied if one of the two is encrypted.
@@ -155,8 +157,8 @@ class BundleStore:
             if manifest.end_lsn != end:
                 raise NoBundle(f"no bundle that ends at {format_lsn(end)} is stored here")
             digests = {file.sha256 for file in manifest.files if file.sha256}
-            other = BundleStore.create(directory, vault)
-            if self._vault.sealed or vault.sealed:
+            other = BundleStore.create(directory, cipher)
+            if self._cipher.encrypted or cipher.encrypted:
                 for digest in digests:
                     incoming = other.receive(digest)
                     incoming.add(self.read(digest))
@@ -195,7 +197,7 @@ class BundleStore:
     def _content(self, digest: bytes) -> Path:
         if len(digest) != _HASH_BYTES:
             raise MalformedRequest(f"a SHA-256 has {_HASH_BYTES} bytes, not {len(digest)}")
-        return self._contents / self._vault.name(digest)
+        return self._contents / self._cipher.name(digest)
 
     def read_manifest(self, path: Path) -> storage_pb2.BundleManifest:
         """One manifest file; CorruptData if it does not match its checksum."""
@@ -206,10 +208,10 @@ class BundleStore:
             raise CorruptData(f"{path} is not a manifest") from error
 
     def _checked(self, body: bytes, name: str) -> bytes:
-        return self._vault.seal(_checked(body), b"bundles/" + name.encode())
+        return self._cipher.encrypt(_checked(body), b"bundles/" + name.encode())
 
     def _body(self, path: Path) -> bytes:
-        data = self._vault.opened(path.read_bytes(), b"bundles/" + path.name.encode())
+        data = self._cipher.try_decrypt(path.read_bytes(), b"bundles/" + path.name.encode())
         body = data[_CRC_BYTES:] if data else b""
         if data != _checked(body):
             raise CorruptData(
@@ -228,13 +230,13 @@ class BundleStore:
     def _collect(self) -> None:
         """Remove old manifests, then the contents that no kept one names."""
         found = self._newest_first()
-        wanted = worth_keeping([end for end, _ in found], self.history_bytes)
+        wanted = bundles_to_keep([end for end, _ in found], self.history_bytes)
         try:
             kept = [self.read_manifest(path) for end, path in found if end in wanted]
         except CorruptData:
             self._oldest = _NOTHING
             return  # what it names cannot be known, so nothing may go until it is out of the way
-        kept = kept[: young_enough([_taken(manifest) for manifest in kept], self.history_s)]
+        kept = kept[: count_within_age([_taken(manifest) for manifest in kept], self.history_s)]
         wanted = {manifest.end_lsn for manifest in kept}
         for end, path in found:
             if end not in wanted:
@@ -242,7 +244,7 @@ class BundleStore:
         sync_directory(self._manifests)
         self._oldest = _oldest(kept)
         digests = {file.sha256 for manifest in kept for file in manifest.files if file.sha256}
-        named = {self._vault.name(digest) for digest in digests}
+        named = {self._cipher.name(digest) for digest in digests}
         for path in self._contents.iterdir():
             if path.name not in named:
                 path.unlink()
@@ -251,9 +253,9 @@ class BundleStore:
 class IncomingContent:
     """One content on its way in. Nothing of it is seen before `finish`."""
 
-    def __init__(self, path: Path, digest: bytes, vault: Vault) -> None:
+    def __init__(self, path: Path, digest: bytes, cipher: VolumeCipher) -> None:
         self._path = path
-        self._vault = vault
+        self._cipher = cipher
         self._digest = digest
         self._chunks: list[bytes] = []
         self._size_bytes = 0
@@ -276,11 +278,11 @@ class IncomingContent:
             raise MalformedRequest(
                 f"the content sent has hash {whole.hexdigest()}, not {self._digest.hex()}"
             )
-        data = self._vault.seal(b"".join(self._chunks), _content_place(self._digest))
+        data = self._cipher.encrypt(b"".join(self._chunks), _content_aad(self._digest))
         write_durably(self._path, data)
 
 
-def worth_keeping(ends: Sequence[int], history_bytes: int) -> set[int]:
+def bundles_to_keep(ends: Sequence[int], history_bytes: int) -> set[int]:
     """Which bundles to keep, by their ends, of which there are some, the newest first. Pure."""
     kept = set(ends[:KEPT_BUNDLES])
     oldest = ends[0] - history_bytes
@@ -288,7 +290,7 @@ def worth_keeping(ends: Sequence[int], history_bytes: int) -> set[int]:
     return kept | set(first_of.values())
 
 
-def young_enough(taken: Sequence[float], history_s: float) -> int:
+def count_within_age(taken: Sequence[float], history_s: float) -> int:
     """How many of some bundles to keep, by when they were taken, the newest first. Pure.
 
     With the last of them one can go back by `history_s`, or as far as there are any.
@@ -302,11 +304,11 @@ def _taken(manifest: storage_pb2.BundleManifest) -> float:
     return datetime.fromisoformat(manifest.taken_at).timestamp() if manifest.taken_at else 0.0
 
 
-def _oldest(manifests: Sequence[storage_pb2.BundleManifest]) -> Oldest:
+def _oldest(manifests: Sequence[storage_pb2.BundleManifest]) -> OldestBundle:
     if not manifests:
         return _NOTHING
     first = min(manifests, key=lambda manifest: manifest.end_lsn)
-    return Oldest(
+    return OldestBundle(
         redo=Lsn(min(manifest.redo_lsn for manifest in manifests)),
         end=Lsn(first.end_lsn),
         # It is told in whole seconds, rounded down: the state of that second may be an older one.
@@ -314,7 +316,7 @@ def _oldest(manifests: Sequence[storage_pb2.BundleManifest]) -> Oldest:
     )
 
 
-def _content_place(digest: bytes) -> bytes:
+def _content_aad(digest: bytes) -> bytes:
     return b"bundles/contents/" + digest
 
 

@@ -26,14 +26,14 @@ from storage_node.log.segment import Segment
 from storage_node.log.volumes import Volumes
 
 TICK_SECONDS = 0.25
-_CALM_TICK_SECONDS = 1.0
+_IDLE_TICK_SECONDS = 1.0
 """Where nothing is written and nothing is missing."""
 _IDLE_CHECK_SECONDS = 2.0
 """How soon a segment that nothing is heard of asks around: then ever more rarely, for volumes that
 nobody uses are to cost nothing."""
-_RARELY = 4
-_RAREST_CHECK_SECONDS = 300.0
-_TOGETHER = 0.5
+_BACKOFF_DIVISOR = 4
+_MAX_CHECK_SECONDS = 300.0
+_BATCH_URGENCY = 0.5
 """Whoever asks for one volume asks for those, too, for which half the time has passed."""
 _CONTACT_CHECK_SECONDS = 30.0
 """... one that is in contact with a writer that has nothing to write: there may be a newer one."""
@@ -133,7 +133,7 @@ class _Watch:
             return math.inf
         silent_s, pause_s = segment.writer_silent_s, _CONTACT_CHECK_SECONDS
         if silent_s >= _IDLE_CHECK_SECONDS:
-            pause_s = min(max(_IDLE_CHECK_SECONDS, silent_s / _RARELY), _RAREST_CHECK_SECONDS)
+            pause_s = min(max(_IDLE_CHECK_SECONDS, silent_s / _BACKOFF_DIVISOR), _MAX_CHECK_SECONDS)
         return (now - self.checked_at) / pause_s
 
 
@@ -159,15 +159,15 @@ class CatchUp:
         try:
             turns, appended = count(), 0
             while True:
-                segments = dict(self._volumes.in_turn(next(turns)))
+                segments = dict(self._volumes.due_for_tick(next(turns)))
                 await self._tick(segments)
                 for gone in self._watches.keys() - self._volumes.names:
                     del self._watches[gone]
                 before, appended = appended, self._volumes.appends
                 behind = any(each.behind or each.joining for each in segments.values())
-                calm = appended == before and not behind
+                idle = appended == before and not behind
                 with suppress(TimeoutError):
-                    async with asyncio.timeout(_CALM_TICK_SECONDS if calm else TICK_SECONDS):
+                    async with asyncio.timeout(_IDLE_TICK_SECONDS if idle else TICK_SECONDS):
                         await self._awake.wait()
                 if self._awake.is_set():
                     turns = count()
@@ -185,13 +185,15 @@ class CatchUp:
         }
         if max(urgencies.values(), default=0.0) < 1:
             return
-        due = {volume: segments[volume] for volume, each in urgencies.items() if each >= _TOGETHER}
+        due = {
+            volume: segments[volume] for volume, each in urgencies.items() if each >= _BATCH_URGENCY
+        }
         for volume in due:
             self._watches[volume].checked_at = now
-        for volume, segment in (await self._unsettled(due)).items():
+        for volume, segment in (await self._needing_work(due)).items():
             await self._catch_up(volume, segment, self._watches[volume])
 
-    async def _unsettled(self, due: dict[VolumeId, Segment]) -> dict[VolumeId, Segment]:
+    async def _needing_work(self, due: dict[VolumeId, Segment]) -> dict[VolumeId, Segment]:
         """Of several segments those that may have something to do: one question for all of them."""
         if len(due) < 2:
             return due
@@ -199,14 +201,14 @@ class CatchUp:
             positions = await self._peers.all_positions(due)
         except UnknownCall:
             return due
-        unsettled = {}
+        needing_work = {}
         for volume, segment in due.items():
             found = positions[volume]
             if not found or decide(segment.state, found) is not None:
-                unsettled[volume] = segment
+                needing_work[volume] = segment
             elif not segment.closed:
-                _settle(segment, found)
-        return unsettled
+                _note_caught_up(segment, found)
+        return needing_work
 
     async def _catch_up(self, volume: VolumeId, segment: Segment, watch: _Watch) -> None:
         positions = await self._peers.positions(volume, segment.state.promised)
@@ -214,7 +216,7 @@ class CatchUp:
             return
         step = decide(segment.state, positions, watch.avoid)
         if step is None:
-            _settle(segment, positions)
+            _note_caught_up(segment, positions)
             return
         if isinstance(step, Stranded):
             segment.stranded(step.start)
@@ -250,7 +252,7 @@ class CatchUp:
             self.wake()
 
 
-def _settle(segment: Segment, positions: Mapping[NodeName, SegmentState]) -> None:
+def _note_caught_up(segment: Segment, positions: Mapping[NodeName, SegmentState]) -> None:
     """Nothing is to be done, as the peers stand."""
     if any(peer.lineage == segment.state.lineage for peer in positions.values()):
-        segment.nothing_further()
+        segment.note_caught_up()

@@ -23,13 +23,13 @@ from storage_node.config import StorageConfig
 from storage_node.log.heartbeat import Membership
 from storage_node.log.volumes import Volumes
 
-LOOK_S: Final = 10.0
+POLL_S: Final = 10.0
 _STAT_BLOCK_BYTES: Final = 512
 
 _log = logs.Log()
 
 
-class TakeOver:
+class ParentDetacher:
     """Has the page process copy for one branch after the other."""
 
     def __init__(
@@ -37,30 +37,32 @@ class TakeOver:
         config: StorageConfig,
         volumes: Volumes,
         membership: Membership,
-        look_s: float = LOOK_S,
+        poll_s: float = POLL_S,
     ) -> None:
         self._config = config
         self._volumes = volumes
         self._membership = membership
-        self._look_s = look_s
-        self._weighed: dict[VolumeId, tuple[VolumeId, ...]] = {}
+        self._poll_s = poll_s
+        self._declined: dict[VolumeId, tuple[VolumeId, ...]] = {}
         """What rested beneath each branch when it was not worth it."""
 
     async def run(self) -> NoReturn:
         """Work until cancelled. What fails is tried again."""
         while True:
-            for branch, beneath in heirs(self._volumes, self._membership.given_up).items():
-                if self._weighed.get(branch) == beneath:
+            for branch, ancestors in detachable_branches(
+                self._volumes, self._membership.abandoned
+            ).items():
+                if self._declined.get(branch) == ancestors:
                     continue
                 try:
-                    await self._attempt(branch, beneath)
+                    await self._attempt(branch, ancestors)
                 except (BorealError, OSError) as error:
                     _log.warning("a volume is kept for one branch", branch=branch, why=str(error))
-            await asyncio.sleep(self._look_s)
+            await asyncio.sleep(self._poll_s)
 
-    async def _attempt(self, branch: VolumeId, beneath: tuple[VolumeId, ...]) -> None:
+    async def _attempt(self, branch: VolumeId, ancestors: tuple[VolumeId, ...]) -> None:
         segment = self._volumes.find(branch)
-        roots = [self._config.volume(volume).root for volume in beneath]
+        roots = [self._config.volume(volume).root for volume in ancestors]
         held_bytes = await asyncio.to_thread(lambda: sum(map(_own_bytes, roots)))
         request = storage_pb2.TakeOverPagesRequest(
             volume=volume_ref(branch, segment.state.promised), held_bytes=held_bytes
@@ -72,32 +74,34 @@ class TakeOver:
             with calling("the page process", "TakeOverPages"):
                 answer = await pages.TakeOverPages(request)
         if not answer.taken:
-            self._weighed[branch] = beneath
+            self._declined[branch] = ancestors
             _log.info("a branch rests on what was given up", branch=branch, held_bytes=held_bytes)
         elif not segment.closed:
-            segment.rest_on_own_pages()
+            segment.detach_parent()
             self._membership.changed.set()  # there is something to delete
             _log.info("a branch has its own pages now", branch=branch, makes_room=held_bytes)
 
 
-def heirs(volumes: Volumes, given_up: Collection[VolumeId]) -> dict[VolumeId, tuple[VolumeId, ...]]:
+def detachable_branches(
+    volumes: Volumes, abandoned: Collection[VolumeId]
+) -> dict[VolumeId, tuple[VolumeId, ...]]:
     """The branches for whose sake alone volumes are kept that were given up, and which are."""
     segments = dict(volumes)
     found = {}
-    for branch in segments.keys() - set(given_up):
-        beneath: list[VolumeId] = []
+    for branch in segments.keys() - set(abandoned):
+        ancestors: list[VolumeId] = []
         at = segments.get(branch)
         while (
             at is not None
             and not at.joining
-            and at.facts.base is not None
-            and at.facts.base.volume in given_up
-            and len(volumes.resting_on(at.facts.base.volume)) == 1
+            and at.metadata.base is not None
+            and at.metadata.base.volume in abandoned
+            and len(volumes.branches_of(at.metadata.base.volume)) == 1
         ):
-            beneath.append(at.facts.base.volume)
-            at = segments.get(beneath[-1])
-        if beneath:
-            found[branch] = tuple(beneath)
+            ancestors.append(at.metadata.base.volume)
+            at = segments.get(ancestors[-1])
+        if ancestors:
+            found[branch] = tuple(ancestors)
     return found
 
 

@@ -28,27 +28,27 @@ from typing import Final, NamedTuple, Self
 from boreal.errors import CorruptData, CorruptWal
 from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Lsn, Timeline, format_lsn, wal_file_name
 from storage_node.disk import sync_directory, write_all
-from storage_node.encryption import SEAL_BYTES, TAG_BYTES, Vault
+from storage_node.encryption import OVERHEAD_BYTES, TAG_BYTES, VolumeCipher
 from storage_node.log.segment_file import SEGMENT_PAGES, ZEROS_AHEAD_BYTES
 
-SEALED_PAGE_BYTES: Final = PAGE_BYTES + SEAL_BYTES
+ENCRYPTED_PAGE_BYTES: Final = PAGE_BYTES + OVERHEAD_BYTES
 PAGES_AT: Final = 28 * 1024
 TAILS_AT: Final = 4 * 1024
-TAIL_ROOM_BYTES: Final = 12 * 1024
-_FILE_BYTES: Final = PAGES_AT + SEGMENT_PAGES * SEALED_PAGE_BYTES
+TAIL_SLOT_BYTES: Final = 12 * 1024
+_FILE_BYTES: Final = PAGES_AT + SEGMENT_PAGES * ENCRYPTED_PAGE_BYTES
 _HEAD: Final = struct.Struct("<8sQ")
 _MAGIC: Final = b"BORSEAL1"
 _TAIL_HEAD: Final = struct.Struct("<QQ")
 """Which one it is since the file was made, and how far the segment is filled. In clear."""
-_PAGE_PLACE: Final = struct.Struct("<8sQQ16s")
+_PAGE_AAD: Final = struct.Struct("<8sQQ16s")
 """Which kind, the segment, the page's number, the tag before."""
-_TAIL_PLACE: Final = struct.Struct("<8sQ16s16s")
+_TAIL_AAD: Final = struct.Struct("<8sQ16s16s")
 """Which kind, the segment, the tail's head, the tag before."""
 
 
-def place_of(number: int) -> int:
+def offset_of(number: int) -> int:
     """Where page `number` is in the file."""
-    return PAGES_AT + number * SEALED_PAGE_BYTES
+    return PAGES_AT + number * ENCRYPTED_PAGE_BYTES
 
 
 class Tail(NamedTuple):
@@ -64,27 +64,27 @@ class Tail(NamedTuple):
     """As it is in the file."""
 
 
-class SealedPages:
+class EncryptedPages:
     """What is in a segment file, for whoever has it open. It keeps nothing in memory."""
 
-    def __init__(self, descriptor: int, start: Lsn, vault: Vault) -> None:
+    def __init__(self, descriptor: int, start: Lsn, cipher: VolumeCipher) -> None:
         """CorruptData if it is not the sealed segment at `start`."""
         if os.pread(descriptor, _HEAD.size, 0) != _HEAD.pack(_MAGIC, start):
             raise CorruptData(f"the log file of {format_lsn(start)} is not a sealed one")
         self.start = start
         self._descriptor = descriptor
-        self._vault = vault
+        self._cipher = cipher
 
     def pages(self, first: int, count: int) -> list[bytes]:
         """Full pages. CorruptWal names the first that is not what was written there."""
         data = os.pread(
-            self._descriptor, TAG_BYTES + count * SEALED_PAGE_BYTES, place_of(first) - TAG_BYTES
+            self._descriptor, TAG_BYTES + count * ENCRYPTED_PAGE_BYTES, offset_of(first) - TAG_BYTES
         )
         pages = []
         for number in range(count):
-            at = TAG_BYTES + number * SEALED_PAGE_BYTES
-            place = self.page_place(first + number, data[at - TAG_BYTES : at])
-            page = self._vault.opened(data[at : at + SEALED_PAGE_BYTES], place)
+            at = TAG_BYTES + number * ENCRYPTED_PAGE_BYTES
+            aad = self.page_aad(first + number, data[at - TAG_BYTES : at])
+            page = self._cipher.try_decrypt(data[at : at + ENCRYPTED_PAGE_BYTES], aad)
             if page is None or len(page) != PAGE_BYTES:
                 lsn = Lsn(self.start + (first + number) * PAGE_BYTES)
                 raise CorruptWal(
@@ -97,29 +97,29 @@ class SealedPages:
 
     def tag_before(self, number: int) -> bytes:
         """What page `number` is sealed together with."""
-        return os.pread(self._descriptor, TAG_BYTES, place_of(number) - TAG_BYTES)
+        return os.pread(self._descriptor, TAG_BYTES, offset_of(number) - TAG_BYTES)
 
-    def page_place(self, number: int, tag: bytes) -> bytes:
+    def page_aad(self, number: int, tag: bytes) -> bytes:
         """The place of a page, for the vault."""
-        return _PAGE_PLACE.pack(b"log page", self.start, number, tag)
+        return _PAGE_AAD.pack(b"log page", self.start, number, tag)
 
-    def tail_place(self, head: bytes, tag: bytes) -> bytes:
+    def tail_aad(self, head: bytes, tag: bytes) -> bytes:
         """The place of a tail, for the vault."""
-        return _TAIL_PLACE.pack(b"log tail", self.start, head, tag)
+        return _TAIL_AAD.pack(b"log tail", self.start, head, tag)
 
     def tails(self) -> Iterator[Tail]:
         """The sound ones, the newest first."""
-        data = os.pread(self._descriptor, 2 * TAIL_ROOM_BYTES, TAILS_AT)
-        slots = [data[at : at + TAIL_ROOM_BYTES] for at in (0, TAIL_ROOM_BYTES)]
-        found = [(*_TAIL_HEAD.unpack_from(s), s) for s in slots if len(s) == TAIL_ROOM_BYTES]
+        data = os.pread(self._descriptor, 2 * TAIL_SLOT_BYTES, TAILS_AT)
+        slots = [data[at : at + TAIL_SLOT_BYTES] for at in (0, TAIL_SLOT_BYTES)]
+        found = [(*_TAIL_HEAD.unpack_from(s), s) for s in slots if len(s) == TAIL_SLOT_BYTES]
         for sequence, filled_bytes, slot in sorted(found, reverse=True):
             if filled_bytes > WAL_SEGMENT_BYTES:
                 continue
             number, rest_bytes = divmod(filled_bytes, PAGE_BYTES)
             tag = self.tag_before(number)
-            stored = slot[: _TAIL_HEAD.size + rest_bytes + SEAL_BYTES]
-            place = self.tail_place(stored[: _TAIL_HEAD.size], tag)
-            rest = self._vault.opened(stored[_TAIL_HEAD.size :], place)
+            stored = slot[: _TAIL_HEAD.size + rest_bytes + OVERHEAD_BYTES]
+            aad = self.tail_aad(stored[: _TAIL_HEAD.size], tag)
+            rest = self._cipher.try_decrypt(stored[_TAIL_HEAD.size :], aad)
             if rest is not None:
                 yield Tail(sequence, filled_bytes, rest, tag, stored)
 
@@ -146,7 +146,7 @@ class SealedPages:
         )
 
 
-class Standing(NamedTuple):
+class WritePosition(NamedTuple):
     """Where writing stands."""
 
     filled_bytes: int
@@ -156,34 +156,34 @@ class Standing(NamedTuple):
     """Of the page before it."""
 
 
-class SealedSegmentFile:
+class EncryptedSegmentFile:
     """A segment file being written, by the one owner of the log. As `SegmentFile`, but sealed.
 
     Invariant: `durable` is what the tail of the last sync says; a later one goes where that is not.
     """
 
-    def __init__(self, path: Path, start: Lsn, vault: Vault) -> None:
+    def __init__(self, path: Path, start: Lsn, cipher: VolumeCipher) -> None:
         """Open an existing file. CorruptData if it cannot be told how far it is filled."""
         self.path = path
         self.start = start
-        self._vault = vault
+        self._cipher = cipher
         self.descriptor = os.open(path, os.O_RDWR | os.O_CLOEXEC)
         try:
-            self._pages = SealedPages(self.descriptor, start, vault)
+            self._pages = EncryptedPages(self.descriptor, start, cipher)
             newest, before = self._pages.newest()
             self._write_again(newest, before)
         except (CorruptData, OSError):
             os.close(self.descriptor)
             raise
-        self.durable = Standing(newest.filled_bytes, newest.rest, newest.tag)
+        self.durable = WritePosition(newest.filled_bytes, newest.rest, newest.tag)
         self.filled_bytes, self._rest, self._tag = self.durable
         self._sequence = newest.sequence
-        self._settled = True
+        self._synced = True
         """Nothing was written since the last sync that succeeded."""
-        self._zeroed_to = place_of(self.filled_bytes // PAGE_BYTES)
+        self._zeroed_to = offset_of(self.filled_bytes // PAGE_BYTES)
 
     @classmethod
-    def create(cls, directory: Path, timeline: Timeline, start: Lsn, vault: Vault) -> Self:
+    def create(cls, directory: Path, timeline: Timeline, start: Lsn, cipher: VolumeCipher) -> Self:
         """Make an empty segment, its room reserved. OSError if there is none: then nothing is left
         of it."""
         path = directory / wal_file_name(timeline, start)
@@ -195,9 +195,9 @@ class SealedSegmentFile:
                 write_all(descriptor, _HEAD.pack(_MAGIC, start).ljust(PAGES_AT, b"\0"), 0)
                 seed = os.urandom(TAG_BYTES)
                 write_all(descriptor, seed, PAGES_AT - TAG_BYTES)
-                pages = SealedPages(descriptor, start, vault)
+                pages = EncryptedPages(descriptor, start, cipher)
                 head = _TAIL_HEAD.pack(0, 0)
-                tail = head + vault.seal(b"", pages.tail_place(head, seed))
+                tail = head + cipher.encrypt(b"", pages.tail_aad(head, seed))
                 write_all(descriptor, tail, TAILS_AT)
                 os.fsync(descriptor)
             finally:
@@ -207,32 +207,32 @@ class SealedSegmentFile:
         except OSError:
             scratch.unlink(missing_ok=True)
             raise
-        return cls(path, start, vault)
+        return cls(path, start, cipher)
 
     def write(self, data: bytes) -> None:
         """Append bytes that fit. They count once `sync` and then `publish` have returned.
 
         OSError: nothing was appended.
         """
-        self._settled = False
+        self._synced = False
         rest = self._rest + data
         full = len(rest) // PAGE_BYTES
         if full:
             first, tag = self.filled_bytes // PAGE_BYTES, self._tag
-            sealed = []
+            encrypted = []
             for number in range(full):
                 page = rest[number * PAGE_BYTES : (number + 1) * PAGE_BYTES]
-                block = self._vault.seal(page, self._pages.page_place(first + number, tag))
+                block = self._cipher.encrypt(page, self._pages.page_aad(first + number, tag))
                 tag = block[-TAG_BYTES:]
-                sealed.append(block)
-            self._make_room(place_of(first + full), len(data))
-            write_all(self.descriptor, b"".join(sealed), place_of(first))
+                encrypted.append(block)
+            self._zero_ahead(offset_of(first + full), len(data))
+            write_all(self.descriptor, b"".join(encrypted), offset_of(first))
             self._tag = tag
             rest = rest[full * PAGE_BYTES :]
         self._rest = rest
         self.filled_bytes += len(data)
 
-    def _make_room(self, end: int, appended_bytes: int) -> None:
+    def _zero_ahead(self, end: int, appended_bytes: int) -> None:
         """Have zeros written ahead of small appends: see ZEROS_AHEAD_BYTES."""
         if end > self._zeroed_to and appended_bytes < ZEROS_AHEAD_BYTES:
             self._zeroed_to = min(end + ZEROS_AHEAD_BYTES, _FILE_BYTES)
@@ -241,7 +241,7 @@ class SealedSegmentFile:
     def sync(self) -> None:
         """Make the written bytes durable."""
         head = _TAIL_HEAD.pack(self._sequence + 1, self.filled_bytes)
-        tail = head + self._vault.seal(self._rest, self._pages.tail_place(head, self._tag))
+        tail = head + self._cipher.encrypt(self._rest, self._pages.tail_aad(head, self._tag))
         write_all(self.descriptor, tail, self._tail_at(self._sequence + 1))
         os.fdatasync(self.descriptor)
 
@@ -249,27 +249,27 @@ class SealedSegmentFile:
         """Count the synced bytes as held."""
         self._sequence += 1
         self.durable = self.mark()
-        self._settled = True
+        self._synced = True
 
-    def mark(self) -> Standing:
+    def mark(self) -> WritePosition:
         """Where writing stands, for `reset`."""
-        return Standing(self.filled_bytes, self._rest, self._tag)
+        return WritePosition(self.filled_bytes, self._rest, self._tag)
 
-    def reset(self, mark: Standing) -> None:
+    def reset(self, mark: WritePosition) -> None:
         """Forget what was written since `mark`; the next bytes overwrite it."""
         self.filled_bytes, self._rest, self._tag = mark
 
-    def withdraw(self, mark: Standing) -> None:
+    def withdraw(self, mark: WritePosition) -> None:
         """Count no more than `mark`, an earlier one: what came after was not made durable."""
         self.durable = mark
         self.reset(mark)
 
-    def cut(self, filled_bytes: int) -> None:
+    def truncate(self, filled_bytes: int) -> None:
         """Discard everything from `filled_bytes` on. Durable; does nothing if there is nothing.
 
         OSError: it is discarded, but may come back after a power failure. Cut again.
         """
-        if self._settled and self.filled_bytes <= filled_bytes:
+        if self._synced and self.filled_bytes <= filled_bytes:
             return
         number, rest_bytes = divmod(filled_bytes, PAGE_BYTES)
         if number < self.filled_bytes // PAGE_BYTES:
@@ -277,8 +277,8 @@ class SealedSegmentFile:
             rest = self._pages.pages(number, 1)[0] if rest_bytes else b""
         else:
             tag, rest = self._tag, self._rest
-        self._settled = False
-        self.withdraw(Standing(filled_bytes, rest[:rest_bytes], tag))
+        self._synced = False
+        self.withdraw(WritePosition(filled_bytes, rest[:rest_bytes], tag))
         self.sync()
         self.publish()
 
@@ -296,7 +296,7 @@ class SealedSegmentFile:
 
     def _write_again(self, newest: Tail, durable: Tail) -> None:
         """Have the disk take what it may have failed to. The same bytes: nothing is sealed anew."""
-        first, last = (place_of(t.filled_bytes // PAGE_BYTES) for t in (durable, newest))
+        first, last = (offset_of(t.filled_bytes // PAGE_BYTES) for t in (durable, newest))
         if first < last:
             write_all(self.descriptor, os.pread(self.descriptor, last - first, first), first)
         write_all(self.descriptor, newest.stored, self._tail_at(newest.sequence))
@@ -304,4 +304,4 @@ class SealedSegmentFile:
 
     @staticmethod
     def _tail_at(sequence: int) -> int:
-        return TAILS_AT + sequence % 2 * TAIL_ROOM_BYTES
+        return TAILS_AT + sequence % 2 * TAIL_SLOT_BYTES

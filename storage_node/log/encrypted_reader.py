@@ -17,34 +17,34 @@ from boreal.engines.interface import LogFormat, Record
 from boreal.errors import CorruptData, CorruptWal
 from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Lsn, format_lsn
 from storage_node.config import VolumeLayout
-from storage_node.encryption import Vault
-from storage_node.log.encrypted_file import SealedPages
+from storage_node.encryption import VolumeCipher
+from storage_node.log.encrypted_file import EncryptedPages
 from storage_node.log.segment_file import SEGMENT_PAGES
 from storage_node.log.volume_log import LogReader, ReadSegment
 from storage_node.shared_state import SharedState
 
-_LOOKS: Final = 100
+_ATTEMPTS: Final = 100
 """At a tail that is being written: each time another append was quicker."""
 _OPENED_SEGMENTS: Final = 2
 """So many are in memory, as far as they are read: 32 MiB a volume at the most."""
 
 
-def open_log(layout: VolumeLayout, log_format: LogFormat, vault: Vault) -> LogReader:
+def open_log(layout: VolumeLayout, log_format: LogFormat, cipher: VolumeCipher) -> LogReader:
     """What reads the volume's log."""
-    if vault.sealed:
-        return SealedLogReader(layout.root, log_format, vault)
+    if cipher.encrypted:
+        return EncryptedLogReader(layout.root, log_format, cipher)
     return LogReader(layout.root, log_format)
 
 
-class _SealedSegment:
+class _EncryptedSegment:
     """A segment file open for reading, and what C has been given of it."""
 
-    def __init__(self, path: Path, start: Lsn, vault: Vault, shared: SharedState) -> None:
+    def __init__(self, path: Path, start: Lsn, cipher: VolumeCipher, shared: SharedState) -> None:
         self.start = start
         self._shared = shared
         self._file = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
         try:
-            self._sealed = SealedPages(self._file, start, vault)
+            self._encrypted = EncryptedPages(self._file, start, cipher)
         except CorruptData:
             os.close(self._file)
             raise
@@ -59,7 +59,7 @@ class _SealedSegment:
         # The end before the bytes: what lies below it does not change any more, short of a cut.
         filled_bytes = min(self._shared.scl - self.start, WAL_SEGMENT_BYTES)
         full = max(min(filled_bytes // PAGE_BYTES - first, count), 0)
-        pages = self._sealed.pages(first, full) if full else []
+        pages = self._encrypted.pages(first, full) if full else []
         if full < count:
             pages.append(self._last(first + full, filled_bytes - (first + full) * PAGE_BYTES))
         return pages
@@ -70,19 +70,19 @@ class _SealedSegment:
             self.descriptor = os.memfd_create("boreal-log", os.MFD_CLOEXEC)
             os.ftruncate(self.descriptor, WAL_SEGMENT_BYTES)
             self._memory = mmap.mmap(self.descriptor, WAL_SEGMENT_BYTES)
-        memory, there = self._memory, self._there
+        memory, present = self._memory, self._there
         for start in starts:
             offset = (start & ~7) - self.start
             if not 0 <= offset < WAL_SEGMENT_BYTES:
                 break
             number = offset // PAGE_BYTES
-            if not there[number]:
+            if not present[number]:
                 self._bring_page(memory, number)
             length = int.from_bytes(memory[offset : offset + 4], "little")
             last = min((offset + min(length, 4 * PAGE_BYTES)) // PAGE_BYTES, SEGMENT_PAGES - 1)
             while number < last:
                 number += 1
-                if not there[number]:
+                if not present[number]:
                     self._bring_page(memory, number)
 
     def forget(self) -> None:
@@ -106,10 +106,10 @@ class _SealedSegment:
 
     def _last(self, number: int, wanted_bytes: int) -> bytes:
         """So much of a page that was not full a moment ago."""
-        for _ in range(_LOOKS if wanted_bytes > 0 else 0):
-            for tail in self._sealed.tails():
+        for _ in range(_ATTEMPTS if wanted_bytes > 0 else 0):
+            for tail in self._encrypted.tails():
                 if tail.filled_bytes // PAGE_BYTES > number:
-                    return self._sealed.pages(number, 1)[0][:wanted_bytes]
+                    return self._encrypted.pages(number, 1)[0][:wanted_bytes]
                 if tail.filled_bytes - number * PAGE_BYTES >= wanted_bytes:
                     return tail.rest[:wanted_bytes]
         lsn = Lsn(self.start + number * PAGE_BYTES)
@@ -120,13 +120,13 @@ class _SealedSegment:
         )
 
 
-class SealedLogReader(LogReader):
+class EncryptedLogReader(LogReader):
     """As LogReader, for an encrypted volume."""
 
-    def __init__(self, volume_dir: Path, log_format: LogFormat, vault: Vault) -> None:
+    def __init__(self, volume_dir: Path, log_format: LogFormat, cipher: VolumeCipher) -> None:
         super().__init__(volume_dir, log_format)
-        self._vault = vault
-        self._in_memory: list[_SealedSegment] = []
+        self._cipher = cipher
+        self._in_memory: list[_EncryptedSegment] = []
         """Those that C was given lately, the last one last."""
 
     def record(self, start: Lsn, limit: Lsn) -> Record:
@@ -140,7 +140,7 @@ class SealedLogReader(LogReader):
         if super().segment_at(starts) is None:
             return None
         segment = self._segment(starts[0])
-        if not isinstance(segment, _SealedSegment):
+        if not isinstance(segment, _EncryptedSegment):
             return None
         if segment not in self._in_memory[-1:]:
             self._in_memory = [each for each in self._in_memory if each is not segment]
@@ -155,4 +155,4 @@ class SealedLogReader(LogReader):
         return segment.start, segment.descriptor
 
     def _opened(self, path: Path, start: Lsn) -> ReadSegment:
-        return _SealedSegment(path, start, self._vault, self._shared)
+        return _EncryptedSegment(path, start, self._cipher, self._shared)

@@ -35,7 +35,7 @@ class LogTrimmer:
         """Work until cancelled."""
         appended = 0
         for turn in count():
-            for volume, segment in self._volumes.in_turn(turn):
+            for volume, segment in self._volumes.due_for_tick(turn):
                 if not segment.closed:
                     await self._trim(volume, segment)
             before, appended = appended, self._volumes.appends
@@ -45,7 +45,7 @@ class LogTrimmer:
     async def _trim(self, volume: VolumeId, segment: Segment) -> None:
         before = segment.state.start
         try:
-            segment.raise_floor()
+            segment.raise_gc_horizon()
             files = segment.trim()
             if not files:
                 return

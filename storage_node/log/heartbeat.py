@@ -16,7 +16,7 @@ from boreal.rpc.edge import calling, open_channel
 from boreal.rpc.generated import control_pb2, control_pb2_grpc
 from boreal.types import NodeName, VolumeId
 from storage_node.config import StorageConfig
-from storage_node.log.heartbeat_delta import Told
+from storage_node.log.heartbeat_delta import HeartbeatDelta
 from storage_node.log.volumes import Volumes
 
 INTERVAL_SECONDS = 1.0
@@ -50,7 +50,7 @@ class Membership:
         """Those that every storage node is to have a copy of."""
         self.branches: tuple[control_pb2.Branch, ...] = ()
         """Those to be made, or asked about."""
-        self.given_up: tuple[VolumeId, ...] = ()
+        self.abandoned: tuple[VolumeId, ...] = ()
         """Those that are here, and nobody will ever want."""
         self.changed = asyncio.Event()
         """Set when branches or given up volumes became others; to be cleared by who minds them."""
@@ -70,9 +70,9 @@ class Membership:
         being_made = {branch.volume_id for branch in answer.branches}
         self.volumes = tuple(VolumeId(v) for v in answer.volume_ids if v not in being_made)
         branches = tuple(answer.branches)
-        given_up = tuple(VolumeId(volume) for volume in answer.given_up)
-        if (branches, given_up) != (self.branches, self.given_up):
-            self.branches, self.given_up = branches, given_up
+        abandoned = tuple(VolumeId(volume) for volume in answer.given_up)
+        if (branches, abandoned) != (self.branches, self.abandoned):
+            self.branches, self.abandoned = branches, abandoned
             self.changed.set()
 
 
@@ -86,19 +86,19 @@ class Heartbeat:
         volumes: Volumes,
         membership: Membership,
         pages_served: Callable[[], bool],
-        points: Callable[[], Iterable[control_pb2.PointAnswer]],
+        branch_points: Callable[[], Iterable[control_pb2.PointAnswer]],
         news: asyncio.Event,
     ) -> None:
-        """`pages_served` tells whether the node has its page process, `points` what it found where
+        """`pages_served` tells whether the node has its page process, `branch_points` what it found where
         branches are to begin; `news` is set when either or the volumes are others."""
-        self._points = points
+        self._branch_points = branch_points
         self._pages_served = pages_served
         self._config = config
         self._volumes = volumes
         self._membership = membership
         self._news = news
         self._incarnation = uuid.uuid4().hex
-        self._told = Told()
+        self._delta = HeartbeatDelta()
         self._turns = 0
         self._heard = True
 
@@ -122,20 +122,20 @@ class Heartbeat:
         """Report, hear the answer, and pause."""
         again_at = time.monotonic() + INTERVAL_SECONDS
         about = self._volumes.names, self._pages_served()
-        report = self._report(whole=self._told.whole_due(about))
+        report = self._report(full=self._delta.full_due(about))
         try:
             with calling("control", "StorageHeartbeat"):
                 answer = await control.StorageHeartbeat(report, timeout=_TIMEOUT_SECONDS)
         except BorealError as error:
-            self._told.forgotten()
+            self._delta.reset()
             if report.rest_as_told:
                 return  # it may be another one that answers now, to which all is to be told
             self._changed(heard=False, why=error.message)
             await asyncio.sleep(max(0.0, again_at - time.monotonic()))
         else:
             if answer.remembers:
-                whole_about = None if report.rest_as_told else about
-                self._told.answered(report.segments, whole_about=whole_about)
+                full_about = None if report.rest_as_told else about
+                self._delta.answered(report.segments, full_about=full_about)
             self._membership.learn(self._config.name, answer)
             self._changed(heard=True, why="it answered")
             await asyncio.sleep(_SHORT_PAUSE_SECONDS)
@@ -145,16 +145,16 @@ class Heartbeat:
             _log.info("control plane", heard=heard, why=why)
         self._heard = heard
 
-    def _report(self, *, whole: bool) -> control_pb2.StorageHeartbeatRequest:
+    def _report(self, *, full: bool) -> control_pb2.StorageHeartbeatRequest:
         name = self._config.name
-        segments = [*self._segments(whole=whole), *self._broken()]
+        segments = [*self._segments(full=full), *self._broken()]
         return control_pb2.StorageHeartbeatRequest(
-            node=self._node() if whole else control_pb2.StorageNode(name=name),
+            node=self._node() if full else control_pb2.StorageNode(name=name),
             incarnation=self._incarnation,
-            pid=os.getpid() if whole else 0,
-            segments=segments if whole else self._told.changes(segments),
-            rest_as_told=not whole,
-            points=self._points(),
+            pid=os.getpid() if full else 0,
+            segments=segments if full else self._delta.changes(segments),
+            rest_as_told=not full,
+            points=self._branch_points(),
             wait_ms=round(INTERVAL_SECONDS * 1000) if self._membership.peers else 0,
             known=control_pb2.Branches(branches=self._membership.branches),
             coming=self._coming(),
@@ -173,11 +173,11 @@ class Heartbeat:
             ),
         )
 
-    def _segments(self, *, whole: bool) -> list[control_pb2.SegmentReport]:
+    def _segments(self, *, full: bool) -> list[control_pb2.SegmentReport]:
         """All, or those that may have something new to tell."""
         no_pages = "" if self._pages_served() else "its page process is not running"
         self._turns += 1
-        looked_at = self._volumes if whole else self._volumes.in_turn(self._turns)
+        looked_at = self._volumes if full else self._volumes.due_for_tick(self._turns)
         return [
             control_pb2.SegmentReport(
                 volume_id=volume,
@@ -196,8 +196,8 @@ class Heartbeat:
 
     def _coming(self) -> set[str]:
         """Of a volume that is given up while it is made here, the control plane must still know."""
-        told = {each.volume_id for each in self._membership.branches if each.HasField("point")}
-        return told | self._volumes.coming
+        announced = {each.volume_id for each in self._membership.branches if each.HasField("point")}
+        return announced | self._volumes.coming
 
     def _broken(self) -> list[control_pb2.SegmentReport]:
         failures = dict(self._volumes.absent)

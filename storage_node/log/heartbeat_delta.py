@@ -7,11 +7,11 @@ from typing import Final
 
 from boreal.rpc.generated.control_pb2 import SegmentReport
 
-WHOLE_EVERY: Final = 60
+FULL_EVERY: Final = 60
 """So many reports after a whole one there is another, whatever is remembered."""
 
 
-class Told:
+class HeartbeatDelta:
     """Keeps what was told and answered. Pure.
 
     Invariant: a segment is only left out if the last report of it was answered, and said the same.
@@ -22,7 +22,7 @@ class Told:
         self._left = 0
         self._known: dict[str, SegmentReport] = {}
 
-    def whole_due(self, about: Hashable) -> bool:
+    def full_due(self, about: Hashable) -> bool:
         """Whether the next report is to tell everything. `about` is what reports have in common."""
         if about != self._about:
             self._left = 0  # for good: what comes now may be heard and not answered
@@ -35,13 +35,13 @@ class Told:
             self._known.pop(each.volume_id, None)
         return changed
 
-    def answered(self, told: Iterable[SegmentReport], *, whole_about: Hashable = None) -> None:
-        """The control plane remembers these; with `whole_about` they were everything."""
-        if whole_about is not None:
-            self._about, self._left, self._known = whole_about, WHOLE_EVERY, {}
+    def answered(self, sent: Iterable[SegmentReport], *, full_about: Hashable = None) -> None:
+        """The control plane remembers these; with `full_about` they were everything."""
+        if full_about is not None:
+            self._about, self._left, self._known = full_about, FULL_EVERY, {}
         self._left -= 1
-        self._known.update((each.volume_id, each) for each in told)
+        self._known.update((each.volume_id, each) for each in sent)
 
-    def forgotten(self) -> None:
+    def reset(self) -> None:
         """Tell everything next time."""
         self._left = 0

@@ -13,13 +13,13 @@ from storage_node.log.peers import Peers
 from storage_node.log.segment import Segment
 from storage_node.log.volumes import Volumes
 
-LOOK_S: Final = 5.0
+POLL_S: Final = 5.0
 
 _log = logs.Log()
 
 
-class PagesElsewhere:
-    """Says `SharedState.retired` in place of a page process.
+class LogOnlyGc:
+    """Says `SharedState.gc_cutoff` in place of a page process.
 
     A node that lost its pages takes another one's, and the log from there on. So log stays here
     until each node that makes pages has what replaces it, and for as long as one of them is away.
@@ -33,27 +33,27 @@ class PagesElsewhere:
         """Work until cancelled."""
         try:
             while True:
-                await self.look()
-                await asyncio.sleep(LOOK_S)
+                await self.poll()
+                await asyncio.sleep(POLL_S)
         finally:
             await self._peers.close()
 
-    async def look(self) -> None:
+    async def poll(self) -> None:
         """Ask the others, if that may free anything."""
         held = {volume: segment for volume, segment in self._volumes if _holds_more(segment)}
         if not held:
             return
         try:
-            retired = await self._peers.retired(held)
+            gc_cutoff = await self._peers.gc_cutoff(held)
         except UnknownCall as error:
             _log.info("log is kept until all nodes are updated", why=error.message)
             return
-        for volume, lsn in retired.items():
+        for volume, lsn in gc_cutoff.items():
             if not held[volume].closed:  # it may have been dropped meanwhile
-                held[volume].shared.retired = lsn
+                held[volume].shared.gc_cutoff = lsn
 
 
 def _holds_more(segment: Segment) -> bool:
     """Whether it has files of log that nobody asks for any more."""
-    wanted = min(segment.shared.floor, segment.state.vdl)
+    wanted = min(segment.shared.gc_horizon, segment.state.vdl)
     return not segment.closed and wal_segment_start(wanted) > segment.state.start

@@ -57,12 +57,12 @@ def log_metrics(config: StorageConfig, volumes: Volumes, pages: PageSupervisor) 
     yield each(
         "boreal_segment_floor_bytes",
         "Nobody asks for a page as of a position below it; 0: not known yet.",
-        (segment.shared.floor for segment in segments),
+        (segment.shared.gc_horizon for segment in segments),
     )
     yield each(
         "boreal_segment_retired_bytes",
         "Below this position no log is needed to make pages; 0: not known yet.",
-        (segment.shared.retired for segment in segments),
+        (segment.shared.gc_cutoff for segment in segments),
     )
     yield each(
         "boreal_segment_index_lag_bytes",

@@ -13,7 +13,7 @@ _FIRST_PAUSE_SECONDS = 0.5
 _LONGEST_PAUSE_SECONDS = 10.0
 _HEALTHY_SECONDS = 30.0
 """One that lived so long did not fail at its start: begin with the short pause again."""
-TURN_SECONDS = 0.2
+WAKE_INTERVAL_SECONDS = 0.2
 """Appends within it wake the page process once. The index may be that much behind: whoever waits
 for a page asks for it there, which wakes it, too."""
 _GOLDEN_RATIO = 0.618034
@@ -42,7 +42,7 @@ class PageProcess(Protocol):
         ...
 
 
-def until_turn(name: NodeName, now: float) -> float:
+def until_wake_up(name: NodeName, now: float) -> float:
     """Seconds until the node's page process may be woken, `now` being the machine's clock.
 
     All nodes get an append at the same moment. Where they share a machine they would all index it
@@ -50,7 +50,7 @@ def until_turn(name: NodeName, now: float) -> float:
     the golden ratio keeps the turns of names in sequence apart, however many there are.
     """
     share = sum(name.encode()) * _GOLDEN_RATIO % 1
-    return TURN_SECONDS - (now - share * TURN_SECONDS) % TURN_SECONDS
+    return WAKE_INTERVAL_SECONDS - (now - share * WAKE_INTERVAL_SECONDS) % WAKE_INTERVAL_SECONDS
 
 
 class PageSupervisor:
@@ -75,7 +75,7 @@ class PageSupervisor:
         if not self._notifying:
             self._notifying = True
             loop = asyncio.get_running_loop()
-            loop.call_later(until_turn(self._name, loop.time()), self._notify)
+            loop.call_later(until_wake_up(self._name, loop.time()), self._notify)
 
     def _notify(self) -> None:
         self._notifying = False

@@ -86,7 +86,7 @@ class Peers:
             for volume in volumes
         }
 
-    async def retired(self, volumes: Collection[VolumeId]) -> dict[VolumeId, Lsn]:
+    async def gc_cutoff(self, volumes: Collection[VolumeId]) -> dict[VolumeId, Lsn]:
         """Below what no page of any node takes log, of the volumes of which all nodes tell that
         make pages."""
         await self._connect()
@@ -207,7 +207,7 @@ def _state_of(position: storage_pb2.Position) -> SegmentState:
     )
 
 
-def oldest_asked_for(state: storage_pb2.IndexState) -> Lsn:
+def oldest_needed_lsn(state: storage_pb2.IndexState) -> Lsn:
     """The oldest LSN as of which anybody may ask for pages that this node has.
 
     It stays while a copy is away: then no floor rises. NotIndexedYet or IngestStopped if a copy

@@ -21,13 +21,13 @@ from typing import Final
 from boreal import engines
 from boreal.errors import BorealError, NoBundle, UnknownOutcome, Unreachable
 from boreal.observability import logs
-from boreal.quorum import SIX_WAY, Bar, SegmentState
+from boreal.quorum import SIX_WAY, RejoinBarrier, SegmentState
 from boreal.rpc.edge import calling, open_channel, volume_ref
 from boreal.rpc.generated import storage_pb2, storage_pb2_grpc
 from boreal.types import KEPT_BUNDLES, Epoch, NodeName, VolumeId, format_lsn, wal_segment_start
 from storage_node.config import StorageConfig
 from storage_node.log.heartbeat import Membership
-from storage_node.log.peers import Peers, oldest_asked_for
+from storage_node.log.peers import Peers, oldest_needed_lsn
 from storage_node.log.segment import Segment
 from storage_node.log.state_file import VolumeMetadata
 from storage_node.log.volumes import Volumes
@@ -35,7 +35,7 @@ from storage_node.log.volumes import Volumes
 TICK_SECONDS: Final = 1.0
 PAUSE_SECONDS: Final = 5.0
 """After a failure: the next attempt may begin with all pages again."""
-UNSEEN_SECONDS: Final = 3.0
+QUARANTINE_SECONDS: Final = 3.0
 """So long the node has refused everybody before it asks for anything. By then no message of its
 former self is on its way, and every writer that counted on it was told."""
 _FIRST_EPOCH: Final = Epoch(1)
@@ -54,8 +54,8 @@ class Rebuild:
         self._membership = membership
         self._peers = Peers(membership)
         self._own_pages = config.address(config.pages_port)
-        self._bars: dict[VolumeId, Bar] = {}
-        self._seen: dict[VolumeId, float] = {}
+        self._barriers: dict[VolumeId, RejoinBarrier] = {}
+        self._quarantined_since: dict[VolumeId, float] = {}
         """Since when, at the latest, everybody is refused."""
         self._sources: dict[VolumeId, NodeName] = {}
         """Whose pages are taken."""
@@ -69,18 +69,18 @@ class Rebuild:
             while True:
                 for volume in self._volumes.lost(self._membership.volumes):
                     self._volumes.absent.setdefault(volume, "it is lost, and will be made again")
-                    if self._unseen(volume):
+                    if self._quarantine_over(volume):
                         await self._step(volume, self._begin(volume))
                 for volume, segment in self._volumes.joining:
-                    if self._unseen(volume):
-                        await self._step(volume, self._go_on(volume, segment))
+                    if self._quarantine_over(volume):
+                        await self._step(volume, self._resume(volume, segment))
                 await asyncio.sleep(TICK_SECONDS)
         finally:
             await self._peers.close()
 
-    def _unseen(self, volume: VolumeId) -> bool:
+    def _quarantine_over(self, volume: VolumeId) -> bool:
         now = asyncio.get_running_loop().time()
-        return now - self._seen.setdefault(volume, now) >= UNSEEN_SECONDS
+        return now - self._quarantined_since.setdefault(volume, now) >= QUARANTINE_SECONDS
 
     async def _step(self, volume: VolumeId, work: Awaitable[None]) -> None:
         try:
@@ -97,7 +97,7 @@ class Rebuild:
     async def _begin(self, volume: VolumeId) -> None:
         """Make the empty segment, its log to begin where the pages of a peer will."""
         others = await self._peers.positions(volume, _FIRST_EPOCH)
-        Bar.of(SIX_WAY, others.values())  # fewer could not tell what it must hold
+        RejoinBarrier.of(SIX_WAY, others.values())  # fewer could not tell what it must hold
         source = self._source(volume, others)
         epoch = max(other.promised for other in others.values())
         async with open_channel(self._peers.pages_address(source)) as channel:
@@ -109,58 +109,58 @@ class Rebuild:
                     storage_pb2.GetIndexStateRequest(volume=volume_ref(volume, epoch)),
                     timeout=_STATE_TIMEOUT_SECONDS,
                 )
-        start = wal_segment_start(oldest_asked_for(index))
+        start = wal_segment_start(oldest_needed_lsn(index))
         newest = max(others.values(), key=lambda other: other.position)
         origin = await self._peers.position(source, volume, epoch)
-        facts = VolumeMetadata(
+        metadata = VolumeMetadata(
             system_identifier=origin.system_identifier,
-            encrypted=origin.encrypted,
+            must_encrypt=origin.encrypted,
             engine=engines.lookup(origin.engine).name,
             start=newest.lineage.entries[0].start,
         )
         own = replace(newest, promised=newest.lineage.last.epoch, start=start, scl=start, vdl=start)
-        self._volumes.begin_again(volume, facts, own)
+        self._volumes.begin_rebuild(volume, metadata, own)
         _log.info("a lost copy is made again", volume=volume, log_from=format_lsn(start))
 
-    async def _go_on(self, volume: VolumeId, segment: Segment) -> None:
+    async def _resume(self, volume: VolumeId, segment: Segment) -> None:
         """Get its pages and bundles, then be a copy as soon as its log allows; CatchUp brings that.
 
         What cannot be gone on with is begun anew, with another peer.
         """
         if segment.is_stranded:
-            await self._give_up(volume, segment)
+            await self._discard(volume, segment)
             return
-        bar = self._bars.get(volume)
-        if bar is None:
+        barrier = self._barriers.get(volume)
+        if barrier is None:
             others = await self._peers.positions(volume, segment.state.promised)
-            Bar.of(SIX_WAY, others.values())
-            if segment.facts.pages:
+            RejoinBarrier.of(SIX_WAY, others.values())
+            if segment.metadata.pages:
                 try:
                     await self._copy_pages(volume, segment, others)
                 except (Unreachable, UnknownOutcome):
                     raise  # a process is away: what is here stays
                 except BorealError:
-                    await self._give_up(volume, segment)
+                    await self._discard(volume, segment)
                     raise
             await self._copy_bundles(volume, segment, others)
             for name, other in others.items():  # the lost copy may have counted for the newest ones
                 slots = await self._peers.slots(name, volume, other.promised)
                 await asyncio.to_thread(segment.bundles.put_slots, slots)
             others = await self._peers.positions(volume, segment.state.promised)
-            bar = self._bars[volume] = Bar.of(SIX_WAY, others.values())
-        if segment.rejoin(bar):
-            del self._bars[volume]
+            barrier = self._barriers[volume] = RejoinBarrier.of(SIX_WAY, others.values())
+        if segment.rejoin(barrier):
+            del self._barriers[volume]
             scl = format_lsn(segment.state.scl)
             _log.info("a lost copy is whole again", volume=volume, scl=scl)
             return
         # Any bar of after the loss will do, and what only one node had may be gone with it.
         others = await self._peers.positions(volume, segment.state.promised)
-        fresh = Bar.of(SIX_WAY, others.values())
-        if fresh.position < bar.position:
-            self._bars[volume] = fresh
+        fresh = RejoinBarrier.of(SIX_WAY, others.values())
+        if fresh.position < barrier.position:
+            self._barriers[volume] = fresh
 
-    async def _give_up(self, volume: VolumeId, segment: Segment) -> None:
-        self._bars.pop(volume, None)
+    async def _discard(self, volume: VolumeId, segment: Segment) -> None:
+        self._barriers.pop(volume, None)
         self._sources.pop(volume, None)
         rest = self._volumes.drop(volume, segment.state.promised)
         if rest is not None:

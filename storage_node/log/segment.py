@@ -25,7 +25,7 @@ from boreal.errors import (
 )
 from boreal.frames import MAX_APPEND_BYTES
 from boreal.observability.histogram import Durations
-from boreal.quorum import Accepted, Bar, Lineage, SegmentState
+from boreal.quorum import Accepted, Lineage, RejoinBarrier, SegmentState
 from boreal.types import (
     PAGE_BYTES,
     WAL_SEGMENT_BYTES,
@@ -34,11 +34,11 @@ from boreal.types import (
     format_lsn,
     wal_segment_start,
 )
-from storage_node.backpressure import Pressure
+from storage_node.backpressure import Backpressure
 from storage_node.config import VolumeLayout
-from storage_node.disk import disk_error, sync_directory, telling_disk_full, write_durably
-from storage_node.log.append_fast_path import Taken, quick_append
-from storage_node.log.append_thread import Lending
+from storage_node.disk import disk_error, raising_disk_full, sync_directory, write_durably
+from storage_node.log.append_fast_path import AppendResult, fast_append
+from storage_node.log.append_thread import AppendThread
 from storage_node.log.bundles import BundleStore
 from storage_node.log.encrypted_reader import open_log
 from storage_node.log.state_file import VolumeMetadata, encode_state, read_state
@@ -48,7 +48,7 @@ from storage_node.shared_state import SharedState
 _WAL_PAGE_START = struct.Struct("<HHIQ")
 """xlp_magic, xlp_info, xlp_tli, xlp_pageaddr (access/xlog_internal.h)."""
 _WAL_PAGE_MAGIC = 0xD113
-_MOMENT_BYTES = WAL_SEGMENT_BYTES
+_HEALTHY_LAG_BYTES = WAL_SEGMENT_BYTES
 """Of log: so much comes from a peer in a fraction of a second."""
 _MAX_START = 1 << 62
 """No PostgreSQL comes near it, and every position of such a log fits in a signed word."""
@@ -99,13 +99,13 @@ class Segment:
         self.layout = layout
         self._volume = layout.root.name.encode()
         stored = read_state(layout.state)
-        self.log_format = engines.lookup(stored.facts.engine).log
-        self.vault = layout.vault(sealed=stored.sealed)
+        self.log_format = engines.lookup(stored.metadata.engine).log
+        self.cipher = layout.cipher(encrypted=stored.encrypted)
         """What opens its files."""
-        self._quick = quick_append()
+        self._fast_append = fast_append()
         sync_names(layout)
-        self.facts, lineage = stored.facts, stored.lineage
-        self._log = VolumeLog(layout.log, stored.kept_from, lineage, self.log_format, self.vault)
+        self.metadata, lineage = stored.metadata, stored.lineage
+        self._log = VolumeLog(layout.log, stored.kept_from, lineage, self.log_format, self.cipher)
         self._state = SegmentState(
             promised=stored.promised,
             lineage=lineage,
@@ -115,7 +115,7 @@ class Segment:
         )
         self._staged = self._state
         """The state once what is written is durable."""
-        self._lent: Lending | None = None
+        self._thread: AppendThread | None = None
         self.joining = stored.joining
         """Whether it is no copy yet, but being made again (boreal.quorum.rejoin): to be refused to
         everyone but the node itself."""
@@ -136,102 +136,106 @@ class Segment:
         except (FileNotFoundError, CorruptData):
             self.shared = SharedState.create(layout.shared)
         # What log may be dropped is to be said anew: the file may be older than what it tells of.
-        self.shared.pgmrpl = self.shared.floor = self.shared.retired = Lsn(0)
+        self.shared.pgmrpl = self.shared.gc_horizon = self.shared.gc_cutoff = Lsn(0)
         self.shared.generation = (self.shared.generation | 1) + 1
-        if not self.facts.pages:
+        if not self.metadata.pages:
             self.shared.indexed = Lsn(_MAX_START)  # nobody is to wait for an index that is not
         self._publish()
         self.reader = self.open_reader()
-        self.bundles = BundleStore(layout.bundles, self.vault)
+        self.bundles = BundleStore(layout.bundles, self.cipher)
 
     @classmethod
-    def create(cls, layout: VolumeLayout, epoch: Epoch, facts: VolumeMetadata) -> Self:
+    def create(cls, layout: VolumeLayout, epoch: Epoch, metadata: VolumeMetadata) -> Self:
         """Make the empty segment of a new volume. Durable; a crash leaves all of it or nothing."""
-        if not 0 < facts.start < _MAX_START or facts.start % WAL_SEGMENT_BYTES:
+        if not 0 < metadata.start < _MAX_START or metadata.start % WAL_SEGMENT_BYTES:
             raise MalformedRequest(
-                f"a log starts at a WAL segment boundary, not at {format_lsn(facts.start)}"
+                f"a log starts at a WAL segment boundary, not at {format_lsn(metadata.start)}"
             )
-        return cls._make(layout, facts, SegmentState.created(epoch, facts.start), joining=False)
+        return cls._make(
+            layout, metadata, SegmentState.created(epoch, metadata.start), joining=False
+        )
 
     @classmethod
     def create_joining(
-        cls, layout: VolumeLayout, facts: VolumeMetadata, state: SegmentState
+        cls, layout: VolumeLayout, metadata: VolumeMetadata, state: SegmentState
     ) -> Self:
         """Begin to make a lost segment again, its log empty at `state.start`. Durable, as above."""
         empty = replace(state, scl=state.start, vdl=state.start)
-        return cls._make(layout, facts, empty, joining=True)
+        return cls._make(layout, metadata, empty, joining=True)
 
     @classmethod
     def _make(
-        cls, layout: VolumeLayout, facts: VolumeMetadata, state: SegmentState, *, joining: bool
+        cls, layout: VolumeLayout, metadata: VolumeMetadata, state: SegmentState, *, joining: bool
     ) -> Self:
         scratch = layout.scratch
-        with telling_disk_full():
+        with raising_disk_full():
             shutil.rmtree(scratch.root, ignore_errors=True)
             scratch.log.mkdir(parents=True)
             BundleStore.create(scratch.bundles)
-        sealed = scratch.new_vault(required=facts.encrypted).sealed
-        write_durably(scratch.state, encode_state(facts, state, joining=joining, sealed=sealed))
+        encrypted = scratch.new_cipher(required=metadata.must_encrypt).encrypted
+        write_durably(
+            scratch.state, encode_state(metadata, state, joining=joining, encrypted=encrypted)
+        )
         scratch.root.rename(layout.root)
         sync_directory(layout.root.parent)
         return cls(layout)
 
     def open_reader(self) -> LogReader:
         """Open another reader of the WAL, for use in another thread. The caller closes it."""
-        return open_log(self.layout, self.log_format, self.vault)
+        return open_log(self.layout, self.log_format, self.cipher)
 
     # --- lending -------------------------------------------------------------------------------
 
     @property
     def state(self) -> SegmentState:
         """Where it stands."""
-        self.look()
+        self.poll_thread()
         return self._state
 
-    def lend(self, to: Lending, most_lag_bytes: int) -> bool:
-        """Have a thread in C take the writer's appends until `recall`. False: not now."""
+    def attach_thread(self, thread: AppendThread, max_lag_bytes: int) -> bool:
+        """Have a thread in C take the writer's appends until `detach_thread`. False: not now."""
         file, state = self._log.last_file, self.state
-        if file is None or self._lent or self.closed or self.joining or state.fenced:
+        if file is None or self._thread or self.closed or self.joining or state.fenced:
             return False
-        if not to.begin(
+        if not thread.attach(
             self._volume,
             file,
             self.shared,
             epoch=state.promised,
             vdl=state.vdl,
-            most_lag_bytes=most_lag_bytes,
+            max_lag_bytes=max_lag_bytes,
         ):
             return False
-        self._lent = to
+        self._thread = thread
         return True
 
-    def look(self) -> bool:
+    def poll_thread(self) -> bool:
         """Note what was appended by the one it is lent to; whether there was anything."""
-        taken = self._lent.news() if self._lent else None
-        if taken is None:
+        result = self._thread.new_stats() if self._thread else None
+        if result is None:
             return False
         # The VDL first: it is told last, and never lies past the log.
         state, vdl, scl = self._state, self.shared.vdl, self.shared.scl
         self._state = self._staged = replace(state, vdl=vdl, scl=scl)
-        self.known_end = max(self.known_end, taken.told_vdl)
+        self.known_end = max(self.known_end, result.writer_vdl)
         self.appended_bytes += scl - state.scl
-        self.appends += taken.appends
-        self.syncs.add(taken.syncs, taken.sync_us)
-        self._heard_at = max(self._heard_at, taken.heard_at)
+        self.appends += result.appends
+        self.syncs.add(result.syncs, result.sync_us)
+        self._heard_at = max(self._heard_at, result.heard_at)
         return True
 
-    def recall(self) -> None:
+    def detach_thread(self) -> None:
         """Have back what is lent, to change it. Before anything else of the kind."""
-        if (lent := self._lent) is None:
+        if (thread := self._thread) is None:
             return
         file = self._log.last_file
-        progress, received = lent.end()
-        self.look()
-        self._lent = None
+        progress, received = thread.detach()
+        self.poll_thread()
+        self._thread = None
         if file is not None:  # it was there when it was lent, and nobody has touched it
             file.progress = progress
         self._log.grown(self._state.scl)
-        lent.on_back(received)
+        thread.on_detach(received)
 
     # --- the calls of the contract -------------------------------------------------------------
 
@@ -241,7 +245,7 @@ class Segment:
 
     def fence(self, epoch: Epoch) -> None:
         """Promise `epoch`; durable on return."""
-        self.recall()
+        self.detach_thread()
         fenced = self.state.fence(epoch)
         if fenced != self.state:
             self._make_durable(fenced)
@@ -252,7 +256,7 @@ class Segment:
             raise MalformedRequest(
                 f"the lineage ends with epoch {lineage.last.epoch}; the caller has epoch {epoch}"
             )
-        self.recall()
+        self.detach_thread()
         adopted = self.state.adopt(epoch, lineage)
         if (adopted.promised, adopted.lineage) == (self.state.promised, self.state.lineage):
             return
@@ -263,17 +267,17 @@ class Segment:
         try:
             # Said first: of a cut that the disk fails, nobody knows how far it came.
             self._state = self._staged = replace(self.state, scl=adopted.scl, vdl=adopted.vdl)
-            self._log.cut(adopted.scl)
+            self._log.truncate(adopted.scl)
             self._make_durable(adopted)
             self._log.rename(lineage)
         finally:
             self.shared.generation += 1
         self.known_end = max(adopted.scl, lineage.last.start)
 
-    def rejoin(self, bar: Bar) -> bool:
+    def rejoin(self, barrier: RejoinBarrier) -> bool:
         """Be a copy again if all that is required is here; durable on return."""
-        self.recall()
-        cleared = bar.clear(self.state)
+        self.detach_thread()
+        cleared = barrier.clear(self.state)
         if cleared is None:
             return False
         self.joining = False
@@ -299,7 +303,7 @@ class Segment:
                 f"an append of {len(data)} bytes; the limit is {MAX_APPEND_BYTES}",
                 limit_bytes=MAX_APPEND_BYTES,
             )
-        self.recall()
+        self.detach_thread()
         accepted = self._accept(Epoch(epoch), Lsn(at), len(data), Lsn(vdl))
         fresh = data[accepted.skip :] if accepted.skip else data
         if fresh:
@@ -325,39 +329,43 @@ class Segment:
         self.shared.scl, self.shared.vdl = state.scl, state.vdl
         return state.scl
 
-    def take(self, frame: bytes, most_lag_bytes: int) -> bytes | None:
+    def append_frame(self, frame: bytes, max_lag_bytes: int) -> bytes | None:
         """Do what a framed AppendRequest of the writer's asks; the framed answer. Durable.
 
-        None: it is not an ordinary one, or the index lags by more than `most_lag_bytes`. Nothing
+        None: it is not an ordinary one, or the index lags by more than `max_lag_bytes`. Nothing
         was done, so `stage` it.
         """
-        self.recall()
+        self.detach_thread()
         state, file = self._state, self._log.last_file
         if self.closed or self.joining or state.fenced:
             return None
         if file is None:
-            return self._take_sealed(frame, most_lag_bytes) if self.vault.sealed else None
-        taken = self._quick(
+            return (
+                self._append_frame_encrypted(frame, max_lag_bytes)
+                if self.cipher.encrypted
+                else None
+            )
+        result = self._fast_append(
             self._volume,
             frame,
             file,
             self.shared,
             epoch=state.promised,
             vdl=state.vdl,
-            most_lag_bytes=most_lag_bytes,
+            max_lag_bytes=max_lag_bytes,
         )
-        if taken is None:
+        if result is None:
             return None
         scl = file.end
         self._log.grown(scl)
-        return self._taken(scl, taken)
+        return self._record_append(scl, result)
 
-    def _take_sealed(self, frame: bytes, most_lag_bytes: int) -> bytes | None:
-        """As `take`: C does all but what there is to encrypt, and the writing of it."""
+    def _append_frame_encrypted(self, frame: bytes, max_lag_bytes: int) -> bytes | None:
+        """As `append_frame`: C does all but what there is to encrypt, and the writing of it."""
         state, log, shared = self.state, self._log, self.shared
         if log.written != state.scl:
             return None
-        found = self._quick.look(
+        found = self._fast_append.parse(
             self._volume,
             frame,
             wal_segment_start(state.scl),
@@ -365,21 +373,21 @@ class Segment:
             scl=state.scl,
             epoch=state.promised,
             vdl=state.vdl,
-            most_lag_bytes=most_lag_bytes,
+            max_lag_bytes=max_lag_bytes,
         )
         if found is None:
             return None
-        data, taken = found
+        data, result = found
         began = self._clock()
         try:
             log.write(data)
             log.sync()
         except OSError:
             return None  # nothing of it counts: whoever stages it again tells why
-        shared.scl, shared.vdl = log.end, taken.vdl
-        return self._taken(log.end, taken._replace(sync_s=self._clock() - began))
+        shared.scl, shared.vdl = log.end, result.vdl
+        return self._record_append(log.end, result._replace(sync_s=self._clock() - began))
 
-    def _taken(self, scl: Lsn, taken: Taken) -> bytes:
+    def _record_append(self, scl: Lsn, result: AppendResult) -> bytes:
         """Note that a quick append has made the log durable up to `scl`; the answer."""
         state = self.state
         self._state = self._staged = SegmentState(
@@ -387,14 +395,14 @@ class Segment:
             lineage=state.lineage,
             start=state.start,
             scl=scl,
-            vdl=taken.vdl,
+            vdl=result.vdl,
         )
-        self.known_end = max(self.known_end, taken.told_vdl)
+        self.known_end = max(self.known_end, result.writer_vdl)
         self.appended_bytes += scl - state.scl
         self.appends += 1
-        self.syncs.observe(taken.sync_s)
+        self.syncs.observe(result.sync_s)
         self._heard_at = self._clock()
-        return taken.answer
+        return result.answer
 
     def fill(self, lineage: Lineage, at: Lsn, data: bytes, vdl: Lsn) -> Lsn:
         """Append bytes of a peer that follows `lineage`; durable on return. See catch_up_from."""
@@ -405,33 +413,33 @@ class Segment:
     @property
     def writer_silent_s(self) -> float:
         """How long ago, at the least, something was last taken from a writer (quorum.lease)."""
-        self.look()
+        self.poll_thread()
         return self._clock() - self._heard_at
 
-    def heard_writer(self, *, with_data: bool, pgmrpl: int) -> None:
+    def note_writer_append(self, *, with_data: bool, pgmrpl: int) -> None:
         """Note that an append of the writer's was taken, and pass its PGMRPL on (0: unknown)."""
         self._heard_at = self._clock()
         self.appends += with_data
         if pgmrpl > self.shared.pgmrpl:
             self.shared.pgmrpl = Lsn(pgmrpl)
 
-    def rest_on_own_pages(self) -> None:
+    def detach_parent(self) -> None:
         """Need the volume no more that this one began with; durable on return."""
-        self.recall()
-        facts = replace(self.facts, base=None)
-        write_durably(self.layout.state, self._said(facts, self.state))
-        self.facts = facts
+        self.detach_thread()
+        metadata = replace(self.metadata, base=None)
+        write_durably(self.layout.state, self._encode_state(metadata, self.state))
+        self.metadata = metadata
 
     # --- what is kept of the log ---------------------------------------------------------------
 
-    def raise_floor(self) -> None:
+    def raise_gc_horizon(self) -> None:
         """Tell the page process below what nobody will ask for anything here (SharedState.floor).
 
         The writer speaks for all instances and nodes; the oldest bundle kept here must have what it
         is replayed from.
         """
-        floor = min(self.shared.pgmrpl, self.bundles.oldest.redo, self.state.vdl)
-        self.shared.floor = max(self.shared.floor, floor)
+        gc_horizon = min(self.shared.pgmrpl, self.bundles.oldest.redo, self.state.vdl)
+        self.shared.gc_horizon = max(self.shared.gc_horizon, gc_horizon)
 
     def trim(self) -> list[Path]:
         """Drop the whole segments of the log that nobody needs; return their files, to be deleted.
@@ -439,10 +447,12 @@ class Segment:
         That the log begins later is durable on return, and readers are told; a segment that a kept
         bundle is replayed from stays whole, for PostgreSQL asks for WAL from a segment's start.
         """
-        start = wal_segment_start(min(self.shared.floor, self.shared.retired, self.state.vdl))
+        start = wal_segment_start(
+            min(self.shared.gc_horizon, self.shared.gc_cutoff, self.state.vdl)
+        )
         if start <= self.state.start:
             return []
-        self.recall()
+        self.detach_thread()
         self.dropped_bytes += start - self.state.start
         self._make_durable(self.state.trim(start))
         self.reader.release_dropped()
@@ -453,7 +463,7 @@ class Segment:
         """Log that is here and not yet in the page index."""
         return max(0, self.state.scl - max(self.shared.indexed, self.state.start))
 
-    def ack_delay_s(self, pressure: Pressure, append_bytes: int) -> float:
+    def ack_delay_s(self, pressure: Backpressure, append_bytes: int) -> float:
         """How long the ack of so many bytes is to be held back now."""
         if not append_bytes:
             return 0.0
@@ -471,10 +481,10 @@ class Segment:
         return self.known_end > self.state.scl
 
     @property
-    def sound(self) -> bool:
+    def healthy(self) -> bool:
         """Whether the volume may lose another copy rather than this one: nothing is wrong with it,
         and of the log it lacks no more than a busy moment's."""
-        return not self.failure and self.known_end - self.state.scl <= _MOMENT_BYTES
+        return not self.failure and self.known_end - self.state.scl <= _HEALTHY_LAG_BYTES
 
     @property
     def failure(self) -> str:
@@ -493,18 +503,18 @@ class Segment:
             return f"{len(damaged)} damaged log pages, not served: {pages}"
         return self.shared.failure
 
-    def nothing_further(self) -> None:
+    def note_caught_up(self) -> None:
         """The peers were asked, and none of them has more."""
         self.known_end = max(self.state.scl, self.state.lineage.last.start)
 
     def stranded(self, start: Lsn) -> None:
         """The peers were asked, and those that have more keep it from `start` on only."""
         self._stranded_below = start
-        self.nothing_further()
+        self.note_caught_up()
 
     def close(self, *, dropped: bool = False) -> None:
         """Close everything. `dropped`: tell the page process to do so too."""
-        self.recall()
+        self.detach_thread()
         if not dropped:
             with suppress(DiskFull):  # only the VDL is news, and that is a hint
                 self._make_durable(self.state)
@@ -524,12 +534,12 @@ class Segment:
         return accepted
 
     def _make_durable(self, state: SegmentState) -> None:
-        write_durably(self.layout.state, self._said(self.facts, state))
+        write_durably(self.layout.state, self._encode_state(self.metadata, state))
         self._state = self._staged = state
         self._publish()
 
-    def _said(self, facts: VolumeMetadata, state: SegmentState) -> bytes:
-        return encode_state(facts, state, joining=self.joining, sealed=self.vault.sealed)
+    def _encode_state(self, metadata: VolumeMetadata, state: SegmentState) -> bytes:
+        return encode_state(metadata, state, joining=self.joining, encrypted=self.cipher.encrypted)
 
     def _publish(self) -> None:
         shared, state = self.shared, self.state

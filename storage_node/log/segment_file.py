@@ -72,7 +72,7 @@ def sidecar_path(directory: Path, start: Lsn) -> Path:
     return directory / f"{segment_suffix(start)}.crc"
 
 
-def page_is_sound(page: bytes, number: int, crcs: Sequence[int], tail: Tail) -> bool:
+def page_is_intact(page: bytes, number: int, crcs: Sequence[int], tail: Tail) -> bool:
     """Whether page `number` is what its sidecar says; bytes past the tail don't count."""
     filled = tail.filled_bytes - number * PAGE_BYTES
     if filled >= PAGE_BYTES:
@@ -103,7 +103,7 @@ class Sidecar:
             self.close()
             raise CorruptData(f"{path} does not hold the checksums of {format_lsn(start)}")
         if writable:
-            self._write_again()  # whoever had it open before may have failed to sync it
+            self._mark_dirty()  # whoever had it open before may have failed to sync it
 
     @classmethod
     def create(cls, directory: Path, start: Lsn) -> Self:
@@ -133,10 +133,10 @@ class Sidecar:
         try:
             self._map.flush()
         except OSError:
-            self._write_again()
+            self._mark_dirty()
             raise
 
-    def _write_again(self) -> None:
+    def _mark_dirty(self) -> None:
         """Have the next sync write every page: a store is what tells the kernel that it must."""
         self._map[:] = self._map[:]
 
@@ -204,7 +204,7 @@ class SegmentFile:
 
     @property
     def progress(self) -> Progress:
-        """What `quick_append` begins with, and changes."""
+        """What `fast_append` begins with, and changes."""
         return Progress(self.filled_bytes, self._written_bytes, self._zeroed_bytes, self._crc)
 
     @progress.setter
@@ -230,9 +230,9 @@ class SegmentFile:
             with suppress(OSError):  # it reads as zeros in any case
                 os.pwrite(self.descriptor, bytes(ahead), end)
             self._zeroed_bytes = end + ahead
-        self._absorb(data)
+        self._update_checksums(data)
 
-    def _absorb(self, data: bytes) -> None:
+    def _update_checksums(self, data: bytes) -> None:
         """Take bytes that are in the file into the checksums."""
         filled, crc, offset = self.filled_bytes, self._crc, 0
         if filled % PAGE_BYTES + len(data) < PAGE_BYTES:  # as most commits do
@@ -278,7 +278,7 @@ class SegmentFile:
         self.sidecar.tail = tail
         self.reset(tail)
 
-    def settle(self, data: bytes, sound_bytes: int, filled_bytes: int) -> None:
+    def repair(self, data: bytes, sound_bytes: int, filled_bytes: int) -> None:
         """Make the file and its sidecar say `filled_bytes`, now that it is known. Durable.
 
         `data` is the whole file. Checksums of the pages below `sound_bytes` stay as they are, those
@@ -288,22 +288,22 @@ class SegmentFile:
         first = max(0, min(sound_bytes, filled_bytes - filled_bytes % PAGE_BYTES))
         unproven = min(first, self.filled_bytes - self.filled_bytes % PAGE_BYTES)
         if filled_bytes < WAL_SEGMENT_BYTES:
-            self._renew_room(filled_bytes)
+            self._reallocate_tail(filled_bytes)
         write_all(self.descriptor, data[unproven:filled_bytes], unproven)
         os.fdatasync(self.descriptor)
         self.filled_bytes, self._crc = first, 0
-        self._absorb(data[first:filled_bytes])
+        self._update_checksums(data[first:filled_bytes])
         self.sidecar.tail = self.mark()
         self.sidecar.sync()
         self._written_bytes = self._zeroed_bytes = self.filled_bytes
 
-    def _renew_room(self, filled_bytes: int) -> None:
+    def _reallocate_tail(self, filled_bytes: int) -> None:
         """Have zeros past `filled_bytes`, whatever the disk holds there and the kernel believes."""
         os.ftruncate(self.descriptor, filled_bytes)
         with suppress(OSError):  # without room the file is short, and the next append is refused
             os.posix_fallocate(self.descriptor, 0, WAL_SEGMENT_BYTES)
 
-    def cut(self, filled_bytes: int) -> None:
+    def truncate(self, filled_bytes: int) -> None:
         """Discard everything from `filled_bytes` on. Durable; does nothing if there is nothing.
 
         OSError: it is discarded, but may come back after a power failure. Cut again.
@@ -313,7 +313,7 @@ class SegmentFile:
         number, kept_bytes = divmod(filled_bytes, PAGE_BYTES)
         page = os.pread(self.descriptor, PAGE_BYTES, number * PAGE_BYTES)
         crc = value(page[:kept_bytes])
-        if kept_bytes and not page_is_sound(page, number, self.sidecar.crcs, self.sidecar.tail):
+        if kept_bytes and not page_is_intact(page, number, self.sidecar.crcs, self.sidecar.tail):
             crc ^= 0xFFFFFFFF  # a page that was damaged before must not look sound after
         self.withdraw(Tail(filled_bytes, crc))
         write_all(self.descriptor, bytes(self._written_bytes - filled_bytes), filled_bytes)

@@ -42,10 +42,10 @@ def position_of(node: NodeName, segment: Segment) -> storage_pb2.Position:
         start_lsn=state.start,
         scl=state.scl,
         vdl=state.vdl,
-        system_identifier=segment.facts.system_identifier,
-        retired_lsn=segment.shared.retired if segment.facts.pages else 0,
-        encrypted=segment.facts.encrypted,
-        engine=segment.facts.engine,
+        system_identifier=segment.metadata.system_identifier,
+        retired_lsn=segment.shared.gc_cutoff if segment.metadata.pages else 0,
+        encrypted=segment.metadata.must_encrypt,
+        engine=segment.metadata.engine,
     )
 
 
@@ -76,14 +76,14 @@ class StorageLogService(storage_pb2_grpc.StorageLogServicer):
         self, request: storage_pb2.CreateVolumeRequest, _context: Context
     ) -> storage_pb2.Position:
         """Make a volume's segment."""
-        facts = VolumeMetadata(
+        metadata = VolumeMetadata(
             system_identifier=request.system_identifier,
             start=Lsn(request.start_lsn),
-            encrypted=request.encrypted,
+            must_encrypt=request.encrypted,
             engine=engines.lookup(request.engine).name,
         )
         volume = check_volume_id(request.volume.volume_id)
-        segment = self._volumes.create(volume, epoch_of(request.volume), facts)
+        segment = self._volumes.create(volume, epoch_of(request.volume), metadata)
         self._on_change()
         return position_of(self._node, segment)
 

@@ -17,7 +17,7 @@ from boreal.errors import CorruptData
 from boreal.quorum import Lineage, SegmentState
 from boreal.types import Epoch, Lsn, VolumeId
 
-_SEALED_FORMAT = 2
+_ENCRYPTED_FORMAT = 2
 """Of an encrypted volume's: an older Boreal must not take its log for damaged."""
 _ENGINE_FORMAT = 3
 """A volume of another engine than PostgreSQL: an older release must not apply its own redo."""
@@ -41,7 +41,7 @@ class VolumeMetadata:
     """None: it has all its pages itself."""
     pages: bool = True
     """False: it has none, only log."""
-    encrypted: bool = False
+    must_encrypt: bool = False
     """Whether every copy must be encrypted. A node may also encrypt a copy that need not be."""
     engine: str = POSTGRES
     """Its name in boreal.engines."""
@@ -50,36 +50,36 @@ class VolumeMetadata:
 class StoredState(NamedTuple):
     """What the state file says. Where the log ends, the log itself says."""
 
-    facts: VolumeMetadata
+    metadata: VolumeMetadata
     promised: Epoch
     lineage: Lineage
     kept_from: Lsn
     vdl: Lsn
     joining: bool
     """What was here was lost, and is not made up for yet."""
-    sealed: bool
+    encrypted: bool
     """Whether it is encrypted."""
 
 
 def encode_state(
-    facts: VolumeMetadata, state: SegmentState, *, joining: bool, sealed: bool
+    metadata: VolumeMetadata, state: SegmentState, *, joining: bool, encrypted: bool
 ) -> bytes:
     """The content of a state file."""
     fields = {
-        "system_identifier": facts.system_identifier,
-        "start": facts.start,
+        "system_identifier": metadata.system_identifier,
+        "start": metadata.start,
         "kept_from": state.start,
         "promised": state.promised,
         "lineage": state.lineage.entries,
         "vdl": state.vdl,
         "joining": joining,
-        "base": facts.base,
-        "pages": facts.pages,
-        **({"encrypted": True} if facts.encrypted else {}),
+        "base": metadata.base,
+        "pages": metadata.pages,
+        **({"encrypted": True} if metadata.must_encrypt else {}),
     }
-    content: object = {"format": _SEALED_FORMAT, "sealed": fields} if sealed else fields
-    if facts.engine != POSTGRES:
-        content = {"format": _ENGINE_FORMAT, "engine": facts.engine, "volume": content}
+    content: object = {"format": _ENCRYPTED_FORMAT, "sealed": fields} if encrypted else fields
+    if metadata.engine != POSTGRES:
+        content = {"format": _ENGINE_FORMAT, "engine": metadata.engine, "volume": content}
     body = json.dumps(content).encode()
     return b"%08x %s\n" % (value(body), body)
 
@@ -93,19 +93,19 @@ def read_state(path: Path) -> StoredState:
             "it makes its copy again from the others"
         )
     try:
-        said, engine = json.loads(body), POSTGRES
-        if said.get("format") == _ENGINE_FORMAT:
-            said, engine = said["volume"], said["engine"]
-        sealed = said.get("format") == _SEALED_FORMAT
-        fields = said["sealed"] if sealed else said
+        content, engine = json.loads(body), POSTGRES
+        if content.get("format") == _ENGINE_FORMAT:
+            content, engine = content["volume"], content["engine"]
+        encrypted = content.get("format") == _ENCRYPTED_FORMAT
+        fields = content["sealed"] if encrypted else content
         base = fields.get("base")
         return StoredState(
-            facts=VolumeMetadata(
+            metadata=VolumeMetadata(
                 system_identifier=fields["system_identifier"],
                 start=Lsn(fields["start"]),
                 base=Base(*base) if base else None,
                 pages=fields.get("pages", True),
-                encrypted=fields.get("encrypted", False),
+                must_encrypt=fields.get("encrypted", False),
                 engine=engine,
             ),
             promised=Epoch(fields["promised"]),
@@ -113,7 +113,7 @@ def read_state(path: Path) -> StoredState:
             kept_from=Lsn(fields["kept_from"]),
             vdl=Lsn(fields["vdl"]),
             joining=fields.get("joining", False),
-            sealed=sealed,
+            encrypted=encrypted,
         )
     except (ValueError, LookupError, TypeError) as error:
         raise CorruptData(f"{path} is whole, but makes no sense here: {error!r}") from error

@@ -14,7 +14,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from boreal.types import PAGE_BYTES, Lsn
-from storage_node.log.segment_file import SEGMENT_PAGES, Tail, page_is_sound
+from storage_node.log.segment_file import SEGMENT_PAGES, Tail, page_is_intact
 
 _PAGE_HEADER = struct.Struct("<HHIQI")
 _LONG_HEADER_BYTES = 40
@@ -60,17 +60,17 @@ def prove_tail(images: Sequence[SegmentImage], last_record_end: LastRecordEnd) -
     torn = sound_pages < len(verdicts)
     damaged = [number for number, sound in enumerate(verdicts[:sound_pages]) if not sound]
     end = origin + sound_pages * PAGE_BYTES if torn else _counted_end(images)
-    sound_page = (end - origin) // PAGE_BYTES
+    try_unpack_page = (end - origin) // PAGE_BYTES
 
     if _goes_on(images, end):
         data = b"".join(image.data for image in images)
-        anchor = _page_with_record_start(data, sound_page, set(damaged))
+        anchor = _page_with_record_start(data, try_unpack_page, set(damaged))
         if anchor is not None:
             start = anchor * PAGE_BYTES
             end = max(end, last_record_end(data[start:], Lsn(origin + start)) or end)
     return ProvenTail(
         end=Lsn(end),
-        sound=Lsn(origin + sound_page * PAGE_BYTES),
+        sound=Lsn(origin + try_unpack_page * PAGE_BYTES),
         torn=torn,
         damaged=tuple(Lsn(origin + number * PAGE_BYTES) for number in damaged),
     )
@@ -87,7 +87,7 @@ def _verdicts(images: Sequence[SegmentImage]) -> list[bool]:
             at = number * PAGE_BYTES
             whole = n == counted or at + PAGE_BYTES <= image.tail.filled_bytes
             page = image.data[at : at + PAGE_BYTES]
-            verdicts.append(whole and page_is_sound(page, number, image.crcs, image.tail))
+            verdicts.append(whole and page_is_intact(page, number, image.crcs, image.tail))
     return verdicts
 
 

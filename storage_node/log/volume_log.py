@@ -20,13 +20,13 @@ from boreal.quorum import Lineage
 from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Lsn, Timeline, format_lsn, wal_segment_start
 from storage_node.config import VolumeLayout
 from storage_node.disk import sync_directory
-from storage_node.encryption import PLAIN, Vault
-from storage_node.log.encrypted_file import SealedSegmentFile
+from storage_node.encryption import NO_CIPHER, VolumeCipher
+from storage_node.log.encrypted_file import EncryptedSegmentFile
 from storage_node.log.segment_file import (
     SEGMENT_PAGES,
     SegmentFile,
     Sidecar,
-    page_is_sound,
+    page_is_intact,
     segment_suffix,
     sidecar_path,
 )
@@ -86,7 +86,7 @@ def _remove_below(directory: Path, start: Lsn) -> None:
 
 
 class LogFile(Protocol):
-    """A segment file being written: a SegmentFile, or a SealedSegmentFile of an encrypted volume.
+    """A segment file being written: a SegmentFile, or a EncryptedSegmentFile of an encrypted volume.
 
     What its marks are is its own business.
     """
@@ -116,7 +116,7 @@ class LogFile(Protocol):
     def withdraw(self, mark: Any) -> None:
         """... and what was published."""
 
-    def cut(self, filled_bytes: int) -> None:
+    def truncate(self, filled_bytes: int) -> None:
         """Discard everything from there on, durably."""
 
     def remove(self) -> None:
@@ -129,10 +129,10 @@ class LogFile(Protocol):
         """Close it."""
 
 
-def create_file(directory: Path, timeline: Timeline, start: Lsn, vault: Vault) -> LogFile:
+def create_file(directory: Path, timeline: Timeline, start: Lsn, cipher: VolumeCipher) -> LogFile:
     """An empty segment file. OSError if there is no room."""
-    if vault.sealed:
-        return SealedSegmentFile.create(directory, timeline, start, vault)
+    if cipher.encrypted:
+        return EncryptedSegmentFile.create(directory, timeline, start, cipher)
     return SegmentFile.create(directory, timeline, start)
 
 
@@ -150,7 +150,7 @@ class VolumeLog:
         start: Lsn,
         lineage: Lineage,
         log_format: LogFormat,
-        vault: Vault = PLAIN,
+        cipher: VolumeCipher = NO_CIPHER,
     ) -> None:
         """Open the log of [start, ...); what cannot be proven at its end is cut off.
 
@@ -160,24 +160,24 @@ class VolumeLog:
         self._lineage = lineage
         _remove_below(directory, start)
         self._paths = find_segments(directory)
-        self._vault = vault
+        self._cipher = cipher
         self._files: dict[Lsn, LogFile] = {}
         """Open for writing: what was written since the last sync, and the file it ended in."""
         self.damaged: tuple[Lsn, ...] = ()
         """Pages found damaged at open."""
         self.end = self.written = start
-        self._cutting = False
+        self._truncating = False
         """A cut was begun, and the disk failed it."""
-        if self._paths and vault.sealed:
+        if self._paths and cipher.encrypted:
             self._find_end()
         elif self._paths:
-            self._judge_tail(log_format)
+            self._recover_tail(log_format)
         self.rename(lineage)
 
     def write(self, data: bytes) -> None:
         """Append bytes; durable after `sync`. OSError, e.g. without room: nothing was appended."""
-        if self._cutting:
-            self.cut(self.end)
+        if self._truncating:
+            self.truncate(self.end)
         begin = wal_segment_start(self.written)
         end = self.written + len(data)
         file = self._files.get(begin)
@@ -209,7 +209,7 @@ class VolumeLog:
 
         None of an encrypted volume, too: what may be written there is not for others to say.
         """
-        if self.written != self.end or self._cutting or len(self._files) != 1:
+        if self.written != self.end or self._truncating or len(self._files) != 1:
             return None
         file = self._files.get(wal_segment_start(self.end))
         return file if isinstance(file, SegmentFile) else None
@@ -245,21 +245,21 @@ class VolumeLog:
             if self._files[start].filled_bytes == WAL_SEGMENT_BYTES:
                 self._files.pop(start).close()
 
-    def cut(self, end: Lsn) -> None:
+    def truncate(self, end: Lsn) -> None:
         """Discard every byte from `end` on, also those written and never synced. Durable.
 
         OSError: they are discarded, but not durably; cut again. The next write does, too.
         """
         self.end = self.written = end
-        self._cutting = True
+        self._truncating = True
         for start in sorted((at for at in self._paths if at >= end), reverse=True):
             self._writable(start).remove()
             del self._files[start], self._paths[start]
         sync_directory(self._directory)
         last = wal_segment_start(end)
         if last in self._paths:
-            self._writable(last).cut(end - last)
-        self._cutting = False
+            self._writable(last).truncate(end - last)
+        self._truncating = False
 
     def forget_below(self, start: Lsn) -> list[Path]:
         """Let go of the segments that end at or below `start`; return their files.
@@ -269,7 +269,7 @@ class VolumeLog:
         files = []
         for at in [at for at in self._paths if at < start]:
             files.append(self._paths.pop(at))
-            if not self._vault.sealed:
+            if not self._cipher.encrypted:
                 files.append(sidecar_path(self._directory, at))
             if at in self._files:
                 self._files.pop(at).close()
@@ -302,10 +302,10 @@ class VolumeLog:
             path = self._paths.get(start)
             if path is None:
                 timeline = timeline_of(self._lineage, start)
-                file = create_file(self._directory, timeline, start, self._vault)
+                file = create_file(self._directory, timeline, start, self._cipher)
                 self._paths[start] = file.path
-            elif self._vault.sealed:
-                file = SealedSegmentFile(path, start, self._vault)
+            elif self._cipher.encrypted:
+                file = EncryptedSegmentFile(path, start, self._cipher)
             else:
                 file = SegmentFile.open(path, start)
             self._files[start] = file
@@ -319,10 +319,10 @@ class VolumeLog:
             if at in self._paths:
                 end = Lsn(at + self._writable(at).filled_bytes)
                 if at == last or end < last:
-                    self.cut(end)
+                    self.truncate(end)
                     return
 
-    def _judge_tail(self, log_format: LogFormat) -> None:
+    def _recover_tail(self, log_format: LogFormat) -> None:
         last = max(self._paths)
         judged = [at for at in (Lsn(last - WAL_SEGMENT_BYTES), last) if at in self._paths]
         files = {at: SegmentFile.open(self._paths[at], at) for at in judged}
@@ -331,10 +331,10 @@ class VolumeLog:
         proven = prove_tail(images, log_format.last_record_end)
         for image in images:
             if image.start < proven.end:
-                files[image.start].settle(
+                files[image.start].repair(
                     image.data, proven.sound - image.start, proven.end - image.start
                 )
-        self.cut(proven.end)
+        self.truncate(proven.end)
         self.damaged = proven.damaged
         if proven.torn or proven.damaged:
             _log.error(
@@ -390,7 +390,7 @@ class _ReadSegment:
             at = (number - first) * PAGE_BYTES
             filled = tail.filled_bytes - number * PAGE_BYTES
             page = data[at : at + min(PAGE_BYTES, max(filled, 0))]
-            if filled <= 0 or not page_is_sound(page, number, self.sidecar.crcs, tail):
+            if filled <= 0 or not page_is_intact(page, number, self.sidecar.crcs, tail):
                 lsn = self.start + number * PAGE_BYTES
                 raise CorruptWal(
                     f"the log page at {format_lsn(lsn)} does not match its checksum; it is not "

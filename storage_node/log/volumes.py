@@ -25,7 +25,7 @@ from storage_node.log.state_file import VolumeMetadata
 
 _WITH = {True: "with its pages", False: "without pages"}
 
-_RESTS_AFTER_S = 60.0
+_IDLE_AFTER_S = 60.0
 
 _log = logs.Log()
 
@@ -40,7 +40,7 @@ class Volumes:
     def __init__(self, config: StorageConfig) -> None:
         self._config = config
         self._segments: dict[str, Segment] = {}
-        self._restless: set[VolumeId] = set()
+        self._active: set[VolumeId] = set()
         self.broken: dict[str, BorealError] = {}
         self.absent: dict[str, str] = {}
         """Why lost volumes cannot be made again yet."""
@@ -58,18 +58,18 @@ class Volumes:
         segment.bundles.history_bytes = self._config.history_bytes
         segment.bundles.history_s = self._config.history_s
         self._segments[volume] = segment
-        self._restless.add(volume)
+        self._active.add(volume)
         self.absent.pop(volume, None)
         return segment
 
     def _open(self, volume: VolumeId) -> None:
         try:
             segment = Segment(self._config.volume(volume))
-            if segment.facts.pages is not self._config.keeps_pages:
+            if segment.metadata.pages is not self._config.keeps_pages:
                 segment.close()
                 raise VolumeMismatch(
-                    f"this node has volume {volume} {_WITH[segment.facts.pages]}, and was started "
-                    f"to have it {_WITH[self._config.keeps_pages]} (--log-only)"
+                    f"this node holds volume {volume} {_WITH[segment.metadata.pages]}, but was "
+                    f"started to hold it {_WITH[self._config.keeps_pages]} (--log-only)"
                 )
             self.add(volume, segment)
         except (BorealError, OSError, ValueError, KeyError) as error:
@@ -84,19 +84,19 @@ class Volumes:
         """The served segments at this moment."""
         return iter([(VolumeId(volume), segment) for volume, segment in self._segments.items()])
 
-    def in_turn(self, turn: int) -> Iterator[tuple[VolumeId, Segment]]:
+    def due_for_tick(self, tick: int) -> Iterator[tuple[VolumeId, Segment]]:
         """What work that goes on for ever has to look at in its so-manieth turn.
 
         Volumes that nobody has written to for a while, and that miss nothing, only every eighth
         time, or as rarely as there are volumes: fifty clones at rest are to cost no more than one.
         Whether they still rest is seen every eighth time.
         """
-        there = self._segments
-        if turn % 8 == 0:
-            self._restless = {volume for volume, segment in self if not _rests(segment)}
-            if turn // 8 % max(len(there) // 8, 1) == 0:
+        present = self._segments
+        if tick % 8 == 0:
+            self._active = {volume for volume, segment in self if not _is_idle(segment)}
+            if tick // 8 % max(len(present) // 8, 1) == 0:
                 return iter(self)
-        return iter([(each, there[each]) for each in self._restless if each in there])
+        return iter([(each, present[each]) for each in self._active if each in present])
 
     @property
     def appends(self) -> int:
@@ -109,9 +109,9 @@ class Volumes:
         return frozenset((*self._segments, *self.broken, *self.absent))
 
     @property
-    def sound(self) -> bool:
+    def healthy(self) -> bool:
         """Whether every copy this node keeps is."""
-        return not self.broken and all(segment.sound for segment in self._segments.values())
+        return not self.broken and all(segment.healthy for segment in self._segments.values())
 
     def find(self, volume: str) -> Segment:
         """The segment of a volume; UnknownVolume, or why it is broken."""
@@ -126,34 +126,36 @@ class Volumes:
 
     def lost(self, wanted: Iterable[VolumeId]) -> list[VolumeId]:
         """Those of the volumes this node should hold of which it has nothing, good or bad."""
-        there = self._segments.keys() | self.broken.keys() | self.coming
-        return [volume for volume in wanted if volume not in there]
+        present = self._segments.keys() | self.broken.keys() | self.coming
+        return [volume for volume in wanted if volume not in present]
 
     @property
     def joining(self) -> list[tuple[VolumeId, Segment]]:
         """Segments that are being made again."""
         return [(volume, segment) for volume, segment in self if segment.joining]
 
-    def begin_again(self, volume: VolumeId, facts: VolumeMetadata, state: SegmentState) -> None:
+    def begin_rebuild(
+        self, volume: VolumeId, metadata: VolumeMetadata, state: SegmentState
+    ) -> None:
         """Begin to make the segment of a lost volume."""
         layout = self._config.volume(volume)
-        facts = replace(facts, pages=self._config.keeps_pages)
-        self.add(volume, Segment.create_joining(layout, facts, state))
+        metadata = replace(metadata, pages=self._config.keeps_pages)
+        self.add(volume, Segment.create_joining(layout, metadata, state))
 
-    def create(self, volume: VolumeId, epoch: Epoch, facts: VolumeMetadata) -> Segment:
+    def create(self, volume: VolumeId, epoch: Epoch, metadata: VolumeMetadata) -> Segment:
         """Make a volume's segment, or find it made; VolumeMismatch if it was made differently."""
         layout = self._config.volume(volume)
-        facts = replace(facts, pages=self._config.keeps_pages)
+        metadata = replace(metadata, pages=self._config.keeps_pages)
         if volume in self.broken:
             raise self.broken[volume]
         segment = self._segments.get(volume)
         if segment is None:
-            segment = self.add(volume, Segment.create(layout, epoch, facts))
+            segment = self.add(volume, Segment.create(layout, epoch, metadata))
         elif segment.joining:
             raise UnknownVolume(f"this storage node only makes its copy of {volume} again")
-        elif segment.facts != facts:
+        elif segment.metadata != metadata:
             raise VolumeMismatch(
-                f"volume {volume} exists here as {segment.facts}, not {facts}; drop it first"
+                f"volume {volume} exists here as {segment.metadata}, not {metadata}; drop it first"
             )
         segment.check_epoch(epoch)
         return segment
@@ -162,7 +164,7 @@ class Volumes:
         """Remove a volume; return what is left to be deleted, None if there was nothing."""
         layout = self._config.volume(volume)
         segment = self._segments.get(volume)
-        if branches := self.resting_on(volume):
+        if branches := self.branches_of(volume):
             raise Refused(f"{', '.join(sorted(branches))} begins with pages of volume {volume}")
         if segment is not None:
             segment.check_epoch(epoch)
@@ -177,9 +179,13 @@ class Volumes:
         sync_directory(gone.parent)
         return gone
 
-    def resting_on(self, volume: VolumeId) -> list[VolumeId]:
+    def branches_of(self, volume: VolumeId) -> list[VolumeId]:
         """The branches here that begin with pages of that volume."""
-        return [name for name, each in self if each.facts.base and each.facts.base.volume == volume]
+        return [
+            name
+            for name, each in self
+            if each.metadata.base and each.metadata.base.volume == volume
+        ]
 
     def discard(self, volume: VolumeId) -> Path | None:
         """`drop`, for the control plane, whose word needs no epoch."""
@@ -193,7 +199,7 @@ class Volumes:
         self._segments.clear()
 
 
-def _rests(segment: Segment) -> bool:
+def _is_idle(segment: Segment) -> bool:
     """Whether nobody has written to it for a while, and it misses nothing."""
-    silent = segment.writer_silent_s > _RESTS_AFTER_S
+    silent = segment.writer_silent_s > _IDLE_AFTER_S
     return silent and not segment.behind and not segment.joining

@@ -23,20 +23,20 @@ from boreal.errors import BorealError, CorruptData, NotMaterializable
 from boreal.observability import logs
 from boreal.types import Lsn, VolumeId
 from storage_node.index.entries import page_of_key
-from storage_node.index.page_images import version_row
+from storage_node.index.page_images import image_row
 from storage_node.index.page_index import PageIndex
-from storage_node.pages.garbage_collection import Retirement
-from storage_node.pages.idle_materialization import QUIET_S, Settling
-from storage_node.pages.materialize import Materializer, Path
-from storage_node.pages.throttle import Turns
+from storage_node.pages.garbage_collection import GarbageCollector
+from storage_node.pages.idle_materialization import QUIET_S, IdleMaterializer
+from storage_node.pages.materialize import Materializer, RedoChain
+from storage_node.pages.throttle import Throttle
 from storage_node.shared_state import SharedState
 
-RECORDS_A_TURN: Final = 32
-VERSIONS_A_COMMIT: Final = 256
+RECORDS_PER_SLICE: Final = 32
+IMAGES_PER_COMMIT: Final = 256
 """2 MiB at most."""
 CANDIDATES: Final = 100_000
 """Pages waiting for a look at their chains; more than that are met again."""
-BUSY_LOOKS: Final = 16
+BUSY_HITS: Final = 16
 """So often a page comes up before it gets a version while the log grows: with chains of 32 it is
 256 records behind then, some ten milliseconds for whoever reads it."""
 UNCOUNTED_LAYERS: Final = 32
@@ -46,11 +46,11 @@ BUSY_PAUSE_S: Final = 1.0
 """Between two rounds of giving versions while the log grows. A page that is hot comes up in each,
 and what a round stores is a commit of its own."""
 _RETRY_S = 1.0
-_HELD_S = 30.0
+_BLOCKED_RETRY_S = 30.0
 """Before retirement that met what it must not pass tries again."""
 _IDLE_S = 1.0
 """The floor moves without anybody telling."""
-_RARELY: Final = 512
+_MAX_BACKOFF: Final = 512
 """Times that where nothing happens: there may be a hundred such volumes."""
 _TASKS: Final = 2
 _UNWRITTEN: Final = "the index cannot be written"
@@ -95,7 +95,7 @@ class Compaction:
     No chain grows past `chain_records`, except for the moments until this task gets to it: a page
     is looked at whenever the open layer has half as many new records of it, and when the sealed
     ones may have, and gets a version if it is that many behind its last. While the log keeps
-    growing commits come first, so that is put off until the page is `BUSY_LOOKS` times as far, and
+    growing commits come first, so that is put off until the page is `BUSY_HITS` times as far, and
     done every `BUSY_PAUSE_S`.
     """
 
@@ -106,7 +106,7 @@ class Compaction:
         index: PageIndex,
         materializer: Materializer,
         shared: SharedState,
-        retirement: Retirement,
+        collector: GarbageCollector,
         chain_records: int,
         on_sealed: Callable[[], None],
         quiet_s: float = QUIET_S,
@@ -117,13 +117,13 @@ class Compaction:
         self._index = index
         self._materializer = materializer
         self._shared = shared
-        self._retirement = retirement
+        self._collector = collector
         self._long = max(chain_records // 2, 1)
         self._on_sealed = on_sealed
-        self._settling = Settling(
+        self._idle_materializer = IdleMaterializer(
             index=index, materializer=materializer, chain_records=self._long, quiet_s=quiet_s
         )
-        retirement.has_time = lambda: self._settling.quiet
+        collector.may_sleep = lambda: self._idle_materializer.quiet
         self._idle_s = min(_IDLE_S, quiet_s)
         self._counts = ChainCounts(self._long)
         self._counted_to = Lsn(0)
@@ -131,12 +131,12 @@ class Compaction:
         self._candidates: dict[bytes, int] = {}
         """Pages to look at, and how often they came up."""
         self._urgent: list[bytes] = []
-        """Those that came up `BUSY_LOOKS` times."""
+        """Those that came up `BUSY_HITS` times."""
         self._awake = asyncio.Event()
         self._frozen = asyncio.Event()
         self._waiting = 0
-        self._shorten_at = 0.0
-        self._retire_at = 0.0
+        self._shorten_chains_at = 0.0
+        self._collect_at = 0.0
         self.held = ""
         """Why no log is retired; empty in health."""
 
@@ -147,10 +147,10 @@ class Compaction:
 
     async def run(self) -> None:
         """Work until cancelled. Whatever fails is logged and tried again."""
-        self._shared.retired = self._index.retired
+        self._shared.gc_cutoff = self._index.gc_cutoff
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._repeat(self._seal, self._frozen))
-            tasks.create_task(self._repeat(self._tidy, self._awake))
+            tasks.create_task(self._repeat(self._maintain, self._awake))
             tasks.create_task(self._mark_layers())
 
     async def _mark_layers(self) -> None:
@@ -185,8 +185,8 @@ class Compaction:
                     async with asyncio.timeout(pause_s):
                         await awake.wait()
                 except TimeoutError:
-                    if self._settling.quiet:
-                        pause_s = min(2 * pause_s, _RARELY * self._idle_s)
+                    if self._idle_materializer.quiet:
+                        pause_s = min(2 * pause_s, _MAX_BACKOFF * self._idle_s)
                 else:
                     pause_s = self._idle_s
                 finally:
@@ -200,78 +200,80 @@ class Compaction:
         return waiting and nothing_due and not self._candidates
 
     @property
-    def unsettled(self) -> int:
+    def pending_layers(self) -> int:
         """Layers with pages that wait for the log to be quiet
         (storage_node.pages.idle_materialization)."""
-        return self._settling.unsettled
+        return self._idle_materializer.pending_layers
 
     async def _seal(self) -> bool:
         frozen = self._index.frozen
         if frozen is None:
             return False
-        self._consider(frozen.pages.take_hot())
+        self._add_candidates(frozen.pages.take_hot())
         await self._index.seal()
         self._on_sealed()
         self._awake.set()
         return True
 
-    async def _tidy(self) -> bool:
+    async def _maintain(self) -> bool:
         await self._count()
         # A frozen layer still has what spares map pages the log (storage_node.index.map_clears).
-        due = self._index.frozen is not None or time.monotonic() >= self._shorten_at
-        if due or self._settling.quiet:
-            await self._shorten()
-            self._shorten_at = time.monotonic() + BUSY_PAUSE_S
-        await self._retire()
-        return await self._settling.run()
+        due = self._index.frozen is not None or time.monotonic() >= self._shorten_chains_at
+        if due or self._idle_materializer.quiet:
+            await self._shorten_chains()
+            self._shorten_chains_at = time.monotonic() + BUSY_PAUSE_S
+        await self._collect_garbage()
+        return await self._idle_materializer.run()
 
-    def _consider(self, keys: Iterable[bytes]) -> None:
+    def _add_candidates(self, keys: Iterable[bytes]) -> None:
         candidates = self._candidates
         for key in keys:
-            looks = candidates.get(key, 0) + 1
-            if looks > 1 or len(candidates) < CANDIDATES:
-                candidates[key] = looks
-                if looks % BUSY_LOOKS == 0:  # again and again: a look may have come to nothing
+            hits = candidates.get(key, 0) + 1
+            if hits > 1 or len(candidates) < CANDIDATES:
+                candidates[key] = hits
+                if hits % BUSY_HITS == 0:  # again and again: a look may have come to nothing
                     self._urgent.append(key)
 
-    async def _shorten(self) -> None:
+    async def _shorten_chains(self) -> None:
         """Give a version to every page far behind its last."""
-        self._consider(self._index.layer.pages.take_hot())
+        self._add_candidates(self._index.layer.pages.take_hot())
         self._materializer.longest_chain = 0
-        quiet = self._settling.quiet
+        quiet = self._idle_materializer.quiet
         keys = list(self._candidates) if quiet else self._urgent
         if not keys:
             return
         urgent, self._urgent = self._urgent, []
         rows: list[tuple[bytes, bytes]] = []
-        turns = Turns(self._materializer.demand)
+        throttle = Throttle(self._materializer.demand)
         for key in keys:
-            if quiet and not self._settling.quiet:
+            if quiet and not self._idle_materializer.quiet:
                 self._urgent += urgent  # the others have come up too seldom
                 break
             if self._candidates.pop(key, None) is None:
                 continue  # it had its turn when the log was quiet
-            if (path := await self._walked(key, turns, patient=quiet)) is not None:
-                rows.append(version_row(path.key, path.end, path.content, self._index.page_format))
-                self._counts.take(key, path.length)
-            if len(rows) >= VERSIONS_A_COMMIT:
+            if (chain := await self._replay_in_slices(key, throttle, may_sleep=quiet)) is not None:
+                rows.append(image_row(chain.key, chain.end, chain.content, self._index.page_format))
+                self._counts.take(key, chain.length)
+            if len(rows) >= IMAGES_PER_COMMIT:
                 await self._index.store(rows)
                 rows = []
-                turns.begin()
+                throttle.begin()
         if rows:
             await self._index.store(rows)
 
-    async def _walked(self, key: bytes, turns: Turns, *, patient: bool) -> Path | None:
+    async def _replay_in_slices(
+        self, key: bytes, throttle: Throttle, *, may_sleep: bool
+    ) -> RedoChain | None:
         """The page's long way, gone to its end in turns. A look that finds none takes time, too."""
-        path = self._long_path(key)
+        chain = self._long_chain(key)
         while True:
-            if turns.over:
-                await turns.give_way(patient=patient)
-            if path is None or path.complete:
-                return path
-            path = self._walk(path)
+            if throttle.slice_expired:
+                await throttle.pause(may_sleep=may_sleep)
+            if chain is None or chain.complete:
+                return chain
+            chain = self._replay(chain)
 
-    def _long_path(self, key: bytes) -> Path | None:
+    def _long_chain(self, key: bytes) -> RedoChain | None:
         """The way to the page as it is now, if it is long."""
         page = page_of_key(key)
         try:
@@ -279,32 +281,32 @@ class Compaction:
                 size = view.size(page.relation, view.indexed)
                 if size is None or page.block >= size:
                     return None
-                path = self._materializer.path(view, page, view.indexed, cached=False)
+                chain = self._materializer.chain(view, page, view.indexed, cached=False)
         except (NotMaterializable, CorruptData):
             return None  # whoever asks for the page is told
-        return path if path.length >= self._long else None
+        return chain if chain.length >= self._long else None
 
-    def _walk(self, path: Path) -> Path | None:
+    def _replay(self, chain: RedoChain) -> RedoChain | None:
         try:
-            self._materializer.walk(path, RECORDS_A_TURN)
+            self._materializer.replay(chain, RECORDS_PER_SLICE)
         except BorealError as error:
-            _log.error("page cannot be made", page=str(path.page), error=error.message)
+            _log.error("page cannot be made", page=str(chain.page), error=error.message)
             return None
-        return path
+        return chain
 
-    async def _retire(self) -> None:
-        if time.monotonic() < self._retire_at:
+    async def _collect_garbage(self) -> None:
+        if time.monotonic() < self._collect_at:
             return
         try:
-            if not await self._retirement.run():
+            if not await self._collector.run():
                 return
         except BorealError as error:
-            self._retire_at = time.monotonic() + _HELD_S
+            self._collect_at = time.monotonic() + _BLOCKED_RETRY_S
             self.held = error.message
             _log.error("log cannot be retired", volume=self._volume, error=error.message)
             return
         finally:  # whatever came in between: no byte below it is needed
-            self._shared.retired = self._index.retired
+            self._shared.gc_cutoff = self._index.gc_cutoff
         self.held = ""
         self._counts.clear()
         self._counted_to = Lsn(0)
@@ -318,7 +320,7 @@ class Compaction:
             try:
                 for number, (key, count) in enumerate(layers[0].counts()):
                     if self._counts.add(key, count):
-                        self._consider((key,))
+                        self._add_candidates((key,))
                     if number % 2048 == 2047:
                         await asyncio.sleep(0)
             except CorruptData as error:

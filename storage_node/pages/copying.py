@@ -18,7 +18,7 @@ from boreal.rpc.edge import calling, fork_from_wire, fork_to_wire, open_channel
 from boreal.rpc.generated import storage_pb2, storage_pb2_grpc
 from boreal.threads import in_thread
 from boreal.types import Epoch, Fork, Lsn, RelationFork, format_lsn
-from storage_node.log.peers import oldest_asked_for
+from storage_node.log.peers import oldest_needed_lsn
 from storage_node.pages.reads import (
     MAX_BLOCKS,
     MAX_MESSAGE_BYTES,
@@ -26,10 +26,10 @@ from storage_node.pages.reads import (
     read_pages,
     split_runs,
 )
-from storage_node.pages.throttle import Turns
+from storage_node.pages.throttle import Throttle
 from storage_node.pages.volume import PageVolume
 
-_WORTH: Final = 1.5
+_MIN_GAIN: Final = 1.5
 """So many times what the copy takes up must what it makes room for have."""
 
 
@@ -41,7 +41,7 @@ async def exported(volume: PageVolume, lsn: Lsn) -> AsyncIterator[storage_pb2.Im
             yield message
 
 
-async def take_over(branch: PageVolume, base: PageVolume, held_bytes: int) -> bool:
+async def copy_parent_pages(branch: PageVolume, base: PageVolume, held_bytes: int) -> bool:
     """Copy the pages that the branch begins with; return whether it has its own now.
 
     `held_bytes` is what goes once nobody rests on the base any more.
@@ -52,7 +52,7 @@ async def take_over(branch: PageVolume, base: PageVolume, held_bytes: int) -> bo
     if branch.store.imported is None:
         await base.wait_for(lsn, base.shared.lineage_epoch, MAX_WAIT_S)
         size_bytes = sum(base.relations(lsn).values()) * base.page_bytes
-        if held_bytes < _WORTH * size_bytes:
+        if held_bytes < _MIN_GAIN * size_bytes:
             return False
         free_bytes = shutil.disk_usage(branch.store.directory).free
         if free_bytes < 2 * size_bytes:
@@ -60,14 +60,14 @@ async def take_over(branch: PageVolume, base: PageVolume, held_bytes: int) -> bo
                 f"{size_bytes:,} bytes of pages are to be copied, and {free_bytes:,} are free"
             )
         reads = branch.reads
-        turns = Turns(reads.demand)
+        throttle = Throttle(reads.demand)
         branch.store.begin()
         async for message in exported(base, lsn):
             _store(branch, message)
-            if turns.over:
-                await turns.give_way()
-        await in_thread(branch.store.seal, lsn)
-    branch.rest_on_own_pages()
+            if throttle.slice_expired:
+                await throttle.pause()
+        await in_thread(branch.store.finish, lsn)
+    branch.detach_parent()
     return True
 
 
@@ -108,7 +108,7 @@ async def take_import(
             raise MalformedRequest("one import is about one volume and one LSN")
         _store(volume, message)
         if message.last:
-            await volume.seal_import(Lsn(message.lsn))
+            await volume.finish_import(Lsn(message.lsn))
             return
         message = await anext(rest, None)
     raise MalformedRequest("the import ended without its last message; nothing was kept")
@@ -121,7 +121,7 @@ async def copy_from_peer(volume: PageVolume, request: storage_pb2.CopyPagesReque
         peer: storage_pb2_grpc.StoragePagesAsyncStub = storage_pb2_grpc.StoragePagesStub(channel)
         with calling(source, "GetIndexState"):
             state = await peer.GetIndexState(storage_pb2.GetIndexStateRequest(volume=ref))
-        lsn = oldest_asked_for(state)
+        lsn = oldest_needed_lsn(state)
         if lsn < volume.shared.start:
             raise BelowLogStart(
                 f"{source} has pages as of {format_lsn(lsn)}, before the log here begins",

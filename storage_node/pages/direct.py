@@ -28,18 +28,19 @@ from boreal.rpc.direct import (
     TICKET_BYTES,
 )
 from boreal.types import Epoch, Fork, Lsn, RelationFork
-from storage_node.pages.reads import MAX_BLOCKS, PAGES_A_TURN
+from storage_node.pages.reads import MAX_BLOCKS, PAGES_PER_SLICE
 from storage_node.pages.volume import PageVolumes
 
-MAX_LINES: Final = 128
+MAX_CONNECTIONS: Final = 128
 """One more displaces the one longest unused: sessions keep theirs when they miss nothing more.
 There are as many places for tickets, and for far lines that have yet to show one."""
 TICKET_S: Final = 10.0
+MAX_LINES = MAX_CONNECTIONS  # TEMPORARY
 
 _log = logs.Log()
 
 
-class _Right(NamedTuple):
+class _Grant(NamedTuple):
     """What a line may read."""
 
     volume: str
@@ -51,20 +52,20 @@ class Tickets:
 
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
         self._clock = clock
-        self._given: dict[bytes, tuple[_Right, float]] = {}
+        self._given: dict[bytes, tuple[_Grant, float]] = {}
 
     def grant(self, volume: str, epoch: Epoch) -> bytes:
         """A new one."""
-        if len(self._given) >= MAX_LINES:
+        if len(self._given) >= MAX_CONNECTIONS:
             del self._given[next(iter(self._given))]
         ticket = secrets.token_bytes(TICKET_BYTES)
-        self._given[ticket] = _Right(volume, epoch), self._clock() + TICKET_S
+        self._given[ticket] = _Grant(volume, epoch), self._clock() + TICKET_S
         return ticket
 
-    def redeem(self, ticket: bytes) -> _Right | None:
+    def redeem(self, ticket: bytes) -> _Grant | None:
         """What it was given for; None if it is none, or none any more."""
-        right, until = self._given.pop(ticket, (None, 0.0))
-        return right if self._clock() < until else None
+        grant, until = self._given.pop(ticket, (None, 0.0))
+        return grant if self._clock() < until else None
 
 
 class DirectServer:
@@ -73,61 +74,66 @@ class DirectServer:
     def __init__(self, volumes: PageVolumes, tickets: Tickets) -> None:
         self.volumes = volumes
         self.tickets = tickets
-        self.guests = framed_streams.Guests(PROTOCOL, lambda: _Line(self, far=True))
+        self.ticket_clients = framed_streams.Guests(
+            PROTOCOL, lambda: _DirectConnection(self, tcp=True)
+        )
         """For the lane of GetPages: far lines come to its port."""
-        self.opened: dict[_Line, None] = {}
-        self.strangers: dict[_Line, None] = {}
+        self.guests = self.ticket_clients  # TEMPORARY
+        self.opened: dict[_DirectConnection, None] = {}
+        self.unauthenticated: dict[_DirectConnection, None] = {}
         """Apart, so that who has no ticket displaces nobody who had one."""
         self.closed = False
 
     @asynccontextmanager
     async def serving(self, host: str, port: int) -> AsyncIterator[None]:
         """Near lines, too, if the lane at HOST:PORT is on loopback. At the end all are hung up."""
-        server = await framed_streams.listen_near(lambda: _Line(self, far=False), host, port, DOOR)
+        server = await framed_streams.listen_near(
+            lambda: _DirectConnection(self, tcp=False), host, port, DOOR
+        )
         try:
             yield
         finally:
             self.closed = True
             if server is not None:
                 server.close()
-            for line in (*self.opened, *self.strangers):
-                line.hang_up()
+            for connection in (*self.opened, *self.unauthenticated):
+                connection.abort()
 
 
-class _Line(asyncio.Protocol):
+class _DirectConnection(asyncio.Protocol):
     """One PostgreSQL process. Bounded: one request and one answer; who sends more is cut off."""
 
     _transport: asyncio.Transport
 
-    def __init__(self, lines: DirectServer, *, far: bool) -> None:
-        self._lines = lines
-        self._far = far
-        self._right: _Right | None = None
+    def __init__(self, direct: DirectServer, *, tcp: bool) -> None:
+        self._server = direct
+        self._tcp = tcp
+        self._grant: _Grant | None = None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast("asyncio.Transport", transport)
-        if self._lines.closed or not framed_streams.admit(
+        if self._server.closed or not framed_streams.admit(
             transport
         ):  # a handshake may outlast the end
-            self.hang_up()
+            self.abort()
         else:
-            self._join(self._lines.strangers if self._far else self._lines.opened)
+            self._join(self._server.unauthenticated if self._tcp else self._server.opened)
 
-    def _join(self, others: dict[_Line, None]) -> None:
+    def _join(self, others: dict[_DirectConnection, None]) -> None:
         """As the last to be displaced."""
         self._leave()
-        if len(others) >= MAX_LINES:
-            next(iter(others)).hang_up()
+        if len(others) >= MAX_CONNECTIONS:
+            next(iter(others)).abort()
         others[self] = None
 
     def _leave(self) -> None:
-        self._lines.opened.pop(self, None)
-        self._lines.strangers.pop(self, None)
+        self._server.opened.pop(self, None)
+        self._server.unauthenticated.pop(self, None)
 
     def connection_lost(self, _error: Exception | None) -> None:
         self._leave()
 
-    def hang_up(self) -> None:
+    def abort(self) -> None:
         self._leave()
         self._transport.abort()
 
@@ -135,45 +141,45 @@ class _Line(asyncio.Protocol):
         """Messages this small come whole, by a Unix socket or as a record of TLS."""
         if self._transport.is_closing():
             return
-        if self._right is None:
-            self._right, data = self._opened_by(data)
-        if data == NOTICE and not self._far:
-            for each in self._lines.volumes:
+        if self._grant is None:
+            self._grant, data = self._authenticate(data)
+        if data == NOTICE and not self._tcp:
+            for each in self._server.volumes:
                 each.hold_back(NOTICE_S)
-        if self._right is None or data == NOTICE:
-            self.hang_up()
+        if self._grant is None or data == NOTICE:
+            self.abort()
             return
-        self._join(self._lines.opened)
+        self._join(self._server.opened)
         if data:
-            self._answer(self._right, data)
+            self._answer(self._grant, data)
 
-    def _opened_by(self, data: bytes) -> tuple[_Right | None, bytes]:
+    def _authenticate(self, data: bytes) -> tuple[_Grant | None, bytes]:
         """And what follows the opening."""
-        if self._far:
-            return self._lines.tickets.redeem(data[:TICKET_BYTES]), data[TICKET_BYTES:]
+        if self._tcp:
+            return self._server.tickets.redeem(data[:TICKET_BYTES]), data[TICKET_BYTES:]
         if len(data) < OPENING.size:
             return None, data
         epoch, volume = OPENING.unpack_from(data)
-        return _Right(volume.rstrip(b"\0").decode(errors="replace"), epoch), data[OPENING.size :]
+        return _Grant(volume.rstrip(b"\0").decode(errors="replace"), epoch), data[OPENING.size :]
 
-    def _answer(self, right: _Right, request: bytes) -> None:
+    def _answer(self, grant: _Grant, request: bytes) -> None:
         try:
-            pages = self._pages(right, request)
+            pages = self._pages(grant, request)
         except (MalformedRequest, StaleEpoch) as error:
             _log.debug("a direct line ends", why=error.message)
-            self.hang_up()
+            self.abort()
             return
         except (BorealError, OSError) as error:
             _log.debug("pages are left to the lane", why=str(error))
             pages = None
         self._transport.writelines((DECLINED,) if pages is None else (SERVED, pages))
 
-    def _pages(self, right: _Right, request: bytes) -> bytes | bytearray | None:
+    def _pages(self, grant: _Grant, request: bytes) -> bytes | bytearray | None:
         """None: they would take a wait, or more than a turn."""
         if self._transport.get_write_buffer_size():
             raise MalformedRequest("a request came before the last answer was taken")
         fork, blocks, lsn = _read(request)
-        volume = self._lines.volumes.ready(*right, lsn)
+        volume = self._server.volumes.ready(*grant, lsn)
         if volume is None:
             return None
         if len(blocks) == 1:
@@ -182,7 +188,7 @@ class _Line(asyncio.Protocol):
             return b"".join(
                 page or bytes(volume.page_bytes) for page in volume.each(fork, blocks, lsn)
             )
-        run = volume.stored(fork, blocks, lsn, PAGES_A_TURN)
+        run = volume.stored(fork, blocks, lsn, PAGES_PER_SLICE)
         return None if run is None else run.pages
 
 

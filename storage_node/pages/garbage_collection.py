@@ -28,13 +28,13 @@ from storage_node.index.entries import page_key, page_of_key, start_of
 from storage_node.index.index_view import IndexView
 from storage_node.index.layer_file import PageEntries, SealedLayer
 from storage_node.index.metadata_gc import finish_copy, trim
-from storage_node.index.page_images import Refusal, refusal_row, version_row
+from storage_node.index.page_images import Refusal, image_row, refusal_row
 from storage_node.index.page_index import PageIndex
-from storage_node.pages.materialize import Materializer, Path
-from storage_node.pages.throttle import Turns
+from storage_node.pages.materialize import Materializer, RedoChain
+from storage_node.pages.throttle import Throttle
 
-RECORDS_A_TURN: Final = 32
-VERSIONS_A_COMMIT: Final = 256
+RECORDS_PER_SLICE: Final = 32
+IMAGES_PER_COMMIT: Final = 256
 """2 MiB at most."""
 
 _log = logs.Log()
@@ -43,16 +43,16 @@ _log = logs.Log()
 class _Job:
     """One retirement under way: these layers, as of this floor."""
 
-    def __init__(self, layers: Sequence[SealedLayer], floor: Lsn) -> None:
+    def __init__(self, layers: Sequence[SealedLayer], gc_horizon: Lsn) -> None:
         self.layers = layers
-        self.floor = floor
-        self.pages = _last_entries(layers, floor)
-        self.all_looked_at = False
+        self.gc_horizon = gc_horizon
+        self.pages = _last_entries(layers, gc_horizon)
+        self.finished = False
         self.pages_made = 0
         self.refused = 0
 
 
-class Retirement:
+class GarbageCollector:
     """Retires layers of one volume's index. One task uses it."""
 
     def __init__(
@@ -60,18 +60,18 @@ class Retirement:
         *,
         index: PageIndex,
         materializer: Materializer,
-        floor: Callable[[], Lsn],
+        gc_horizon: Callable[[], Lsn],
         retain_bytes: int,
     ) -> None:
-        """`floor` as in storage_node.shared_state; 0: unknown."""
+        """`gc_horizon` as in storage_node.shared_state; 0: unknown."""
         self._index = index
         self._materializer = materializer
-        self._floor = floor
+        self._gc_horizon = gc_horizon
         self._retain_bytes = retain_bytes
-        self._turns = Turns(materializer.demand)
+        self._throttle = Throttle(materializer.demand)
         self._rows: list[tuple[bytes, bytes]] = []
         self._superseded: list[tuple[bytes, int]] = []
-        self.has_time: Callable[[], bool] = lambda: False
+        self.may_sleep: Callable[[], bool] = lambda: False
         """Whether the log is quiet: if not, what is retired must keep up with what comes."""
         self.refused = 0
         """Pages that could not be made and are refused from then on, since this process began."""
@@ -86,10 +86,10 @@ class Retirement:
         if job is None:
             return False
         self._rows, self._superseded = [], []
-        await self._index.raise_lowest(job.floor)
-        await self._finish_copies(job.floor)
-        for point in self._index.kept_points:
-            if self._index.retired < point < job.floor:
+        await self._index.raise_lowest(job.gc_horizon)
+        await self._finish_copies(job.gc_horizon)
+        for point in self._index.pinned_lsns:
+            if self._index.gc_cutoff < point < job.gc_horizon:
                 await self._store_pages(_Job(job.layers, point))
         await self._store_pages(job)
         await self._index.drop_layers(len(job.layers))
@@ -99,18 +99,18 @@ class Retirement:
         _log.info(
             "log retired",
             up_to=format_lsn(job.layers[-1].end),
-            floor=format_lsn(job.floor),
+            gc_horizon=format_lsn(job.gc_horizon),
             pages=job.pages_made,
             refused=job.refused,
         )
         return True
 
     def _begin(self) -> _Job | None:
-        floor = self._floor()
-        if floor - self._index.retired <= self._retain_bytes:
+        gc_horizon = self._gc_horizon()
+        if gc_horizon - self._index.gc_cutoff <= self._retain_bytes:
             return None
         # Layers end where records do: as of such an LSN no record is half in.
-        below = [layer for layer in self._index.layers if layer.end <= floor]
+        below = [layer for layer in self._index.layers if layer.end <= gc_horizon]
         if not below or below[-1].end < self._index.lowest:
             return None  # a floor lower than before, after a restart: it will be back there
         return _Job(below[: (len(below) + 1) // 2], below[-1].end)
@@ -119,48 +119,52 @@ class Retirement:
 
     async def _store_pages(self, job: _Job) -> None:
         """Store every page that needs it."""
-        self._turns.begin()
-        while not job.all_looked_at:
-            path = self._make_some(job)
-            while path is not None:
-                await self._give_way()
-                path = self._walk(job, path)
-            await self._give_way()
-            await self._commit(VERSIONS_A_COMMIT)
+        self._throttle.begin()
+        while not job.finished:
+            chain = self._run_slice(job)
+            while chain is not None:
+                await self._pause()
+                chain = self._replay(job, chain)
+            await self._pause()
+            await self._commit(IMAGES_PER_COMMIT)
         await self._commit(0)
 
-    async def _give_way(self) -> None:
-        if self._turns.over:
-            await self._turns.give_way(patient=self.has_time())
+    async def _pause(self) -> None:
+        if self._throttle.slice_expired:
+            await self._throttle.pause(may_sleep=self.may_sleep())
 
-    def _make_some(self, job: _Job) -> Path | None:
+    def _run_slice(self, job: _Job) -> RedoChain | None:
         """Make pages for a turn; the way to one that takes longer, if one came up."""
         with self._index.view() as view:
             for key, entry in job.pages:
-                path = self._look(job, view, key, entry)
-                if path is not None:
-                    path = self._walk(job, path)
-                if path is not None or self._turns.over or self._full(VERSIONS_A_COMMIT):
-                    return path
-        job.all_looked_at = True
+                chain = self._plan(job, view, key, entry)
+                if chain is not None:
+                    chain = self._replay(job, chain)
+                if (
+                    chain is not None
+                    or self._throttle.slice_expired
+                    or self._full(IMAGES_PER_COMMIT)
+                ):
+                    return chain
+        job.finished = True
         return None
 
-    def _look(self, job: _Job, view: IndexView, key: bytes, entry: int) -> Path | None:
+    def _plan(self, job: _Job, view: IndexView, key: bytes, entry: int) -> RedoChain | None:
         """The way to a page of which `entry` is the last to be dropped, if it needs a version."""
         page = page_of_key(key)
-        size = view.size(page.relation, job.floor)
+        size = view.size(page.relation, job.gc_horizon)
         if size is None or page.block >= size:
             return None  # whatever makes it again will make it anew: a cut lies in between
         start = start_of(entry)
-        ground = view.ground(page, job.floor)
-        if ground.since > start:
+        origin = view.origin(page, job.gc_horizon)
+        if origin.since > start:
             return None
-        version = view.version(key, job.floor)
-        if version is not None and version.lsn > start and version.sound:
-            self._superseded.append((key, version.lsn))
+        image = view.image(key, job.gc_horizon)
+        if image is not None and image.lsn > start and image.valid:
+            self._superseded.append((key, image.lsn))
             return None
         try:
-            return self._materializer.path(view, page, job.floor)
+            return self._materializer.chain(view, page, job.gc_horizon)
         except NotMaterializable as error:
             self._refuse(job, key, Refusal.UNKNOWN_RECORD, error.details.get("lsn", 0))
         except (RedoFailed, DamagedIndex):
@@ -169,23 +173,23 @@ class Retirement:
             self._refuse_damaged(job, page, key, error)
         return None
 
-    def _walk(self, job: _Job, path: Path) -> Path | None:
+    def _replay(self, job: _Job, chain: RedoChain) -> RedoChain | None:
         """A few records on; None at the end."""
         try:
-            self._materializer.walk(path, RECORDS_A_TURN)
+            self._materializer.replay(chain, RECORDS_PER_SLICE)
         except NotMaterializable as error:
-            self._refuse(job, path.key, Refusal.UNKNOWN_RECORD, error.details.get("lsn", 0))
+            self._refuse(job, chain.key, Refusal.UNKNOWN_RECORD, error.details.get("lsn", 0))
         except RedoFailed:
             raise  # the log is sound: a better redo may yet make the page of it
         except CorruptData as error:
-            self._refuse_damaged(job, path.page, path.key, error)
+            self._refuse_damaged(job, chain.page, chain.key, error)
         else:
-            if not path.complete:
-                return path
+            if not chain.complete:
+                return chain
             self._rows.append(
-                version_row(path.key, path.end, path.content, self._index.page_format)
+                image_row(chain.key, chain.end, chain.content, self._index.page_format)
             )
-            self._superseded.append((path.key, path.end))
+            self._superseded.append((chain.key, chain.end))
             job.pages_made += 1
         return None
 
@@ -195,8 +199,8 @@ class Retirement:
         self._refuse(job, key, Refusal.DAMAGED, error.details.get("lsn", 0))
 
     def _refuse(self, job: _Job, key: bytes, reason: Refusal, about: int) -> None:
-        self._rows.append(refusal_row(key, job.floor, reason, about))
-        self._superseded.append((key, job.floor))
+        self._rows.append(refusal_row(key, job.gc_horizon, reason, about))
+        self._superseded.append((key, job.gc_horizon))
         job.refused += 1
 
     def _full(self, commit: int) -> bool:
@@ -209,17 +213,17 @@ class Retirement:
         superseded, self._superseded = self._superseded, []
         if rows or superseded:
             await self._index.store(rows, superseded)
-            self._turns.begin()
+            self._throttle.begin()
 
     # --- copied databases ----------------------------------------------------------------------
 
-    async def _finish_copies(self, floor: Lsn) -> None:
+    async def _finish_copies(self, gc_horizon: Lsn) -> None:
         """Carry out every FILE_COPY up to the floor: what they copied is about to be trimmed."""
         with self._index.view() as view:
-            copies = view.facts.copies(floor)
+            copies = view.metadata.copies(gc_horizon)
         for lsn, source, copy in copies:
             with self._index.view() as view:
-                sizes = view.facts.relations_of(*source, lsn - 1)
+                sizes = view.metadata.relations_of(*source, lsn - 1)
             for fork, blocks in sizes.items():
                 copied = fork._replace(tablespace=copy[0], database=copy[1])
                 for block in range(blocks):
@@ -228,8 +232,8 @@ class Retirement:
                         PageKey(copied, BlockNumber(block)),
                         Lsn(lsn),
                     )
-                    await self._give_way()
-                    await self._commit(VERSIONS_A_COMMIT)
+                    await self._pause()
+                    await self._commit(IMAGES_PER_COMMIT)
             await self._commit(0)
             await finish_copy(self._index, lsn, copy, sizes)
             _log.info("database copied", database=copy[1], pages=sum(sizes.values()))
@@ -249,7 +253,7 @@ class Retirement:
             self._rows.append(refusal_row(key, lsn, Refusal.DAMAGED, 0))
         else:
             if content is not None and content != bytes(len(content)):
-                self._rows.append(version_row(key, lsn, content, self._index.page_format))
+                self._rows.append(image_row(key, lsn, content, self._index.page_format))
 
 
 def _last_entries(layers: Sequence[SealedLayer], until: Lsn) -> Iterator[tuple[bytes, int]]:

@@ -29,18 +29,18 @@ from boreal.types import Lsn, PageKey
 from storage_node.index.entries import page_key, page_of_key, start_of
 from storage_node.index.index_view import IndexView
 from storage_node.index.layer_file import SealedLayer
-from storage_node.index.page_images import Version, version_row
+from storage_node.index.page_images import PageImage, image_row
 from storage_node.index.page_index import PageIndex
 from storage_node.index.page_table import LISTED
-from storage_node.pages.materialize import Materializer, Path
-from storage_node.pages.throttle import Turns
+from storage_node.pages.materialize import Materializer, RedoChain
+from storage_node.pages.throttle import Throttle
 
 QUIET_S: Final = 1.0
 """A volume is quiet when no log was indexed for so long."""
-RECORDS_A_TURN: Final = 32
-VERSIONS_A_COMMIT: Final = 256
+RECORDS_PER_SLICE: Final = 32
+IMAGES_PER_COMMIT: Final = 256
 """2 MiB at most."""
-_LOOKS_A_COMMIT: Final = 65_536
+_PAGES_PER_COMMIT: Final = 65_536
 """Other work in the background gets its turn when so many pages were looked at."""
 _PARTS: Final = 16
 """The open layer is settled whenever such a part of what it can hold was added to it."""
@@ -51,7 +51,7 @@ _log = logs.Log()
 class _Sweep:
     """A layer on its way to being settled."""
 
-    __slots__ = ("end", "layer", "pages", "path")
+    __slots__ = ("chain", "end", "layer", "pages")
 
     def __init__(
         self, layer: SealedLayer | None, end: Lsn, pages: Iterator[tuple[bytes, int]]
@@ -61,14 +61,14 @@ class _Sweep:
         self.end = end
         self.pages = pages
         """Those still to be looked at, in order: key on disk, last entry in this layer."""
-        self.path: Path | None = None
+        self.chain: RedoChain | None = None
         """The way to the page being made."""
 
 
-class Settling:
+class IdleMaterializer:
     """Settles the layers of one volume's index. One task uses it.
 
-    Invariant: a page whose last record begins below `settled_to` has a version that holds it, or is
+    Invariant: a page whose last record begins below `materialized_to` has a version that holds it, or is
     gone, or could not be made.
     """
 
@@ -85,23 +85,23 @@ class Settling:
         self._materializer = materializer
         self._chain_records = chain_records
         self._quiet_s = quiet_s
-        self._turns = Turns(materializer.demand)
+        self._throttle = Throttle(materializer.demand)
         self._indexed = Lsn(0)
         self._since = 0.0
         """When the index was first seen to reach no further than `_indexed`."""
         self._sweep: _Sweep | None = None
         self._rows: list[tuple[bytes, bytes]] = []
-        self._needless: list[bytes] = []
+        self._redundant: list[bytes] = []
 
     @property
-    def settled_to(self) -> Lsn:
+    def materialized_to(self) -> Lsn:
         """See the invariant."""
-        return self._index.settled_to
+        return self._index.materialized_to
 
     @property
-    def unsettled(self) -> int:
+    def pending_layers(self) -> int:
         """Layers there are to settle, the open one included."""
-        sealed = sum(layer.end > self.settled_to for layer in self._index.layers)
+        sealed = sum(layer.end > self.materialized_to for layer in self._index.layers)
         return sealed + (self._index.frozen is not None) + self._open_layer_counts()
 
     async def run(self) -> bool:
@@ -116,27 +116,27 @@ class Settling:
             return False
         self._sweep = None  # if this fails the layer is begun again
         try:
-            complete = await self._make_versions(sweep)
+            complete = await self._make_images(sweep)
             if self._rows:
-                await self._index.store(self._rows, needless=self._needless)
+                await self._index.store(self._rows, redundant=self._redundant)
         finally:
-            self._rows, self._needless = [], []
+            self._rows, self._redundant = [], []
         if complete:
-            await self._index.note_settled(sweep.end)
+            await self._index.set_materialized_to(sweep.end)
         else:
             self._sweep = sweep
-        return not self._disturbed()
+        return not self._wal_arrived()
 
     # --- when ----------------------------------------------------------------------------------
 
     @property
     def quiet(self) -> bool:
         """Whether no log has come for a while."""
-        if self._disturbed():
+        if self._wal_arrived():
             self._indexed, self._since = self._index.indexed, time.monotonic()
         return self._index.frozen is None and time.monotonic() - self._since >= self._quiet_s
 
-    def _disturbed(self) -> bool:
+    def _wal_arrived(self) -> bool:
         return self._index.indexed != self._indexed
 
     # --- what ----------------------------------------------------------------------------------
@@ -157,7 +157,7 @@ class Settling:
 
     def _next_sweep(self) -> _Sweep | None:
         for layer in self._index.layers:
-            if layer.end > self.settled_to:
+            if layer.end > self.materialized_to:
                 pages = ((page.key, page.entries[-1]) for page in layer.all())
                 return _Sweep(layer, layer.end, pages)
         if self._open_layer_counts():
@@ -167,56 +167,56 @@ class Settling:
 
     def _open_layer_counts(self) -> bool:
         layer = self._index.layer
-        added = layer.end - max(layer.begin, self.settled_to)
+        added = layer.end - max(layer.begin, self.materialized_to)
         return added >= self._index.layer_bytes // _PARTS
 
     # --- how -----------------------------------------------------------------------------------
 
-    async def _make_versions(self, sweep: _Sweep) -> bool:
+    async def _make_images(self, sweep: _Sweep) -> bool:
         """Make what one commit takes, unless log comes; whether that was the layer's last."""
-        looks = 0
-        self._turns.begin()
-        while len(self._rows) < VERSIONS_A_COMMIT and looks < _LOOKS_A_COMMIT:
-            if self._disturbed():
+        hits = 0
+        self._throttle.begin()
+        while len(self._rows) < IMAGES_PER_COMMIT and hits < _PAGES_PER_COMMIT:
+            if self._wal_arrived():
                 return False
             try:
-                looked = self._turn(sweep)
+                looked = self._run_slice(sweep)
             except CorruptData as error:
                 _log.error("layer cannot be settled", error=error.message)
                 return True
             if looked is None:
                 return True
-            looks += looked
-            await self._turns.give_way()
+            hits += looked
+            await self._throttle.pause()
         return False
 
-    def _turn(self, sweep: _Sweep) -> int | None:
+    def _run_slice(self, sweep: _Sweep) -> int | None:
         """Work for one turn, a page at least; the pages looked at, None if there are no more.
 
         CorruptData if the layer is damaged.
         """
         looked = 0
         with self._index.view() as view:
-            while len(self._rows) < VERSIONS_A_COMMIT:
-                if sweep.path is None:
+            while len(self._rows) < IMAGES_PER_COMMIT:
+                if sweep.chain is None:
                     key, entry = next(sweep.pages, (b"", 0))
                     if not key:
                         return None
                     looked += 1
-                    sweep.path = self._look(sweep, view, key, entry)
-                if sweep.path is not None:
-                    sweep.path = self._walk(view, sweep.path)
-                if self._turns.over:
+                    sweep.chain = self._plan(sweep, view, key, entry)
+                if sweep.chain is not None:
+                    sweep.chain = self._replay(view, sweep.chain)
+                if self._throttle.slice_expired:
                     break
         return looked
 
-    def _look(self, sweep: _Sweep, view: IndexView, key: bytes, entry: int) -> Path | None:
+    def _plan(self, sweep: _Sweep, view: IndexView, key: bytes, entry: int) -> RedoChain | None:
         """The way to a page that needs a version. `entry`: its last one in this layer."""
         start = start_of(entry)
-        if start < self.settled_to:
+        if start < self.materialized_to:
             return None
-        version = view.version(key, view.indexed)
-        if version is not None and version.lsn > start:
+        image = view.image(key, view.indexed)
+        if image is not None and image.lsn > start:
             return None
         page = page_of_key(key)
         size = view.size(page.relation, view.indexed)
@@ -226,27 +226,27 @@ class Settling:
         try:
             if view.entries(page, sweep.end, last):
                 return None
-            path = self._materializer.path(view, page, view.indexed, cached=False)
+            chain = self._materializer.chain(view, page, view.indexed, cached=False)
         except (NotMaterializable, CorruptData):
             return None  # whoever asks for the page is told
-        return path if path.length else None  # without: it was cut off and is there again
+        return chain if chain.length else None  # without: it was cut off and is there again
 
-    def _walk(self, view: IndexView, path: Path) -> Path | None:
+    def _replay(self, view: IndexView, chain: RedoChain) -> RedoChain | None:
         """A few records on; None at the end."""
         try:
-            self._materializer.walk(path, RECORDS_A_TURN)
+            self._materializer.replay(chain, RECORDS_PER_SLICE)
         except BorealError as error:
-            _log.error("page cannot be made", page=str(path.page), error=error.message)
+            _log.error("page cannot be made", page=str(chain.page), error=error.message)
             return None
-        if not path.complete:
-            return path
-        self._rows.append(version_row(path.key, path.end, path.content, self._index.page_format))
-        last = view.version(path.key, view.indexed)
-        if last is not None and self._is_needless(view, path.page, last):
-            self._needless.append(last.key)
+        if not chain.complete:
+            return chain
+        self._rows.append(image_row(chain.key, chain.end, chain.content, self._index.page_format))
+        last = view.image(chain.key, view.indexed)
+        if last is not None and self._is_redundant(view, chain.page, last):
+            self._redundant.append(last.key)
         return None
 
-    def _is_needless(self, view: IndexView, page: PageKey, last: Version) -> bool:
+    def _is_redundant(self, view: IndexView, page: PageKey, last: PageImage) -> bool:
         """Whether the page's last version may go once it has a newer one.
 
         Above the lowest LSN that is served, a version only saves work: what it was made from is
@@ -254,9 +254,9 @@ class Settling:
         """
         if last.lsn <= self._index.lowest:
             return False
-        ground = view.ground(page, view.indexed)
-        if last.lsn <= ground.since:
+        origin = view.origin(page, view.indexed)
+        if last.lsn <= origin.since:
             return False  # of the page's former life
-        before = view.version(page_key(page), last.lsn - 1)
-        since = ground.since if before is None else max(before.lsn, ground.since)
+        before = view.image(page_key(page), last.lsn - 1)
+        since = origin.since if before is None else max(before.lsn, origin.since)
         return len(view.entries(page, since, view.indexed)) <= self._chain_records

@@ -21,8 +21,8 @@ from boreal.types import (
 from storage_node.index.entries import KIND_BITS, kind_of, page_key, start_of
 from storage_node.index.index_view import IndexView
 from storage_node.index.map_clears import MapClears
-from storage_node.index.page_images import Version
-from storage_node.index.relation_metadata import Ground
+from storage_node.index.page_images import PageImage
+from storage_node.index.relation_metadata import PageOrigin
 from storage_node.index.stored_run import StoredRun
 
 CACHED_PAGES = 1024
@@ -31,7 +31,7 @@ _FIRST_RUN = 1024
 _SHORTEST_RUN = 8
 """Records offered to `RedoRun` at once, at first and after one that it refused: a page may have
 tens of thousands, each of a kind that it leaves alone."""
-_NEW_BEGINNINGS = frozenset((int(EntryKind.BASE), int(EntryKind.UNKNOWN)))
+_CHAIN_STARTS = frozenset((int(EntryKind.BASE), int(EntryKind.UNKNOWN)))
 """Before an entry of these kinds nothing counts."""
 _CACHED_RECORDS = 256
 _CACHED_RECORD_BYTES = 4 * 1024 * 1024
@@ -39,7 +39,7 @@ _CACHED_RECORD_BYTES = 4 * 1024 * 1024
 _log = logs.Log()
 
 
-class Path:
+class RedoChain:
     """The way to one page at one LSN: what it starts from and the records still to be applied.
 
     Holds all it takes but the log, so that it may be walked in several turns of the event loop.
@@ -129,7 +129,7 @@ class Materializer:
         """What making such a page took."""
 
     def demand(self) -> int:
-        """A number that keeps changing while pages are read, here or nearby (`Turns`)."""
+        """A number that keeps changing while pages are read, here or nearby (`Throttle`)."""
         self.reads += monotonic() < self.read_nearby_until
         return self.reads
 
@@ -161,11 +161,11 @@ class Materializer:
         return run
 
     def stored_run(
-        self, view: IndexView, fork: RelationFork, blocks: range, lsn: Lsn, *, but_for: int
+        self, view: IndexView, fork: RelationFork, blocks: range, lsn: Lsn, *, max_missing: int
     ) -> StoredRun | None:
         """As `run`, if stored versions are all it takes, but for so many pages."""
         run = view.stored(fork, blocks, lsn)
-        if run.there.count(0) > but_for:
+        if run.present.count(0) > max_missing:
             return None
         return self._complete(run, view, fork, blocks, lsn)
 
@@ -174,9 +174,9 @@ class Materializer:
     ) -> StoredRun:
         """Make the pages that the run lacks."""
         self.reads += 1
-        self.stored += run.there.count(1)
+        self.stored += run.present.count(1)
         at = -1
-        while (at := run.there.find(0, at + 1)) >= 0:
+        while (at := run.present.find(0, at + 1)) >= 0:
             run.put(at, self.page(view, PageKey(fork, BlockNumber(blocks[at])), lsn))
         return run
 
@@ -189,30 +189,30 @@ class Materializer:
         if page.block >= view.fork_at(page.relation, lsn).blocks:
             return None
         began = monotonic()
-        path = self.path(view, page, lsn)
-        self.walk(path, path.length)
-        self.chains.observe(path.length)
+        chain = self.chain(view, page, lsn)
+        self.replay(chain, chain.length)
+        self.chains.observe(chain.length)
         self.redone.observe(monotonic() - began)
-        return path.content
+        return chain.content
 
-    def path(self, view: IndexView, page: PageKey, lsn: Lsn, *, cached: bool = True) -> Path:
+    def chain(self, view: IndexView, page: PageKey, lsn: Lsn, *, cached: bool = True) -> RedoChain:
         """How to make a page that exists at `lsn`. Raises as `page` does.
 
         With `cached` false it starts from what is stored, not from what is in the cache.
         """
         key = page_key(page)
-        ground = view.ground(page, lsn)
-        version = view.version(key, lsn)
-        if version is not None and version.lsn < ground.since:
-            version = None
-        since = ground.since if version is None else version.lsn
+        origin = view.origin(page, lsn)
+        image = view.image(key, lsn)
+        if image is not None and image.lsn < origin.since:
+            image = None
+        since = origin.since if image is None else image.lsn
         entries = view.entries(page, since, lsn)
-        content, end, first = self._nearest(view, page, key, entries, lsn, cached)
+        content, end, first = self._newest_base(view, page, key, entries, lsn, cached)
         if content is None:
-            content, end = self._beneath(view, page, version, ground)
+            content, end = self._base_page(view, page, image, origin)
             if end != since:
                 entries = view.entries(page, end, lsn)
-        path = Path(
+        chain = RedoChain(
             page,
             key,
             lsn,
@@ -222,10 +222,10 @@ class Materializer:
             entries=entries[first:],
             clears=view.clears(page, end) if page.relation.fork is Fork.VM else (),
         )
-        self.longest_chain = max(self.longest_chain, path.length)
-        return path
+        self.longest_chain = max(self.longest_chain, chain.length)
+        return chain
 
-    def _nearest(
+    def _newest_base(
         self,
         view: IndexView,
         page: PageKey,
@@ -245,7 +245,7 @@ class Materializer:
                 self._cache.move_to_end((key, entry))
                 self.cached += 1
                 return known[0], known[1], number + 1
-            if entry & KIND_BITS not in _NEW_BEGINNINGS:
+            if entry & KIND_BITS not in _CHAIN_STARTS:
                 continue
             start = start_of(entry)
             if number == len(entries) - 1 and self._ends_past(view, start, lsn):
@@ -262,71 +262,71 @@ class Materializer:
             return False
         return self._record(start, view.indexed, again=True).end > lsn
 
-    def walk(self, path: Path, count: int) -> None:
+    def replay(self, chain: RedoChain, count: int) -> None:
         """Apply the next `count` records at most. CorruptWal, RedoFailed, NotMaterializable.
 
         Whatever it raises, the path stays where it was: it may be gone on with.
         """
-        until = min(path.next + count, len(path.entries))
-        if path.next >= until:
+        until = min(chain.next + count, len(chain.entries))
+        if chain.next >= until:
             return
-        before, content = (path.next, path.end), bytearray(path.content)
+        before, content = (chain.next, chain.end), bytearray(chain.content)
         run = _FIRST_RUN
         try:
-            while path.next < until:
-                if path.clears and _clear_as_noted(self._redo, content, path, until):
+            while chain.next < until:
+                if chain.clears and _apply_cached_clears(self._redo, content, chain, until):
                     continue
                 if self._redo_run is not None:
-                    entries = path.entries[path.next : min(path.next + run, until)]
-                    done, end = self._redo_run(content, path.page, entries, path.lsn)
+                    entries = chain.entries[chain.next : min(chain.next + run, until)]
+                    done, end = self._redo_run(content, chain.page, entries, chain.lsn)
                     run = 2 * done + _SHORTEST_RUN
                     if done:
-                        path.next, path.end = path.next + done, end
+                        chain.next, chain.end = chain.next + done, end
                         continue
-                end = self._apply(content, path, path.entries[path.next])
-                if end > path.lsn:
-                    del path.entries[path.next :]
+                end = self._apply(content, chain, chain.entries[chain.next])
+                if end > chain.lsn:
+                    del chain.entries[chain.next :]
                     break
-                path.end = end
-                path.next += 1
+                chain.end = end
+                chain.next += 1
         except BaseException:
-            path.next, path.end = before
+            chain.next, chain.end = before
             raise
-        path.content = bytes(content)
-        if path.complete and path.next:
-            self._remember((path.key, path.entries[-1]), path.content, path.end)
+        chain.content = bytes(content)
+        if chain.complete and chain.next:
+            self._remember((chain.key, chain.entries[-1]), chain.content, chain.end)
 
-    def _beneath(
-        self, view: IndexView, page: PageKey, version: Version | None, ground: Ground
+    def _base_page(
+        self, view: IndexView, page: PageKey, image: PageImage | None, origin: PageOrigin
     ) -> tuple[bytes, Lsn]:
         """The content the page's entries start from, and the LSN it is of."""
-        if version is not None:
+        if image is not None:
             try:
-                return version.content(page), version.lsn
+                return image.content(page), image.lsn
             except CorruptData as error:
                 # The log may still reach back to what was before it. But what has the LSN of its
                 # ground is the ground: a page of a copied database.
-                older = view.version(page_key(page), version.lsn - 1)
-                if older is not None and older.lsn < ground.since:
+                older = view.image(page_key(page), image.lsn - 1)
+                if older is not None and older.lsn < origin.since:
                     older = None
-                before = ground.since if older is None else older.lsn
-                if before < view.retired or before == version.lsn:
+                before = origin.since if older is None else older.lsn
+                if before < view.gc_cutoff or before == image.lsn:
                     raise
                 _log.error("stored version is damaged", page=str(page), error=error.message)
-                return self._beneath(view, page, older, ground)
-        if ground.source is not None:
-            copied = self.page(view, ground.source, Lsn(ground.since - 1))
+                return self._base_page(view, page, older, origin)
+        if origin.source is not None:
+            copied = self.page(view, origin.source, Lsn(origin.since - 1))
         else:
-            copied = self.imported_page(page) if ground.imported else None
+            copied = self.imported_page(page) if origin.imported else None
         # No history at all: PostgreSQL does not log that it extends a fork by empty pages.
-        return copied if copied is not None else bytes(self._page_bytes), ground.since
+        return copied if copied is not None else bytes(self._page_bytes), origin.since
 
-    def _apply(self, content: bytearray, path: Path, entry: int) -> Lsn:
+    def _apply(self, content: bytearray, chain: RedoChain, entry: int) -> Lsn:
         """Apply one record unless it ends past the path's LSN; its end."""
-        record = self._record(start_of(entry), path.limit)
-        if record.end > path.lsn:
+        record = self._record(start_of(entry), chain.limit)
+        if record.end > chain.lsn:
             return record.end
-        self._redo.apply(content, path.page, record, kind_of(entry))
+        self._redo.apply(content, chain.page, record, kind_of(entry))
         return record.end
 
     def _record(self, start: Lsn, limit: Lsn, *, again: bool = False) -> Record:
@@ -353,19 +353,19 @@ class Materializer:
             self._cache.popitem(last=False)
 
 
-def _clear_as_noted(redo: Redo, content: bytearray, path: Path, until: int) -> bool:
+def _apply_cached_clears(redo: Redo, content: bytearray, chain: RedoChain, until: int) -> bool:
     """Apply entries, short of `until`, that can be without the log; whether there were any.
 
     Where their records end is not known then, but they do before the page's next one begins. So the
     last entry is not among them: only the log tells whether its record ends below the LSN wanted.
     """
-    begin = path.next
-    until = min(until, len(path.entries) - 1)
-    for clears in path.clears:
-        path.next = clears.apply(redo, content, path.entries, path.next, until)
-    if path.next == begin:
+    begin = chain.next
+    until = min(until, len(chain.entries) - 1)
+    for clears in chain.clears:
+        chain.next = clears.apply(redo, content, chain.entries, chain.next, until)
+    if chain.next == begin:
         return False
-    path.end = start_of(path.entries[path.next])
+    chain.end = start_of(chain.entries[chain.next])
     return True
 
 

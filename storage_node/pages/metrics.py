@@ -80,7 +80,7 @@ def _index_metrics(known: list[tuple[PageVolume, IndexGauges]]) -> Iterator[Metr
     yield each(
         "boreal_pages_retired_bytes",
         "Below this position no log is needed to make pages.",
-        (index.retired for index in indexes),
+        (index.gc_cutoff for index in indexes),
     )
     yield each(
         "boreal_pages_layers",
@@ -90,12 +90,12 @@ def _index_metrics(known: list[tuple[PageVolume, IndexGauges]]) -> Iterator[Metr
     yield each(
         "boreal_pages_unsettled_layers",
         "Layers with pages that are to be stored once the log is quiet.",
-        (index.unsettled for index in indexes),
+        (index.pending_layers for index in indexes),
     )
     yield each(
         "boreal_pages_versions",
         "Stored versions of pages, besides those the volume began with.",
-        (index.versions for index in indexes),
+        (index.images for index in indexes),
     )
     yield each(
         "boreal_pages_longest_chain_records",

@@ -15,15 +15,15 @@ from boreal.rpc.edge import epoch_of, error_to_wire, expected
 from boreal.rpc.generated import storage_pb2
 from boreal.rpc.page_frames import framed
 from boreal.types import Epoch, Lsn, RelationFork
-from storage_node.framed import FramedConnection, FramedServer, Lane
+from storage_node.framed import FramedConnection, FramedServer, StreamSpec
 from storage_node.index.stored_run import StoredRun
-from storage_node.pages.reads import PAGES_A_TURN, patience_s, requested_runs, split_runs
+from storage_node.pages.reads import PAGES_PER_SLICE, requested_runs, split_runs, wait_budget_s
 from storage_node.pages.volume import PageVolume, PageVolumes, Runs
 
 MAX_CALLS: Final = 256
 """Under way on one connection."""
 MAX_REQUEST_BYTES: Final = 4096
-_LANE: Final = Lane(
+_STREAM: Final = StreamSpec(
     name="GetPages",
     decode=storage_pb2.PageCall.FromString,
     limit_bytes=MAX_REQUEST_BYTES,
@@ -32,9 +32,12 @@ _LANE: Final = Lane(
 )
 
 
-def page_lane(volumes: PageVolumes, tasks: asyncio.TaskGroup) -> FramedServer:
+def page_server(volumes: PageVolumes, tasks: asyncio.TaskGroup) -> FramedServer:
     """The lane's server, to be started; its calls run in `tasks`."""
     return FramedServer(lambda server: _Connection(volumes, tasks, server))
+
+
+page_lane = page_server  # TEMPORARY
 
 
 class _Connection(FramedConnection[storage_pb2.PageCall]):
@@ -48,7 +51,7 @@ class _Connection(FramedConnection[storage_pb2.PageCall]):
     def __init__(
         self, volumes: PageVolumes, tasks: asyncio.TaskGroup, server: FramedServer
     ) -> None:
-        super().__init__(_LANE, server)
+        super().__init__(_STREAM, server)
         self._volumes = volumes
         self._tasks = tasks
         self._calls: dict[int, asyncio.Task[None]] = {}
@@ -82,8 +85,8 @@ class _Connection(FramedConnection[storage_pb2.PageCall]):
             asked += [(each.fork, each.first_block, each.count) for each in request.more]
             runs, lsn = requested_runs(asked), Lsn(request.lsn)
             volume = self._volumes.ready(request.volume.volume_id, epoch_of(request.volume), lsn)
-            is_little = sum([len(blocks) for _, blocks in runs]) <= PAGES_A_TURN
-            if volume is not None and is_little and self._may_write.is_set():
+            is_small = sum([len(blocks) for _, blocks in runs]) <= PAGES_PER_SLICE
+            if volume is not None and is_small and self._may_write.is_set():
                 pieces: list[bytes | bytearray] = []
                 for at, found in enumerate(volume.runs(runs, lsn)):
                     pieces += _answer(number, runs[at][1], (found,), last=at + 1 == len(runs))
@@ -92,11 +95,11 @@ class _Connection(FramedConnection[storage_pb2.PageCall]):
         except Exception as error:  # noqa: BLE001 - the edge: everything becomes an answer
             self._fail(number, expected(error))
             return
-        task = self._calls[number] = self._tasks.create_task(self._carry_out(call, runs))
+        task = self._calls[number] = self._tasks.create_task(self._serve_call(call, runs))
         # Not by the task itself: one that is cancelled before its first step does nothing.
         task.add_done_callback(lambda _task: self._calls.pop(number))
 
-    async def _carry_out(self, call: storage_pb2.PageCall, runs: Runs) -> None:
+    async def _serve_call(self, call: storage_pb2.PageCall, runs: Runs) -> None:
         """Answer one call. Raises nothing but its cancellation."""
         try:
             await self._get(call, runs)
@@ -110,7 +113,7 @@ class _Connection(FramedConnection[storage_pb2.PageCall]):
         request, within_s = call.get, call.within_ms / 1000
         lsn = Lsn(request.lsn)
         volume = await self._volumes.get(request.volume.volume_id, epoch_of(request.volume))
-        await volume.wait_for(lsn, Epoch(request.lineage_epoch), patience_s(within_s))
+        await volume.wait_for(lsn, Epoch(request.lineage_epoch), wait_budget_s(within_s))
         runs, made = list(split_runs(runs, volume.page_bytes)), 0
         for number, (fork, blocks) in enumerate(runs, start=1):
             while not self._may_write.is_set():
@@ -119,7 +122,7 @@ class _Connection(FramedConnection[storage_pb2.PageCall]):
             found = await _make(volume, fork, blocks, lsn)
             self._write(_answer(call.call, blocks, found, last=number == len(runs)))
             made += len(blocks)
-            if made >= PAGES_A_TURN and number < len(runs):
+            if made >= PAGES_PER_SLICE and number < len(runs):
                 made = 0
                 await asyncio.sleep(0)
 
@@ -155,13 +158,15 @@ class _Connection(FramedConnection[storage_pb2.PageCall]):
 
 async def _make(volume: PageVolume, fork: RelationFork, blocks: range, lsn: Lsn) -> list[StoredRun]:
     """The pages of one message. Others have their turns in between, unless most are stored."""
-    if len(blocks) > PAGES_A_TURN and (stored := volume.stored(fork, blocks, lsn, PAGES_A_TURN)):
+    if len(blocks) > PAGES_PER_SLICE and (
+        stored := volume.stored(fork, blocks, lsn, PAGES_PER_SLICE)
+    ):
         return [stored]
     found: list[StoredRun] = []
-    for at in range(0, len(blocks), PAGES_A_TURN):
+    for at in range(0, len(blocks), PAGES_PER_SLICE):
         if found:
             await asyncio.sleep(0)
-        found += volume.runs([(fork, blocks[at : at + PAGES_A_TURN])], lsn)
+        found += volume.runs([(fork, blocks[at : at + PAGES_PER_SLICE])], lsn)
     return found
 
 
@@ -171,5 +176,5 @@ def _answer(
     answer = storage_pb2.PageAnswer(call=call, last=last)
     images = answer.images
     images.first_block = blocks.start
-    images.exists.extend([bool(there) for run in found for there in run.there])
+    images.exists.extend([bool(present) for run in found for present in run.present])
     return framed(answer, [run.pages for run in found])

@@ -1,4 +1,4 @@
-"""A storage node's page process: `starter` gives the log process what starts it.
+"""A storage node's page process: `make_starter` gives the log process what starts it.
 
 It is a child of the log process and never outlives it: the kernel kills it with its parent, and it
 reads from a pipe whose other end the parent holds, which also carries the wake-ups.
@@ -39,7 +39,7 @@ from storage_node.config import StorageConfig
 from storage_node.encryption import Keys
 from storage_node.pages.direct import DirectServer, Tickets
 from storage_node.pages.metrics import disk_metrics, page_metrics
-from storage_node.pages.page_stream import page_lane
+from storage_node.pages.page_stream import page_server
 from storage_node.pages.service import PageService
 from storage_node.pages.volume import PageVolumes
 
@@ -95,7 +95,7 @@ class PageProcess:
         return self._status
 
 
-def starter(config: StorageConfig) -> Callable[[], PageProcess]:
+def make_starter(config: StorageConfig) -> Callable[[], PageProcess]:
     """What starts a node's page process, the first time in an instant.
 
     To be called before there is any thread, from the main one. It returns a second time, by
@@ -111,12 +111,12 @@ def starter(config: StorageConfig) -> Callable[[], PageProcess]:
             _work(config, reads)
         sys.exit()
     os.close(reads)
-    at_hand = [PageProcess(pid, writes)]
+    forked = [PageProcess(pid, writes)]
 
     def start_next() -> PageProcess:
-        if not at_hand:
+        if not forked:
             return start(config)
-        first = at_hand.pop()
+        first = forked.pop()
         first.notify()
         return first
 
@@ -177,23 +177,23 @@ async def serve(config: StorageConfig, wake_ups: int) -> None:
     finished, awake = asyncio.Event(), asyncio.Event()
     loop.add_signal_handler(signal.SIGTERM, finished.set)
 
-    def hear() -> None:
+    def on_wake_up() -> None:
         if os.read(wake_ups, 4096):
             awake.set()
         else:
             finished.set()
 
-    loop.add_reader(wake_ups, hear)
+    loop.add_reader(wake_ups, on_wake_up)
     server = make_server()
     async with AsyncExitStack() as stack, asyncio.TaskGroup() as tasks:
         volumes = PageVolumes(config, tasks)
-        lines = DirectServer(volumes, Tickets())
-        service = PageService(volumes, lines.tickets)
+        direct = DirectServer(volumes, Tickets())
+        service = PageService(volumes, direct.tickets)
         storage_pb2_grpc.add_StoragePagesServicer_to_server(service, server)
         listen(server, f"{config.host}:{config.pages_port}")
         await server.start()
-        lane = page_lane(volumes, tasks)
-        await lane.start(config.host, config.page_frames_port, lines.guests)
+        stream = page_server(volumes, tasks)
+        await stream.start(config.host, config.page_frames_port, direct.ticket_clients)
         await stack.enter_async_context(
             served(
                 config.host,
@@ -204,11 +204,11 @@ async def serve(config: StorageConfig, wake_ups: int) -> None:
             )
         )
         listener = tasks.create_task(_wake(volumes, awake))
-        async with lines.serving(config.host, config.page_frames_port):
+        async with direct.serving(config.host, config.page_frames_port):
             await finished.wait()
         loop.remove_reader(wake_ups)
         listener.cancel()
-        await lane.stop()
+        await stream.stop()
         await server.stop(_GRACE_S)
         await volumes.close()
 

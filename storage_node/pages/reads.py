@@ -12,17 +12,17 @@ from boreal.rpc.generated import common_pb2
 from boreal.types import PAGE_BYTES, Lsn, RelationFork
 from storage_node.pages.volume import PageVolume, Runs
 
-MAX_PAGES_A_CALL: Final = 1024
+MAX_PAGES_PER_CALL: Final = 1024
 MAX_MESSAGE_BYTES: Final = 1024 * 1024
 """Of pages in one message."""
 MAX_BLOCKS: Final = 0xFFFFFFFE
 MAX_WAIT_S: Final = 30.0
-PAGES_A_TURN: Final = 32
+PAGES_PER_SLICE: Final = 32
 """Pages made before other calls and the ingest get their turn."""
 _ANSWER_S = 0.2
 
 
-def patience_s(remaining_s: float) -> float:
+def wait_budget_s(remaining_s: float) -> float:
     """How long a call may wait, so that a typed refusal still gets back before its deadline."""
     return min(remaining_s - min(remaining_s / 4, _ANSWER_S), MAX_WAIT_S)
 
@@ -32,16 +32,16 @@ def requested_runs(
 ) -> list[tuple[RelationFork, range]]:
     """The (fork, first block, count) asked for, as ranges of blocks.
 
-    MalformedRequest or OversizeRequest if they are not 1 to MAX_PAGES_A_CALL pages that can exist.
+    MalformedRequest or OversizeRequest if they are not 1 to MAX_PAGES_PER_CALL pages that can exist.
     """
     runs = []
     total = 0
     for fork, first, count in asked:
         total += count
-        if total > MAX_PAGES_A_CALL:
+        if total > MAX_PAGES_PER_CALL:
             raise OversizeRequest(
-                f"{total} pages were asked for; the limit is {MAX_PAGES_A_CALL}",
-                limit_bytes=MAX_PAGES_A_CALL * PAGE_BYTES,
+                f"{total} pages were asked for; the limit is {MAX_PAGES_PER_CALL}",
+                limit_bytes=MAX_PAGES_PER_CALL * PAGE_BYTES,
             )
         end = first + count
         if count == 0 or end - 1 > MAX_BLOCKS:
@@ -65,8 +65,8 @@ async def read_pages(
 ) -> list[bytes | None]:
     """Pages of a volume whose index has come to `lsn`; other calls get their turns in between."""
     pages: list[bytes | None] = []
-    for turn in range(blocks.start, blocks.stop, PAGES_A_TURN):
+    for turn in range(blocks.start, blocks.stop, PAGES_PER_SLICE):
         if pages:
             await asyncio.sleep(0)
-        pages += volume.pages(fork, range(turn, min(turn + PAGES_A_TURN, blocks.stop)), lsn)
+        pages += volume.pages(fork, range(turn, min(turn + PAGES_PER_SLICE, blocks.stop)), lsn)
     return pages

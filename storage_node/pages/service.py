@@ -15,12 +15,18 @@ from boreal.rpc.edge import epoch_of, fork_to_wire
 from boreal.rpc.generated import storage_pb2, storage_pb2_grpc
 from boreal.types import Epoch, Lsn
 from storage_node.config import check_volume_id
-from storage_node.pages.copying import copy_from_peer, exported, take_import, take_over
+from storage_node.pages.copying import copy_from_peer, copy_parent_pages, exported, take_import
 from storage_node.pages.direct import Tickets
-from storage_node.pages.reads import MAX_WAIT_S, patience_s, read_pages, requested_runs, split_runs
+from storage_node.pages.reads import (
+    MAX_WAIT_S,
+    read_pages,
+    requested_runs,
+    split_runs,
+    wait_budget_s,
+)
 from storage_node.pages.volume import PageVolumes
 
-_RELATIONS_A_MESSAGE = 2000
+_RELATIONS_PER_MESSAGE = 2000
 
 _Context = aio.ServicerContext[Any, Any]
 
@@ -64,7 +70,7 @@ class PageService(storage_pb2_grpc.StoragePagesServicer):
         """Begin with pages of its own. Repeating it changes nothing."""
         volume = await self._volumes.get(request.volume.volume_id, epoch_of(request.volume))
         async with volume.importing:
-            taken = volume.base is None or await take_over(
+            taken = volume.base is None or await copy_parent_pages(
                 volume, self._volumes.opened(volume.base.volume), request.held_bytes
             )
             return storage_pb2.TakeOverPagesResponse(taken=taken)
@@ -104,15 +110,15 @@ class PageService(storage_pb2_grpc.StoragePagesServicer):
             storage_pb2.RelationSize(fork=fork_to_wire(fork), blocks=blocks)
             for fork, blocks in sorted(volume.relations(Lsn(request.lsn)).items())
         ]
-        for begin in range(0, len(sizes), _RELATIONS_A_MESSAGE):
-            yield storage_pb2.RelationSizes(relations=sizes[begin : begin + _RELATIONS_A_MESSAGE])
+        for begin in range(0, len(sizes), _RELATIONS_PER_MESSAGE):
+            yield storage_pb2.RelationSizes(relations=sizes[begin : begin + _RELATIONS_PER_MESSAGE])
 
     async def KeepPoint(
         self, request: storage_pb2.KeepPointRequest, context: _Context
     ) -> storage_pb2.KeepPointResponse:
         """Keep pages for a branch."""
         volume = await self._volumes.get(request.volume.volume_id, epoch_of(request.volume))
-        await volume.keep_point(check_volume_id(request.branch_id), Lsn(request.lsn))
+        await volume.pin_branch_point(check_volume_id(request.branch_id), Lsn(request.lsn))
         return storage_pb2.KeepPointResponse()
 
     async def GrantLine(
@@ -134,16 +140,16 @@ class PageService(storage_pb2_grpc.StoragePagesServicer):
             indexed_lsn=volume.indexed,
             log_scl=volume.shared.scl,
             failure=volume.failure,
-            floor_lsn=volume.shared.floor,
+            floor_lsn=volume.shared.gc_horizon,
         )
         gauges = volume.gauges
         if gauges is not None:
             state.lag_bytes = gauges.lag_bytes
-            state.retired_lsn = gauges.retired
+            state.retired_lsn = gauges.gc_cutoff
             state.lowest_lsn = gauges.lowest
             state.layers = gauges.layers
-            state.unsettled = gauges.unsettled
-            state.versions = gauges.versions
+            state.unsettled = gauges.pending_layers
+            state.versions = gauges.images
             state.longest_chain = gauges.longest_chain
             state.refused_pages = gauges.refused_pages
             state.held = gauges.held
@@ -152,4 +158,4 @@ class PageService(storage_pb2_grpc.StoragePagesServicer):
 
 def _time_left(context: _Context) -> float:
     remaining = context.time_remaining()
-    return MAX_WAIT_S if remaining is None else patience_s(remaining)
+    return MAX_WAIT_S if remaining is None else wait_budget_s(remaining)

@@ -17,16 +17,16 @@ import time
 from collections.abc import Callable
 from typing import Final
 
-TURN_S: Final = 0.002
-_TURN_BESIDE_READS_S: Final = 0.0005
+SLICE_S: Final = 0.002
+_SLICE_DURING_READS_S: Final = 0.0005
 """A read that comes during a turn waits for its end."""
-_PATIENCE: Final = 4.0
+_SLEEP_PER_WAIT: Final = 4.0
 """Rest for each second waited for a processor, or for the disk."""
-_LONGEST_REST_S: Final = 0.1
-_REST_FROM_READS_S: Final = 0.05
+_MAX_SLEEP_S: Final = 0.1
+_SLEEP_AFTER_READS_S: Final = 0.05
 
 
-class Turns:
+class Throttle:
     """The turns of one task; each begins where the rest before it ended."""
 
     def __init__(
@@ -40,7 +40,7 @@ class Turns:
         self._reads_before = reads()
         self._wall = wall
         self._worked = worked
-        self._turn_s = TURN_S
+        self._slice_s = SLICE_S
         self.begin()
 
     def begin(self) -> None:
@@ -49,28 +49,28 @@ class Turns:
         self._worked_before = self._worked()
 
     @property
-    def over(self) -> bool:
+    def slice_expired(self) -> bool:
         """Whether it is time to give way."""
-        return self._wall() - self._began >= self._turn_s
+        return self._wall() - self._began >= self._slice_s
 
     @property
-    def rest_s(self) -> float:
+    def sleep_s(self) -> float:
         """How long to rest after this turn.
 
         What it waited for is counted from when it was due: a turn is short enough to be left in
         peace once it has begun.
         """
         waited = (self._wall() - self._due) - (self._worked() - self._worked_before)
-        least = 0.0 if self._reads() == self._reads_before else _REST_FROM_READS_S
-        return min(max(_PATIENCE * waited, least), _LONGEST_REST_S)
+        least = 0.0 if self._reads() == self._reads_before else _SLEEP_AFTER_READS_S
+        return min(max(_SLEEP_PER_WAIT * waited, least), _MAX_SLEEP_S)
 
-    async def give_way(self, *, patient: bool = True) -> None:
+    async def pause(self, *, may_sleep: bool = True) -> None:
         """End the turn, and rest if there is time; return when the next turn begins."""
-        rest_s = self.rest_s if patient else 0.0
-        self._due = self._wall() + rest_s
+        sleep_s = self.sleep_s if may_sleep else 0.0
+        self._due = self._wall() + sleep_s
         self._worked_before = self._worked()
         self._reads_before = self._reads()
-        await asyncio.sleep(rest_s)
-        beside_reads = patient and self._reads() != self._reads_before
-        self._turn_s = _TURN_BESIDE_READS_S if beside_reads else TURN_S
+        await asyncio.sleep(sleep_s)
+        during_reads = may_sleep and self._reads() != self._reads_before
+        self._slice_s = _SLICE_DURING_READS_S if during_reads else SLICE_S
         self._began = self._wall()

@@ -31,7 +31,7 @@ from storage_node.index.stored_run import StoredRun
 from storage_node.log.encrypted_reader import open_log
 from storage_node.log.state_file import read_state
 from storage_node.pages.compaction import Compaction
-from storage_node.pages.garbage_collection import Retirement
+from storage_node.pages.garbage_collection import GarbageCollector
 from storage_node.pages.materialize import Materializer
 from storage_node.shared_state import SharedState
 
@@ -51,7 +51,7 @@ class _Materialization:
     ingest: Ingest
     materializer: Materializer
     compaction: Compaction
-    retirement: Retirement
+    collector: GarbageCollector
     tasks: tuple[asyncio.Task[None], ...]
 
 
@@ -63,15 +63,15 @@ class IndexGauges:
     """The end of the last indexed record."""
     lag_bytes: int
     """Durable log that is not indexed yet."""
-    retired: Lsn
+    gc_cutoff: Lsn
     """No log below it is needed."""
     lowest: Lsn
     """Pages can be had as of this LSN and later ones."""
     layers: int
     """Sealed ones."""
-    unsettled: int
+    pending_layers: int
     """Layers with pages to be stored once the log is quiet, the open one included."""
-    versions: int
+    images: int
     """Stored pages, besides the imported ones."""
     longest_chain: int
     """The most records that lately had to be applied to make a page."""
@@ -115,18 +115,18 @@ class PageVolume:
             raise UnknownVolume(f"{volume} is only being made")
         stored = read_state(layout.state)
         try:
-            self._engine = engines.lookup(stored.facts.engine)
-            self._vault = layout.vault(sealed=stored.sealed)
+            self._engine = engines.lookup(stored.metadata.engine)
+            self._cipher = layout.cipher(encrypted=stored.encrypted)
         except BorealError:
             self.shared.close()
             raise
         self.page_bytes = self._engine.pages.page_bytes
-        self.store = PageStore(layout.pages, self._engine.pages, self._vault)
-        self._log = open_log(layout, self._engine.log, self._vault)
+        self.store = PageStore(layout.pages, self._engine.pages, self._cipher)
+        self._log = open_log(layout, self._engine.log, self._cipher)
         self._woken_at: tuple[int, ...] = ()
         self._materialization: _Materialization | None = None
         self._imported = asyncio.Event()
-        self.base = stored.facts.base
+        self.base = stored.metadata.base
         """Where the pages come from that this volume begins with; None: from `store`."""
         self._starting: asyncio.Task[None] | None = None
         if self.store.imported is not None:
@@ -156,7 +156,7 @@ class PageVolume:
                 promised_epoch=promised,
             )
 
-    async def seal_import(self, lsn: Lsn) -> None:
+    async def finish_import(self, lsn: Lsn) -> None:
         """All pages are here: make them durable and start indexing at `lsn`."""
         if lsn < self.shared.start:
             raise MalformedRequest(
@@ -164,7 +164,7 @@ class PageVolume:
                 f"{format_lsn(self.shared.start)}"
             )
         try:
-            await in_thread(self.store.seal, lsn)
+            await in_thread(self.store.finish, lsn)
         finally:
             # Also if the caller is gone by now: what is sealed counts.
             if self.store.imported is not None and self._materialization is None:
@@ -179,7 +179,7 @@ class PageVolume:
                 f"not {format_lsn(lsn)}"
             )
 
-    def rest_on_own_pages(self) -> None:
+    def detach_parent(self) -> None:
         """Read what the volume begins with from `store`, which has it all by now."""
         self._made().materializer.imported_page = self.store.page
 
@@ -219,7 +219,7 @@ class PageVolume:
         made = self._readable(lsn)
         if 0 < lineage_epoch <= self.shared.lineage_epoch:
             # The log here is that lineage's, or one that took over all of it that was durable.
-            made.ingest.told_durable(lsn)
+            made.ingest.note_durable(lsn)
         await made.ingest.wait_for(lsn, max(deadline - loop.time(), 0.0))
         self.waits.observe(loop.time() - began)
 
@@ -247,22 +247,24 @@ class PageVolume:
         with made.index.view() as view:
             return [made.materializer.one(view, fork, block, lsn) for block in blocks]
 
-    def stored(self, fork: RelationFork, blocks: range, lsn: Lsn, but_for: int) -> StoredRun | None:
+    def stored(
+        self, fork: RelationFork, blocks: range, lsn: Lsn, max_missing: int
+    ) -> StoredRun | None:
         """The same of one run, if that takes no redo but for so many pages."""
         made = self._readable(lsn)
         with made.index.view() as view:
-            return made.materializer.stored_run(view, fork, blocks, lsn, but_for=but_for)
+            return made.materializer.stored_run(view, fork, blocks, lsn, max_missing=max_missing)
 
-    async def keep_point(self, branch: VolumeId, lsn: Lsn) -> None:
+    async def pin_branch_point(self, branch: VolumeId, lsn: Lsn) -> None:
         """Keep what a branch rests on, while it is on this node. BelowLogStart: it is gone."""
-        await self._made().index.keep_point(branch, lsn)
+        await self._made().index.pin_branch_point(branch, lsn)
 
-    async def release_points(self, is_here: Callable[[VolumeId], bool]) -> None:
+    async def unpin_branch_points(self, is_here: Callable[[VolumeId], bool]) -> None:
         """Keep nothing any more for branches that are not on this node."""
         made = self._materialization
         if made is not None:
-            for branch in [branch for branch in made.index.points if not is_here(branch)]:
-                await made.index.release_point(branch)
+            for branch in [branch for branch in made.index.branch_points if not is_here(branch)]:
+                await made.index.unpin_branch_point(branch)
 
     def relations(self, lsn: Lsn) -> dict[RelationFork, int]:
         """Every fork that exists as of `lsn`, with its blocks."""
@@ -296,13 +298,13 @@ class PageVolume:
         return IndexGauges(
             indexed=made.index.indexed,
             lag_bytes=max(durable - made.index.indexed, 0),
-            retired=made.index.retired,
+            gc_cutoff=made.index.gc_cutoff,
             lowest=made.index.lowest,
             layers=len(made.index.layers),
-            unsettled=made.compaction.unsettled,
-            versions=made.index.version_count,
+            pending_layers=made.compaction.pending_layers,
+            images=made.index.image_count,
             longest_chain=made.materializer.longest_chain,
-            refused_pages=made.retirement.refused,
+            refused_pages=made.collector.refused,
             held=made.compaction.held,
         )
 
@@ -355,7 +357,7 @@ class PageVolume:
             log_start=shared.start,
             retain_bytes=self._retain_log_bytes,
             chain_records=self._chain_records,
-            vault=self._vault,
+            cipher=self._cipher,
         )
         materializer = Materializer(
             imported_page=page,
@@ -364,10 +366,10 @@ class PageVolume:
             redo=engine.redo,
             redo_run=engine.redo.batch(log.segment_at),
         )
-        retirement = Retirement(
+        collector = GarbageCollector(
             index=index,
             materializer=materializer,
-            floor=lambda: shared.floor,
+            gc_horizon=lambda: shared.gc_horizon,
             retain_bytes=self._retain_log_bytes,
         )
         ingest = Ingest(
@@ -383,7 +385,7 @@ class PageVolume:
             index=index,
             materializer=materializer,
             shared=shared,
-            retirement=retirement,
+            collector=collector,
             chain_records=self._chain_records,
             on_sealed=ingest.wake,
         )
@@ -392,7 +394,7 @@ class PageVolume:
             self._tasks.create_task(ingest.run(), name=f"ingest {self.volume}"),
             self._tasks.create_task(compaction.run(), name=f"compaction {self.volume}"),
         )
-        return _Materialization(index, ingest, materializer, compaction, retirement, tasks)
+        return _Materialization(index, ingest, materializer, compaction, collector, tasks)
 
     def _made(self) -> _Materialization:
         """UnknownVolume once the volume is closed, NotIndexedYet before the import."""
@@ -406,7 +408,7 @@ class PageVolume:
         """As `_made`; BelowLogStart if pages as of `lsn` are kept no more."""
         made = self._made()
         index = made.index
-        if lsn < index.lowest and lsn not in index.points.values():
+        if lsn < index.lowest and lsn not in index.branch_points.values():
             raise BelowLogStart(
                 f"{self.volume} has pages as of {format_lsn(index.lowest)} and later; "
                 f"not as of {format_lsn(lsn)}",
@@ -415,7 +417,7 @@ class PageVolume:
         return made
 
 
-def _tell(layout: VolumeLayout, failure: str) -> None:
+def _report_failure(layout: VolumeLayout, failure: str) -> None:
     """Have the log process report a failure, if anything can."""
     with suppress(BorealError, OSError):
         shared = SharedState(layout.shared)
@@ -430,7 +432,7 @@ class PageVolumes:
         self._config = config
         self._tasks = tasks
         self._open: dict[VolumeId, PageVolume] = {}
-        self._unsound: set[VolumeId] = set()
+        self._failed: set[VolumeId] = set()
         """Those that did not open, and are only opened on use."""
 
     def __iter__(self) -> Iterator[PageVolume]:
@@ -461,16 +463,18 @@ class PageVolumes:
 
     async def wake(self) -> None:
         """The log process says that something changed in a volume, or that they are others."""
-        there = {VolumeId(path.name) for path in self._config.volumes_dir.glob("[!.]*")}
+        present = {VolumeId(path.name) for path in self._config.volumes_dir.glob("[!.]*")}
         for volume in list(self._open.values()):
             if volume.shared.dropped:
                 del self._open[volume.volume]
                 await volume.close()
             else:
-                await volume.release_points(lambda name: name in there or self._is_here(name))
+                await volume.unpin_branch_points(
+                    lambda name: name in present or self._is_here(name)
+                )
                 volume.wake()
-        self._unsound &= there
-        for volume_id in there - self._open.keys() - self._unsound:
+        self._failed &= present
+        for volume_id in present - self._open.keys() - self._failed:
             self._discover(volume_id)
 
     def _discover(self, volume_id: VolumeId) -> None:
@@ -482,9 +486,9 @@ class PageVolumes:
         except UnknownVolume:
             return  # on its way in or out
         except (BorealError, OSError) as error:
-            self._unsound.add(volume_id)
+            self._failed.add(volume_id)
             _log.error("volume does not open", volume=volume_id, error=str(error))
-            _tell(self._config.volume(volume_id), f"its pages do not open: {error}")
+            _report_failure(self._config.volume(volume_id), f"its pages do not open: {error}")
 
     async def close(self) -> None:
         """Close all."""

@@ -167,7 +167,7 @@ def test_a_released_volume_stays_as_it_is_beside_an_encrypted_one(
 
     def sealed(node: str) -> list[bool]:
         states = (cluster.directory / node / "volumes").glob("*/state")
-        return sorted(read_state(path).sealed for path in states)
+        return sorted(read_state(path).encrypted for path in states)
 
     try:
         cluster.boreal("up", timeout_s=TIMEOUT_S)

@@ -62,7 +62,7 @@ def connect(cluster, host):
 
 def encrypted_volumes(cluster, node):
     found = (cluster.directory / node / "volumes").glob("[!.]*/state")
-    return {path.parent for path in found if read_state(path).sealed}
+    return {path.parent for path in found if read_state(path).encrypted}
 
 
 def test_a_second_cluster_at_the_same_port_has_addresses_of_its_own(cluster, rds, twin):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import NamedTuple
 
-from boreal.engines.postgres.redo.dispatch import NativeRedo
+from boreal.engines.postgres.redo.dispatch import RmgrRedo
 from boreal.engines.postgres.wal import BlockRef, Rmgr, WalRecord
 
 
@@ -19,7 +19,7 @@ class Change(NamedTuple):
     def apply(self) -> bytearray:
         """The page after."""
         after = bytearray(self.before)
-        NativeRedo().apply(after, self.record, self.block)
+        RmgrRedo().apply(after, self.record, self.block)
         return after
 
     def with_data(self, data: bytes) -> Change:
@@ -31,7 +31,7 @@ class Change(NamedTuple):
         return self._replace(record=self.record._replace(main_data=main_data))
 
 
-class Collecting(NativeRedo):
+class Collecting(RmgrRedo):
     """Keeps a resource manager's last change of each kind of record and block.
 
     One to a page that was there is preferred to one that makes its page.

@@ -5,7 +5,7 @@ from __future__ import annotations
 import struct
 
 from boreal.engines.postgres.pages import PageHeader
-from boreal.engines.postgres.redo.dispatch import NativeRedo
+from boreal.engines.postgres.redo.dispatch import RmgrRedo
 from boreal.engines.postgres.redo.items import add_item, init_page, item_bytes
 from boreal.engines.postgres.wal import BlockRef, Rmgr, WalRecord
 from boreal.types import PAGE_BYTES, BlockNumber, Fork, Lsn, PageKey, RelationFork
@@ -51,7 +51,7 @@ def apply(
 ) -> bytearray:
     """Apply a record to its block number `to`."""
     record = make_record(rmgr, info, main_data, *blocks)
-    NativeRedo().apply(page, record, record.blocks[to])
+    RmgrRedo().apply(page, record, record.blocks[to])
     return page
 
 

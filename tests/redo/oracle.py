@@ -1,7 +1,7 @@
 """The oracle: PostgreSQL itself judges our redo, record by record and file by file.
 
 A stock PostgreSQL runs SQL with `wal_consistency_checking`, so that its records carry the pages as
-they are after the change. Every record is applied by `NativeRedo` to pages that began as the
+they are after the change. Every record is applied by `RmgrRedo` to pages that began as the
 cluster's files at the import LSN; each result is compared with the record's after-image, and at
 quiet moments all pages with PostgreSQL's files. Hash records carry no images (PostgreSQL 16 writes
 wrong checksums with them when sessions are concurrent), so those are compared with the files alone.
@@ -25,7 +25,7 @@ from typing import LiteralString
 
 from boreal.engines.postgres.pages import PageKind
 from boreal.engines.postgres.redo import BlockRedo
-from boreal.engines.postgres.redo.dispatch import NativeRedo
+from boreal.engines.postgres.redo.dispatch import RmgrRedo
 from boreal.engines.postgres.wal import WalDecoder
 from boreal.types import WAL_SEGMENT_BYTES, Fork, Lsn, RelationFork, parse_lsn, record_end_before
 from tests.redo.judge import Difference, Judge
@@ -135,7 +135,7 @@ def oracle(
         lines = server.engine.run("pg_controldata", str(server.data)).splitlines()
         control = {key: value.strip() for key, _, value in (line.partition(":") for line in lines)}
         start = parse_lsn(control["Latest checkpoint location"])
-        judge = Judge(RelationFiles(server.data), redo or NativeRedo())
+        judge = Judge(RelationFiles(server.data), redo or RmgrRedo())
         server.start()
         yield OracleRun(server, judge, start)
 

@@ -10,7 +10,7 @@ import struct
 
 import pytest
 
-from boreal.engines.postgres.redo.dispatch import NativeRedo
+from boreal.engines.postgres.redo.dispatch import RmgrRedo
 from boreal.engines.postgres.wal import BlockRef, Rmgr, WalRecord
 from boreal.errors import CorruptWal
 from boreal.types import PAGE_BYTES, BlockNumber, Fork, Lsn, PageKey, RelationFork
@@ -94,4 +94,4 @@ def test_a_record_that_does_not_fit_is_refused(info: int, block_id: int, main_da
     )
     record = WalRecord(Lsn(0x1000), Lsn(0x1100), 0, Rmgr.BRIN, info, Lsn(0), main_data, blocks, 0)
     with pytest.raises(CorruptWal):
-        NativeRedo().apply(bytearray(PAGE_BYTES), record, blocks[block_id])
+        RmgrRedo().apply(bytearray(PAGE_BYTES), record, blocks[block_id])

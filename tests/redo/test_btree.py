@@ -18,7 +18,7 @@ from typing import NamedTuple
 import pytest
 
 from boreal.engines.postgres.redo import Step, btree
-from boreal.engines.postgres.redo.dispatch import NativeRedo
+from boreal.engines.postgres.redo.dispatch import RmgrRedo
 from boreal.engines.postgres.wal import BlockRef, Rmgr, WalDecoder, WalRecord, last_record_end
 from boreal.errors import CorruptWal
 from boreal.types import PAGE_BYTES
@@ -91,7 +91,7 @@ def _check_that_records_stay_off_foreign_pages(
     examples: Iterable[tuple[WalRecord, BlockRef]],
 ) -> None:
     """Applied to a page that is all zeros, and to a heap's."""
-    redo = NativeRedo()
+    redo = RmgrRedo()
     heap = bytearray(PAGE_BYTES)
     struct.pack_into("<HHHH", heap, 12, 24, PAGE_BYTES, PAGE_BYTES, PAGE_BYTES | 4)
     changes = 0

@@ -13,7 +13,7 @@ import pytest
 from boreal.engines.postgres.redo import btree
 from boreal.engines.postgres.redo.btree_page import Flag, Opaque, make_page, opaque_of, stored_items
 from boreal.engines.postgres.redo.btree_posting import merge, swap_posting, without
-from boreal.engines.postgres.redo.dispatch import NativeRedo
+from boreal.engines.postgres.redo.dispatch import RmgrRedo
 from boreal.engines.postgres.redo.items import LP_DEAD, Item, RedoMismatch, get_item, set_item
 from boreal.engines.postgres.wal import BlockRef, Rmgr, WalRecord
 from boreal.errors import CorruptWal
@@ -126,7 +126,7 @@ def _apply(
 ) -> None:
     blocks = (block, *others)
     record = WalRecord(Lsn(0x1000), Lsn(0x1100), 0, Rmgr.BTREE, info, Lsn(0), main_data, blocks, 0)
-    NativeRedo().apply(page, record, block)
+    RmgrRedo().apply(page, record, block)
 
 
 def _u16(*numbers: int) -> bytes:

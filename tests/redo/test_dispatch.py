@@ -12,7 +12,7 @@ import pytest
 
 from boreal.engines.postgres.pages import page_lsn
 from boreal.engines.postgres.redo import Step
-from boreal.engines.postgres.redo.dispatch import NativeRedo
+from boreal.engines.postgres.redo.dispatch import RmgrRedo
 from boreal.engines.postgres.redo.items import init_page
 from boreal.engines.postgres.wal import BlockRef, HeapInfo, Rmgr, WalRecord, XlogInfo
 from boreal.errors import CorruptWal, IngestStopped
@@ -29,7 +29,7 @@ def _record(rmgr: Rmgr, info: int, block: BlockRef, main_data: bytes = b"") -> W
 
 
 def _step(rmgr: Rmgr, info: int, block: BlockRef) -> Step:
-    return NativeRedo().step(_record(rmgr, info, block), block)
+    return RmgrRedo().step(_record(rmgr, info, block), block)
 
 
 @pytest.mark.parametrize("rmgr", [Rmgr.HEAP, Rmgr.BTREE, Rmgr.GIN, Rmgr.XLOG])
@@ -38,7 +38,7 @@ def test_an_image_to_apply_is_a_base(rmgr: Rmgr) -> None:
     assert _step(rmgr, XlogInfo.FPI, block) is Step.BASE
     assert _step(rmgr, XlogInfo.FPI, block._replace(compressed=True)) is Step.UNKNOWN
     page = bytearray(PAGE_BYTES)
-    NativeRedo().apply(page, _record(rmgr, XlogInfo.FPI, block), block)
+    RmgrRedo().apply(page, _record(rmgr, XlogInfo.FPI, block), block)
     assert page_lsn(page) == _END
     assert page[8:] == _IMAGE[8:]
 
@@ -46,7 +46,7 @@ def test_an_image_to_apply_is_a_base(rmgr: Rmgr) -> None:
 def test_an_empty_page_is_never_stamped() -> None:
     block = _BLOCK._replace(image=bytes(PAGE_BYTES), apply_image=True)
     page = bytearray(_IMAGE)
-    NativeRedo().apply(page, _record(Rmgr.XLOG, XlogInfo.FPI, block), block)
+    RmgrRedo().apply(page, _record(Rmgr.XLOG, XlogInfo.FPI, block), block)
     assert page == bytes(PAGE_BYTES)
 
 
@@ -57,7 +57,7 @@ def test_an_after_image_counts_for_gin_and_spgist_alone() -> None:
     for rmgr in (Rmgr.GIN, Rmgr.SPGIST):
         assert _step(rmgr, 0x20, block) is Step.BASE
         page = bytearray(PAGE_BYTES)
-        NativeRedo().apply(page, _record(rmgr, 0x20, block), block)
+        RmgrRedo().apply(page, _record(rmgr, 0x20, block), block)
         assert page_lsn(page) == _END
         assert page[8:] == _IMAGE[8:]
         assert _step(rmgr, 0x20, _BLOCK) is Step.CHANGE
@@ -80,7 +80,7 @@ def test_a_record_that_should_not_name_a_page_stops_the_index(rmgr: Rmgr, info: 
         _step(rmgr, info, _BLOCK)
     assert stopped.value.details == {"lsn": _START}
     with pytest.raises(CorruptWal):
-        NativeRedo().apply(bytearray(PAGE_BYTES), _record(rmgr, info, _BLOCK), _BLOCK)
+        RmgrRedo().apply(bytearray(PAGE_BYTES), _record(rmgr, info, _BLOCK), _BLOCK)
 
 
 def test_a_misfit_names_the_record_and_the_page() -> None:
@@ -88,7 +88,7 @@ def test_a_misfit_names_the_record_and_the_page() -> None:
     init_page(page, 0)
     delete = _record(Rmgr.HEAP, HeapInfo.DELETE, _BLOCK, struct.pack("<IHBB", 700, 9, 0, 0))
     with pytest.raises(CorruptWal) as caught:
-        NativeRedo().apply(page, delete, _BLOCK)
+        RmgrRedo().apply(page, delete, _BLOCK)
     assert caught.value.details == {"lsn": _START}
     for part in ("HEAP", "0x10", "0/1000", "block 0", "1663/5/16384:3"):
         assert part in str(caught.value)
@@ -102,4 +102,4 @@ def test_a_record_cut_short_is_a_misfit(rmgr: Rmgr) -> None:
     for info in range(0, 0x100, 0x10):
         record = _record(rmgr, info, _BLOCK, b"\1")
         with pytest.raises(CorruptWal):
-            NativeRedo().apply(bytearray(page), record, _BLOCK)
+            RmgrRedo().apply(bytearray(page), record, _BLOCK)

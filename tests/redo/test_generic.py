@@ -10,7 +10,7 @@ import struct
 
 import pytest
 
-from boreal.engines.postgres.redo.dispatch import NativeRedo
+from boreal.engines.postgres.redo.dispatch import RmgrRedo
 from boreal.engines.postgres.redo.items import init_page
 from boreal.engines.postgres.wal import BlockRef, Rmgr, WalRecord
 from boreal.errors import CorruptWal
@@ -44,7 +44,7 @@ def test_pgvector() -> None:
 def _apply(page: bytearray, data: bytes) -> None:
     block = BlockRef(0, _PAGE, False, data, None, False, False, 0, 0)
     record = WalRecord(Lsn(0x1000), Lsn(0x1100), 0, Rmgr.GENERIC, 0, Lsn(0), b"", (block,), 0)
-    NativeRedo().apply(page, record, block)
+    RmgrRedo().apply(page, record, block)
 
 
 def _patch(offset: int, data: bytes) -> bytes:

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 import pytest
 
 from boreal.engines.postgres.pages import PageHeader
-from boreal.engines.postgres.redo.dispatch import NativeRedo
+from boreal.engines.postgres.redo.dispatch import RmgrRedo
 from boreal.engines.postgres.redo.items import init_page
 from boreal.engines.postgres.wal import Rmgr
 from boreal.errors import CorruptWal
@@ -67,7 +67,7 @@ def test_a_left_child_gets_the_records_lsn_as_nsn(
         image=change.before, apply_image=True, hole_offset=0, hole_length=0
     )
     page = bytearray(PAGE_BYTES)
-    NativeRedo().apply(page, change.record, image)
+    RmgrRedo().apply(page, change.record, image)
     assert _opaque(page) == (nsn, flags)
 
 
@@ -112,4 +112,4 @@ def test_a_record_gist_does_not_have_is_refused(changes: dict[tuple[int, int], C
     change = changes[_UPDATE, 0]
     unknown = change.record._replace(info=0x50)
     with pytest.raises(CorruptWal):
-        NativeRedo().apply(bytearray(change.before), unknown, change.block)
+        RmgrRedo().apply(bytearray(change.before), unknown, change.block)

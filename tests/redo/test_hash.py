@@ -17,7 +17,7 @@ import pytest
 
 from boreal.engines.postgres.pages import PageKind, is_zero, mask_page
 from boreal.engines.postgres.redo import Step, hash_meta, hash_page
-from boreal.engines.postgres.redo.dispatch import NativeRedo
+from boreal.engines.postgres.redo.dispatch import RmgrRedo
 from boreal.engines.postgres.redo.hash import apply, touches
 from boreal.engines.postgres.redo.items import RedoMismatch
 from boreal.engines.postgres.wal import BlockRef, Rmgr, WalRecord
@@ -230,7 +230,7 @@ def test_three_kinds_only_lock_their_block_0(info: int) -> None:
     record = _record(info)
     assert touches(record, _block(0)) == (info not in _LOCKING)
     assert touches(record, _block(1))
-    assert (NativeRedo().step(record, _block(0)) is Step.NOTHING) == (info in _LOCKING)
+    assert (RmgrRedo().step(record, _block(0)) is Step.NOTHING) == (info in _LOCKING)
 
 
 @pytest.mark.parametrize(
@@ -249,12 +249,12 @@ def test_a_page_of_another_kind_is_refused(info: int, block_id: int) -> None:
     hash_page.build(freed, hash_page.UNUSED)
     for page in (bytearray(PAGE_BYTES), freed):
         with pytest.raises(CorruptWal, match="is called for"):
-            NativeRedo().apply(page, _record(info, main_data, *blocks), blocks[block_id])
+            RmgrRedo().apply(page, _record(info, main_data, *blocks), blocks[block_id])
 
 
 def test_a_split_page_without_its_image_is_refused() -> None:
     with pytest.raises(CorruptWal, match="lacks its image"):
-        NativeRedo().apply(bytearray(PAGE_BYTES), _record(_SPLIT_PAGE), _block(0))
+        RmgrRedo().apply(bytearray(PAGE_BYTES), _record(_SPLIT_PAGE), _block(0))
 
 
 @pytest.mark.parametrize(

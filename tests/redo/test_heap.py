@@ -1,6 +1,6 @@
 """Goal: each rule of HEAP's redo, and that a misfit of record and page is told.
 
-Method: records and pages put together by hand, applied by `NativeRedo`.
+Method: records and pages put together by hand, applied by `RmgrRedo`.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Goal: each rule of HEAP2's and SEQ's redo, and that a misfit of record and page is told.
 
-Method: records and pages put together by hand, applied by `NativeRedo`; then, where PostgreSQL
+Method: records and pages put together by hand, applied by `RmgrRedo`; then, where PostgreSQL
 writes a record only if several sessions meet, PostgreSQL as the judge (`oracle`). The large
 workload under the same judge is test_oracle.py's.
 """
@@ -12,7 +12,7 @@ import struct
 import pytest
 
 from boreal.engines.postgres.pages import PageHeader, is_zero, visibility
-from boreal.engines.postgres.redo.dispatch import NativeRedo
+from boreal.engines.postgres.redo.dispatch import RmgrRedo
 from boreal.engines.postgres.redo.items import (
     LP_DEAD,
     LP_NORMAL,
@@ -169,27 +169,27 @@ def _visible(bits: int, *, map_block: int = 1) -> WalRecord:
 def test_visible_sets_bits_on_a_map_page_never_written_before() -> None:
     page = bytearray(PAGE_BYTES)
     record = _visible(visibility.ALL_VISIBLE)
-    NativeRedo().apply(page, record, record.blocks[0])
+    RmgrRedo().apply(page, record, record.blocks[0])
     assert PageHeader.of(page) == (END, 0, 0, 24, PAGE_BYTES, PAGE_BYTES, PAGE_BYTES | 4, 0)
     assert page[24:] == bytes((0, visibility.ALL_VISIBLE << 2)) + bytes(PAGE_BYTES - 26)
     record = _visible(visibility.VALID_BITS)
-    NativeRedo().apply(page, record, record.blocks[0])
+    RmgrRedo().apply(page, record, record.blocks[0])
     assert page[25] == visibility.VALID_BITS << 2
 
 
 def test_the_map_keeps_its_lsn_if_it_had_the_bits_already() -> None:
     page = bytearray(PAGE_BYTES)
     record = _visible(visibility.VALID_BITS)
-    NativeRedo().apply(page, record, record.blocks[0])
+    RmgrRedo().apply(page, record, record.blocks[0])
     before = bytes(page)
-    NativeRedo().apply(page, record._replace(end=Lsn(END + 8)), record.blocks[0])
+    RmgrRedo().apply(page, record._replace(end=Lsn(END + 8)), record.blocks[0])
     assert page == before
 
 
 def test_visible_leaves_the_heap_pages_lsn() -> None:
     page = make_page(make_tuple())
     record = _visible(visibility.VALID_BITS)
-    NativeRedo().apply(page, record, record.blocks[1])
+    RmgrRedo().apply(page, record, record.blocks[1])
     assert (PageHeader.of(page).lsn, flags_of(page)) == (0, ALL_VISIBLE)
 
 
@@ -197,14 +197,14 @@ def test_visible_of_a_heap_page_never_written_is_told() -> None:
     page = bytearray(PAGE_BYTES)
     record = _visible(visibility.VALID_BITS)
     with pytest.raises(CorruptWal):
-        NativeRedo().apply(page, record, record.blocks[1])
+        RmgrRedo().apply(page, record, record.blocks[1])
     assert is_zero(page)
 
 
 def test_visible_of_another_map_page_is_told() -> None:
     record = _visible(visibility.VALID_BITS, map_block=0)
     with pytest.raises(CorruptWal):
-        NativeRedo().apply(bytearray(PAGE_BYTES), record, record.blocks[0])
+        RmgrRedo().apply(bytearray(PAGE_BYTES), record, record.blocks[0])
 
 
 # --- MULTI_INSERT --------------------------------------------------------------------------------

@@ -19,7 +19,7 @@ import google_crc32c
 import pytest
 
 from boreal.engines.postgres.redo import Step
-from boreal.engines.postgres.redo.dispatch import NativeRedo
+from boreal.engines.postgres.redo.dispatch import RmgrRedo
 from boreal.engines.postgres.redo.native import RedoRun
 from boreal.engines.postgres.wal import Rmgr, WalRecord
 from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Fork, Lsn, PageKey, wal_segment_start
@@ -41,7 +41,7 @@ def log_file(start: int, data: bytes) -> Iterator[RedoRun]:
 
 def histories(log: ExercisedLog, segment: int) -> dict[PageKey, History]:
     """What happens to each page in one segment; from its first base on."""
-    redo, found = NativeRedo(), dict[PageKey, History]()
+    redo, found = RmgrRedo(), dict[PageKey, History]()
     for record in log.records:
         if not segment <= record.start < segment + WAL_SEGMENT_BYTES:
             continue
@@ -57,7 +57,7 @@ def one_by_one(key: PageKey, history: History) -> bytes:
     page = bytearray(PAGE_BYTES)
     for _, record in history:
         (block,) = (block for block in record.blocks if block.page == key)
-        NativeRedo().apply(page, record, block)
+        RmgrRedo().apply(page, record, block)
     return bytes(page)
 
 
@@ -72,7 +72,7 @@ def in_runs(run: RedoRun, key: PageKey, history: History, until: Lsn) -> tuple[b
         if at < len(history):
             record = history[at][1]
             (block,) = (block for block in record.blocks if block.page == key)
-            NativeRedo().apply(page, record, block)
+            RmgrRedo().apply(page, record, block)
             at += 1
     return bytes(page), quick
 

@@ -12,7 +12,7 @@ from collections.abc import Callable
 
 import pytest
 
-from boreal.engines.postgres.redo.dispatch import NativeRedo
+from boreal.engines.postgres.redo.dispatch import RmgrRedo
 from boreal.engines.postgres.wal import BlockRef, Rmgr, WalRecord
 from tests.redo import (
     workload_btree,
@@ -68,7 +68,7 @@ def test_every_record_type_was_met(judged: OracleRun) -> None:
     assert judged.coverage.missing_variants() == []
 
 
-class _Faulty(NativeRedo):
+class _Faulty(RmgrRedo):
     """Redo that is wrong now and then, in ways that do little harm."""
 
     def apply(self, page: bytearray, record: WalRecord, block: BlockRef) -> None:

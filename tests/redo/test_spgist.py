@@ -13,7 +13,7 @@ import struct
 import pytest
 
 from boreal.engines.postgres.redo import Step
-from boreal.engines.postgres.redo.dispatch import NativeRedo
+from boreal.engines.postgres.redo.dispatch import RmgrRedo
 from boreal.engines.postgres.redo.items import add_item, init_page, item_bytes, item_count
 from boreal.engines.postgres.wal import Rmgr
 from boreal.errors import CorruptWal
@@ -81,16 +81,16 @@ def test_an_after_image_is_all_it_takes(changes: Changes) -> None:
         after = change.apply()
         older = struct.pack("<II", 0, 700) + after[8:]  # it is taken before the record has its LSN
         block = change.block._replace(image=older)
-        assert NativeRedo().step(change.record, block) is Step.BASE
+        assert RmgrRedo().step(change.record, block) is Step.BASE
         whatever = bytearray(random.Random(1).randbytes(PAGE_BYTES))
-        NativeRedo().apply(whatever, change.record, block)
+        RmgrRedo().apply(whatever, change.record, block)
         assert whatever == after
 
 
 def test_a_compressed_after_image_is_done_without(changes: Changes) -> None:
     change = changes[_ADD_LEAF, 0]
     packed = change.block._replace(image=b"packed", compressed=True)
-    assert NativeRedo().step(change.record, packed) is Step.CHANGE
+    assert RmgrRedo().step(change.record, packed) is Step.CHANGE
     assert change._replace(block=packed).apply() == change.apply()
 
 
@@ -162,4 +162,4 @@ def test_what_spgist_does_not_have_is_refused(changes: Changes) -> None:
         (change.record._replace(info=_MOVE_LEAFS, end=Lsn(1)), change.block),
     ):
         with pytest.raises(CorruptWal):
-            NativeRedo().apply(bytearray(change.before), record, block)
+            RmgrRedo().apply(bytearray(change.before), record, block)

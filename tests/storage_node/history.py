@@ -212,7 +212,7 @@ class History:
         blocks = self.random.randrange(self.sizes[fork] + 1)
         main = struct.pack("<IIIIi", blocks, *fork[:3], 7)
         self.wal.add(Rmgr.SMGR, SmgrInfo.TRUNCATE, body(main))
-        self._cut(fork, blocks)
+        self._last_truncation(fork, blocks)
         map_fork = fork._replace(fork=Fork.VM)
         if map_fork not in self.sizes:
             return
@@ -222,9 +222,9 @@ class History:
             changed = bytearray(content)
             visibility.truncate(changed, blocks)
             self.pages[page] = bytes(changed)
-        self._cut(map_fork, visibility.truncated_blocks(blocks))
+        self._last_truncation(map_fork, visibility.truncated_blocks(blocks))
 
-    def _cut(self, fork: RelationFork, blocks: int) -> None:
+    def _last_truncation(self, fork: RelationFork, blocks: int) -> None:
         self.sizes[fork] = min(self.sizes[fork], blocks)
         for page in [page for page in self.pages if page.relation == fork]:
             if page.block >= blocks:
@@ -240,7 +240,7 @@ class History:
         self.wal.add(Rmgr.XACT, kind | XACT_HAS_INFO, body(main))
         for one in (fork, fork._replace(fork=Fork.VM)):
             if one in self.sizes:
-                self._cut(one, 0)
+                self._last_truncation(one, 0)
                 del self.sizes[one]
 
     def _create(self) -> None:
@@ -280,7 +280,7 @@ class History:
         main = struct.pack("<IiI", database, 1, TABLESPACE)
         self.wal.add(Rmgr.DBASE, DbaseInfo.DROP, body(main))
         for fork in [fork for fork in self.sizes if fork.database == database]:
-            self._cut(fork, 0)
+            self._last_truncation(fork, 0)
             del self.sizes[fork]
 
     def _unknown(self) -> None:

@@ -28,18 +28,18 @@ _RUN_BLOCKS = 6
 def history_segment(directory: Path, history: History) -> Segment:
     """An empty segment."""
     config = storage_config(directory)
-    facts = VolumeMetadata(system_identifier=4711, start=history.start)
-    return Segment.create(config.volume(VOLUME), EPOCH, facts)
+    metadata = VolumeMetadata(system_identifier=4711, start=history.start)
+    return Segment.create(config.volume(VOLUME), EPOCH, metadata)
 
 
 def history_store(segment: Segment, history: History) -> PageStore:
     """The history's first pages."""
     segment.layout.pages.mkdir(exist_ok=True)
-    store = PageStore(segment.layout.pages, ENGINE.pages, segment.vault)
+    store = PageStore(segment.layout.pages, ENGINE.pages, segment.cipher)
     store.begin()
     for fork, content in history.imported.items():
         store.add(fork, 0, content)
-    store.seal(history.import_lsn)
+    store.finish(history.import_lsn)
     return store
 
 
@@ -53,7 +53,7 @@ def open_history(
     """The volume's parts; what is on disk decides what they begin with."""
     return Indexed(
         segment,
-        PageStore(segment.layout.pages, ENGINE.pages, segment.vault),
+        PageStore(segment.layout.pages, ENGINE.pages, segment.cipher),
         redo=redo or HistoryRedo(),
         retain_bytes=retain_bytes,
         chain_records=CHAIN_RECORDS,
@@ -117,9 +117,9 @@ async def settled(parts: Indexed) -> None:
     """Wait until there is nothing to do in the background."""
     async with asyncio.timeout(TIMEOUT_S):
         while True:
-            retained = parts.segment.shared.floor - parts.index.retired
-            floor = parts.segment.shared.floor
-            below = any(layer.end <= floor for layer in parts.index.layers)
+            retained = parts.segment.shared.gc_horizon - parts.index.gc_cutoff
+            gc_horizon = parts.segment.shared.gc_horizon
+            below = any(layer.end <= gc_horizon for layer in parts.index.layers)
             to_retire = retained > RETAIN_BYTES and below and not parts.compaction.held
             if parts.compaction.idle and not to_retire:
                 return

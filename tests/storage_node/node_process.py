@@ -220,7 +220,7 @@ async def log_client(address: str) -> AsyncIterator[LogClient]:
         await channel.close(None)
 
 
-class LaneClient:
+class AppendStreamClient:
     """The framed lane, one call at a time."""
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -250,11 +250,11 @@ class LaneClient:
 
 
 @asynccontextmanager
-async def lane_client(port: int) -> AsyncIterator[LaneClient]:
+async def append_stream_client(port: int) -> AsyncIterator[AppendStreamClient]:
     """A connection to a node's framed lane."""
     reader, writer = await asyncio.open_connection("127.0.0.1", port)
     try:
-        yield LaneClient(reader, writer)
+        yield AppendStreamClient(reader, writer)
     finally:
         writer.close()
         with contextlib.suppress(OSError):

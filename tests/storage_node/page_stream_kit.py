@@ -14,7 +14,7 @@ from boreal.rpc.generated import storage_pb2
 from tests.support.waiting import TIMEOUT_S
 
 
-class PageLaneClient:
+class PageStreamClient:
     """One connection. For one task, but any number of calls at once."""
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -77,11 +77,11 @@ async def _connected(port: int) -> tuple[asyncio.StreamReader, asyncio.StreamWri
 
 
 @asynccontextmanager
-async def page_lane_client(port: int) -> AsyncIterator[PageLaneClient]:
+async def page_stream_client(port: int) -> AsyncIterator[PageStreamClient]:
     """A connection to a node's lane, once it listens."""
     reader, writer = await _connected(port)
     try:
-        yield PageLaneClient(reader, writer)
+        yield PageStreamClient(reader, writer)
     finally:
         writer.close()
         with contextlib.suppress(OSError):

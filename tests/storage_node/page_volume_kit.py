@@ -14,14 +14,14 @@ from boreal.rpc.edge import fork_to_wire, volume_ref
 from boreal.rpc.generated import storage_pb2
 from boreal.types import PAGE_BYTES, Epoch, Fork, Lsn, NodeName, VolumeId
 from storage_node.config import CHAIN_RECORDS, RETAIN_LOG_BYTES, StorageConfig
-from storage_node.encryption import PLAIN, Vault
+from storage_node.encryption import NO_CIPHER, VolumeCipher
 from storage_node.index.imported_pages import PageStore
 from storage_node.index.ingest import Ingest
 from storage_node.index.page_index import PageIndex
 from storage_node.log.segment import Segment
 from storage_node.log.state_file import VolumeMetadata
 from storage_node.pages.compaction import Compaction
-from storage_node.pages.garbage_collection import Retirement
+from storage_node.pages.garbage_collection import GarbageCollector
 from storage_node.pages.idle_materialization import QUIET_S
 from storage_node.pages.materialize import Materializer
 from tests.storage_node.recorded_run import RecordedRun
@@ -50,8 +50,8 @@ def storage_config(data_dir: Path, pages_port: int = 0, page_frames_port: int = 
 
 def make_segment(config: StorageConfig, run: RecordedRun, *, volume: VolumeId = VOLUME) -> Segment:
     """The empty segment of a volume."""
-    facts = VolumeMetadata(system_identifier=run.system_identifier, start=run.wal_start)
-    return Segment.create(config.volume(volume), EPOCH, facts)
+    metadata = VolumeMetadata(system_identifier=run.system_identifier, start=run.wal_start)
+    return Segment.create(config.volume(volume), EPOCH, metadata)
 
 
 def append(segment: Segment, run: RecordedRun, end: Lsn, vdl: Lsn | None = None) -> None:
@@ -87,15 +87,15 @@ def import_messages(
     yield storage_pb2.ImportPagesRequest(volume=ref, lsn=run.import_lsn, last=True)
 
 
-def fill_store(directory: Path, run: RecordedRun, vault: Vault = PLAIN) -> PageStore:
+def fill_store(directory: Path, run: RecordedRun, cipher: VolumeCipher = NO_CIPHER) -> PageStore:
     """A sealed store of the run's first files."""
     directory.mkdir(parents=True, exist_ok=True)
-    store = PageStore(directory, ENGINE.pages, vault)
+    store = PageStore(directory, ENGINE.pages, cipher)
     store.begin()
     for fork, content in run.imported.items():
         if fork.fork is not Fork.FSM:
             store.add(fork, 0, content)
-    store.seal(run.import_lsn)
+    store.finish(run.import_lsn)
     return store
 
 
@@ -124,7 +124,7 @@ class Indexed:
             log_start=shared.start,
             retain_bytes=retain_bytes,
             chain_records=chain_records,
-            vault=segment.vault,
+            cipher=segment.cipher,
         )
         self.ingest = Ingest(
             volume=VOLUME,
@@ -141,10 +141,10 @@ class Indexed:
             redo=records,
             redo_run=None if redo else records.batch(segment.reader.segment_at),
         )
-        self.retirement = Retirement(
+        self.collector = GarbageCollector(
             index=self.index,
             materializer=self.materializer,
-            floor=lambda: shared.floor,
+            gc_horizon=lambda: shared.gc_horizon,
             retain_bytes=retain_bytes,
         )
         self.compaction = Compaction(
@@ -152,7 +152,7 @@ class Indexed:
             index=self.index,
             materializer=self.materializer,
             shared=shared,
-            retirement=self.retirement,
+            collector=self.collector,
             chain_records=chain_records,
             on_sealed=self.ingest.wake,
             quiet_s=quiet_s,

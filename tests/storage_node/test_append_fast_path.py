@@ -23,9 +23,9 @@ from boreal.frames import frame
 from boreal.rpc.edge import volume_ref
 from boreal.rpc.generated import storage_pb2
 from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Epoch, Lsn, VolumeId
-from storage_node.backpressure import Pressure
+from storage_node.backpressure import Backpressure
 from storage_node.log.append import AppendHandler
-from storage_node.log.append_fast_path import QuickAppend
+from storage_node.log.append_fast_path import FastAppend
 from storage_node.log.segment import Segment
 from storage_node.log.volumes import Volumes
 from tests.storage_node.segment_kit import new_keys, new_segment, reopened
@@ -65,7 +65,7 @@ class Copy:
         home.mkdir()
         self.segment = new_segment(home, start, new_keys(home) if encrypted else None)
         volumes: Volumes = OneVolume(self.segment)  # type: ignore[assignment]
-        self.handler = AppendHandler(volumes, lambda: None, Pressure(soft_bytes=1 << 40))
+        self.handler = AppendHandler(volumes, lambda: None, Backpressure(soft_bytes=1 << 40))
         self.quick = 0
 
     def ask(self, request: storage_pb2.AppendRequest) -> bytes:
@@ -82,7 +82,7 @@ class Copy:
         log = self.segment.layout.log
         # Of the checksums those that count: a page's are noted once it is full.
         files = {path.name: path.read_bytes() for path in log.iterdir()}
-        if self.segment.vault.sealed:
+        if self.segment.cipher.encrypted:
             files = dict.fromkeys(files, b"")  # no block is ever sealed the same way twice
         return self.segment.state, self.segment.known_end, self.segment.appended_bytes, files
 
@@ -91,7 +91,7 @@ class Copy:
 def pair(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> tuple[Copy, Copy]:
     quick = Copy(tmp_path / "c", START)
     slow = Copy(tmp_path / "python", START)
-    monkeypatch.setattr(slow.segment, "take", lambda *_: None)
+    monkeypatch.setattr(slow.segment, "append_frame", lambda *_: None)
     return quick, slow
 
 
@@ -99,7 +99,7 @@ def pair(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> tuple[Copy, Copy]:
 def encrypted_pair(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> tuple[Copy, Copy]:
     quick = Copy(tmp_path / "sealed-c", START, encrypted=True)
     slow = Copy(tmp_path / "sealed-python", START, encrypted=True)
-    monkeypatch.setattr(slow.segment, "take", lambda *_: None)
+    monkeypatch.setattr(slow.segment, "append_frame", lambda *_: None)
     return quick, slow
 
 
@@ -203,7 +203,7 @@ def append_garbage(library: ctypes.CDLL, home: Path, seed: int, rounds: int) -> 
     """Frames that were changed a little; how many were taken all the same."""
     chance, start, taken = random.Random(seed), Lsn(WAL_SEGMENT_BYTES), 0
     segment = new_segment(home, start)
-    segment._quick = QuickAppend(library)
+    segment._fast_append = FastAppend(library)
     segment.stage(1, start, bytes(100), 0)
     segment.flush()
     for _ in range(rounds):
@@ -221,14 +221,18 @@ def append_garbage(library: ctypes.CDLL, home: Path, seed: int, rounds: int) -> 
         asked = bytes(
             whole[: chance.choice((len(whole), len(whole), chance.randrange(len(whole))))]
         )
-        answer = segment.take(asked, 1 << 40)
+        answer = segment.append_frame(asked, 1 << 40)
         if answer is None:
             assert segment.state.scl == scl
             continue
         taken += 1
-        there = storage_pb2.AppendRequest.FromString(asked[4:])
-        assert (there.volume.volume_id, there.volume.epoch, there.start_lsn) == ("vol-1", 1, scl)
-        assert segment.state.scl == scl + len(there.data)
+        present = storage_pb2.AppendRequest.FromString(asked[4:])
+        assert (present.volume.volume_id, present.volume.epoch, present.start_lsn) == (
+            "vol-1",
+            1,
+            scl,
+        )
+        assert segment.state.scl == scl + len(present.data)
         response = storage_pb2.AppendResponse.FromString(answer[4:])
         assert response.ack.scl == segment.state.scl
     return taken

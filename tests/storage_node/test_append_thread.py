@@ -21,7 +21,7 @@ from boreal.rpc import framed_streams
 from boreal.rpc.edge import volume_ref
 from boreal.rpc.generated import storage_pb2
 from boreal.types import WAL_SEGMENT_BYTES, Epoch, Lsn
-from storage_node.log.append_stream import append_lane
+from storage_node.log.append_stream import append_server
 from tests.storage_node.segment_kit import reopened
 from tests.storage_node.test_append_fast_path import START, VOLUME, Copy, log_at, some_request
 from tests.support.waiting import TIMEOUT_S
@@ -68,7 +68,7 @@ class Writer(asyncio.Protocol):
 @asynccontextmanager
 async def writer_of(copy: Copy) -> AsyncIterator[Writer]:
     """A writer at the lane of a copy."""
-    server = append_lane(copy.handler)
+    server = append_server(copy.handler)
     port = await server.start(HOST, 0)
     writer = await framed_streams.connect(Writer, HOST, port)
     try:
@@ -88,7 +88,7 @@ def next_append(copy: Copy, size: int) -> storage_pb2.AppendRequest:
 
 async def until_lent(copy: Copy, writer: Writer) -> None:
     async with asyncio.timeout(TIMEOUT_S):
-        while copy.segment._lent is None:
+        while copy.segment._thread is None:
             await writer.ask(next_append(copy, 100))
 
 
@@ -96,20 +96,20 @@ async def until_lent(copy: Copy, writer: Writer) -> None:
 async def test_the_log_is_the_same(tmp_path: Path, seed: int) -> None:
     chance = random.Random(seed)
     lent, python = Copy(tmp_path / "lent", START), Copy(tmp_path / "python", START)
-    python.segment.take = lambda *_: None
+    python.segment.append_frame = lambda *_: None
     appends = 0
     async with writer_of(lent) as writer:
         while python.segment.state.scl < START + WAL_SEGMENT_BYTES:
             request = some_request(chance, python.segment.state.scl)
             pieces = chance.choice((1, 1, 3))
             assert await writer.ask(request, pieces=pieces) == python.ask(request)
-            appends += lent.segment._lent is not None
+            appends += lent.segment._thread is not None
             if chance.random() < 0.05:
                 assert lent.segment.state == python.segment.state
             if chance.random() < 0.02:
                 for copy in (lent, python):
                     copy.segment.fence(Epoch(copy.segment.state.promised))
-                    copy.segment.recall()
+                    copy.segment.detach_thread()
     assert appends > 10
     assert lent.content() == python.content()
     assert lent.segment.appends == python.segment.appends
@@ -145,7 +145,7 @@ async def test_a_writer_that_goes_is_noticed(tmp_path: Path) -> None:
         assert writer.transport is not None
         writer.transport.abort()
         async with asyncio.timeout(TIMEOUT_S):
-            while copy.segment._lent is not None:
+            while copy.segment._thread is not None:
                 await asyncio.sleep(0.01)
 
 
@@ -157,11 +157,11 @@ async def test_growth_is_told_to_who_makes_pages(tmp_path: Path) -> None:
         await until_lent(copy, writer)
         for _ in range(3):  # each after a pause in which nobody looked any more
             async with asyncio.timeout(TIMEOUT_S):
-                while copy.segment._lent is not None and told[-1:] != [copy.segment.state.scl]:
+                while copy.segment._thread is not None and told[-1:] != [copy.segment.state.scl]:
                     await asyncio.sleep(0.01)
             await asyncio.sleep(0.6)
             await writer.ask(next_append(copy, 300))
-            assert copy.segment._lent is not None
+            assert copy.segment._thread is not None
             async with asyncio.timeout(TIMEOUT_S):
                 while told[-1] != copy.segment.state.scl:
                     await asyncio.sleep(0.01)
@@ -180,6 +180,6 @@ async def test_a_greeting_keeps_the_writer_heard(tmp_path: Path) -> None:
         asked_at = time.monotonic()
         await writer.ask(request)
         assert copy.segment.writer_silent_s <= time.monotonic() - asked_at
-        assert copy.segment._lent is not None
+        assert copy.segment._thread is not None
         assert copy.segment.state.vdl == before.scl
         assert copy.segment.appends == appends

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import signal
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator
 from pathlib import Path
 
 import psutil
@@ -21,17 +21,17 @@ from boreal.frames import frame
 from boreal.rpc.generated import control_pb2
 from boreal.types import WAL_SEGMENT_BYTES, Lsn
 from boreal.waiting import wait_until
-from storage_node.backpressure import Pressure
+from storage_node.backpressure import Backpressure
 from storage_node.config import VolumeLayout
 from storage_node.shared_state import SharedState
 from tests.storage_node.node_process import (
     VOLUME,
+    AppendStreamClient,
     FakeControl,
-    LaneClient,
     LogClient,
     NodeProcess,
+    append_stream_client,
     fake_control,
-    lane_client,
     log_client,
 )
 from tests.support.waiting import TIMEOUT_S, until_async
@@ -54,7 +54,7 @@ HELD_S = 0.05
     ],
 )
 def test_the_delay_grows_with_the_lag_up_to_its_most(lag: int, size: int, delay_s: float) -> None:
-    pressure = Pressure(soft_bytes=1000, most_delay_s=0.05, least_bytes_per_s=1000)
+    pressure = Backpressure(soft_bytes=1000, max_delay_s=0.05, min_bytes_per_s=1000)
     assert pressure.delay_s(lag, size) == pytest.approx(delay_s)
 
 
@@ -95,18 +95,20 @@ async def node(control: tuple[FakeControl, str], tmp_path: Path) -> AsyncIterato
         node.stop()
 
 
-async def timed(lane: LaneClient, client: LogClient, at: int, size: int) -> tuple[Lsn, float]:
+async def timed(
+    stream: AppendStreamClient, client: LogClient, at: int, size: int
+) -> tuple[Lsn, float]:
     started = time.perf_counter()
-    at = await lane.append(client.request(1, at, bytes(size), at))
+    at = await stream.append(client.request(1, at, bytes(size), at))
     return Lsn(at), time.perf_counter() - started
 
 
-async def until_not_held(lane: LaneClient, client: LogClient, at: Lsn, size: int) -> None:
+async def until_not_held(stream: AppendStreamClient, client: LogClient, at: Lsn, size: int) -> None:
     """Append until an answer comes sooner than a held one can. A busy machine takes more tries."""
     took_s = HELD_S
     async with asyncio.timeout(TIMEOUT_S):
         while took_s >= HELD_S:
-            at, took_s = await timed(lane, client, at, size)
+            at, took_s = await timed(stream, client, at, size)
 
 
 def report_of(control: FakeControl) -> control_pb2.SegmentReport:
@@ -118,14 +120,14 @@ async def test_acks_wait_while_the_index_lags_and_no_longer(
     node: LaggingNode, control: tuple[FakeControl, str]
 ) -> None:
     page_process = node.page_process
-    async with log_client(node.address) as client, lane_client(node.frames_port) as lane:
+    async with log_client(node.address) as client, append_stream_client(node.frames_port) as stream:
         await client.create(1, START)
         page_process.send_signal(signal.SIGSTOP)
         try:
-            at, _ = await timed(lane, client, START, MIB)
-            await until_not_held(lane, client, at, 0)
-            at, _ = await timed(lane, client, at, MIB)  # from here on the lag is at its most
-            waited = [(await timed(lane, client, at + n, 1))[1] for n in range(5)]
+            at, _ = await timed(stream, client, START, MIB)
+            await until_not_held(stream, client, at, 0)
+            at, _ = await timed(stream, client, at, MIB)  # from here on the lag is at its most
+            waited = [(await timed(stream, client, at + n, 1))[1] for n in range(5)]
             at = Lsn(at + 5)
             assert min(waited) >= HELD_S
             assert (await client.position(1)).scl == at, "what is not told is durable all the same"
@@ -137,39 +139,39 @@ async def test_acks_wait_while_the_index_lags_and_no_longer(
             assert report_of(control[0]).start_lsn == START
 
             # Neither a heartbeat nor a fence is held back.
-            await until_not_held(lane, client, at, 0)
+            await until_not_held(stream, client, at, 0)
         finally:
             page_process.send_signal(signal.SIGCONT)
         shared = SharedState(node.shared)
         shared.indexed = at  # as the page process would
-        await until_not_held(lane, client, at, 1)
+        await until_not_held(stream, client, at, 1)
         shared.close()
 
 
 async def test_an_index_that_stopped_for_good_slows_nobody(node: LaggingNode) -> None:
-    async with log_client(node.address) as client, lane_client(node.frames_port) as lane:
+    async with log_client(node.address) as client, append_stream_client(node.frames_port) as stream:
         await client.create(1, START)
         at = START
         for _ in range(3):
-            at, _ = await timed(lane, client, at, MIB)
+            at, _ = await timed(stream, client, at, MIB)
         shared = SharedState(node.shared)
         shared.failure = "met a record it must not pass"
-        await until_not_held(lane, client, at, 1)
+        await until_not_held(stream, client, at, 1)
         shared.close()
 
 
 async def test_answers_stay_in_order_while_one_of_them_waits(node: LaggingNode) -> None:
-    async with log_client(node.address) as client, lane_client(node.frames_port) as lane:
+    async with log_client(node.address) as client, append_stream_client(node.frames_port) as stream:
         await client.create(1, START)
         at = START
         for _ in range(3):
-            at, _ = await timed(lane, client, at, MIB)
+            at, _ = await timed(stream, client, at, MIB)
         for number in range(4):
             request = client.request(1, at + number, b"\0", 0)
-            lane.send(frame(request.SerializeToString()))
+            stream.send(frame(request.SerializeToString()))
             await asyncio.sleep(0.005)  # so that most come by themselves
-        lane.send(frame(client.request(0, at, b"", 0).SerializeToString()))
-        answers = [await lane.receive() for _ in range(5)]
+        stream.send(frame(client.request(0, at, b"", 0).SerializeToString()))
+        answers = [await stream.receive() for _ in range(5)]
         acked = [answer.ack.scl for answer in answers[:4]]
         # Those that came together were made durable together, and each answer tells of all of it.
         assert acked == sorted(acked)
@@ -181,12 +183,12 @@ async def test_answers_stay_in_order_while_one_of_them_waits(node: LaggingNode) 
 async def test_a_dead_page_process_slows_but_never_stops_the_writer(
     node: LaggingNode, control: tuple[FakeControl, str]
 ) -> None:
-    async with log_client(node.address) as client, lane_client(node.frames_port) as lane:
+    async with log_client(node.address) as client, append_stream_client(node.frames_port) as stream:
         await client.create(1, START)
         node.page_process.kill()
         at = START
         for _ in range(6):
-            at, _ = await timed(lane, client, at, MIB)
+            at, _ = await timed(stream, client, at, MIB)
         assert at == START + 6 * MIB
 
         async def told() -> bool:

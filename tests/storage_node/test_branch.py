@@ -25,11 +25,11 @@ from boreal.types import Epoch, Lsn, VolumeId, record_end_before
 from storage_node.config import StorageConfig
 from storage_node.encryption import Keys
 from storage_node.log.branch import BranchDirectory
-from storage_node.log.branch_point import Wanted, find_point
-from storage_node.log.detach_parent import heirs
+from storage_node.log.branch_point import RecoveryTarget, find_point
+from storage_node.log.detach_parent import detachable_branches
 from storage_node.log.segment import Segment
 from storage_node.log.volumes import Volumes
-from storage_node.pages.copying import take_import, take_over
+from storage_node.pages.copying import copy_parent_pages, take_import
 from storage_node.pages.volume import PageVolume, PageVolumes
 from tests.storage_node.page_volume_kit import (
     EPOCH,
@@ -73,7 +73,7 @@ def parent(config: StorageConfig, encryption: str, recorded_run: RecordedRun) ->
     if encryption == "encrypted since":
         config = replace(config, keys=Keys())
     segment = make_segment(config, recorded_run)
-    fill_store(config.volume(VOLUME).pages, recorded_run, segment.vault)
+    fill_store(config.volume(VOLUME).pages, recorded_run, segment.cipher)
     append(segment, recorded_run, recorded_run.snapshots[-1].lsn)
     put_bundle(segment, recorded_run.snapshots[0].lsn)
     return segment
@@ -99,13 +99,13 @@ async def make_branch(
     branch: VolumeId,
     lsn: int,
 ) -> Segment:
-    point = find_point(parent, Wanted(lsn=lsn))
+    point = find_point(parent, RecoveryTarget(lsn=lsn))
     epoch = Epoch(parent.state.lineage.last.epoch + 1)
     lineage = Lineage((*point.lineage.entries, EpochStart(epoch, point.lsn)))
     directory = BranchDirectory(parent_id, parent, config.volume(branch), lineage)
     pages_from = await asyncio.to_thread(directory.begin, point.bundle_end)
     pages = await volumes.get(parent_id, parent.state.promised)
-    await pages.keep_point(branch, pages_from)
+    await pages.pin_branch_point(branch, pages_from)
     return await asyncio.to_thread(directory.complete, pages_from)
 
 
@@ -168,17 +168,17 @@ async def test_the_parent_keeps_what_a_branch_rests_on_while_it_is_there(
         before = await content(await volumes.get(BRANCH, Epoch(2)), first)
         original = await volumes.get(VOLUME, EPOCH)
         await content(original, last)
-        parent.shared.floor = last  # nobody else needs anything
+        parent.shared.gc_horizon = last  # nobody else needs anything
         await retires(original)
     async with serving(config) as volumes:  # whose caches are empty
         assert await content(await volumes.get(BRANCH, Epoch(2)), first) == before
         original = await volumes.get(VOLUME, EPOCH)
-        await original.keep_point(TWIG, first)
+        await original.pin_branch_point(TWIG, first)
         branch.close(dropped=True)
         shutil.rmtree(config.volume(BRANCH).root)
         await volumes.wake()
         with pytest.raises(BelowLogStart):
-            await original.keep_point(TWIG, first)
+            await original.pin_branch_point(TWIG, first)
     parent.close()
 
 
@@ -190,14 +190,14 @@ async def test_a_branch_takes_over_what_it_rests_on(
         branch = await make_branch(config, volumes, VOLUME, parent, BRANCH, middle)
         pages = await volumes.get(BRANCH, Epoch(2))
         before = await content(pages, branch.state.scl)
-        assert not await take_over(pages, volumes.opened(VOLUME), held_bytes=1 << 20)
+        assert not await copy_parent_pages(pages, volumes.opened(VOLUME), held_bytes=1 << 20)
         assert pages.store.imported is None
-        assert await take_over(pages, volumes.opened(VOLUME), held_bytes=1 << 40)
+        assert await copy_parent_pages(pages, volumes.opened(VOLUME), held_bytes=1 << 40)
     async with serving(config) as volumes:  # killed before this was noted
         pages = await volumes.get(BRANCH, Epoch(2))
         assert await content(pages, branch.state.scl) == before
-        assert await take_over(pages, volumes.opened(VOLUME), held_bytes=0)
-        branch.rest_on_own_pages()
+        assert await copy_parent_pages(pages, volumes.opened(VOLUME), held_bytes=0)
+        branch.detach_parent()
         parent.close(dropped=True)
         shutil.rmtree(config.volume(VOLUME).root)
         await volumes.wake()
@@ -220,12 +220,12 @@ async def test_the_last_branch_on_what_was_given_up_is_to_take_it_over(
     for segment in (other, twig, branch, parent):
         segment.close()
     volumes = Volumes(config)
-    assert heirs(volumes, ()) == heirs(volumes, {VOLUME}) == {}
-    assert heirs(volumes, {BRANCH, VOLUME}) == {TWIG: (BRANCH,)}
+    assert detachable_branches(volumes, ()) == detachable_branches(volumes, {VOLUME}) == {}
+    assert detachable_branches(volumes, {BRANCH, VOLUME}) == {TWIG: (BRANCH,)}
     volumes.discard(VolumeId("other"))
-    assert heirs(volumes, {VOLUME}) == {BRANCH: (VOLUME,)}
-    assert heirs(volumes, {BRANCH, VOLUME}) == {TWIG: (BRANCH, VOLUME)}
-    assert heirs(volumes, {TWIG, BRANCH, VOLUME}) == {}
+    assert detachable_branches(volumes, {VOLUME}) == {BRANCH: (VOLUME,)}
+    assert detachable_branches(volumes, {BRANCH, VOLUME}) == {TWIG: (BRANCH, VOLUME)}
+    assert detachable_branches(volumes, {TWIG, BRANCH, VOLUME}) == {}
     volumes.close()
 
 

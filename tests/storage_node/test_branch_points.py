@@ -26,19 +26,19 @@ from tests.storage_node.page_volume_kit import Indexed, running
 from tests.support.waiting import TIMEOUT_S
 
 
-def test_which_versions_points_need() -> None:
+def test_which_images_points_need() -> None:
     """By the definition: the newest at or below a point."""
     chance = random.Random(3)
     for _ in range(2000):
         lsns = sorted(chance.sample(range(40), chance.randrange(1, 6)))
-        points = sorted(chance.sample(range(40), chance.randrange(4)))
-        newest = {max((v for v in lsns if v <= p), default=None) for p in points}
+        branch_points = sorted(chance.sample(range(40), chance.randrange(4)))
+        newest = {max((v for v in lsns if v <= p), default=None) for p in branch_points}
         for lsn, until in zip(lsns, (*lsns[1:], 99), strict=True):
-            assert is_needed(lsn, until, points) == (lsn in newest)
+            assert is_needed(lsn, until, branch_points) == (lsn in newest)
 
 
 async def retire(parts: Indexed, upto: Lsn) -> None:
-    parts.segment.shared.floor = upto
+    parts.segment.shared.gc_horizon = upto
     async with running(parts) as ingest:
         await ingest.wait_for(parts.segment.state.scl, TIMEOUT_S)
         await settled(parts)
@@ -58,17 +58,17 @@ async def test_kept_states_stay_while_all_else_is_retired(tmp_path: Path, seed: 
     chance = random.Random(seed)
     kept = chance.sample(history.states[1:12], 3)
     for number, state in enumerate(kept):
-        await parts.index.keep_point(VolumeId(f"branch-{number}"), state.lsn)
+        await parts.index.pin_branch_point(VolumeId(f"branch-{number}"), state.lsn)
     await retire(parts, middle)
     check(parts, history, kept)
 
     # Another one, and the next process: some points are behind by now, some are still to come.
     later = chance.choice([state for state in history.states if parts.index.lowest < state.lsn])
     kept.append(later)
-    await parts.index.keep_point(VolumeId("branch-9"), later.lsn)
-    await parts.index.keep_point(VolumeId("branch-10"), kept[0].lsn)  # that state is there
+    await parts.index.pin_branch_point(VolumeId("branch-9"), later.lsn)
+    await parts.index.pin_branch_point(VolumeId("branch-10"), kept[0].lsn)  # that state is there
     with pytest.raises(BelowLogStart):
-        await parts.index.keep_point(VolumeId("branch-11"), Lsn(kept[0].lsn - 8))
+        await parts.index.pin_branch_point(VolumeId("branch-11"), Lsn(kept[0].lsn - 8))
     parts.index.close()
     parts.store.close()
     append_history(parts.segment, history, history.wal.end)
@@ -85,14 +85,14 @@ async def test_what_was_kept_goes_once_nobody_needs_it(tmp_path: Path) -> None:
     middle = history.states[len(history.states) // 2]
     parts = history_volume(tmp_path / "kept", history, end=middle.lsn)
     for number, state in enumerate(history.states[1:20:3]):
-        await parts.index.keep_point(VolumeId(f"branch-{number}"), state.lsn)
+        await parts.index.pin_branch_point(VolumeId(f"branch-{number}"), state.lsn)
     await retire(parts, middle.lsn)
-    assert parts.index.version_count > plain.index.version_count
-    for branch in list(parts.index.points):
-        await parts.index.release_point(branch)
+    assert parts.index.image_count > plain.index.image_count
+    for branch in list(parts.index.branch_points):
+        await parts.index.unpin_branch_point(branch)
     append_history(parts.segment, history, history.wal.end)
     await retire(parts, history.wal.end)
     check(parts, history, [])
-    assert parts.index.version_count <= 1.2 * plain.index.version_count
+    assert parts.index.image_count <= 1.2 * plain.index.image_count
     plain.close()
     parts.close()

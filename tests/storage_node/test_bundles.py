@@ -12,26 +12,26 @@ import pytest
 from boreal.errors import CorruptData, MalformedRequest, NoBundle, OversizeRequest
 from boreal.rpc.generated import storage_pb2
 from boreal.types import KEPT_BUNDLES, Lsn
-from storage_node.encryption import PLAIN, Vault
+from storage_node.encryption import NO_CIPHER, VolumeCipher
 from storage_node.log.bundles import (
     MAX_CONTENT_BYTES,
     THINNED_BYTES,
     BundleStore,
-    worth_keeping,
-    young_enough,
+    bundles_to_keep,
+    count_within_age,
 )
 
 
-@pytest.fixture(params=[PLAIN, Vault(bytes(32))], ids=["plain", "encrypted"])
-def vault(request: pytest.FixtureRequest) -> Vault:
+@pytest.fixture(params=[NO_CIPHER, VolumeCipher(bytes(32))], ids=["plain", "encrypted"])
+def cipher(request: pytest.FixtureRequest) -> VolumeCipher:
     """What opens all stores."""
-    assert isinstance(request.param, Vault)
+    assert isinstance(request.param, VolumeCipher)
     return request.param
 
 
 @pytest.fixture
-def store(tmp_path: Path, vault: Vault) -> BundleStore:
-    return BundleStore.create(tmp_path / "bundles", vault)
+def store(tmp_path: Path, cipher: VolumeCipher) -> BundleStore:
+    return BundleStore.create(tmp_path / "bundles", cipher)
 
 
 def digest(data: bytes) -> bytes:
@@ -69,8 +69,8 @@ def test_contents_come_back_and_only_missing_ones_are_asked_for(store: BundleSto
 def test_older_bundles_are_kept_one_for_each_stretch_of_log() -> None:
     step = THINNED_BYTES // 4
     ends = [number * step for number in range(40, 0, -1)]
-    assert worth_keeping(ends, 0) == set(ends[:KEPT_BUNDLES])
-    kept = worth_keeping(ends, 5 * THINNED_BYTES)
+    assert bundles_to_keep(ends, 0) == set(ends[:KEPT_BUNDLES])
+    kept = bundles_to_keep(ends, 5 * THINNED_BYTES)
     assert kept == {*ends[:KEPT_BUNDLES], *(n * THINNED_BYTES for n in range(5, 11))}
     # From any state of that time on no more than a stretch has to be replayed.
     for end in range(ends[0] - 5 * THINNED_BYTES, ends[0] + 1, step // 2):
@@ -79,16 +79,16 @@ def test_older_bundles_are_kept_one_for_each_stretch_of_log() -> None:
     growing: list[int] = []
     for end in reversed(ends):
         growing = [end, *growing]
-        growing = sorted(worth_keeping(growing, 5 * THINNED_BYTES), reverse=True)
+        growing = sorted(bundles_to_keep(growing, 5 * THINNED_BYTES), reverse=True)
     assert set(growing) == kept
 
 
 def test_a_window_keeps_what_it_takes_to_go_back_so_far() -> None:
     taken = [1000.0 - 30 * number for number in range(20)]
-    assert young_enough(taken, math.inf) >= len(taken)
-    kept = taken[: young_enough(taken, 310)]
+    assert count_within_age(taken, math.inf) >= len(taken)
+    kept = taken[: count_within_age(taken, 310)]
     assert kept[-1] <= 1000 - 310 < kept[-2]
-    assert young_enough(taken, 0) == KEPT_BUNDLES
+    assert count_within_age(taken, 0) == KEPT_BUNDLES
 
 
 def test_what_a_window_lets_go_is_deleted(store: BundleStore) -> None:
@@ -102,9 +102,11 @@ def test_what_a_window_lets_go_is_deleted(store: BundleStore) -> None:
     assert store.oldest.unix_s == began.timestamp() + 30 * 6 + 1
 
 
-@pytest.mark.parametrize("others", [PLAIN, Vault(bytes(32))], ids=["with plain", "with encrypted"])
+@pytest.mark.parametrize(
+    "others", [NO_CIPHER, VolumeCipher(bytes(32))], ids=["with plain", "with encrypted"]
+)
 def test_a_bundle_is_shared_and_outlives_its_first_store(
-    store: BundleStore, tmp_path: Path, others: Vault
+    store: BundleStore, tmp_path: Path, others: VolumeCipher
 ) -> None:
     name = put(store, b"x")
     store.put_manifest(manifest(100, name))
@@ -147,7 +149,7 @@ def test_old_manifests_and_what_only_they_name_are_collected(store: BundleStore)
 
 
 def test_the_oldest_kept_bundle_says_where_replay_may_start(
-    store: BundleStore, tmp_path: Path, vault: Vault
+    store: BundleStore, tmp_path: Path, cipher: VolumeCipher
 ) -> None:
     assert store.oldest.redo == 0
     for end in range(10, 10 * (KEPT_BUNDLES + 3), 10):
@@ -156,10 +158,10 @@ def test_the_oldest_kept_bundle_says_where_replay_may_start(
         store.put_manifest(bundle)
         kept = max(10, end - 10 * (KEPT_BUNDLES - 1))
         assert store.oldest.redo == kept - 3
-        assert BundleStore(tmp_path / "bundles", vault).oldest.redo == kept - 3
+        assert BundleStore(tmp_path / "bundles", cipher).oldest.redo == kept - 3
     for path in (tmp_path / "bundles" / "manifests").iterdir():
         path.write_bytes(b"damaged")
-    assert BundleStore(tmp_path / "bundles", vault).oldest.redo == 0
+    assert BundleStore(tmp_path / "bundles", cipher).oldest.redo == 0
 
 
 def test_a_time_is_told_that_has_a_state(store: BundleStore) -> None:
@@ -171,7 +173,7 @@ def test_a_time_is_told_that_has_a_state(store: BundleStore) -> None:
 
 
 def test_newer_replication_slots_are_never_replaced_by_older_ones(
-    store: BundleStore, tmp_path: Path, vault: Vault
+    store: BundleStore, tmp_path: Path, cipher: VolumeCipher
 ) -> None:
     assert store.slots().content == b""
     for epoch, revision in ((1, 5), (2, 1), (1, 6), (2, 3), (2, 2)):
@@ -180,7 +182,7 @@ def test_newer_replication_slots_are_never_replaced_by_older_ones(
             storage_pb2.ReplicationSlots(epoch=epoch, revision=revision, content=content)
         )
     assert (
-        store.slots().content == BundleStore(tmp_path / "bundles", vault).slots().content == b"2/3"
+        store.slots().content == BundleStore(tmp_path / "bundles", cipher).slots().content == b"2/3"
     )
 
 
@@ -190,7 +192,7 @@ def test_a_manifest_needs_its_contents(store: BundleStore) -> None:
 
 
 def test_what_does_not_match_is_refused_or_told(
-    store: BundleStore, tmp_path: Path, vault: Vault
+    store: BundleStore, tmp_path: Path, cipher: VolumeCipher
 ) -> None:
     incoming = store.receive(digest(b"right"))
     incoming.add(b"wrong")
@@ -207,7 +209,7 @@ def test_what_does_not_match_is_refused_or_told(
 
     name = put(store, b"content")
     store.put_manifest(manifest(5, name))
-    (tmp_path / "bundles" / "contents" / vault.name(name)).write_bytes(b"contenT")
+    (tmp_path / "bundles" / "contents" / cipher.name(name)).write_bytes(b"contenT")
     with pytest.raises(CorruptData):
         store.read(name)
     (path,) = (tmp_path / "bundles" / "manifests").iterdir()
@@ -219,7 +221,7 @@ def test_what_does_not_match_is_refused_or_told(
 
 
 def test_nothing_of_an_encrypted_bundle_shows(tmp_path: Path) -> None:
-    store = BundleStore.create(tmp_path / "bundles", Vault(bytes(32)))
+    store = BundleStore.create(tmp_path / "bundles", VolumeCipher(bytes(32)))
     name = put(store, b"a password")
     store.put_manifest(manifest(5, name))
     store.put_slots(storage_pb2.ReplicationSlots(epoch=1, revision=1, content=b"a slot"))

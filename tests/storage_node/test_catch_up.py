@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator
 from dataclasses import replace
 from pathlib import Path
 
@@ -129,14 +129,14 @@ async def test_a_node_that_was_away_fetches_log_and_history(nodes: list[NodeProc
         assert await two.log(1, START, 0) == bytes(end - START)
 
         # An epoch this node hears of from nobody but its peer, which cuts what both hold.
-        cut = Lsn(START + 500_000)
-        third = Lineage.of([(1, START), (3, cut)])
+        truncate = Lsn(START + 500_000)
+        third = Lineage.of([(1, START), (3, truncate)])
         await one.fence(3)
         await one.adopt(3, third)
-        await one.append(3, cut, b"\0" * 77)
+        await one.append(3, truncate, b"\0" * 77)
         await until_async(level)
         position = await two.position(3)
-        assert (position.promised_epoch, position.scl) == (3, cut + 77)
+        assert (position.promised_epoch, position.scl) == (3, truncate + 77)
         with pytest.raises(StaleEpoch):
             await two.append(1, position.scl, b"x")
 

@@ -23,9 +23,9 @@ from boreal.rpc.generated import storage_pb2
 from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Fork, Lsn, RelationFork, wal_segment_start
 from storage_node.check.node import check_volume
 from storage_node.check.report import Damage
-from storage_node.encryption import Keys, Vault
+from storage_node.encryption import Keys, VolumeCipher
 from storage_node.index.imported_pages import PageStore
-from storage_node.log.encrypted_file import PAGES_AT, TAILS_AT, place_of
+from storage_node.log.encrypted_file import PAGES_AT, TAILS_AT, offset_of
 from storage_node.log.segment import Segment
 from storage_node.log.segment_file import sidecar_path
 from storage_node.log.volume_log import find_segments
@@ -71,7 +71,7 @@ class StoppedNode:
         append(segment, wal, wal.end, epoch=2)
         self.layout = segment.layout
         self._put_bundle(segment)
-        self._import(segment.vault)
+        self._import(segment.cipher)
         segment.close()
 
     def copied(self, data_dir: Path) -> StoppedNode:
@@ -96,14 +96,14 @@ class StoppedNode:
         manifest.files.add(path="global/x", sha256=digest, size_bytes=len(CONTENT))
         segment.bundles.put_manifest(manifest)
 
-    def _import(self, vault: Vault) -> None:
+    def _import(self, cipher: VolumeCipher) -> None:
         self.layout.pages.mkdir(exist_ok=True)
-        store = PageStore(self.layout.pages, ENGINE.pages, vault)
+        store = PageStore(self.layout.pages, ENGINE.pages, cipher)
         store.begin()
         page = bytearray(PAGE_BYTES)
         set_page_lsn(page, 77)
         store.add(TABLE, 0, bytes(page) * 20)
-        store.seal(self.wal.start)
+        store.finish(self.wal.start)
         store.close()
 
     def damages(self) -> list[Damage]:
@@ -268,11 +268,11 @@ def test_every_damage_is_found(
 def test_a_power_failure_is_no_damage(tmp_path: Path, wal: Wal) -> None:
     """The checksums that were on the disk are older than the log they count."""
     segment = new_segment(tmp_path, wal.start)
-    cut = Lsn(wal.start + WAL_SEGMENT_BYTES + 5 * PAGE_BYTES + 77)
-    append(segment, wal, cut)
-    sidecar = sidecar_path(segment.layout.log, wal_segment_start(cut))
+    truncate = Lsn(wal.start + WAL_SEGMENT_BYTES + 5 * PAGE_BYTES + 77)
+    append(segment, wal, truncate)
+    sidecar = sidecar_path(segment.layout.log, wal_segment_start(truncate))
     older = sidecar.read_bytes()
-    append(segment, wal, cut + 90 * PAGE_BYTES)
+    append(segment, wal, truncate + 90 * PAGE_BYTES)
     sidecar.write_bytes(older)
     report = check_volume(segment.layout, _Quiet())
     assert report.damages == []
@@ -387,13 +387,15 @@ def test_an_encrypted_volume_is_checked_with_its_key(encrypted: StoppedNode, wal
 
 
 def _sealed_log_page(node: StoppedNode) -> None:
-    _flip(log_file(node, node.wal.start), place_of(100) + 3000)
+    _flip(log_file(node, node.wal.start), offset_of(100) + 3000)
 
 
 def _sealed_pages_swapped(node: StoppedNode) -> None:
     path = log_file(node, node.wal.start)
     data = path.read_bytes()
-    change(path, place_of(5), data[place_of(6) : place_of(7)] + data[place_of(5) : place_of(6)])
+    change(
+        path, offset_of(5), data[offset_of(6) : offset_of(7)] + data[offset_of(5) : offset_of(6)]
+    )
 
 
 def _sealed_tails(node: StoppedNode) -> None:

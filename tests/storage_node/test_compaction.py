@@ -14,7 +14,7 @@ import pytest
 
 from boreal.types import BlockNumber, Fork, PageKey, RelationFork
 from storage_node.index.entries import page_key
-from storage_node.pages.compaction import BUSY_LOOKS
+from storage_node.pages.compaction import BUSY_HITS
 from tests.storage_node.history import make_history
 from tests.storage_node.history_kit import CHAIN_RECORDS, differences, history_volume
 from tests.storage_node.page_volume_kit import Indexed, running
@@ -40,7 +40,7 @@ async def test_pages_left_out_by_a_full_disk_come_up_again(
     parts = history_volume(tmp_path, history, quiet_s=1e9)
     async with running(parts) as ingest:
         await ingest.wait_for(history.wal.end, TIMEOUT_S)
-    monkeypatch.setattr("storage_node.pages.compaction.VERSIONS_A_COMMIT", 1)
+    monkeypatch.setattr("storage_node.pages.compaction.IMAGES_PER_COMMIT", 1)
     compaction = parts.compaction
     pages = _far_behind(parts)
     assert len(pages) > 1
@@ -50,11 +50,11 @@ async def test_pages_left_out_by_a_full_disk_come_up_again(
 
     with monkeypatch.context() as patched:
         patched.setattr(parts.index, "store", full)
-        compaction._consider(pages * BUSY_LOOKS)
+        compaction._consider(pages * BUSY_HITS)
         with pytest.raises(OSError, match="full"):
             await compaction._shorten()
-    assert parts.index.version_count == 0
-    compaction._consider(pages * BUSY_LOOKS)
+    assert parts.index.image_count == 0
+    compaction._consider(pages * BUSY_HITS)
     await compaction._shorten()
     assert all(compaction._long_path(page) is None for page in pages)
     assert differences(parts, history.states[-1]) == []
@@ -69,7 +69,7 @@ async def test_reads_get_in_between_looks_that_find_nothing_to_do(
     parts = history_volume(tmp_path, make_history(31, 8 * 1024, calm=True), quiet_s=1e9)
     gone = RelationFork(1663, 5, 999_999, Fork.MAIN)
     compaction = parts.compaction
-    compaction._consider([page_key(PageKey(gone, BlockNumber(n))) for n in range(9)] * BUSY_LOOKS)
+    compaction._consider([page_key(PageKey(gone, BlockNumber(n))) for n in range(9)] * BUSY_HITS)
     shortening = asyncio.create_task(compaction._shorten())
     await asyncio.sleep(0)
     assert len(compaction._candidates) == 8

@@ -21,11 +21,11 @@ from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Epoch, Lsn
 from storage_node.config import VolumeLayout
 from storage_node.encryption import Keys
 from storage_node.log.encrypted_file import (
+    ENCRYPTED_PAGE_BYTES,
     PAGES_AT,
-    SEALED_PAGE_BYTES,
-    TAIL_ROOM_BYTES,
+    TAIL_SLOT_BYTES,
     TAILS_AT,
-    place_of,
+    offset_of,
 )
 from storage_node.log.segment import Segment
 from storage_node.log.volume_log import VolumeLog
@@ -130,10 +130,10 @@ def test_no_nonce_is_used_for_two_contents(segment: Segment, wal: Wal) -> None:
 
     def look(log: Segment) -> None:
         data = log_file(log, wal.start).read_bytes()
-        places = [place_of(number) for number in range(16)]
-        blocks = [data[at : at + SEALED_PAGE_BYTES] for at in places]
-        tails = (TAILS_AT, TAILS_AT + TAIL_ROOM_BYTES)
-        blocks += [data[at + 16 : at + TAIL_ROOM_BYTES] for at in tails]
+        places = [offset_of(number) for number in range(16)]
+        blocks = [data[at : at + ENCRYPTED_PAGE_BYTES] for at in places]
+        tails = (TAILS_AT, TAILS_AT + TAIL_SLOT_BYTES)
+        blocks += [data[at + 16 : at + TAIL_SLOT_BYTES] for at in tails]
         for block in blocks:
             if any(block[SALT_AND_NUMBER]):
                 # A shorter tail leaves the end of a longer one behind it.
@@ -168,12 +168,12 @@ def test_what_was_cut_off_does_not_come_back(segment: Segment, wal: Wal) -> None
     """Pages of a former history stay on the disk behind the end, and hold together no more."""
     append(segment, wal, wal.start + 10 * PAGE_BYTES + 100)
     former = log_file(segment, wal.start).read_bytes()
-    cut = Lsn(wal.start + 4 * PAGE_BYTES + 50)
-    segment.adopt(Epoch(2), Lineage.of([(1, wal.start), (2, cut)]))
-    assert_serves(reopened(segment), wal, cut)
+    truncate = Lsn(wal.start + 4 * PAGE_BYTES + 50)
+    segment.adopt(Epoch(2), Lineage.of([(1, wal.start), (2, truncate)]))
+    assert_serves(reopened(segment), wal, truncate)
     append(segment, wal, wal.start + 8 * PAGE_BYTES, epoch=2, step=PAGE_BYTES)
     assert_serves(reopened(segment), wal, wal.start + 8 * PAGE_BYTES)
-    change(log_file(segment, wal.start), place_of(5), former[place_of(5) : place_of(6)])
+    change(log_file(segment, wal.start), offset_of(5), former[offset_of(5) : offset_of(6)])
     again = reopened(segment)
     with pytest.raises(CorruptWal):
         again.reader.read(Lsn(wal.start + 5 * PAGE_BYTES), Lsn(wal.start + 6 * PAGE_BYTES))
@@ -186,7 +186,7 @@ def test_what_was_altered_or_moved_is_refused(segment: Segment, wal: Wal) -> Non
     data = file.read_bytes()
 
     def page(number: int) -> bytes:
-        return data[place_of(number) : place_of(number + 1)]
+        return data[offset_of(number) : offset_of(number + 1)]
 
     def refused(number: int) -> bool:
         begin = Lsn(wal.start + number * PAGE_BYTES)
@@ -197,18 +197,18 @@ def test_what_was_altered_or_moved_is_refused(segment: Segment, wal: Wal) -> Non
         return False
 
     assert not refused(7)
-    change(file, place_of(7), page(8))  # swapped
-    change(file, place_of(8), page(7))
+    change(file, offset_of(7), page(8))  # swapped
+    change(file, offset_of(8), page(7))
     assert refused(7)
     assert refused(8)
-    change(file, place_of(7), page(7) + page(8))
+    change(file, offset_of(7), page(7) + page(8))
     assert not refused(7)
-    change(file, place_of(7) + 4000, bytes([data[place_of(7) + 4000] ^ 1]))
+    change(file, offset_of(7) + 4000, bytes([data[offset_of(7) + 4000] ^ 1]))
     assert refused(7)
     assert not refused(6)
-    change(file, place_of(7), page(7))
+    change(file, offset_of(7), page(7))
     second = log_file(segment, wal.start + WAL_SEGMENT_BYTES)
-    change(second, place_of(0), page(0))  # from another file
+    change(second, offset_of(0), page(0))  # from another file
     with pytest.raises(CorruptWal):
         reopened(segment).reader.read(
             Lsn(wal.start + WAL_SEGMENT_BYTES), Lsn(wal.start + WAL_SEGMENT_BYTES + 100)
@@ -260,6 +260,6 @@ def test_a_log_is_dropped_and_goes_on(tmp_path: Path, wal: Wal) -> None:
     segment = new_segment(tmp_path, wal.start, keys)
     append(segment, wal, wal.switch)
     second = Lsn(wal.start + WAL_SEGMENT_BYTES)
-    log = VolumeLog(segment.layout.log, second, segment.state.lineage, ENGINE.log, segment.vault)
+    log = VolumeLog(segment.layout.log, second, segment.state.lineage, ENGINE.log, segment.cipher)
     assert log.end == wal.switch
     assert log.forget_below(Lsn(second + WAL_SEGMENT_BYTES)) == [log_file(segment, second)]

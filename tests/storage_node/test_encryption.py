@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from boreal.errors import BadUsage, CorruptData, VolumeLocked
-from storage_node.encryption import PLAIN, SEAL_BYTES, Keys, Vault, parse_key
+from storage_node.encryption import NO_CIPHER, OVERHEAD_BYTES, Keys, VolumeCipher, parse_key
 from tests.storage_node.segment_kit import change, new_keys
 
 KEY = bytes(range(32))
@@ -27,37 +27,37 @@ def nonce(block: bytes) -> bytes:
 
 
 def test_a_block_opens_where_it_was_put() -> None:
-    vault = Vault(KEY)
-    block = vault.seal(b"a row", b"here")
-    assert len(block) == len(b"a row") + SEAL_BYTES
+    cipher = VolumeCipher(KEY)
+    block = cipher.encrypt(b"a row", b"here")
+    assert len(block) == len(b"a row") + OVERHEAD_BYTES
     assert b"row" not in block
-    assert vault.open(block, b"here") == b"a row"
-    assert Vault(KEY).open(block, b"here") == b"a row"  # another process
+    assert cipher.decrypt(block, b"here") == b"a row"
+    assert VolumeCipher(KEY).decrypt(block, b"here") == b"a row"  # another process
     with pytest.raises(CorruptData):
-        vault.open(block, b"there")
+        cipher.decrypt(block, b"there")
     with pytest.raises(CorruptData):
-        Vault(bytes(32)).open(block, b"here")
+        VolumeCipher(bytes(32)).decrypt(block, b"here")
 
 
 def test_any_flipped_bit_is_found() -> None:
-    vault = Vault(KEY)
-    block = vault.seal(b"a row", b"here")
+    cipher = VolumeCipher(KEY)
+    block = cipher.encrypt(b"a row", b"here")
     for bit in range(8 * len(block)):
         altered = bytearray(block)
         altered[bit // 8] ^= 1 << bit % 8
-        assert vault.opened(bytes(altered), b"here") is None
-    assert vault.opened(block[:-1], b"here") is None
-    assert vault.opened(b"", b"here") is None
+        assert cipher.try_decrypt(bytes(altered), b"here") is None
+    assert cipher.try_decrypt(block[:-1], b"here") is None
+    assert cipher.try_decrypt(b"", b"here") is None
 
 
 def test_no_nonce_comes_twice() -> None:
     blocks: list[bytes] = []
 
-    def seal(vault: Vault) -> None:
-        blocks.extend([vault.seal(b"the same", b"here") for _ in range(5000)])
+    def encrypt(cipher: VolumeCipher) -> None:
+        blocks.extend([cipher.encrypt(b"the same", b"here") for _ in range(5000)])
 
-    for vault in (Vault(KEY), Vault(KEY)):  # one process after another
-        threads = [threading.Thread(target=seal, args=(vault,)) for _ in range(4)]
+    for cipher in (VolumeCipher(KEY), VolumeCipher(KEY)):  # one process after another
+        threads = [threading.Thread(target=encrypt, args=(cipher,)) for _ in range(4)]
         for thread in threads:
             thread.start()
         for thread in threads:
@@ -65,24 +65,26 @@ def test_no_nonce_comes_twice() -> None:
     assert len({nonce(block) for block in blocks}) == len(blocks) == 40_000
 
 
-def _seal_in_child(vault: Vault) -> None:
+def _seal_in_child(cipher: VolumeCipher) -> None:
     try:
-        vault.seal(b"", b"")
+        cipher.encrypt(b"", b"")
     except RuntimeError:
         sys.exit(7)
 
 
 def test_a_fork_does_not_count_on() -> None:
-    child = multiprocessing.get_context("fork").Process(target=_seal_in_child, args=(Vault(KEY),))
+    child = multiprocessing.get_context("fork").Process(
+        target=_seal_in_child, args=(VolumeCipher(KEY),)
+    )
     child.start()
     child.join()
     assert child.exitcode == 7
 
 
 def test_a_plain_volume_is_stored_as_it_is() -> None:
-    assert PLAIN.seal(b"a row", b"here") == b"a row" == PLAIN.open(b"a row", b"there")
-    assert PLAIN.name(KEY) == KEY.hex()
-    assert Vault(KEY).name(KEY) != KEY.hex()
+    assert NO_CIPHER.encrypt(b"a row", b"here") == b"a row" == NO_CIPHER.decrypt(b"a row", b"there")
+    assert NO_CIPHER.name(KEY) == KEY.hex()
+    assert VolumeCipher(KEY).name(KEY) != KEY.hex()
 
 
 @pytest.mark.parametrize(
@@ -101,23 +103,23 @@ def test_what_is_no_master_key_is_not_shown(text: bytes) -> None:
 
 def test_a_data_key_is_had_by_the_master_key_alone(tmp_path: Path) -> None:
     keys = new_keys(tmp_path)
-    block = keys.new_vault(tmp_path, "vol-1").seal(b"a row", b"here")
-    assert keys.vault(tmp_path, "vol-1").open(block, b"here") == b"a row"
+    block = keys.new_cipher(tmp_path, "vol-1").encrypt(b"a row", b"here")
+    assert keys.cipher(tmp_path, "vol-1").decrypt(block, b"here") == b"a row"
     printed = Keys(command=f"cat '{keys.file}'")
-    assert printed.vault(tmp_path, "vol-1").open(block, b"here") == b"a row"
+    assert printed.cipher(tmp_path, "vol-1").decrypt(block, b"here") == b"a row"
     with pytest.raises(VolumeLocked, match="start it with --master-key"):
-        Keys().vault(tmp_path, "vol-1")
+        Keys().cipher(tmp_path, "vol-1")
     with pytest.raises(VolumeLocked, match="start it with the other one"):
-        new_keys(tmp_path, "another").vault(tmp_path, "vol-1")
+        new_keys(tmp_path, "another").cipher(tmp_path, "vol-1")
     with pytest.raises(CorruptData, match="another volume's"):
-        keys.vault(tmp_path, "vol-2")
+        keys.cipher(tmp_path, "vol-2")
     file = tmp_path / "key"
     change(file, file.stat().st_size - 5, b"0" if file.read_bytes()[-5:-4] != b"0" else b"1")
     with pytest.raises(CorruptData, match="was altered"):
-        keys.vault(tmp_path, "vol-1")
+        keys.cipher(tmp_path, "vol-1")
     file.unlink()
     with pytest.raises(CorruptData, match="is missing"):
-        keys.vault(tmp_path, "vol-1")
+        keys.cipher(tmp_path, "vol-1")
 
 
 @pytest.mark.parametrize(
@@ -141,12 +143,12 @@ def test_why_there_is_no_master_key_is_said(keys: Keys, why: str) -> None:
 def test_on_request_the_key_is_needed_only_by_a_volume_that_requires_it(tmp_path):
     keys = Keys(file=tmp_path / "master", on_request=True)
     keys.check()
-    assert not keys.new_vault(tmp_path, "plain").sealed
+    assert not keys.new_cipher(tmp_path, "plain").encrypted
     (tmp_path / "master").write_text("ab" * 32)
-    assert not keys.new_vault(tmp_path, "plain").sealed
-    assert keys.new_vault(tmp_path, "secret", required=True).sealed
+    assert not keys.new_cipher(tmp_path, "plain").encrypted
+    assert keys.new_cipher(tmp_path, "secret", required=True).encrypted
 
 
 def test_a_node_without_a_key_refuses_a_volume_that_must_be_encrypted(tmp_path):
     with pytest.raises(VolumeLocked, match="must be encrypted"):
-        Keys().new_vault(tmp_path, "secret", required=True)
+        Keys().new_cipher(tmp_path, "secret", required=True)

@@ -25,7 +25,7 @@ from storage_node.log.state_file import VolumeMetadata, read_state
 from storage_node.log.volumes import Volumes
 from tests.storage_node import toy_engine
 from tests.storage_node.node_process import VOLUME, NodeProcess, fake_control, log_client
-from tests.storage_node.page_stream_kit import page_lane_client
+from tests.storage_node.page_stream_kit import page_stream_client
 from tests.storage_node.page_volume_kit import storage_config
 from tests.storage_node.toy_engine import FILE, PAGE_BYTES
 from tests.support.ports import free_ports
@@ -86,7 +86,7 @@ async def read(node, lsn):
     request = storage_pb2.GetPagesRequest(
         volume=REF, fork=fork_to_wire(FILE), count=ASKED, lsn=lsn, lineage_epoch=1
     )
-    async with page_lane_client(node.page_frames_port) as client:
+    async with page_stream_client(node.page_frames_port) as client:
         images = await client.images(client.begin(request))
     assert [len(each.exists) for each in images] == [64, 64, 64, 8]
     assert sum(sum(each.exists) for each in images) == EXTENDED
@@ -118,7 +118,7 @@ async def test_a_volume_and_its_rebuilt_copy_use_its_engine(tmp_path, known):
         await asyncio.to_thread(last.start)
         state = last.data_dir / "volumes" / VOLUME / "state"
         await until_async(lambda: state.exists() and not read_state(state).joining)
-        assert read_state(state).facts.engine == "toy"
+        assert read_state(state).metadata.engine == "toy"
         assert await read(last, wal.end) == expected
     result = CliRunner().invoke(check, [str(first.data_dir)])
     assert result.exit_code == 0, result.output
@@ -126,7 +126,7 @@ async def test_a_volume_and_its_rebuilt_copy_use_its_engine(tmp_path, known):
 
 async def _has_images(stub, request):
     state = await stub.GetIndexState(request)
-    return state.versions > 0 and not state.unsettled
+    return state.images > 0 and not state.pending_layers
 
 
 async def test_no_engine_means_postgres_and_an_unknown_one_is_refused(tmp_path):
@@ -161,7 +161,7 @@ def test_a_branch_inherits_the_engine(tmp_path, known):
     lineage = Lineage((*parent.state.lineage.entries, EpochStart(2, wal.end)))
     directory = BranchDirectory(VOLUME, parent, config.volume("branch"), lineage)
     branch = directory.complete(directory.begin(wal.end))
-    assert branch.facts.engine == "toy"
+    assert branch.metadata.engine == "toy"
     branch.close()
     parent.close()
 

@@ -21,8 +21,8 @@ from tests.storage_node.lossy_disk import LossyDisk
 from tests.storage_node.node_process import (
     VOLUME,
     NodeProcess,
+    append_stream_client,
     fake_control,
-    lane_client,
     log_client,
 )
 from tests.support.wal_builder import WalBuilder, body
@@ -84,13 +84,13 @@ async def test_a_writer_that_is_told_of_it_sends_it_again(
 ) -> None:
     """By the lane of the writers, where most appends are made in C."""
     ends = [WAL.start, *ENDS[100:900:100]]
-    async with log_client(node.address) as client, lane_client(node.frames_port) as lane:
+    async with log_client(node.address) as client, append_stream_client(node.frames_port) as stream:
         await client.create(1, WAL.start)
         for at, end in pairwise(ends):
             request = client.request(1, at, wal(at, end))
             with disk.failing(), pytest.raises(Internal, match="the disk failed"):
-                await lane.append(request)
-            assert await lane.append(request) == end
+                await stream.append(request)
+            assert await stream.append(request) == end
     await restart(node, power_lost=disk)
     async with log_client(node.address) as client:
         assert await client.log(1, WAL.start, ends[-1]) == wal(WAL.start, ends[-1])

@@ -7,7 +7,6 @@ fails on purpose. (test_history.py compares every page with the model.)
 
 from __future__ import annotations
 
-import asyncio
 import errno
 from collections.abc import Callable, Iterator
 from contextlib import suppress
@@ -62,12 +61,12 @@ async def _run(parts: Indexed, history: History) -> None:
 
 async def test_no_chain_is_longer_than_its_bound(parts: Indexed, history: History) -> None:
     await _run(parts, history)
-    versions = parts.index.version_count
-    assert versions > 0
+    images = parts.index.image_count
+    assert images > 0
     with parts.index.view() as view:
         for page in _pages(history):
             try:
-                path = parts.materializer.path(view, page, history.wal.end, cached=False)
+                path = parts.materializer.chain(view, page, history.wal.end, cached=False)
             except NotMaterializable:
                 continue
             assert path.length <= CHAIN_RECORDS, f"{page}"
@@ -82,12 +81,12 @@ async def test_a_way_to_a_page_that_broke_off_is_gone_on_with(
     with parts.index.view() as view:
         for page, state in product(_pages(history), history.states):
             with suppress(NotMaterializable):
-                path = materializer.path(view, page, state.lsn, cached=False)
+                path = materializer.chain(view, page, state.lsn, cached=False)
                 if path.length > 4 and not path.clears:
                     break
         assert path is not None
-        whole = materializer.path(view, path.page, path.lsn, cached=False)
-        materializer.walk(whole, whole.length)
+        whole = materializer.chain(view, path.page, path.lsn, cached=False)
+        materializer.replay(whole, whole.length)
     record_at, reads = materializer._record_at, iter(range(2))
 
     def failing(start: Lsn, limit: Lsn) -> WalRecord:
@@ -98,20 +97,20 @@ async def test_a_way_to_a_page_that_broke_off_is_gone_on_with(
     materializer._records.clear()
     materializer._record_at = failing
     with pytest.raises(OSError, match="tired"):
-        materializer.walk(path, path.length)
+        materializer.replay(path, path.length)
     materializer._record_at = record_at
-    materializer.walk(path, path.length)
+    materializer.replay(path, path.length)
     assert (path.content, path.end) == (whole.content, whole.end)
 
 
 async def test_retirement_keeps_what_was_asked_for_and_no_more(
     parts: Indexed, history: History
 ) -> None:
-    parts.segment.shared.floor = history.states[-2].lsn
+    parts.segment.shared.gc_horizon = history.states[-2].lsn
     await _run(parts, history)
-    kept = parts.segment.shared.floor - parts.segment.shared.retired
+    kept = parts.segment.shared.gc_horizon - parts.segment.shared.gc_cutoff
     assert kept <= RETAIN_BYTES
-    assert parts.index.retired == parts.segment.shared.retired
+    assert parts.index.gc_cutoff == parts.segment.shared.gc_cutoff
     assert history.states[-2].lsn - RETAIN_BYTES <= parts.index.lowest <= history.states[-2].lsn
     # The versions that are left: one below the floor for each page, and what chains need.
     assert differences(parts, history.states[-1]) == []
@@ -119,7 +118,7 @@ async def test_retirement_keeps_what_was_asked_for_and_no_more(
 
 async def test_without_a_floor_nothing_is_retired(parts: Indexed, history: History) -> None:
     await _run(parts, history)
-    assert parts.segment.shared.retired == history.import_lsn
+    assert parts.segment.shared.gc_cutoff == history.import_lsn
     assert parts.index.lowest == history.import_lsn
     assert len(parts.index.layers) > 5
 
@@ -128,26 +127,26 @@ async def test_nothing_of_what_was_dropped_stays_for_ever(tmp_path: Path) -> Non
     """After everything was retired the tables hold what the volume is now, and little else."""
     history = make_history(11, 900 * 1024)
     parts = history_volume(tmp_path, history)
-    parts.segment.shared.floor = history.wal.end
+    parts.segment.shared.gc_horizon = history.wal.end
     await _run(parts, history)
     imported = set(history.imported)
     with parts.index.view() as view:
-        lowest, retired = parts.index.lowest, parts.index.retired
+        lowest, gc_cutoff = parts.index.lowest, parts.index.gc_cutoff
         useless = [
             (fork, lsn)
             for fork, lsn in _size_rows(view)
-            if fork not in imported and lsn <= retired and view.size(fork, retired) is None
+            if fork not in imported and lsn <= gc_cutoff and view.size(fork, gc_cutoff) is None
         ]
         existing = sum(view.relations(lowest).values())
     assert useless == []
-    assert parts.index.version_count < 3 * existing
+    assert parts.index.image_count < 3 * existing
     parts.close()
 
 
 async def test_a_layer_damaged_after_a_retirement_is_made_again(tmp_path: Path) -> None:
     history = make_history(12, 700 * 1024)
     parts = history_volume(tmp_path, history)
-    parts.segment.shared.floor = history.wal.end
+    parts.segment.shared.gc_horizon = history.wal.end
     await _run(parts, history)
     damaged = parts.index.layers[1].path
     parts.index.close()
@@ -165,7 +164,7 @@ async def test_a_layer_damaged_after_a_retirement_is_made_again(tmp_path: Path) 
 
 
 def _size_rows(view: IndexView) -> list[tuple[RelationFork, int]]:
-    rows = view.facts._sizes._cursor
+    rows = view.metadata._sizes._cursor
     return [(fork_of_key(key[:13]), int.from_bytes(key[13:], "big")) for key, _ in rows]
 
 
@@ -204,17 +203,17 @@ async def test_a_record_that_does_not_fit_holds_retirement_until_it_does(
     parts = history_volume(tmp_path, calm, redo)
     page, start = _early_record(calm)
     redo.stumbles_at = start
-    parts.segment.shared.floor = calm.wal.end
+    parts.segment.shared.gc_horizon = calm.wal.end
     async with running(parts) as ingest:
         await ingest.wait_for(calm.wal.end, TIMEOUT_S)
         await until_async(lambda: bool(parts.compaction.held))
-        assert parts.segment.shared.retired <= start
+        assert parts.segment.shared.gc_cutoff <= start
         with parts.index.view() as view, pytest.raises(RedoFailed):
             parts.materializer.page(view, page, calm.wal.end)
         redo.stumbles_at = 0
         parts.compaction._retire_at = 0.0
         parts.compaction.wake()
-        await until_async(lambda: parts.segment.shared.retired > start)
+        await until_async(lambda: parts.segment.shared.gc_cutoff > start)
         await settled(parts)
     assert parts.compaction.held == ""
     assert differences(parts, calm.states[-1]) == []
@@ -233,12 +232,12 @@ async def test_damaged_log_is_given_up_for_its_pages_alone(tmp_path: Path, calm:
         return record_at(at, limit)
 
     parts.materializer._record_at = damaged
-    parts.segment.shared.floor = calm.wal.end
+    parts.segment.shared.gc_horizon = calm.wal.end
     async with running(parts) as ingest:
         await ingest.wait_for(calm.wal.end, TIMEOUT_S)
-        await until_async(lambda: parts.segment.shared.retired > start)
+        await until_async(lambda: parts.segment.shared.gc_cutoff > start)
         await settled(parts)
-    assert parts.retirement.refused >= 1
+    assert parts.collector.refused >= 1
     assert parts.compaction.held == ""
     state = calm.states[-1]
     right = 0
@@ -256,23 +255,22 @@ async def test_damaged_log_is_given_up_for_its_pages_alone(tmp_path: Path, calm:
     parts.close()
 
 
-async def test_a_damaged_version_is_not_served_and_made_good_from_the_log(
+async def test_a_damaged_image_is_not_served_and_made_good_from_the_log(
     parts: Indexed, history: History
 ) -> None:
     await _run(parts, history)
     with parts.index.view() as view:
-        page, version = next(
-            (page, version)
+        page, image = next(
+            (page, image)
             for page in _pages(history)
-            if (version := view.version(page_key(page), history.wal.end)) is not None
-            and version.sound
+            if (image := view.image(page_key(page), history.wal.end)) is not None and image.valid
         )
         expected = parts.materializer.page(view, page, history.wal.end)
-    broken = version.stored[:-1] + bytes((version.stored[-1] ^ 1,))
-    await parts.index.store([(version.key, broken)])
+    broken = image.stored[:-1] + bytes((image.stored[-1] ^ 1,))
+    await parts.index.store([(image.key, broken)])
     parts.materializer._cache.clear()
     with parts.index.view() as view:
-        found = view.version(page_key(page), history.wal.end)
+        found = view.image(page_key(page), history.wal.end)
         assert found is not None
         assert not found.sound
         with pytest.raises(CorruptData):
@@ -289,21 +287,21 @@ async def test_refusals_are_checked_too(parts: Indexed) -> None:
         key, value = refusal_row(page_key(page), 4096, reason, 2048)
         await parts.index.store([(key, value)])
         with parts.index.view() as view:
-            version = view.version(page_key(page), 5000)
-            assert version is not None
-            assert version.sound
+            image = view.image(page_key(page), 5000)
+            assert image is not None
+            assert image.valid
             with pytest.raises(error):
-                version.content(page)
+                image.content(page)
         for at in range(len(value)):
             damaged = bytearray(value)
             damaged[at] ^= 1
             await parts.index.store([(key, bytes(damaged))])
             with parts.index.view() as view:
-                version = view.version(page_key(page), 5000)
-                assert version is not None
-                assert not version.sound
+                image = view.image(page_key(page), 5000)
+                assert image is not None
+                assert not image.valid
                 with pytest.raises(CorruptData):
-                    version.content(page)
+                    image.content(page)
 
 
 async def test_a_full_disk_holds_up_nothing_but_writes(parts: Indexed, history: History) -> None:
@@ -317,7 +315,7 @@ async def test_a_full_disk_holds_up_nothing_but_writes(parts: Indexed, history: 
         return await write(work)
 
     parts.index._write = refusing  # type: ignore[method-assign]
-    parts.segment.shared.floor = history.wal.end
+    parts.segment.shared.gc_horizon = history.wal.end
     async with running(parts) as ingest:
         await until_async(lambda: "written" in parts.segment.shared.failure)
         reached = [state for state in history.states if state.lsn <= ingest.reached]
@@ -327,5 +325,5 @@ async def test_a_full_disk_holds_up_nothing_but_writes(parts: Indexed, history: 
         await ingest.wait_for(history.wal.end, TIMEOUT_S)
         await settled(parts)
     assert parts.segment.shared.failure == ""
-    assert parts.index.retired > history.import_lsn
+    assert parts.index.gc_cutoff > history.import_lsn
     assert differences(parts, history.states[-1]) == []

@@ -10,7 +10,7 @@ from boreal.errors import MalformedRequest
 from boreal.rpc.generated import control_pb2
 from boreal.rpc.generated.control_pb2 import SegmentReport
 from control_plane.node_reports import NodeReports
-from storage_node.log.heartbeat_delta import WHOLE_EVERY, Told
+from storage_node.log.heartbeat_delta import FULL_EVERY, HeartbeatDelta
 
 ADDRESSES = control_pb2.StorageAddresses(log="h:1", frames="h:2")
 NODE = control_pb2.StorageNode(name="sn-1", zone="a", addresses=ADDRESSES)
@@ -21,7 +21,7 @@ class Node:
 
     def __init__(self, seed: int) -> None:
         self.random = random.Random(seed)
-        self.told = Told()
+        self.sent = HeartbeatDelta()
         self.segments = {f"v{n}": 0 for n in range(5)}
 
     def change(self) -> None:
@@ -33,17 +33,17 @@ class Node:
 
     def report(self) -> control_pb2.StorageHeartbeatRequest:
         now = [SegmentReport(volume_id=v, scl=scl) for v, scl in self.segments.items()]
-        whole = self.told.whole_due(frozenset(self.segments))
+        whole = self.sent.full_due(frozenset(self.segments))
         return control_pb2.StorageHeartbeatRequest(
             node=NODE if whole else control_pb2.StorageNode(name="sn-1"),
             incarnation="one",
-            segments=now if whole else self.told.changes(now),
+            segments=now if whole else self.sent.changes(now),
             rest_as_told=not whole,
         )
 
     def answered(self, report: control_pb2.StorageHeartbeatRequest) -> None:
         about = None if report.rest_as_told else frozenset(self.segments)
-        self.told.answered(report.segments, whole_about=about)
+        self.sent.answered(report.segments, full_about=about)
 
 
 @pytest.mark.parametrize("seed", range(50))
@@ -58,17 +58,17 @@ def test_a_control_plane_knows_what_whole_reports_would_have_told(seed: int) -> 
         request = node.report()
         fate = node.random.random()
         if fate < 0.1:
-            node.told.forgotten()  # it never arrived
+            node.sent.reset()  # it never arrived
             continue
         try:
             taken = reports.take(request)
         except MalformedRequest:
             assert request.rest_as_told
-            node.told.forgotten()
+            node.sent.reset()
             continue
         if fate > 0.2:  # else it arrived, and news came before the answer
             node.answered(request)
-        known = {each.volume_id: each.scl for each in taken.told.segments}
+        known = {each.volume_id: each.scl for each in taken.sent.segments}
         assert known == node.segments
         assert {volume for volume, _ in taken.promised} == node.segments.keys()
         partial += request.rest_as_told
@@ -78,7 +78,7 @@ def test_a_control_plane_knows_what_whole_reports_would_have_told(seed: int) -> 
 def test_all_is_told_anew_once_in_a_while() -> None:
     node = Node(0)
     whole = []
-    for _ in range(3 * WHOLE_EVERY):
+    for _ in range(3 * FULL_EVERY):
         report = node.report()
         node.answered(report)
         whole.append(not report.rest_as_told)

@@ -55,10 +55,10 @@ async def test_every_page_is_the_models(tmp_path: Path, seed: int) -> None:
             await ingest.wait_for(state.lsn, TIMEOUT_S)
             if chance.random() < 0.5:
                 below = [one.lsn for one in history.states if one.lsn <= state.lsn]
-                segment.shared.floor = max(segment.shared.floor, chance.choice(below))
+                segment.shared.gc_horizon = max(segment.shared.gc_horizon, chance.choice(below))
             if chance.random() < 0.5:
                 await settled(parts)
-        retirements += parts.index.retired > history.import_lsn
+        retirements += parts.index.gc_cutoff > history.import_lsn
         _check(parts, chance.sample(history.states, 3))
         if chance.random() < 0.3:
             parts.index.close()
@@ -69,7 +69,7 @@ async def test_every_page_is_the_models(tmp_path: Path, seed: int) -> None:
         await settled(parts)
     _check(parts, history.states)
     assert retirements > 5
-    assert segment.shared.retired == parts.index.retired > history.import_lsn
+    assert segment.shared.gc_cutoff == parts.index.gc_cutoff > history.import_lsn
     assert parts.index.lowest > history.import_lsn
     assert any(fork.fork is Fork.VM for fork in history.sizes)
     parts.close()
@@ -103,7 +103,7 @@ async def test_killed_at_any_write_it_continues(tmp_path: Path, durable: bool) -
     segment = history_segment(tmp_path, history)
     append_history(segment, history, history.wal.end)
     history_store(segment, history).close()
-    segment.shared.floor = history.states[-3].lsn
+    segment.shared.gc_horizon = history.states[-3].lsn
     kills = 0
     killed = True
     while killed:

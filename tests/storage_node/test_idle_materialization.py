@@ -69,13 +69,13 @@ def _open(directory: Path, history: History, end: Lsn | None = None) -> Indexed:
 async def _settle(parts: Indexed, lsn: Lsn) -> None:
     async with running(parts) as ingest:
         await ingest.wait_for(lsn, TIMEOUT_S)
-        await until_async(lambda: parts.compaction.unsettled == 0)
+        await until_async(lambda: parts.compaction.pending_layers == 0)
 
 
 def _behind(view: IndexView, parts: Indexed, page: PageKey) -> int:
     """Records between a page's last version and now; 0 for one that cannot be made."""
     try:
-        return parts.materializer.path(view, page, view.indexed, cached=False).length
+        return parts.materializer.chain(view, page, view.indexed, cached=False).length
     except NotMaterializable:
         return 0
 
@@ -112,7 +112,7 @@ async def test_reading_what_is_settled_takes_no_redo(parts: Indexed, history: Hi
         for page in _pages(view):
             if view.entries(page, last, view.indexed):
                 continue  # by the little there is in the open layer
-            if view.ground(page, view.indexed).source is not None:
+            if view.origin(page, view.indexed).source is not None:
                 continue  # retirement is what carries out copies of databases
             untouched += 1
             assert _behind(view, parts, page) == 0, f"{page}"
@@ -127,17 +127,17 @@ async def test_reading_what_is_settled_takes_no_redo(parts: Indexed, history: Hi
         assert differences(parts, state) == [], f"at {state.lsn:X}"
 
 
-async def test_a_damaged_version_is_never_served(parts: Indexed, history: History) -> None:
+async def test_a_damaged_image_is_never_served(parts: Indexed, history: History) -> None:
     """The log that the versions were made from is there still: the page is made from it."""
     await _settle(parts, history.wal.end)
     read = _read_as_stored(parts)
 
     def flip_bits(transaction: Any, tables: Tables) -> None:
-        rows = list(transaction.cursor(tables.versions))
+        rows = list(transaction.cursor(tables.images))
         for key, stored in rows:
             damaged = bytearray(stored)
             damaged[-1] ^= 1
-            transaction.put(key, bytes(damaged), db=tables.versions)
+            transaction.put(key, bytes(damaged), db=tables.images)
 
     await parts.index.change(flip_bits)
     assert read > 50
@@ -158,30 +158,30 @@ async def test_a_page_is_left_to_the_last_layer_that_tells_of_it(
     stored: list[bytes] = []
     store = parts.index.store
 
-    async def noting(rows: Any, superseded: Any = (), needless: Any = None) -> None:
-        if needless is not None:  # as settling alone calls it
+    async def noting(rows: Any, superseded: Any = (), redundant: Any = None) -> None:
+        if redundant is not None:  # as settling alone calls it
             stored.extend(key for key, _ in rows)
-        await store(rows, superseded, needless or ())
+        await store(rows, superseded, redundant or ())
 
     async with running(parts) as ingest:
         await ingest.wait_for(history.wal.end, TIMEOUT_S)
         parts.index.store = noting  # type: ignore[method-assign]
-        await until_async(lambda: parts.compaction.unsettled == 0)
+        await until_async(lambda: parts.compaction.pending_layers == 0)
     assert len({key[:PAGE_KEY_BYTES] for key in stored}) == len(stored) > 50
 
 
 async def test_what_is_settled_stays_so_over_a_restart(tmp_path: Path, history: History) -> None:
     parts = _open(tmp_path, history)
     await _settle(parts, history.wal.end)
-    settled_to = parts.index.settled_to
+    materialized_to = parts.index.materialized_to
     parts.index.close()
     parts.store.close()
     again = open_history(parts.segment, quiet_s=QUIET_S)
-    assert again.index.settled_to == settled_to > again.index.layers[0].end
-    assert again.compaction.unsettled == 0
+    assert again.index.materialized_to == materialized_to > again.index.layers[0].end
+    assert again.compaction.pending_layers == 0
     async with running(again) as ingest:
         await ingest.wait_for(history.wal.end, TIMEOUT_S)
-        assert again.compaction.unsettled == 0
+        assert again.compaction.pending_layers == 0
     again.close()
 
 
@@ -211,11 +211,11 @@ async def test_it_waits_while_log_comes_and_goes_on_after(tmp_path: Path, histor
     async with running(parts) as ingest:
         for state in history.states[6:]:
             next_write.clear()
-            await until_async(lambda: next_write.is_set() or not parts.compaction.unsettled)
+            await until_async(lambda: next_write.is_set() or not parts.compaction.pending_layers)
             append_history(parts.segment, history, state.lsn)
             ingest.wake()
             await ingest.wait_for(state.lsn, TIMEOUT_S)
-        await until_async(lambda: parts.compaction.unsettled == 0)
+        await until_async(lambda: parts.compaction.pending_layers == 0)
     for state in history.states[::5]:
         assert differences(parts, state) == [], f"at {state.lsn:X}"
     parts.close()
@@ -225,30 +225,30 @@ async def test_it_stops_when_log_comes(
     parts: Indexed, history: History, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(throttle, "TURN_S", 0)  # a page each
-    settling = parts.compaction._settling
+    idle_materializer = parts.compaction._idle_materializer
     async with running(parts) as ingest:
         await ingest.wait_for(history.wal.end, TIMEOUT_S)
         await settled(parts)
-    parts.index.settled_to = Lsn(0)
-    await until_async(lambda: settling.quiet)
+    parts.index.materialized_to = Lsn(0)
+    await until_async(lambda: idle_materializer.quiet)
     # Log that comes while its first turn is under way.
-    give_way = settling._turns.give_way
+    pause = idle_materializer._turns.pause
     taken = 0
 
     async def log_comes() -> None:
         nonlocal taken
         taken += 1
         parts.index.layer.end = Lsn(parts.index.layer.end + 8)
-        await give_way()
+        await pause()
 
-    settling._turns.give_way = log_comes  # type: ignore[method-assign,assignment]
-    assert not await settling.run()
+    idle_materializer._turns.pause = log_comes  # type: ignore[method-assign,assignment]
+    assert not await idle_materializer.run()
     assert taken == 1
-    assert not await settling.run()
+    assert not await idle_materializer.run()
     assert taken == 1
 
 
-async def test_bursts_do_not_pile_up_versions(tmp_path: Path) -> None:
+async def test_bursts_do_not_pile_up_images(tmp_path: Path) -> None:
     history = make_history(23, 400 * 1024, states=25, calm=True)
     parts = _open(tmp_path, history, history.states[1].lsn)
     parts.index.layer_bytes = 64 * 1024  # counts from 4 KiB on
@@ -258,12 +258,12 @@ async def test_bursts_do_not_pile_up_versions(tmp_path: Path) -> None:
             append_history(parts.segment, history, state.lsn)
             ingest.wake()
             await ingest.wait_for(state.lsn, TIMEOUT_S)
-            await until_async(lambda: parts.compaction.unsettled == 0)
+            await until_async(lambda: parts.compaction.pending_layers == 0)
     with parts.index.view() as view:
         pages = list(_pages(view))
         entries = sum(len(view.entries(page, 0, view.indexed)) for page in pages)
     # Half a chain between two versions, and the last of each page.
-    assert parts.index.version_count <= entries / (CHAIN_RECORDS // 4) + 2 * len(pages)
+    assert parts.index.image_count <= entries / (CHAIN_RECORDS // 4) + 2 * len(pages)
     for state in history.states[::10]:
         assert differences(parts, state) == [], f"at {state.lsn:X}"
     parts.close()
@@ -280,13 +280,13 @@ def _die(index: PageIndex, number: int, *, durable: bool) -> Callable[[], bool]:
     """
     write, store = index._write, index.store
     count = 0
-    settling = False
+    idle_materializer = False
 
-    async def noting(rows: Any, superseded: Any = (), needless: Any = None) -> None:
-        nonlocal settling
-        settling = needless is not None  # as settling alone calls it
-        await store(rows, superseded, needless or ())
-        settling = False
+    async def noting(rows: Any, superseded: Any = (), redundant: Any = None) -> None:
+        nonlocal idle_materializer
+        idle_materializer = redundant is not None  # as settling alone calls it
+        await store(rows, superseded, redundant or ())
+        idle_materializer = False
 
     async def dying(work: Callable[[], Any]) -> Any:
         nonlocal count
@@ -299,7 +299,7 @@ def _die(index: PageIndex, number: int, *, durable: bool) -> Callable[[], bool]:
 
     index._write = dying  # type: ignore[method-assign]
     index.store = noting  # type: ignore[method-assign]
-    return lambda: settling
+    return lambda: idle_materializer
 
 
 @pytest.mark.parametrize("durable", [False, True])
@@ -307,12 +307,12 @@ async def test_killed_at_any_write_it_continues(
     tmp_path: Path, durable: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Each run is killed one write later than the one before, until one runs to its end."""
-    monkeypatch.setattr("storage_node.pages.idle_materialization.VERSIONS_A_COMMIT", 3)
+    monkeypatch.setattr("storage_node.pages.idle_materialization.IMAGES_PER_COMMIT", 3)
     history = make_history(24, 500 * 1024, states=5)
     segment = history_segment(tmp_path, history)
     append_history(segment, history, history.wal.end)
     history_store(segment, history).close()
-    segment.shared.floor = history.states[-3].lsn
+    segment.shared.gc_horizon = history.states[-3].lsn
     kills = kills_of_settling = 0
     killed = True
     while killed:
@@ -333,4 +333,4 @@ async def test_killed_at_any_write_it_continues(
 async def _ended(parts: Indexed) -> None:
     await parts.ingest.wait_for(parts.segment.state.scl, TIMEOUT_S)
     await settled(parts)
-    await until_async(lambda: parts.compaction.unsettled == 0)
+    await until_async(lambda: parts.compaction.pending_layers == 0)

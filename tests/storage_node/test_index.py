@@ -31,7 +31,7 @@ from storage_node.index.layer import LAYER_PAGES, OpenLayer
 from storage_node.index.layer_file import LayerImage, SealedLayer
 from storage_node.index.metadata_gc import trim
 from storage_node.index.page_index import PageIndex
-from storage_node.index.relation_metadata import Ground
+from storage_node.index.relation_metadata import PageOrigin
 
 HEAP = RelationFork(1663, 5, 100, Fork.MAIN)
 MAP = RelationFork(1663, 5, 100, Fork.VM)
@@ -90,12 +90,12 @@ def stages(tmp_path: Path) -> Iterator[Stages]:
 
 def test_a_new_index_knows_the_import(stages: Stages) -> None:
     index = stages.index
-    assert index.indexed == index.sealed_to == index.retired == index.lowest == 1000
+    assert index.indexed == index.sealed_to == index.gc_cutoff == index.lowest == 1000
     with index.view() as view:
         assert view.size(HEAP, 1000) == 3
         assert view.size(OTHER, 9999) == 0
         assert view.size(MAP, 9999) is None
-        assert view.ground(_page(HEAP, 1), 5000) == Ground(Lsn(1000), imported=True)
+        assert view.origin(_page(HEAP, 1), 5000) == PageOrigin(Lsn(1000), imported=True)
 
 
 async def test_entries_are_of_one_page_ascending(stages: Stages) -> None:
@@ -136,7 +136,7 @@ async def test_entries_come_from_all_layers(stages: Stages) -> None:
         assert view.entries(_page(HEAP, 1), 1200, 1400) == [1200, 1304]
 
 
-async def test_sizes_have_versions(stages: Stages) -> None:
+async def test_sizes_have_images(stages: Stages) -> None:
     layer = stages.index.layer
     layer.extend(_page(HEAP, 8), 1100)
     layer.truncate(HEAP, 1200, 2)
@@ -155,11 +155,11 @@ async def test_a_cut_voids_only_what_lay_past_it(stages: Stages) -> None:
     layer.truncate(HEAP, 1500, 7)
     layer.end = Lsn(1500)
     async for view in stages.each():
-        assert view.ground(_page(HEAP, 1), 9999).imported
-        assert view.ground(_page(HEAP, 2), 1199).imported
-        assert view.ground(_page(HEAP, 2), 9999) == Ground(Lsn(1200))
-        assert view.ground(_page(HEAP, 7), 9999) == Ground(Lsn(1500))
-        assert view.ground(_page(MAP, 7), 9999).imported
+        assert view.origin(_page(HEAP, 1), 9999).imported
+        assert view.origin(_page(HEAP, 2), 1199).imported
+        assert view.origin(_page(HEAP, 2), 9999) == PageOrigin(Lsn(1200))
+        assert view.origin(_page(HEAP, 7), 9999) == PageOrigin(Lsn(1500))
+        assert view.origin(_page(MAP, 7), 9999).imported
 
 
 def test_a_page_cut_off_makes_its_fork_grow_again(stages: Stages) -> None:
@@ -192,12 +192,12 @@ async def test_a_copied_database_shows_its_source_as_it_was(stages: Stages) -> N
         sizes = [view.size(copy, lsn) for lsn in (1199, 1200, 1399, 1400, 1600)]
         assert sizes == [None, 4, 4, 6, None]
         assert view.size(second, 9999) == 6
-        assert view.ground(_page(copy, 1), 1400) == Ground(Lsn(1200), source=_page(OTHER, 1))
-        assert view.ground(_page(second, 1), 9999) == Ground(Lsn(1500), source=_page(copy, 1))
-        assert view.ground(_page(copy, 1), 1600) == Ground(Lsn(1600))
+        assert view.origin(_page(copy, 1), 1400) == PageOrigin(Lsn(1200), source=_page(OTHER, 1))
+        assert view.origin(_page(second, 1), 9999) == PageOrigin(Lsn(1500), source=_page(copy, 1))
+        assert view.origin(_page(copy, 1), 1600) == PageOrigin(Lsn(1600))
         assert view.relations(1250) == {HEAP: 3, OTHER: 4, copy: 4}
         assert view.relations(9999) == {HEAP: 3, OTHER: 5, second: 6}
-        assert [(lsn, made[1]) for lsn, _, made in view.facts.copies(9999)] == [
+        assert [(lsn, made[1]) for lsn, _, made in view.metadata.copies(9999)] == [
             (1200, 7),
             (1500, 8),
         ]
@@ -224,12 +224,12 @@ async def test_what_lies_past_the_layers_end_can_be_taken_out(stages: Stages) ->
         layer.add(_page(HEAP, 2), 1152, EntryKind.BASE)
         layer.extend(_page(HEAP, 9), 1200)
         layer.truncate(HEAP, 1200, 1)
-        layer.cut_back()
+        layer.roll_back()
         with stages.index.view() as view:
             assert view.entries(_page(HEAP, 1), 0, 9999) == [1104]
             assert view.entries(_page(HEAP, 2), 0, 9999) == []
             assert view.size(HEAP, 9999) == 5
-            assert view.ground(_page(HEAP, 2), 9999).imported
+            assert view.origin(_page(HEAP, 2), 9999).imported
     async for view in stages.each():
         assert view.entries(_page(HEAP, 1), 0, 9999) == [1104]
         assert view.size(HEAP, 9999) == 5
@@ -327,7 +327,7 @@ async def test_only_layers_that_may_have_a_page_are_asked_for_it(tmp_path: Path)
     await marking
     check()
     absent = [page_key(_page(OTHER, block)) for block in range(1000)]
-    assert sum(index.recency.bound(key) > index.retired for key in absent) < 100
+    assert sum(index.last_written.bound(key) > index.gc_cutoff for key in absent) < 100
     index.close()
 
 
@@ -416,7 +416,7 @@ async def test_a_layer_made_again_after_a_retirement_finds_the_sizes_of_then(
         index.layer.extend(_page(fork, block), start + 40)
         index.layer.end = Lsn(start + 40)
 
-    def cut(index: PageIndex) -> None:
+    def truncate(index: PageIndex) -> None:
         index.layer.truncate(fork, 1340, 900)
         index.layer.end = Lsn(1340)
 
@@ -424,7 +424,7 @@ async def test_a_layer_made_again_after_a_retirement_finds_the_sizes_of_then(
     await _seal(index)
     grow(index, 5, 1200)
     await _seal(index)
-    cut(index)
+    truncate(index)
     await _seal(index)
     damaged = index.layers[1].path
     await index.raise_lowest(Lsn(1340))
@@ -435,7 +435,7 @@ async def test_a_layer_made_again_after_a_retirement_finds_the_sizes_of_then(
     index = _open(path, log_start=1000)
     assert index.indexed == 1144
     grow(index, 5, 1200)
-    cut(index)
+    truncate(index)
     with index.view() as view:
         assert view.size(fork, 1340) == 900
     index.close()

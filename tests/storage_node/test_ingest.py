@@ -35,7 +35,7 @@ _SMALL = 1 << 20
 @pytest.fixture
 def parts(recorded_run: RecordedRun, tmp_path: Path) -> Iterator[Indexed]:
     segment = make_segment(storage_config(tmp_path), recorded_run)
-    made = Indexed(segment, fill_store(segment.layout.pages, recorded_run, segment.vault))
+    made = Indexed(segment, fill_store(segment.layout.pages, recorded_run, segment.cipher))
     yield made
     made.close()
 
@@ -124,7 +124,7 @@ async def test_damage_in_the_log_stops_the_index(parts: Indexed, recorded_run: R
 
 async def test_it_goes_on_where_it_stopped(recorded_run: RecordedRun, tmp_path: Path) -> None:
     segment = make_segment(storage_config(tmp_path), recorded_run)
-    store = fill_store(segment.layout.pages, recorded_run, segment.vault)
+    store = fill_store(segment.layout.pages, recorded_run, segment.cipher)
     first, second = (snapshot.lsn for snapshot in recorded_run.snapshots[:2])
     append(segment, recorded_run, second, first)
     parts = Indexed(segment, store, retain_bytes=_SMALL)

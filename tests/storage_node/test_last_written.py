@@ -6,22 +6,24 @@ import random
 
 from boreal.types import BlockNumber, Fork, Lsn, PageKey, RelationFork
 from storage_node.index.entries import fork_key, page_key
-from storage_node.index.last_written import Recency
+from storage_node.index.last_written import LastWrittenLsns
 from storage_node.index.page_table import LISTED
 
 
 def test_bounds_hold_for_single_pages_and_across_extents() -> None:
-    chance, recency = random.Random(1), Recency(Lsn(0))
+    chance, last_written = random.Random(1), LastWrittenLsns(Lsn(0))
     forks = [RelationFork(1663, 5, 20000 + n, Fork.MAIN) for n in range(100)]
     blocks = range(200, 800)
     keys = {fork: [page_key(PageKey(fork, BlockNumber(n))) for n in blocks] for fork in forks}
     last = {key: chance.randrange(1 << 50) for fork in forks for key in keys[fork]}
-    recency.mark(b"".join(LISTED.pack(key, entry) for key, entry in last.items()))
-    recency.mark(b"".join(LISTED.pack(key, entry // 2) for key, entry in last.items()))
-    assert all(recency.bound(key) > entry for key, entry in last.items())
-    assert sum(recency.bound(key) == entry + 1 for key, entry in last.items()) > 0.9 * len(last)
-    recency.unmarked_to = Lsn(1 << 49)
+    last_written.mark(b"".join(LISTED.pack(key, entry) for key, entry in last.items()))
+    last_written.mark(b"".join(LISTED.pack(key, entry // 2) for key, entry in last.items()))
+    assert all(last_written.bound(key) > entry for key, entry in last.items())
+    assert sum(last_written.bound(key) == entry + 1 for key, entry in last.items()) > 0.9 * len(
+        last
+    )
+    last_written.unmarked_to = Lsn(1 << 49)
     for fork in forks:
-        bounds = recency.bounds(fork_key(fork), blocks)
-        assert bounds == [recency.bound(key) for key in keys[fork]]
+        bounds = last_written.bounds(fork_key(fork), blocks)
+        assert bounds == [last_written.bound(key) for key in keys[fork]]
         assert min(bounds) >= 1 << 49

@@ -216,31 +216,35 @@ def test_a_flipped_bit_is_told_and_never_served(segment: Segment, wal: Wal, back
 def test_a_cut_through_a_damaged_page_does_not_make_it_sound(segment: Segment, wal: Wal) -> None:
     append(segment, wal, wal.start + 100_000)
     change(log_file(segment, wal.start), 50_001, b"\xff")
-    cut = Lsn(wal.start + 50_100)
-    segment.adopt(wal.second.last.epoch, wal.first.extended(wal.second.last.epoch, cut))
+    truncate = Lsn(wal.start + 50_100)
+    segment.adopt(wal.second.last.epoch, wal.first.extended(wal.second.last.epoch, truncate))
     with pytest.raises(CorruptWal):
-        segment.reader.read(Lsn(cut - 10), cut)
+        segment.reader.read(Lsn(truncate - 10), truncate)
 
 
 @pytest.mark.parametrize("kept", [100_000, WAL_SEGMENT_BYTES, WAL_SEGMENT_BYTES + 9_000])
 def test_a_cut_leaves_zeros_and_other_readers_notice(segment: Segment, wal: Wal, kept: int) -> None:
     append(segment, wal, wal.switch)
     reader = LogReader(segment.layout.root, ENGINE.log)
-    cut = Lsn(wal.start + kept)
-    assert reader.read(Lsn(cut - 10), Lsn(cut + 10)) == wal.at(cut - 10, cut + 10)
+    truncate = Lsn(wal.start + kept)
+    assert reader.read(Lsn(truncate - 10), Lsn(truncate + 10)) == wal.at(
+        truncate - 10, truncate + 10
+    )
     before = segment.shared.generation
-    segment.adopt(wal.second.last.epoch, wal.first.extended(wal.second.last.epoch, cut))
+    segment.adopt(wal.second.last.epoch, wal.first.extended(wal.second.last.epoch, truncate))
     assert segment.shared.generation > before
     with pytest.raises(BeyondLog):
-        reader.read(Lsn(cut - 10), Lsn(cut + 10))
-    assert_serves(segment, wal, cut)
-    assert_serves(reopened(segment), wal, cut)
+        reader.read(Lsn(truncate - 10), Lsn(truncate + 10))
+    assert_serves(segment, wal, truncate)
+    assert_serves(reopened(segment), wal, truncate)
 
     other = bytes(5) + b"other writer"
-    segment.stage(2, cut, other[: PAGE_BYTES - cut % PAGE_BYTES], 0) if cut % PAGE_BYTES else None
+    segment.stage(
+        2, truncate, other[: PAGE_BYTES - truncate % PAGE_BYTES], 0
+    ) if truncate % PAGE_BYTES else None
     segment.flush()
     end = segment.state.scl
-    assert reader.read(cut, end) == other[: end - cut]
+    assert reader.read(truncate, end) == other[: end - truncate]
     reader.close()
 
 

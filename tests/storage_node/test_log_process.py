@@ -45,8 +45,8 @@ from tests.storage_node.node_process import (
     LogClient,
     NodeProcess,
     ack,
+    append_stream_client,
     fake_control,
-    lane_client,
     log_client,
 )
 from tests.storage_node.segment_kit import engine_wal
@@ -134,20 +134,20 @@ async def test_a_node_that_lacks_much_log_is_alive_but_not_ready(node: NodeProce
         await check(node.address, ready=True, within_s=TIMEOUT_S)
 
 
-async def test_both_lanes_write_the_same_log_and_a_kill_loses_nothing(node: NodeProcess) -> None:
+async def test_both_streams_write_the_same_log_and_a_kill_loses_nothing(node: NodeProcess) -> None:
     wal = engine_wal()
     volumes = {"grpc": VolumeId("by-grpc"), "lane": VolumeId("by-lane")}
     end = Lsn(wal.start + 2_345_678)
     await started(node)
-    async with log_client(node.address) as client, lane_client(node.frames_port) as lane:
+    async with log_client(node.address) as client, append_stream_client(node.frames_port) as stream:
         for volume in volumes.values():
             await LogClient(stub=client.stub, volume=volume).create(1, wal.start)
         for at in range(wal.start, end, 300_001):
             data = wal.at(at, min(end, at + 300_001))
             by_grpc = LogClient(stub=client.stub, volume=volumes["grpc"])
-            by_lane = LogClient(stub=client.stub, volume=volumes["lane"])
+            by_stream = LogClient(stub=client.stub, volume=volumes["lane"])
             assert await by_grpc.append(1, at, data) == at + len(data)
-            assert await lane.append(by_lane.request(1, at, data)) == at + len(data)
+            assert await stream.append(by_stream.request(1, at, data)) == at + len(data)
     await killed(node)
     await started(node)
     async with log_client(node.address) as client:
@@ -160,7 +160,7 @@ async def test_both_lanes_write_the_same_log_and_a_kill_loses_nothing(node: Node
 
 async def test_frames_that_come_together_are_answered_in_order(node: NodeProcess) -> None:
     await started(node)
-    async with log_client(node.address) as client, lane_client(node.frames_port) as lane:
+    async with log_client(node.address) as client, append_stream_client(node.frames_port) as stream:
         await client.create(1, START)
         requests = [
             client.request(1, START, bytes(100)),
@@ -171,8 +171,8 @@ async def test_frames_that_come_together_are_answered_in_order(node: NodeProcess
             LogClient(stub=client.stub, volume=VolumeId("other")).request(1, START, b""),
             client.request(1, START + 250, b"", START + 250),
         ]
-        lane.send(b"".join(frame(request.SerializeToString()) for request in requests))
-        outcomes = [await lane.receive() for _ in requests]
+        stream.send(b"".join(frame(request.SerializeToString()) for request in requests))
+        outcomes = [await stream.receive() for _ in requests]
         assert [outcome.error.code for outcome in outcomes] == [
             *("", "StaleEpoch", "", "LogGap", "", "UnknownVolume", "")
         ]
@@ -188,13 +188,13 @@ _GARBAGE = {
 
 
 @pytest.mark.parametrize(("data", "error"), _GARBAGE.values(), ids=_GARBAGE.keys())
-async def test_garbage_on_the_lane_is_answered_and_hung_up_on(
+async def test_garbage_on_the_stream_is_answered_and_hung_up_on(
     node: NodeProcess, data: bytes, error: type[BorealError]
 ) -> None:
     await started(node)
-    async with log_client(node.address) as client, lane_client(node.frames_port) as good:
+    async with log_client(node.address) as client, append_stream_client(node.frames_port) as good:
         await client.create(1, START)
-        async with lane_client(node.frames_port) as bad:
+        async with append_stream_client(node.frames_port) as bad:
             whole = frame(client.request(1, START, bytes(100)).SerializeToString())
             bad.send(whole + data)
             assert ack(await bad.receive()) == START + 100  # what came before it counts
@@ -206,7 +206,7 @@ async def test_garbage_on_the_lane_is_answered_and_hung_up_on(
 
 async def test_wrong_requests_get_typed_errors_and_the_node_goes_on(node: NodeProcess) -> None:
     await started(node)
-    async with log_client(node.address) as client, lane_client(node.frames_port) as lane:
+    async with log_client(node.address) as client, append_stream_client(node.frames_port) as stream:
         await client.create(2, START)
         unknown = LogClient(stub=client.stub, volume=VolumeId("nobody"))
         wrong: list[tuple[LogClient, int, int, bytes, type[BorealError]]] = [
@@ -222,7 +222,7 @@ async def test_wrong_requests_get_typed_errors_and_the_node_goes_on(node: NodePr
             with pytest.raises(error):
                 await caller.append(epoch, at, data)
             with pytest.raises(error):
-                await lane.append(caller.request(epoch, at, data))
+                await stream.append(caller.request(epoch, at, data))
         with pytest.raises(StaleEpoch) as caught:
             await client.log(1, START, 0)
         assert caught.value.details["promised_epoch"] == 2
@@ -295,18 +295,21 @@ async def test_a_full_disk_acknowledges_nothing_and_heals(
     node = NodeProcess("sn-1", small_disk, control[1])
     try:
         await started(node)
-        async with log_client(node.address) as client, lane_client(node.frames_port) as lane:
+        async with (
+            log_client(node.address) as client,
+            append_stream_client(node.frames_port) as stream,
+        ):
             await client.create(1, START)
-            at = await lane.append(client.request(1, START, bytes(1000)))
+            at = await stream.append(client.request(1, START, bytes(1000)))
             while at < START + (15 << 20):
-                at = await lane.append(client.request(1, at, bytes(1 << 20)))
+                at = await stream.append(client.request(1, at, bytes(1 << 20)))
             with pytest.raises(DiskFull):
-                await lane.append(client.request(1, at, bytes(1 << 20)))
+                await stream.append(client.request(1, at, bytes(1 << 20)))
             assert (await client.position(1)).scl == at
-            assert await lane.append(client.request(1, at, bytes(10))) == at + 10
+            assert await stream.append(client.request(1, at, bytes(10))) == at + 10
             grow = ["mount", "-o", "remount,size=60m", str(small_disk)]
             await asyncio.to_thread(subprocess.run, grow, check=True)
-            at = await lane.append(client.request(1, at + 10, bytes(1 << 20)))
+            at = await stream.append(client.request(1, at + 10, bytes(1 << 20)))
             assert at == START + 1010 + (16 << 20)
     finally:
         await asyncio.to_thread(node.stop, signal.SIGTERM)
@@ -377,14 +380,14 @@ async def test_bundles_by_grpc(node: NodeProcess) -> None:
 
 async def test_a_fence_tells_how_long_the_writer_was_silent(node: NodeProcess) -> None:
     await started(node)
-    async with log_client(node.address) as client, lane_client(node.frames_port) as lane:
+    async with log_client(node.address) as client, append_stream_client(node.frames_port) as stream:
         await client.create(1, START)
         before = time.monotonic()
-        await lane.append(client.request(1, START, b""))
+        await stream.append(client.request(1, START, b""))
         fences = [await client.fence(2) for _ in range(3)]
         for fence in fences:
             assert fence.writer_silent_ms <= (time.monotonic() - before) * 1000
         with pytest.raises(StaleEpoch):
-            await lane.append(client.request(1, START, b""))
+            await stream.append(client.request(1, START, b""))
         last = await client.fence(2)  # what it refused is no word of a writer's
         assert last.writer_silent_ms >= fences[-1].writer_silent_ms

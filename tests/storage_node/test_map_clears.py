@@ -73,11 +73,11 @@ def test_it_stops_at_what_is_not_its_own(stranger: int) -> None:
 
 
 def _made(parts: Indexed, view: IndexView, page: PageKey, lsn: int, *, noted: bool) -> bytes:
-    path = parts.materializer.path(view, page, Lsn(lsn), cached=False)
+    path = parts.materializer.chain(view, page, Lsn(lsn), cached=False)
     if not noted:
         path.clears = ()
     while not path.complete:
-        parts.materializer.walk(path, 7)
+        parts.materializer.replay(path, 7)
     return path.content
 
 
@@ -87,7 +87,7 @@ async def test_map_pages_are_the_same_from_memory_and_from_the_log(
     segment = make_segment(storage_config(tmp_path), recorded_run)
     end = recorded_run.snapshots[-1].lsn
     append(segment, recorded_run, end)
-    parts = Indexed(segment, fill_store(segment.layout.pages, recorded_run, segment.vault))
+    parts = Indexed(segment, fill_store(segment.layout.pages, recorded_run, segment.cipher))
     async with running(parts) as ingest:
         await ingest.wait_for(end, TIMEOUT_S)
     noted = compared = 0

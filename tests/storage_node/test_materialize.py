@@ -58,7 +58,7 @@ def indexed(
         config = replace(config, keys=new_keys(directory))
     segment = make_segment(config, recorded_run)
     append(segment, recorded_run, recorded_run.end)
-    parts = Indexed(segment, fill_store(segment.layout.pages, recorded_run, segment.vault))
+    parts = Indexed(segment, fill_store(segment.layout.pages, recorded_run, segment.cipher))
     yield parts
     parts.close()
 
@@ -210,7 +210,7 @@ async def test_a_flipped_bit_in_the_log_is_never_served(
     segment = make_segment(storage_config(tmp_path), recorded_run)
     lsn = recorded_run.snapshots[0].lsn
     append(segment, recorded_run, lsn)
-    parts = Indexed(segment, fill_store(segment.layout.pages, recorded_run, segment.vault))
+    parts = Indexed(segment, fill_store(segment.layout.pages, recorded_run, segment.cipher))
     async with running(parts) as ingest:
         await ingest.wait_for(lsn, TIMEOUT_S)
     with parts.index.view() as view:

@@ -24,7 +24,7 @@ from boreal.waiting import wait_until
 from storage_node.config import StorageConfig
 from storage_node.pages import process as page_process
 from storage_node.pages.process import PageProcess
-from tests.storage_node.page_stream_kit import page_lane_client
+from tests.storage_node.page_stream_kit import page_stream_client
 from tests.storage_node.page_volume_kit import (
     EPOCH,
     VOLUME,
@@ -116,26 +116,26 @@ async def test_killed_while_it_retires_log_it_continues(
     append(segment, recorded_run, last.lsn)
     with _running(config):
         await _import(config, recorded_run)
-    segment.shared.floor = last.lsn
+    segment.shared.gc_horizon = last.lsn
     chance = random.Random(4)
     for _ in range(8):
         with _running(config) as process:
-            before = segment.shared.retired
-            retired = Lsn(before + chance.randrange(2 << 20))
+            before = segment.shared.gc_cutoff
+            gc_cutoff = Lsn(before + chance.randrange(2 << 20))
             wait_s = chance.random() * 3
             async with _client(config) as stub:
                 request = storage_pb2.GetIndexStateRequest(volume=volume_ref(VOLUME, EPOCH))
                 await stub.GetIndexState(request, timeout=TIMEOUT_S, wait_for_ready=True)
             with suppress(AssertionError):
                 wait_until(
-                    lambda goal=retired: segment.shared.retired > goal,  # type: ignore[misc]
+                    lambda goal=gc_cutoff: segment.shared.gc_cutoff > goal,  # type: ignore[misc]
                     timeout_s=wait_s,
                     otherwise=AssertionError,
                 )
             os.kill(process.pid, 9)
             await process.ended()
     with _running(config):
-        _wait(lambda: segment.shared.floor - segment.shared.retired <= 5 << 20)
+        _wait(lambda: segment.shared.gc_horizon - segment.shared.gc_cutoff <= 5 << 20)
         for number in (1259, 1249, 1255, 2662):
             fork = RelationFork(1663, 5, number, Fork.MAIN)
             if fork in last.files:
@@ -150,7 +150,7 @@ async def _same_lsns(config: StorageConfig, fork: RelationFork, snapshot: Snapsh
         count=len(snapshot.files[fork]) // PAGE_BYTES,
         lsn=snapshot.lsn,
     )
-    async with page_lane_client(config.page_frames_port) as client:
+    async with page_stream_client(config.page_frames_port) as client:
         images = await client.images(client.begin(request))
     assert all(exists for each in images for exists in each.exists)
     pages = b"".join(each.pages for each in images)

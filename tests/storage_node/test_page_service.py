@@ -19,17 +19,17 @@ import pytest
 from boreal import errors
 from boreal.engines.postgres.pages import digest_pages
 from boreal.errors import BorealError
-from boreal.quorum import SIX_WAY, Bar
+from boreal.quorum import SIX_WAY, RejoinBarrier
 from boreal.rpc.edge import calling, fork_to_wire, make_server, open_channel, volume_ref
 from boreal.rpc.generated import storage_pb2, storage_pb2_grpc
 from boreal.types import PAGE_BYTES, Epoch, Fork, Lsn, RelationFork, VolumeId
 from storage_node.config import StorageConfig
 from storage_node.log.segment import Segment
 from storage_node.pages.direct import Tickets
-from storage_node.pages.page_stream import page_lane
+from storage_node.pages.page_stream import page_server
 from storage_node.pages.service import PageService
 from storage_node.pages.volume import PageVolumes
-from tests.storage_node.page_stream_kit import page_lane_client
+from tests.storage_node.page_stream_kit import page_stream_client
 from tests.storage_node.page_volume_kit import (
     EPOCH,
     VOLUME,
@@ -52,7 +52,7 @@ class Node:
     config: StorageConfig
     volumes: PageVolumes
     address: str
-    lane_port: int
+    stream_port: int
     stub: storage_pb2_grpc.StoragePagesAsyncStub
 
     async def import_pages(
@@ -82,7 +82,7 @@ class Node:
             count=count,
             lsn=lsn,
         )
-        async with page_lane_client(self.lane_port) as client:
+        async with page_stream_client(self.stream_port) as client:
             return await client.images(client.begin(request, timeout_s))
 
     async def digest(self, lsn: int, *ranges: tuple[RelationFork, int, int]) -> bytes:
@@ -126,16 +126,16 @@ async def _serving(config: StorageConfig) -> AsyncIterator[Node]:
         volumes = PageVolumes(config, tasks)
         storage_pb2_grpc.add_StoragePagesServicer_to_server(PageService(volumes, Tickets()), server)
         await server.start()
-        lane = page_lane(volumes, tasks)
-        lane_port = await lane.start("127.0.0.1", 0)
+        stream = page_server(volumes, tasks)
+        stream_port = await stream.start("127.0.0.1", 0)
         address = f"127.0.0.1:{port}"
         channel = open_channel(address)
         try:
             stub = storage_pb2_grpc.StoragePagesStub(channel)
-            yield Node(config, volumes, address, lane_port, stub)
+            yield Node(config, volumes, address, stream_port, stub)
         finally:
             await channel.close(None)
-            await lane.stop()
+            await stream.stop()
             await server.stop(None)
             await volumes.close()
 
@@ -162,7 +162,7 @@ async def test_pages_come_as_of_their_lsn(
     before = await node.pages(recorded_run.import_lsn, count=200)
     assert [len(images.exists) for images in before] == [128, 72]
     assert [images.first_block for images in before] == [0, 128]
-    exists = [there for images in before for there in images.exists]
+    exists = [present for images in before for present in images.exists]
     assert exists == [n < len(imported) // PAGE_BYTES for n in range(200)]
     content = b"".join(images.pages for images in before)
     assert content == imported + bytes(200 * PAGE_BYTES - len(imported))
@@ -217,9 +217,9 @@ async def test_a_copy_goes_on_as_its_source_does(
     await node.volumes.wake()
     while (indexed := (await node.state()).indexed_lsn) < segment.state.scl - 10 * PAGE_BYTES:
         await asyncio.sleep(0.01)
-    segment.shared.floor = Lsn(indexed)  # else the copy begins as the volume did
+    segment.shared.gc_horizon = Lsn(indexed)  # else the copy begins as the volume did
     async with _serving(storage_config(tmp_path / "copy")) as copy:
-        made = Segment.create_joining(copy.config.volume(VOLUME), segment.facts, segment.state)
+        made = Segment.create_joining(copy.config.volume(VOLUME), segment.metadata, segment.state)
         append(made, recorded_run, segment.state.scl)
         request = storage_pb2.CopyPagesRequest(
             volume=volume_ref(VOLUME, EPOCH), source=node.address
@@ -231,7 +231,7 @@ async def test_a_copy_goes_on_as_its_source_does(
         append(made, recorded_run, end)
         with pytest.raises(errors.NotIndexedYet, match="only being copied"):
             await copy.relations(end)
-        assert made.rejoin(Bar.of(SIX_WAY, [segment.state] * 3))
+        assert made.rejoin(RejoinBarrier.of(SIX_WAY, [segment.state] * 3))
         sizes = await node.relations(end)
         assert await copy.relations(end) == sizes
         assert copied.pages > 1000

@@ -23,14 +23,14 @@ from boreal.rpc.generated import common_pb2, storage_pb2
 from boreal.types import PAGE_BYTES, Epoch, Lsn, RelationFork
 from storage_node.framed import MAX_CONNECTIONS, FramedServer
 from storage_node.index.stored_run import StoredRun
-from storage_node.pages.page_stream import MAX_CALLS, MAX_REQUEST_BYTES, page_lane
-from storage_node.pages.reads import MAX_MESSAGE_BYTES, MAX_PAGES_A_CALL
+from storage_node.pages.page_stream import MAX_CALLS, MAX_REQUEST_BYTES, page_server
+from storage_node.pages.reads import MAX_MESSAGE_BYTES, MAX_PAGES_PER_CALL
 from storage_node.pages.volume import PageVolume, PageVolumes, Runs
-from tests.storage_node.page_stream_kit import PageLaneClient, page_lane_client
-from tests.support.waiting import TIMEOUT_S, until_async
+from tests.storage_node.page_stream_kit import PageStreamClient, page_stream_client
+from tests.support.waiting import until_async
 
 INDEXED = Lsn(1000)
-MAX_PAGES_A_MESSAGE = MAX_MESSAGE_BYTES // PAGE_BYTES
+MAX_PAGES_PER_MESSAGE = MAX_MESSAGE_BYTES // PAGE_BYTES
 
 
 class Volume:
@@ -58,7 +58,7 @@ class Volume:
     def runs(self, runs: Runs, lsn: Lsn) -> list[StoredRun]:
         return [self.run(fork, blocks, lsn) for fork, blocks in runs]
 
-    def stored(self, fork: RelationFork, blocks: range, lsn: Lsn, but_for: int) -> None:
+    def stored(self, fork: RelationFork, blocks: range, lsn: Lsn, max_missing: int) -> None:
         """All take redo."""
 
     def run(self, fork: RelationFork, blocks: Sequence[int], lsn: Lsn) -> StoredRun:
@@ -82,7 +82,7 @@ class Volumes:
         return cast("PageVolume", self._volume)
 
 
-class Lane:
+class StreamSpec:
     def __init__(self, volume: Volume, server: FramedServer, port: int) -> None:
         self.volume = volume
         self.server = server
@@ -90,11 +90,11 @@ class Lane:
 
 
 @pytest.fixture
-async def lane() -> AsyncIterator[Lane]:
+async def stream() -> AsyncIterator[StreamSpec]:
     volume = Volume()
     async with asyncio.TaskGroup() as tasks:
-        server = page_lane(cast("PageVolumes", Volumes(volume)), tasks)
-        yield Lane(volume, server, await server.start("127.0.0.1", 0))
+        server = page_server(cast("PageVolumes", Volumes(volume)), tasks)
+        yield StreamSpec(volume, server, await server.start("127.0.0.1", 0))
         await server.stop()
 
 
@@ -107,7 +107,7 @@ def ask(first: int = 1, count: int = 1, lsn: int = 1) -> storage_pb2.GetPagesReq
 LATER = INDEXED + 1
 
 
-async def check(client: PageLaneClient) -> None:
+async def check(client: PageStreamClient) -> None:
     """It still serves."""
     (images,) = await client.images(client.begin(ask(3)))
     assert images.pages == bytes([3]) * PAGE_BYTES
@@ -116,8 +116,8 @@ async def check(client: PageLaneClient) -> None:
 # --- calls --------------------------------------------------------------------------------------
 
 
-async def test_one_page_is_one_answer(lane: Lane) -> None:
-    async with page_lane_client(lane.port) as client:
+async def test_one_page_is_one_answer(stream: StreamSpec) -> None:
+    async with page_stream_client(stream.port) as client:
         answer = await client.answer(client.begin(ask(3)))
         assert answer.last
         assert answer.images == storage_pb2.PageImages(
@@ -127,53 +127,53 @@ async def test_one_page_is_one_answer(lane: Lane) -> None:
         assert (absent.pages, list(absent.exists)) == (bytes(PAGE_BYTES), [False])
 
 
-async def test_several_runs_come_by_one_call(lane: Lane) -> None:
+async def test_several_runs_come_by_one_call(stream: StreamSpec) -> None:
     request = ask(3)
     for first, count in ((1, 2), (5, 1)):
         request.more.add(fork=request.fork, first_block=first, count=count)
-    async with page_lane_client(lane.port) as client:
+    async with page_stream_client(stream.port) as client:
         images = await client.images(client.begin(request))
         assert [(each.first_block, len(each.exists)) for each in images] == [(3, 1), (1, 2), (5, 1)]
-        request.more.add(fork=request.fork, first_block=0, count=MAX_PAGES_A_CALL)
+        request.more.add(fork=request.fork, first_block=0, count=MAX_PAGES_PER_CALL)
         answer = await client.answer(client.begin(request))
-        assert error_from_wire(answer.error).message.startswith(f"{MAX_PAGES_A_CALL + 4} pages")
+        assert error_from_wire(answer.error).message.startswith(f"{MAX_PAGES_PER_CALL + 4} pages")
         await check(client)
 
 
-async def test_the_largest_call_comes_in_messages_that_pass(lane: Lane) -> None:
-    async with page_lane_client(lane.port) as client:
-        images = await client.images(client.begin(ask(0, MAX_PAGES_A_CALL)))
+async def test_the_largest_call_comes_in_messages_that_pass(stream: StreamSpec) -> None:
+    async with page_stream_client(stream.port) as client:
+        images = await client.images(client.begin(ask(0, MAX_PAGES_PER_CALL)))
     assert [each.first_block for each in images] == list(
-        range(0, MAX_MESSAGE_BYTES, MAX_PAGES_A_CALL)
+        range(0, MAX_MESSAGE_BYTES, MAX_PAGES_PER_CALL)
     )
-    assert all(len(each.exists) == MAX_PAGES_A_MESSAGE for each in images)
+    assert all(len(each.exists) == MAX_PAGES_PER_MESSAGE for each in images)
     largest = storage_pb2.PageAnswer(call=2**64 - 1, images=images[0], last=True)
     assert largest.ByteSize() <= MAX_FRAME_BYTES
 
 
-async def test_calls_are_answered_as_they_can_be(lane: Lane) -> None:
-    async with page_lane_client(lane.port) as client:
+async def test_calls_are_answered_as_they_can_be(stream: StreamSpec) -> None:
+    async with page_stream_client(stream.port) as client:
         late = client.begin(ask(lsn=LATER))
         quick = [client.begin(ask(block)) for block in range(1, 100)]
         for block, call in enumerate(quick, start=1):
             (images,) = await client.images(call)
             assert images.first_block == block
         assert late not in client.answered
-        lane.volume.reached.set()
+        stream.volume.reached.set()
         assert len(await client.images(late)) == 1
 
 
-async def test_a_page_does_not_wait_for_a_large_call_before_it(lane: Lane) -> None:
-    async with page_lane_client(lane.port) as client:
-        large, small = client.begin(ask(0, MAX_PAGES_A_CALL)), client.begin(ask(3))
+async def test_a_page_does_not_wait_for_a_large_call_before_it(stream: StreamSpec) -> None:
+    async with page_stream_client(stream.port) as client:
+        large, small = client.begin(ask(0, MAX_PAGES_PER_CALL)), client.begin(ask(3))
         assert (await client.answer(small)).last
-        assert lane.volume.pages_made <= MAX_PAGES_A_CALL  # answered in the middle of the other
-        assert len(await client.images(large)) == MAX_PAGES_A_CALL // MAX_PAGES_A_MESSAGE
-        assert lane.volume.pages_made == MAX_PAGES_A_CALL + 1
+        assert stream.volume.pages_made <= MAX_PAGES_PER_CALL  # answered in the middle of the other
+        assert len(await client.images(large)) == MAX_PAGES_PER_CALL // MAX_PAGES_PER_MESSAGE
+        assert stream.volume.pages_made == MAX_PAGES_PER_CALL + 1
 
 
-async def test_a_call_waits_no_longer_than_its_caller(lane: Lane) -> None:
-    async with page_lane_client(lane.port) as client:
+async def test_a_call_waits_no_longer_than_its_caller(stream: StreamSpec) -> None:
+    async with page_stream_client(stream.port) as client:
         with pytest.raises(errors.NotIndexedYet) as raised:
             await client.images(client.begin(ask(lsn=LATER), within_s=0.05))
         assert raised.value.details == {"indexed_lsn": INDEXED}
@@ -189,60 +189,60 @@ async def test_a_call_waits_no_longer_than_its_caller(lane: Lane) -> None:
     ],
 )
 async def test_a_failure_is_told_and_the_connection_goes_on(
-    lane: Lane, failure: Exception, told: type[BorealError]
+    stream: StreamSpec, failure: Exception, told: type[BorealError]
 ) -> None:
-    async with page_lane_client(lane.port) as client:
-        lane.volume.failure = failure
+    async with page_stream_client(stream.port) as client:
+        stream.volume.failure = failure
         with pytest.raises(told) as raised:
             await client.images(client.begin(ask()))
         assert raised.value.details == getattr(failure, "details", {})
-        lane.volume.failure = None
+        stream.volume.failure = None
         await check(client)
 
 
-async def test_a_call_that_is_taken_back_ends(lane: Lane) -> None:
-    async with page_lane_client(lane.port) as client:
+async def test_a_call_that_is_taken_back_ends(stream: StreamSpec) -> None:
+    async with page_stream_client(stream.port) as client:
         late = [client.begin(ask(lsn=LATER)) for _ in range(3)]
-        await until_async(lambda: lane.volume.waiting == 3)
+        await until_async(lambda: stream.volume.waiting == 3)
         client.cancel(late[1])
-        await until_async(lambda: lane.volume.waiting == 2)
+        await until_async(lambda: stream.volume.waiting == 2)
         client.cancel(client.begin(ask(lsn=LATER)))  # before it began
         client.cancel(99)  # never was
-        lane.volume.reached.set()
+        stream.volume.reached.set()
         await client.images(late[0])
         await client.images(late[2])
         await check(client)
         assert not client.answered
 
 
-async def test_calls_end_with_their_connection(lane: Lane) -> None:
-    async with page_lane_client(lane.port) as client:
+async def test_calls_end_with_their_connection(stream: StreamSpec) -> None:
+    async with page_stream_client(stream.port) as client:
         client.begin(ask(lsn=LATER))
-        await until_async(lambda: lane.volume.waiting == 1)
-    await until_async(lambda: lane.volume.waiting == 0 and not lane.server.open)
+        await until_async(lambda: stream.volume.waiting == 1)
+    await until_async(lambda: stream.volume.waiting == 0 and not stream.server.open)
 
 
-async def test_calls_end_with_the_server(lane: Lane) -> None:
-    async with page_lane_client(lane.port) as client:
+async def test_calls_end_with_the_server(stream: StreamSpec) -> None:
+    async with page_stream_client(stream.port) as client:
         call = client.begin(ask(lsn=LATER))
-        await until_async(lambda: lane.volume.waiting == 1)
-        await lane.server.stop()
+        await until_async(lambda: stream.volume.waiting == 1)
+        await stream.server.stop()
         with pytest.raises(EOFError):
             await client.answer(call)
-    assert lane.volume.waiting == 0
+    assert stream.volume.waiting == 0
 
 
 # --- bounds -------------------------------------------------------------------------------------
 
 
-async def test_more_calls_than_the_limit_are_refused(lane: Lane) -> None:
-    async with page_lane_client(lane.port) as client:
+async def test_more_calls_than_the_limit_are_refused(stream: StreamSpec) -> None:
+    async with page_stream_client(stream.port) as client:
         calls = [client.begin(ask(lsn=LATER)) for _ in range(MAX_CALLS)]
         with pytest.raises(errors.NotNow):
             await client.images(client.begin(ask()))
-        assert lane.volume.waiting == MAX_CALLS
+        assert stream.volume.waiting == MAX_CALLS
         client.cancel(calls[0])
-        await until_async(lambda: lane.volume.waiting == MAX_CALLS - 1)
+        await until_async(lambda: stream.volume.waiting == MAX_CALLS - 1)
         await check(client)
 
 
@@ -265,9 +265,9 @@ _GARBAGE = {
 
 @pytest.mark.parametrize(("data", "refusal"), _GARBAGE.values(), ids=_GARBAGE.keys())
 async def test_garbage_is_answered_and_hung_up_on(
-    lane: Lane, data: bytes, refusal: type[BorealError]
+    stream: StreamSpec, data: bytes, refusal: type[BorealError]
 ) -> None:
-    async with page_lane_client(lane.port) as good, page_lane_client(lane.port) as bad:
+    async with page_stream_client(stream.port) as good, page_stream_client(stream.port) as bad:
         await check(bad)
         bad.send(data)
         answer = await bad.answer(0)
@@ -275,53 +275,53 @@ async def test_garbage_is_answered_and_hung_up_on(
         with pytest.raises(EOFError):
             await bad.answer(0)
         await check(good)
-        await until_async(lambda: len(lane.server.open) == 1)
-        assert lane.volume.waiting == 0
+        await until_async(lambda: len(stream.server.open) == 1)
+        assert stream.volume.waiting == 0
 
 
-async def test_a_peer_that_does_not_read_has_little_made_for_it(lane: Lane) -> None:
-    async with page_lane_client(lane.port) as good, page_lane_client(lane.port) as slow:
-        calls = [slow.begin(ask(0, MAX_PAGES_A_CALL)) for _ in range(50)]
+async def test_a_peer_that_does_not_read_has_little_made_for_it(stream: StreamSpec) -> None:
+    async with page_stream_client(stream.port) as good, page_stream_client(stream.port) as slow:
+        calls = [slow.begin(ask(0, MAX_PAGES_PER_CALL)) for _ in range(50)]
         before = -1
-        while before != lane.volume.pages_made:  # until it stands still
-            before = lane.volume.pages_made
+        while before != stream.volume.pages_made:  # until it stands still
+            before = stream.volume.pages_made
             await check(good)
             before += 1  # the page of `check`
             for _ in range(50):
                 await asyncio.sleep(0)
-        made = lane.volume.pages_made
+        made = stream.volume.pages_made
         # A message of each, and what sockets, stream and write buffer hold.
-        assert made <= (50 + 32) * MAX_PAGES_A_MESSAGE
+        assert made <= (50 + 32) * MAX_PAGES_PER_MESSAGE
         await check(good)
         for each in calls:  # and when it reads, all of it comes
-            assert len(await slow.images(each)) == MAX_PAGES_A_CALL // MAX_PAGES_A_MESSAGE
+            assert len(await slow.images(each)) == MAX_PAGES_PER_CALL // MAX_PAGES_PER_MESSAGE
 
 
-async def test_connections_over_the_limit_are_closed(lane: Lane) -> None:
+async def test_connections_over_the_limit_are_closed(stream: StreamSpec) -> None:
     with ExitStack() as stack:
         for _ in range(MAX_CONNECTIONS):
             peer = stack.enter_context(socket.socket())
             peer.setblocking(False)
-            await asyncio.get_running_loop().sock_connect(peer, ("127.0.0.1", lane.port))
-        await until_async(lambda: len(lane.server.open) == MAX_CONNECTIONS)
-        async with page_lane_client(lane.port) as client:
+            await asyncio.get_running_loop().sock_connect(peer, ("127.0.0.1", stream.port))
+        await until_async(lambda: len(stream.server.open) == MAX_CONNECTIONS)
+        async with page_stream_client(stream.port) as client:
             with pytest.raises((EOFError, ConnectionError)):
                 await client.images(client.begin(ask()))
 
 
-async def test_a_taken_port_is_told(lane: Lane) -> None:
+async def test_a_taken_port_is_told(stream: StreamSpec) -> None:
     async with asyncio.TaskGroup() as tasks:
-        other = page_lane(cast("PageVolumes", Volumes(lane.volume)), tasks)
+        other = page_server(cast("PageVolumes", Volumes(stream.volume)), tasks)
         with pytest.raises(errors.BadUsage, match="cannot listen"):
-            await other.start("127.0.0.1", lane.port)
+            await other.start("127.0.0.1", stream.port)
 
 
-async def test_a_peer_whose_handshake_outlasts_the_stop_is_not_served(lane: Lane) -> None:
-    await lane.server.stop()
+async def test_a_peer_whose_handshake_outlasts_the_stop_is_not_served(stream: StreamSpec) -> None:
+    await stream.server.stop()
     ours, theirs = socket.socketpair()
     with theirs:
         transport, _ = await asyncio.get_running_loop().connect_accepted_socket(
-            lane.server.connection, ours
+            stream.server.connection, ours
         )
         assert transport.is_closing()
-        assert not lane.server.open
+        assert not stream.server.open

@@ -94,7 +94,7 @@ def entries_at_random(seed: int) -> None:
             layer.pages.add(key, entry)
         if chance.random() < 0.003:
             layer.end = Lsn(start - 8 * chance.randrange(min(50, start // 8)))
-            layer.cut_back()
+            layer.roll_back()
             kept = {key: [each for each in old if each < layer.end] for key, old in model.items()}
             model = {key: entries for key, entries in kept.items() if entries}
     assert layer.pages.has_hot == bool(hot)

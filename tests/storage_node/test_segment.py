@@ -33,7 +33,7 @@ from storage_node.shared_state import SharedState
 from tests.storage_node.segment_kit import change, log_file, new_segment, reopened
 
 START = Lsn(7 * WAL_SEGMENT_BYTES)
-FACTS = VolumeMetadata(system_identifier=42, start=START)
+METADATA = VolumeMetadata(system_identifier=42, start=START)
 
 
 @pytest.fixture
@@ -101,15 +101,15 @@ def test_the_page_process_can_tell_why_it_stopped(segment: Segment) -> None:
 
 def test_a_copy_is_sound_when_nothing_is_wrong_and_little_log_is_missing(segment: Segment) -> None:
     put(segment, bytes(1000))
-    assert segment.sound
+    assert segment.healthy
     for missing, sound in ((1000, True), (WAL_SEGMENT_BYTES, True), (WAL_SEGMENT_BYTES + 1, False)):
         with pytest.raises(LogGap):
             segment.stage(1, segment.state.scl + missing - 8, bytes(8), 0)
-        assert segment.sound is sound, missing
-    segment.nothing_further()
-    assert segment.sound
+        assert segment.healthy is sound, missing
+    segment.note_caught_up()
+    assert segment.healthy
     segment.stranded(Lsn(segment.state.scl + 1))
-    assert not segment.sound
+    assert not segment.healthy
 
 
 def test_a_damaged_state_is_not_believed(segment: Segment) -> None:
@@ -203,11 +203,11 @@ def test_any_order_of_appends_kills_and_new_writers(segment: Segment, seed: int)
         elif step == "kill":
             segment = reopened(segment)
         else:
-            cut = Lsn(max(lineage.last.start, end - choose.choice((0, 3, 8_192, 40_000))))
-            lineage = lineage.extended(Epoch(epoch + 1), cut)
+            truncate = Lsn(max(lineage.last.start, end - choose.choice((0, 3, 8_192, 40_000))))
+            lineage = lineage.extended(Epoch(epoch + 1), truncate)
             segment.fence(lineage.last.epoch)
             segment.adopt(lineage.last.epoch, lineage)
-            del model[cut - START :]
+            del model[truncate - START :]
         assert segment.state.scl == START + len(model)
         assert segment.state.lineage == lineage
         tail = Lsn(START + WAL_SEGMENT_BYTES - 120_000)
@@ -233,8 +233,8 @@ def config(tmp_path: Path) -> StorageConfig:
 def test_volumes_are_made_once_found_again_and_dropped(config: StorageConfig) -> None:
     volumes = Volumes(config)
     volume = VolumeId("v-1")
-    made = volumes.create(volume, Epoch(1), FACTS)
-    assert volumes.create(volume, Epoch(1), FACTS) is made
+    made = volumes.create(volume, Epoch(1), METADATA)
+    assert volumes.create(volume, Epoch(1), METADATA) is made
     with pytest.raises(VolumeMismatch):
         volumes.create(volume, Epoch(1), VolumeMetadata(system_identifier=43, start=START))
     made.fence(Epoch(3))
@@ -253,7 +253,7 @@ def test_volumes_are_made_once_found_again_and_dropped(config: StorageConfig) ->
 
 
 @pytest.mark.parametrize("missing", ["vdl", "lineage", "system_identifier"])
-def test_a_state_of_another_version_is_read_or_refused(segment: Segment, missing: str) -> None:
+def test_a_state_of_another_image_is_read_or_refused(segment: Segment, missing: str) -> None:
     fields = json.loads(segment.layout.state.read_bytes()[9:])
 
     def write(content: dict[str, object]) -> None:
@@ -271,13 +271,13 @@ def test_a_state_of_another_version_is_read_or_refused(segment: Segment, missing
 @pytest.mark.parametrize("name", ["", "..", "a/b", ".new-x", "x" * 64, "a\0b"])
 def test_a_volume_id_is_a_plain_name(config: StorageConfig, name: str) -> None:
     with pytest.raises(MalformedRequest):
-        Volumes(config).create(VolumeId(name), Epoch(1), FACTS)
+        Volumes(config).create(VolumeId(name), Epoch(1), METADATA)
 
 
 def test_one_broken_volume_does_not_hide_the_others(config: StorageConfig) -> None:
     volumes = Volumes(config)
     for name in ("good", "bad"):
-        volumes.create(VolumeId(name), Epoch(1), FACTS)
+        volumes.create(VolumeId(name), Epoch(1), METADATA)
     volumes.close()
     config.volume(VolumeId("bad")).state.write_bytes(b"garbage")
     volumes = Volumes(config)
@@ -288,9 +288,9 @@ def test_one_broken_volume_does_not_hide_the_others(config: StorageConfig) -> No
 
 @pytest.mark.parametrize("start", [0, 1, WAL_SEGMENT_BYTES + 8192])
 def test_a_log_starts_at_a_wal_segment(config: StorageConfig, start: int) -> None:
-    facts = VolumeMetadata(system_identifier=1, start=Lsn(start))
+    metadata = VolumeMetadata(system_identifier=1, start=Lsn(start))
     with pytest.raises(MalformedRequest):
-        Volumes(config).create(VolumeId("v"), Epoch(1), facts)
+        Volumes(config).create(VolumeId("v"), Epoch(1), metadata)
 
 
 # --- silence -----------------------------------------------------------------------------------
@@ -302,7 +302,7 @@ def test_silence_counts_from_the_last_word_of_a_writer(tmp_path: Path) -> None:
     segment = Segment(layout, clock=lambda: now[0])
     now[0] = 103.0
     assert segment.writer_silent_s == 3.0  # before, it may have been heard by another process
-    segment.heard_writer(with_data=False, pgmrpl=0)
+    segment.note_writer_append(with_data=False, pgmrpl=0)
     now[0] = 104.5
     assert segment.writer_silent_s == 1.5
     segment.fence(Epoch(5))

@@ -19,7 +19,7 @@ from boreal.types import PAGE_BYTES, BlockNumber, Fork, Lsn, PageKey, RelationFo
 from storage_node.index.entries import page_key
 from storage_node.index.imported_pages import Imported
 from storage_node.index.index_view import IndexView
-from storage_node.index.page_images import Refusal, refusal_row, version_row
+from storage_node.index.page_images import Refusal, image_row, refusal_row
 from storage_node.index.page_index import PageIndex
 from storage_node.index.stored_run import StoredRun
 from storage_node.pages.materialize import Materializer
@@ -47,7 +47,7 @@ def random_rows(chance: random.Random) -> list[tuple[bytes, bytes]]:
             for lsn in sorted(
                 chance.sample(range(START, START + 900, 8), chance.choice((0, 1, 4)))
             ):
-                row = version_row(key, lsn, page(chance), ENGINE.pages)
+                row = image_row(key, lsn, page(chance), ENGINE.pages)
                 if chance.random() < 0.05:
                     row = refusal_row(key, lsn, Refusal.UNKNOWN_RECORD, lsn)
                 elif chance.random() < 0.05:
@@ -126,4 +126,4 @@ def garbage() -> None:
         ]  # fmt: skip
         run = StoredRun(chance.randrange(1, 8), PAGE_BYTES)
         run.take(rows, first=0, since=0)
-        assert not any(run.there)
+        assert not any(run.present)

@@ -7,7 +7,7 @@ from itertools import count
 
 import pytest
 
-from storage_node.pages.throttle import TURN_S, Turns
+from storage_node.pages.throttle import SLICE_S, Throttle
 
 
 class Clock:
@@ -18,59 +18,59 @@ class Clock:
         return self.now
 
 
-def turns(reads: Callable[[], int] = lambda: 0) -> tuple[Turns, Clock, Clock]:
+def throttle(reads: Callable[[], int] = lambda: 0) -> tuple[Throttle, Clock, Clock]:
     wall, worked = Clock(), Clock()
-    return Turns(reads, wall, worked), wall, worked
+    return Throttle(reads, wall, worked), wall, worked
 
 
 def test_alone_it_never_rests() -> None:
-    mine, wall, worked = turns()
+    mine, wall, worked = throttle()
     for clock in (wall, worked):
-        clock.now += 1.5 * TURN_S
-    assert mine.over
-    assert mine.rest_s == 0
+        clock.now += 1.5 * SLICE_S
+    assert mine.slice_expired
+    assert mine.sleep_s == 0
 
 
 def test_the_longer_it_waits_the_longer_it_rests() -> None:
-    mine, wall, worked = turns()
+    mine, wall, worked = throttle()
     rests = []
     for waited in (1, 2, 3):
-        wall.now += 1.5 * TURN_S
-        worked.now += TURN_S / 10
-        assert mine.over
-        rests.append(mine.rest_s / waited)
+        wall.now += 1.5 * SLICE_S
+        worked.now += SLICE_S / 10
+        assert mine.slice_expired
+        rests.append(mine.sleep_s / waited)
     assert rests == pytest.approx([rests[0]] * 3)
-    assert rests[0] > TURN_S
+    assert rests[0] > SLICE_S
 
 
 def test_a_rest_is_bounded() -> None:
-    mine, wall, _ = turns()
+    mine, wall, _ = throttle()
     wall.now += 3600
-    assert 0 < mine.rest_s < 1
+    assert 0 < mine.sleep_s < 1
 
 
 async def test_it_rests_longer_while_pages_are_read() -> None:
     reads = [0]
-    mine, wall, worked = turns(lambda: reads[0])
+    mine, wall, worked = throttle(lambda: reads[0])
     for clock in (wall, worked):
-        clock.now += 1.5 * TURN_S
+        clock.now += 1.5 * SLICE_S
     reads[0] += 1
-    assert mine.rest_s > 10 * TURN_S
-    await mine.give_way()
-    assert mine.rest_s == 0
+    assert mine.sleep_s > 10 * SLICE_S
+    await mine.pause()
+    assert mine.sleep_s == 0
 
 
 async def test_a_turn_begins_after_the_rest() -> None:
-    mine, wall, _ = turns()
-    wall.now += 1.5 * TURN_S
-    await mine.give_way()
-    assert not mine.over
-    assert mine.rest_s == 0
+    mine, wall, _ = throttle()
+    wall.now += 1.5 * SLICE_S
+    await mine.pause()
+    assert not mine.slice_expired
+    assert mine.sleep_s == 0
 
 
 @pytest.mark.parametrize("patient", [True, False])
-async def test_beside_reads_only_work_that_has_time_takes_short_turns(patient: bool) -> None:
-    mine, wall, _ = turns(count().__next__)
-    await mine.give_way(patient=patient)
-    wall.now += TURN_S / 2
-    assert mine.over == patient
+async def test_beside_reads_only_work_that_has_time_takes_short_turns(may_sleep: bool) -> None:
+    mine, wall, _ = throttle(count().__next__)
+    await mine.pause(may_sleep=may_sleep)
+    wall.now += SLICE_S / 2
+    assert mine.slice_expired == may_sleep

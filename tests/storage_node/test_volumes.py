@@ -20,22 +20,24 @@ COUNT = 24
 def test_volumes_at_rest_are_looked_at_the_more_rarely_the_more_there_are(tmp_path: Path) -> None:
     config = storage_config(tmp_path)
     volumes, now = Volumes(config), [0.0]
-    facts = VolumeMetadata(system_identifier=7, start=Lsn(WAL_SEGMENT_BYTES))
+    metadata = VolumeMetadata(system_identifier=7, start=Lsn(WAL_SEGMENT_BYTES))
     for number in range(COUNT):
         layout = config.volume(VolumeId(f"vol-{number:02}"))
-        Segment.create(layout, Epoch(1), facts).close()
+        Segment.create(layout, Epoch(1), metadata).close()
         volumes.add(VolumeId(layout.root.name), Segment(layout, clock=lambda: now[0]))
     everybody = {volume for volume, _ in volumes}
-    assert {volume for volume, _ in volumes.in_turn(1)} == everybody  # as far as is known
+    assert {volume for volume, _ in volumes.due_for_tick(1)} == everybody  # as far as is known
     now[0] += 1000.0
     busy = volumes.find("vol-07")
     looks: Counter[str] = Counter()
     for turn in range(8 * COUNT):
-        busy.heard_writer(with_data=True, pgmrpl=0)
-        looks.update(volume for volume, _ in volumes.in_turn(turn))
+        busy.note_writer_append(with_data=True, pgmrpl=0)
+        looks.update(volume for volume, _ in volumes.due_for_tick(turn))
     assert looks.pop("vol-07") == 8 * COUNT
     assert looks == dict.fromkeys(everybody - {"vol-07"}, 8)  # not 24 times
     woken = volumes.find("vol-12")
-    woken.heard_writer(with_data=True, pgmrpl=0)
-    assert "vol-12" in {volume for volume, _ in volumes.in_turn(8)}  # a turn that is not for all
+    woken.note_writer_append(with_data=True, pgmrpl=0)
+    assert "vol-12" in {
+        volume for volume, _ in volumes.due_for_tick(8)
+    }  # a turn that is not for all
     volumes.close()

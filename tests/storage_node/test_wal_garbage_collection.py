@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import random
 import shutil
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
@@ -66,10 +66,10 @@ def delete(segment: Segment, files: list[Path]) -> None:
 
 def trimmed(segment: Segment, *, pgmrpl: int, redo: int | None = None) -> list[Path]:
     """Tell it the floors and have it trim; what it wants deleted."""
-    segment.heard_writer(with_data=True, pgmrpl=pgmrpl)
+    segment.note_writer_append(with_data=True, pgmrpl=pgmrpl)
     if redo is not None:
         segment.bundles.put_manifest(bundle(redo))
-    segment.raise_floor()
+    segment.raise_gc_horizon()
     return segment.trim()
 
 
@@ -79,7 +79,7 @@ def names(segment: Segment) -> list[str]:
 
 def hold_nothing(shared: SharedState) -> None:
     """Play a page process that has indexed all there will be and needs none of its log."""
-    shared.indexed = shared.retired = segment_at(100)
+    shared.indexed = shared.gc_cutoff = segment_at(100)
 
 
 @pytest.fixture
@@ -94,7 +94,7 @@ def segment(tmp_path: Path) -> Segment:
 
 def test_whole_segments_below_the_floor_go_and_stay_gone(segment: Segment) -> None:
     files = trimmed(segment, pgmrpl=segment_at(2.7), redo=segment_at(3.2))
-    assert segment.shared.floor == segment_at(2.7)
+    assert segment.shared.gc_horizon == segment_at(2.7)
     assert segment.state.start == segment.shared.start == segment_at(2)
     assert len(files) == 4  # two segments with their checksums
     with pytest.raises(BelowLogStart) as caught:
@@ -112,7 +112,7 @@ def test_whole_segments_below_the_floor_go_and_stay_gone(segment: Segment) -> No
 
 def test_without_a_bundle_nothing_goes(segment: Segment) -> None:
     assert trimmed(segment, pgmrpl=segment_at(3)) == []
-    assert segment.shared.floor == 0
+    assert segment.shared.gc_horizon == 0
 
 
 def test_without_a_word_of_the_writer_nothing_goes(segment: Segment) -> None:
@@ -132,23 +132,23 @@ def test_nothing_goes_that_is_not_known_to_be_durable(tmp_path: Path) -> None:
     segment.flush()
     trimmed(segment, pgmrpl=segment_at(3), redo=segment_at(3))
     assert segment.state.start == segment_at(1)
-    assert segment.shared.floor == segment_at(1.5)
+    assert segment.shared.gc_horizon == segment_at(1.5)
 
 
 def test_the_floor_never_falls(segment: Segment) -> None:
     trimmed(segment, pgmrpl=segment_at(3), redo=segment_at(2))
     trimmed(segment, pgmrpl=segment_at(1), redo=segment_at(1))
-    assert segment.shared.floor == segment_at(2)
+    assert segment.shared.gc_horizon == segment_at(2)
 
 
 def test_the_page_process_holds_the_log_it_needs(tmp_path: Path) -> None:
     segment = filled(new_segment(tmp_path, START), segment_at(3))
     pages = SharedState(segment.layout.shared)
     assert trimmed(segment, pgmrpl=segment_at(3), redo=segment_at(3)) == []
-    pages.retired = segment_at(1.9)
+    pages.gc_cutoff = segment_at(1.9)
     assert len(segment.trim()) == 2
     assert segment.state.start == segment_at(1)
-    pages.retired = segment_at(3)
+    pages.gc_cutoff = segment_at(3)
     segment.trim()
     assert segment.state.start == segment_at(3)  # all there is, and the log goes on
     filled(segment, segment_at(3.1))
@@ -157,9 +157,9 @@ def test_the_page_process_holds_the_log_it_needs(tmp_path: Path) -> None:
 
 
 def test_a_volume_is_found_made_though_its_log_begins_later(segment: Segment) -> None:
-    made = segment.facts
+    made = segment.metadata
     trimmed(segment, pgmrpl=segment_at(2), redo=segment_at(2))
-    assert reopened(segment).facts == made
+    assert reopened(segment).metadata == made
 
 
 def test_a_new_writer_cuts_above_what_was_dropped(segment: Segment) -> None:

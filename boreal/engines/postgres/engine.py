@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import cached_property
 
 from boreal.engines import POSTGRES
-from boreal.engines.interface import Engine, LogFormat, PageFormat, Redo
+from boreal.engines.interface import Engine, LogFormat, PageFormat, Redo, SettingRules
 
 
 class PostgresEngine:
@@ -30,10 +30,17 @@ class PostgresEngine:
     @cached_property
     def redo(self) -> Redo:
         """See `Engine.redo`."""
-        from boreal.engines.postgres.redo.dispatch import NativeRedo
+        from boreal.engines.postgres.redo.dispatch import RmgrRedo
         from boreal.engines.postgres.redo.postgres_redo import PostgresRedo
 
-        return PostgresRedo(NativeRedo())
+        return PostgresRedo(RmgrRedo())
+
+    @cached_property
+    def settings(self) -> SettingRules:
+        """See `Engine.settings`."""
+        from boreal.engines.postgres import settings
+
+        return settings
 
 
 ENGINE: Engine = PostgresEngine()

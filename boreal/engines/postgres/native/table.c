@@ -189,7 +189,7 @@ boreal_table_take(struct table *table, const struct scan *scan)
 
 /* Take out the entries from `end` on. */
 EXPORT void
-boreal_table_cut_back(struct table *table, uint64_t end)
+boreal_table_roll_back(struct table *table, uint64_t end)
 {
 	for (uint32_t place = 0; place < table->pages; place++) {
 		struct listed *page = &table->page[place];

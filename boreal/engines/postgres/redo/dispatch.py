@@ -56,7 +56,7 @@ _MANAGERS: Final[dict[Rmgr, _Manager]] = {
 }
 
 
-class NativeRedo:
+class RmgrRedo:
     """Implements `BlockRedo`."""
 
     def step(self, record: WalRecord, block: BlockRef) -> Step:
