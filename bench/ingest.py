@@ -117,7 +117,9 @@ class _Volume:
             if fork.fork is not Fork.FSM:
                 self.store.add(fork, 0, content)
         imported = self.store.finish(wal.import_lsn)
-        self.index = PageIndex.open(self.layout.pages / "index", imported, _ENGINE.pages, log_start=wal.start)
+        self.index = PageIndex.open(
+            self.layout.pages / "index", imported, _ENGINE.pages, log_start=wal.start
+        )
         self.log = self.segment.open_reader()
 
 

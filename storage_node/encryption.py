@@ -11,8 +11,8 @@ place is written.
 
     block    salt (16 bytes), number (8), the data encrypted, tag (16)
 
-**Sealed** are the log (storage_node.log.encrypted_file), the pages a volume began with and the stored
-versions (storage_node.index), the bundles' contents and manifests, and replication slots.
+**Sealed** are the log (storage_node.log.encrypted_file), the pages a volume began with and the
+stored versions (storage_node.index), the bundles' contents and manifests, and replication slots.
 
 **In clear** is what tells nothing of a row's content, but something of the work done: the state
 file (epochs, LSNs, the system identifier), the sizes and times of files, LSNs, the numbers of

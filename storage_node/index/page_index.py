@@ -301,8 +301,8 @@ class PageIndex:
         await self._write(work)
 
     async def pin_branch_point(self, branch: VolumeId, lsn: Lsn) -> None:
-        """Keep pages as of `lsn` and later ones until `unpin_branch_point`. BelowLogStart: some may be
-        gone."""
+        """Keep pages as of `lsn` and later ones until `unpin_branch_point`. BelowLogStart: some may
+        be gone."""
         if lsn < self._pending_lowest and lsn not in self.branch_points.values():
             raise BelowLogStart(
                 f"pages are kept as of {format_lsn(self._pending_lowest)} and later, not as of "

@@ -53,8 +53,8 @@ class Branching:
         on_made: Callable[[], None],
         on_news: Callable[[], None],
     ) -> None:
-        """`on_made` is called when there is a new volume or one less, `on_news` also when `branch_points`
-        are others; they must not wait."""
+        """`on_made` is called when there is a new volume or one less, `on_news` also when
+        `branch_points` are others; they must not wait."""
         self._volumes = volumes
         self._membership = membership
         self._config = config

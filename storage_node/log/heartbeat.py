@@ -89,8 +89,8 @@ class Heartbeat:
         branch_points: Callable[[], Iterable[control_pb2.PointAnswer]],
         news: asyncio.Event,
     ) -> None:
-        """`pages_served` tells whether the node has its page process, `branch_points` what it found where
-        branches are to begin; `news` is set when either or the volumes are others."""
+        """`pages_served` tells whether the node has its page process, `branch_points` what it found
+        where branches are to begin; `news` is set when either or the volumes are others."""
         self._branch_points = branch_points
         self._pages_served = pages_served
         self._config = config

@@ -86,7 +86,8 @@ def _remove_below(directory: Path, start: Lsn) -> None:
 
 
 class LogFile(Protocol):
-    """A segment file being written: a SegmentFile, or a EncryptedSegmentFile of an encrypted volume.
+    """A segment file being written: a SegmentFile, or a EncryptedSegmentFile of an encrypted
+    volume.
 
     What its marks are is its own business.
     """

@@ -68,8 +68,8 @@ class _Sweep:
 class IdleMaterializer:
     """Settles the layers of one volume's index. One task uses it.
 
-    Invariant: a page whose last record begins below `materialized_to` has a version that holds it, or is
-    gone, or could not be made.
+    Invariant: a page whose last record begins below `materialized_to` has a version that holds it,
+    or is gone, or could not be made.
     """
 
     def __init__(

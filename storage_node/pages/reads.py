@@ -32,7 +32,8 @@ def requested_runs(
 ) -> list[tuple[RelationFork, range]]:
     """The (fork, first block, count) asked for, as ranges of blocks.
 
-    MalformedRequest or OversizeRequest if they are not 1 to MAX_PAGES_PER_CALL pages that can exist.
+    MalformedRequest or OversizeRequest if they are not 1 to MAX_PAGES_PER_CALL pages that can
+    exist.
     """
     runs = []
     total = 0

@@ -71,7 +71,7 @@ class Copy:
     def ask(self, request: storage_pb2.AppendRequest) -> bytes:
         """The framed answer, by C where that can be."""
         asked = frame(request.SerializeToString())
-        answer = self.handler.take(self.segment, asked)
+        answer = self.handler.append_frame(self.segment, asked)
         if answer is not None:
             self.quick += 1
             return answer
@@ -158,7 +158,7 @@ def test_a_superseded_writer_is_refused(pair: tuple[Copy, Copy]) -> None:
     quick.ask(request)
     quick.segment.fence(Epoch(2))
     request.start_lsn, request.data = START + 500, log_at(START + 500, START + 900)
-    assert quick.handler.take(quick.segment, frame(request.SerializeToString())) is None
+    assert quick.handler.append_frame(quick.segment, frame(request.SerializeToString())) is None
     (response,), *_ = quick.handler.handle([request])
     assert response.error.code == "StaleEpoch"
 
@@ -191,11 +191,11 @@ def test_what_the_disk_refuses_does_not_count_and_can_be_sent_again(
     )
     asked = frame(request.SerializeToString())
     with refusing_writes(file.descriptor):
-        assert quick.handler.take(segment, asked) is None
+        assert quick.handler.append_frame(segment, asked) is None
         (response,), *_ = quick.handler.handle([request])
         assert "disk failed" in response.error.message
     assert segment.state.scl == reopened(segment).state.scl == middle
-    assert quick.handler.take(segment, asked) is not None
+    assert quick.handler.append_frame(segment, asked) is not None
     assert reopened(segment).reader.read(first, end) == log_at(first, end)
 
 

@@ -50,13 +50,13 @@ async def test_pages_left_out_by_a_full_disk_come_up_again(
 
     with monkeypatch.context() as patched:
         patched.setattr(parts.index, "store", full)
-        compaction._consider(pages * BUSY_HITS)
+        compaction._add_candidates(pages * BUSY_HITS)
         with pytest.raises(OSError, match="full"):
-            await compaction._shorten()
+            await compaction._shorten_chains()
     assert parts.index.image_count == 0
-    compaction._consider(pages * BUSY_HITS)
-    await compaction._shorten()
-    assert all(compaction._long_path(page) is None for page in pages)
+    compaction._add_candidates(pages * BUSY_HITS)
+    await compaction._shorten_chains()
+    assert all(compaction._long_chain(page) is None for page in pages)
     assert differences(parts, history.states[-1]) == []
     parts.close()
 
@@ -69,8 +69,8 @@ async def test_reads_get_in_between_looks_that_find_nothing_to_do(
     parts = history_volume(tmp_path, make_history(31, 8 * 1024, calm=True), quiet_s=1e9)
     gone = RelationFork(1663, 5, 999_999, Fork.MAIN)
     compaction = parts.compaction
-    compaction._consider([page_key(PageKey(gone, BlockNumber(n))) for n in range(9)] * BUSY_HITS)
-    shortening = asyncio.create_task(compaction._shorten())
+    compaction._add_candidates([page_key(PageKey(gone, BlockNumber(n))) for n in range(9)] * BUSY_HITS)
+    shortening = asyncio.create_task(compaction._shorten_chains())
     await asyncio.sleep(0)
     assert len(compaction._candidates) == 8
     await shortening

@@ -211,7 +211,7 @@ async def test_a_record_that_does_not_fit_holds_retirement_until_it_does(
         with parts.index.view() as view, pytest.raises(RedoFailed):
             parts.materializer.page(view, page, calm.wal.end)
         redo.stumbles_at = 0
-        parts.compaction._retire_at = 0.0
+        parts.compaction._collect_at = 0.0
         parts.compaction.wake()
         await until_async(lambda: parts.segment.shared.gc_cutoff > start)
         await settled(parts)
@@ -272,7 +272,7 @@ async def test_a_damaged_image_is_not_served_and_made_good_from_the_log(
     with parts.index.view() as view:
         found = view.image(page_key(page), history.wal.end)
         assert found is not None
-        assert not found.sound
+        assert not found.valid
         with pytest.raises(CorruptData):
             found.content(page)
         assert parts.materializer.page(view, page, history.wal.end) == expected

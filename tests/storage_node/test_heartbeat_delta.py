@@ -68,7 +68,7 @@ def test_a_control_plane_knows_what_whole_reports_would_have_told(seed: int) -> 
             continue
         if fate > 0.2:  # else it arrived, and news came before the answer
             node.answered(request)
-        known = {each.volume_id: each.scl for each in taken.sent.segments}
+        known = {each.volume_id: each.scl for each in taken.told.segments}
         assert known == node.segments
         assert {volume for volume, _ in taken.promised} == node.segments.keys()
         partial += request.rest_as_told

@@ -232,7 +232,7 @@ async def test_it_stops_when_log_comes(
     parts.index.materialized_to = Lsn(0)
     await until_async(lambda: idle_materializer.quiet)
     # Log that comes while its first turn is under way.
-    pause = idle_materializer._turns.pause
+    pause = idle_materializer._throttle.pause
     taken = 0
 
     async def log_comes() -> None:
@@ -241,7 +241,7 @@ async def test_it_stops_when_log_comes(
         parts.index.layer.end = Lsn(parts.index.layer.end + 8)
         await pause()
 
-    idle_materializer._turns.pause = log_comes  # type: ignore[method-assign,assignment]
+    idle_materializer._throttle.pause = log_comes  # type: ignore[method-assign,assignment]
     assert not await idle_materializer.run()
     assert taken == 1
     assert not await idle_materializer.run()

@@ -144,7 +144,7 @@ async def test_the_largest_call_comes_in_messages_that_pass(stream: StreamSpec) 
     async with page_stream_client(stream.port) as client:
         images = await client.images(client.begin(ask(0, MAX_PAGES_PER_CALL)))
     assert [each.first_block for each in images] == list(
-        range(0, MAX_MESSAGE_BYTES, MAX_PAGES_PER_CALL)
+        range(0, MAX_PAGES_PER_CALL, MAX_PAGES_PER_MESSAGE)
     )
     assert all(len(each.exists) == MAX_PAGES_PER_MESSAGE for each in images)
     largest = storage_pb2.PageAnswer(call=2**64 - 1, images=images[0], last=True)

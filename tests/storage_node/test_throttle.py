@@ -68,7 +68,7 @@ async def test_a_turn_begins_after_the_rest() -> None:
     assert mine.sleep_s == 0
 
 
-@pytest.mark.parametrize("patient", [True, False])
+@pytest.mark.parametrize("may_sleep", [True, False])
 async def test_beside_reads_only_work_that_has_time_takes_short_turns(may_sleep: bool) -> None:
     mine, wall, _ = throttle(count().__next__)
     await mine.pause(may_sleep=may_sleep)

@@ -108,5 +108,6 @@ def test_garbage_is_survived() -> None:
 def test_garbage_is_survived_under_address_sanitizer() -> None:
     run_sanitized(
         "boreal_native",
-        "from tests.wal.test_block_refs_at_random import scan_garbage; scan_garbage(library, 2, 500)",
+        "from tests.wal.test_block_refs_at_random import scan_garbage\n"
+        "scan_garbage(library, 2, 500)",
     )

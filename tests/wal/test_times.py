@@ -14,7 +14,8 @@ import pytest
 
 from boreal.engines.postgres.wal import Rmgr, XactInfo
 from boreal.engines.postgres.wal.stream import RecordStream
-from boreal.engines.postgres.wal.times import Before, before, ended_at
+from boreal.engines.interface import TimePoint
+from boreal.engines.postgres.wal.times import before, ended_at
 from boreal.types import PAGE_BYTES, Lsn
 from tests.support.exercised import exercised_log
 from tests.support.wal_builder import WalBuilder, body
@@ -52,15 +53,15 @@ class Log:
         self.read_bytes += end - start
         return self.data[start - self.start : end - self.start]
 
-    def before(self, unix_us: int) -> Before | None:
+    def before(self, unix_us: int) -> TimePoint | None:
         return before(self.read, self.start, self.end, unix_us)
 
-    def expected(self, unix_us: int) -> Before | None:
+    def expected(self, unix_us: int) -> TimePoint | None:
         if unix_us < self.ends[0][0]:
             return None
         last = max(end for time_us, _, end in self.ends if time_us <= unix_us)
         later = next((lsn for time_us, lsn, _ in self.ends if time_us > unix_us), None)
-        return Before(last, later or self.end, log_goes_on=later is not None)
+        return TimePoint(last, later or self.end, log_goes_on=later is not None)
 
 
 @pytest.mark.parametrize("transactions", [1, 2, 50])
@@ -98,7 +99,7 @@ def test_a_long_transaction_in_between() -> None:
         return data[start - builder.start : end - builder.start]
 
     found = before(reading, builder.start, builder.end, NOON_US + 30_000_000)
-    assert found == Before(committed, last, log_goes_on=True)
+    assert found == TimePoint(committed, last, log_goes_on=True)
     assert read < 3 * len(data)
 
 
@@ -115,4 +116,4 @@ def test_postgres_own_log() -> None:
 
     assert before(read, start, log.end, times[0] - 1) is None
     last = max(raw.end for raw in RecordStream(start).feed(data) if ended_at(raw) is not None)
-    assert before(read, start, log.end, max(times)) == Before(last, log.end, log_goes_on=False)
+    assert before(read, start, log.end, max(times)) == TimePoint(last, log.end, log_goes_on=False)
