@@ -65,11 +65,13 @@ async def test_reads_get_in_between_looks_that_find_nothing_to_do(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """There may be 100,000 of them, after a table was loaded and dropped."""
-    monkeypatch.setattr("storage_node.pages.throttle.TURN_S", 0.0)
+    monkeypatch.setattr("storage_node.pages.throttle.SLICE_S", 0.0)
     parts = history_volume(tmp_path, make_history(31, 8 * 1024, calm=True), quiet_s=1e9)
     gone = RelationFork(1663, 5, 999_999, Fork.MAIN)
     compaction = parts.compaction
-    compaction._add_candidates([page_key(PageKey(gone, BlockNumber(n))) for n in range(9)] * BUSY_HITS)
+    compaction._add_candidates(
+        [page_key(PageKey(gone, BlockNumber(n))) for n in range(9)] * BUSY_HITS
+    )
     shortening = asyncio.create_task(compaction._shorten_chains())
     await asyncio.sleep(0)
     assert len(compaction._candidates) == 8

@@ -15,12 +15,11 @@ from pathlib import Path
 
 import pytest
 
+from boreal.engines.interface import EntryKind
 from boreal.engines.postgres.engine import ENGINE
 from boreal.errors import CorruptData
 from boreal.types import BlockNumber, Fork, Lsn, PageKey, RelationFork
-from boreal.engines.interface import EntryKind
 from storage_node.index.entries import (
-
     kind_of,
     page_key,
     page_of_key,

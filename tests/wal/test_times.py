@@ -12,9 +12,9 @@ from itertools import pairwise
 
 import pytest
 
+from boreal.engines.interface import TimePoint
 from boreal.engines.postgres.wal import Rmgr, XactInfo
 from boreal.engines.postgres.wal.stream import RecordStream
-from boreal.engines.interface import TimePoint
 from boreal.engines.postgres.wal.times import before, ended_at
 from boreal.types import PAGE_BYTES, Lsn
 from tests.support.exercised import exercised_log
