@@ -1,13 +1,13 @@
-# Boreal's entry points. Each does the set-up it needs: a fresh machine wants only Python 3.11, its
-# venv module and make. Debian's own Python does Boreal's work in a sixth less CPU than one compiled
-# without profile-guided optimization, as pyenv does unless told to: it is preferred where it is.
+# Boreal's entry points. Each does its own setup: a fresh machine needs only Python 3.11, its venv
+# module and make. Debian's Python is preferred: it is built with profile-guided optimization and
+# uses a sixth less CPU than pyenv's default build.
 PYTHON ?= $(shell /usr/bin/python3.11 -c 'import ensurepip' 2>/dev/null && echo /usr/bin/python3.11 || echo python3)
 SEEDS  ?= 1,2,3,4,5,6,7,8,9,10
 MINUTES ?= 30
 AGAINST ?= local
 PORT    ?= 54330
 VENV   := .venv
-# Lists what it met, over all its tests: one process.
+# Runs in one process, because it reports the record types that all its tests covered.
 ORACLE := tests/redo/test_oracle.py
 BIN    := $(VENV)/bin
 STAMP  := $(VENV)/.installed
@@ -15,12 +15,15 @@ PIP    := $(BIN)/pip --quiet --disable-pip-version-check
 PACKAGES := aws_api boreal boreal_cli compute_node control_plane kubernetes_operator lab storage_node
 C_FILES := $(shell find $(PACKAGES) -name "*.[ch]")
 EXTRAS := dev,kubernetes$(shell command -v cc >/dev/null || echo ,compiler)
-POSTGRESQL := deploy/postgresql/.fetched
+PYTEST := $(BIN)/python -m pytest
+WORKERS := --numprocesses=5 --dist=loadscope --no-loadscope-reorder
+DOWNLOAD := $(BIN)/python -m boreal.engines.postgres.installation
+CLANG_FORMAT = $(BIN)/clang-format $(shell find $(PACKAGES) tests -name "*.[ch]")
 
-# A cluster is many short-lived Pythons: each would compile all of Boreal again.
+# A cluster starts many Python processes; each would compile all of Boreal again.
 unexport PYTHONDONTWRITEBYTECODE
 
-# What runs in containers; docker compose is a plugin or, on older systems, a program of its own.
+# Containers. docker compose is a plugin or, on older systems, a program of its own.
 IMAGE  ?= boreal:dev
 WHEELS := deploy/wheels
 SECRETS ?= deploy/secrets
@@ -28,10 +31,13 @@ CONTAINERS := control endpoints sn-1 sn-2 sn-3 sn-4 sn-5 sn-6 db-1 db-2 db-3 aws
 COMPOSE  = $(shell docker compose version >/dev/null 2>&1 && echo docker compose || echo docker-compose) \
            --file deploy/docker-compose.yml --project-name $${COMPOSE_PROJECT_NAME:-boreal}
 
-.PHONY: setup up down test long chaos lab simulate oracle check format bench soak failover lag readers proto clean
+.PHONY: test test-unit test-integration test-e2e test-safety test-packaging test-kubernetes
+.PHONY: setup constraints up down long chaos lab simulate oracle check format bench soak failover lag readers proto clean
 .PHONY: image kubernetes wheels secrets compose-up compose-clone compose-down containers
 
-setup: $(STAMP) $(POSTGRESQL)
+# A failed download is not fatal here: `make check` and `boreal up --postgres DIR` work without it.
+setup: $(STAMP)    ## install into .venv, build the C libraries, download PostgreSQL
+	@$(DOWNLOAD) || true
 
 $(STAMP): pyproject.toml constraints.txt CMakeLists.txt build_support/backend.py $(C_FILES)
 	@test -x $(BIN)/pip || $(PYTHON) -m venv --clear $(VENV)
@@ -41,10 +47,12 @@ $(STAMP): pyproject.toml constraints.txt CMakeLists.txt build_support/backend.py
 	@$(BIN)/python -m compileall -q $(PACKAGES)
 	@touch $@
 
-$(POSTGRESQL): deploy/postgresql/fetch.py $(STAMP)
-	@echo "fetching PostgreSQL 16 from conda-forge ..."
-	@$(BIN)/python $< || echo "that failed: until \`$(BIN)/python $<\` can fetch it, there is one without contrib"
-	@touch $@
+constraints:       ## pin the newest versions that pyproject.toml allows
+	@$(PYTHON) -m venv --clear build/constraints
+	@build/constraints/bin/pip install --quiet '.[dev,kubernetes,container,compiler]'
+	@sed -i '2,$$d' constraints.txt
+	@build/constraints/bin/pip freeze --exclude boreal >> constraints.txt
+	@rm -rf build/constraints
 
 up: setup          ## start a cluster (ARGS="--port N --data-dir DIR")
 	@$(BIN)/boreal up $(ARGS)
@@ -54,30 +62,51 @@ down: setup        ## stop it
 
 test: setup        ## the test suite, or part of it (ARGS="tests/quorum -k name")
 ifdef ARGS
-	@$(BIN)/python -m pytest $(ARGS)
+	@$(PYTEST) $(ARGS)
 else
-	@$(BIN)/python -m pytest --numprocesses=5 --dist=loadscope --no-loadscope-reorder
+	@$(PYTEST) $(WORKERS)
 endif
 
+test-unit: setup   ## the tests that start no child process
+	@$(PYTEST) tests/unit --numprocesses=2 --dist=loadscope $(ARGS)
+
+test-integration: setup  ## the tests of single services and of PostgreSQL, with real processes
+	@$(PYTEST) tests/integration $(WORKERS) $(ARGS)
+
+test-e2e: setup    ## the tests of whole clusters
+	@$(PYTEST) tests/e2e $(WORKERS) $(ARGS)
+
+test-safety: setup ## the long tests of durability and fencing
+	@$(PYTEST) -m safety $(ARGS)
+
+test-packaging: setup  ## install a wheel and a git URL as an ordinary user, and start a cluster
+	@$(PYTEST) -m packaging $(ARGS)
+
+test-kubernetes: setup  ## the operator and the Kubernetes runtime against a real API server
+	@$(BIN)/python -m tests.kubernetes.programs
+	@$(PYTEST) tests/kubernetes -n0 -m apiserver $(ARGS)
+
 long: setup        ## the tests that take too long for every run
-	@$(BIN)/python -m pytest -m long --numprocesses=3 --dist=loadscope
+	@$(PYTEST) -m long --numprocesses=3 --dist=loadscope
 
 containers: setup  ## the test of the containers: builds, runs, breaks and removes a cluster of them
-	@$(BIN)/python -m pytest -m containers $(ARGS)
+	@$(PYTEST) -m containers $(ARGS)
 
 check: setup       ## format, lint, types, imports, stubs
 	@$(BIN)/ruff format --check --quiet .
 	@$(BIN)/ruff check --quiet .
+	@# TEMPORARY, until all C is formatted: $(CLANG_FORMAT) --dry-run --Werror
 	@$(BIN)/mypy
 	@$(BIN)/lint-imports --no-logo
 	@$(BIN)/python proto/generate.py --check
 
-format: setup      ## let ruff put the code into shape
+format: setup      ## format Python and C
+	@$(CLANG_FORMAT) -i
 	@$(BIN)/ruff format --quiet .
 	@$(BIN)/ruff check --quiet --fix .
 
 chaos: setup       ## many seeds of random failures (SEEDS=1,2,3)
-	@BOREAL_CHAOS_SEEDS=$(SEEDS) $(BIN)/python -m pytest tests/cluster/test_chaos.py -q -s
+	@$(BIN)/boreal experiment run chaos --seed $(SEEDS)
 
 lab: setup         ## every experiment that comes with Boreal (ARGS="--seed 2", AGAINST=compose)
 	@$(BIN)/boreal experiment run --against $(AGAINST) $(ARGS) \
@@ -90,18 +119,20 @@ simulate: setup    ## the simulators of the quorum and the control plane (SEEDS=
 oracle: setup      ## redo against PostgreSQL, many seeds of random SQL (SEEDS=1,2,3)
 	@BOREAL_REDO_SEEDS=$(SEEDS) $(BIN)/python -m pytest $(ORACLE) -q
 
-image: $(POSTGRESQL)  ## the image of every process (IMAGE=boreal:dev)
+image: $(STAMP)    ## the image of every process (IMAGE=boreal:dev)
+	@$(DOWNLOAD) $(WHEELS)/postgresql
 	docker build --force-rm --tag $(IMAGE) --file deploy/Dockerfile .
 
-wheels: setup      ## what the image needs of PyPI, for builds without one (Linux, Python 3.11)
+wheels: setup      ## the packages for building the image without PyPI (Linux, Python 3.11)
 	@$(BIN)/python -c 'import sys; sys.version_info[:2] == (3, 11) or sys.exit("Python 3.11 is needed: it is the image'"'"'s")'
 	@rm -f $(WHEELS)/*.whl
-	@$(BIN)/pip wheel --quiet --disable-pip-version-check --wheel-dir $(WHEELS) '.[container,compiler,kubernetes]' 'setuptools>=77'
+	@$(PIP) wheel --wheel-dir $(WHEELS) --constraint constraints.txt \
+		'.[container,compiler,kubernetes]' 'scikit-build-core<2' cmake ninja
 	@rm -f $(WHEELS)/boreal-*.whl
 
-# Readable by all within a directory that is closed: containers have an account of their own. At
-# 127.0.16.128 clients find the readers, too, at the writer's port: AWS has one port for both.
-secrets: setup     ## what the containers must not share with others, made once
+# The files are world-readable inside a closed directory, because containers have their own account.
+# 127.0.16.128 is the reader endpoint on the writer's port: AWS has one port for both.
+secrets: setup     ## password, certificates and access keys for the containers, made once
 	@test -d $(SECRETS) || mkdir -m 0700 $(SECRETS)
 	@test -e $(SECRETS)/master-password || $(BIN)/python -c 'import secrets; print(secrets.token_hex(16))' > $(SECRETS)/master-password
 	@chmod 0444 $(SECRETS)/master-password
@@ -111,7 +142,7 @@ secrets: setup     ## what the containers must not share with others, made once
 	@chmod -R a+rX $(SECRETS)/tls/*/
 
 kubernetes: image  ## on three machines of kind: clusters come and go, machines die (ARGS="-k clone")
-	@$(BIN)/python -m pytest tests/kubernetes -n0 -m kubernetes -q -s $(ARGS)
+	@$(PYTEST) tests/kubernetes -n0 -m kubernetes -q -s $(ARGS)
 
 compose-up: image secrets  ## a cluster in containers (COMPOSE_PROFILES=observe: with Prometheus and Grafana)
 	$(COMPOSE) up --detach
@@ -143,9 +174,9 @@ lag: setup         ## how far readers are behind a steady load (ARGS="--rate 500
 readers: setup     ## how soon a new reader answers (ARGS="--mb 500 --readers 3")
 	@$(BIN)/python -m bench.readers $(ARGS)
 
-proto: setup       ## regenerate boreal/rpc from proto/
+proto: setup       ## regenerate boreal/rpc/generated from proto/
 	@$(BIN)/python proto/generate.py
 
-clean:             ## stop the cluster, forget the installation
+clean:             ## stop the cluster, remove .venv; the downloaded PostgreSQL stays in the cache
 	@test ! -x $(BIN)/boreal || $(BIN)/boreal down
-	rm -rf $(VENV) deploy/postgresql/installed $(POSTGRESQL)
+	rm -rf $(VENV) build $(WHEELS)/postgresql*

@@ -1,4 +1,4 @@
-"""Before a start: the cluster's configuration, made or brought up to date, and its ports usable."""
+"""Preparation for `boreal up`: check prerequisites and ports, then save the configuration."""
 
 from __future__ import annotations
 
@@ -7,7 +7,9 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
-from boreal.engines.postgres.installation import settle
+from boreal import libraries
+from boreal.engines.postgres.binaries import Account
+from boreal.engines.postgres.installation import obtain, resolve
 from boreal.errors import BadUsage
 from boreal.local import cluster, ports
 from boreal.local.cluster import ClusterConfig
@@ -26,7 +28,7 @@ _AS_ASKED = ("history_bytes", "history_s", "cache_bytes", "insecure")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class UpOptions:
-    """What `up` was asked for. None: as it is, or for a new cluster the default."""
+    """The options of `boreal up`. None keeps the current value, or the default if there is none."""
 
     data_dir: Path
     postgres_port: int | None = None
@@ -34,44 +36,46 @@ class UpOptions:
     reader_port: int | None = None
     """The reader endpoint's; by default the one after the writer endpoint's."""
     readers: int | None = None
-    """How many readers there are to be at least."""
+    """The minimum number of readers."""
     retain_log_mib: int | None = None
     history_bytes: int | None = None
-    """Log that the cluster can go back over."""
+    """WAL retained for point-in-time restore and backtrack."""
     history_s: int | None = None
-    """How long that is kept at the most, 0 for as long as there is room."""
+    """The maximum age of that WAL; 0 for no limit."""
     cache_bytes: int | None = None
     """Bound on an instance's local pages, 0 for none."""
     settings: Mapping[str, str] = field(default_factory=dict)
-    """Of PostgreSQL."""
+    """PostgreSQL parameters."""
     insecure: bool | None = None
-    """Whether its processes are to talk unencrypted."""
+    """Whether to run without TLS."""
     page_copies: int | None = None
-    """How many of the six storage nodes are to make pages: all, or three."""
+    """How many of the six storage nodes materialize pages: all, or three."""
     encrypt: bool = False
-    """Whether the storage nodes of a new cluster are to encrypt what they keep."""
+    """Whether a new cluster is encrypted at rest."""
     master_key: Path | None = None
-    """The file with the key for that, instead of one in the cluster's directory."""
+    """The master key file, instead of one in the cluster's directory."""
     postgres: str | None = None
     """The PostgreSQL 16 its instances are to run: a directory, or `bundled`."""
 
 
 def former(data_dir: Path) -> ClusterConfig | None:
-    """The configuration so far; None if there is no cluster yet."""
+    """The saved configuration; None if there is no cluster yet."""
     return cluster.load(data_dir) if (data_dir / "cluster.json").exists() else None
 
 
 def settle_config(
     options: UpOptions, processes: LocalProcesses, reporter: Reporter
 ) -> ClusterConfig:
-    """The configuration to start with, saved. BadUsage if a port it needs is taken."""
+    """Apply the options and save the result. BadUsage if the cluster cannot start with them."""
     before = former(options.data_dir)
+    postgres = postgres_of(options, before)
+    check_prerequisites(postgres, before.engine_dir if before else options.data_dir)
     config = _with_ports(before, options, processes) if before else _new(options)
     config = cluster.with_readers(config, options.readers or 0)
     config = replace(config, retain_log_mib=options.retain_log_mib or config.retain_log_mib)
     asked = {name: getattr(options, name) for name in _AS_ASKED}
     config = replace(config, **{name: value for name, value in asked.items() if value is not None})
-    config = replace(config, postgres=postgres_of(options, before))
+    config = replace(config, postgres=postgres)
     copies = sum(entry.keeps_pages for entry in config.storage)
     config = replace(config, master_key=_master_key(options, before))
     if options.page_copies not in {None, copies}:
@@ -84,12 +88,14 @@ def settle_config(
     if before and before.insecure is not config.insecure:
         _check_stopped(before, processes)
     if before and not any(processes.status(name).alive for name in config.names):
-        # What is left of processes that died would bring them back by their former command lines.
+        # The records of dead processes would restart them with their old command lines.
         processes.stop(*processes.names())
         _await_ports(config, config.names)
         config, moved = cluster.with_free_ports(config)
         for old, new in moved.items():
-            reporter.notice(f"internal port {old} was taken by somebody else; using {new} instead")
+            reporter.notice(
+                f"internal port {old} was taken by another program; using {new} instead"
+            )
     if before:
         _check_ports(config, processes)
     certify(config)
@@ -99,12 +105,20 @@ def settle_config(
 
 
 def postgres_of(options: UpOptions, before: ClusterConfig | None) -> str:
-    """The PostgreSQL to run: as asked, else as before; BadUsage if that cannot be."""
-    return before.postgres if before and not options.postgres else settle(options.postgres)
+    """The PostgreSQL to run: the requested one, else the recorded one. BadUsage if unusable."""
+    return before.postgres if before and not options.postgres else resolve(options.postgres)
+
+
+def check_prerequisites(postgres: str, engine_dir: Path) -> None:
+    """Download PostgreSQL if necessary. BadUsage if the processes would lack anything."""
+    for name in ("boreal_native", "boreal_redo", "boreal_append", "boreal_shim", "boreal_module"):
+        libraries.path(name)
+    Account.unprivileged()
+    obtain(postgres, engine_dir)
 
 
 def _master_key(options: UpOptions, before: ClusterConfig | None) -> str:
-    """Where the master key is from now on; empty if there is none."""
+    """The master key path to record; empty for an unencrypted cluster."""
     wanted = options.encrypt or options.master_key is not None
     if before and wanted and not before.encrypted:
         raise BadUsage(
@@ -128,7 +142,7 @@ def _master_key(options: UpOptions, before: ClusterConfig | None) -> str:
 
 def _new(options: UpOptions) -> ClusterConfig:
     port = options.postgres_port or cluster.POSTGRES_PORT
-    _check_two(port, options.reader_port)
+    _check_distinct(port, options.reader_port)
     _check_endpoint_free(options.data_dir, port, "--port")
     if options.reader_port:
         _check_endpoint_free(options.data_dir, options.reader_port, "--reader-port")
@@ -143,14 +157,12 @@ def _new(options: UpOptions) -> ClusterConfig:
 def _with_ports(
     config: ClusterConfig, options: UpOptions, processes: LocalProcesses
 ) -> ClusterConfig:
-    """As asked, of a cluster that exists. The reader endpoint follows a writer endpoint that moves,
-    unless it was asked for elsewhere.
-    """
+    """Apply --port and --reader-port. By default the reader endpoint moves with the writer's."""
     port = options.postgres_port or config.postgres_port
     moves = port != config.postgres_port
     follows = cluster.reader_port_for(port) if moves else config.reader_port
     reader_port = options.reader_port or follows
-    _check_two(port, reader_port)
+    _check_distinct(port, reader_port)
     if (port, reader_port) == (config.postgres_port, config.reader_port):
         return config
     if processes.status(ENDPOINTS).alive:
@@ -178,13 +190,13 @@ def _check_instances_stopped(config: ClusterConfig, processes: LocalProcesses) -
         )
 
 
-def _check_two(port: int, reader_port: int | None) -> None:
+def _check_distinct(port: int, reader_port: int | None) -> None:
     if port == reader_port:
         raise BadUsage(f"port {port} cannot be both endpoints': choose another --reader-port")
 
 
 def _check_ports(config: ClusterConfig, processes: LocalProcesses) -> None:
-    """BadUsage if a process that is to be started would find a port of its taken."""
+    """BadUsage if a port of a stopped process is taken."""
     missing = [name for name in config.names if not processes.status(name).alive]
     _await_ports(config, missing)
     for name in missing:
@@ -201,7 +213,7 @@ def _check_ports(config: ClusterConfig, processes: LocalProcesses) -> None:
 
 
 def _await_ports(config: ClusterConfig, names: Sequence[str]) -> None:
-    """Give what was just killed the moment it needs to let go of its ports."""
+    """Wait briefly for processes that were just killed to release their ports."""
     awaited = [port for name in names for port in ports_of(config, name)]
     try:
         wait_until(
@@ -210,7 +222,7 @@ def _await_ports(config: ClusterConfig, names: Sequence[str]) -> None:
             otherwise=TimeoutError,
         )
     except TimeoutError:
-        return  # whose port it is and what to do about it, the caller knows
+        return  # the caller reports the port
 
 
 def _check_endpoint_free(data_dir: Path, port: int, option: str) -> None:

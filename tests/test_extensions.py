@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from boreal.engines.postgres.extensions import RULINGS, control_file, script
-from boreal.engines.postgres.installation import bundled, wheel
+from boreal.engines.postgres.extensions import POLICIES, control_file, script
+from boreal.engines.postgres.installation import bundled, from_pypi
 
 _HARMLESS = ("ALTER", "COMMENT", "CREATE", "DROP", "GRANT", "REVOKE")
 """What defines things and calls none of them; but see CREATE TABLE AS."""
@@ -20,10 +20,10 @@ _HARMLESS = ("ALTER", "COMMENT", "CREATE", "DROP", "GRANT", "REVOKE")
 def scripts() -> dict[str, list[Path]]:
     """Those of our trusted extensions, as far as they are installed."""
     found: dict[str, list[Path]] = {}
-    for home, share in {(each.home, each.share) for each in (bundled(), wheel())}:
+    for home, share in {(each.home, each.share) for each in (bundled(), from_pypi())}:
         for path in sorted((home / share / "extension").glob("*.sql")):
             name = path.name.partition("--")[0]
-            if name in RULINGS and RULINGS[name].trusted:
+            if name in POLICIES and POLICIES[name].trusted:
                 found.setdefault(name, []).append(path)
     return found
 
@@ -61,7 +61,7 @@ def test_what_only_superusers_may_use_stays_theirs(name: str) -> None:
     assert script(name, text) == text
 
 
-def test_a_creator_may_use_what_he_created() -> None:
+def test_a_creator_may_use_what_it_created() -> None:
     revoked = "REVOKE ALL ON FUNCTION verify_heapam(regclass,\n  boolean)\nFROM PUBLIC;"
     granted = "GRANT EXECUTE ON FUNCTION verify_heapam(regclass,\n  boolean) TO @extowner@;"
     assert script("amcheck", revoked) == f"{revoked}\n{granted}"

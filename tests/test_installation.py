@@ -21,7 +21,7 @@ from boreal.engines.postgres.installation import (
     bundled,
     lay_out,
     locate,
-    settle,
+    resolve,
 )
 from boreal.errors import BadUsage
 from tests.support.packaged import package
@@ -57,7 +57,6 @@ def test_debians_package_runs(open_directory: Path) -> None:
         assert all(str(server.engine.home.parents[2]) in path for (path,) in config)
 
 
-@pytest.mark.skipif(not bundled().padded, reason="conda-forge's is not here: make setup")
 def test_condas_runs_from_another_place(open_directory: Path) -> None:
     installed = open_directory / "closed" / "installed"
     installed.parent.mkdir(mode=0o700)
@@ -96,21 +95,21 @@ def test_shared_files_are_found_where_packagers_put_them(tmp_path: Path, share: 
 def test_another_version_is_refused(tmp_path: Path, version: str) -> None:
     put(tmp_path, "share/postgres.bki", version=version)
     with pytest.raises(BadUsage, match=r"PostgreSQL 1.*runs on version 16.*`bundled`"):
-        settle(str(tmp_path))
+        resolve(str(tmp_path))
 
 
 def test_what_is_no_postgresql_is_refused(tmp_path: Path) -> None:
     with pytest.raises(BadUsage, match="directory that has its bin"):
-        settle(str(tmp_path))
+        resolve(str(tmp_path))
     put(tmp_path)
     with pytest.raises(BadUsage, match=r"no postgres\.bki"):
-        settle(str(tmp_path))
+        resolve(str(tmp_path))
     (tmp_path / "bin" / "postgres").write_text("#!/bin/sh\necho no library >&2; exit 127\n")
     with pytest.raises(BadUsage, match="does not run: no library"):
-        settle(str(tmp_path))
+        resolve(str(tmp_path))
 
 
-def test_without_a_word_it_is_the_systems_if_there_is_one() -> None:
+def test_the_default_is_the_systems_if_there_is_one() -> None:
     installed = (SYSTEM / "bin" / "postgres").exists()
-    assert settle(None) == (str(SYSTEM) if installed else BUNDLED)
-    assert settle(BUNDLED) == BUNDLED
+    assert resolve(None) == (str(SYSTEM) if installed else BUNDLED)
+    assert resolve(BUNDLED) == BUNDLED

@@ -1,38 +1,9 @@
-"""The page shim: what it promises, and how it is built.
+"""Environment and installation of the shim, a library that is LD_PRELOADed into PostgreSQL 16.
 
-A library that is LD_PRELOADed into stock PostgreSQL 16. Its parts:
-
-`boreal_shim.c`: with `SOCKET_VARIABLE` set to the path of the agent's unix socket it turns PGDATA's
-relation files into a cache of the volume: a block that reads as all zeros is asked for
-(`pages.service` answers), alone or, when misses follow one another, with those after
-it; what PostgreSQL says it will read soon is passed on as a hint; and truncations are reported.
-What it cannot get is EIO, never zeros.
-
-`asking.c`: what is said with the agent. `direct.c`: the way past it, to a storage node
-(`pages.direct`), by `line.c`. `foreseen.c`: hinted pages that come that way together.
-
-`waiting.c`: what ends a wait for the agent, which has no limit of time.
-
-`shelf.c`: pages that the agent laid out for all processes (`pages.shared_prefetch_cache`) are not
-asked for.
-
-`kept.c`: an account of writes, by which the next life judges the files (`cache_reuse`).
-
-`throttle.c`: the bound on processor time (`compute_node.engines.postgres.server.capacity`).
-
-`connections.c`: with `HANDOVER_VARIABLE` set to the path of a unix socket on which PostgreSQL
-listens, what is accepted there are the connections that an endpoint hands over
-(`control_plane.endpoints`); and where there is a lease beside the page socket
-(`compute_node.lease`), the messages of clients are held back while it has run out.
-
-`decoding.c`: what subscribers are sent is durable, and so is what a subscription here confirms.
-
-`slots.c`: by a LOAD of the library PostgreSQL gets, and loses, replication slots while it runs.
-
-`tls.c`: with a certificate, a key and the name of OpenSSL's library, clients that ask for TLS get
-it, whether PostgreSQL was built for that or not. `openssl.c` loads the library.
-
-Without its variables it does nothing.
+With `SOCKET_VARIABLE` set, the shim turns the relation files in PGDATA into a cache of the volume:
+a block that reads as all zeros is fetched from storage, and a failed fetch is EIO, never zeros. It
+also accepts connections that the endpoints hand over, enforces the lease, and limits CPU time.
+Without its variables it does nothing. Each C file opens with a description of its part.
 """
 
 from __future__ import annotations
@@ -52,15 +23,15 @@ SOCKET_VARIABLE = "BOREAL_PAGE_SOCKET"
 PARENT_VARIABLE = "BOREAL_PARENT_PID"
 """If set, the process that starts PostgreSQL; when it dies, the kernel sends PostgreSQL SIGQUIT."""
 LIMITED_VARIABLE = "BOREAL_CACHE_LIMITED"
-"""If set, the agent evicts pages from files in use (`pages.cache`): mind its locks."""
+"""If set, the agent evicts pages from files in use (`pages.cache`), so reads take locks."""
 HANDOVER_VARIABLE = "BOREAL_HANDOVER"
 """The unix socket of PostgreSQL's own on which endpoints hand over connections."""
 TLS_LIBRARY_VARIABLE = "BOREAL_TLS_LIBRARY"
 TLS_CERTIFICATE_VARIABLE = "BOREAL_TLS_CERTIFICATE"
 TLS_KEY_VARIABLE = "BOREAL_TLS_KEY"
-"""With these clients may have TLS: OpenSSL's libssl, and two files in PEM."""
+"""These enable TLS for clients: OpenSSL's libssl, and two PEM files."""
 TLS_AUTHORITY_VARIABLE = "BOREAL_TLS_AUTHORITY"
-"""With the library and this certificate there may be far lines."""
+"""The CA certificate. With the library, it enables direct TCP connections to storage nodes."""
 MAX_SOCKET_PATH_BYTES = 107
 """sun_path (unix(7)) without its final zero."""
 
@@ -70,12 +41,12 @@ _OPENSSL = ("libssl.so.3", "libssl.so.1.1")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClientTls:
-    """What PostgreSQL's clients are shown. Files that PostgreSQL's account can read."""
+    """The server certificate and key for clients. PostgreSQL's account can read the files."""
 
     certificate: Path
     key: Path
     authority: Path | None = None
-    """By which storage nodes are known."""
+    """The CA certificate that verifies storage nodes."""
 
     def environment(self) -> dict[str, str]:
         """The shim's variables; BadUsage where there is no OpenSSL."""
@@ -95,7 +66,7 @@ def environment(
     handover: Path | None = None,
     tls: ClientTls | None = None,
 ) -> dict[str, str]:
-    """What to add to PostgreSQL's environment so that it runs with the shim.
+    """The environment variables that make PostgreSQL run with the shim.
 
     `cache_limited` must be true where pages are evicted from its files. `handover` is the unix
     socket where endpoints hand over connections: PostgreSQL must listen there, by its

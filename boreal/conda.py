@@ -1,0 +1,134 @@
+"""Atomic installation of packages from conda-forge, with progress."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import shutil
+from collections.abc import Coroutine, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import rattler
+from rattler import exceptions
+from rich.console import Console
+from rich.progress import BarColumn, DownloadColumn, Progress, TaskID
+
+from boreal import locks
+from boreal.errors import BadUsage
+
+CHANNEL_VARIABLE = "BOREAL_CONDA_CHANNEL"
+"""The URL or directory of a mirror of conda-forge."""
+
+_UNUSED = ("include", "man", "share/doc", "share/info", "share/man")
+_REQUEST_TIMEOUT_S = 600
+_TIMEOUT_S = 1800
+_DOWNLOAD_ERRORS = (
+    exceptions.FetchRepoDataError,
+    exceptions.GatewayError,
+    exceptions.InstallerError,
+    exceptions.InvalidChannelError,
+    exceptions.SolverError,
+    TimeoutError,
+)
+
+
+def install(specs: Sequence[str], prefix: Path, *, remedy: str = "") -> None:
+    """Install packages and their dependencies into `prefix`, unless it exists.
+
+    `prefix` appears complete or not at all, and concurrent callers wait for the first. Progress
+    goes to stderr. Raises BadUsage; its message ends with `remedy` if the download failed.
+    """
+    if prefix.exists():
+        return
+    what, channel = ", ".join(specs), os.environ.get(CHANNEL_VARIABLE) or "conda-forge"
+    console = Console(stderr=True, markup=False, highlight=False, soft_wrap=True)
+    scratch = prefix.with_name(f"{prefix.name}.partial")
+    try:
+        prefix.parent.mkdir(parents=True, exist_ok=True)
+        with locks.held(
+            prefix.with_name(f"{prefix.name}.lock"),
+            within_s=_TIMEOUT_S,
+            tell=lambda pid: console.print(f"  waiting for another process ({pid}) to download it"),
+            otherwise=lambda pid: BadUsage(f"process {pid} is still downloading {what}; end it"),
+        ):
+            if prefix.exists():
+                return
+            console.print(f"  downloading {what} from {channel} into {prefix}")
+            shutil.rmtree(scratch, ignore_errors=True)  # left by a killed process
+            try:
+                _run(_download(specs, channel, scratch, prefix, console))
+                _publish(scratch / "prefix", prefix)
+            finally:
+                shutil.rmtree(scratch, ignore_errors=True)
+    except _DOWNLOAD_ERRORS as error:
+        cause = " ".join(str(error).split()) or f"not finished after {_TIMEOUT_S} s"
+        raise BadUsage(
+            f"{what} is not in {prefix} and cannot be downloaded from {channel}: {cause}\n"
+            f"Connect to the network and try again, or set {CHANNEL_VARIABLE} to a mirror. {remedy}"
+        ) from error
+    except (OSError, exceptions.IoError) as error:
+        raise BadUsage(
+            f"cannot install {what} into {prefix}: {error}. Set XDG_CACHE_HOME to a writable "
+            "directory with 400 MB free"
+        ) from error
+
+
+def _run(download: Coroutine[None, None, None]) -> None:
+    try:
+        asyncio.get_running_loop()
+    except RuntimeError:
+        asyncio.run(download)  # in this thread, so that Ctrl-C cancels it
+    else:  # an agent looks for its binaries from inside its event loop
+        with ThreadPoolExecutor(1) as thread:
+            thread.submit(asyncio.run, download).result()
+
+
+async def _download(
+    specs: Sequence[str], channel: str, scratch: Path, prefix: Path, console: Console
+) -> None:
+    client = rattler.Client.default_client(timeout=_REQUEST_TIMEOUT_S)
+    async with asyncio.timeout(_TIMEOUT_S):
+        records = await rattler.solve(
+            [rattler.Channel(channel)],
+            specs,
+            gateway=rattler.Gateway(cache_dir=scratch / "index", client=client),
+            virtual_packages=rattler.VirtualPackage.detect(),
+        )
+        with Progress(" ", BarColumn(), DownloadColumn(), console=console) as progress:
+            task = progress.add_task("", total=sum(record.size or 0 for record in records))
+            await rattler.install(
+                records,
+                target_prefix=scratch / "prefix",
+                alternative_target_prefix=prefix,  # the path that is written into the files
+                cache_dir=scratch / "packages",
+                client=client,
+                reporter=_ByteCounter(progress, task),  # type: ignore[abstract]
+            )
+
+
+def _publish(staged: Path, prefix: Path) -> None:
+    for directory in _UNUSED:
+        shutil.rmtree(staged / directory, ignore_errors=True)
+    for archive in staged.glob("lib/*.a"):
+        archive.unlink()
+    os.sync()  # after a power loss, `prefix` must not exist with empty files
+    staged.rename(prefix)
+
+
+class _ByteCounter(rattler.InstallerReporter):
+    """Sums rattler's concurrent downloads into one progress bar."""
+
+    def __init__(self, progress: Progress, task: TaskID) -> None:
+        self._bar, self._task = progress, task
+        self._received: dict[int, int] = {}
+
+    def on_populate_cache_start(self, operation: int, package_name: str) -> int:  # noqa: ARG002
+        return operation
+
+    def on_download_start(self, cache_entry: int) -> int:
+        return cache_entry
+
+    def on_download_progress(self, download_idx: int, progress: int, total: int | None) -> None:  # noqa: ARG002
+        self._received[download_idx] = progress
+        self._bar.update(self._task, completed=sum(self._received.values()))
