@@ -1,1 +1,1 @@
-"""The writer's log on its way to the six storage nodes and to the readers."""
+"""WAL shipping: the commit path from the writer to the six storage nodes, with group commit."""

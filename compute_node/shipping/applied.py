@@ -1,4 +1,4 @@
-"""What `synchronous_commit = remote_apply` waits for: the log that all serving readers replayed."""
+"""`synchronous_commit = remote_apply`: the LSN that all serving readers have replayed."""
 
 from __future__ import annotations
 
@@ -9,30 +9,30 @@ from boreal.types import InstanceName, Lsn
 SILENT_S = 3.0
 """A reader reports at least once a second."""
 STUCK_S = 20.0
-"""A query may hold up replay for 14 s (`max_standby_streaming_delay`); that is worth waiting for,
-for its end is what remote_apply asks for."""
+"""A query may block replay for 14 s (`max_standby_streaming_delay`), and remote_apply must wait
+that out.
+"""
 
 
 @dataclass(slots=True)
 class _Reader:
-    """What is known of one."""
+    """One reader's last report."""
 
     replay: Lsn
     caught_up_at: Lsn
-    """It counts once it has replayed so far."""
+    """The reader counts once it has replayed to here."""
     heard_at: float
 
 
 class Applied:
-    """How far all readers that serve have replayed the log. Pure; times are monotonic seconds.
+    """Tracks the replay LSN of the readers that serve clients. Pure; times are monotonic seconds.
 
-    A reader counts as soon as it has replayed what was durable when it was first heard of: then
-    it takes clients. One that was not heard of for `SILENT_S`, because it is gone, frozen or cut
-    off, and one that has log waiting for `STUCK_S`, count no more until they have caught up again.
-    So a lost reader holds a commit for three seconds at most, a frozen PostgreSQL for twenty. While
-    no reader counts, what is durable is applied.
+    A reader counts once it has replayed what was durable at its first report, which is when it
+    admits clients. After `SILENT_S` without a report, or with a lag over `STUCK_S`, it stops
+    counting until it catches up again. So a lost reader blocks a commit for at most 3 s, a frozen
+    PostgreSQL for 20 s. If no reader counts, all durable WAL counts as applied.
 
-    Invariant: `upto` is at most what is durable, and what each reader that counts has replayed.
+    Invariant: `upto` is at most the durable LSN and the replay LSN of every reader that counts.
     """
 
     def __init__(self) -> None:
@@ -41,14 +41,14 @@ class Applied:
     def hear(
         self, instance: InstanceName, replay: Lsn, *, lag_s: float, durable: Lsn, now: float
     ) -> None:
-        """A reader said how far it is, and how long the oldest log it has waits for its replay."""
+        """Record a reader's replay LSN and replay lag."""
         self._forget(now)
         known = self._readers.get(instance)
         caught_up_at = durable if known is None or lag_s > STUCK_S else known.caught_up_at
         self._readers[instance] = _Reader(replay, caught_up_at, now)
 
     def upto(self, durable: Lsn, now: float) -> Lsn:
-        """The log up to here is applied wherever somebody may look."""
+        """The LSN that every reader with clients has replayed."""
         self._forget(now)
         readers = self._readers.values()
         return min([durable, *(r.replay for r in readers if r.replay >= r.caught_up_at)])

@@ -1,4 +1,4 @@
-"""How long log takes from PostgreSQL's walsender to a write quorum: what a commit waits for."""
+"""Commit latency: the time from the arrival of WAL at the agent to a write quorum."""
 
 from __future__ import annotations
 
@@ -11,25 +11,24 @@ MOST_MARKS = 4096
 
 
 class CommitLatency:
-    """Notes when log arrives and observes how long it took once it is durable. Pure.
+    """Measures each arrival of WAL until it is durable. Pure; 0.5 microseconds per arrival.
 
-    Each arrival counts once, whatever its size: a walsender sends on what there is whenever it is
-    free, so under load one arrival is the commits of many sessions. Memory is bounded: with that
-    many under way, further ones are not observed. On the commit path: half a microsecond for each.
+    An arrival is one sample, although under load it holds many commits. Arrivals beyond MAX_PENDING
+    are not measured, which bounds memory.
     """
 
     def __init__(self) -> None:
         self.took = Durations()
         self._marks: deque[tuple[Lsn, float]] = deque()
-        """(end, when it came), oldest first; none of them durable."""
+        """(end LSN, arrival time) of WAL that is not yet durable, oldest first."""
 
     def arrived(self, end: Lsn, now: float) -> None:
-        """Log up to `end` is here. `now` is a monotonic clock's."""
+        """Record that the WAL up to `end` has arrived. `now` is monotonic."""
         if len(self._marks) < MOST_MARKS:
             self._marks.append((end, now))
 
     def durable(self, vdl: Lsn, now: float) -> None:
-        """The log is durable up to `vdl`."""
+        """Record that the WAL up to `vdl` is durable."""
         marks = self._marks
         while marks and marks[0][0] <= vdl:
             self.took.observe(now - marks.popleft()[1])

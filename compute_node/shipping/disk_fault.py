@@ -1,4 +1,4 @@
-"""A storage node's disk that the writer is to take for failing or congested, as a client asked."""
+"""Simulated disk failure or congestion on one storage node, requested by a client through SQL."""
 
 from __future__ import annotations
 
@@ -9,19 +9,19 @@ from time import monotonic
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DiskFault:
-    """The writer's appends to one storage node are to fail, or to be late."""
+    """A request to fail or delay the writer's appends to one storage node."""
 
     index: int
-    """Among the nodes by name, from 0."""
+    """The node's position in name order, from 0."""
     share: float
-    """Of the appends."""
+    """The fraction of appends affected."""
     seconds: int
     delays_s: tuple[float, float] | None
-    """The least and the most; None: they fail."""
+    """Minimum and maximum delay; None: the appends fail."""
 
 
 class InjectedDiskFault:
-    """One such fault, from now on."""
+    """An active DiskFault, which starts at construction."""
 
     def __init__(self, fault: DiskFault) -> None:
         self._fault = fault
@@ -29,7 +29,7 @@ class InjectedDiskFault:
         self._luck = random.Random()  # noqa: S311 - which append suffers is no secret
 
     def delay_s(self) -> float | None:
-        """How late the next append is; None: it fails."""
+        """The delay of the next append; None if it fails."""
         fault = self._fault
         if monotonic() >= self._until or self._luck.random() >= fault.share:
             return 0.0

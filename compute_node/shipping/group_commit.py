@@ -1,4 +1,4 @@
-"""When log leaves for the storage nodes."""
+"""Group commit: decides when WAL is sent to the storage nodes."""
 
 from __future__ import annotations
 
@@ -9,65 +9,63 @@ from typing import Protocol
 from boreal.types import Lsn
 
 LEAST_GATHERING_S = 0.001
-"""So long a wave gathers after one that was crowded, at least: the loop's timers go no finer."""
+"""The minimum wait after a group of several commits: the resolution of the loop's timers."""
 MOST_GATHERING_S = 0.010
 FULL_MESSAGE_BYTES = 128 * 1024
-"""A walsender's message is no longer (MAX_SEND_SIZE, walsender.c): one that is as long is followed
-by more of the same."""
+"""A walsender message of this size (MAX_SEND_SIZE, walsender.c) is part of a larger write."""
 _SMOOTHING = 8
-"""Waves that count for how long one takes."""
+"""The number of groups over which the latency is averaged."""
 
 
 class Timer(Protocol):
-    """What is yet to call back."""
+    """A scheduled callback."""
 
     def cancel(self) -> None:
-        """Do not."""
+        """Cancel it."""
 
 
 class Timers(Protocol):
-    """An event loop, as far as waves need it."""
+    """The part of an event loop that group commit uses."""
 
     def time(self) -> float:
-        """Now, in seconds."""
+        """The current time in seconds."""
 
     def call_later(self, delay: float, callback: Callable[[], None], /) -> Timer:
-        """Call back after so many seconds."""
+        """Schedule `callback` in `delay` seconds."""
 
 
 class Waves:
-    """Log leaves in waves: what arrives while one is under way waits until a write quorum has that.
+    """Sends WAL in groups: what arrives while one is in flight waits until that one is durable.
 
-    After a wave that carried several arrivals the next one gathers for a moment more. (The pieces
-    of a large transaction are one arrival: nobody else's commit comes with them.) A commit waits
-    for the fourth node in any case. Without waves the quick nodes would be sent, and would sync,
-    every commit by itself, and all six together keep a small machine busy with that.
+    After a group of several arrivals, the next waits a little longer to fill. The messages of one
+    large transaction count as one arrival. A commit waits for the fourth node anyway; without
+    groups, fast nodes would sync every commit separately, which saturates a small machine.
 
-    Invariant: nothing is sent past `end`, which never shrinks.
+    Invariant: nothing past `end` is sent, and `end` never moves back.
     """
 
     def __init__(self, start: Lsn, leave: Callable[[], None], timers: Timers | None = None) -> None:
-        """All below `start` is durable. `leave` is called whenever `end` has grown."""
+        """The WAL below `start` is durable. `send` is called whenever `end` advances."""
         self.end = start
-        """Send up to here. Read only."""
+        """The end of the WAL that may be sent. Read only."""
         self._leave = leave
         self._timers = timers
         self._log_end = self._vdl = start
         self._arrivals = self._carried = 0
         self._began_at: float | None = None
         self._took_s = 0.0
-        """Until its quorum, smoothed."""
+        """The smoothed time from sending a group to its quorum."""
         self._patience: Timer | None = None
 
     def arrived(self, log_end: Lsn, size_bytes: int) -> None:
-        """There is log up to `log_end`, of which so much is new."""
+        """Record `size_bytes` of new WAL that end at `log_end`."""
         self._log_end = log_end
         if size_bytes < FULL_MESSAGE_BYTES:
             self._arrivals += 1
         self._begin()
 
     def durable(self, vdl: Lsn) -> None:
-        """A write quorum has the log up to `vdl`."""
+        """Record that a write quorum has the WAL up to `vdl`."""
         self._vdl = vdl
         if self._began_at is not None and vdl >= self.end:
             took_s = self._loop.time() - self._began_at
@@ -76,7 +74,7 @@ class Waves:
         self._begin()
 
     def stop(self) -> None:
-        """Begin no further one by itself."""
+        """Cancel the timer."""
         if self._patience is not None:
             self._patience.cancel()
 
@@ -85,13 +83,13 @@ class Waves:
         return self._timers or asyncio.get_running_loop()
 
     def _begin(self, *, patient: bool = True) -> None:
-        """Let go what has gathered, at once if there was no crowd; else only if not `patient`."""
+        """Send the pending WAL, or with `may_wait` start the timer if the last group was large."""
         if self._vdl < self.end or self._log_end == self.end:
             return
         if patient and self._carried > 1:
             if self._patience is None:
-                # As long as a wave takes: that is more the busier the machine is, and fewer and
-                # larger waves are what relieves it.
+                # Wait as long as a group takes. That is longer on a busy machine, which gains most
+                # from fewer, larger groups.
                 gathering_s = min(max(self._took_s, LEAST_GATHERING_S), MOST_GATHERING_S)
                 self._patience = self._loop.call_later(gathering_s, self._lose_patience)
             return

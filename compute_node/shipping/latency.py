@@ -1,13 +1,13 @@
-"""How long appends take: percentiles of the last seconds, in bounded memory."""
+"""Percentiles of append latency over the last seconds, in bounded memory."""
 
 from __future__ import annotations
 
 WINDOW_S = 5.0
 _BITS = 5
 _STEP = 1 << (_BITS - 1)
-"""Buckets for each doubling of the latency: a figure is right to 1/16."""
+"""Buckets per doubling of the latency: results are accurate to 1/16."""
 _BUCKETS = _STEP * 34
-"""The last one begins at more than an hour."""
+"""The last bucket begins above one hour."""
 
 
 def _bucket(latency_us: int) -> int:
@@ -16,29 +16,29 @@ def _bucket(latency_us: int) -> int:
 
 
 def _bucket_us(bucket: int) -> int:
-    """The highest latency that falls into it."""
+    """The upper bound of a bucket."""
     shift = max(0, bucket // _STEP - 1)
     return ((bucket - shift * _STEP + 1) << shift) - 1
 
 
 class Latencies:
-    """A histogram over the last one to two windows of WINDOW_S. `now` is a monotonic clock's."""
+    """A sliding histogram over the last one to two WINDOW_S. `now` is monotonic."""
 
     def __init__(self) -> None:
         self._counts: dict[int, int] = {}
-        """By bucket: a few dozen are ever in use."""
+        """By bucket; only a few dozen are ever used."""
         self._former: dict[int, int] = {}
         self._until = float("-inf")
 
     def add(self, latency_s: float, now: float) -> None:
-        """One more. Part of the commit path."""
+        """Add a sample. On the commit path."""
         if now >= self._until:
             self._turn(now)
         bucket = _bucket(int(latency_s * 1e6))
         self._counts[bucket] = self._counts.get(bucket, 0) + 1
 
     def percentiles_us(self, now: float, *shares: float) -> list[int]:
-        """The latency that each of `shares`, ascending, of those kept did not exceed; 0: none."""
+        """The latency at each quantile in `shares` (ascending); 0 without samples."""
         if now >= self._until:
             self._turn(now)
         kept = sorted((*self._counts.items(), *self._former.items()))

@@ -39,7 +39,7 @@ _log = logs.Log()
 
 
 class LinkState(Enum):
-    """Where the writer stands with one storage node. `value` is what status shows."""
+    """The state of the link to one storage node. `value` appears in status and metrics."""
 
     CONNECTING = "connecting"
     ADOPTING = "adopting"
@@ -65,24 +65,24 @@ _TRANSITIONS: dict[LinkState, frozenset[LinkState]] = {
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LinkTiming:
-    """How patient a link is."""
+    """Timeouts and intervals of a link."""
 
     connect_timeout_s: float = 1.0
     call_timeout_s: float = 3.0
     ack_timeout_s: float = 5.0
-    """A node that is silent for so long with a batch in its hands is taken for gone."""
+    """A node that does not acknowledge a batch in this time is reconnected."""
     poll_interval_s: float = 0.1
-    """How often a node that catches up from its peers is asked where it stands."""
+    """How often the position of a node is polled while it catches up from its peers."""
     contact_interval_s: float = 0.5
-    """A node that is sent no log is sent an append without any: its answer keeps the lease."""
+    """An idle link sends empty appends, whose acknowledgements renew the lease."""
     backoff_first_s: float = 0.1
     backoff_most_s: float = 0.5
-    """A node that was restarted must be found again soon: commits may wait for it."""
+    """Short, because commits may be waiting for a restarted node."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StorageAddress:
-    """Where a storage node listens: HOST:PORT of its StorageLog service and of its framed lane."""
+    """HOST:PORT of a storage node's StorageLog service and of its framed append stream."""
 
     name: NodeName
     log: str
@@ -91,7 +91,7 @@ class StorageAddress:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LinkReport:
-    """One link, for status."""
+    """The state and statistics of one link."""
 
     node: NodeName
     state: LinkState
@@ -100,15 +100,15 @@ class LinkReport:
     """Smoothed."""
     ack_p50_us: int
     ack_p99_us: int
-    """Of the acks of the last seconds that made log durable; 0 without any."""
+    """Percentiles of recent non-empty appends; 0 if there were none."""
     shipped_bytes: int
     batches: int
     acks: Durations
-    """What the acks that made log durable took, since the link began."""
+    """Latencies of all non-empty appends."""
 
 
 class _Lane(asyncio.Protocol):
-    """The framed lane to one node. `ended` gets the error that ended it."""
+    """The framed append stream to one node. `ended` resolves to the error that ended it."""
 
     def __init__(self, peer: NodeName, on_response: Callable[[bytes], None]) -> None:
         self._peer = peer
@@ -133,12 +133,12 @@ class _Lane(asyncio.Protocol):
         self.end(Unreachable(f"{self._peer} closed the connection" + (f": {exc}" if exc else "")))
 
     def write(self, data: bytes) -> None:
-        """Send; at most one append is ever under way, so nothing piles up here."""
+        """Send a frame. At most one append is in flight, so the write buffer stays small."""
         if self._transport is not None and not self.ended.done():
             self._transport.write(data)
 
     def end(self, error: BorealError) -> None:
-        """Drop the connection because of `error`; the first reason counts."""
+        """Abort the connection; the first error wins."""
         if not self.ended.done():
             self.ended.set_result(error)
         if self._transport is not None:
@@ -146,10 +146,10 @@ class _Lane(asyncio.Protocol):
 
 
 class StorageLink:
-    """Keeps one storage node supplied with the log.
+    """Ships the WAL to one storage node.
 
-    Invariants: at most one batch is under way; batches are sent only while STREAMING, and each
-    begins at the node's SCL. Whatever a node does or fails to do, it holds up nobody else.
+    Invariants: at most one batch is in flight; batches are sent only while STREAMING, and each
+    begins at the node's SCL. A slow or failed node does not delay the other links.
     """
 
     def __init__(self, address: StorageAddress, outbox: Outbox, timing: LinkTiming) -> None:
@@ -170,17 +170,17 @@ class StorageLink:
         self._ack_latency_s = 0.0
         self._latencies = Latencies()
         self.contact_at: float | None = None
-        """When the last append that the node acknowledged was sent, monotonic. Read only."""
+        """The monotonic send time of the last acknowledged append. Read only."""
         self.heard_at: float | None = None
-        """When the node last told where it stands, by whichever call, monotonic. Read only."""
+        """The monotonic time at which the node last reported its SCL. Read only."""
         self.shipped_bytes = 0
-        """Of log sent. Read only, as is `batches`."""
+        """WAL bytes sent. Read only, as is `batches`."""
         self.batches = 0
         self._acks = Durations()
 
     @property
     def report(self) -> LinkReport:
-        """For status."""
+        """A snapshot for status and metrics."""
         p50_us, p99_us = self._latencies.percentiles_us(monotonic(), 0.5, 0.99)
         return LinkReport(
             node=self.address.name,
@@ -197,7 +197,7 @@ class StorageLink:
     # --- the commit path -----------------------------------------------------------------------
 
     def kick(self) -> None:
-        """Send what there is, if the node is free to take it; else it piles up until the ack."""
+        """Send the released WAL, unless a batch is in flight; its acknowledgement sends it then."""
         if self._under_way is None and self.state is LinkState.STREAMING:
             if self._scl < self._window.start:
                 self._fell_behind.set()
@@ -205,7 +205,7 @@ class StorageLink:
                 self._send(self._outbox.batch(self._scl))
 
     def tell_vdl(self) -> bool:
-        """Let a node that is up to date know the VDL. False: it is busy, ask again."""
+        """Send the VDL to a node that is up to date. False: the link is busy, so retry."""
         if self.state is not LinkState.STREAMING or self._told_vdl >= self._outbox.vdl:
             return True
         if self._under_way is None and self._scl >= self._window.end:
@@ -213,7 +213,7 @@ class StorageLink:
         return self._told_vdl >= self._outbox.vdl
 
     def _keep_contact(self) -> None:
-        """Send an append without log to a node that was sent nothing lately."""
+        """Send an empty append if the link has been idle."""
         idle = self._under_way is None and self._window.start <= self._scl
         if idle and monotonic() - self._sent_at >= self._timing.contact_interval_s / 2:
             self._send(self._outbox.batch(self._scl))
@@ -262,10 +262,10 @@ class StorageLink:
         self._outbox.acked(self.address.name, scl)
         self.kick()
 
-    # --- the life of the connection ------------------------------------------------------------
+    # --- connection management ---
 
     async def run(self) -> NoReturn:
-        """Keep connected until cancelled. Raises StaleEpoch when the node refuses this writer."""
+        """Stay connected until cancelled. Raises StaleEpoch if the node has fenced this writer."""
         try:
             while True:
                 try:
@@ -286,7 +286,7 @@ class StorageLink:
             self._transition(LinkState.CONNECTING, f"{error.code}: {error.message}")
 
     async def _session(self) -> NoReturn:
-        """From connection to loss, which it raises."""
+        """Serve one connection, and raise the error that ends it."""
         async with self._open_lane() as lane, edge.open_channel(self.address.log) as channel:
             stub = storage_pb2_grpc.StorageLogStub(channel)
             self._transition(LinkState.ADOPTING, "connected")
@@ -338,7 +338,7 @@ class StorageLink:
         return self._checked(position)
 
     async def _catch_up(self, stub: storage_pb2_grpc.StorageLogAsyncStub, lane: _Lane) -> None:
-        """Wait until the node has pulled from its peers what the window lacks."""
+        """Wait until the node has fetched from its peers the WAL that has left the buffer."""
         outbox, name = self._outbox, self.address.name
         request = storage_pb2.GetPositionRequest(
             volume=edge.volume_ref(outbox.volume, outbox.lineage.last.epoch)
@@ -353,7 +353,7 @@ class StorageLink:
             outbox.acked(name, self._scl)
 
     def _checked(self, position: storage_pb2.Position) -> Lsn:
-        """The SCL of a node of which it is certain that its bytes are this writer's."""
+        """The node's SCL, after checking that its WAL is this writer's."""
         self.heard_at = monotonic()
         if edge.lineage_from_wire(position.lineage) != self._outbox.lineage:
             raise LineageNotAdopted(f"{self.address.name} follows another lineage")
@@ -365,13 +365,13 @@ class StorageLink:
         return Lsn(position.scl)
 
     async def _watch(self, lane: _Lane) -> None:
-        """Return when the node fell out of the window; raise when it is lost."""
+        """Return when the node's SCL has left the buffer; raise if the connection fails."""
         behind = asyncio.ensure_future(self._fell_behind.wait())
         interval_s = min(self._timing.ack_timeout_s, self._timing.contact_interval_s)
         try:
             while not behind.done():
                 either: set[asyncio.Future[Any]] = {lane.ended, behind}
-                # At the same moments for all nodes: that wakes the process once, not six times.
+                # All links use the same ticks, so the process wakes once, not six times.
                 timeout_s = until_beat_s(interval_s)
                 await asyncio.wait(either, timeout=timeout_s, return_when="FIRST_COMPLETED")
                 if lane.ended.done():

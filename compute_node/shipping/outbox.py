@@ -1,6 +1,6 @@
-"""What all links of a shipper share: the window, the batches cut from it, and the VDL.
+"""State shared by a shipper's links: the WAL buffer, the batches cut from it, and the VDL.
 
-No I/O and no clock: the links do the sending and tell it what was acknowledged.
+It has no I/O and no clock: the links send, and report acknowledgements to it.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from compute_node.shipping.group_commit import Waves
 from compute_node.shipping.wal_buffer import LogWindow
 
 SLACK_BYTES = MAX_APPEND_BYTES
-"""Taken beyond `full`: whoever reads WAL can stop only after what is in its hands."""
+"""Accepted beyond `full`, because the producer can only pause after its current message."""
 
 
 _DATA_TAG = bytes([storage_pb2.AppendRequest.DATA_FIELD_NUMBER << 3 | 2])
@@ -37,7 +37,7 @@ def _varint(number: int) -> bytes:
 
 @dataclass(frozen=True, slots=True)
 class Batch:
-    """One AppendRequest, framed. The same object goes to every node that stands where it starts."""
+    """One framed AppendRequest, shared by all nodes whose SCL is `start`."""
 
     start: Lsn
     end: Lsn
@@ -46,10 +46,10 @@ class Batch:
 
 
 class Outbox:
-    """The log of one writer incarnation on its way out.
+    """The outgoing WAL of one writer incarnation.
 
-    Invariants: the VDL grows only by the acknowledgements of a write quorum; what is above it is in
-    the window; once `fenced`, nothing goes in or out and the VDL stays.
+    Invariants: the VDL advances only by acknowledgements of a write quorum; all WAL above it is in
+    the buffer; once `fenced`, nothing is accepted or sent and the VDL is frozen.
     """
 
     def __init__(
@@ -68,46 +68,46 @@ class Outbox:
         self.pgmrpl = Lsn(0)
         self.fenced: StaleEpoch | None = None
         self.window = LogWindow(start, window_bytes + SLACK_BYTES)
-        """To read; only `push` adds to it."""
+        """Read only; `push` adds to it."""
         self.batch_bytes = Sizes(8, 20)
-        """Log in each append that was sent to a node."""
+        """A histogram of the WAL bytes per append."""
         self._window_bytes = window_bytes
         self._tracker = tracker
         self._on_vdl = on_vdl
         self._header = storage_pb2.AppendRequest(volume=edge.volume_ref(volume, lineage.last.epoch))
         self._newest: Batch | None = None
         self.waves = waves
-        """When log leaves."""
+        """Decides when WAL may be sent."""
 
     @property
     def vdl(self) -> Lsn:
-        """Durable on a write quorum up to here."""
+        """The WAL is durable on a write quorum up to here."""
         return self._tracker.vdl
 
     @property
     def held_everywhere(self) -> Lsn | None:
-        """Every node of the volume has the log up to here; None: one has not been heard of."""
+        """Every node has the WAL up to here; None until all have reported."""
         return self._tracker.held_everywhere
 
     @property
     def full(self) -> bool:
-        """Whether too much waits for a quorum to take more."""
+        """Whether the WAL that is not yet durable fills the buffer."""
         return self.window.pending_bytes >= self._window_bytes
 
     @property
     def roomy(self) -> bool:
-        """Whether at most half of the window waits for a quorum."""
+        """Whether the WAL that is not yet durable fills at most half of the buffer."""
         return self.window.pending_bytes <= self._window_bytes // 2
 
     def push(self, start: Lsn, data: bytes) -> None:
-        """Take WAL. Raises StaleEpoch once fenced."""
+        """Add WAL. Raises StaleEpoch once fenced."""
         if self.fenced is not None:
             raise self.fenced
         self.window.push(start, data)
         self.waves.arrived(self.window.end, len(data))
 
     def batch(self, at: Lsn) -> Batch:
-        """What there is from `at` on, up to the limit of an append; at the end, the VDL alone."""
+        """The released WAL from `at` on, up to one append. An empty batch carries only the VDL."""
         end = min(max(self.waves.end, at), Lsn(at + MAX_APPEND_BYTES))
         newest = self._newest
         if newest is not None and newest.start == at and newest.end == end and at < end:
@@ -115,23 +115,23 @@ class Outbox:
         header, vdl = self._header, self.vdl
         header.start_lsn, header.vdl, header.pgmrpl = at, vdl, self.pgmrpl
         data = self.window.read(at, end)
-        # The data is put behind the serialized rest by hand, as fields may come in any order: a
-        # message object that is used again keeps every string it was ever given.
+        # The data field is appended by hand (protobuf allows any field order), because a reused
+        # message object retains every string it was ever given.
         body = b"".join((header.SerializeToString(), _DATA_TAG, _varint(len(data)), data))
         self._newest = Batch(at, end, vdl, frame(body))
         return self._newest
 
     def adopted(self, node: NodeName, scl: Lsn) -> None:
-        """`node` follows our lineage and stands at `scl`."""
+        """Record that `node` has adopted this lineage and is at `scl`."""
         if self.fenced is None:
             self._advance(self.vdl, self._tracker.adopted(node, scl))
 
     def lost(self, node: NodeName) -> None:
-        """`node` holds nothing of the volume any more."""
+        """Record that `node` has lost its copy of the volume."""
         self._tracker.lost(node)
 
     def acked(self, node: NodeName, scl: Lsn) -> None:
-        """`node` has everything up to `scl` on disk."""
+        """Record that `node` has the WAL up to `scl` on disk."""
         if self.fenced is None:
             self._advance(self.vdl, self._tracker.acked(node, scl))
 

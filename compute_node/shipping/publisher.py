@@ -1,4 +1,4 @@
-"""The writer's log for its readers, live: as soon as it is durable, from memory."""
+"""The writer's side of the Follow call: streams durable WAL to the readers from memory."""
 
 from __future__ import annotations
 
@@ -25,93 +25,93 @@ from compute_node.shipping.applied import Applied
 MAX_PIECE_BYTES = 1024 * 1024
 """LogPiece.data, proto/compute.proto."""
 BACKLOG_BYTES = 8 * 1024 * 1024
-"""Who is further behind reads the rest from storage: that is what storage is there for."""
+"""A reader that lags more reads the rest from storage."""
 MAX_FOLLOWERS = 32
-"""Two streams for each of the fifteen readers: one that is ending may be there too."""
+"""Two streams for each of 15 readers: an old one may still be closing."""
 HEARD_S = 30.0
-"""So long counts what a reader said last. It still reads pages if only its agent was restarted."""
+"""A reader's last report counts for this long: it keeps reading pages while its agent restarts."""
 HEARTBEAT_S = 1.0
-"""An idle writer says this often that it is there."""
+"""The keepalive interval of an idle writer."""
 PAUSE_S = 0.001
-"""After a piece, for each follower. A piece costs about 0.15 ms of CPU on either side, whatever its
-size; so what gets durable meanwhile goes with the next one. A lone commit waits for nothing."""
+"""The pause after each piece, per follower. A piece costs about 0.15 ms of CPU on each side
+whatever its size, so the pause batches WAL. An isolated commit is not delayed.
+"""
 _FIRST_REPORT_S = 5.0
 
 _log = logs.Log()
 
 
 class RetainedLog(Protocol):
-    """The newest part of the log, as `LogWindow` has it."""
+    """The recent WAL, as in `WalBuffer`."""
 
     start: Lsn
     end: Lsn
 
     def read(self, start: Lsn, end: Lsn) -> bytes:
-        """The bytes [start, end); BelowLogStart: they were dropped."""
+        """The bytes [start, end). Raises BelowLogStart if they were dropped."""
         ...
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FollowerStatus:
-    """A reader as it was last heard of."""
+    """A reader's last reported state."""
 
     instance: InstanceName
     sent: Lsn
     replay: Lsn
     floor: Lsn
-    """It asks storage for no page as of an older LSN; 0: it does not know yet."""
+    """The reader's GC horizon: it requests no page at an older LSN. 0: not known yet."""
     oldest_xmin: int
     """As a 64-bit transaction id; 0: none."""
     lag_us: int
-    """How long the oldest log it has received waits to be replayed."""
+    """The age of the oldest WAL that it has received but not replayed."""
 
 
 class _Heard(NamedTuple):
-    """What a reader reported last, and when."""
+    """A reader's last report and its time."""
 
     report: compute_pb2.FollowerReport
     at: float
 
 
 class _Blocked(NamedTuple):
-    """Whom the log is kept from."""
+    """An injected replica failure: WAL is withheld from `reader` ("": from all)."""
 
     reader: str = ""
     share: float = 0.0
     until: float = 0.0
 
     def concerns(self, reader: str, now: float) -> bool:
-        """Whether it is in this second."""
+        """Whether WAL is withheld from `reader` during this second."""
         if now >= self.until or self.reader not in {"", reader}:
             return False
         return random.Random(f"{reader} {now:.0f}").random() < self.share  # noqa: S311 - a test's
 
 
 class _Stream:
-    """One follower's stream. Invariant: `told` is at most what the publisher knows as durable."""
+    """One follower's stream. Invariant: `durable_sent` is at most the publisher's durable LSN."""
 
     def __init__(self, first: compute_pb2.FollowerReport) -> None:
         self.instance = InstanceName(first.instance)
         self.report = first
-        """The last one."""
+        """The latest report."""
         self.sent = Lsn(first.from_lsn)
-        """It has the log up to here, or will read it from storage."""
+        """The follower has the WAL up to here, or will read it from storage."""
         self.told = Lsn(0)
-        """The durable end it knows of."""
+        """The durable LSN last sent to it."""
         self.news = asyncio.Event()
         self.over = False
 
 
 class Publisher:
-    """Publishes one writer incarnation's log.
+    """Publishes the WAL of one writer incarnation.
 
-    It keeps nothing itself: what it sends it reads from the shipper's window. While nobody follows
-    it does nothing but note the VDL. Nobody waits for a follower: one that is slow only gets fewer
-    and larger pieces, and one that is `BACKLOG_BYTES` behind is sent on to storage.
+    It reads from the shipper's WAL buffer and stores nothing itself. Commits never wait for it: a
+    slow follower gets fewer and larger pieces, and one that lags by `BACKLOG_BYTES` has to read
+    from storage.
 
-    Invariant: the `durable_lsn` of every piece is a record's end, at or below the VDL. Records'
-    ends at or below a VDL are in every later writer's log (boreal.quorum), so whatever a reader
-    replays stays true.
+    Invariant: every piece's `durable_lsn` is a record end at or below the VDL. Such records are in
+    every later writer's WAL (`boreal.quorum`), so a reader never replays WAL that is lost.
     """
 
     def __init__(
@@ -124,9 +124,9 @@ class Publisher:
         on_report: Callable[[], None] = lambda: None,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
-        """`start` is where the epoch's log begins, a record's end that is durable.
+        """`start` is the durable record end at which this epoch's WAL begins.
 
-        `log` is the shipper's window. `on_report` is called whenever a reader said where it stands.
+        `log` is the shipper's WAL buffer. `on_report` is called after each report from a reader.
         """
         self._volume = volume
         self._epoch = epoch
@@ -138,9 +138,9 @@ class Publisher:
         self._ends = RecordEnds(start)
         self._heard: dict[InstanceName, _Heard] = {}
         self._awaited: set[InstanceName] = set()
-        """Readers of the former writer that have not reported yet ..."""
+        """The former writer's readers that have not reported yet."""
         self._awaited_xmin = 0
-        """... and what stands in for their xmin."""
+        """The xmin assumed for them."""
         self._applied = Applied()
         self._streams: dict[InstanceName, _Stream] = {}
         self._newest = compute_pb2.LogPiece()
@@ -148,22 +148,21 @@ class Publisher:
         self._closed = False
 
     def block(self, reader: str, share: float, seconds: float) -> None:
-        """Keep the log from a reader, or with none named from all, for that share of the time, as a
-        test wants it. The last call counts.
+        """Withhold WAL from `reader` ("": all) for `share` of the time. Replaces any earlier call.
         """
         self._blocked = _Blocked(reader, share, self._clock() + seconds)
 
     # --- the writer's side ---------------------------------------------------------------------
 
     def durable(self, vdl: Lsn) -> None:
-        """The VDL advanced. On the commit path: it only wakes those who follow."""
+        """Record a new VDL and wake the streams. On the commit path."""
         self._vdl = vdl
         for stream in self._streams.values():
             stream.news.set()
 
     @property
     def followers(self) -> tuple[FollowerStatus, ...]:
-        """Those that follow now, by name."""
+        """The connected readers, by name."""
         return tuple(
             FollowerStatus(
                 instance=name,
@@ -177,31 +176,31 @@ class Publisher:
         )
 
     def floor(self) -> Lsn | None:
-        """No reader asks storage for a page as of an older LSN; None: there are no readers.
+        """The oldest LSN at which a reader may request a page; None without readers.
 
-        A writer that has just begun does not know its readers yet and answers 0.
+        It is 0 during the first `REPORT_TTL_S`, as a new writer does not know its readers yet.
         """
         if self._clock() - self._began_at < HEARD_S:
             return Lsn(0)
         return min((Lsn(report.floor_lsn) for report in self._recent()), default=None)
 
     def await_readers(self, readers: Iterable[InstanceName], xmin: int) -> None:
-        """Assume that these readers need `xmin` until all have reported, for at most `HEARD_S`."""
+        """Assume that `readers` need `xmin` until all have reported, for up to `REPORT_TTL_S`."""
         self._awaited = set(readers) - self._heard.keys()
         self._awaited_xmin = xmin
 
     def oldest_xmin(self) -> int:
-        """The oldest transaction that a reader's queries may still see, as 64 bits; 0: none."""
+        """The oldest xmin of any reader's snapshots, as a 64-bit id; 0: none."""
         if self._awaited and self._clock() - self._began_at < HEARD_S:
             return self._awaited_xmin
         return min((r.oldest_xmin for r in self._recent() if r.oldest_xmin), default=0)
 
     def applied(self, vdl: Lsn) -> Lsn:
-        """Up to here all readers that serve have replayed the log, of which `vdl` is durable."""
+        """The LSN, at most `vdl`, that all serving readers have replayed."""
         return self._applied.upto(vdl, self._clock())
 
     def close(self) -> None:
-        """End every stream, with NotWriter: the epoch's writer is one no more. Idempotent."""
+        """End every stream with NotWriter. Idempotent."""
         self._closed = True
         for stream in self._streams.values():
             stream.news.set()
@@ -216,10 +215,10 @@ class Publisher:
     async def follow(
         self, reports: AsyncIterator[compute_pb2.FollowerReport]
     ) -> AsyncIterator[compute_pb2.LogPiece]:
-        """Serve one `Follow`. Ends when the reports do, or another stream of that reader begins.
+        """Serve one `Follow` call, until its reports end or the same reader connects again.
 
-        Raises StaleEpoch (`promised_epoch`: ours) to one who knows of an older writer, NotWriter to
-        one who knows of a newer one or once this writer is closed.
+        Raises StaleEpoch, with this writer's epoch, if the reader's is older. Raises NotWriter if
+        the reader's is newer or the publisher is closed.
         """
         stream = self._admit(await _first_of(reports))
         listening = asyncio.create_task(self._listen(stream, reports), name="follower reports")
@@ -306,7 +305,7 @@ class Publisher:
             stream.news.set()
 
     async def _wait(self, stream: _Stream) -> compute_pb2.LogPiece | None:
-        """Return when there may be news; with a sign of life if there are none for long."""
+        """Wait for new WAL; return a keepalive if none comes in time."""
         try:
             async with asyncio.timeout(HEARTBEAT_S):
                 await stream.news.wait()
@@ -326,13 +325,13 @@ class Publisher:
         if durable - start > BACKLOG_BYTES:
             start = durable
         end = max(start, min(durable, Lsn(start + MAX_PIECE_BYTES)))
-        # Its end is told with the last piece of a stretch: what is told is read at once.
+        # Announce the durable LSN with the last piece only: the reader reads up to it at once.
         told = durable if end >= durable else stream.told
         stream.sent, stream.told = end, told
         return self._piece(start, end, told)
 
     def _piece(self, start: Lsn, end: Lsn, told: Lsn) -> compute_pb2.LogPiece:
-        """A piece; the same object for all who stand at the same place."""
+        """Build a piece, shared by all followers at the same position."""
         newest = self._newest
         if end == start:
             return compute_pb2.LogPiece(start_lsn=start, durable_lsn=told)
@@ -343,10 +342,10 @@ class Publisher:
         return newest
 
     def _round(self) -> Lsn:
-        """The last record's end that is durable, as far as memory tells."""
+        """The last durable record end that can be found in the buffer."""
         for start in self._ends.looks(self._vdl):
             if start < self._log.start:
-                break  # dropped: the next records will tell
+                break  # no longer buffered; later records will show an end
             if self._ends.look(start, self._log.read(start, self._vdl)):
                 break
         return self._ends.last

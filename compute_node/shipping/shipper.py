@@ -1,8 +1,8 @@
-"""From PostgreSQL's WAL to six storage nodes, and back as the VDL.
+"""The shipper: sends the WAL to the six storage nodes and computes the VDL from their replies.
 
-Each node gets one batch at a time, by the framed lane; while it makes that durable the next one
-fills. So a fast node gets many small batches, a slow one few large ones, and neither waits for the
-other. (Aurora's boxcar, driven by acknowledgements instead of a timer.)
+Each node has one batch in flight on its append stream, and the next batch fills meanwhile. A fast
+node gets many small batches, a slow one fewer large ones, and neither waits for the other. This is
+Aurora's boxcar, paced by acknowledgements instead of a timer (see `group_commit`).
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ __all__ = [
 
 WINDOW_BYTES = 64 * 1024 * 1024
 VDL_DELAY_S = 0.02
-"""An idle writer tells the nodes its last VDL after this time; a busy one with the next batch."""
+"""An idle writer sends its final VDL after this delay; a busy one with the next batch."""
 
 _DEFAULT_TIMING = LinkTiming()
 
@@ -50,7 +50,7 @@ _log = logs.Log()
 
 
 def storage_addresses(nodes: Iterable[control_pb2.StorageNode]) -> tuple[StorageAddress, ...]:
-    """The members of a fleet, as the control plane tells them."""
+    """The addresses of the storage nodes that the control plane reported."""
     return tuple(
         StorageAddress(
             name=NodeName(node.name), log=node.addresses.log, frames=node.addresses.frames
@@ -60,10 +60,10 @@ def storage_addresses(nodes: Iterable[control_pb2.StorageNode]) -> tuple[Storage
 
 
 class Shipper:
-    """Ships the log of one writer incarnation, whose epoch is `lineage.last.epoch`.
+    """Ships the WAL of one writer incarnation, whose epoch is `lineage.last.epoch`.
 
-    Invariant: memory is bounded by `window_bytes`; `on_vdl` is called with growing LSNs only, each
-    durable on a write quorum of nodes that adopted `lineage`.
+    Invariant: memory is bounded by `buffer_bytes`. `on_vdl` gets increasing LSNs, each durable on a
+    write quorum of nodes that adopted `lineage`.
     """
 
     def __init__(
@@ -101,7 +101,7 @@ class Shipper:
         self.set_members(members)
 
     async def run(self) -> NoReturn:
-        """Keep the links until cancelled. Raises StaleEpoch when a newer writer owns the volume."""
+        """Run the links until cancelled. Raises StaleEpoch when a newer writer owns the volume."""
         try:
             async with asyncio.TaskGroup() as self._group:
                 for link in self._links.values():
@@ -117,10 +117,10 @@ class Shipper:
         raise self._outbox.fenced or Internal("the links ended for no reason")
 
     def push(self, start: Lsn, data: bytes) -> None:
-        """Take WAL that follows `end`; an overlap is compared and skipped.
+        """Add WAL that follows `end`; an overlap is compared and skipped.
 
-        When it leaves `full` true, stop reading WAL and await `room()`; up to 1 MiB more is taken,
-        then it raises Internal. Raises StaleEpoch once fenced, CorruptWal if an overlap differs.
+        If `full` becomes true, pause and await `room()`; more than 1 MiB further raises Internal.
+        Raises StaleEpoch once fenced, and CorruptWal if an overlap differs.
         """
         outbox = self._outbox
         outbox.push(start, data)
@@ -129,34 +129,34 @@ class Shipper:
             self._room.clear()
 
     def inject(self, fault: DiskFault) -> None:
-        """Have appends to one node suffer this, in place of what they did."""
+        """Apply a disk fault to one node's appends, replacing its previous one."""
         for index, name in enumerate(sorted(self._links)):
             if index == fault.index:
                 self._links[name].injected_fault = InjectedDiskFault(fault)
 
     @property
     def window(self) -> LogWindow:
-        """The newest part of the log. To read only."""
+        """The recent WAL. Read only."""
         return self._outbox.window
 
     @property
     def end(self) -> Lsn:
-        """The next byte wanted: where START_REPLICATION starts (again)."""
+        """The LSN of the next byte to push."""
         return self._outbox.window.end
 
     @property
     def vdl(self) -> Lsn:
-        """Durable on a write quorum up to here."""
+        """The WAL is durable on a write quorum up to here."""
         return self._outbox.vdl
 
     @property
     def held_everywhere(self) -> Lsn | None:
-        """Every node of the volume has the log up to here; None: one has not been heard of."""
+        """Every node has the WAL up to here; None until all have reported."""
         return self._outbox.held_everywhere
 
     @property
     def full(self) -> bool:
-        """Whether what waits for a quorum filled the window, and has not half drained since."""
+        """Backpressure: true from when the buffer fills until half of it is durable."""
         return not self._room.is_set()
 
     async def room(self) -> None:
@@ -167,11 +167,11 @@ class Shipper:
 
     @property
     def fenced(self) -> StaleEpoch | None:
-        """Why this writer must stop, once it must. `run()` raises it too."""
+        """The error that fenced this writer, if any. `run()` raises it too."""
         return self._outbox.fenced
 
     def set_members(self, members: Iterable[StorageAddress]) -> None:
-        """New addresses for known nodes, used at their next connection; new nodes are linked."""
+        """Link new nodes. A changed address takes effect at the next reconnect."""
         for member in members:
             link = self._links.get(member.name)
             if link is not None:
@@ -182,7 +182,7 @@ class Shipper:
                 self._start(link)
 
     def set_pgmrpl(self, lsn: Lsn) -> None:
-        """Tell the nodes, with the next appends, that nobody reads below `lsn` again."""
+        """Send this GC horizon with the next appends: nothing below `lsn` will be read again."""
         self._outbox.pgmrpl = lsn
 
     @property
@@ -192,7 +192,7 @@ class Shipper:
 
     @property
     def contacts(self) -> tuple[float, ...]:
-        """When the last append was sent that a node acknowledged, monotonic, for each that did."""
+        """For each node, the monotonic send time of its last acknowledged append, if any."""
         heard = (link.contact_at for link in self._links.values())
         return tuple(at for at in heard if at is not None)
 
@@ -204,22 +204,22 @@ class Shipper:
 
     @property
     def shipped_bytes(self) -> int:
-        """Bytes of log sent, over all nodes."""
+        """WAL bytes sent, summed over all nodes."""
         return sum(link.shipped_bytes for link in self._links.values())
 
     @property
     def batches(self) -> int:
-        """Batches of log sent, over all nodes."""
+        """Non-empty batches sent, summed over all nodes."""
         return sum(link.batches for link in self._links.values())
 
     @property
     def durability(self) -> Durations:
-        """How long log took from its arrival here until it was durable. To read only."""
+        """The commit latency histogram. Read only."""
         return self._durability.took
 
     @property
     def batch_bytes(self) -> Sizes:
-        """Log in each append that was sent to a node. To read only."""
+        """A histogram of the WAL bytes per append. Read only."""
         return self._outbox.batch_bytes
 
     def _start(self, link: StorageLink) -> None:
@@ -259,7 +259,7 @@ class Shipper:
         )
 
     def _tell_vdl(self, end: Lsn) -> None:
-        """The VDL goes by itself only if no WAL came meanwhile to carry it."""
+        """Send the VDL in an empty append, unless new WAL has arrived that will carry it."""
         self._vdl_timer = None
         if end == self._outbox.window.end:
             told = [link.tell_vdl() for link in self._links.values()]

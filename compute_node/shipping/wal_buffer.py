@@ -1,4 +1,4 @@
-"""The newest part of the log, kept in memory for the storage nodes that lack it."""
+"""The WAL buffer: recent WAL in memory, for the storage nodes and readers that still need it."""
 
 from __future__ import annotations
 
@@ -9,12 +9,11 @@ from boreal.types import Lsn, format_lsn
 
 
 class LogWindow:
-    """A ring over the log's last bytes.
+    """A ring buffer of the most recent WAL.
 
-    Invariant: it holds exactly [start, end); `end - start` never exceeds its capacity; nothing at
-    or above the floor is ever dropped: past the VDL there may be no other copy to catch up from.
-
-    The memory is mapped, not allocated: what was never written costs nothing.
+    Invariant: it holds exactly [start, end), at most its capacity. WAL above the released LSN is
+    never dropped, because past the VDL there may be no other copy. The memory is an anonymous
+    mapping, so unwritten parts cost nothing.
     """
 
     def __init__(self, start: Lsn, capacity_bytes: int) -> None:
@@ -22,24 +21,23 @@ class LogWindow:
         self._ring = mmap.mmap(-1, capacity_bytes)
         self._floor = start
         self.start = start
-        """The oldest byte here. Read only."""
+        """The LSN of the oldest byte. Read only."""
         self.end = start
-        """One past the newest byte: the next one wanted. Read only."""
+        """The LSN after the newest byte. Read only."""
 
     @property
     def pending_bytes(self) -> int:
-        """How much may not be dropped."""
+        """The bytes that must not be dropped."""
         return self.end - self._floor
 
     def raise_floor(self, lsn: Lsn) -> None:
-        """What is below `lsn` may be dropped."""
+        """Allow the WAL below `lsn` to be dropped."""
         self._floor = max(self._floor, min(lsn, self.end))
 
     def push(self, start: Lsn, data: bytes) -> None:
-        """Add what of `data` is new.
+        """Append the part of `data` that is new.
 
-        CorruptWal: what is not new differs from what was pushed before. Internal: it leaves a gap,
-        or does not fit above the floor.
+        Raises CorruptWal if an overlap differs from the buffer, and Internal for a gap or overflow.
         """
         if start > self.end:
             raise Internal(
@@ -75,7 +73,7 @@ class LogWindow:
             )
 
     def read(self, start: Lsn, end: Lsn) -> bytes:
-        """The bytes [start, end), a copy. BelowLogStart: they were dropped."""
+        """A copy of the bytes [start, end). Raises BelowLogStart if they were dropped."""
         if start < self.start:
             raise BelowLogStart(
                 f"{format_lsn(start)} is below the window's start, {format_lsn(self.start)}",

@@ -1,1 +1,1 @@
-"""The six storage nodes, as a compute node sees them."""
+"""The compute node's client for the six storage nodes: quorum calls, hedged reads, recovery."""

@@ -1,4 +1,4 @@
-"""Which bundle a life starts from."""
+"""The choice of the bundle that an incarnation restores from."""
 
 from __future__ import annotations
 
@@ -9,23 +9,22 @@ _LIVES_PER_BUNDLE = 2
 
 
 class BundleChoice:
-    """The newest bundle; after lives that ended on their way from one to serving, an older one.
+    """Chooses the newest bundle, or an older one after repeated failed starts from it.
 
-    Storage keeps a few, and replay brings all of them to the same end. Past the oldest it begins
-    with the newest again.
+    Storage keeps several, and WAL replay brings each to the same state. After the oldest, the
+    choice wraps around to the newest.
     """
 
     def __init__(self) -> None:
         self.max_end = ANY_END
-        """The bound for `Fleet.latest_bundle`."""
+        """The bound for `VolumeClient.latest_bundle`."""
         self._tried = ANY_END
         self._failures = 0
 
     def ended(self, end: Lsn, *, served: bool) -> None:
-        """A life that started from the bundle that ends at `end` (0: it got none) is over.
+        """Record the end of an incarnation that started from the bundle at `end` (0: none).
 
-        `served`: it took clients, as what it was ordered to be, or was asked to stop; else it
-        failed before that.
+        `served` is true if it reached its ordered role or was asked to stop.
         """
         if served:
             self.max_end, self._failures = ANY_END, 0
@@ -38,5 +37,5 @@ class BundleChoice:
             self.max_end = Lsn(end - 1)
 
     def begin_again(self) -> None:
-        """There is no bundle within the bound."""
+        """Start over with the newest bundle, because none is within the bound."""
         self.max_end, self._failures = ANY_END, 0

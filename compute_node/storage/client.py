@@ -1,7 +1,6 @@
-"""One storage node as its callers see it: typed calls with deadlines that fail as BorealErrors.
+"""The client for one storage node: typed calls with deadlines that raise BorealErrors.
 
-Protobuf and gRPC stop here. Which node to ask, and how many must answer, is
-`compute_node.storage.volume_client`'s.
+Protobuf and gRPC stop here. `volume_client` decides which nodes to call and how many must answer.
 """
 
 from __future__ import annotations
@@ -46,31 +45,31 @@ from boreal.types import (
 from compute_node.storage.page_stream import PageLane
 
 MAX_PAGES_PER_CALL = 1024
-"""GetPagesRequest.count, proto/storage.proto."""
+"""The limit of GetPagesRequest.count (proto/storage.proto)."""
 MAX_IMPORT_PAGES = 128
-"""In an ImportPagesRequest: 1 MiB."""
+"""Pages per ImportPagesRequest."""
 _RUNS_A_MESSAGE = 1024
 _CONTENT_CHUNK_BYTES = 1024 * 1024
 _HASHES_A_CALL = 16384
-"""A node takes four times as many; how many files there are is up to the database."""
+"""A quarter of a node's limit. The number of files depends on the database."""
 _STREAM_S = 600.0
-"""Bound on a whole stream, of which something comes all the time."""
+"""The deadline for a whole stream that keeps delivering data."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Deadlines:
-    """How long a call that changes something may take, in seconds. Reads are told by the caller."""
+    """Deadlines of calls that change state. Reads get theirs from the caller."""
 
     call_s: float = 5.0
-    """A call that changes a little durable state."""
+    """For a small durable change."""
     content_s: float = 60.0
-    """One file of a bundle."""
+    """For one file of a bundle."""
     import_s: float = 600.0
-    """The import of a fresh volume."""
+    """For the import of a new volume."""
 
 
 class VolumeEpoch(NamedTuple):
-    """What every call names: the volume, and the epoch the caller acts under."""
+    """The volume and the caller's epoch, which every call carries."""
 
     volume: VolumeId
     epoch: Epoch
@@ -78,28 +77,28 @@ class VolumeEpoch(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Addresses:
-    """Where a storage node listens, as HOST:PORT."""
+    """A storage node's HOST:PORT addresses."""
 
     log: str
     frames: str
     pages: str
-    """Empty: it makes none, as with `page_frames`."""
+    """Empty for a log-only node, as is `page_frames`."""
     page_frames: str
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SegmentPosition:
-    """Where one node's segment of the volume stands."""
+    """The state of one node's segment of the volume."""
 
     state: SegmentState
     system_identifier: int
     writer_silent_s: float = 0.0
-    """In the answer to Fence: how long, at the least, the node had not heard from a writer."""
+    """Set by Fence: a lower bound on the time since the node last heard from a writer."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class IndexState:
-    """How far one node's page index has come, and why it stopped if it did."""
+    """The progress of one node's page index, and the error if it stopped."""
 
     indexed: Lsn
     scl: Lsn
@@ -108,7 +107,7 @@ class IndexState:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PageRun:
-    """Whole consecutive pages of one fork, for the import of a fresh volume. None: it is empty."""
+    """Consecutive pages of one fork, for the import of a new volume. An empty fork has none."""
 
     relation: RelationFork
     first: BlockNumber
@@ -133,7 +132,7 @@ class BundleFile:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BundleManifest:
-    """What a compute node is rebuilt from, besides pages and log."""
+    """The file list and LSN range of a bundle."""
 
     redo: Lsn
     end: Lsn
@@ -144,10 +143,10 @@ class BundleManifest:
 
 
 class StorageClient:
-    """The three services of one storage node, and its lane of GetPages.
+    """The three gRPC services of one storage node, and its framed page stream.
 
-    Connections are made anew by themselves. A call raises the error the node answered, Unreachable
-    if the node is not there, or UnknownOutcome once its deadline passed.
+    It reconnects automatically. A call raises the node's error, Unreachable, or UnknownOutcome
+    after its deadline.
     """
 
     def __init__(self, name: NodeName, addresses: Addresses, deadlines: Deadlines) -> None:
@@ -162,7 +161,7 @@ class StorageClient:
         self._pages = storage_pb2_grpc.StoragePagesStub(self._pages_channel)
 
     async def close(self, *, grace_s: float | None = None) -> None:
-        """Let the connections go; calls under way have `grace_s` to end, else are cancelled."""
+        """Close the connections. Calls in flight are cancelled after `grace_s`."""
         await asyncio.gather(
             self._log_channel.close(grace_s),
             self._pages_channel.close(grace_s),
@@ -179,7 +178,7 @@ class StorageClient:
         start: Lsn,
         encrypted: bool = False,
     ) -> SegmentPosition:
-        """Make the node's segment of a new volume; idempotent for equal arguments."""
+        """Create the node's segment of a new volume. Idempotent for equal arguments."""
         request = storage_pb2.CreateVolumeRequest(
             volume=volume_ref(*on),
             system_identifier=system_identifier,
@@ -201,7 +200,7 @@ class StorageClient:
             await self._log.DropVolume(request, timeout=self._deadlines.call_s)
 
     async def position(self, on: VolumeEpoch, *, within_s: float) -> SegmentPosition:
-        """Where the segment stands."""
+        """The segment's current state."""
         request = storage_pb2.GetPositionRequest(volume=volume_ref(*on))
         with calling(self.name, "GetPosition"):
             return _position(await self._log.GetPosition(request, timeout=within_s))
@@ -213,15 +212,15 @@ class StorageClient:
             return _position(await self._log.Fence(request, timeout=self._deadlines.call_s))
 
     async def adopt(self, on: VolumeEpoch, lineage: Lineage) -> SegmentPosition:
-        """Recovery step 4: have the node take `lineage` and discard what parts from it."""
+        """Recovery step 4: have the node adopt `lineage` and discard WAL that diverges from it."""
         request = storage_pb2.AdoptRequest(volume=volume_ref(*on), lineage=lineage_to_wire(lineage))
         with calling(self.name, "Adopt"):
             return _position(await self._log.Adopt(request, timeout=self._deadlines.call_s))
 
     async def read_log(self, on: VolumeEpoch, start: Lsn, end: Lsn, *, within_s: float) -> bytes:
-        """Log bytes [start, end), held in memory; CorruptData unless every byte came.
+        """Read the WAL [start, end). Raises CorruptData if it is incomplete.
 
-        UnknownOutcome once nothing has come for `within_s`: a busy node may take longer for all.
+        `within_s` limits the wait for each chunk, not the whole read, which is slow on a busy node.
         """
         request = storage_pb2.GetLogRequest(volume=volume_ref(*on), start_lsn=start, end_lsn=end)
         log = bytearray()
@@ -255,8 +254,10 @@ class StorageClient:
         within_s: float,
         more: Iterable[tuple[RelationFork, int, int]] = (),
     ) -> asyncio.Future[list[bytes | None]]:
-        """`count` pages as of `lsn`; None for a block the fork did not have at that LSN. Then those
-        of `more`, each (fork, first block, count)."""
+        """Read `count` pages as of `lsn`, then those of `more` (fork, first block, count).
+
+        A block that did not exist at that LSN is None.
+        """
         request = storage_pb2.GetPagesRequest(
             volume=volume_ref(*on),
             fork=fork_to_wire(relation),
@@ -277,8 +278,10 @@ class StorageClient:
         lineage_epoch: Epoch,
         within_s: float,
     ) -> bytes:
-        """`pages.digest_pages` of what `get_pages` would return for all the ranges in turn,
-        each (fork, first block, count); MAX_PAGES_PER_CALL pages at most."""
+        """The digest (`boreal.engines.page_digest`) of the ranges (fork, first block, count).
+
+        At most MAX_PAGES_PER_CALL pages.
+        """
         request = storage_pb2.DigestPagesRequest(
             volume=volume_ref(*on),
             ranges=_ranges(ranges),
@@ -302,13 +305,13 @@ class StorageClient:
         return sizes
 
     async def grant_line(self, on: VolumeEpoch, *, within_s: float) -> bytes:
-        """A ticket for a far line (`boreal.rpc.direct`)."""
+        """Get a ticket for a direct connection over TCP."""
         request = storage_pb2.GrantLineRequest(volume=volume_ref(*on))
         with calling(self.name, "GrantLine"):
             return (await self._pages.GrantLine(request, timeout=within_s)).ticket
 
     async def index_state(self, on: VolumeEpoch, *, within_s: float) -> IndexState:
-        """How far the page index has come."""
+        """The progress of the page index."""
         request = storage_pb2.GetIndexStateRequest(volume=volume_ref(*on))
         with calling(self.name, "GetIndexState"):
             state = await self._pages.GetIndexState(request, timeout=within_s)
@@ -317,7 +320,7 @@ class StorageClient:
         )
 
     async def import_pages(self, on: VolumeEpoch, lsn: Lsn, runs: Iterable[PageRun]) -> int:
-        """Give a fresh volume its base: all pages count as of `lsn`. Return how many were taken."""
+        """Import a new volume's base pages, valid as of `lsn`. Returns their number."""
         sent = 0
 
         def counted() -> Iterator[PageRun]:
@@ -331,14 +334,14 @@ class StorageClient:
                 _import_requests(volume_ref(*on), lsn, counted()),
                 timeout=self._deadlines.import_s,
             )
-        if response.pages != sent:  # an older node knows of one run a message
+        if response.pages != sent:  # an older node reads only one run per message
             raise Internal(f"{self.name} took {response.pages} of {sent} pages")
         return response.pages
 
     # --- bundles -----------------------------------------------------------------------------
 
     async def find_missing(self, on: VolumeEpoch, hashes: Iterable[bytes]) -> frozenset[bytes]:
-        """Which of these contents the node lacks."""
+        """The hashes for which the node has no content."""
         asked, missing = list(hashes), set[bytes]()
         for at in range(0, len(asked), _HASHES_A_CALL):
             request = storage_pb2.FindMissingRequest(
@@ -360,7 +363,7 @@ class StorageClient:
             await self._bundles.PutContent(requests, timeout=self._deadlines.content_s)
 
     async def put_manifest(self, on: VolumeEpoch, manifest: BundleManifest) -> None:
-        """Make a bundle known on this node, which holds all its contents already."""
+        """Publish a bundle on this node, which must already hold its contents."""
         request = storage_pb2.PutManifestRequest(
             volume=volume_ref(*on), manifest=_manifest_to_wire(manifest)
         )
@@ -376,15 +379,18 @@ class StorageClient:
             return _manifest_from_wire(await self._bundles.GetManifest(request, timeout=within_s))
 
     async def put_slots(self, on: VolumeEpoch, revision: int, content: bytes) -> None:
-        """Have this node keep the writer's replication slots, if it has none of a newer one."""
+        """Store the writer's replication slots, unless the node has newer ones."""
         slots = storage_pb2.ReplicationSlots(epoch=on.epoch, revision=revision, content=content)
         request = storage_pb2.PutSlotsRequest(volume=volume_ref(*on), slots=slots)
         with calling(self.name, "PutSlots"):
             await self._bundles.PutSlots(request, timeout=self._deadlines.call_s)
 
     async def get_slots(self, on: VolumeEpoch) -> tuple[tuple[Epoch, int], bytes]:
-        """Those it keeps, and whose: the higher, the newer. A node of a version that had no slots
-        keeps none, and must not hold up a new writer while the fleet is updated."""
+        """The stored replication slots, with their (epoch, revision).
+
+        A node of a release without slots counts as having none, so that it cannot block a promotion
+        during a rolling upgrade.
+        """
         request = storage_pb2.GetSlotsRequest(volume=volume_ref(*on))
         try:
             with calling(self.name, "GetSlots"):
@@ -394,7 +400,7 @@ class StorageClient:
         return (Epoch(found.epoch), found.revision), found.content
 
     async def get_content(self, on: VolumeEpoch, sha256: bytes, *, within_s: float) -> bytes:
-        """One content, checked against its hash."""
+        """One file's content, checked against its hash."""
         request = storage_pb2.GetContentRequest(volume=volume_ref(*on), sha256=sha256)
         content = bytearray()
         with calling(self.name, "GetContent"):
@@ -409,7 +415,7 @@ class StorageClient:
 async def _while_it_comes(
     peer: NodeName, what: str, within_s: float
 ) -> AsyncIterator[Callable[[], None]]:
-    """`calling`, for a stream: UnknownOutcome if `came` is not called again within so long."""
+    """`calling` for a stream: raises UnknownOutcome if the callback is idle for `within_s`."""
     loop = asyncio.get_running_loop()
     try:
         async with asyncio.timeout(within_s) as limit:
@@ -441,7 +447,7 @@ def _ranges(asked: Iterable[tuple[RelationFork, int, int]]) -> Iterator[storage_
 def _import_requests(
     ref: common_pb2.VolumeRef, lsn: Lsn, runs: Iterable[PageRun]
 ) -> Iterator[storage_pb2.ImportPagesRequest]:
-    """Messages of up to MAX_IMPORT_PAGES: most relations of a new volume are far smaller."""
+    """Pack runs into messages of up to MAX_IMPORT_PAGES; most new relations are far smaller."""
     message, room = storage_pb2.ImportPagesRequest(volume=ref, lsn=lsn), MAX_IMPORT_PAGES
     for run in runs:
         for start in range(0, max(len(run.pages), 1), MAX_IMPORT_PAGES * PAGE_BYTES):
@@ -463,7 +469,7 @@ def _import_requests(
 
 
 def _chunks(content: bytes) -> Iterator[bytes]:
-    """At least one chunk: an empty file is a content too."""
+    """Yield at least one chunk, also for an empty file."""
     for start in range(0, max(len(content), 1), _CONTENT_CHUNK_BYTES):
         yield content[start : start + _CONTENT_CHUNK_BYTES]
 

@@ -1,8 +1,8 @@
-"""The framed lane of GetPages to one storage node (proto/storage.proto).
+"""The framed stream for GetPages calls to one storage node (proto/storage.proto).
 
-A caller that gives up, because its deadline passed or because another node was quicker, has the
-node told so: else the node would make pages for nobody, or wait for its index for as long as the
-caller had meant to wait, and the calls counted there would be other ones than those counted here.
+A call that times out or loses a hedged read is cancelled on the node too. Otherwise the node would
+materialize pages or wait for its index in vain, and the two sides would disagree about the number
+of calls in flight.
 """
 
 from __future__ import annotations
@@ -30,19 +30,19 @@ from boreal.rpc.page_frames import unframed
 from boreal.types import PAGE_BYTES, NodeName
 
 CONNECT_S: Final = 10.0
-"""Bound on making a connection, which goes on though the call that began it has given up: on a busy
-machine it takes seconds, and none would ever come about if each call began anew."""
+"""A connection attempt outlives the call that began it. On a busy machine it takes seconds, and
+would never complete if every call restarted it.
+"""
 MAX_CALLS: Final = 256
-"""Under way on one connection, as the node allows."""
+"""Calls in flight per connection: the node's limit."""
 
 Pages = asyncio.Future[list[bytes | None]]
 
 
 class PageLane:
-    """Calls of GetPages to one node, any number at once, over one connection.
+    """Multiplexes GetPages calls to one node over one connection, on one event loop.
 
-    The connection is made by the first call, and by the first one after it broke. Not for several
-    event loops.
+    The first call connects, and so does the first call after the connection broke.
     """
 
     def __init__(self, peer: NodeName, address: str) -> None:
@@ -54,11 +54,10 @@ class PageLane:
         self._closed = False
 
     def get_pages(self, request: storage_pb2.GetPagesRequest, within_s: float) -> Pages:
-        """As many pages as are asked for, None for a block that does not exist.
+        """Read pages; a block that does not exist is None. Cancel the future to cancel the call.
 
-        Cancelling it ends the call. It raises what the node answered; CorruptData if that is not
-        what was asked for; Unreachable if nothing was sent; UnknownOutcome if no answer came in
-        time or the connection broke.
+        Raises the node's error; CorruptData if the response does not match the request; Unreachable
+        if nothing was sent; UnknownOutcome after a timeout or a broken connection.
         """
         connection = self._connection
         if connection is None or connection.ended or self._closed:
@@ -75,7 +74,7 @@ class PageLane:
         return await connection.call(request, deadline - loop.time())
 
     async def close(self, *, grace_s: float = 0.0) -> None:
-        """Let the connection go; calls under way have `grace_s` to be answered."""
+        """Close the connection, after up to `grace_s` for calls in flight."""
         self._closed = True
         if self._connecting is not None:
             self._connecting.cancel()
@@ -84,7 +83,7 @@ class PageLane:
             await self._connection.close(grace_s)
 
     async def _connected(self, within_s: float) -> _Connection:
-        """The connection, made by whoever comes first; Unreachable."""
+        """The connection; concurrent callers share one attempt. Raises Unreachable."""
         if self._closed:
             raise Unreachable(f"the connection to {self._peer} was given up")
         if self._connecting is None:
@@ -97,7 +96,7 @@ class PageLane:
         return self._connection
 
     async def _connect(self) -> str:
-        """Connect; why it did not work, empty if it did. Raises nothing."""
+        """Connect. Returns the error as text, or "" on success."""
         host, _, port = self._address.rpartition(":")
         try:
             async with asyncio.timeout(CONNECT_S):
@@ -114,7 +113,7 @@ class PageLane:
 
 
 class _Call:
-    """One call under way. Collects its pages."""
+    """One call in flight, which collects its pages."""
 
     __slots__ = ("_count", "_left", "_next_block", "_pages", "_peer", "_runs", "pages")
 
@@ -123,21 +122,21 @@ class _Call:
         self._count = request.count
         self._next_block = request.first_block
         self._left = request.count
-        """Of the run that is coming."""
+        """Pages left in the current run."""
         self._runs = iter(request.more)
         for run in request.more:
             self._count += run.count
         self._pages: list[bytes | None] = []
         self.pages: Pages = asyncio.get_running_loop().create_future()
-        """Done once all have come, or none will any more."""
+        """Resolves when all pages have arrived or the call fails."""
 
     def fail(self, error: BorealError) -> None:
-        """No pages will come; the first reason counts."""
+        """Fail the call; the first error wins."""
         if not self.pages.done():
             self.pages.set_exception(error)
 
     def take(self, answer: storage_pb2.PageAnswer, pages: memoryview) -> None:
-        """One of its answers."""
+        """Add one response frame."""
         if self.pages.done():
             return
         if answer.WhichOneof("outcome") == "error":
@@ -175,10 +174,10 @@ class _Call:
 
 
 class _Connection(asyncio.BufferedProtocol):
-    """One connection. Bounded: MAX_CALLS, no requests to a peer that does not take them.
+    """One connection, with at most MAX_CALLS in flight and none sent while the peer is stalled.
 
-    Invariant: a call is in `_calls` from before its request is sent until the node's last answer to
-    it came, or its caller has gone and the node was told.
+    Invariant: a call is in `_calls` from before its request is sent until its last response frame
+    arrives or its cancellation is sent.
     """
 
     _transport: asyncio.Transport
@@ -190,7 +189,7 @@ class _Connection(asyncio.BufferedProtocol):
         self._last_number = 0
         self._stuck = False
         self.ended = False
-        """No call can be made any more."""
+        """True once the connection is closed."""
 
     def call(self, request: storage_pb2.GetPagesRequest, within_s: float) -> Pages:
         """As PageLane.get_pages."""
@@ -212,7 +211,7 @@ class _Connection(asyncio.BufferedProtocol):
         return call.pages
 
     def _over(self, number: int, timer: asyncio.TimerHandle) -> None:
-        """Nobody waits for that call any more: it is answered, or given up."""
+        """Clean up a finished call, and cancel it on the node if it is still running there."""
         timer.cancel()
         if self._calls.pop(number, None) is not None and not self.ended:
             self._send(storage_pb2.PageCall(call=number, cancel=storage_pb2.CancelPages()))
@@ -225,31 +224,31 @@ class _Connection(asyncio.BufferedProtocol):
             call.fail(UnknownOutcome(f"{self._peer} did not answer GetPages in time"))
 
     async def close(self, grace_s: float) -> None:
-        """End it; calls under way may be answered for so long."""
+        """Close the connection, after up to `grace_s` for calls in flight."""
         waiting = [call.pages for call in self._calls.values()]
         if waiting and grace_s:
             await asyncio.wait(waiting, timeout=grace_s)
         self._end(lambda: UnknownOutcome(f"the connection to {self._peer} was given up"))
 
     def _end(self, error: Callable[[], BorealError]) -> None:
-        """Hang up; what was under way fails with an `error` each."""
+        """Abort the connection and fail every call in flight."""
         self.ended = True
         self._transport.abort()
         for call in self._calls.values():
             call.fail(error())
 
-    # --- the transport's ---------------------------------------------------------------------
+    # --- asyncio.BufferedProtocol ---
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Calls can be made."""
+        """Keep the transport."""
         self._transport = cast("asyncio.Transport", transport)
 
     def get_buffer(self, sizehint: int) -> memoryview:  # noqa: ARG002 - all the room there is
-        """Where answers are received."""
+        """The receive buffer."""
         return self._frames.room
 
     def buffer_updated(self, nbytes: int) -> None:
-        """Answers, whole or in part."""
+        """Dispatch the complete frames."""
         if self.ended:
             return
         try:
@@ -267,20 +266,20 @@ class _Connection(asyncio.BufferedProtocol):
             return
         call = self._calls.get(number)
         if call is None:
-            return  # on its way when its caller gave up
+            return  # the call was cancelled while this was in transit
         if answer.last:
             del self._calls[number]
         call.take(answer, pages)
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """It broke, or was ended here."""
+        """Fail the calls in flight."""
         why = f"the connection to {self._peer} broke during GetPages" + (f": {exc}" if exc else "")
         self._end(lambda: UnknownOutcome(why))
 
     def pause_writing(self) -> None:
-        """The node takes no requests for now: it is stopped, say."""
+        """The node has stopped reading, for example because it is frozen."""
         self._stuck = True
 
     def resume_writing(self) -> None:
-        """It takes them again."""
+        """The node reads again."""
         self._stuck = False

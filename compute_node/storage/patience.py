@@ -1,9 +1,8 @@
-"""Whether a read that no storage node has served yet may still be served. Late is not dead.
+"""The retry policy of a read that no storage node has served yet.
 
-Nothing here knows of clocks, nor of how busy a machine is: a node that is late is told by what it
-does. Its process is gone, or cannot be reached: that is known within moments, and a few tries
-later the read fails. It holds the connection and says nothing, or its index comes nearer: it
-lives, and is waited for. Whoever needs the page can end the wait at any time.
+A slow node is told from a dead one by its errors, not by elapsed time or machine load. If it is
+unreachable, the read fails after a few retries. If it times out on an open connection, or its index
+is advancing, it is alive and the read keeps waiting. The caller can cancel at any time.
 """
 
 from __future__ import annotations
@@ -23,18 +22,17 @@ from boreal.errors import (
 from boreal.types import NodeName
 
 _LATE = (UnknownOutcome, NotNow)
-"""The node is there, and did not get round to it."""
+"""The node is alive but overloaded."""
 _PASSING = (Unreachable, UnknownVolume, LineageNotAdopted, BeyondLog, NotIndexedYet)
-"""The node may serve the read once it is back, or has what it lacks."""
+"""The node may serve the read after a restart or after catching up."""
 _DROPPED = (BelowLogStart, NoBundle)
-"""Nodes drop only what nobody is known to need any more: what one has dropped, the others will, if
-they have not."""
+"""Garbage collection removed the data. The other nodes have removed it too, or soon will."""
 
 
 class Outlook:
-    """What the failures to serve one read let hope for. Pure.
+    """Tracks whether the failures of one read still show signs of progress. Pure.
 
-    A *vital* read, without which a PostgreSQL ends, also waits for nodes that may come back.
+    A *vital* read, whose failure would end the server, also waits for nodes that may come back.
     """
 
     def __init__(self, *, vital: bool, now: float) -> None:
@@ -45,14 +43,14 @@ class Outlook:
         self._dropped = False
 
     def failed(self, name: NodeName, error: BorealError, now: float) -> None:
-        """A node did not serve the read."""
+        """Record that a node failed the read."""
         if isinstance(error, _DROPPED):
             self._dropped = True
         elif isinstance(error, self._hope) or self._comes_nearer(name, error):
             self._hopeful_at = now
 
     def hopeless_for_s(self, now: float) -> float:
-        """How long nothing has let hope for an answer."""
+        """The time since the last sign of progress."""
         return now - (self._began if self._dropped else self._hopeful_at)
 
     def _comes_nearer(self, name: NodeName, error: BorealError) -> bool:

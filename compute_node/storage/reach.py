@@ -1,7 +1,6 @@
-"""Whether a reader hears as many storage nodes as it would need if it became the writer.
+"""A reader's check that it can reach a write quorum, which it needs to become the writer.
 
-Asked apart from everything else a reader does, so that nothing waits for the answers, and none of
-them is late because of something else.
+The probe runs as a task of its own, so it neither delays other work nor is delayed by it.
 """
 
 from __future__ import annotations
@@ -16,17 +15,19 @@ from boreal.quorum import SIX_WAY
 from compute_node.storage.volume_client import VolumeClient
 
 _ASK_S = 1.0
-"""For how long an answer is waited for: nodes that sync to a busy disk need tenths of it. Also how
-often it is asked while answers are missing."""
+"""The timeout of a probe, and the interval while probes fail. A node that syncs to a busy disk can
+take tenths of a second.
+"""
 _WHILE_SEEN = 2.0
-"""Times that is the pause after a good answer."""
+"""The interval after a successful probe, in timeouts."""
 _OUT_OF_SIGHT = 4.0
-"""Times that: two questions in a row may come to nothing. Still less than a writer that lost its
-nodes in the same moment has before it is replaced (LEASE_S, and CUT_OFF_S of the control plane)."""
+"""In timeouts: two probes in a row may fail. This is less than it takes to replace a writer that
+lost its nodes at the same moment (LEASE_S plus the control plane's CUT_OFF_S).
+"""
 
 
 class Sight:
-    """A reader's view of storage; `keep` runs beside its other duties."""
+    """Polls the storage nodes' positions while `run` runs."""
 
     def __init__(self, fleet: VolumeClient, *, ask_s: float = _ASK_S) -> None:
         self._fleet = fleet
@@ -35,16 +36,16 @@ class Sight:
 
     @property
     def cut_off(self) -> bool:
-        """Whether too few nodes have answered for a while; while `keep` runs."""
+        """Whether no recent probe reached a write quorum. Valid while `run` runs."""
         return monotonic() - self._seen_at > _OUT_OF_SIGHT * self._ask_s
 
     async def keep(self) -> NoReturn:
-        """Ask until cancelled."""
+        """Probe until cancelled."""
         self._seen_at = monotonic()
         while True:
             asked_at, pause_s = monotonic(), self._ask_s
-            with suppress(StaleEpoch):  # whoever follows the log hears of that, too
+            with suppress(StaleEpoch):  # LogSource handles a newer epoch
                 if len(await self._fleet.positions(within_s=self._ask_s)) >= SIX_WAY.write:
-                    self._seen_at = asked_at  # one that hangs holds up the answers of the others
+                    self._seen_at = asked_at  # not now: a hung node delays the whole result
                     pause_s *= _WHILE_SEEN
             await asyncio.sleep(asked_at + pause_s - monotonic())

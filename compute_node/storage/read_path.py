@@ -1,10 +1,10 @@
-"""Reads that any one storage node can serve: whom to ask, and when to ask another.
+"""Hedged reads: which storage node to ask first, and when to ask another.
 
-Any node that is complete to the LSN gives the same answer (a node that is not says so), so the
-choice is only about speed: the lowest smoothed latency, with a look at the others now and then, for
-a node's latency is only known by asking it (Aurora, SIGMOD 2018, section 3.1). A node that takes
-longer than nearly all answers of late is not waited for alone: a second one is asked the same, and
-the first answer counts (Dean and Barroso, "The tail at scale", CACM 2013).
+Every node that is complete to the LSN gives the same answer, and the others refuse, so the choice
+only affects latency. A read goes to the node with the lowest smoothed latency, and occasionally to
+another to measure it (Aurora, SIGMOD 2018, section 3.1). If the node takes longer than nearly all
+recent reads, a hedged read goes to a second node and the first answer wins (Dean and Barroso, "The
+tail at scale", CACM 2013).
 """
 
 from __future__ import annotations
@@ -38,9 +38,9 @@ from compute_node.storage.client import StorageClient
 from compute_node.storage.patience import Outlook
 
 AVOID_S = 5.0
-"""A node that failed is asked last for so long; then it gets another chance."""
+"""A node that failed is asked last for this long."""
 PROBE_EVERY = 64
-"""One call in so many goes first to a node that is not the fastest."""
+"""One read in this many goes first to a node that is not the fastest."""
 ANOTHER_MAY_SERVE = (
     Unreachable,
     UnknownOutcome,
@@ -55,16 +55,16 @@ ANOTHER_MAY_SERVE = (
     NotNow,
     Internal,
 )
-"""A read that fails so on one node is repeated on the next: the fault is that node's own."""
+"""Errors that are local to one node: the read is retried on the next."""
 
 _SMOOTHING = 0.2
 _RECENT = 128
-"""Answers of late by which the hedge delay is set; it is set anew every so many answers."""
+"""The hedge delay comes from this many recent reads, and is recomputed every _DELAY_EVERY."""
 _DELAY_EVERY = 16
 _MOST_AT_ONCE = 3
-"""Nodes asked the same at a time: two may hang together, being of one zone."""
+"""Concurrent attempts per read. Two nodes share a zone and may hang together."""
 _LONGEST_ATTEMPT_S = 60.0
-"""What a node cannot do in so long, on a machine however busy, it would not do in longer."""
+"""A node that does not answer in this time will not answer later either."""
 _NEVER = float("-inf")
 _FIRST_PAUSE_S = 0.02
 _LONGEST_PAUSE_S = 1.0
@@ -72,43 +72,43 @@ _LONGEST_PAUSE_S = 1.0
 _log = logs.Log()
 _T = TypeVar("_T")
 Ask = Callable[[StorageClient, float], Awaitable[_T]]
-"""Asks one node, within so many seconds. Cancelling what it returns ends the call."""
+"""Calls one node with a timeout in seconds. Cancelling the result cancels the call."""
 
 
 class NodeHealth(NamedTuple):
-    """What the caller knows of one node. Times are of a monotonic clock, in seconds."""
+    """Latency and failure state of one node. Times are monotonic seconds."""
 
     latency_s: float = 0.0
     """Exponentially smoothed; 0 until the first answer, so that a new node is tried at once."""
     failed_at: float = _NEVER
     under_way: int = 0
-    """Calls not answered yet."""
+    """Calls in flight."""
 
     @property
     def expected_s(self) -> float:
-        """How long one more call may take: it waits for those under way."""
+        """The expected latency of another call, queued behind those in flight."""
         return self.latency_s * (1 + self.under_way)
 
     def asked(self) -> NodeHealth:
-        """One more call is under way."""
+        """The state after a call starts."""
         return NodeHealth(self.latency_s, self.failed_at, self.under_way + 1)
 
     def ended(self) -> NodeHealth:
-        """One call is over, whatever came of it."""
+        """The state after a call ends, with any outcome."""
         return NodeHealth(self.latency_s, self.failed_at, self.under_way - 1)
 
     def answered(self, latency_s: float) -> NodeHealth:
-        """The node gave an answer after `latency_s`."""
+        """The state after an answer that took `latency_s`."""
         known = self.latency_s
         smoothed = latency_s if known == 0.0 else known + _SMOOTHING * (latency_s - known)
         return NodeHealth(latency_s=smoothed, under_way=self.under_way)
 
     def waited_for(self, so_far_s: float) -> NodeHealth:
-        """The node has not answered for that long: it is at least so slow."""
+        """The state after waiting `so_far_s` without an answer: a lower bound on latency."""
         return self._replace(latency_s=max(self.latency_s, so_far_s))
 
     def failed(self, now: float) -> NodeHealth:
-        """The node did not do what it was asked."""
+        """The state after a failure."""
         return self._replace(failed_at=now)
 
 
@@ -116,12 +116,11 @@ _UNKNOWN = NodeHealth()
 
 
 def order_nodes(health: Mapping[NodeName, NodeHealth], *, now: float, turn: int) -> list[NodeName]:
-    """Every node, the one to ask first in front.
+    """All nodes, in the order in which to try them.
 
-    The one whose answer is due first: so calls that are under way together, as the windows of a
-    sequential scan, spread over nodes of like speed. Nodes that failed within AVOID_S come last,
-    those whose failure is longest ago first. `turn`
-    counts the caller's calls: every PROBE_EVERY-th puts another of the good nodes in front.
+    Nodes are sorted by expected latency, so concurrent reads, such as those of a sequential scan,
+    spread over nodes of similar speed. Nodes that failed within AVOID_S come last, oldest failure
+    first. `turn` counts reads: every PROBE_EVERY-th starts with another healthy node.
     """
     good, bad = [], []
     for name, known in health.items():
@@ -138,22 +137,22 @@ def order_nodes(health: Mapping[NodeName, NodeHealth], *, now: float, turn: int)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Hedging:
-    """When another node is asked the same, in seconds, and how often at most."""
+    """The delay and the rate limit of hedged reads."""
 
     first_s: float = 0.05
-    """Until enough answers came to know better."""
+    """The delay until there are enough samples."""
     least_s: float = 0.005
     most_s: float = 0.5
     quantile: float = 0.95
-    """So much of the answers of late took no longer than the delay."""
+    """The delay is this quantile of recent latencies, between `least_s` and `most_s`."""
     share: float = 0.1
-    """Hedges for each read: more, when everything is slow, would make it slower."""
+    """Hedged reads per read. More would add load when all nodes are slow."""
     burst: int = 64
-    """Hedges that may follow each other at once, so that all reads can leave a node that hangs."""
+    """Hedged reads allowed in a burst, so that all reads can leave a node that hangs."""
 
 
 class HedgeBudget:
-    """Sets the hedge delay by the answers of late, and counts out the hedges."""
+    """The current hedge delay, and a token bucket for hedged reads."""
 
     def __init__(self, hedging: Hedging) -> None:
         self._hedging = hedging
@@ -164,7 +163,7 @@ class HedgeBudget:
         self.spent = 0
 
     def answered(self, latency_s: float) -> None:
-        """An answer came after so long."""
+        """Record the latency of a successful read."""
         rule = self._hedging
         self._left = min(self._left + rule.share, rule.burst)
         self._latencies.append(latency_s)
@@ -175,7 +174,7 @@ class HedgeBudget:
             self.delay_s = min(max(usual_s, rule.least_s), rule.most_s)
 
     def spend(self) -> bool:
-        """Whether a hedge may be made; then it counts as made."""
+        """Take a token for one hedged read, if there is one."""
         if self._left < 1:
             return False
         self._left -= 1
@@ -185,26 +184,26 @@ class HedgeBudget:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Patience:
-    """How long nodes are waited for, in seconds."""
+    """Timeouts of one kind of read."""
 
     attempt_s: float
-    """A node's first chance to itself. With `hedging` it may go on with the read beside the next
-    nodes: one that is only slow would else have worked for nothing, as would they after it."""
+    """The time a node gets before the next is asked. With `hedging` its call keeps running, so the
+    work of a node that is merely slow is not wasted.
+    """
     total_s: float
-    """Without a sign that any node will serve the read (`compute_node.storage.patience`)."""
+    """A read fails after this long without a sign of progress (`retry_state`)."""
     hedging: Hedging | None = None
-    """None: nodes are asked one after the other."""
+    """None: nodes are tried one at a time."""
 
 
 class ReadPath:
-    """Serves one kind of read from whichever node does it best.
+    """Serves one kind of read from the fastest node, with hedging and retries.
 
-    Goes from node to node, round after round, and gives each round twice the time for an attempt: a
-    hung node costs little, a slow one is waited for in the end. Raises QuorumUnavailable with every
-    node's last reason once `total_s` passed without a sign that one will serve it. Errors that no
-    other node would mend are raised as they come: StaleEpoch, NotMaterializable, MalformedRequest.
-
-    So a read ends when nodes are gone or refuse it, and else with whoever waits for it: cancel it.
+    It tries all nodes in rounds and doubles the attempt timeout each round, so a hung node costs
+    little and a slow one gets enough time in the end. After `total_s` without progress it raises
+    QuorumUnavailable with each node's last error. StaleEpoch, NotMaterializable and
+    MalformedRequest are raised at once, as no other node would do better. While nodes are merely
+    slow, a read only ends when it is cancelled.
     """
 
     def __init__(self, patience: Patience, clock: Callable[[], float]) -> None:
@@ -214,9 +213,9 @@ class ReadPath:
         self._turn = 0
         self.hedges = HedgeBudget(patience.hedging) if patience.hedging else None
         self.answers = Durations()
-        """How long nodes took to answer."""
+        """Latencies of successful attempts."""
         self.failures = 0
-        """Attempts that a node failed; the next one was asked. Only ever grows."""
+        """The number of failed attempts."""
 
     async def read(
         self,
@@ -226,10 +225,10 @@ class ReadPath:
         *,
         vital: bool = False,
     ) -> _T:
-        """The first good answer. `clients` may change meanwhile; `what` is named in the error.
+        """Return the first good answer. `clients` may change meanwhile; errors name `what`.
 
-        A `vital` read, without which a PostgreSQL ends, is not given up because nodes are away, and
-        every node is asked at once in the end.
+        A `vital` read, whose failure would end the server, waits for unreachable nodes and is
+        hedged to all nodes without a rate limit.
         """
         outlook = Outlook(vital=vital, now=self._clock())
         attempt_s = self._patience.attempt_s
@@ -256,30 +255,30 @@ class ReadPath:
             pause_s = min(2 * pause_s, _LONGEST_PAUSE_S)
 
     def health(self, name: NodeName) -> NodeHealth:
-        """What is known of a node."""
+        """The state of one node."""
         return self._health.get(name, _UNKNOWN)
 
     def order(self, clients: Mapping[NodeName, object]) -> list[NodeName]:
-        """The nodes, the one to ask first in front. Counts as one read."""
+        """The order in which to try the nodes. Counts as one read."""
         if self._health.keys() != clients.keys():
             self._health = {name: self._health.get(name, _UNKNOWN) for name in clients}
         self._turn += 1
         return order_nodes(self._health, now=self._clock(), turn=self._turn)
 
     def rank(self, names: Iterable[NodeName]) -> list[NodeName]:
-        """Those nodes, the one to ask first in front, as far as is known by now."""
+        """Sort `names` by their current expected latency."""
         health = {name: self._health[name] for name in names if name in self._health}
         return order_nodes(health, now=self._clock(), turn=1)
 
-    # --- what becomes of a call to a node ------------------------------------------------------
+    # --- outcomes of attempts ---
 
     def asked(self, name: NodeName) -> float:
-        """A call begins; when."""
+        """Record the start of an attempt, and return its time."""
         self._note(name, NodeHealth.asked)
         return self._clock()
 
     def answered(self, name: NodeName, asked_at: float) -> None:
-        """It was answered well."""
+        """Record a successful attempt."""
         latency_s = self._clock() - asked_at
         self._note(name, lambda known: known.ended().answered(latency_s))
         self.answers.observe(latency_s)
@@ -287,21 +286,21 @@ class ReadPath:
             self.hedges.answered(latency_s)
 
     def failed(self, name: NodeName, error: BorealError) -> None:
-        """The node did not do it, but another may."""
+        """Record a failure that is local to the node."""
         self._note(name, lambda known: known.ended().failed(self._clock()))
         self.failures += 1
         _log.warning("a node did not serve a read", node=name, why=f"{error.code}: {error}")
 
     def ended(self, name: NodeName) -> None:
-        """It is over, and says nothing about the node."""
+        """Record an end that says nothing about the node."""
         self._note(name, NodeHealth.ended)
 
     def waited_for(self, name: NodeName, so_far_s: float) -> None:
-        """The node let a read wait for that long, and still does."""
+        """Record that an attempt has been running for `so_far_s`."""
         self._note(name, lambda known: known.waited_for(so_far_s))
 
     def _note(self, name: NodeName, change: Callable[[NodeHealth], NodeHealth]) -> None:
-        if name in self._health:  # else it has left the fleet
+        if name in self._health:  # else it is no longer a member
             self._health[name] = change(self._health[name])
 
 
@@ -310,10 +309,9 @@ class _NobodyServed(Exception):
 
 
 class _Round(Generic[_T]):
-    """One read's way through the nodes, each asked once: the next when one failed, or is slow.
+    """One round of a read: each node is tried once, the next after a failure or a hedge delay.
 
-    Driven by what happens to its calls and by one timer, not by a task that waits for them: a page
-    comes within a tenth of a millisecond, and tasks to wait by take as long.
+    It runs on callbacks and one timer. A page arrives in 0.1 ms, and a task would double that.
     """
 
     def __init__(
@@ -331,7 +329,7 @@ class _Round(Generic[_T]):
         self._clients = clients
         self._ask = ask
         self._chance_s = chance_s
-        # So the next may be asked after each chance, and _MOST_AT_ONCE are never exceeded by that.
+        # This lets a new attempt start every `chance_s` without exceeding _MAX_CONCURRENT.
         self._within_s = chance_s * (_MOST_AT_ONCE if path.hedges else 1)
         self._vital = vital
         self._most_at_once = len(order) if vital else _MOST_AT_ONCE
@@ -339,12 +337,12 @@ class _Round(Generic[_T]):
         self._outcome: asyncio.Future[_T] = self._loop.create_future()
         self._asked_last = self._loop.time()
         self._running: dict[asyncio.Future[_T], tuple[NodeName, float]] = {}
-        """Whom each call asks, and since when."""
+        """The node and start time of each attempt."""
         self._hedge: asyncio.TimerHandle | None = None
         self.errors: dict[NodeName, BorealError] = {}
 
     async def run(self) -> _T:
-        """The first good answer; _NobodyServed if there is none. Leaves nothing running."""
+        """The first good answer, or _AllFailed. Leaves nothing running."""
         try:
             self._go_on()
             return await self._outcome
@@ -352,7 +350,7 @@ class _Round(Generic[_T]):
             await self._end()
 
     def _go_on(self) -> None:
-        """See to it that somebody is asked, and that another one is if that takes long."""
+        """Make sure that an attempt is running, and arm the hedge timer."""
         if not self._running and not self._start_next():
             self._outcome.set_exception(_NobodyServed())
             return
@@ -362,7 +360,7 @@ class _Round(Generic[_T]):
             self._hedge = self._loop.call_later(delay_s, self._late, hedges, delay_s)
 
     def _start_next(self) -> bool:
-        """Ask one more node; False if there is none left."""
+        """Start an attempt on the next node; False if none is left."""
         while self._to_ask:
             name = self._to_ask.popleft()
             client = self._clients.get(name)
@@ -376,20 +374,20 @@ class _Round(Generic[_T]):
         return False
 
     def _late(self, hedges: HedgeBudget, delay_s: float) -> None:
-        """No answer for so long."""
+        """The hedge timer fired."""
         for name, _ in self._running.values():
             self._path.waited_for(name, delay_s)
         had_its_chance = self._loop.time() - self._asked_last >= self._chance_s
-        if had_its_chance or self._vital or hedges.spend():  # else perhaps after the next delay
+        if had_its_chance or self._vital or hedges.spend():  # else retry after the next delay
             self._to_ask = deque(self._path.rank(self._to_ask))
             self._start_next()
         self._go_on()
 
     def _came(self, call: asyncio.Future[_T]) -> None:
-        """A call is over, well or not."""
-        error = None if call.cancelled() else call.exception()  # looked at, or Python complains
+        """An attempt has finished."""
+        error = None if call.cancelled() else call.exception()  # retrieved, or asyncio logs it
         if call not in self._running:
-            return  # it lost
+            return  # another attempt won
         name, asked_at = self._running.pop(call)
         if isinstance(error, ANOTHER_MAY_SERVE):
             self._path.failed(name, error)
@@ -418,13 +416,13 @@ class _Round(Generic[_T]):
     async def _end(self) -> None:
         self._stop_hedge()
         if self._outcome.done() and not self._outcome.cancelled():
-            self._outcome.exception()  # the reader may have gone meanwhile
+            self._outcome.exception()  # retrieved, as the caller may have been cancelled
         if not self._running:
             return
         calls, self._running = self._running, {}
         for call, (name, _) in calls.items():
             self._path.ended(name)
             call.cancel()
-        # A page's call is over at once, a task takes its time.
+        # A page stream's future is done at once; a task needs a turn of the loop.
         if ending := [call for call in calls if not call.done()]:
             await asyncio.wait(ending)

@@ -1,4 +1,7 @@
-"""Taking a volume over: fencing the former writer, and the I/O around boreal.quorum.recovery."""
+"""Volume recovery: fence the former writer and find the end of the WAL.
+
+This is the I/O around the pure `boreal.quorum.recovery`.
+"""
 
 from __future__ import annotations
 
@@ -36,16 +39,14 @@ async def recover(
     on_fenced: Callable[[float], None] | None = None,
     clock: Callable[[], float] = time.monotonic,
 ) -> RecoveryPlan:
-    """Make `epoch` the volume's writer epoch; return the log it begins with, durable on a quorum.
+    """Make `epoch` the writer epoch; return its plan once the recovered WAL is on a write quorum.
 
-    `on_fenced` is told, once a write quorum refuses the former writer, until when on `clock` that
-    one may still hold its lease.
+    When a write quorum has fenced the former writer, `on_fenced` gets the time on `clock` at which
+    that writer's lease ends at the latest. Waits indefinitely for a write quorum. Raises StaleEpoch
+    if a newer epoch takes over.
 
-    Waits as long as it takes for a write quorum of nodes. Raises StaleEpoch if a newer epoch took
-    the volume meanwhile.
-
-    The plan is made once and then only carried out: a second plan under the same epoch might cut
-    elsewhere, and two histories would share one epoch. Whoever gives up in between needs a new one.
+    The plan is made once and then only executed. A second plan under the same epoch might truncate
+    elsewhere, giving two histories one epoch. A caller that aborts needs a new epoch.
     """
     answers = await _fence(fleet, epoch)
     if on_fenced is not None:
@@ -66,8 +67,8 @@ async def _plan(
             end = await find_log_end(fleet, source, answers[source])
             return plan_recovery(SIX_WAY, epoch, answers, end)
         except (CorruptData, Unreachable, UnknownOutcome) as error:
-            # The rest decide, as if it had not answered: if they are still a write quorum, one of
-            # them holds all that was ever acknowledged.
+            # Treat the node as silent. If the others still form a write quorum, one of them holds
+            # all acknowledged WAL.
             _log.warning("this node's log cannot be taken over", node=source, reason=error.message)
             del answers[source]
         except QuorumUnavailable as error:
@@ -86,10 +87,9 @@ async def _fence(fleet: VolumeClient, epoch: Epoch) -> dict[NodeName, SegmentPos
 
 
 async def find_log_end(fleet: VolumeClient, source: NodeName, state: SegmentState) -> Lsn:
-    """T: the end of the last complete record in `source`'s log.
+    """The end of the last complete record in `source`'s WAL (T in `boreal.quorum`).
 
-    Looks at the log's tail, further back each time until a complete record is found: one record may
-    be longer than any first guess.
+    Reads a growing tail until it holds a complete record, as a record can be of any length.
     """
     tail = _FIRST_TAIL_BYTES
     while True:
@@ -115,9 +115,9 @@ async def _read(fleet: VolumeClient, source: NodeName, start: Lsn, end: Lsn) -> 
 
 
 async def _carry_out(fleet: VolumeClient, plan: RecoveryPlan) -> None:
-    """Adopt everywhere; wait until a write quorum holds the log up to its end.
+    """Have the nodes adopt the lineage, and wait until a write quorum holds all of its WAL.
 
-    Nodes that are behind fill up from their peers by themselves once they adopted.
+    After adopting, a node that lags catches up from its peers.
     """
     while True:
         try:

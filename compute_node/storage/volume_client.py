@@ -1,6 +1,4 @@
-"""The volume's six storage nodes as one: pages and log from whichever node serves best, everything
-that must outlive a failure on a quorum.
-"""
+"""The client for a volume: reads from the fastest storage node, writes to a quorum."""
 
 from __future__ import annotations
 
@@ -47,7 +45,7 @@ from compute_node.storage.read_path import Ask, Hedging, Patience, ReadPath
 
 LOG_OF_ONE_NODE_S = 5.0
 MAX_READ_LOG_BYTES = 16 * 1024 * 1024
-"""One `read_log` holds its answer in memory."""
+"""`read_log` holds its result in memory."""
 
 ANY_END = Lsn(0)
 """No bound on a bundle's end."""
@@ -59,20 +57,20 @@ _Call = Callable[[StorageClient], Coroutine[Any, Any, _T]]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class VolumeClientLimits:
-    """How long a fleet waits for its nodes."""
+    """Timeouts of a VolumeClient."""
 
     pages: Patience
-    """Reads that hold up a query: a page."""
+    """Single pages, for which a query is waiting."""
     windows: Patience
-    """Many pages at once. Fetched ahead in most cases: a hedge costs much and hurries nobody."""
+    """Page ranges. Mostly prefetches, so a hedged read costs more and gains less."""
     bulk: Patience
-    """Other reads that one node serves: log, relation sizes, contents of bundles."""
+    """Other single-node reads: WAL, relation sizes, bundle contents."""
     changes: Deadlines
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BundlePut:
-    """What storing a bundle took. Bytes and files count every copy sent to the nodes named."""
+    """The result of storing a bundle. Bytes and files are summed over `nodes`."""
 
     nodes: tuple[NodeName, ...]
     bytes_sent: int
@@ -105,12 +103,11 @@ class Run(NamedTuple):
 
 
 class VolumeClient:
-    """The client side of one volume's storage nodes, acting under one epoch.
+    """The client for one volume's storage nodes, under one epoch, on one event loop.
 
-    Reads raise StaleEpoch (a reader may `raise_epoch` to its `promised_epoch` and ask again; a
-    writer must stop), NotMaterializable, or QuorumUnavailable with each node's reason once no node
-    served within the deadline. Quorum calls return as soon as enough nodes succeeded; the rest go
-    on, bounded by their own deadlines. Use from one event loop; `close()` when done.
+    Reads raise StaleEpoch (a reader may `raise_epoch` to its `promised_epoch` and retry; a writer
+    must stop), NotMaterializable, or QuorumUnavailable with each node's error. Quorum calls return
+    when enough nodes have succeeded; the other calls run on until their deadlines.
     """
 
     def __init__(
@@ -128,19 +125,19 @@ class VolumeClient:
         self._nodes: tuple[control_pb2.StorageNode, ...] = ()
         self._clients: dict[NodeName, StorageClient] = {}
         self.with_pages: dict[NodeName, StorageClient] = {}
-        """Those of them that make pages. To read only; it changes under whoever waits for one."""
+        """The nodes that materialize pages. Read only; it may change across an await."""
         self._lineage_epoch = Epoch(0)
         self.page_reads = ReadPath(limits.pages, clock)
-        # Apart: a window's latency says nothing about a page's.
+        # Separate statistics: the latency of a range says nothing about that of a page.
         self.window_reads = ReadPath(limits.windows, clock)
         self.bulk_reads = ReadPath(limits.bulk, clock)
         self._background: set[asyncio.Task[Any]] = set()
 
-    # --- who is there ------------------------------------------------------------------------
+    # --- membership ---
 
     @property
     def volume(self) -> VolumeId:
-        """The volume every call names."""
+        """The volume's id."""
         return self._on.volume
 
     @property
@@ -155,7 +152,7 @@ class VolumeClient:
 
     @property
     def nodes(self) -> Sequence[control_pb2.StorageNode]:
-        """The storage nodes as the control plane named them last."""
+        """The storage nodes, as the control plane last reported them."""
         return self._nodes
 
     def raise_epoch(self, epoch: Epoch) -> None:
@@ -164,7 +161,7 @@ class VolumeClient:
             self._on = self._on._replace(epoch=epoch)
 
     async def set_members(self, nodes: Iterable[control_pb2.StorageNode]) -> None:
-        """Take the fleet as the control plane tells it. A node that stays keeps its channels."""
+        """Update the membership. A node whose addresses are unchanged keeps its connections."""
         self._nodes = tuple(nodes)
         wanted = {
             NodeName(node.name): Addresses(
@@ -179,7 +176,7 @@ class VolumeClient:
             if wanted.get(name) != client.addresses:
                 del self._clients[name]
                 self.with_pages.pop(name, None)
-                # Not at once: calls under way may still be answered.
+                # With a grace period for calls in flight.
                 self._spawn(client.close(grace_s=self._limits.changes.call_s))
         for name, addresses in wanted.items():
             if name not in self._clients:
@@ -188,7 +185,7 @@ class VolumeClient:
                     self.with_pages[name] = client
 
     async def close(self) -> None:
-        """Cancel what is under way and let the connections go."""
+        """Cancel calls in flight and close the connections."""
         for task in self._background:
             task.cancel()
         await asyncio.gather(*self._background, return_exceptions=True)
@@ -200,10 +197,9 @@ class VolumeClient:
     # --- reads: any one node -----------------------------------------------------------------
 
     def follow_lineage(self, epoch: Epoch) -> None:
-        """From now on, what is read is durable under the lineage that ends with `epoch`.
+        """Declare that later reads are at LSNs durable under the lineage that ends with `epoch`.
 
-        A storage node of that lineage, or a newer one, then serves it though it has not heard of
-        the VDL itself.
+        A storage node on that lineage or a newer one then serves them before it learns the VDL.
         """
         self._lineage_epoch = max(self._lineage_epoch, epoch)
 
@@ -217,10 +213,10 @@ class VolumeClient:
         node: NodeName | None = None,
         vital: bool = False,
     ) -> list[bytes | None]:
-        """`count` consecutive pages as of `lsn`, None for each block the fork did not have then.
+        """Read `count` consecutive pages as of `lsn`; a block that did not exist then is None.
 
-        `lsn` must be durable. `node` asks that node alone, once, as in every read here. `vital`:
-        without them a PostgreSQL ends (`ReadPath.read`).
+        `lsn` must be durable. As in every read here, `node` restricts it to one attempt on that
+        node. For `vital`, see `ReadPath.read`.
         """
         if not 1 <= count <= MAX_PAGES_PER_CALL:
             raise MalformedRequest(f"{count} pages asked for; 1 to {MAX_PAGES_PER_CALL} are given")
@@ -243,7 +239,7 @@ class VolumeClient:
     async def get_runs(
         self, runs: Sequence[tuple[RelationFork, BlockNumber, int]], lsn: Lsn
     ) -> list[list[bytes | None]]:
-        """The pages of several runs, as `get_pages` gives those of one, by one call."""
+        """Read several runs of pages in one call; the result per run is as for `get_pages`."""
         first, *more = runs
 
         def ask(client: StorageClient, within_s: float) -> Awaitable[list[bytes | None]]:
@@ -263,7 +259,7 @@ class VolumeClient:
     async def list_relations(
         self, lsn: Lsn, *, node: NodeName | None = None
     ) -> dict[RelationFork, int]:
-        """Every relation fork that exists at `lsn`, which must be durable, with its blocks."""
+        """Every relation fork that exists at the durable `lsn`, with its size in blocks."""
 
         def ask(
             client: StorageClient, within_s: float
@@ -275,9 +271,9 @@ class VolumeClient:
         return await self._read(self.bulk_reads, "the list of relations", ask, node, pages=True)
 
     async def read_log(self, start: Lsn, end: Lsn, *, node: NodeName | None = None) -> bytes:
-        """Log bytes [start, end), at most MAX_READ_LOG_BYTES.
+        """Read the WAL [start, end), at most MAX_READ_LOG_BYTES.
 
-        Of one `node` soon or not at all: whoever names it knows of others.
+        With `node` the timeout is short, because such a caller can try other nodes.
         """
         if not 0 < end - start <= MAX_READ_LOG_BYTES:
             raise OversizeRequest(
@@ -292,20 +288,20 @@ class VolumeClient:
         return await self._read(self.bulk_reads, what, ask, node, within_s=LOG_OF_ONE_NODE_S)
 
     async def get_content(self, sha256: bytes) -> bytes:
-        """One content of a bundle, checked against its hash."""
+        """One file's content from a bundle, checked against its hash."""
 
         def ask(client: StorageClient, within_s: float) -> Coroutine[Any, Any, bytes]:
             return client.get_content(self._on, sha256, within_s=within_s)
 
         return await self._read(self.bulk_reads, f"content {sha256.hex()}", ask, None)
 
-    # --- asking all --------------------------------------------------------------------------
+    # --- calls to all nodes ---
 
     async def positions(self, *, within_s: float = 1.0) -> dict[NodeName, SegmentPosition]:
-        """Where the segment of each node stands that answers in time, be it none.
+        """The segment state of each node that answers within `within_s`; possibly none.
 
-        If those are no read quorum, the next to answer are waited for until they are, as long as a
-        change may take: on a busy machine all nodes are late, and fewer tell nothing.
+        Without a read quorum by then, it waits up to `Deadlines.call_s` for one: on a busy machine
+        all nodes are late, and fewer answers prove nothing.
         """
         call_s = max(within_s, self._limits.changes.call_s)
         asked = {
@@ -333,7 +329,7 @@ class VolumeClient:
         return found
 
     async def index_states(self, *, within_s: float = 1.0) -> dict[NodeName, IndexState]:
-        """How far the page index has come on each node that answers in time, be it none."""
+        """The page index progress of each node that answers in time; possibly none."""
         return await self._ask_all(
             "GetIndexState",
             lambda node: node.index_state(self._on, within_s=within_s),
@@ -344,9 +340,9 @@ class VolumeClient:
     async def create_volume(
         self, *, system_identifier: int, start: Lsn, encrypted: bool = False
     ) -> dict[NodeName, SegmentPosition]:
-        """Make the segments of a new volume whose log starts at `start`, a WAL segment boundary.
+        """Create the segments of a volume whose WAL begins at `start`, a WAL segment boundary.
 
-        Returns once every node did it or failed, and a write quorum did.
+        Waits for every node; a write quorum must succeed.
         """
         return await self._ask_all(
             "CreateVolume",
@@ -362,10 +358,10 @@ class VolumeClient:
     async def import_pages(
         self, lsn: Lsn, runs: Callable[[], Iterable[PageRun]]
     ) -> dict[NodeName, int]:
-        """Give a new volume its pages as of `lsn`; return how many each node took.
+        """Import a new volume's pages as of `lsn`; return how many each node took.
 
-        `runs` is called once for each node that makes pages. Returns once every one took them or
-        failed (one without the base can never serve a page), and enough did.
+        `runs` is called once per page node. Waits for all of them, because a node without the base
+        pages can never serve a page.
         """
         clients = self.with_pages
         return await self._ask_all(
@@ -376,14 +372,14 @@ class VolumeClient:
         )
 
     async def drop_volume(self) -> None:
-        """Remove the volume's segments, wherever a node answers; a write quorum must."""
+        """Remove the volume's segments from all nodes; a write quorum must succeed."""
         await self._ask_all(
             "DropVolume",
             lambda node: node.drop_volume(self._on),
             needed=self._rule.write,
         )
 
-    # --- on a quorum ---------------------------------------------------------------------------
+    # --- quorum calls ---
 
     async def fence(self, epoch: Epoch) -> dict[NodeName, SegmentPosition]:
         """Recovery step 1: act under `epoch`, and have a write quorum refuse every older one."""
@@ -392,16 +388,16 @@ class VolumeClient:
         return await self._quorum("Fence", lambda node: node.fence(self._on), self._rule.write)
 
     async def adopt(self, lineage: Lineage) -> dict[NodeName, SegmentPosition]:
-        """Recovery step 4: a write quorum takes `lineage`, which ends with this fleet's epoch."""
+        """Recovery step 4: a write quorum adopts `lineage`, which ends with this client's epoch."""
         self._check_epoch(lineage.last.epoch)
         return await self._quorum(
             "Adopt", lambda node: node.adopt(self._on, lineage), self._rule.write
         )
 
     def _check_epoch(self, epoch: Epoch) -> None:
-        """What is done to the log is done under the caller's own epoch.
+        """Recovery must run under the caller's own epoch.
 
-        A reader takes over any newer epoch it hears of; that one is another writer's.
+        A reader's client follows any newer epoch it sees, and that one belongs to another writer.
         """
         if self.epoch != epoch:
             raise StaleEpoch(
@@ -450,19 +446,19 @@ class VolumeClient:
         return max(found, key=lambda manifest: (manifest.end, manifest.epoch))
 
     async def put_slots(self, revision: int, content: bytes) -> None:
-        """Keep the writer's replication slots on a write quorum. Revisions of an epoch grow."""
+        """Store the replication slots on a write quorum. Revisions grow within an epoch."""
         await self._quorum(
             "PutSlots", lambda node: node.put_slots(self._on, revision, content), self._rule.write
         )
 
     async def latest_slots(self) -> bytes:
-        """The newest that a read quorum keeps; empty if there never were any."""
+        """The newest replication slots on a read quorum; empty if none were ever stored."""
         answers = await self._quorum(
             "GetSlots", lambda node: node.get_slots(self._on), self._rule.read
         )
         return max(answers.values())[1]
 
-    # --- how -----------------------------------------------------------------------------------
+    # --- internals ---
 
     async def _read(
         self,
@@ -503,11 +499,10 @@ class VolumeClient:
         enough: int | None = None,
         clients: Mapping[NodeName, StorageClient] | None = None,
     ) -> dict[NodeName, _T]:
-        """Call every node at once; return the answers once there are `enough` (else `needed`).
+        """Call all nodes concurrently; return at `enough` (default: `needed`) answers.
 
-        Raises StaleEpoch as soon as any node does, for then a newer writer owns the volume, and
-        QuorumUnavailable as soon as `needed` answers cannot be had any more. Nodes that are not
-        waited for go on in the background: each has its deadline, and what it does is of use.
+        Raises StaleEpoch as soon as one node does, and QuorumUnavailable as soon as `needed` is out
+        of reach. The remaining calls continue in the background until their deadlines.
         """
         asked = self._clients if clients is None else clients
         running = {self._spawn(call(client)): name for name, client in asked.items()}
@@ -534,7 +529,7 @@ class VolumeClient:
         return answers
 
     def _spawn(self, call: Coroutine[Any, Any, _T]) -> asyncio.Task[_T]:
-        """Run `call` as a task that `close` ends, whoever stops waiting for it."""
+        """Run `call` as a background task, which `close` cancels."""
         task = asyncio.create_task(call)
         self._background.add(task)
         task.add_done_callback(self._ended)

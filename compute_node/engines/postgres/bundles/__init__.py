@@ -1,1 +1,1 @@
-"""What a compute node starts from besides pages and log: kept in the volume, laid out again."""
+"""Bundles (base backups without relation files), and other state kept beside WAL and pages."""

@@ -1,9 +1,8 @@
-"""Bundles: all a compute node needs besides pages and log.
+"""Taking and restoring a bundle: a base backup without relation files.
 
-A bundle is a data directory without its relation files: the control file, CLOG, multixact, relation
-maps, free space maps; a few hundred kilobytes, for most databases. Storage keeps it without looking
-inside. A new compute node lays it out, puts sparse relation files of the right length beside it,
-and lets stock redo do the rest.
+It holds the control file, pg_xact, pg_multixact, relation maps and free space maps, usually a few
+hundred kilobytes. Storage treats it as opaque. A compute node restores it, adds sparse relation
+files of the right length, and lets PostgreSQL's own recovery do the rest.
 """
 
 from __future__ import annotations
@@ -42,12 +41,12 @@ __all__ = ["Bundle", "Restored", "batches", "collect_files", "restore", "running
 
 _FETCHES_AT_ONCE = 16
 _FETCHED_BYTES = 64 * 1024 * 1024
-"""Held in memory on their way into files. Most bundles are a hundredth of it."""
+"""The limit on contents in memory during a restore. Most bundles are a hundredth of it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Bundle:
-    """Files, and the stretch of log that makes them consistent."""
+    """The files of a bundle, and the WAL range that makes them consistent."""
 
     redo: Lsn
     """Replay starts here; relation sizes are those of this LSN."""
@@ -57,12 +56,11 @@ class Bundle:
     files: tuple[Piece, ...]
 
     async def store(self, fleet: VolumeClient) -> BundlePut:
-        """Put it on a write quorum; contents a node has already are not sent again.
+        """Store it on a write quorum, sending only the contents that a node lacks.
 
-        The log up to `end` must be durable before: a bundle ahead of the log is one that recovery
-        may cut the ground from under.
+        The WAL up to `end` must already be durable, or recovery could truncate WAL that it needs.
         """
-        # Of a large database it is much, and commits are acknowledged by this event loop.
+        # In a thread: a large database has many files, and this event loop acknowledges commits.
         manifest, contents = await in_thread(self._listed, fleet.epoch)
         return await fleet.put_bundle(manifest, lambda sha256: contents[sha256].content())
 
@@ -81,7 +79,7 @@ class Bundle:
             taken_at=datetime.now(UTC).isoformat(timespec="seconds"),
             files=files,
         )
-        # Of equal contents, one that is in memory.
+        # Among equal contents, prefer one that is in memory.
         by_holding = sorted(self.files, key=lambda piece: piece.held is not None)
         return manifest, {piece.sha256: piece for piece in by_holding if piece.sha256}
 
@@ -89,20 +87,19 @@ class Bundle:
 async def take(
     connection: psycopg.AsyncConnection[tuple[object, ...]], path: Path, timeline: Timeline
 ) -> Bundle:
-    """Take a bundle of the running writer; returns when the log up to its end is durable.
+    """Take a bundle of the running writer, and wait until the WAL up to its end is durable.
 
-    Not by pg_backup_start and pg_backup_stop: each forces PostgreSQL to a new WAL segment, and so
-    ships up to 16 MiB of zeros to six nodes. What they add is of no use here. They guard against
-    torn relation pages, but those come from storage, as of the LSN being replayed; the other files
-    are in the state recovery expects them in, that of any moment after the checkpoint.
+    It avoids pg_backup_start and pg_backup_stop: each switches the WAL segment, which ships up to
+    16 MiB of zeros to six nodes. Their protection against torn pages is not needed, as relation
+    pages come from storage. Recovery accepts the other files as of any time after the checkpoint.
 
-    NotNow: the moment does not allow it.
+    Raises NotNow if it should be retried later.
     """
     await connection.execute("checkpoint")
-    # Read before the others: what they hold is then never older than the checkpoint it names.
+    # Read first, so that the other files are never older than the checkpoint it names.
     control = read_settled(path / control_file.PATH)
     running = await in_thread(running_at, path, control, timeline)
-    if running.lacks_some:  # then files are needed that are written as of later (foreword.py)
+    if running.lacks_some:  # the preamble needs pg_xact and pg_subtrans as of a later time
         await connection.execute("checkpoint")
     files = await in_thread(lambda: tuple(collect_files(path)))
     start, foreword = control, list[Piece]()
@@ -116,9 +113,9 @@ async def take(
 
 
 def running_at(path: Path, control: bytes, timeline: Timeline) -> Running:
-    """What ran at the last checkpoint of a control file, by the data directory's own WAL.
+    """The transactions that ran at the control file's checkpoint, read from pg_wal.
 
-    NotNow: it is gone.
+    Raises NotNow if that WAL has been removed.
     """
 
     def read(start: Lsn, end: Lsn) -> bytes:
@@ -139,7 +136,7 @@ def running_at(path: Path, control: bytes, timeline: Timeline) -> Running:
 def _introduce(
     path: Path, control: bytes, running: Running, timeline: Timeline
 ) -> tuple[bytes, list[Piece]]:
-    """The control file and the WAL files of a start from a foreword."""
+    """The control file and the WAL files for a start from a `subxact_preamble`."""
     family = find_subtransactions(path, running.oldest_xid, running.next_xid, running.xids)
     foreword = write_foreword(
         running,
@@ -160,24 +157,24 @@ def _introduce(
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Restored:
-    """What it took to lay out a PGDATA."""
+    """Size and timings of a restore."""
 
     bytes_written: int
     relations_ms: int
-    """Until storage had told the sizes of all relations, which waits for its index."""
+    """Listing the relation sizes, which waits for storage's page index."""
     contents_ms: int
-    """Then, until all files of the bundle were there."""
+    """Fetching and writing the bundle's files."""
     written_ms: int
-    """Then, until the relations' were."""
+    """Creating the sparse relation files."""
 
 
 async def restore(
     manifest: BundleManifest, fleet: VolumeClient, path: Path, engine: PostgresBinaries
 ) -> Restored:
-    """Lay out `path` (empty, existing) from a bundle.
+    """Restore a bundle into the empty directory `path`.
 
-    Afterwards it holds a standby that needs only a feed and a page service. Relation files are
-    sparse: their length is right, their content comes on demand.
+    The result is a standby that needs only a walsender and a page service. Relation files are
+    sparse: they have the right length, and their pages are fetched on demand.
     """
     began = time.monotonic()
     relations = await fleet.list_relations(manifest.redo)
@@ -215,7 +212,7 @@ async def _fetch(fleet: VolumeClient, digests: set[bytes]) -> dict[bytes, bytes]
 
 
 def batches(pieces: Iterable[BundleFile], most_bytes: int) -> Iterator[list[BundleFile]]:
-    """The pieces in order, so many bytes of them at a time; one piece at least. Pure."""
+    """Split the pieces into batches of at most `most_bytes`, or of one piece. Pure."""
     batch: list[BundleFile] = []
     size_bytes = 0
     for piece in pieces:
@@ -233,7 +230,7 @@ def _place(
     contents: Mapping[bytes, bytes],
     engine: PostgresBinaries,
 ) -> None:
-    """Write pieces in order: the later ones of a path go to its file's end. PGDATA was empty."""
+    """Write pieces in order, appending each to its file. PGDATA must have been empty."""
     for piece in pieces:
         target = path / piece.path
         if not target.resolve().is_relative_to(path.resolve()):
@@ -246,7 +243,7 @@ def _place(
         with target.open("ab") as file:
             if content.count(0) < len(content):
                 file.write(content)
-            else:  # much of a WAL file that is begun, and of a large free space map
+            else:  # keep zeros sparse: most of a new WAL file or a large free space map
                 file.truncate(file.tell() + len(content))
         target.chmod(piece.mode)
         engine.account.own(target)

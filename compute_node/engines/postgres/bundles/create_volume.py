@@ -1,8 +1,7 @@
-"""Making a volume: initdb, then everything it wrote goes to the six storage nodes, once.
+"""Volume bootstrap: run initdb and import its output into the six storage nodes.
 
-The only time pages cross the network towards storage. The volume's log begins with the WAL segment
-that holds initdb's last checkpoint, so that a compute node can start from the first bundle as from
-any other.
+This is the only time that pages are sent to storage. The volume's WAL begins with the segment that
+holds initdb's last checkpoint, so the first bundle is restored like any other.
 """
 
 from __future__ import annotations
@@ -50,20 +49,20 @@ _SHIP_TIMEOUT_S = 300
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FreshCluster:
-    """A PostgreSQL data directory nobody has used yet, shut down cleanly."""
+    """An unused data directory after a clean shutdown."""
 
     path: Path
     system_identifier: int
     checkpoint: Lsn
-    """Where its last checkpoint record begins: replay starts here."""
+    """The start of its last checkpoint record, where replay begins."""
     end: Lsn
-    """Where its WAL ends: the base pages count as of here."""
+    """The end of its WAL. The base pages are valid as of this LSN."""
     wal: bytes
     """Its WAL from the start of the checkpoint's segment up to `end`."""
 
 
 def make_cluster(config: ComputeConfig, engine: PostgresBinaries) -> FreshCluster:
-    """Run initdb, make the roles and functions, shut down. Blocking: a second or two."""
+    """Run initdb and create Boreal's roles and functions. Blocks for a second or two."""
     path = config.data_dir / "initdb"
     shutil.rmtree(path, ignore_errors=True)
     path.mkdir(mode=0o700)
@@ -77,7 +76,7 @@ def make_cluster(config: ComputeConfig, engine: PostgresBinaries) -> FreshCluste
         "--auth=reject",
         "--no-sync",
         "--no-instructions",
-        "--set=dynamic_shared_memory_type=mmap",  # who is killed leaves nothing in /dev/shm
+        "--set=dynamic_shared_memory_type=mmap",  # a kill leaves nothing in /dev/shm
     )
     for_all, roles = catalog.database_sql(), catalog.role_sql()
     shared = catalog.new_volume_sql(config.master_password, module=config.module is not None)
@@ -144,11 +143,10 @@ async def create_volume(
     epoch: Epoch,
     members: Sequence[control_pb2.StorageNode],
 ) -> int:
-    """Make `volume` on every storage node; return its PostgreSQL system identifier.
+    """Create `volume` on every storage node; return its system identifier.
 
-    Needs all six nodes: the base pages are the one thing a node cannot get from its peers' logs.
-    Raises what the fleet raises; a volume left half made is never used, the next attempt gets
-    another id.
+    All six nodes are needed, because a node cannot get the base pages from its peers' WAL. A partly
+    created volume is never used: the next attempt gets a new id.
     """
     began = time.monotonic()
     cluster = await asyncio.to_thread(make_cluster, config, engine)
@@ -208,7 +206,7 @@ async def _ship(
             {shipping, waiting}, timeout=_SHIP_TIMEOUT_S, return_when=asyncio.FIRST_COMPLETED
         )
         if shipping in done:
-            shipping.result()  # raises what ended it
+            shipping.result()  # raises its error
         if waiting not in done:
             raise QuorumUnavailable(
                 f"not every storage node has the first log after {_SHIP_TIMEOUT_S} s"

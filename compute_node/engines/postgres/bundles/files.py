@@ -1,15 +1,13 @@
-"""What a bundle holds of a data directory, in pieces, and in bounded memory.
+"""Collecting a bundle's files from a data directory, in pieces and in bounded memory.
 
-How large these files get is up to the database: a free space map takes a 4,000th of its table,
-multixact members can be tens of gigabytes. So a file is a run of pieces with the same path, each a
-content of its own, and storage is sent only those that changed.
-
-- *Of free space maps* there is a bound on all together, shared out so that small ones are whole and
-  large ones keep their beginning. They are not in the log, and a part of one is as good as an older
-  one: what a search misses it takes for full (fsm_search, storage/freespace/freespace.c). VACUUM
-  completes them.
-- *All else* is there to the last byte. What changed last is held in memory; older pieces are read
-  again should a storage node lack them, and are proved by their hash then.
+Their size depends on the database: a free space map is 1/4,000 of its table, and multixact members
+can reach tens of gigabytes. So each file is split into content-addressed pieces, and only changed
+pieces are sent to storage.
+- Free space maps share one size limit: small maps are complete, large ones are truncated. They are
+  not WAL-logged, and a partial map is as good as an old one, since a search treats missing pages as
+  full (fsm_search, storage/freespace/freespace.c). VACUUM completes them.
+- All other files are complete. Recently changed ones are held in memory. Older pieces are read
+  again if a storage node lacks them, and checked against their hash.
 """
 
 from __future__ import annotations
@@ -26,18 +24,18 @@ from boreal.types import PAGE_BYTES, Fork
 from compute_node.engines.postgres.server import pgdata
 
 PIECE_BYTES = 1024 * 1024
-"""Much smaller than what a storage node takes (64 MiB, which older bundles have)."""
+"""Far below a storage node's limit of 64 MiB, which older bundles reach."""
 MAPS_BYTES = 128 * 1024 * 1024
-"""Of all free space maps: they cover 512 GiB of tables."""
+"""The limit for all free space maps together. It covers 512 GiB of tables."""
 HELD_BYTES = 64 * 1024 * 1024
-"""Of the other files."""
+"""The limit for other files held in memory."""
 _LEAST_MAP_BYTES = 3 * PAGE_BYTES
-"""A map's root, what is below it, and the first page that tells of blocks."""
+"""The root, one middle page and the first leaf page of a map."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Piece:
-    """A directory, or a run of bytes of one file. A path's pieces are in order, without gaps."""
+    """A directory, or a byte range of one file. A file's pieces are in order and contiguous."""
 
     path: str
     mode: int
@@ -46,11 +44,11 @@ class Piece:
     size_bytes: int = 0
     offset: int = 0
     file: Path | None = None
-    """Where to read it again, if it is not held."""
+    """The file to read it from, if it is not `held`."""
     held: bytes | None = field(default=None, repr=False)
 
     def content(self) -> bytes:
-        """Its bytes. NotNow: they changed, or went, since."""
+        """Its bytes. Raises NotNow if the file has changed or disappeared."""
         if self.held is not None:
             return self.held
         content = b""
@@ -65,7 +63,7 @@ class Piece:
 
 
 def cut(path: str, content: bytes, mode: int) -> Iterator[Piece]:
-    """The pieces of a file that is made here, at least one."""
+    """Split generated content into pieces; at least one."""
     for offset in range(0, max(len(content), 1), PIECE_BYTES):
         part = content[offset : offset + PIECE_BYTES]
         yield Piece(
@@ -82,7 +80,7 @@ class _Source(NamedTuple):
     path: str
     mode: int
     size_bytes: int
-    """To keep of it, as far as that is known; it may have grown since."""
+    """The size when it was listed; it may have grown since."""
     changed_ns: int
     is_map: bool
 
@@ -90,7 +88,7 @@ class _Source(NamedTuple):
 def collect_files(
     path: Path, *, maps_bytes: int = MAPS_BYTES, held_bytes: int = HELD_BYTES
 ) -> Iterator[Piece]:
-    """Read what belongs in a bundle from a data directory. Files may come and go meanwhile."""
+    """Read a bundle's files from a data directory. Files may appear and disappear meanwhile."""
     directories, sources = _list(path)
     shares = share_out({each.path: each.size_bytes for each in sources if each.is_map}, maps_bytes)
     held = _newest([each for each in sources if not each.is_map], held_bytes)
@@ -106,10 +104,10 @@ def collect_files(
 
 
 def share_out(sizes: Mapping[str, int], most_bytes: int) -> dict[str, int]:
-    """How many bytes to keep of each free space map; those that are not named are left out. Pure.
+    """The bytes to keep of each free space map; maps not in the result are omitted. Pure.
 
-    As much as there is for each, and what small ones leave goes to the larger. Where that would be
-    too little to be of use, the smallest go: their tables have few pages to fill.
+    Maps get equal shares, and what small ones do not use goes to larger ones. If the shares would
+    be too small to be useful, the smallest maps are omitted: their tables have little free space.
     """
     fitting = max(1, most_bytes // _LEAST_MAP_BYTES)
     kept = sorted(sizes, key=lambda path: (-sizes[path], path))[:fitting]
@@ -121,7 +119,7 @@ def share_out(sizes: Mapping[str, int], most_bytes: int) -> dict[str, int]:
 
 
 def read_settled(file: Path, offset: int = 0, size_bytes: int = PIECE_BYTES) -> bytes:
-    """Read what PostgreSQL may be writing, untorn: until two reads agree."""
+    """Read a file that PostgreSQL may be writing, repeating until two reads agree."""
     before = _read(file, offset, size_bytes)
     while (after := _read(file, offset, size_bytes)) != before:
         before = after
@@ -142,13 +140,13 @@ def _list(path: Path) -> tuple[list[Piece], list[_Source]]:
         relation = pgdata.parse_relation_path(relative)
         is_map = relation is not None and relation.fork.fork is Fork.FSM
         if relation is not None and relation.segment:
-            continue  # of a map of more than a gigabyte: it is cut before
+            continue  # a later segment of a map over 1 GB, which is truncated anyway
         sources.append(_Source(relative, mode, status.st_size, status.st_mtime_ns, is_map))
     return directories, sources
 
 
 def _newest(sources: list[_Source], most_bytes: int) -> set[str]:
-    """The files that changed last, as many as may be held."""
+    """The most recently changed files that fit into `most_bytes`."""
     newest = set()
     for source in sorted(sources, key=lambda each: each.changed_ns, reverse=True):
         most_bytes -= source.size_bytes
@@ -159,7 +157,7 @@ def _newest(sources: list[_Source], most_bytes: int) -> set[str]:
 
 
 def _pieces(path: Path, source: _Source, most_bytes: int | None, *, hold: bool) -> Iterator[Piece]:
-    """A file's pieces, at least one: an empty file is a file, too."""
+    """A file's pieces; an empty file has one."""
     file, offset = path / source.path, 0
     while True:
         wanted = PIECE_BYTES if most_bytes is None else min(PIECE_BYTES, most_bytes - offset)

@@ -1,4 +1,4 @@
-"""How a life begins: PGDATA is laid out anew from what storage has."""
+"""The start of an incarnation: rebuilding PGDATA from storage."""
 
 from __future__ import annotations
 
@@ -35,10 +35,10 @@ _log = logs.Log()
 async def restore(
     config: ComputeConfig, engine: PostgresBinaries, fleet: VolumeClient, choice: BundleChoice
 ) -> tuple[BundleManifest, LogSource]:
-    """Lay out PGDATA for a reader; return the bundle it was made from, and the log that follows.
+    """Rebuild PGDATA as a standby; return the bundle used and the source of the WAL after it.
 
-    Waits as long as it takes for a read quorum of storage nodes. `fleet` may act under a newer
-    epoch afterwards. NoBundle: there is none at all.
+    Waits indefinitely for a read quorum, and may raise the epoch of `storage`. Raises NoBundle if
+    the volume has none.
     """
     former = needed(config.pgdata)
     prewarm.put_aside(config)
@@ -49,7 +49,7 @@ async def restore(
         try:
             return await _restore(config, engine, fleet, choice, former, kept)
         except StaleEpoch as error:
-            # Another writer took over meanwhile: it is that one's volume that is to be served.
+            # Another writer has taken over; continue under its epoch.
             fleet.raise_epoch(Epoch(error.details["promised_epoch"]))
         except QuorumUnavailable as error:
             _log.warning("waiting for storage nodes", reason=error.message)
@@ -65,7 +65,7 @@ async def _restore(
     kept: KeptFiles,
 ) -> tuple[BundleManifest, LogSource]:
     manifest = without_appendix(await _choose(fleet, choice))
-    # Afterwards: what the bundle says is durable is then no news to the view.
+    # After choosing the bundle, so that the view covers the bundle's WAL.
     view = view_log(await fleet.positions())
     fleet.follow_lineage(view.lineage.last.epoch)
     restored = await bundle.restore(manifest, fleet, config.pgdata, engine)

@@ -1,22 +1,20 @@
-"""The writer's logical replication slots, kept in the volume so that the next writer has them.
+"""Saving the writer's logical replication slots in the volume, so that they survive a failover.
 
-Why the next writer may go on from there. PostgreSQL's own rule is that a slot's state is on disk
-before what an older state would need is let go: rows of the catalogs (`effective_catalog_xmin`),
-and log (LogicalConfirmReceivedLocation, replication/logical.c; slot.c). Our disk is the volume: the
-page shim lets PostgreSQL's write of a state return only after `slots_changed` did, which is once a
-write quorum has it. So whatever a lost writer had vacuumed or dropped, the state that a read quorum
-finds does not need it. (It may have found one that was on few nodes: so the next writer first
-stores again what it has found, `bundles.slot_loading`.) And nobody stores another once
-that quorum refuses the former writer's epoch.
+PostgreSQL writes a slot's state to disk before it releases the catalog rows
+(`effective_catalog_xmin`) and WAL that the older state needs (LogicalConfirmReceivedLocation,
+replication/logical.c; slot.c). Here the disk is the volume: the shim blocks that write until
+`slots_changed` has stored the state on a write quorum. So the state that a read quorum returns
+needs nothing that a failed writer removed. That state may be on only a few nodes, so the next
+writer stores it again first (`slot_restore`). Once the former writer is fenced, it cannot store
+another.
 
-What a client has confirmed is never told too high: it is taken from that state, or from what
-PostgreSQL itself says now. After a writer was killed it may be up to `_LOOK_S` old (in stock
-PostgreSQL as old as the last checkpoint), and a `pg_recvlogical` gets again what it had since. A
-subscriber says by itself where it is, and gets nothing twice.
+The stored confirmed LSN is never too high, since it comes from the state file or from
+pg_replication_slots. After a kill it is up to `_POLL_S` old (in stock PostgreSQL, as old as the
+last checkpoint), so `pg_recvlogical` may get changes twice. A subscriber tracks its own position
+and does not.
 
-A slot whose client stays away is given up once it would keep more than `KEPT_FOR_SLOTS_MIB` of log.
-That goes for physical and temporary slots as well. They are not stored, so they hold no log on the
-storage nodes, but they do in the writer's pg_wal.
+A slot is invalidated when it retains more than `KEPT_FOR_SLOTS_MIB` of WAL. This includes physical
+and temporary slots: they are not stored, but they retain WAL in the writer's pg_wal.
 """
 
 from __future__ import annotations
@@ -40,10 +38,9 @@ from compute_node.engines.postgres.server.slots import KEPT_FOR_SLOTS_MIB, Slot,
 from compute_node.storage.volume_client import MAX_READ_LOG_BYTES
 
 LOADED_REVISION = 1
-"""Of what a writer found and stored again. What it stores later has higher ones."""
+"""The revision under which a new writer stores the slots it found. Later ones are higher."""
 _SAVE_WITHIN_S = 10.0
-"""PostgreSQL's checkpoint may wait for it, and a bundle for that; so it fails rather than waits
-on."""
+"""A checkpoint may wait for the save, and a bundle for the checkpoint, so the wait is bounded."""
 _LOOK_S = 5.0
 _INVALIDATED_WITHIN_S = 30.0
 _CONFIRMED = """
@@ -57,17 +54,17 @@ _log = logs.Log()
 
 
 async def slots_behind(session: Connection, segment: int) -> list[str]:
-    """The users' slots, of any kind, that hold WAL from before this segment."""
+    """The users' slots, of any kind, that retain WAL from before this segment."""
     start = format_lsn(Lsn(segment * WAL_SEGMENT_BYTES))
     rows = await (await session.execute(_BEHIND, (start, SLOT))).fetchall()
     return [str(name) for (name,) in rows]
 
 
 class SlotKeeper:
-    """Keeps the slots of one writer.
+    """Saves one writer's slots in the volume.
 
-    Invariant: `stored` is what the volume holds, or held a moment ago: `floor` is at or below where
-    anybody who takes over would begin to decode.
+    Invariant: `_stored` is the volume's current or previous state, so `gc_horizon` is at or below
+    the LSN from which a successor would decode.
     """
 
     def __init__(
@@ -79,9 +76,9 @@ class SlotKeeper:
         durable: Callable[[], Lsn],
         pgmrpl: Callable[[], Lsn],
     ) -> None:
-        """`stored` is what was brought back for the writer that begins with `plan`.
+        """`stored` are the slots restored for the writer that begins with `plan`.
 
-        The log is durable up to `durable`; below `pgmrpl` it may be gone.
+        `durable` returns the VDL; WAL below `pgmrpl` may have been garbage collected.
         """
         self._parts = parts
         self._plan = plan
@@ -93,18 +90,18 @@ class SlotKeeper:
 
     @property
     def floor(self) -> Lsn | None:
-        """The log is needed from here on; None: not for slots."""
+        """The oldest LSN that a slot needs; None without slots."""
         return self._stored.floor
 
-    # --- for the page shim -----------------------------------------------------------------------
+    # --- requests from the shim ---
 
     async def slots_changed(self) -> None:
-        """Return once the volume has the slots as they are now."""
+        """Store the slots' current state on a write quorum."""
         async with asyncio.timeout(_SAVE_WITHIN_S), self._storing:
             await self._store(await asyncio.to_thread(slots.read, self._parts.config.pgdata))
 
     async def log_wanted(self, timeline: Timeline, segment: int) -> None:
-        """Bring a segment of the log into pg_wal, where it was not replayed or is dropped."""
+        """Fetch a WAL segment into pg_wal that was never replayed here or has been removed."""
         start = Lsn(segment * WAL_SEGMENT_BYTES)
         end = Lsn(start + WAL_SEGMENT_BYTES)
         if timeline != self._timeline_at(end) or end > self._plan.end:
@@ -121,14 +118,14 @@ class SlotKeeper:
         _log.info("log brought back to be decoded", start=format_lsn(start))
 
     def _timeline_at(self, end: Lsn) -> Timeline:
-        """That of a segment's last byte, which PostgreSQL names the file by."""
+        """The timeline of a segment's last byte, after which PostgreSQL names the file."""
         timelines = timelines_of(self._plan.lineage)
         return [each.timeline for each in timelines if each.start < end][-1]
 
-    # --- as time passes --------------------------------------------------------------------------
+    # --- periodic work ---
 
     async def keep(self) -> NoReturn:
-        """Store how far clients are, and give up those too far behind, until cancelled."""
+        """Save confirmed LSNs and invalidate lagging slots, until cancelled."""
         while True:
             await asyncio.sleep(_LOOK_S)
             await self.save_confirmed()
@@ -154,7 +151,7 @@ class SlotKeeper:
             _log.warning("slots that are too far behind are given up later", why=str(error))
 
     async def save_confirmed(self) -> None:
-        """Store how far clients are by now. Raises nothing: what is stored is right, if older."""
+        """Store the current confirmed LSNs. Never raises: an older state is still correct."""
         if not self._stored.states:
             return
         try:
@@ -170,7 +167,7 @@ class SlotKeeper:
         return {str(name): parse_lsn(str(lsn)) for name, lsn in rows}
 
     async def _store(self, found: Slots) -> None:
-        # Not what clients confirmed since the state was saved: it only ever grows.
+        # A state file may lag the confirmed LSN already stored, which must not move back.
         known = {name: Slot.parse(state).confirmed for name, state in self._stored.states.items()}
         found = found.confirmed(known)
         if found == self._stored:

@@ -1,10 +1,9 @@
-"""A writer-to-be gets the logical replication slots of the one before it.
+"""Restoring the former writer's logical replication slots during a promotion.
 
-PostgreSQL reads the files of its slots only when it starts, and it is running: so it is told to do
-so once more, for these (shim/slots.c). That is done while it is still a standby. From its first
-write on the slots then hold back vacuum and the removal of log, as they did with the former writer;
-and nothing can have been taken from them before, for what a standby removes the log tells it to,
-and the log is that of a writer whose slots were the same (bundles.slot_keeping).
+PostgreSQL reads slot files only at startup, so the shim makes it read them again (shim/slots.c)
+while it is still a standby. From its first write on, the slots hold back vacuum and WAL removal.
+Nothing they need was removed earlier: a standby removes only what the WAL tells it to, and that WAL
+comes from a writer with the same slots (`slot_persistence`).
 """
 
 from __future__ import annotations
@@ -28,7 +27,7 @@ from compute_node.engines.postgres.server.server import Connection
 from compute_node.engines.postgres.server.slots import Slots
 
 _LOADED_FROM = f"{AGENT_DIRECTORY}/slots"
-"""shim/slots.c has it, too."""
+"""Also in shim/slots.c."""
 _LOGICAL = (
     "select slot_name::text, active_pid from pg_replication_slots where slot_type = 'logical'"
 )
@@ -37,15 +36,14 @@ _log = logs.Log()
 
 
 async def load_slots(parts: InstanceContext) -> Slots:
-    """Give PostgreSQL, a standby, the slots that the volume has; return them.
+    """Load the volume's slots into the standby, and return them.
 
-    To be called once no other writer can store any. Slots that were made here, on a reader, end,
-    as they would with its next start. Should PostgreSQL not take those of the volume they are
-    lost, for a volume must have a writer.
+    Call it after the former writer is fenced. Slots created on this reader are dropped, as at a
+    restart. If PostgreSQL rejects the volume's slots they are lost: the promotion matters more.
     """
     stored = await parts.fleet.latest_slots()
     if stored:
-        await parts.fleet.put_slots(LOADED_REVISION, stored)  # slot_keeping.py says why
+        await parts.fleet.put_slots(LOADED_REVISION, stored)  # see slot_persistence.py
     try:
         async with parts.postgres.connect() as session:
             await _end_own(session)
@@ -65,7 +63,7 @@ async def _load(parts: InstanceContext, found: Slots) -> None:
         rows = await (await session.execute(_LOGICAL.encode())).fetchall()
     if missing := found.states.keys() - {name for name, _ in rows}:
         raise CorruptData(f"PostgreSQL did not take {', '.join(sorted(missing))}")
-    # Now, for what no slot needs a checkpoint removes.
+    # Only now: a checkpoint removes these files unless a slot needs them.
     await asyncio.to_thread(_lay_out_others, parts, found)
     _log.info("replication slots are there again", slots=sorted(found.states))
 
@@ -102,7 +100,7 @@ def _write(directory: Path, path: str, content: bytes, account: Account) -> None
 
 
 def _forget_foreword(parts: InstanceContext) -> None:
-    """Remove what a bundle brought along that is not the volume's log (foreword.py)."""
+    """Remove the bundle's synthetic WAL files (`subxact_preamble`), which must not be decoded."""
     first = wal_file_name(0, wal_segment_start(parts.restored_redo))[8:]
     for path in (parts.config.pgdata / "pg_wal").glob("[0-9A-F]" * 24):
         if path.name[8:] < first:

@@ -1,4 +1,4 @@
-"""The writer's bundles: what a new compute node starts from, so that it has little to replay."""
+"""When the writer takes a bundle. Frequent bundles keep WAL replay short at the next start."""
 
 from __future__ import annotations
 
@@ -19,22 +19,23 @@ from compute_node.storage.volume_client import BundlePut
 
 _CHECK_S = 1.0
 _WAL_BYTES = 64 * 1024 * 1024
-"""A bundle is taken after so much WAL: it bounds what a new compute node has to replay."""
+"""A bundle is always due after this much WAL."""
 _AGE_S = 30.0
 _LEAST_BYTES = 64 * 1024
-"""... or after so long, if there was so much: a bundle's own checkpoint is not worth another."""
+"""After _AGE_S this much WAL is enough. A bundle's own checkpoint is less."""
 _REPLAY_BYTES = 256 * 1024
-"""... or once there was so much, which takes a second or two where every page is cold. Clients wait
-for that after a crash; so one bundle follows the other, with pauses ..."""
+"""After a pause this much is enough. With cold pages it takes one or two seconds to replay, for
+which clients wait after a crash.
+"""
 _PAUSE_S = 5.0
 _PAUSES = 10.0
-"""... of so long, and so many times as long as the last one took."""
+"""The pause is _PAUSE_S, or this multiple of the time the last bundle took if that is longer."""
 
 _log = logs.Log()
 
 
 class Bundling:
-    """Takes bundles of one writer, one at a time."""
+    """Takes one writer's bundles, one at a time."""
 
     def __init__(
         self,
@@ -43,17 +44,17 @@ class Bundling:
         timeline: Timeline,
         on_stored: Callable[[Lsn], None],
     ) -> None:
-        """`on_stored` is told the redo LSN of each bundle that is on a write quorum."""
+        """`on_stored` gets the redo LSN of each bundle once it is on a write quorum."""
         self._parts = parts
         self._shipper = shipper
         self._timeline = timeline
         self._on_stored = on_stored
         self._one_at_a_time = asyncio.Lock()
         self.end = parts.restored_end
-        """Of the newest bundle known here."""
+        """The end LSN of the newest bundle known here."""
 
     async def keep(self) -> NoReturn:
-        """Take one now and then, until cancelled. Raises StaleEpoch once superseded."""
+        """Take bundles as they become due, until cancelled. Raises StaleEpoch once fenced."""
         last_end, last_at, took_s = self.end, 0.0, 0.0
         clock = asyncio.get_running_loop().time
         while True:

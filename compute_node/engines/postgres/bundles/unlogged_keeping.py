@@ -1,16 +1,14 @@
-"""Unlogged relations on their way from a writer that stops cleanly to whoever writes next.
+"""Passing unlogged relations from a writer that stops cleanly to the next writer.
 
-They travel as an appendix of a bundle: the newest one is stored again, with pieces of an archive
-beside its files, and for its end the end of the log. It is as good a bundle as it was. (An agent
-that does not know of appendices lays the pieces out where PostgreSQL does not look.) What is kept
-goes as every bundle does, once there are newer ones.
+They are stored as an appendix of a bundle: the newest bundle is stored again, with the pieces of an
+archive added and its end set to the end of the WAL. It remains a valid bundle (an older agent
+restores the pieces where PostgreSQL ignores them), and is garbage collected like any other.
 
-The instance also keeps hard links to the files. If it is the next writer itself, as after a restart
-or an auto-pause, it takes those: then nothing depends on how fast storage is.
+The instance also keeps hard links to the files, and uses those if it is the next writer itself, as
+after a restart or an auto-pause. The speed of storage does not matter then.
 
-Invariant: what was kept is used only by the next writer, and only if the log ends where that clean
-stop ended. So nobody can have written since: a writer in between would be in the lineage, be it
-that nothing it wrote survived.
+Invariant: only the next writer uses the saved relations, and only if the WAL ends where the clean
+stop ended. A writer in between would appear in the lineage even if none of its WAL survived.
 """
 
 from __future__ import annotations
@@ -35,10 +33,11 @@ from compute_node.storage.client import BundleFile, BundleManifest
 from compute_node.storage.volume_client import VolumeClient
 
 MOST_BYTES = 128 * 1024 * 1024
-"""Of all unlogged relations together. Clients wait while they travel, there and back."""
+"""The limit for all unlogged relations together, as clients wait for the transfer."""
 _KEEP_WITHIN_S = 10.0
-"""Who makes way for another has less: after 5 s the control plane appoints that one anyway, and
-what comes later is refused, or of no use."""
+"""A switchover allows less: after 5 s the control plane promotes the next writer anyway, and a
+later save is refused or ignored.
+"""
 _FETCH_WITHIN_S = 10.0
 _PIECE_BYTES = 16 * 1024 * 1024
 _PIECE = f"{AGENT_DIRECTORY}/unlogged.piece."
@@ -50,13 +49,13 @@ _log = logs.Log()
 
 
 def without_appendix(bundle: BundleManifest) -> BundleManifest:
-    """The bundle as it was taken."""
+    """The bundle without unlogged relations."""
     files = tuple(file for file in bundle.files if not file.path.startswith(_PIECE))
     return replace(bundle, files=files)
 
 
 def appendix(bundle: BundleManifest, plan: RecoveryPlan) -> Sequence[BundleFile]:
-    """The pieces that were kept for the writer that begins with `plan`, in order; or none."""
+    """The archive's pieces in order, if they were saved for the writer that begins with `plan`."""
     former = plan.lineage.entries[-2:-1]
     if bundle.end != plan.end or [entry.epoch for entry in former] != [bundle.epoch]:
         return ()
@@ -64,17 +63,17 @@ def appendix(bundle: BundleManifest, plan: RecoveryPlan) -> Sequence[BundleFile]
 
 
 def clean_end(pgdata: Path, durable: Lsn) -> Lsn | None:
-    """The log's end after PostgreSQL has shut down; None if it did not, or not all is durable.
+    """The end of the WAL after a clean shutdown; None if it was not clean or is not durable.
 
-    The record of its last checkpoint ends the log. The walsender leaves after it was told that all
-    is durable, so whatever is durable beyond the record's beginning is all of it.
+    The shutdown checkpoint is the last record, and the walsender exits only when all WAL is
+    acknowledged. So a durable LSN past the start of that record is the end.
     """
     checkpoint = control_file.shut_down_at((pgdata / control_file.PATH).read_bytes())
     return durable if checkpoint is not None and durable > checkpoint else None
 
 
 def _local_copy(pgdata: Path, volume: VolumeId, epoch: Epoch, end: Lsn) -> Path:
-    """Where the links of one clean stop are. The files are not synced, so a reboot voids them."""
+    """The directory for one clean stop's links. They are not synced, so a reboot voids them."""
     return pgdata.with_name(_LOCAL) / f"{volume}-{epoch}-{end}-{_BOOT_ID.read_text().strip()}"
 
 
@@ -82,14 +81,14 @@ def _discard_local(pgdata: Path) -> None:
     shutil.rmtree(pgdata.with_name(_LOCAL), ignore_errors=True)
 
 
-# --- by who stops ---------------------------------------------------------------------------------
+# --- the writer that stops ---
 
 
 async def keep(fleet: VolumeClient, pgdata: Path, end: Lsn) -> None:
-    """Store the unlogged relations of a PostgreSQL that shut down at `end`. Raises nothing.
+    """Save the unlogged relations of a PostgreSQL that shut down at `end`. Never raises.
 
-    What fails costs their rows, as a crash does, unless this instance writes next. It is logged as
-    an error.
+    A failure is logged as an error and empties them, as a crash does, unless this instance is the
+    next writer.
     """
     began = time.monotonic()
     try:
@@ -123,7 +122,7 @@ def _keep_local(fleet: VolumeClient, pgdata: Path, found: unlogged.Unlogged, end
 
 
 def worth_keeping(pgdata: Path) -> bool:
-    """Whether there is anything to be kept of a PostgreSQL that is to stop, and it can be."""
+    """Whether unlogged relations hold data and are within the size limit."""
     found = unlogged.find(pgdata)
     if not found.has_content:
         return False
@@ -136,7 +135,7 @@ def worth_keeping(pgdata: Path) -> bool:
 
 
 def check_size(found: unlogged.Unlogged) -> None:
-    """OversizeRequest if it is more than travels while clients wait."""
+    """Raise OversizeRequest if they exceed MAX_BYTES."""
     if found.size_bytes > MOST_BYTES:
         raise OversizeRequest(
             f"they take {found.size_bytes >> 20} MiB, and up to {MOST_BYTES >> 20} MiB are kept; "
@@ -150,7 +149,7 @@ def _tell_loss(why: str) -> None:
 
 
 class _Piece(NamedTuple):
-    """Some of the archive."""
+    """A byte range of the archive."""
 
     archive: Path
     offset: int
@@ -163,7 +162,7 @@ class _Piece(NamedTuple):
 
 
 def _pieces(pgdata: Path, found: unlogged.Unlogged) -> Sequence[tuple[bytes, _Piece]]:
-    """The archive in pieces that a storage node takes, in order, with their hashes."""
+    """Pack the archive; return its pieces in order, with their hashes."""
     archive = unlogged.pack(pgdata, found)
     size_bytes = archive.stat().st_size
     cut = [
@@ -196,15 +195,15 @@ async def _store(fleet: VolumeClient, end: Lsn, pieces: Sequence[tuple[bytes, _P
     await fleet.put_bundle(kept, content)
 
 
-# --- by who writes next ---------------------------------------------------------------------------
+# --- the next writer ---
 
 
 async def bring_back(
     fleet: VolumeClient, pgdata: Path, plan: RecoveryPlan, account: Account
 ) -> None:
-    """Fetch what was kept for this writer, for PostgreSQL to find when recovery ends.
+    """Stage the relations saved for this writer, to be moved into place at the end of recovery.
 
-    Raises nothing: without it, unlogged relations are empty.
+    Never raises: on failure, unlogged relations are empty.
     """
     began = time.monotonic()
     if await asyncio.to_thread(_take_local, fleet.volume, pgdata, plan, account):
@@ -229,7 +228,7 @@ async def bring_back(
 
 
 def _take_local(volume: VolumeId, pgdata: Path, plan: RecoveryPlan, account: Account) -> bool:
-    """Stage this instance's own copy if it is of the stop that `plan` follows; whether it was."""
+    """Stage the local copy if it is from the stop that `plan` follows; return whether it was."""
     try:
         for former in plan.lineage.entries[-2:-1]:
             if (copy := _local_copy(pgdata, volume, former.epoch, plan.end)).is_dir():

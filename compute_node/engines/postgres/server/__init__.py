@@ -1,1 +1,1 @@
-"""One stock PostgreSQL: its process, files, settings and sessions."""
+"""Management of one stock PostgreSQL server: its process, files, settings and sessions."""

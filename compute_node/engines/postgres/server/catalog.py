@@ -1,13 +1,12 @@
-"""What Boreal keeps in a volume's catalogs: its roles, their rights, its functions.
+"""Boreal's objects in a volume's system catalogs: roles, privileges and functions.
 
-A new volume has them from the start; one that an earlier release made gets them from the next
-writer, before that admits clients. A comment on our own role, which no user can change, says what a
-volume has. So there is nothing to do but to read it, mostly.
+A new volume gets them at bootstrap. A volume from an earlier release is migrated by its next
+writer, before that admits clients. The version is a comment on the admin role, which no user can
+change.
 
-The master user is no superuser. What Aurora's may do beyond an ordinary user comes with
-`rds_superuser`: membership in PostgreSQL's own roles, settings, functions. Replication is safe to
-give only where our module is loaded (`extension`), and so are the event triggers that
-the module lets users make. A volume that was served with it is not served without.
+The master user is not a superuser. As in Aurora, its extra privileges come from `rds_superuser`:
+predefined roles, settings and functions. Its REPLICATION attribute and users' event triggers are
+safe only because Boreal's extension (`extension`) is always loaded.
 """
 
 from __future__ import annotations
@@ -29,18 +28,19 @@ from compute_node.engines.postgres.server.replica_status import create_functions
 MANAGERS = "rds_superuser"
 REPLICATORS = "rds_replication"
 IAM_USERS = "rds_iam"
-"""Its members log in with a token (`extension/logins.c`). Not one of the roles that
-`rds_superuser` may grant on, for then those who grant would be members: the module grants it."""
+"""Its members log in with an IAM token (`extension/logins.c`). `rds_superuser` has no admin option
+on it, which would make its members token users too; the extension performs the grant.
+"""
 
 _NUMBER = 5
-"""To be raised with every change of what follows."""
+"""Increment it with every change to the statements below."""
 
 _ROLES = (
     *("pg_monitor", "pg_read_all_settings", "pg_read_all_stats", "pg_stat_scan_tables"),
     *("pg_signal_backend", "pg_checkpoint", "pg_use_reserved_connections"),
     *("pg_create_subscription", REPLICATORS),
 )
-"""What members of `rds_superuser` are, too, and may grant on."""
+"""Roles granted to `rds_superuser` with admin option."""
 
 _SETTINGS = (
     *("session_replication_role", "deadlock_timeout", "temp_file_limit"),
@@ -51,8 +51,9 @@ _SETTINGS = (
     *("log_executor_stats", "log_parser_stats", "log_planner_stats", "log_statement_stats"),
     *("track_functions", "track_io_timing", "track_wal_io_timing", "compute_query_id"),
 )
-"""Settings of superusers that harm nobody else. Not `track_activities`, by which sessions are found
-that must end, nor `wal_consistency_checking`, on whose images storage relies."""
+"""Superuser settings that cannot harm other sessions. Not `track_activities`, which is needed to
+find sessions to terminate, nor `wal_consistency_checking`, whose page images storage relies on.
+"""
 
 _FUNCTIONS = (
     *("pg_stat_reset()", "pg_stat_reset_shared(text)", "pg_stat_reset_slru(text)"),
@@ -67,12 +68,12 @@ _FUNCTIONS = (
     "pg_replication_origin_xact_setup(pg_lsn, timestamptz)",
     "pg_show_replication_origin_status()",
 )
-"""Functions that PostgreSQL leaves to superusers until they are granted."""
+"""Functions that only superusers can execute by default."""
 _AS_INITIAL = (
     "update pg_catalog.pg_init_privs set initprivs = proacl from pg_catalog.pg_proc"
     " where objoid = pg_proc.oid and classoid = 'pg_catalog.pg_proc'::regclass"
 )
-"""As if initdb had granted them: else a dump would have whoever restores it grant them again."""
+"""Records the grants as initial privileges, so that pg_dump omits them."""
 
 _log = logs.Log()
 
@@ -110,11 +111,11 @@ class State:
         return type(self)(number=max(self.number, _NUMBER), with_module=module)
 
 
-# --- the statements: one a line, each may be run again -------------------------------------------
+# --- statements: one per line, each idempotent ---
 
 
 def database_sql() -> list[str]:
-    """What each database has."""
+    """The statements to run in every database."""
     functions = [f"pg_catalog.{function}" for function in _FUNCTIONS]
     oids = ", ".join(f"'{function}'::regprocedure" for function in functions)
     return [
@@ -126,7 +127,7 @@ def database_sql() -> list[str]:
 
 
 def role_sql() -> list[str]:
-    """The roles that grants are for."""
+    """The statements that create the roles."""
     return [
         f"do $$ begin create role {role}; exception when duplicate_object then null; end $$"
         for role in (MANAGERS, REPLICATORS, IAM_USERS)
@@ -150,7 +151,8 @@ def volume_sql(state: State) -> list[str]:
 
 
 def new_volume_sql(password: str, *, module: bool) -> list[str]:
-    """What makes the master user of a fresh volume, after `role_sql`, and all that is shared."""
+    """The statements that create a new volume's master user and shared objects, after `role_sql`.
+    """
     literal = "'" + password.replace("'", "''") + "'"
     return [
         f"create role {MASTER} login createdb createrole password {literal}",
@@ -192,7 +194,7 @@ async def bring_up(server: Server, *, module: bool) -> None:
     for name in await open_databases(session):
         async with server.connect(name) as connection:
             await _run(connection, database_sql())
-    # The template of databases that are to have nothing in them is closed to everybody.
+    # template0 allows no connections by default.
     await session.execute("alter database template0 allow_connections true")
     async with server.connect("template0") as connection:
         await _run(connection, database_sql())
@@ -201,7 +203,7 @@ async def bring_up(server: Server, *, module: bool) -> None:
 
 
 async def open_databases(session: Connection, condition: str = "true") -> list[str]:
-    """The databases that we can connect to, of those whose row in pg_database meets `condition`."""
+    """The databases that allow connections and whose pg_database row meets `condition`."""
     query = "select namesend(datname) from pg_database where datallowconn and datconnlimit <> -2"
     names = []
     for (raw,) in await (await session.execute(f"{query} and {condition}".encode())).fetchall():

@@ -1,20 +1,16 @@
-"""Whether anybody is connected to a reader, whose queries the writer's vacuum then has to spare.
+"""Detects whether a reader has clients, so that it sends hot standby feedback only then.
 
-A stock standby holds vacuum back all the time (`hot_standby_feedback`): what it reports is the
-oldest transaction that any query may see that begins from then on, and that is a second old before
-it says the next. A vacuum right after a load or a delete then finds nothing to do. That price is
-paid here only for readers that are in use:
-
-- While a client is connected, the reader reports what its PostgreSQL does. That covers every query
-  there is and, until the next report, every query to come: as on stock, none is cancelled for what
-  vacuum removed. An idle client counts too, for its next query comes without notice.
-- While none is, it reports nothing, and no query suffers: there is none.
-- A client that comes is noticed within `_LOOK_S`, as a process that has yet to ask for a password.
-  The writer is told at once, and holds back from then on what PostgreSQL reported last, which is at
-  most as new as what any later query sees. What was removed in the moment before is in the log. A
-  query that is quick enough to see the rows all the same makes replay wait once that log arrives,
-  and is cancelled if it takes longer than `max_standby_streaming_delay`: as on stock without
-  feedback. Begun again, it is safe.
+With `hot_standby_feedback`, a stock standby always holds back vacuum: it reports the oldest xmin
+that any future query may need, once a second. A vacuum right after a load or a delete then removes
+nothing. Here only readers with clients cause this:
+- While a client is connected, even an idle one, the reader passes on PostgreSQL's feedback. As on
+  stock PostgreSQL, no query is cancelled because of vacuum.
+- Without clients, it reports no xmin.
+- A new client is noticed within `_POLL_S`, as a child process that has yet to authenticate. The
+  writer is told at once and holds back PostgreSQL's last reported xmin, which covers all later
+  queries. Rows that it removed just before are already in the WAL. A query that still sees them
+  blocks replay, and is cancelled after `max_standby_streaming_delay`, as on stock PostgreSQL
+  without feedback. A retry is safe.
 """
 
 from __future__ import annotations
@@ -34,58 +30,58 @@ from compute_node.engines.postgres.server.server import Postgres
 
 _LOOK_S = 0.02
 _ASK_S = 0.25
-"""PostgreSQL does not list a session before it has let the client in."""
+"""pg_stat_activity lists a session only after authentication."""
 _LINGER_S = 2.0
-"""Clients that connect for each query are in between, too."""
+"""Bridges the gaps for clients that connect for each query."""
 _READ_BYTES = 4096
 
 _KINDS: LiteralString = """
     select pid, usename is distinct from %s
         and backend_type in ('client backend', 'autoprewarm worker')
     from pg_stat_activity"""
-"""pg_prewarm's reads a whole relation under one snapshot."""
+"""An autoprewarm worker reads a whole relation under one snapshot."""
 
 _log = logs.Log()
 
 
 class Sessions:
-    """Which of a postmaster's children serve clients. Pure.
+    """Which of a postmaster's children are client backends. Pure.
 
-    Invariant: a process that may serve a client counts as one that does.
+    Invariant: a process that might be a client backend counts as one.
     """
 
     def __init__(self) -> None:
         self.children: frozenset[int] = frozenset()
-        """As of the last look."""
+        """As of the last poll."""
         self._serves: Mapping[int, bool] = {}
-        """Whether a child serves a client, of those that PostgreSQL told of."""
+        """Whether each child that PostgreSQL has listed is a client backend."""
 
     def look(self, children: frozenset[int]) -> None:
-        """These are the children now."""
+        """Set the current children."""
         self.children = children
         self._serves = {pid: serves for pid, serves in self._serves.items() if pid in children}
 
     def told(self, serves: Mapping[int, bool]) -> None:
-        """PostgreSQL said which processes serve clients."""
+        """Set which processes are client backends, according to pg_stat_activity."""
         self._serves = serves
         self.look(self.children)
 
     @property
     def has_unknown(self) -> bool:
-        """Whether PostgreSQL has yet to tell what one of them is."""
+        """Whether a child has not been classified yet."""
         return len(self._serves) < len(self.children)
 
     @property
     def has_clients(self) -> bool:
-        """Whether a client is connected, or may be."""
+        """Whether a client is or may be connected."""
         return self.has_unknown or any(self._serves.values())
 
 
 class Usage:
-    """Whether a PostgreSQL is in use, as said above. It counts as used until that is known."""
+    """Tracks whether a PostgreSQL has clients. Until that is known, it counts as in use."""
 
     def __init__(self, postgres: Postgres, on_use: Callable[[], None]) -> None:
-        """`on_use` is called when a client comes after there was none."""
+        """`on_use` is called when `in_use` becomes true."""
         self._postgres = postgres
         self._on_use = on_use
         self._sessions = Sessions()
@@ -95,7 +91,7 @@ class Usage:
         self.in_use = True
 
     async def watch(self) -> None:
-        """Keep `in_use` true to the facts, until cancelled. It returns where nobody knows them."""
+        """Update `in_use` until cancelled. Returns at once if the kernel does not list children."""
         pid = self._postgres.pid
         try:
             descriptor = os.open(f"/proc/{pid}/task/{pid}/children", os.O_RDONLY | os.O_CLOEXEC)
@@ -141,7 +137,7 @@ class Usage:
 
 
 def _read(descriptor: int) -> bytes:
-    """All of a file that the kernel makes anew for each read from its beginning."""
+    """Read a /proc file from its start, which makes the kernel regenerate it."""
     content = b""
     while piece := os.pread(descriptor, _READ_BYTES, len(content)):
         content += piece

@@ -1,11 +1,10 @@
-"""Ending what holds up replay, for an instance that is to write once it has replayed all.
+"""Resolving recovery conflicts at once during a promotion.
 
-A reader's queries may hold up replay for as long as `max_standby_streaming_delay` says; clients
-that wait for a new writer must not wait for that. Conflicts that are yet to come PostgreSQL settles
-itself, and exactly, once that delay is 0. But its startup process reads settings between two
-records only, not while it waits: who is in the way of the record at hand is found here, by the
-rules of ResolveRecoveryConflict... (storage/ipc/standby.c). To drop a database PostgreSQL waits for
-nobody, and tablespaces there are none here.
+A reader's queries may block WAL replay for `max_standby_streaming_delay`, which clients of a new
+writer must not wait for. With the delay set to 0, PostgreSQL resolves future conflicts itself. But
+its startup process reloads settings only between records, so the conflict of the current record is
+resolved here, by the rules of ResolveRecoveryConflict... (storage/ipc/standby.c). Database
+conflicts do not wait, and Boreal has no tablespaces.
 """
 
 from __future__ import annotations
@@ -44,18 +43,18 @@ class Server(Protocol):
 
 
 class Log(Protocol):
-    """What it replays: `compute_node.engines.postgres.walsender.log_source.LogSource`."""
+    """The WAL being replayed: `walsender.log_source.LogSource`."""
 
     @property
     def durable(self) -> Lsn:
-        """Where it ends for now."""
+        """Its current end."""
 
     async def read(self, start: Lsn, end: Lsn) -> bytes:
         """Its bytes [start, end)."""
 
 
 class Conflict(Enum):
-    """What replay may wait for, by the wait events that show it."""
+    """The kinds of recovery conflict, by wait event."""
 
     LOCK = "Lock"
     SNAPSHOT = "RecoveryConflictSnapshot"
@@ -67,14 +66,14 @@ _CONFLICTS = {conflict.value: conflict for conflict in Conflict}
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Claim:
-    """What a record needs to be replayed: no older snapshot, or nobody at its page."""
+    """What a record conflicts with: older snapshots, or pins on its page."""
 
     database: int
-    """0: it is about a relation of all databases."""
+    """0 for a shared relation."""
     relation: int
-    """The number in its files' names."""
+    """The relfilenumber."""
     horizon: int | None
-    """No snapshot may be left that sees this transaction as running; None: it tells of none."""
+    """The record's snapshotConflictHorizon; None if it has none."""
 
 
 _HORIZONS = {
@@ -86,14 +85,14 @@ _HORIZONS = {
     (Rmgr.GIST, 0x10): 0,  # DELETE
     (Rmgr.SPGIST, 0x80): 4,  # VACUUM_REDIRECT
 }
-"""Where `snapshotConflictHorizon` is in the main data (access/*xlog*.h) ..."""
+"""The offset of `snapshotConflictHorizon` in each record's main data (access/*xlog*.h)."""
 _REUSES = {(Rmgr.BTREE, 0xD0), (Rmgr.GIST, 0x20)}
 _REUSE_HORIZON_AT = 16
-"""... and in that of the records which register no page, but name its relation first."""
+"""Its offset in page reuse records, which register no block and start with a RelFileLocator."""
 
 
 def claim_of(record: WalRecord) -> Claim | None:
-    """What replay of the record may have to wait for; None if it touches no relation."""
+    """What the record may conflict with; None if it touches no relation."""
     info = record.info & HEAP_OPERATION_MASK if record.rmgr is Rmgr.HEAP2 else record.info
     kind, data = (record.rmgr, info), record.main_data
     if kind in _REUSES:
@@ -116,8 +115,8 @@ _WAIT = """
         pg_last_wal_replay_lsn()::text
     from pg_stat_activity where backend_type = 'startup'"""
 
-# As PostgreSQL does it: a statement is cancelled, and who is between two statements of a
-# transaction loses the connection, for there is nothing to cancel.
+# As in PostgreSQL: a running statement is cancelled, and a session that is idle in a transaction is
+# terminated.
 _END = """
     select pid, case when state in ('active', 'fastpath function call')
         then pg_cancel_backend(pid) else pg_terminate_backend(pid) end
@@ -140,7 +139,7 @@ _USES_THE_RELATION = (
 
 
 class Conflicts:
-    """What holds up the replay of one PostgreSQL, which is to end as soon as it can."""
+    """Cancels the queries that block WAL replay in one PostgreSQL."""
 
     def __init__(self, server: Server, log: Log) -> None:
         self._server = server
@@ -148,7 +147,7 @@ class Conflicts:
         self._impatient = False
 
     async def end(self) -> None:
-        """End what replay waits for at this moment, if it does. To be called until all is done."""
+        """Resolve the current conflict, if there is one. Call it until replay is done."""
         session = await self._server.session()
         startup, event, replayed = await _waits(session)
         conflict = _CONFLICTS.get(event)
@@ -159,12 +158,12 @@ class Conflicts:
             self._impatient = True
         try:
             ended = await self._end(session, startup, conflict, replayed)
-        except psycopg.Error as error:  # they are only asked for help: PostgreSQL has its own limit
+        except psycopg.Error as error:  # best effort: PostgreSQL has its own timeout
             _log.warning("who holds up replay is not to be had", reason=str(error).strip())
             return
         if ended:
             _log.info("ended what held up replay", at=format_lsn(replayed), wait=event, pids=ended)
-        # It naps for up to a second between two looks at a snapshot; and there is a new setting.
+        # Wake it: it sleeps up to 1 s between snapshot checks, and must reload the setting.
         with suppress(ProcessLookupError):
             os.kill(startup, signal.SIGHUP)
 
@@ -177,7 +176,7 @@ class Conflicts:
         if claim is None:
             return []
         if conflict is Conflict.PIN:
-            # Who has a page pinned, PostgreSQL does not tell; it is one of those at that relation.
+            # PostgreSQL does not show who pins a page, so cancel all users of the relation.
             relation = await self._relation(session, claim)
             if relation is None:
                 return await _end_those(session, _USES_THE_DATABASE, claim.database)
@@ -187,7 +186,7 @@ class Conflicts:
         return await _end_those(session, _HAS_AN_OLD_SNAPSHOT, claim.database, str(claim.horizon))
 
     async def _claim(self, replayed: Lsn) -> Claim | None:
-        """Of the record that is being replayed: the one after `replayed`."""
+        """The conflict target of the record being replayed, which starts at `replayed`."""
         decoder, at, durable = WalDecoder(replayed), replayed, self._log.durable
         while at < durable:
             end = Lsn(min(at + _READ_BYTES, durable))
@@ -197,9 +196,9 @@ class Conflicts:
         return None
 
     async def _relation(self, session: Connection, claim: Claim) -> int | None:
-        """The OID of a relation, which only a session in its database can look up.
+        """The relation's OID, which only a session in its database can look up.
 
-        None: there can be none, for the database refuses connections, or its name is not UTF-8.
+        None if the database refuses connections or its name is not UTF-8.
         """
         if claim.database == 0:
             return await _number(
@@ -223,13 +222,13 @@ class Conflicts:
 
 
 async def rehearse(session: Connection) -> None:
-    """Read the catalogs that it takes to find what holds up replay, and end nothing."""
+    """Run the conflict queries without effect, to load the catalog pages that they need."""
     startup, *_ = await _waits(session)
     await _end_those(session, _HOLDS_THE_LOCK, startup)
 
 
 async def _waits(session: Connection) -> tuple[int, str, Lsn]:
-    """The startup process, what it waits for, and the end of what it has replayed."""
+    """The startup process's pid and wait event, and the replay LSN."""
     row = await (await session.execute(_WAIT)).fetchone()
     return (int(str(row[0])), str(row[1]), parse_lsn(str(row[2]))) if row else (0, "", Lsn(0))
 

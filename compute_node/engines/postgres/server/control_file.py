@@ -1,4 +1,4 @@
-"""PostgreSQL's control file, as far as a bundle must look into it. Pure.
+"""Reading and editing pg_control for bundles. Pure.
 
 Layout: ControlFileData in catalog/pg_control.h, PG_CONTROL_VERSION 1300 (PostgreSQL 13 to 16).
 """
@@ -34,7 +34,7 @@ _CRC = struct.Struct("<I")
 
 
 def redo_of(content: bytes) -> tuple[Lsn, Timeline]:
-    """Where replay from its last checkpoint begins."""
+    """The redo LSN and timeline of its last checkpoint."""
     _check(content)
     (redo,) = struct.unpack_from("<Q", content, _REDO_AT)
     (timeline,) = struct.unpack_from("<I", content, _TIMELINE_AT)
@@ -42,25 +42,25 @@ def redo_of(content: bytes) -> tuple[Lsn, Timeline]:
 
 
 def system_identifier_of(content: bytes) -> int:
-    """PostgreSQL's identifier of the volume."""
+    """The system identifier."""
     _check(content)
     return int.from_bytes(content[:8], "little")
 
 
 def checkpoint_of(content: bytes) -> Lsn:
-    """Where its last checkpoint's record begins."""
+    """The LSN of its last checkpoint record."""
     _check(content)
     return Lsn(int.from_bytes(content[_CHECKPOINT_AT:_REDO_AT], "little"))
 
 
 def checkpoint_data(content: bytes, redo: Lsn) -> bytes:
-    """What the record of its last checkpoint says, but for a replay that begins at `redo`."""
+    """The struct CheckPoint of its last checkpoint, with `redo` as the redo LSN."""
     _check(content)
     return redo.to_bytes(8, "little") + content[_REDO_AT + 8 : _REDO_AT + _CHECKPOINT_BYTES]
 
 
 def starting_at(content: bytes, checkpoint: Lsn) -> bytes:
-    """The control file whose last checkpoint is the record at that LSN, and replayed from there."""
+    """A copy whose last checkpoint record and redo point are both at `checkpoint`."""
     _check(content)
     changed = bytearray(content)
     struct.pack_into("<QQ", changed, _CHECKPOINT_AT, checkpoint, checkpoint)
@@ -68,9 +68,9 @@ def starting_at(content: bytes, checkpoint: Lsn) -> bytes:
 
 
 def needed(content: bytes) -> dict[str, int]:
-    """What a hot standby must allow for at least: as much as the last writer whose log it replays.
+    """The settings that a hot standby needs at least as high as the writer whose WAL it replays.
 
-    (CheckRequiredParameterValues, xlogrecovery.c.)
+    See CheckRequiredParameterValues, xlogrecovery.c.
     """
     _check(content)
     return dict(
@@ -79,17 +79,16 @@ def needed(content: bytes) -> dict[str, int]:
 
 
 def shut_down_at(content: bytes) -> Lsn | None:
-    """Where the record of its last checkpoint begins, if that shut PostgreSQL down; None if not."""
+    """The LSN of its shutdown checkpoint; None unless it was shut down cleanly."""
     redo, _ = redo_of(content)
     (state,) = struct.unpack_from("<I", content, _STATE_AT)
     return redo if state == _SHUT_DOWN else None
 
 
 def as_standby(content: bytes, consistent: Lsn) -> bytes:
-    """The control file of a standby that was stopped after a restartpoint at the same checkpoint.
+    """The control file of a standby that stopped after a restartpoint at the same checkpoint.
 
-    PostgreSQL then replays from there, as any restarted standby does, and takes itself for
-    consistent once it has passed `consistent`.
+    PostgreSQL replays from there like any restarted standby, and is consistent at `consistent`.
     """
     _check(content)
     _, timeline = redo_of(content)

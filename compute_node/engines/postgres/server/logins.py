@@ -1,7 +1,7 @@
-"""PostgreSQL asks here whether a token lets a role log in: our module in it (`module/logins.c`).
+"""IAM authentication: checks tokens for the extension in PostgreSQL (`extension/logins.c`).
 
-A question is the role and the token, each with a zero byte after it. The answer, after which we
-hang up, is `YES` or the reason why not, which PostgreSQL tells its log and not the client.
+A request is the role and the token, each followed by a zero byte. The response is `YES` or the
+reason for refusal, which PostgreSQL logs but does not send to the client. Then the socket closes.
 """
 
 from __future__ import annotations
@@ -25,16 +25,16 @@ _ANSWER_BYTES = 500
 _WITHIN_S = 5.0
 
 Check = Callable[[str, str], None]
-"""Of a token and the role it is for: raises BorealError if it does not let that in."""
+"""Takes a token and a role; raises BorealError if the token is not valid for the role."""
 
 _log = logs.Log()
 
 
 def checker(config: ComputeConfig) -> Check:
-    """What this instance checks tokens by."""
+    """The token check for this instance."""
     if config.access_keys is None:
         return _refuse
-    # It takes a tenth of a second to import, and most instances do without.
+    # Imported late: it takes 0.1 s, and most instances do not need it.
     from boreal import iam_token
 
     secret_of = AccessKeys(config.access_keys).secret_of
@@ -50,7 +50,7 @@ def _refuse(_token: str, _role: str) -> None:
 
 
 class Logins:
-    """Answers one PostgreSQL. Made by `start`."""
+    """The token checking server of one PostgreSQL. Created by `start`."""
 
     def __init__(self, server: asyncio.Server) -> None:
         self._server = server
@@ -64,12 +64,12 @@ class Logins:
         return cls(server)
 
     def close(self) -> None:
-        """Stop listening. Who has asked is answered."""
+        """Stop listening. Pending requests are still answered."""
         self._server.close()
 
 
 class _Question(asyncio.Protocol):
-    """One process of PostgreSQL, which asks once, and soon: else it is hung up on."""
+    """One backend's connection: one request, which must arrive within `_TIMEOUT_S`."""
 
     def __init__(self, check: Check) -> None:
         self._check = check

@@ -1,10 +1,10 @@
-"""The sessions that Boreal opens for itself, all of them here: nothing a user can set reaches them.
+"""Boreal's own superuser sessions, isolated from anything that a user can set.
 
-The owner of a database may give every session in it other settings (`ALTER DATABASE … SET`), and
-close it. What the startup packet says comes before any of that. So each setting is pinned there
-that could end such a session, have it refuse its work or change what its statements mean; the
-others only make it slower. A walsender for `replication_client` is in no database, but what users
-chose for the whole cluster reaches it, too.
+A database's owner can change the settings of all its sessions (`ALTER DATABASE … SET`) and disallow
+connections. Options in the startup packet take precedence, so every setting that could end such a
+session, block its work or change the meaning of its statements is pinned there. The others can only
+slow it down. The walsender of `replication_client` has no database, but cluster-wide settings reach
+it too.
 """
 
 from __future__ import annotations
@@ -25,17 +25,17 @@ from compute_node.engines.postgres.names import DATABASE
 Connection = psycopg.AsyncConnection[tuple[object, ...]]
 
 RESERVED = 10
-"""Connections kept free for these sessions, however many clients there are."""
+"""`superuser_reserved_connections`: slots kept free for these sessions."""
 _TEMPLATE = "template1"
-"""It is ours: no user can close, rename or drop it."""
+"""Owned by the admin role, so no user can close, rename or drop it."""
 
 PINNED: Mapping[str, str] = MappingProxyType(
     {
-        # Who it is, and what runs before its first statement.
+        # The session's identity, and code that runs before its first statement.
         "role": "none",
         "local_preload_libraries": "",
         "session_preload_libraries": "",
-        # What ends or refuses its work. A standby knows no serializable transactions.
+        # Settings that end or block its work. A standby rejects serializable transactions.
         "default_transaction_isolation": "read committed",
         "default_transaction_read_only": "off",
         "default_transaction_deferrable": "off",
@@ -46,7 +46,7 @@ PINNED: Mapping[str, str] = MappingProxyType(
         "exit_on_error": "off",
         "temp_file_limit": "-1",
         "synchronous_commit": "on",
-        # What its statements mean, and what it is answered.
+        # The meaning of its statements and the format of results.
         "search_path": "pg_catalog, pg_temp",
         "session_replication_role": "origin",
         "row_security": "off",
@@ -71,7 +71,7 @@ PINNED: Mapping[str, str] = MappingProxyType(
 
 
 def _options(settings: Mapping[str, str]) -> str:
-    """As the startup packet wants them: arguments of a command line, spaces escaped."""
+    """Format settings as the startup packet's `options`, with spaces escaped."""
     escaped = {name: value.replace(" ", r"\ ") for name, value in settings.items()}
     return " ".join(f"-c {name}={value}" for name, value in escaped.items())
 
@@ -84,10 +84,10 @@ _log = logs.Log()
 async def open_session(
     *, host: Path | str, port: int, application: str, database: str = DATABASE
 ) -> Connection:
-    """Open a superuser's session in autocommit mode, over the unix socket in `host`.
+    """Open a superuser session in autocommit mode, over the Unix socket in `host`.
 
-    In `DATABASE`, however closed that is: a writer opens it again, and where nothing can be written
-    another one serves as well. OperationalError if PostgreSQL takes no connection.
+    If `DATABASE` disallows connections, a writer allows them again and a reader uses template1.
+    Raises OperationalError if PostgreSQL accepts no connection.
     """
     try:
         return await _connect(host, port, application, database)
@@ -96,7 +96,7 @@ async def open_session(
             raise
         connection = await _connect(host, port, application, _TEMPLATE)
     if await _reopen(connection):
-        # Not to stay: nobody could copy the template, as CREATE DATABASE does.
+        # A session in the template would block CREATE DATABASE.
         await connection.close()
         connection = await _connect(host, port, application, database)
     return connection
@@ -105,10 +105,10 @@ async def open_session(
 async def open_raw_session(
     *, host: Path | str, port: int, application: str, database: bytes
 ) -> Connection:
-    """Open a superuser's session in autocommit mode that converts no text: it returns bytes.
+    """Open a superuser session in autocommit mode that returns text as bytes.
 
-    A database's name is in the encoding of the database it was created from, which need not be
-    UTF-8. psycopg takes only UTF-8 for it, so libpq is called directly. OperationalError.
+    A database's name is in the encoding of the database it was created from. psycopg accepts only
+    UTF-8 names, so this calls libpq directly. Raises OperationalError.
     """
     parameters = {
         "host": str(host),
@@ -132,7 +132,7 @@ async def open_raw_session(
 
 
 async def _reopen(connection: Connection) -> bool:
-    """Let sessions into `DATABASE` again; whether that could be done."""
+    """Allow connections to `DATABASE` again; False on a standby."""
     row = await (await connection.execute("select pg_is_in_recovery()")).fetchone()
     if row != (False,):
         return False

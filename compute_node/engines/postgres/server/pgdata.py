@@ -1,4 +1,4 @@
-"""What is what in a PostgreSQL data directory: relation files, bundle files, and the rest."""
+"""Classifies the files of a data directory: relation files, bundle files, and the rest."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from boreal.errors import Internal
 from boreal.types import RELATION_SEGMENT_BLOCKS, Fork, RelationFork
 
 AGENT_DIRECTORY = "boreal"
-"""Below PGDATA: what the agent lets PostgreSQL know, of one start only."""
+"""The directory in PGDATA for files exchanged with the agent. It does not survive a restart."""
 
 DEFAULT_TABLESPACE = 1663
 GLOBAL_TABLESPACE = 1664
@@ -25,9 +25,9 @@ _RELATION = re.compile(
 )
 _TEMPORARY = re.compile(r"t\d+_\d+(_\w+)?(\.\d+)?")
 
-# Contents a fresh start must not bring along, after PostgreSQL's own list for base backups
-# (excludeDirContents and excludeFiles in backend/backup/basebackup.c). Slots and statistics are not
-# in the WAL; the WAL is the volume; the configuration is the agent's to write.
+# Excluded from bundles, following the lists for base backups (excludeDirContents and excludeFiles
+# in backend/backup/basebackup.c). Slots and statistics are not WAL-logged, the WAL is in the
+# volume, and the agent writes the configuration.
 _EMPTIED = frozenset(
     {
         *("pg_wal", "pg_replslot", "pg_dynshmem", "pg_notify", "pg_serial", "pg_snapshots"),
@@ -76,7 +76,7 @@ def parse_relation_path(path: str) -> RelationFile | None:
 
 
 def relation_path(fork: RelationFork, segment: int) -> str:
-    """Where a segment file of a fork lies below PGDATA. Internal for another tablespace's."""
+    """The path of a fork's segment file below PGDATA. Raises Internal for other tablespaces."""
     if fork.tablespace not in {DEFAULT_TABLESPACE, GLOBAL_TABLESPACE}:
         raise Internal(f"{fork} lies in a tablespace of its own; there are none here")
     directory = f"base/{fork.database}" if fork.tablespace == DEFAULT_TABLESPACE else "global"
@@ -85,7 +85,7 @@ def relation_path(fork: RelationFork, segment: int) -> str:
 
 
 def segment_sizes(blocks: int) -> Iterator[tuple[int, int]]:
-    """The (segment, blocks) files of a fork of that many blocks: at least one."""
+    """The (segment, blocks) of each file of a fork of that size; at least one."""
     segment = 0
     while blocks > RELATION_SEGMENT_BLOCKS:
         yield segment, RELATION_SEGMENT_BLOCKS
@@ -95,7 +95,7 @@ def segment_sizes(blocks: int) -> Iterator[tuple[int, int]]:
 
 
 def relation_files(pgdata: Path) -> Iterator[RelationFile]:
-    """Every relation file, in path order. Temporary relations' files are none."""
+    """Every relation file in path order, except those of temporary relations."""
     directories = [pgdata / "global", *sorted((pgdata / "base").iterdir())]
     for directory in directories:
         try:
@@ -109,10 +109,10 @@ def relation_files(pgdata: Path) -> Iterator[RelationFile]:
 
 
 def bundle_paths(pgdata: Path) -> Iterator[tuple[str, bool]]:
-    """What belongs in a bundle: (path below PGDATA, whether it is a directory), parents first.
+    """A bundle's contents as (path below PGDATA, is a directory), parents first.
 
-    Free space maps do: they have no WAL of their own, and without them a new compute node would
-    extend every table it inserts into.
+    Free space maps are included: they are not WAL-logged, and without them a new compute node would
+    extend every table that it inserts into.
     """
     for directory, subdirectories, files in os.walk(pgdata):
         subdirectories[:] = sorted(d for d in subdirectories if not d.startswith("pgsql_tmp"))

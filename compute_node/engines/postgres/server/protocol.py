@@ -1,8 +1,8 @@
-"""PostgreSQL's frontend/backend protocol 3.0, as far as streaming replication needs it.
+"""The part of PostgreSQL's frontend/backend protocol 3.0 that streaming replication uses. Pure.
 
-Pure: bytes in, values out, and back; both sides of each message, because the agent is a client of
-its own PostgreSQL (`replication_client`) and a server to it (`feed`). Source: PostgreSQL
-documentation, "Message Formats" and "Streaming Replication Protocol".
+It has both directions, because the agent is a client of its PostgreSQL (`replication_client`) and a
+server to it (`walsender`). Source: PostgreSQL documentation, "Message Formats" and "Streaming
+Replication Protocol".
 """
 
 from __future__ import annotations
@@ -63,21 +63,21 @@ _UNIX_TO_POSTGRES_S = 946_684_800
 
 
 class XLogData(NamedTuple):
-    """WAL bytes on their way to a standby."""
+    """An XLogData message."""
 
     start: Lsn
     data: memoryview
 
 
 class Keepalive(NamedTuple):
-    """The sender is alive and its log ends at `end`."""
+    """A primary keepalive message; `end` is the end of the sender's WAL."""
 
     end: Lsn
     reply_requested: bool
 
 
 class StandbyStatus(NamedTuple):
-    """How far a standby has come."""
+    """A standby status update."""
 
     written: Lsn
     flushed: Lsn
@@ -86,7 +86,7 @@ class StandbyStatus(NamedTuple):
 
 
 class HotStandbyFeedback(NamedTuple):
-    """The oldest transactions a standby's queries still see, and their epochs; 0 for none."""
+    """A hot standby feedback message; 0 means none."""
 
     xmin: int
     xmin_epoch: int
@@ -95,7 +95,7 @@ class HotStandbyFeedback(NamedTuple):
 
 
 def postgres_time_us(unix_s: float) -> int:
-    """A point in time as the protocol writes it."""
+    """Convert Unix time to the protocol's timestamp."""
     return int((unix_s - _UNIX_TO_POSTGRES_S) * 1_000_000)
 
 
@@ -108,7 +108,7 @@ def message(kind: int, body: bytes = b"") -> bytes:
 
 
 class MessageReader:
-    """Cuts a byte stream into messages. Holds at most one unfinished message."""
+    """Splits a byte stream into messages. Buffers at most one incomplete message."""
 
     def __init__(self) -> None:
         self._rest = b""
@@ -168,7 +168,7 @@ def standby_status(durable: Lsn, applied: Lsn, now_us: int) -> bytes:
 
 
 def hot_standby_feedback(oldest_xmin: int, now_us: int) -> bytes:
-    """Report the oldest transaction some standby's query sees, as a 64-bit id; 0: there is none."""
+    """Hot standby feedback for a 64-bit xmin; 0: none."""
     epoch, xmin = divmod(oldest_xmin, 1 << 32)
     return message(COPY_DATA, _FEEDBACK.pack(HOT_STANDBY_FEEDBACK, now_us, xmin, epoch, 0, 0))
 
@@ -204,7 +204,7 @@ def read_data_row(body: memoryview) -> tuple[str | None, ...]:
 
 
 def read_error(body: memoryview) -> EngineError:
-    """The error an ERROR_RESPONSE tells of."""
+    """Parse an ERROR_RESPONSE."""
     fields = {
         field[:1]: field[1:].decode("utf-8", "replace")
         for field in bytes(body).split(b"\0")
@@ -217,7 +217,7 @@ def read_error(body: memoryview) -> EngineError:
 
 
 def authentication_done(body: memoryview) -> bool:
-    """Whether an AUTHENTICATION message says: you're in. False: the server wants a secret."""
+    """Whether an AUTHENTICATION message is AuthenticationOk, not a request for credentials."""
     return bytes(body[:4]) == b"\0\0\0\0"
 
 
@@ -251,7 +251,7 @@ def read_hot_standby_feedback(body: memoryview) -> HotStandbyFeedback:
 
 
 def greeting(parameters: Mapping[str, str], *, process_id: int) -> bytes:
-    """Authentication is done (by the socket directory's permissions); here is who we are."""
+    """AuthenticationOk, the parameters, BackendKeyData and ReadyForQuery."""
     told = b"".join(
         message(PARAMETER_STATUS, _text(name) + _text(value)) for name, value in parameters.items()
     )
@@ -260,12 +260,12 @@ def greeting(parameters: Mapping[str, str], *, process_id: int) -> bytes:
 
 
 def ready_for_query() -> bytes:
-    """The next command may come."""
+    """A ReadyForQuery message, status idle."""
     return message(READY_FOR_QUERY, b"I")
 
 
 def command_complete(tag: str) -> bytes:
-    """A command ended well."""
+    """A CommandComplete message."""
     return message(COMMAND_COMPLETE, _text(tag))
 
 
@@ -285,19 +285,19 @@ def _value(value: str | None) -> bytes:
 
 
 def copy_both() -> bytes:
-    """From here on, COPY_DATA flows both ways."""
+    """A CopyBothResponse message."""
     return message(COPY_BOTH, b"\0\0\0")
 
 
 def xlog_data(start: Lsn, end: Lsn, now_us: int, data: bytes) -> bytes:
-    """WAL from `start` on; the sender's log ends at `end`."""
+    """An XLogData message with the WAL from `start`; the sender's WAL ends at `end`."""
     length = 4 + _XLOG_DATA.size + len(data)
     header = _XLOG_DATA.pack(XLOG_DATA, start, end, now_us)
     return b"".join((_HEADER.pack(COPY_DATA, length), header, data))
 
 
 def keepalive(end: Lsn, now_us: int, *, reply_requested: bool) -> bytes:
-    """Say that we live; optionally ask for a status."""
+    """A primary keepalive message."""
     return message(COPY_DATA, _KEEPALIVE.pack(KEEPALIVE, end, now_us, reply_requested))
 
 

@@ -1,17 +1,14 @@
-"""The two SQL functions Aurora's drivers call, and the file the agent answers one of them with.
+"""`aurora_db_instance_identifier()` and `aurora_replica_status()`, which AWS's drivers call.
 
-`aurora_db_instance_identifier()` is the instance's name. `aurora_replica_status()` has a row for
-each instance of the cluster; drivers find the writer by its session_id. Columns and meanings as the
-Aurora user guide tells them ("aurora_replica_status"); one we have no figure for is null.
+The first returns the instance's name. The second has a row per instance, in which drivers find the
+writer by session_id. The columns follow the Aurora user guide; those without a value are null.
 
-AWS's drivers take server_id for the host of an instance, at the port they know the cluster by. So
-it is that when they ask, told by the words in which all of them do, and its name to everybody else.
+AWS's drivers use server_id as an instance's host, with the cluster's port. So server_id is the host
+when the query text is a driver's, and the instance's name otherwise.
 
-SQL cannot ask the agent, so the agent writes what it knows into a file in PGDATA, several times a
-second, and the function reads that one file with its owner's rights. Both functions live in
-pg_catalog: there drivers look for them, no schema can come before it, and the owner of a database
-can neither drop nor replace what is in it. They are made in template1 and template0 too, for
-databases to come.
+SQL cannot call the agent, so the agent writes the rows to a file in PGDATA every second, and a
+SECURITY DEFINER function reads it. Both functions are in pg_catalog: drivers look there, no schema
+can shadow it, and a database owner cannot drop or replace them. They are also in both templates.
 """
 
 from __future__ import annotations
@@ -81,10 +78,10 @@ Row = dict[str, str | int | float | bool | None]
 
 
 def create_functions_sql() -> str:
-    """The statements that make both functions, one a line, for a superuser.
+    """The statements that create both functions, one per line, for a superuser.
 
-    A body that begins with `return` or `begin atomic` is parsed now and never again: no search_path
-    of a caller changes what it means.
+    A SQL-standard body (`return`, `begin atomic`) is parsed at creation, so a caller's search_path
+    cannot change its meaning.
     """
     return "".join(f"{' '.join(each.split())}\n" for each in (_IDENTIFIER, _STATUS))
 
@@ -92,8 +89,8 @@ def create_functions_sql() -> str:
 class ReplicaStatusFile:
     """The file behind `aurora_replica_status()` in one PGDATA.
 
-    Replaced in one piece, so PostgreSQL reads the old rows or the new; not synced, since it ends
-    with its PGDATA. While there is none, the function gives no rows.
+    It is replaced atomically, and not synced because PGDATA is rebuilt at every start. While it is
+    missing, the function returns no rows.
     """
 
     def __init__(self, pgdata: Path, engine: PostgresBinaries, network: int = 0) -> None:
@@ -109,9 +106,9 @@ class ReplicaStatusFile:
         *,
         age_s: float = 0.0,
     ) -> None:
-        """Tell PostgreSQL of `instances`, as the control plane did `age_s` ago, and of this one.
+        """Write the rows for `instances`, reported `age_s` ago, and for this instance.
 
-        OSError if the directory is gone: PGDATA is being rebuilt.
+        Raises OSError if PGDATA is being rebuilt.
         """
         now = datetime.now(UTC)
         rows = replica_status(instances, own, now, age_s=age_s, network=self._network)
@@ -119,7 +116,7 @@ class ReplicaStatusFile:
         if not self._path.parent.is_dir():
             self._path.parent.mkdir(mode=0o700)
             self._engine.account.own(self._path.parent)
-        # The directory is PostgreSQL's, and we may be root: a link that lies there is not followed.
+        # PostgreSQL owns the directory and the agent may be root, so do not follow a symlink.
         self._draft.unlink(missing_ok=True)
         new = os.open(self._draft, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
         with os.fdopen(new, "w") as file:
@@ -139,10 +136,10 @@ def replica_status(
     age_s: float = 0.0,
     network: int = 0,
 ) -> list[Row]:
-    """A row for each instance, by name. `own` is newer than what the others know of this one.
+    """A row per instance, by name. `own` overrides the control plane's older view of this one.
 
-    last_update_timestamp is when an instance last reported. (Aurora gives null for the instance
-    asked; older drivers then take it for gone.) `host` is where clients reach it.
+    last_update_timestamp is the time of an instance's last report. Aurora returns null for the
+    local instance, which older drivers take to mean that it is gone. `host` is for clients.
     """
     told = {each.status.instance: each for each in instances}
     statuses = {name: each.status for name, each in told.items()} | {own.instance: own}
@@ -170,7 +167,7 @@ def replica_status(
 
 
 def _host(instance: control_pb2.InstanceStatus, network: int) -> str | None:
-    """By which clients reach an instance at the endpoints' port; None: only by other ports."""
+    """The host at which the instance has the endpoints' port; None if there is none."""
     host = instance.address.rpartition(":")[0]
     if host == HOST:
         return Hosts(network).instances.get(instance.status.instance)
@@ -178,7 +175,7 @@ def _host(instance: control_pb2.InstanceStatus, network: int) -> str | None:
 
 
 def _writer(present: Sequence[compute_pb2.ComputeStatus]) -> compute_pb2.ComputeStatus | None:
-    """Of those that say they write, the one of the highest epoch: another was deposed."""
+    """The writer with the highest epoch; any other has been deposed."""
     writers = [each for each in present if each.state == compute_pb2.WRITER]
     return max(writers, key=lambda each: each.volume.epoch, default=None)
 
@@ -207,7 +204,7 @@ def _of_reader(
 
 
 def _session(incarnation: str) -> str:
-    """In the form drivers know: a reader's session_id is a UUID."""
+    """A reader's session_id, which drivers expect to be a UUID."""
     try:
         return str(UUID(hex=incarnation))
     except ValueError:

@@ -1,8 +1,8 @@
-"""The client side of PostgreSQL's streaming replication: how the agent gets the WAL it ships.
+"""The streaming replication client through which the agent receives the writer's WAL.
 
-It sits on the way of every commit, hence a Protocol and a plain callback instead of streams and
-tasks. Source: PostgreSQL documentation, "Streaming Replication Protocol"; src/backend/replication/
-walsender.c for the end of a timeline.
+It is on the commit path, so it uses an asyncio.Protocol and a callback instead of streams and
+tasks. Sources: PostgreSQL documentation, "Streaming Replication Protocol"; walsender.c for the end
+of a timeline.
 """
 
 from __future__ import annotations
@@ -24,8 +24,7 @@ WalCallback = Callable[[Lsn, bytes], None]
 raises ends the stream and comes out of `stream()`."""
 
 _STATUS_INTERVAL_S = 10.0
-"""A status at least this often, so that `wal_sender_timeout` (60 s by default) never strikes while
-reading is paused or there is nothing to report."""
+"""The longest interval between status updates, well below the default `wal_sender_timeout`."""
 _CLOSE_TIMEOUT_S = 1.0
 _MAX_PENDING_MESSAGES = 1024
 """Outside of a copy every command is answered by a handful of messages."""
@@ -43,7 +42,7 @@ class SystemIdentity:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TimelineEnd:
-    """The timeline that was streamed ended at `switch`; the history goes on in `next_timeline`."""
+    """The streamed timeline ended at `switch`, and `next_timeline` follows."""
 
     next_timeline: Timeline
     switch: Lsn
@@ -78,7 +77,7 @@ class WalStream:
         return cls(connection)
 
     async def identify_system(self) -> SystemIdentity:
-        """Who is there, on which timeline, up to where."""
+        """Run IDENTIFY_SYSTEM."""
         identifier, timeline, flushed, *_ = await self._one_row("IDENTIFY_SYSTEM")
         return SystemIdentity(
             system_identifier=int(identifier),
@@ -87,7 +86,7 @@ class WalStream:
         )
 
     async def ensure_slot(self, slot: str) -> None:
-        """Make the physical slot, reserving WAL from now on, in the place of a former one."""
+        """Create the physical slot with RESERVE_WAL, replacing any slot of that name."""
         if await self._has(slot):
             await self._connection.execute(f'DROP_REPLICATION_SLOT "{slot}"')
         await self._one_row(f'CREATE_REPLICATION_SLOT "{slot}" PHYSICAL (RESERVE_WAL)')
@@ -95,21 +94,21 @@ class WalStream:
     async def _has(self, slot: str) -> bool:
         try:
             (kind, *_), *_ = await self._connection.execute(f'READ_REPLICATION_SLOT "{slot}"')
-        except EngineError:  # it is a logical one; if it was anything else, the next command fails
+        except EngineError:  # a logical slot; after any other error the next command fails too
             return True
         return kind is not None
 
     async def stream(
         self, *, slot: str, start: Lsn, timeline: Timeline, on_wal: WalCallback | None
     ) -> TimelineEnd:
-        """START_REPLICATION; deliver WAL to `on_wal` (None: to nobody) until the timeline ends.
+        """Run START_REPLICATION, and pass WAL to `on_wal` (None: discard) until the timeline ends.
 
-        After it returned, call it again with the next timeline: a standby that is promoted ends the
-        old timeline this way. Take no WAL from a timeline that is about to end: a standby passes on
-        what it received, also the beginning of a record that its promotion cuts off.
+        A standby's promotion ends the old timeline; call this again for the next one. Discard the
+        WAL of a timeline that is about to end: a standby forwards all it has received, including a
+        partial record that its promotion truncates.
 
-        Raises Unreachable when the connection ends (as it does when PostgreSQL stops), EngineError
-        when it refuses. An exception, a cancellation too, closes the connection.
+        Raises Unreachable if the connection ends, as when PostgreSQL stops, and EngineError if it
+        refuses. Any exception, including cancellation, closes the connection.
         """
         connection = self._connection
         connection.expect_wal(start, on_wal)
@@ -130,26 +129,25 @@ class WalStream:
     def send_status(self, durable: Lsn, applied: Lsn) -> None:
         """Report `durable` (the VDL) as written and flushed. Callable before streaming.
 
-        One LSN for both: with a higher write LSN, a session with synchronous_commit=remote_write
-        would be acknowledged before the quorum has its commit. One with remote_apply waits for
-        `applied`.
+        With a higher write LSN, a commit with synchronous_commit=remote_write would be acknowledged
+        before the quorum has it. A commit with remote_apply waits for `applied`.
         """
         self._connection.send_status(durable, applied)
 
     def send_applied(self, applied: Lsn) -> None:
-        """Report the same `durable` with a later `applied`; one that is not later is not sent."""
+        """Report `applied` if it has advanced."""
         self._connection.send_applied(applied)
 
     def send_feedback(self, oldest_xmin: int) -> None:
-        """Report the oldest transaction that queries elsewhere still see (hot_standby_feedback).
+        """Send hot standby feedback: the readers' oldest xmin as a 64-bit id; 0: none.
 
-        As a 64-bit id; 0: none. The slot keeps what vacuum would take from them until told another.
-        Callable before streaming; the same again is not sent.
+        The slot holds back vacuum until the next value. Callable before streaming; repeated values
+        are not sent.
         """
         self._connection.send_feedback(oldest_xmin)
 
     def pause_reading(self) -> None:
-        """Stop taking WAL from the socket (back-pressure); PostgreSQL keeps it, by the slot."""
+        """Stop reading from the socket (backpressure). The slot retains the WAL."""
         self._connection.pause_reading()
 
     def resume_reading(self) -> None:
@@ -172,9 +170,9 @@ _Row = tuple[str | None, ...]
 
 
 class _Connection(asyncio.Protocol):
-    """The connection: WAL goes to the callback at once, all other messages to whoever awaits them.
+    """The connection. WAL goes straight to the callback; other messages are queued.
 
-    Invariant: while a copy is on, `_position` is the LSN after the last byte given to the callback.
+    Invariant: during a copy, `_position` is the LSN after the last byte given to the callback.
     """
 
     _transport: asyncio.Transport
@@ -210,7 +208,7 @@ class _Connection(asyncio.Protocol):
         self._closed.set()
 
     def _receive(self, data: bytes) -> None:
-        # Neighbouring messages become one call: what came in one read goes out in one batch.
+        # All WAL messages of one socket read become one callback, and so one batch.
         start, pieces = self._position, list[memoryview]()
         for kind, body in self._reader.feed(data):
             if kind != protocol.COPY_DATA:
@@ -226,7 +224,7 @@ class _Connection(asyncio.Protocol):
         if self._messages.full():
             raise MalformedRequest(f"{self._peer} sends messages that nobody asked for")
         self._messages.put_nowait((kind, body))
-        # Noted here, not by the task that reads the queue: it may come to it much later.
+        # Handled here, because the task that reads the queue may run much later.
         if kind == protocol.COPY_BOTH:
             self._copying = True
             self._tick()
@@ -243,7 +241,7 @@ class _Connection(asyncio.Protocol):
         return wal.data
 
     def _end(self, error: BorealError) -> None:
-        """Note why the connection is over; the first reason counts."""
+        """Abort the connection; the first error wins."""
         if self._ended is None:
             self._ended = error
             self._stop_copying()
@@ -265,7 +263,7 @@ class _Connection(asyncio.Protocol):
                 return item
 
     async def greet(self, user: str, application_name: str) -> None:
-        """Start up as a physical walsender's client."""
+        """Perform the startup handshake for physical replication."""
         try:
             await self._greet(user, application_name)
         except BaseException:
@@ -334,11 +332,11 @@ class _Connection(asyncio.Protocol):
             self.send_status(self._durable, applied)
 
     def send_feedback(self, oldest_xmin: int) -> None:
-        """Remember `oldest_xmin`, and report it if a copy is on and it is another than before."""
+        """Remember `oldest_xmin`, and report it during a copy if it has changed."""
         self._oldest_xmin = oldest_xmin
         if self._copying and oldest_xmin != self._told_xmin:
             now_us = protocol.postgres_time_us(time.time())
-            # A slot's xmin goes back only by way of none (PhysicalReplicationSlotNewXmin).
+            # To lower a slot's xmin, it must be cleared first (PhysicalReplicationSlotNewXmin).
             if 0 < oldest_xmin < self._told_xmin:
                 self._transport.write(protocol.hot_standby_feedback(0, now_us))
             self._told_xmin = oldest_xmin
@@ -355,23 +353,23 @@ class _Connection(asyncio.Protocol):
             self._timer.cancel()
 
     def pause_reading(self) -> None:
-        """Leave what comes in the socket."""
+        """Stop reading from the socket."""
         if not self._transport.is_closing():
             self._transport.pause_reading()
 
     def resume_reading(self) -> None:
-        """Read again."""
+        """Resume reading from the socket."""
         if not self._transport.is_closing():
             self._transport.resume_reading()
 
-    # --- the end -------------------------------------------------------------------------------
+    # --- closing ---
 
     def abort(self) -> None:
         """Drop the connection now."""
         self._end(Unreachable(f"the connection to {self._peer} was dropped"))
 
     async def close(self) -> None:
-        """Take leave and wait, for a moment, until the connection is gone."""
+        """Send Terminate, and wait briefly for the connection to close."""
         if self._ended is None:
             self._stop_copying()
             self._transport.write(protocol.message(protocol.TERMINATE))

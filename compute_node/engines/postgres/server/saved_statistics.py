@@ -19,7 +19,7 @@ _DIRECTORY: Final = "pg_stat"
 _SAVED: Final = "pgstat.stat"
 """PGSTAT_STAT_PERMANENT_FILENAME (pgstat.h)."""
 _VOLUME: Final = "boreal.volume"
-"""Names the volume that the statistics describe: after a backtrack they are of another one."""
+"""Names the volume that the statistics describe. A backtrack switches to another volume."""
 
 
 def put_aside(config: ComputeConfig) -> None:
@@ -30,7 +30,7 @@ def put_aside(config: ComputeConfig) -> None:
 
 
 def put_back(config: ComputeConfig, volume: VolumeId) -> None:
-    """Move them into the new PGDATA, if they are of this volume."""
+    """Move them into the new PGDATA, if they belong to this volume."""
     aside, directory = _aside(config), config.pgdata / _DIRECTORY
     if (aside / _VOLUME).is_file() and (aside / _VOLUME).read_bytes() == volume.encode():
         aside.replace(directory)

@@ -17,7 +17,7 @@ from boreal.observability import logs
 from compute_node.engines.postgres.server.server import Connection, Postgres
 
 _WITHIN_S: Final = 10.0
-"""Clients that connect meanwhile have to wait."""
+"""Bounded, because clients that connect meanwhile have to wait."""
 
 _DATABASES: LiteralString = """
     select convert_to(datname, 'SQL_ASCII') from pg_database

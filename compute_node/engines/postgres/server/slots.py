@@ -1,9 +1,9 @@
-"""Logical replication slots, by the files PostgreSQL keeps of them. Pure, but for `read`.
+"""The on-disk state of logical replication slots. Pure, except for the functions that read it.
 
-A slot is `pg_replslot/<name>/state` (ReplicationSlotOnDisk, replication/slot.c of version 16). To
-decode from its `restart` on PostgreSQL also needs to know which transactions ran there, which it
-noted in `pg_logical/snapshots/<restart>.snap` (SnapBuildSerialize, snapbuild.c), and where rows of
-rewritten catalogs went (`pg_logical/mappings`, rewriteheap.c).
+A slot is `pg_replslot/<name>/state` (ReplicationSlotOnDisk, replication/slot.c of version 16).
+Decoding from its restart LSN also needs the snapshot `pg_logical/snapshots/<restart>.snap`
+(SnapBuildSerialize, snapbuild.c) and the mappings of rewritten catalogs (`pg_logical/mappings`,
+rewriteheap.c).
 """
 
 from __future__ import annotations
@@ -24,8 +24,9 @@ from boreal.errors import CorruptData
 from boreal.types import Lsn
 
 KEPT_FOR_SLOTS_MIB = 2048
-"""A slot whose client is further behind is lost: for it the six nodes and the writer's disk keep
-log, and catalogs old rows."""
+"""A slot that lags by more is invalidated, because it retains WAL on the six nodes and the writer,
+and dead catalog rows.
+"""
 
 DIRECTORY = "pg_replslot"
 _SNAPSHOTS, _MAPPINGS = "pg_logical/snapshots", "pg_logical/mappings"
@@ -43,15 +44,15 @@ _PERSISTENT = 0
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Slot:
-    """One slot as it was saved."""
+    """The saved state of one slot."""
 
     name: str
     is_kept: bool
-    """Whether it is a logical one that outlives sessions."""
+    """Whether it is a persistent logical slot."""
     restart: Lsn
-    """The log is needed from here on; 0 once the slot has lost it."""
+    """Its restart_lsn; 0 if it has been invalidated."""
     confirmed: Lsn
-    """The client has all up to here."""
+    """Its confirmed_flush_lsn."""
 
     @classmethod
     def parse(cls, state: bytes) -> Slot:
@@ -75,7 +76,7 @@ class Slot:
 
 
 def confirm(state: bytes, upto: Lsn) -> bytes:
-    """The state with what its client has confirmed since; never less than it says."""
+    """The state file with confirmed_flush_lsn advanced to `upto`, if that is higher."""
     if upto <= Slot.parse(state).confirmed:
         return state
     changed = bytearray(state)
@@ -87,28 +88,28 @@ def confirm(state: bytes, upto: Lsn) -> bytes:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Slots:
-    """All that is kept of a PostgreSQL's logical slots."""
+    """The files of all logical slots of one PostgreSQL."""
 
     states: Mapping[str, bytes] = field(default_factory=dict)
-    """The state files, by the slots' names."""
+    """State files by slot name."""
     others: Mapping[str, bytes] = field(default_factory=dict)
-    """What else it takes to decode from there on: files by their paths below PGDATA."""
+    """Snapshot and mapping files, by path below PGDATA."""
 
     @property
     def floor(self) -> Lsn | None:
-        """The log is needed from here on; None: not for slots."""
+        """The oldest LSN that a slot needs; None if none does."""
         starts = [Slot.parse(state).restart for state in self.states.values()]
         return min((start for start in starts if start), default=None)
 
     def confirmed(self, positions: Mapping[str, Lsn]) -> Slots:
-        """These slots with what clients have confirmed by now."""
+        """A copy with the confirmed LSNs advanced to `positions`."""
         states = {
             name: confirm(state, positions.get(name, Lsn(0))) for name, state in self.states.items()
         }
         return replace(self, states=states)
 
     def pack(self) -> bytes:
-        """As they are stored."""
+        """Serialize them for storage."""
         packed = {
             kind: {name: base64.b64encode(content).decode() for name, content in files.items()}
             for kind, files in (("states", self.states), ("others", self.others))
@@ -117,7 +118,7 @@ class Slots:
 
     @classmethod
     def unpack(cls, data: bytes) -> Slots:
-        """What was stored. CorruptData if it holds a slot that PostgreSQL would not take."""
+        """Undo `pack`. Raises CorruptData for a slot that PostgreSQL would reject."""
         if not data:
             return cls()  # there never were any
         packed = {
@@ -132,19 +133,19 @@ class Slots:
 
 
 def read(pgdata: Path) -> Slots:
-    """The slots of a running PostgreSQL. They may change meanwhile, each as a whole."""
+    """Read the slots of a running PostgreSQL. Each state file is replaced atomically."""
     states, others = {}, {}
     for directory in sorted((pgdata / DIRECTORY).iterdir()):
         try:
             state = (directory / "state").read_bytes()
         except FileNotFoundError:
-            continue  # it is just being made or dropped
+            continue  # it is being created or dropped
         slot = Slot.parse(state)
         if not slot.is_kept or slot.name != directory.name:
             continue
         states[slot.name] = state
         snapshot = f"{_SNAPSHOTS}/{slot.restart >> 32:X}-{slot.restart & 0xFFFFFFFF:X}.snap"
-        with suppress(FileNotFoundError):  # a new slot: nothing ran there that has to be known
+        with suppress(FileNotFoundError):  # a new slot needs no snapshot
             others[snapshot] = (pgdata / snapshot).read_bytes()
     for path in (pgdata / _MAPPINGS).iterdir() if states else ():
         with suppress(FileNotFoundError):  # no slot needs it any more
@@ -153,8 +154,8 @@ def read(pgdata: Path) -> Slots:
 
 
 def has_new_mappings(pgdata: Path) -> bool:
-    """Whether catalogs were rewritten so lately that the volume may not have the mappings yet.
+    """Whether a catalog was rewritten so recently that the volume may lack its mappings.
 
-    A reader has not got the slots that need them, so its next restartpoint would remove them.
+    A reader does not have the slots that need them, so its next restartpoint would remove them.
     """
     return time.time() - (pgdata / _MAPPINGS).stat().st_mtime < _STORED_WITHIN_S

@@ -1,4 +1,4 @@
-"""Unix sockets at which the agent is asked by its own PostgreSQL, and by nobody else."""
+"""Unix sockets on which the agent serves only its own PostgreSQL."""
 
 from __future__ import annotations
 
@@ -12,9 +12,9 @@ from compute_node.engines.postgres.shim import MAX_SOCKET_PATH_BYTES
 
 
 def listen_for(account: Account, path: Path) -> socket.socket:
-    """A socket at `path` that `account` alone can connect to, in place of what is there.
+    """Bind a socket at `path`, replacing any old one, that only `account` can connect to.
 
-    Whoever serves it has yet to call `listen`.
+    The caller must call `listen`.
     """
     if len(os.fsencode(path)) > MAX_SOCKET_PATH_BYTES:
         raise BadUsage(

@@ -1,4 +1,4 @@
-"""What PostgreSQL counts of itself, asked for now and then, for the metrics."""
+"""Polls pg_stat_database for the metrics."""
 
 from __future__ import annotations
 
@@ -23,37 +23,37 @@ _log = logs.Log()
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EngineStatistics:
-    """Over all databases, since this PostgreSQL was started (pg_stat_database)."""
+    """Sums over all databases in pg_stat_database."""
 
     commits: int
     rollbacks: int
     blocks_hit: int
     blocks_read: int
     sessions: int
-    """At this moment."""
+    """The current number of backends."""
 
 
 class Statistics:
-    """Keeps the statistics of one PostgreSQL that takes connections.
+    """Polls the statistics of one running PostgreSQL.
 
-    Apart from `Postgres.watch_answers`, by which an instance lives or dies: this query reads
-    catalogs, whose pages may have to come from storage, and nobody waits for it.
+    It is separate from `Postgres.check_health`, which can end the incarnation: this query reads
+    catalog pages that may have to come from storage, and may be slow.
     """
 
     def __init__(self, postgres: Postgres) -> None:
         self._postgres = postgres
         self.latest: EngineStatistics | None = None
-        """None: it has not answered yet."""
+        """None until the first result."""
 
     async def run(self) -> NoReturn:
-        """Ask until cancelled."""
+        """Poll until cancelled."""
         while True:
             try:
                 async with self._postgres.connect() as connection:
                     while True:
                         self.latest = await _ask(connection)
                         await asyncio.sleep(EVERY_S)
-            except psycopg.Error as error:  # it is ending, or ended this session
+            except psycopg.Error as error:  # it is shutting down, or terminated this session
                 _log.info("PostgreSQL tells no statistics", reason=str(error).strip())
             await asyncio.sleep(EVERY_S)
 

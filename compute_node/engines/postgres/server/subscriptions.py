@@ -27,7 +27,7 @@ from compute_node.orders import ClusterIdentity
 _HOLD_FILE = f"{AGENT_DIRECTORY}/hold_subscriptions"
 
 _CLUSTER_ID = "boreal.cluster_id"
-"""A setting of our own role: transactional, shared by all databases, and no user can change it."""
+"""A setting of the admin role: transactional, shared by all databases, and safe from users."""
 _UNKNOWN_PARENT = "parent"
 _RECORDED = """
     select split_part(setting, '=', 2) from pg_db_role_setting, unnest(setconfig) setting
@@ -58,7 +58,7 @@ def hold(pgdata: Path, account: Account) -> None:
     if not path.parent.is_dir():
         path.parent.mkdir(mode=0o700, exist_ok=True)
         account.own(path.parent)
-    # The directory is PostgreSQL's, and we may be root: a link that lies there is not followed.
+    # PostgreSQL owns the directory and the agent may be root, so do not follow a symlink.
     path.unlink(missing_ok=True)
     path.touch(exist_ok=False)
 
@@ -91,7 +91,7 @@ async def _adopt_catalogs(server: Server, cluster: ClusterIdentity) -> None:
         if not cluster.inherited:
             return
     await _forget_unsynced_tables(server)
-    # Not in the kept session: others' statements would become part of the transaction.
+    # Not in the shared session, where other tasks' statements would join the transaction.
     async with server.connect(session.info.dbname) as connection, connection.transaction():
         await connection.execute(_LOCK_TIMEOUT)
         await _detach(connection)

@@ -1,7 +1,7 @@
-"""Which transactions are unfinished, and whose subtransactions they are, by PostgreSQL's own files.
+"""Finds unfinished transactions and their subtransactions in pg_xact and pg_subtrans.
 
-Layouts: access/transam/clog.c (two bits a transaction; 0: neither committed nor aborted) and
-subtrans.c (a parent's xid each; 0: none), in files of 32 pages (slru.c).
+Layouts: access/transam/clog.c (two bits per transaction; 0: in progress) and subtrans.c (the
+parent's xid; 0: none), in files of 32 pages (slru.c).
 """
 
 from __future__ import annotations
@@ -22,36 +22,37 @@ _STATUSES_A_BYTE = 4
 _STATUSES_A_FILE = _FILE_BYTES * _STATUSES_A_BYTE
 _FIRST_XID, _PAST_LAST_XID = 3, 1 << 32
 _MOST = 16 * 1024 * 1024
-"""So many subtransactions are told of; they take 64 MiB then."""
+"""The limit on subtransactions in a preamble, where this many take 64 MiB."""
 _MOST_OTHERS = 1024
-"""A standby has room for 65 a session (TOTAL_MAX_CACHED_SUBXIDS, procarray.c). Only the newest
-matter: a session has at most one whose parent is not recorded yet. The rest were cut off by a
-crash before this writer began, and are in the range because a prepared transaction is older."""
+"""A standby has room for 65 xids per session (TOTAL_MAX_CACHED_SUBXIDS, procarray.c). Only the
+newest matter, since a session has at most one xid whose parent is not yet recorded. Older ones were
+aborted by an earlier crash, and are in range only because a prepared transaction is older.
+"""
 _FILES_HELD = 4
 
 _UNFINISHED = tuple(
     tuple(n for n in range(_STATUSES_A_BYTE) if status >> 2 * n & 3 == 0) for status in range(256)
 )
-"""Which of a byte's four are unfinished."""
+"""For each pg_xact byte, which of its four transactions are in progress."""
 _ANY_UNFINISHED = re.compile(
     b"[" + b"".join(b"\\x%02x" % byte for byte in range(256) if _UNFINISHED[byte]) + b"]"
 )
 
 
 class Family(NamedTuple):
-    """The transactions of a range that may be running."""
+    """The xids in a range that may be running."""
 
     subtransactions: dict[int, list[int]]
-    """By the running transaction they belong to; also those that were aborted by themselves."""
+    """By running top-level transaction, including aborted subtransactions."""
     others: list[int]
-    """The newest unfinished ones that have no parent, as far as is known."""
+    """The newest unfinished xids that have no recorded parent."""
 
 
 def find_subtransactions(path: Path, first: int, end: int, running: Collection[int]) -> Family:
-    """Sort the xids from `first` on, up to `end`, which may have wrapped around.
+    """Classify the xids in [first, end), a range that may wrap around.
 
-    `path` is the data directory, `running` the transactions themselves. There may be millions, and
-    commits wait for the interpreter meanwhile: files without subtransactions are passed over in C.
+    `path` is PGDATA; `running` are the top-level xids. There may be millions, and commits wait for
+    the GIL meanwhile, so files without subtransactions are skipped at C speed.
     """
     family = Family(defaultdict(list), [])
     search = _Search(path, frozenset(running), family)
@@ -68,13 +69,13 @@ class _Search:
         self._family = family
         self._count = 0
         self._tops = {0: 0} | {xid: xid for xid in running}
-        """The running transaction above each parent met so far; 0: there is none."""
+        """The running top-level xid of each parent seen so far; 0: none."""
         held = lru_cache(maxsize=_FILES_HELD)(_file)
         self._parents = partial(held, path / "pg_subtrans")
         self._statuses = partial(held, path / "pg_xact")
 
     def look(self, first: int, end: int) -> None:
-        """Sort the xids in [first, end)."""
+        """Classify the xids in [first, end)."""
         for number in range(first // _PARENTS_A_FILE, -(-end // _PARENTS_A_FILE)):
             base = number * _PARENTS_A_FILE
             low, high = max(first, base), min(end, base + _PARENTS_A_FILE)
@@ -96,7 +97,7 @@ class _Search:
             if top:
                 subtransactions[top].append(xid)
                 self._count += 1
-            elif not parent:  # else its transaction has ended, or a crash cut it off
+            elif not parent:  # else its transaction has ended or was aborted by a crash
                 orphans.append(xid)
         if orphans:
             unfinished = set(self._unfinished(first, first + len(parents))) - self._running
@@ -129,7 +130,7 @@ class _Search:
 
 
 def _file(directory: Path, number: int) -> bytes:
-    """A file's content, with zeros for what is not there."""
+    """An SLRU file's content, padded with zeros."""
     try:
         content = (directory / f"{number:04X}").read_bytes()
     except FileNotFoundError:

@@ -1,19 +1,16 @@
-"""Unlogged relations in a data directory: found, packed by who stops, put back for who writes next.
+"""The files of unlogged relations: finding them, packing them, and staging them for a promotion.
 
-They are not in the log, and PostgreSQL writes them to their files only as it shuts down. A reader
-has none of them; when it is promoted, PostgreSQL gives each the content of its init fork
-(ResetUnloggedRelations, reinit.c). What was kept of a clean stop has to come between that and
-everybody else, and there is a place for it: PostgreSQL runs `recovery_end_command` (PLACE_COMMAND)
-after the reset, and before the end of recovery, until when nobody can open an unlogged relation or
-write to the log (StartupXLOG and CleanupAfterArchiveRecovery, xlog.c; get_relation_info,
-plancat.c). So there are no buffers of them yet, and the files may be exchanged.
+They are not WAL-logged, and their files are complete only after a clean shutdown. At a promotion
+PostgreSQL resets each to its init fork (ResetUnloggedRelations, reinit.c). It then runs
+`recovery_end_command` (PLACE_COMMAND) before recovery ends, while no session can open an unlogged
+relation or write WAL (StartupXLOG and CleanupAfterArchiveRecovery, xlog.c; get_relation_info,
+plancat.c). They have no buffers at that point, so the command can replace their files.
 
-With them come free space and visibility maps: PostgreSQL finds all files as it left them. But for
-one thing: the pages of GiST indexes are stamped by a counter that begins anew (GetFakeLSNFor-
-UnloggedRel), and a scan takes a stamp later than its own for a page that was split meanwhile. With
-nobody in the middle of a scan, all stamps may go back to those of a new index.
+Free space and visibility maps are included. Only GiST pages are changed: they carry fake LSNs from
+a counter that restarts (GetFakeLSNForUnloggedRel), and a scan takes a later LSN than its own for a
+concurrent split. With no scan running, all can be reset to those of a new index.
 
-A page of zeros asks the page shim for the page in storage, which knows of none, and answers zeros.
+For a page of zeros the shim asks storage, which has no such page and returns zeros.
 """
 
 from __future__ import annotations
@@ -45,9 +42,9 @@ PLACE_COMMAND = (
     f"test ! -d {_STAGE} || (cd {_STAGE} && for each in *; do "
     'mv -f "$each"/* ../../base/"$each"/ || exit 1; done) || exit 255'
 )
-"""A shell command for PostgreSQL, run in the data directory. All files are put in place or, by the
-exit code beyond 125, which is fatal to it, PostgreSQL ends: tables without their indexes would be
-worse than none."""
+"""A shell command that PostgreSQL runs in PGDATA. If a move fails, the exit code above 125 is fatal
+to PostgreSQL: tables without their indexes would be worse than empty ones.
+"""
 
 _FASTEST = 1
 _SPECIAL = struct.Struct("<H")
@@ -68,10 +65,10 @@ class Unlogged:
     """The unlogged relations of a data directory."""
 
     files: tuple[RelationFile, ...]
-    """All but the init forks, which are in the log."""
+    """All forks except the init forks, which are WAL-logged."""
     size_bytes: int
     has_content: bool
-    """Whether any may hold more than a new one of its kind does."""
+    """Whether any relation may differ from its init fork."""
 
 
 def find(pgdata: Path) -> Unlogged:
@@ -95,7 +92,7 @@ def find(pgdata: Path) -> Unlogged:
 
 
 def pack(pgdata: Path, unlogged: Unlogged) -> Path:
-    """Put them into one archive, within `pgdata`, whose PostgreSQL has shut down."""
+    """Pack them into one archive inside `pgdata`, after PostgreSQL has shut down."""
     archive = pgdata / _ARCHIVE
     archive.parent.mkdir(exist_ok=True)
     with tarfile.open(archive, "w:gz", compresslevel=_FASTEST) as packed:
@@ -108,7 +105,7 @@ def pack(pgdata: Path, unlogged: Unlogged) -> Path:
 
 
 def stage(pgdata: Path, pieces: Iterable[bytes], account: Account) -> int:
-    """Lay out what was packed, for PLACE_COMMAND to find all of it or nothing; return the bytes."""
+    """Unpack the archive atomically to where PLACE_COMMAND finds it; return its size."""
     archive, unpacked = pgdata / _ARCHIVE, pgdata / f"{_STAGE}.part"
     unpacked.mkdir(mode=0o700, parents=True)
     with archive.open("wb") as file:
@@ -123,7 +120,7 @@ def stage(pgdata: Path, pieces: Iterable[bytes], account: Account) -> int:
 
 
 def link(pgdata: Path, unlogged: Unlogged, directory: Path) -> None:
-    """Make `directory` of hard links to them, all or none. Their PostgreSQL has shut down."""
+    """Atomically create `directory` with hard links to them, after PostgreSQL has shut down."""
     partial = directory.with_name(f"{directory.name}.part")
     partial.mkdir(mode=0o700, parents=True)
     for file in unlogged.files:
@@ -165,7 +162,7 @@ def _size(path: Path) -> int | None:
 
 
 def _has_content(pgdata: Path, file: RelationFile, size_bytes: int) -> bool:
-    """A table has more blocks than its init fork, then; a sequence has one, whatever its value."""
+    """True if the file is larger than its init fork, or may be a sequence (always one block)."""
     if file.fork.fork is not Fork.MAIN:
         return False
     initial = _size(pgdata / relation_path(file.fork._replace(fork=Fork.INIT), 0))
@@ -175,7 +172,7 @@ def _has_content(pgdata: Path, file: RelationFile, size_bytes: int) -> bool:
 
 
 def _may_be_sequence(path: Path) -> bool:
-    """A new one is only in PostgreSQL's buffers, and its file is zeros."""
+    """A new sequence exists only in shared buffers, and its file is zeros."""
     try:
         with path.open("rb") as file:
             page = file.read(PAGE_BYTES)
@@ -185,7 +182,7 @@ def _may_be_sequence(path: Path) -> bool:
 
 
 def _forget_stamps(path: Path) -> None:
-    """Make the pages of a GiST index look as if it had just been built; leave others alone."""
+    """Reset the LSN and NSN of GiST pages to those of a newly built index."""
     descriptor = os.open(path, os.O_RDWR | os.O_CLOEXEC)
     try:
         size_bytes = os.fstat(descriptor).st_size

@@ -1,1 +1,1 @@
-"""`boreal verify`: are storage's pages PostgreSQL's own, on every node?"""
+"""`boreal verify`: compares every storage node's pages with PostgreSQL's own."""

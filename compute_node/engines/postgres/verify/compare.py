@@ -1,10 +1,8 @@
-"""PostgreSQL's own pages against storage's, in a process of its own.
+"""Masked comparison of PostgreSQL's pages with storage's, in worker processes.
 
-Comparing two copies of a page means blanking, tuple by tuple, what need not be the same: hundreds
-of microseconds of pure Python. More than one processor can do that, while others ask for pages.
-
-`differences` is the comparison, `Comparer` the handle of a process that makes it, `main` what runs
-in that. A request is a line of JSON and the pages; an answer is a line of JSON.
+Masking a page takes hundreds of microseconds of Python, so workers do it while the parent fetches
+pages. `differences` is the comparison, `Comparer` the handle of a worker, `main` its entry point. A
+request is a line of JSON followed by the pages; a response is a line of JSON.
 """
 
 from __future__ import annotations
@@ -31,13 +29,13 @@ from compute_node.engines.postgres.server import pgdata
 
 _ZERO_PAGE = bytes(PAGE_BYTES)
 _NICENESS = 5
-"""Commits first."""
+"""Commits have priority."""
 _STOP_S = 5.0
 _MAX_ANSWER_BYTES = 4 * 1024 * 1024
 
 
 class PageFault(NamedTuple):
-    """A block that is not what it should be, and how."""
+    """A block that differs, with a description."""
 
     block: BlockNumber
     reason: str
@@ -49,10 +47,10 @@ class PageFault(NamedTuple):
 def differences(
     kind: PageKind, first: int, local: Sequence[bytes], stored: Sequence[bytes | None]
 ) -> list[PageFault]:
-    """Which of a node's pages PostgreSQL would read otherwise than its own.
+    """The blocks in which a node's pages differ from the local ones after masking.
 
-    `local` blocks that are short or all zero are not in the local file: nothing is known of them. A
-    stored None is a block that storage does not have; zeros are its equal.
+    Local blocks that are short or all zeros are not cached, and are skipped. A stored None is a
+    block that storage does not have, and equals zeros.
     """
     found = []
     for number, (mine, theirs) in enumerate(zip(local, stored, strict=True), start=first):
@@ -66,7 +64,7 @@ def differences(
 def disagreements(
     first: int, agreed: Sequence[bytes | None], odd: Sequence[bytes | None]
 ) -> list[PageFault]:
-    """Which of a node's pages are not, byte for byte, those the other nodes agree on."""
+    """The blocks in which a node's pages differ bytewise from the majority's."""
     return [
         PageFault(BlockNumber(number), _disagreement(theirs, mine))
         for number, (theirs, mine) in enumerate(zip(agreed, odd, strict=True), start=first)
@@ -75,7 +73,7 @@ def disagreements(
 
 
 def _difference(expected: bytes, got: bytes, kind: PageKind, block: int) -> str:
-    """What is wrong with `got`; empty if nothing is."""
+    """A description of how `got` differs; empty if it does not."""
     if expected == got:
         return ""
     try:
@@ -109,11 +107,11 @@ def _where(one: bytes | bytearray, other: bytes | bytearray) -> str:
     return f"{len(at)} bytes differ, the first at offset {at[0]}" if at else "the maps differ"
 
 
-# --- the asking side ---------------------------------------------------------------------------
+# --- the parent's side ---
 
 
 class Comparer:
-    """A process that compares; one request at a time. Close it: it ends with its standard input."""
+    """A comparison worker that serves one request at a time and exits when its stdin closes."""
 
     def __init__(self, process: asyncio.subprocess.Process) -> None:
         if process.stdin is None or process.stdout is None:
@@ -160,7 +158,7 @@ class Comparer:
         return [PageFault(BlockNumber(block), reason) for block, reason in json.loads(answer)]
 
     async def close(self) -> None:
-        """End it, and see it gone."""
+        """End the worker and wait for its exit."""
         self._requests.close()
         try:
             async with asyncio.timeout(_STOP_S):
@@ -170,11 +168,11 @@ class Comparer:
             await self._process.wait()
 
 
-# --- the process ---------------------------------------------------------------------------------
+# --- the worker ---
 
 
 def read_local(path: Path, fork: RelationFork, first: int, count: int) -> list[bytes]:
-    """Blocks [first, first + count) as they lie in the local files; empty where there is none."""
+    """Read blocks [first, first + count) from the local files; a missing block is empty."""
     blocks: list[bytes] = []
     while len(blocks) < count:
         segment, block = divmod(first + len(blocks), RELATION_SEGMENT_BLOCKS)
@@ -208,7 +206,7 @@ def _serve(path: Path, requests: BinaryIO, answers: BinaryIO) -> None:
 
 
 def main() -> None:
-    """The process's entry."""
+    """The worker's entry point."""
     os.nice(_NICENESS)
     _serve(Path(sys.argv[1]), sys.stdin.buffer, sys.stdout.buffer)
 

@@ -1,17 +1,16 @@
-"""The comparison behind `boreal verify`: are storage's pages PostgreSQL's own, on every node?
+"""The algorithm of `boreal verify`.
 
-After a checkpoint every page this writer ever changed lies in its local files, as PostgreSQL wrote
-it. The pages as of that moment are asked of one node, the nodes taking turns run by run, and
-compared under PostgreSQL's own masks for what is not in the WAL (hint bits, unused space). All
-other nodes tell a digest of the run's raw pages: redo is deterministic, so whoever follows the same
-log has the same bytes. Where digests differ, the odd nodes' pages are fetched too and each block
-that differs is named.
+After a checkpoint, every page that this writer changed is in its local files. Each run of blocks is
+fetched as of that LSN from one node, in rotation, and compared under PostgreSQL's masks for what is
+not WAL-logged (hint bits, unused space). The other nodes return a digest of the raw pages, which
+must match because redo is deterministic. If digests differ, the minority's pages are fetched too
+and each differing block is reported.
 
-Blocks PostgreSQL never touched are not in its files, and storage keeps forks that no catalog names
-(orphans): there the nodes are compared with each other only.
+Blocks that are not in the local files, and forks that no catalog names (orphans), are compared only
+between nodes.
 
-Of every page of every node the outcome is one of three: equal, which is not told; a `Difference`;
-or `NotCompared`, where a node gave no answer, which says nothing about its pages.
+Each page on each node is equal (not reported), a `Difference`, or `NotCompared` if the node did not
+answer.
 """
 
 from __future__ import annotations
@@ -43,13 +42,13 @@ from compute_node.engines.postgres.verify.targets import Piece, Run, Target, loc
 from compute_node.storage.volume_client import VolumeClient
 
 _ATTEMPTS = 3
-"""A page that differs is looked at again after a checkpoint: it may just have been written."""
+"""A page that differs is compared again after a checkpoint, as it may just have changed."""
 _COMPARERS = max(1, min(2, (os.cpu_count() or 1) // 2))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Difference:
-    """What one node has otherwise."""
+    """A block that differs on one node."""
 
     node: NodeName
     target: Target
@@ -57,7 +56,7 @@ class Difference:
     reason: str
 
     def event(self) -> compute_pb2.VerifyEvent:
-        """As it is told to who asked."""
+        """Its wire form."""
         return compute_pb2.VerifyEvent(
             difference=compute_pb2.PageDifference(
                 node=self.node,
@@ -72,17 +71,17 @@ class Difference:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NotCompared:
-    """What nothing is known of, and why."""
+    """Pages that could not be compared, with the reason."""
 
     reason: str
     node: NodeName | None = None
-    """None: it could be compared on no node."""
+    """None: on all nodes."""
     database: str = ""
     run: Run | None = None
-    """None: all that was still to come."""
+    """None: all remaining pages."""
 
     def event(self) -> compute_pb2.VerifyEvent:
-        """As it is told to who asked."""
+        """Its wire form."""
         told = compute_pb2.NotCompared(
             node=self.node or "", database=self.database, reason=self.reason
         )
@@ -99,19 +98,18 @@ Finding = Difference | NotCompared
 
 @dataclass(frozen=True, slots=True)
 class _Told:
-    """What the nodes told of one run."""
+    """The nodes' responses for one run."""
 
     pages: dict[NodeName, list[list[bytes | None]]] = field(default_factory=dict)
-    """Of each piece."""
+    """Per node, a list of pages for each piece."""
     digests: dict[NodeName, bytes] = field(default_factory=dict)
     failures: dict[NodeName, tuple[Piece, BorealError]] = field(default_factory=dict)
 
 
 class Verification:
-    """One comparison of everything: of the files below `path` with what `nodes` have.
+    """One comparison of the files below `path` with the pages of `nodes`.
 
-    `checkpoint` brings PostgreSQL's pages to its files, and returns an LSN up to which the log of
-    them is durable.
+    `checkpoint` flushes PostgreSQL's pages, and returns a durable LSN that covers them.
     """
 
     def __init__(
@@ -131,7 +129,7 @@ class Verification:
         self.lsn = Lsn(0)
 
     async def checkpoint(self) -> None:
-        """Compare as of now, from here on."""
+        """Take a checkpoint, and compare as of its LSN from now on."""
         async with self._checkpointing:
             self.lsn = await self._take_checkpoint()
 
@@ -140,10 +138,10 @@ class Verification:
     async def sizes(
         self, targets: Sequence[Target]
     ) -> tuple[dict[RelationFork, int], list[Finding]]:
-        """The forks storage has, and where nodes differ in that, or have more than PostgreSQL.
+        """Storage's fork sizes, and the nodes that disagree or have more blocks than PostgreSQL.
 
-        Fewer blocks are no difference: PostgreSQL does not log that it extends a fork by empty
-        pages. That those which are not empty are missing, the comparison of the pages tells.
+        Fewer blocks are not a difference, because extending a fork by empty pages is not
+        WAL-logged. A missing page that is not empty shows up in the page comparison.
         """
         known = {target.fork: target for target in targets}
         for attempt in range(_ATTEMPTS):
@@ -197,7 +195,7 @@ class Verification:
     # --- pages -----------------------------------------------------------------------------------
 
     async def check(self, run: Run) -> tuple[Run, list[Finding]]:
-        """Compare one run of blocks, again after a checkpoint while there is anything to tell."""
+        """Compare one run of blocks, retrying after a checkpoint if there are findings."""
         for attempt in range(_ATTEMPTS):
             if attempt:
                 await self.checkpoint()
@@ -254,7 +252,7 @@ class Verification:
         agreed: Sequence[NodeName],
         odd: Sequence[NodeName],
     ) -> list[Finding]:
-        """What is wrong with the pages the nodes agree on, and with those of the odd ones."""
+        """Compare the majority's pages with PostgreSQL's, and the minority's with both."""
         spoken = next((pages[name] for name in agreed if name in pages), None)
         if spoken is None:
             return []
@@ -292,16 +290,16 @@ class Verification:
     async def _not_as_written(
         self, name: NodeName, target: Target, found: Sequence[PageFault]
     ) -> list[PageFault]:
-        """Those that differ also as of the LSN of PostgreSQL's own page.
+        """The faults that persist when storage's page is read as of the local page's LSN.
 
-        Under load its file may be behind the LSN that is compared at, or already past it. A map's
-        LSN tells nothing, but bits get cleared: what is cleared in the file is so afterwards.
+        Under load the local file may be behind or ahead of the comparison LSN. A visibility map
+        page's LSN does not cover cleared bits, so it is read as of a new checkpoint.
         """
         fork, kind = target.fork, target.kind
         local = await asyncio.to_thread(
             lambda: [read_local(self._path, fork, fault.block, 1)[0] for fault in found]
         )
-        await self.checkpoint()  # from here on the log is durable up to what was just read
+        await self.checkpoint()  # makes the WAL of the pages just read durable
         left, now = [], self.lsn
         for fault, mine in zip(found, local, strict=True):
             if kind is not None and len(mine) == PAGE_BYTES:
@@ -316,7 +314,7 @@ class Verification:
 
 
 def _failed(name: NodeName, run: Run, piece: Piece, error: BorealError) -> Finding:
-    """A node gave no pages. That its copy is damaged is a difference; else nothing is known."""
+    """The finding for a failed read: a Difference for corrupt data, otherwise NotCompared."""
     reason = f"{error.code}: {error.message}"
     if isinstance(error, CorruptData):
         block = BlockNumber(piece.first)
@@ -340,7 +338,7 @@ async def comparison(
     names: Sequence[NodeName],
     retry_s: float = RETRY_S,
 ) -> AsyncIterator[Verification]:
-    """A verification with all it needs, for as long as it lasts. No name: every node."""
+    """Set up a Verification and its workers. Empty `names` means every node."""
     async with AsyncExitStack() as stack:
         nodes = VerifyNodes(fleet, names, retry_s)
         stack.push_async_callback(nodes.close)

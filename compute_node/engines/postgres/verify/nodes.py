@@ -1,4 +1,4 @@
-"""The storage nodes as `boreal verify` asks them: each by itself, none in another's place."""
+"""The storage node client of `boreal verify`: it asks each node separately, without failover."""
 
 from __future__ import annotations
 
@@ -23,19 +23,20 @@ from compute_node.storage.volume_client import VolumeClient
 _T = TypeVar("_T")
 _CALL_S = 60.0
 _INDEX_S = 600.0
-"""How long a node may take until its index has come to the LSN that is compared at."""
+"""How long a node's index may take to reach the comparison LSN."""
 RETRY_S = 10.0
-"""How long a node that gives no answer is asked again; up to ten times as long on a busy machine,
-where one attempt to connect often times out."""
+"""How long a failing node is retried; up to ten times longer on a busy machine, where connection
+attempts often time out.
+"""
 _RETRY_PAUSE_S = 0.2
 
 
 def split_by_majority(
     answers: Mapping[NodeName, _T], same: Callable[[_T], object] = lambda answer: answer
 ) -> tuple[list[NodeName], list[NodeName]]:
-    """Those that give the answer most nodes give, and the odd ones. Pure.
+    """Split the nodes into the majority and the rest, comparing `same(answer)`. Pure.
 
-    `same` is what answers are told apart by. On a tie the first node's side counts as the most.
+    On a tie, the first node's side is the majority.
     """
     counts = Counter(same(answer) for answer in answers.values())
     most = max(counts.values(), default=0)
@@ -47,11 +48,10 @@ def split_by_majority(
 
 
 class VerifyNodes:
-    """The nodes under comparison, over connections of their own: queries don't queue behind it.
+    """The nodes being compared, on separate connections so that queries do not queue behind it.
 
-    A node that gives no answer for `retry_s`, or refuses whatever it is asked, is `lost`: it is not
-    asked again, and of what was still to come nothing is known. An error about one page or LSN only
-    answers the one question.
+    A node that fails for `retry_s`, or with a permanent error, is `lost`: its remaining pages are
+    not compared. An error about one page or LSN fails only that request.
     """
 
     def __init__(self, fleet: VolumeClient, names: Iterable[NodeName], retry_s: float) -> None:
@@ -69,17 +69,17 @@ class VerifyNodes:
 
     @property
     def names(self) -> list[NodeName]:
-        """Those that are not lost."""
+        """The nodes that are not lost."""
         return [name for name in self._clients if name not in self.lost]
 
     async def close(self) -> None:
-        """Let the connections go."""
+        """Close the connections."""
         await asyncio.gather(*(client.close() for client in self._clients.values()))
 
     async def pages(
         self, name: NodeName, fork: RelationFork, first: int, count: int, lsn: Lsn
     ) -> list[bytes | None] | BorealError:
-        """A node's pages as of `lsn`; or why it gave none."""
+        """A node's pages as of `lsn`, or its error."""
         client = self._clients[name]
         return await self._ask(
             name,
@@ -97,7 +97,7 @@ class VerifyNodes:
     async def digest(
         self, name: NodeName, ranges: Sequence[tuple[RelationFork, int, int]], lsn: Lsn
     ) -> bytes | BorealError:
-        """The digest of a node's pages of (fork, first block, count), one after the other."""
+        """The digest of a node's pages in the ranges (fork, first block, count), or its error."""
         client = self._clients[name]
         return await self._ask(
             name,
@@ -111,7 +111,7 @@ class VerifyNodes:
         )
 
     async def sizes(self, name: NodeName, lsn: Lsn) -> dict[RelationFork, int] | BorealError:
-        """Every fork a node has as of `lsn`, with its blocks."""
+        """The size in blocks of every fork on a node as of `lsn`, or its error."""
         client = self._clients[name]
         return await self._ask(
             name,

@@ -1,10 +1,8 @@
-"""The process that `boreal verify` runs in: `python -m compute_node.verify.process`.
+"""The main worker of `boreal verify`, run as `python -m compute_node.verify.process`.
 
-It reads what to compare from standard input, which the agent keeps open as long as anybody wants to
-know, and writes frames (boreal.frames) to standard output: of a kind byte, then a `VerifyEvent` or
-the error it ended with.
-
-PostgreSQL is found by its data directory, and storage nodes are asked over connections of its own.
+It reads a VerifyJob from stdin, and exits early if the agent closes stdin. It writes frames
+(`boreal.frames`) to stdout: a kind byte, then a `VerifyEvent` or the final error. It finds
+PostgreSQL through its data directory and opens its own connections to storage.
 """
 
 from __future__ import annotations
@@ -44,27 +42,27 @@ EVENT, FAILURE = b"E", b"F"
 _T = TypeVar("_T")
 _APPLICATION = "boreal_verify"
 _NICENESS = 5
-"""Commits first."""
+"""Commits have priority."""
 _RUNS_A_NODE = 2
-"""Under way at once, so that no node waits for the others."""
+"""Runs in flight per node, so that no node is idle."""
 _PROGRESS_PAGES = 256
 _PORT_LINE, _SOCKET_LINE = 3, 4
 
 
 class Wanted(NamedTuple):
-    """What is to be compared. On the wire: a line for each field, the nodes' the last."""
+    """The worker's input, encoded as one line per field."""
 
     pgdata: Path
     identity: Path | None
-    """Where this cluster's certificates are; None: connections are unencrypted."""
+    """The directory of the cluster's certificates; None: no TLS."""
     volume: VolumeId
     epoch: Epoch
     names: tuple[NodeName, ...]
-    """Of the storage nodes; none: all."""
+    """The storage nodes to compare; empty: all."""
     members: tuple[control_pb2.StorageNode, ...]
 
     def lines(self) -> bytes:
-        """As `read` takes it."""
+        """Encode it."""
         members = (member.SerializeToString().hex() for member in self.members)
         fields = (
             *(str(self.pgdata), str(self.identity or ""), self.volume, str(self.epoch)),
@@ -74,7 +72,7 @@ class Wanted(NamedTuple):
 
     @classmethod
     def read(cls, file: BinaryIO) -> Self:
-        """What `lines` wrote."""
+        """Decode it."""
         pgdata, identity, volume, epoch, names, members = (
             file.readline().decode().rstrip("\n") for _ in cls._fields
         )
@@ -103,14 +101,14 @@ class _Postgres:
 
     @asynccontextmanager
     async def connect(self, database: bytes) -> AsyncIterator[Connection]:
-        """A superuser's connection that returns text as bytes."""
+        """A superuser connection that returns text as bytes."""
         async with await open_raw_session(
             host=self._directory, port=self._port, application=_APPLICATION, database=database
         ) as connection:
             yield connection
 
     async def checkpoint(self) -> Lsn:
-        """Bring its pages to its files; an LSN up to which the log of them is durable."""
+        """Flush its pages; return a durable LSN that covers them."""
         async with await open_session(
             host=self._directory, port=self._port, application=_APPLICATION
         ) as connection:
@@ -119,7 +117,7 @@ class _Postgres:
 
 
 async def compare(wanted: Wanted) -> AsyncIterator[compute_pb2.VerifyEvent]:
-    """Compare every page of every relation; the events as the agent's Verify gives them."""
+    """Compare every page of every relation, yielding the events of the Verify call."""
     postgres = _Postgres(wanted.pgdata)
     fleet = VolumeClient(wanted.volume, wanted.epoch)
     try:
@@ -179,7 +177,7 @@ async def _events(
 
 
 async def _in_window(calls: Iterable[Coroutine[None, None, _T]], width: int) -> AsyncGenerator[_T]:
-    """Run the calls, `width` at a time; yields their results as they come."""
+    """Run the calls, `width` at a time, and yield their results in completion order."""
     running: set[asyncio.Task[_T]] = set()
     try:
         for call in calls:
@@ -204,7 +202,7 @@ async def _tell(wanted: Wanted, answers: BinaryIO) -> None:
         answers.write(frame(kind + body))
         answers.flush()
 
-    # In a thread: whoever reads slowly holds up the comparison, but not the answers of the nodes.
+    # In a thread, so that a slow consumer does not block the responses of the nodes.
     try:
         async for event in compare(wanted):
             await asyncio.to_thread(write, EVENT, event.SerializeToString())
@@ -214,7 +212,7 @@ async def _tell(wanted: Wanted, answers: BinaryIO) -> None:
 
 
 async def _abandoned(requests: BinaryIO) -> None:
-    """Return once nobody wants to know any more: standard input ends."""
+    """Return when the agent closes stdin."""
     reader = asyncio.StreamReader()
     loop = asyncio.get_running_loop()
     await loop.connect_read_pipe(lambda: asyncio.StreamReaderProtocol(reader), requests)
@@ -231,7 +229,7 @@ async def _run(wanted: Wanted) -> None:
 
 
 def main() -> None:
-    """The process's entry."""
+    """The worker's entry point."""
     os.nice(_NICENESS)
     wanted = Wanted.read(sys.stdin.buffer)
     logs.configure("verify")

@@ -1,8 +1,7 @@
-"""`boreal verify`, as the agent does it: in a process of its own.
+"""The agent's side of `boreal verify`: starts the worker process and relays its events.
 
-What there is to compare grows with the database: catalogs, files, the list of every fork that each
-node has, the pages themselves. The agent's event loop acknowledges commits and keeps the writer's
-lease, and each of those would hold it up; it only hands on what the other process tells.
+The work grows with the database, and must not block the event loop that acknowledges commits and
+renews the lease.
 """
 
 from __future__ import annotations
@@ -23,7 +22,7 @@ _STOP_S = 5.0
 
 
 async def compared(wanted: Wanted) -> AsyncGenerator[compute_pb2.VerifyEvent]:
-    """What the process tells, the summary last. Raises the error it ended with."""
+    """Yield the worker's events, ending with the summary. Raises the worker's error."""
     async with _process(wanted) as answers:
         frames = FrameReader("verify")
         while data := await answers.read(_READ_BYTES):
@@ -39,7 +38,7 @@ async def compared(wanted: Wanted) -> AsyncGenerator[compute_pb2.VerifyEvent]:
 
 @asynccontextmanager
 async def _process(wanted: Wanted) -> AsyncIterator[asyncio.StreamReader]:
-    """Run one; give what it writes. It ends with its standard input."""
+    """Start the worker and yield its stdout. It exits when its stdin closes."""
     process = await asyncio.create_subprocess_exec(
         *(sys.executable, "-P", "-m", "compute_node.verify.process"),
         stdin=asyncio.subprocess.PIPE,
@@ -58,4 +57,4 @@ async def _process(wanted: Wanted) -> AsyncIterator[asyncio.StreamReader]:
         except TimeoutError:
             process.kill()
             await process.wait()
-        await process.stdout.read()  # to its end, with which the pipe is closed
+        await process.stdout.read()  # reading to EOF closes the pipe

@@ -1,6 +1,6 @@
-"""What `boreal verify` has to compare: what the catalogs name and what storage keeps.
+"""The relation forks that `boreal verify` compares: those in the catalogs and those in storage.
 
-It grows with the database: nothing here is for an event loop that keeps a lease.
+The work grows with the database, so this must not run on the agent's event loop.
 """
 
 from __future__ import annotations
@@ -20,11 +20,12 @@ from compute_node.engines.postgres.server import pgdata
 from compute_node.engines.postgres.server.server import Connection
 
 Connect = Callable[[bytes], AbstractAsyncContextManager[Connection]]
-"""A superuser's connection to the database of that name, which returns text as bytes: names in
-the catalogs can be in any encoding."""
+"""Opens a superuser connection to a database. It returns text as bytes, because catalog names can
+be in any encoding.
+"""
 
 RUN_BLOCKS = 128
-"""1 MiB: one message of GetPages, where it is all one relation's."""
+"""1 MiB: one GetPages message if the run is within one relation."""
 
 # -2 is DATCONNLIMIT_INVALID_DB (pg_database.h): DROP DATABASE was interrupted.
 _DATABASES = """
@@ -49,7 +50,7 @@ _KINDS = {
     "spghandler": PageKind.SPGIST,
     "brinhandler": PageKind.BRIN,
 }
-"""By who handles the relation: anybody may give a built-in access method another name."""
+"""By handler function, because a user can register a built-in access method under any name."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -57,11 +58,11 @@ class Target:
     """One relation fork to compare."""
 
     database: str
-    """Empty for an orphan, as `name` is then the fork's own."""
+    """Empty for an orphan, whose `name` is that of the fork."""
     name: str
     fork: RelationFork
     kind: PageKind | None
-    """None for an orphan: there is nothing of PostgreSQL's to hold it against."""
+    """None for an orphan, which has no local pages to compare with."""
     blocks: int
 
 
@@ -74,22 +75,23 @@ class Piece(NamedTuple):
 
 
 class Run(NamedTuple):
-    """What is compared at once: pieces of at most `RUN_BLOCKS` in all. Most relations are small."""
+    """The unit of comparison: pieces of up to `RUN_BLOCKS` in total, as most relations are small.
+    """
 
     number: int
     pieces: tuple[Piece, ...]
 
     @property
     def blocks(self) -> int:
-        """Of all its pieces."""
+        """The total number of blocks."""
         return sum(piece.blocks for piece in self.pieces)
 
 
 async def catalogued(connect: Connect, path: Path) -> tuple[list[Target], dict[str, str]]:
-    """Every fork that the catalogs name and storage keeps, with its blocks in the local files.
+    """Every WAL-logged fork that the catalogs name, with its local size.
 
-    Also the databases that could not be asked, and why. Databases come and go meanwhile: one that
-    was dropped is neither.
+    Also returns the error for each database that could not be queried. A database that was dropped
+    meanwhile is skipped.
     """
     found: list[Target] = []
     silent: dict[str, str] = {}
@@ -104,25 +106,25 @@ async def catalogued(connect: Connect, path: Path) -> tuple[list[Target], dict[s
 
 
 async def _databases(connect: Connect) -> dict[int, bytes]:
-    """Those that take connections. The forks of the others are compared as orphans."""
+    """The databases that allow connections. Forks of the others are compared as orphans."""
     async with connect(DATABASE.encode()) as connection:
         rows = await (await connection.execute(_DATABASES)).fetchall()
     return {int(str(oid)): cast("bytes", name) for oid, name in rows}
 
 
 def _text(value: object) -> str:
-    """A value for people, with an escape for each byte that is not UTF-8."""
+    """A printable value, with an escape for each byte that is not UTF-8."""
     return value.decode(errors="backslashreplace") if isinstance(value, bytes) else str(value)
 
 
 async def _of_database(connect: Connect, path: Path, oid: int, database: bytes) -> list[Target]:
-    async with connect(database) as connection:  # no longer: it would keep others from dropping it
+    async with connect(database) as connection:  # briefly: the session blocks DROP DATABASE
         rows = await (await connection.execute(_RELATIONS)).fetchall()
     found = []
     for row in rows:
         name, number, is_shared, persistence, handler, relkind = row
         tablespace = pgdata.GLOBAL_TABLESPACE if is_shared else pgdata.DEFAULT_TABLESPACE
-        # Of an unlogged relation only the init fork is in the log.
+        # Only the init fork of an unlogged relation is WAL-logged.
         for kept in (Fork.INIT,) if _text(persistence) == "u" else (Fork.MAIN, Fork.VM):
             fork = RelationFork(tablespace, 0 if is_shared else oid, int(str(number)), kept)
             blocks = local_blocks(path, fork)
@@ -168,7 +170,7 @@ def _size_bytes(file: Path) -> int | None:
 def with_storage(
     targets: Sequence[Target], sizes: Mapping[RelationFork, int]
 ) -> tuple[list[Target], list[Target]]:
-    """The targets as large as they are anywhere; the orphans, which storage alone knows. Pure."""
+    """The targets, each with the larger of its local and stored size, and the orphans. Pure."""
     known = {target.fork for target in targets}
     grown = [
         Target(

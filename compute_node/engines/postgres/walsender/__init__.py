@@ -1,1 +1,1 @@
-"""The log on its way from storage, or from the writer, to an instance's own PostgreSQL."""
+"""WAL delivery to standbys: the agent's walsender, and the live stream from writer to readers."""

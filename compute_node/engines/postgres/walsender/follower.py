@@ -1,4 +1,4 @@
-"""A reader's side of the writer's live log."""
+"""The reader's side of the Follow call: receives live WAL from the writer, reports progress."""
 
 from __future__ import annotations
 
@@ -17,9 +17,9 @@ from compute_node.engines.postgres.walsender.log_source import LogSource
 
 REPORT_S = 0.2
 _REPORT_AT_LEAST_S = 1.0
-"""Also when nothing changed."""
+"""The report interval when nothing changes."""
 SILENCE_S = 3.0
-"""A writer without news says once a second that it is there (`compute_node.shipping.publisher`)."""
+"""An idle writer sends a keepalive every second (`publisher`)."""
 _FIRST_BACKOFF_S = 0.05
 _LAST_BACKOFF_S = 0.5
 _LINEAGE_S = 0.5
@@ -29,21 +29,21 @@ _log = logs.Log()
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Progress:
-    """Where a reader stands, as it tells the writer."""
+    """A reader's progress, as reported to the writer."""
 
     replay: Lsn
     floor: Lsn
-    """It asks storage for no page as of an older LSN."""
+    """The reader's GC horizon: it requests no page at an older LSN."""
     oldest_xmin: int
-    """The oldest transaction its queries still see, as 64 bits; 0: none."""
+    """The oldest xmin of its snapshots, as a 64-bit id; 0: none."""
     lag_us: int
-    """How long the oldest log it has received waits to be replayed."""
+    """The age of the oldest WAL that it has received but not replayed."""
 
 
 class Follower:
-    """Keeps a LogSource supplied with the writer's live log, and the writer told of this reader.
+    """Passes the writer's live WAL to a LogSource, and reports this reader's progress.
 
-    Invariant: pieces go to the source only while its lineage is that of the writer followed.
+    Invariant: pieces reach the source only while its lineage is that of the followed writer.
     """
 
     def __init__(
@@ -55,7 +55,7 @@ class Follower:
         *,
         silence_s: float = SILENCE_S,
     ) -> None:
-        """`progress` tells where the reader stands. A writer silent for `silence_s` is lost."""
+        """`progress` returns the current state. It reconnects after `silence_s` without data."""
         self._instance = instance
         self._volume = volume
         self._source = source
@@ -73,11 +73,11 @@ class Follower:
             self._moved.set()
 
     def report_now(self) -> None:
-        """Somebody waits to hear where this reader stands: tell the writer at once."""
+        """Send a report at once, because the writer is waiting for one."""
         self._urgent.set()
 
     async def run(self) -> NoReturn:
-        """Follow until cancelled. Raises CorruptWal if what the writer sends contradicts itself."""
+        """Follow until cancelled. Raises CorruptWal if the writer sends conflicting WAL."""
         while True:
             self._moved.clear()
             tasks: list[asyncio.Task[Any]] = [asyncio.create_task(self._moved.wait())]
@@ -120,7 +120,7 @@ class Follower:
                 await self._source.later_than(Epoch(epoch - 1))
 
     async def _stream(self, stub: compute_pb2_grpc.ComputeAsyncStub, address: str) -> None:
-        """One stream, from its beginning to its end; why it ended is raised if it is an error."""
+        """Run one Follow call to its end."""
         source, loop = self._source, asyncio.get_running_loop()
         epoch = source.epoch
         with calling(address, "Follow"):
@@ -129,7 +129,7 @@ class Follower:
                 async with asyncio.timeout(self._silence_s) as patience:
                     async for piece in call:
                         if source.epoch != epoch:
-                            return  # the next one begins with the lineage as it is now
+                            return  # reconnect under the new lineage
                         patience.reschedule(loop.time() + self._silence_s)
                         source.followed(True)
                         source.live(Lsn(piece.start_lsn), piece.data, Lsn(piece.durable_lsn))
@@ -140,7 +140,7 @@ class Follower:
                 source.followed(False)
 
     async def _reports(self, epoch: Epoch) -> AsyncIterator[compute_pb2.FollowerReport]:
-        """Where this reader stands: at once, whenever that has changed, and when it is urgent."""
+        """Yield a report at the start, after each change, periodically, and on `report_now`."""
         progress = self._progress()
         first = self._report(progress)
         first.volume.CopyFrom(volume_ref(self._volume, epoch))

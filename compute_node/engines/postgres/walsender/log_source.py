@@ -1,7 +1,7 @@
-"""What the feed may hand to PostgreSQL: the volume's log up to what is known to be durable.
+"""The walsender's source: the volume's WAL up to the last record known to be durable.
 
-The newest part comes from the writer, live (`walsender.follower`); what is not in memory is
-read from storage, and without a writer to follow storage is asked how far the log goes.
+Recent WAL comes live from the writer (`follower`), older WAL from storage. When there is no writer
+to follow, the storage nodes are polled for the durable LSN.
 """
 
 from __future__ import annotations
@@ -23,14 +23,14 @@ from compute_node.storage.volume_client import VolumeClient
 __all__ = ["Held", "LogSource", "LogView", "view_log"]
 
 LIVE_BYTES = 16 * 1024 * 1024
-"""What is kept of the log that came live: a walreceiver begins at a segment's start."""
+"""Live WAL kept in memory: one segment, as a walreceiver starts at a segment boundary."""
 READ_AHEAD_BYTES = 1024 * 1024
-"""Read from storage at once: a standby that catches up reads on."""
+"""Read-ahead from storage, for a standby that is catching up."""
 _POLL_S = 0.3
 _SOON_S = 0.1
-"""While a newer writer is known of whose lineage is not there yet."""
+"""The poll interval while a newer epoch is known but its lineage is not."""
 _POSITIONS_S = 0.3
-"""Who answers later is not waited for, once three of six have told."""
+"""Later answers are ignored once three of six nodes have answered."""
 _RETRY_S = 0.2
 _READ_ATTEMPTS = 50
 
@@ -38,7 +38,7 @@ _log = logs.Log()
 
 
 class _Stretch(NamedTuple):
-    """Some of the log, read from storage."""
+    """A range of WAL read from storage."""
 
     start: Lsn
     data: bytes
@@ -48,12 +48,12 @@ class _Stretch(NamedTuple):
 
 
 class LogSource:
-    """A FeedSource over the storage fleet and the writer's live log.
+    """A WalSource over the storage nodes and the writer's live WAL.
 
-    Invariant: `durable` is a record's end, never shrinks, and every byte below it is on a write
-    quorum and belongs to the view's lineage. (A VDL may lie inside a record that recovery cuts
-    off; PostgreSQL, given its beginning, would not end its timeline at the cut.) No lineage that
-    follows parts below it.
+    Invariant: `durable` is a record end and never moves back. All WAL below it is on a write quorum
+    and in the view's lineage, and no later lineage diverges below it. The VDL itself would not do:
+    it may lie inside a record that recovery truncates, and a PostgreSQL that had received the
+    record's start would not end its timeline there.
     """
 
     def __init__(self, fleet: VolumeClient, view: LogView, *, durable: Lsn) -> None:
@@ -67,32 +67,32 @@ class LogSource:
         self._look_now = asyncio.Event()
         self._looked_upto = durable
         self._reading = False
-        """Whether this is a reader's: `poll` runs."""
+        """True while `poll` runs, that is, on a reader."""
         self.is_followed = False
-        """Whether a writer hands on its log. To read; `followed` tells."""
+        """Whether live WAL is arriving from the writer. Set by `followed`."""
 
-    # --- for the feed --------------------------------------------------------------------------
+    # --- WalSource ---
 
     @property
     def system_identifier(self) -> int:
-        """PostgreSQL's identifier of the volume."""
+        """PostgreSQL's system identifier."""
         return self._view.system_identifier
 
     @property
     def durable(self) -> Lsn:
-        """Nothing at or past it is handed out."""
+        """The end of the WAL that may be sent."""
         return self._durable
 
     def timelines(self) -> Sequence[TimelineStart]:
-        """The timelines that hold at least one durable byte.
+        """The timelines that have at least one durable byte.
 
-        A writer's timeline exists for its readers once something it wrote is durable. Told of it
-        any earlier, a standby would count it as used, and number its own promotion one too high.
+        A standby that learned of a timeline earlier would count it as used, and at its own
+        promotion would choose a timeline ID that is one too high.
         """
         return [t for t in timelines_of(self._view.lineage) if t.start < self._durable]
 
     async def read(self, start: Lsn, end: Lsn) -> bytes:
-        """The log's bytes [start, end), from memory or from any node that has them."""
+        """The WAL [start, end), from memory or from any node that has it."""
         live = self._live
         if not live.start < end <= live.end:
             return await self._stored(start, end)
@@ -101,7 +101,7 @@ class LogSource:
         return head + tail
 
     def is_stored(self, start: Lsn, end: Lsn) -> bool:
-        """Whether some node had all of [start, end) when they were last asked."""
+        """Whether some node had all of [start, end) at the last poll."""
         return any(held.start <= start and end <= held.scl for held in self._view.holders.values())
 
     async def wait_beyond(self, lsn: Lsn) -> None:
@@ -114,28 +114,28 @@ class LogSource:
 
     @property
     def epoch(self) -> Epoch:
-        """The epoch of the writer whose log this is."""
+        """The epoch of the writer whose WAL this is."""
         return self._view.epoch
 
     @property
     def live_end(self) -> Lsn:
-        """One past the newest byte that came live."""
+        """The end of the WAL that was received live."""
         return self._live.end
 
     @property
     def received(self) -> Lsn:
-        """How far the log is known to be durable."""
+        """The LSN up to which the WAL is known to be durable."""
         return self._durable
 
     async def first_told(self) -> Lsn:
-        """How far the log was durable when the writer, or storage, first told us."""
+        """Wait for the first durable LSN from the writer or from storage, and return it."""
         await self._told.wait()
         return self._durable
 
     def live(self, start: Lsn, data: bytes, durable: Lsn) -> None:
-        """Take a piece from the writer of `epoch`: its log from `start` on.
+        """Add live WAL from the writer of `epoch`.
 
-        `durable` is a record's end on a write quorum. CorruptWal: other bytes were here already.
+        `durable` is a record end on a write quorum. Raises CorruptWal if an overlap differs.
         """
         if data:
             if not self._live.start <= start <= self._live.end:
@@ -145,25 +145,24 @@ class LogSource:
         self._grow(durable)
 
     def followed(self, now: bool) -> None:
-        """Whether the writer is being followed; storage is asked only while it is not."""
+        """Record whether live WAL is arriving. Storage is polled only while it is not."""
         self.is_followed = now
         if not now:
             self._look_now.set()
 
     async def new_lineage(self) -> None:
-        """There is a newer writer: look for its lineage at once, and until it is there."""
+        """Poll for a newer writer's lineage now, and until it appears."""
         self._look_now.set()
 
     async def later_than(self, epoch: Epoch) -> None:
-        """Return once the log is that of a writer after `epoch`."""
+        """Return once the WAL is that of a writer after `epoch`."""
         while self.epoch <= epoch:
             await self._changed.wait()
 
     async def poll(self) -> NoReturn:
-        """Look after the log as a reader does, until cancelled.
+        """Poll storage as a reader, until cancelled.
 
-        It acts under the newest epoch it hears of; so be sure that it has ended before the fleet
-        is made to act for a writer.
+        It raises the volume client to any newer epoch it sees, so it must end before a promotion.
         """
         self._reading = True
         try:
@@ -178,10 +177,10 @@ class LogSource:
         finally:
             self._reading = False
 
-    # --- for a reader that is made the writer --------------------------------------------------
+    # --- promotion ---
 
     async def extend(self, durable: Lsn) -> None:
-        """Recovery made the log durable up to `durable`, a record's end."""
+        """Advance to `durable`, the record end up to which recovery made the WAL durable."""
         view = await self._ask()
         while view is None:
             await asyncio.sleep(_RETRY_S)
@@ -189,7 +188,7 @@ class LogSource:
         self._take(view)
         self._grow(durable)
 
-    # --- how -----------------------------------------------------------------------------------
+    # --- internals ---
 
     def _grow(self, durable: Lsn) -> None:
         self._told.set()
@@ -202,7 +201,7 @@ class LogSource:
         changed.set()
 
     async def _ask(self) -> LogView | None:
-        """Ask the nodes where they stand; None: too few answer."""
+        """Fetch the nodes' positions; None without a read quorum."""
         try:
             return view_log(await self._fleet.positions(within_s=_POSITIONS_S))
         except StaleEpoch as error:
@@ -229,7 +228,7 @@ class LogSource:
         self._notify()
 
     async def _look(self) -> None:
-        """Find out how far the log goes."""
+        """Advance `durable` to the last record end that storage proves durable."""
         view = await self._ask()
         if view is None:
             return
@@ -245,13 +244,13 @@ class LogSource:
         if again is None:
             return
         self._take(again)
-        # That node followed one lineage all the while: what was read is of that lineage.
+        # The node had the same lineage before and after the read, so the WAL belongs to it.
         if again.lineage == view.lineage and holders[0] in again.holders and end is not None:
             self._looked_upto = view.durable
             self._grow(end)
 
     async def _last_end(self, limit: Lsn, node: NodeName) -> Lsn | None:
-        """The last record's end at or below `limit`; None: the node did not tell."""
+        """The last record end at or below `limit`; None if the node fails."""
         ends = RecordEnds(self._durable)
         for start in ends.looks(limit):
             try:
@@ -270,7 +269,7 @@ class LogSource:
         return stretch.data[start - stretch.start : end - stretch.start]
 
     async def _fetch(self, start: Lsn, end: Lsn) -> _Stretch:
-        """[start, end) from storage, and some of what follows it if that is not here already."""
+        """Read [start, end) from storage, with read-ahead up to the live buffer."""
         upto = max(end, min(self._durable, Lsn(start + READ_AHEAD_BYTES)))
         if end <= self._live.start < upto:
             upto = self._live.start
@@ -288,7 +287,7 @@ class LogSource:
                     break
                 except BorealError as error:
                     _log.info("log not to be had from this node", node=name, reason=error.message)
-                    self._look_now.set()  # else it would be asked first again
+                    self._look_now.set()  # refresh the view, or this node would be tried first again
             if attempt:
                 await asyncio.sleep(_RETRY_S)
             view = await self._ask()

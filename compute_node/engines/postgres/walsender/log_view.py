@@ -1,4 +1,4 @@
-"""What the storage nodes' positions say about the volume's log. Pure."""
+"""The state of the volume's WAL, derived from the storage nodes' positions. Pure."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from compute_node.storage.client import SegmentPosition
 
 
 class Held(NamedTuple):
-    """The stretch of the log that a node has."""
+    """The range of WAL that a node holds."""
 
     start: Lsn
     scl: Lsn
@@ -21,23 +21,23 @@ class Held(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LogView:
-    """The log as a read quorum of storage nodes tells of it."""
+    """The WAL as seen by a read quorum of storage nodes."""
 
     system_identifier: int
     lineage: Lineage
     holders: Mapping[NodeName, Held]
-    """What the nodes have that follow the lineage: the only ones to read the log from."""
+    """The nodes on this lineage; WAL must be read only from them."""
     durable: Lsn
-    """Of the lineage's log, everything below is on a write quorum. Not always a record's end."""
+    """The lineage's WAL below this LSN is on a write quorum. Not always a record end."""
 
     @property
     def epoch(self) -> Epoch:
-        """The epoch of the writer whose log it is."""
+        """The epoch of the lineage's last writer."""
         return self.lineage.last.epoch
 
 
 def view_log(positions: Mapping[NodeName, SegmentPosition]) -> LogView:
-    """Take the lineage of the highest position; QuorumUnavailable with less than a read quorum."""
+    """The view on the lineage of the highest position. Raises QuorumUnavailable."""
     if len(positions) < SIX_WAY.read:
         raise QuorumUnavailable(
             f"{len(positions)} storage nodes tell their position; {SIX_WAY.read} are needed",
@@ -56,11 +56,11 @@ def view_log(positions: Mapping[NodeName, SegmentPosition]) -> LogView:
 
 
 def _durable(lineage: Lineage, states: Iterable[SegmentState]) -> Lsn:
-    """How far the log of `lineage` is known to be durable, given segments that follow it.
+    """The LSN up to which the WAL of `lineage` is known to be durable, given segments on it.
 
-    A writer told them; or a write quorum of them holds more than that. The latter counts only from
-    the last writer's start on: older bytes prove nothing yet (see DurabilityTracker). That the
-    positions are not of one moment does no harm: under one lineage a segment never loses anything.
+    It is the highest VDL that a node knows, or the SCL of a write quorum if that is higher. The
+    latter counts only from the last writer's start on (see DurabilityTracker). The positions may be
+    from different moments, because under one lineage a segment never loses WAL.
     """
     told, scls = Lsn(0), list[Lsn]()
     for state in states:

@@ -1,4 +1,4 @@
-"""How far a reader is behind the log it was given. Pure."""
+"""A reader's replay lag. Pure."""
 
 from __future__ import annotations
 
@@ -11,20 +11,20 @@ _MARK_EVERY_S = 0.005
 
 
 class ReplayLag:
-    """How long the oldest log that was given to PostgreSQL has been waiting to be replayed.
+    """The age of the oldest WAL that is available to PostgreSQL but not yet replayed.
 
-    Times are seconds of the caller's monotonic clock. Invariant: `replayed` never shrinks; memory
-    is bounded: log that comes within a few milliseconds counts as having come with the first of it.
+    Times are monotonic seconds. `replayed` never moves back. To bound memory, WAL that arrives
+    within a few milliseconds shares one timestamp.
     """
 
     def __init__(self) -> None:
         self.replayed = Lsn(0)
         self._given = Lsn(0)
         self._marks: deque[tuple[Lsn, float]] = deque()
-        """(end, when it was given), oldest first; all of them past `replayed`."""
+        """(end LSN, arrival time) of WAL past `replayed`, oldest first."""
 
     def given(self, end: Lsn, at: float) -> None:
-        """The log up to `end` may be replayed from now on."""
+        """Record that the WAL up to `end` is available."""
         if end <= self._given:
             return
         self._given = end
@@ -35,14 +35,14 @@ class ReplayLag:
             self._marks.append((end, at))
 
     def replay(self, upto: Lsn) -> None:
-        """PostgreSQL said that it replayed so far."""
+        """Record PostgreSQL's replay LSN."""
         self.replayed = max(self.replayed, upto)
         while self._marks and self._marks[0][0] <= self.replayed:
             self._marks.popleft()
 
     @property
     def caught_up(self) -> bool:
-        """Whether all that was given is replayed."""
+        """Whether all available WAL is replayed."""
         return not self._marks
 
     def lag_us(self, now: float) -> int:

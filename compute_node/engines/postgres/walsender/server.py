@@ -1,9 +1,8 @@
-"""The server side of streaming replication: how the agent's own standby gets its WAL.
+"""The agent's walsender: serves the volume's WAL to the instance's own standby.
 
-To PostgreSQL's walreceiver this is a primary; behind it is whatever holds the volume's log. It
-hands out bytes up to the source's ceiling only, so no reader ever holds WAL that the quorum lacks.
-Source: PostgreSQL documentation, "Streaming Replication Protocol"; libpqwalreceiver.c for what the
-walreceiver expects.
+PostgreSQL's walreceiver sees it as a primary. It sends only durable WAL, so no reader ever holds
+WAL that the quorum lacks. Sources: PostgreSQL documentation, "Streaming Replication Protocol";
+libpqwalreceiver.c.
 """
 
 from __future__ import annotations
@@ -21,23 +20,23 @@ from compute_node.engines.postgres.walsender.session import FeedSession, FeedSou
 __all__ = ["Feed", "FeedSource", "FeedWatcher", "StandbyProgress"]
 
 MAX_CONNECTIONS = 16
-"""One standby is ours; a few connections of it that are just ending may be there too."""
+"""There is one standby, but its old connections may still be closing."""
 
 _log = logs.Log()
 
 
 class FeedWatcher(Protocol):
-    """Whoever wants to know what the standby gets, before it can replay it. Must not wait."""
+    """Sees the WAL before the standby can replay it, for prefetching. Must not block."""
 
     def fed(self, start: Lsn, data: bytes) -> None:
-        """This part of the log, which may be a repetition, is about to be sent."""
+        """This WAL is about to be sent, possibly not for the first time."""
 
     def caught_up(self, end: Lsn) -> None:
-        """All that is durable by now, up to `end`, was sent."""
+        """All durable WAL, up to `end`, has been sent."""
 
 
 class _Watched:
-    """A FeedSource that tells a watcher what is read from it."""
+    """A WalSource that reports its reads to an observer."""
 
     def __init__(self, source: FeedSource, watcher: FeedWatcher) -> None:
         self._source = source
@@ -65,9 +64,9 @@ class _Watched:
 
 
 class Feed:
-    """A walsender for our own standby: `primary_conninfo = 'host=<socket_dir> port=<port>'`.
+    """The walsender for `primary_conninfo = 'host=<socket_dir> port=<port>'`.
 
-    Whoever can open the socket is let in: the directory's permissions are the authentication.
+    The permissions of the socket's directory are its only authentication.
     """
 
     def __init__(self, source: FeedSource, path: Path) -> None:
@@ -76,7 +75,7 @@ class Feed:
         self._server: asyncio.Server | None = None
         self._sessions: dict[FeedSession, asyncio.Task[None]] = {}
         self.awaited = asyncio.Event()
-        """Set when a standby replayed what somebody waits for; to be cleared by who minds it."""
+        """Set when the standby has replayed a remote_apply commit. The consumer clears it."""
 
     @classmethod
     async def start(cls, source: FeedSource, *, socket_dir: Path, port: int) -> Feed:
@@ -88,12 +87,12 @@ class Feed:
         return feed
 
     def tell(self, watcher: FeedWatcher) -> None:
-        """Let it know what standbys get that connect from now on."""
+        """Show `observer` the WAL of all later connections."""
         self._source = _Watched(self._source, watcher)
 
     @property
     def standbys(self) -> tuple[StandbyProgress, ...]:
-        """Those now streaming."""
+        """The standbys that are streaming."""
         return tuple(s.progress for s in self._sessions if s.progress is not None)
 
     async def close(self) -> None:

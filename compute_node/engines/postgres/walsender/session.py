@@ -1,4 +1,4 @@
-"""One walreceiver's connection to the feed."""
+"""One walreceiver's connection to the agent's walsender."""
 
 from __future__ import annotations
 
@@ -19,11 +19,12 @@ from compute_node.engines.postgres.server import protocol
 
 SERVER_VERSION = "16.14"
 MAX_DATA_BYTES = 128 * 1024
-"""What a stock walsender puts into one message at most (MAX_SEND_SIZE)."""
+"""The largest message of a stock walsender (MAX_SEND_SIZE)."""
 KEEPALIVE_S = 10.0
 FIRST_ASK_S = 0.02
-"""A standby reports when it has written, not when it has replayed; so it is asked, soon after it
-was sent something, then at growing intervals until it has replayed all of it."""
+"""A standby reports after writing WAL, not after replaying it. So a reply is requested soon after
+each send, then at growing intervals until it has replayed everything.
+"""
 LAST_ASK_S = 0.5
 STARTUP_TIMEOUT_S = 10.0
 
@@ -40,24 +41,24 @@ _log = logs.Log()
 
 
 class FeedSource(Protocol):
-    """What a feed hands out. All of it may change while standbys are connected."""
+    """The WAL that a walsender serves. It may change while standbys are connected."""
 
     @property
     def system_identifier(self) -> int:
-        """PostgreSQL's, as in pg_control."""
+        """As in pg_control."""
         ...
 
     @property
     def durable(self) -> Lsn:
-        """The ceiling: nothing at or past it is handed out. Never shrinks."""
+        """The end of the WAL that may be sent. Never moves back."""
         ...
 
     def timelines(self) -> Sequence[TimelineStart]:
-        """The volume's timelines, oldest first (Lineage.timelines())."""
+        """The volume's timelines, oldest first."""
         ...
 
     async def read(self, start: Lsn, end: Lsn) -> bytes:
-        """Exactly the log bytes [start, end); a BorealError ends that connection."""
+        """Exactly the WAL [start, end). A BorealError ends the connection."""
         ...
 
     async def wait_beyond(self, lsn: Lsn) -> None:
@@ -67,7 +68,7 @@ class FeedSource(Protocol):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StandbyProgress:
-    """What a connected standby last reported."""
+    """A connected standby's last report."""
 
     application_name: str
     sent: Lsn
@@ -82,7 +83,7 @@ class StandbyProgress:
 
 
 def timeline_after(timelines: Sequence[TimelineStart], timeline: Timeline) -> TimelineStart | None:
-    """Where `timeline` ends and what follows; None if it is the newest. Refused: no such one."""
+    """The timeline that follows `timeline`, None for the newest. Raises Refused if unknown."""
     for known, following in zip(timelines, (*timelines[1:], None), strict=True):
         if known.timeline == timeline:
             return following
@@ -90,7 +91,7 @@ def timeline_after(timelines: Sequence[TimelineStart], timeline: Timeline) -> Ti
 
 
 def timeline_history(timelines: Sequence[TimelineStart], timeline: Timeline) -> str:
-    """The content of its history file: each ancestor, and where it was left (timeline.c)."""
+    """The timeline's history file: each ancestor and its switch point (timeline.c)."""
     timeline_after(timelines, timeline)
     return "".join(
         f"{ancestor.timeline}\t{format_lsn(following.start)}\tboreal volume epoch\n"
@@ -100,12 +101,12 @@ def timeline_history(timelines: Sequence[TimelineStart], timeline: Timeline) -> 
 
 
 def label_first_page(data: bytes, start: Lsn, timeline: TimelineStart) -> bytes:
-    """The WAL from `start` on, with `timeline` in the header of the page where that begins.
+    """`data`, with `timeline` written into the header of the page on which that timeline begins.
 
-    A promotion continues a page that names an earlier timeline. A standby that starts from a
-    bundle's own WAL (foreword.py) has read pages of the later one by then, and knows of no other:
-    it would refuse that page for ever (XLogReaderValidatePageHeader, xlogreader.c; ReadRecord,
-    xlogrecovery.c). Any other standby accepts either, and no checksum covers a page's header.
+    A promotion continues a page whose header names an earlier timeline. A standby that starts from
+    a bundle's own WAL (`subxact_preamble`) has already read pages of the later timeline and knows
+    no other, so it would reject that page forever (XLogReaderValidatePageHeader, xlogreader.c;
+    ReadRecord, xlogrecovery.c). Other standbys accept either, and no checksum covers the header.
     """
     at = timeline.start - timeline.start % PAGE_BYTES + _PAGE_TIMELINE_AT - start
     if not 0 <= at <= len(data) - 4:
@@ -114,13 +115,13 @@ def label_first_page(data: bytes, start: Lsn, timeline: TimelineStart) -> bytes:
 
 
 class _Asks:
-    """How long to wait before a standby is asked how far it has replayed."""
+    """The backoff between reply requests to a standby."""
 
     def __init__(self) -> None:
         self._wait_s = FIRST_ASK_S
 
     def begin(self) -> None:
-        """It was sent something."""
+        """Reset it, after WAL was sent."""
         self._wait_s = FIRST_ASK_S
 
     def next_s(self) -> float:
@@ -129,10 +130,10 @@ class _Asks:
 
 
 class FeedSession:
-    """From startup packet to disconnection.
+    """One replication connection, from startup packet to disconnection.
 
-    Invariant: what was sent of a timeline lies below the source's ceiling, and below the timeline's
-    end as known when it was sent.
+    Invariant: all WAL sent is below the source's durable LSN, and below the end of its timeline as
+    known when it was sent.
     """
 
     def __init__(
@@ -142,12 +143,12 @@ class FeedSession:
         writer: asyncio.StreamWriter,
         on_awaited: Callable[[], None] = lambda: None,
     ) -> None:
-        """`on_awaited` is called when the standby replayed what somebody waits for."""
+        """`on_remote_apply` is called when the standby has replayed a remote_apply commit."""
         self.progress: StandbyProgress | None = None
-        """While streaming."""
+        """Set while streaming."""
         self._on_awaited = on_awaited
         self._asked = False
-        """It was asked how far it is, and has not answered."""
+        """Whether a reply request is outstanding."""
         self._source = source
         self._reader = reader
         self._writer = writer
@@ -163,7 +164,7 @@ class FeedSession:
         except (ConnectionError, asyncio.IncompleteReadError, TimeoutError) as error:
             _log.info("feed connection ended", standby=self._application_name, why=repr(error))
         except asyncio.CancelledError:
-            self._writer.transport.abort()  # nobody waits for a peer that doesn't read
+            self._writer.transport.abort()  # do not wait for a peer that is not reading
             raise
         except BorealError as error:
             _log.warning("feed connection failed", code=error.code, why=error.message)
@@ -208,7 +209,7 @@ class FeedSession:
         return header[0], memoryview(await self._reader.readexactly(length - 4))
 
     async def _command(self) -> bool:
-        """Serve one command; False when the client took leave."""
+        """Serve one command; False after Terminate."""
         kind, body = await self._message()
         if kind == protocol.TERMINATE:
             return False
@@ -251,9 +252,9 @@ class FeedSession:
     # --- streaming -----------------------------------------------------------------------------
 
     async def _stream(self, start: Lsn, timeline: Timeline) -> None:
-        """The copy phase, then what follows the timeline if it ended.
+        """Run the copy phase, then send the next timeline if this one ended.
 
-        Two CommandCompletes: the walreceiver takes one for the row, one for the streaming.
+        There are two CommandCompletes: the walreceiver takes one for the row, one for streaming.
         """
         following = timeline_after(self._source.timelines(), timeline)
         if following is not None and start > following.start:
@@ -288,7 +289,7 @@ class FeedSession:
         self._writer.write(protocol.command_complete("START_STREAMING"))
 
     async def _converse(self, sender: asyncio.Future[TimelineStart]) -> None:
-        """Take in statuses until the client's CopyDone; raise what the sender or the client met."""
+        """Receive status updates until the client's CopyDone; raise either side's error."""
         receiver = asyncio.ensure_future(self._receive())
         try:
             either: set[asyncio.Future[Any]] = {sender, receiver}
@@ -300,7 +301,7 @@ class FeedSession:
             await _end(receiver)
 
     async def _send_wal(self, position: Lsn, timeline: Timeline) -> TimelineStart:
-        """Send WAL as the ceiling rises, until the timeline ends; say what follows it."""
+        """Send WAL as it becomes durable. When the timeline ends, return the next one."""
         source, asks = self._source, _Asks()
         streamed = next(each for each in source.timelines() if each.timeline == timeline)
         while True:
@@ -346,7 +347,7 @@ class FeedSession:
 
     def _take_report(self, body: memoryview) -> None:
         progress = self.progress
-        if progress is None:  # what a standby still says after the timeline's end
+        if progress is None:  # a late message after the end of the timeline
             return
         if body[0] == protocol.STANDBY_STATUS:
             status = protocol.read_standby_status(body)
@@ -364,10 +365,10 @@ class FeedSession:
             self.progress = replace(progress, oldest_xmin=feedback.xmin_epoch << 32 | feedback.xmin)
 
     def _take_unwritten(self) -> None:
-        """A report of nothing newly written: an answer, or it comes by itself.
+        """Handle a status update without newly written WAL.
 
-        That it does once it has replayed a commit with synchronous_commit = remote_apply, which has
-        a flag for it in the log (XLogRequestWalReceiverReply, xlogrecovery.c); else once a second.
+        Unless it answers a request, the standby has replayed a commit flagged as remote_apply
+        (XLogRequestWalReceiverReply, xlogrecovery.c), or it is the update sent once a second.
         """
         if self._asked:
             self._asked = False
@@ -376,17 +377,17 @@ class FeedSession:
 
 
 def _message_end(position: Lsn, ceiling: Lsn) -> Lsn:
-    """Where a message that begins at `position` ends: at the ceiling or at a page's end.
+    """The end of a message that begins at `position`: `ceiling`, or a page boundary.
 
-    A standby reads as soon as it has a message, and takes for granted that no message cuts a record
-    within a page (XLogSendPhysical, walsender.c; XLogDecodeNextRecord, xlogreader.c).
+    A standby decodes each message at once and assumes that none splits a record within a page
+    (XLogSendPhysical, walsender.c; XLogDecodeNextRecord, xlogreader.c).
     """
     end = position + MAX_DATA_BYTES
     return ceiling if end >= ceiling else Lsn(end - end % PAGE_BYTES)
 
 
 async def _end(task: asyncio.Future[Any]) -> None:
-    """Cancel a task and wait for its end, whatever that is."""
+    """Cancel a task and wait for it, ignoring its outcome."""
     task.cancel()
     await asyncio.gather(task, return_exceptions=True)
 

@@ -1,28 +1,28 @@
-"""A foreword to the log: what a standby needs to know of subtransactions that began before it.
+"""A synthetic WAL preamble that tells a new standby about overflowed subtransactions.
 
-A standby can be read once it knows every transaction that runs. It learns them from the list that
-each checkpoint writes (xl_running_xacts). But a transaction that ever had more than 64
-subtransactions is in that list without them, and a standby that begins there waits until it has
-ended (ProcArrayApplyRecoveryInfo, procarray.c); after a crash of the writer, for ever.
+A standby admits queries once it knows all running transactions, from the xl_running_xacts record of
+a checkpoint. If a transaction has had over 64 subtransactions, that record is overflowed, and a
+standby that starts there waits for the transaction to end (ProcArrayApplyRecoveryInfo,
+procarray.c): after a writer crash, forever.
 
-One that began earlier does not wait: it saw the subtransactions assigned, record by record
-(XLOG_XACT_ASSIGNMENT), and looks them up in its pg_subtrans. So a bundle taken at such a moment
-brings these records along, in WAL files of its own that lie right before its redo point:
+A standby that started earlier does not wait: it has replayed the XLOG_XACT_ASSIGNMENT records and
+finds the subtransactions in pg_subtrans. So a bundle taken at such a moment carries WAL files of
+its own, which end at its redo point. They hold, in order:
+1. a checkpoint record,
+2. a complete xl_running_xacts record,
+3. the assignment records,
+4. no-op records up to the redo point.
 
-    checkpoint · the list, complete · assignments · filler up to the redo point │ the volume's log
+PostgreSQL starts at that checkpoint and continues with streamed WAL. The preamble is not part of
+the volume's WAL and changes no page.
 
-PostgreSQL starts at that checkpoint, reads to the redo point from its own files, and goes on with
-what it is fed. Nothing of the foreword is in the volume, and it changes no page.
+The list is correct because it extends the real checkpoint's, whose `next_xid` bounds the xids in
+earlier WAL. pg_xact and pg_subtrans are read after a second checkpoint has flushed them, so each
+xid below the bound is finished, a subtransaction with a parent, or listed as running. An xid whose
+parent was not yet recorded is listed, and is removed when its transaction ends. All this holds as
+of the time the files were read, which the standby passes before it admits queries.
 
-Why the list is right. It is the checkpoint's own, whose transactions are all that may appear in the
-log before it (`Running.next_xid` bounds them). Files of pg_xact and pg_subtrans are read after
-another checkpoint wrote them, so they know what began before the list. An xid below the bound is
-then finished; or a subtransaction, by its parent; or listed as running by itself. That also holds
-for one that had no parent yet when the files were written: it is taken out with all others when its
-transaction ends. All this is true of the moment the files were read, which the standby passes
-before anybody reads from it.
-
-Pure, but for `Running.at`, which reads WAL by a function it is given.
+Pure, except that `RunningXacts.at` reads WAL through a callback.
 """
 
 from __future__ import annotations
@@ -67,23 +67,23 @@ _LEAST_FILLER_BYTES = PAGE_BYTES
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Running:
-    """The transactions that ran at a checkpoint, as its log has them."""
+    """The xl_running_xacts record of a checkpoint."""
 
     xids: tuple[int, ...]
-    """Of the transactions; also of all their subtransactions, unless it `lacks_some`."""
+    """Top-level xids, and all their subtransactions unless `overflowed`."""
     lacks_some: bool
     next_xid: int
-    """None of this or a later number had begun."""
+    """No xid from this one on had been assigned."""
     oldest_xid: int
     latest_completed_xid: int
     before_redo: Lsn
-    """Where the last record before the redo point begins."""
+    """The start of the last record before the redo point."""
 
     @classmethod
     def at(cls, read: Callable[[Lsn, Lsn], bytes], redo: Lsn, checkpoint: Lsn, end: Lsn) -> Self:
-        """The list that was logged last before the record of a checkpoint.
+        """Find the last such record before the checkpoint record.
 
-        `read` gives the log's bytes from `redo` to `end`, which lies past that record.
+        `read` returns WAL between `redo` and `end`, which lies past the checkpoint record.
         """
         at = checkpoint
         for _ in range(_MOST_RECORDS_BETWEEN):
@@ -110,12 +110,12 @@ class Running:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Foreword:
-    """WAL that ends at a redo point."""
+    """Synthetic WAL that ends at a redo point."""
 
     checkpoint: Lsn
-    """Where PostgreSQL is to start: the foreword's first record."""
+    """Its first record, where PostgreSQL starts."""
     files: Mapping[Lsn, bytes]
-    """Whole segment files, by their first byte."""
+    """Whole segment files by start LSN."""
 
 
 def write_foreword(
@@ -128,10 +128,10 @@ def write_foreword(
     system_identifier: int,
     checkpoint: Callable[[Lsn], bytes],
 ) -> Foreword:
-    """Tell that of the transactions `running` these have these subtransactions.
+    """Build the preamble for `running` and their `subtransactions`.
 
-    `alone` are further xids that may be running. `checkpoint` gives the checkpoint's own data
-    (struct CheckPoint), for a redo point of the given LSN.
+    `alone` are further xids that may be running. `checkpoint` returns the struct CheckPoint for a
+    given redo LSN.
     """
     xids = sorted({*running.xids, *alone})
     listed = _RUNNING.pack(
@@ -164,7 +164,7 @@ def _u32s(numbers: Sequence[int]) -> bytes:
 
 
 class _Writer:
-    """Writes WAL from a page's beginning on (access/xlog_internal.h, xlogrecord.h)."""
+    """Writes WAL, starting at a page boundary (access/xlog_internal.h, xlogrecord.h)."""
 
     def __init__(self, start: Lsn, timeline: Timeline, system_identifier: int) -> None:
         self._start = start
@@ -174,7 +174,7 @@ class _Writer:
         self._previous = Lsn(0)
 
     def next_record(self) -> Lsn:
-        """Where it begins: behind a page's header, which is written if need be."""
+        """The LSN of the next record, after writing a page header if one is due."""
         if self._end % PAGE_BYTES == 0:
             self._begin_page(0)
         return self._end
@@ -204,17 +204,17 @@ class _Writer:
         self._previous = start
 
     def fill(self, upto: Lsn) -> None:
-        """Append one record that does nothing, so that the next begins there."""
+        """Append a no-op record of such a size that the next record begins at `upto`."""
         start, end = self.next_record(), record_end_before(upto)
         next_page = start - start % PAGE_BYTES + PAGE_BYTES
         headers = sum(_header_bytes(page) for page in range(next_page, end, PAGE_BYTES))
         room = end - start - headers - RECORD_HEADER.size
-        # The data's own header: 2 bytes up to 255 of them, else 5.
+        # The main data header takes 2 bytes for up to 255 bytes of data, else 5.
         size_bytes = 0 if room == 0 else room - 2 if room < 258 else room - 5
         self.add(Rmgr.XLOG, XlogInfo.NOOP, bytes(size_bytes))
 
     def files(self) -> dict[Lsn, bytes]:
-        """What was written as whole segment files, with the page header each begins with."""
+        """The WAL as whole segment files, each with its long page header."""
         files = {}
         for segment in range(wal_segment_start(self._start), self._end, WAL_SEGMENT_BYTES):
             content = bytearray(WAL_SEGMENT_BYTES)
