@@ -1,1 +1,1 @@
-"""A compute node: stock PostgreSQL whose pages and log live elsewhere, and the agent beside it."""
+"""The compute node: a database server whose pages and WAL are in remote storage, and its agent."""

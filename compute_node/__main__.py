@@ -198,7 +198,7 @@ def main(
             tls_dir=tls_dir.absolute() if tls_dir else None,
         )
         if identity := take_identity(config.tls_dir, insecure=insecure):
-            identity.public_context()  # PostgreSQL is given its files: better to fail of them now
+            identity.public_context()  # fail now, not when PostgreSQL loads these files
         uvloop.run(serve(config))
     except BorealError as error:
         _log.error("compute node cannot run", code=error.code, why=error.message)

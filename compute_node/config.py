@@ -1,4 +1,4 @@
-"""What a compute node is told when it starts."""
+"""The configuration of a compute node, from its command line."""
 
 from __future__ import annotations
 
@@ -8,14 +8,14 @@ from pathlib import Path
 from boreal.types import InstanceName
 
 ADMIN = "boreal_admin"
-"""The internal superuser: only over the unix socket, only for the agent's own OS account."""
+"""The internal superuser. Only the agent's OS account can use it, over the Unix socket."""
 MASTER = "boreal"
 """The user's master role. Not a superuser."""
 DATABASE, SLOT = "postgres", "boreal"  # TEMPORARY: now in engines.postgres.names
 
 
 Settings = tuple[tuple[str, str], ...]
-"""Of PostgreSQL: names and values; of two with the same name the last one counts."""
+"""Server settings as (name, value). If a name repeats, the last value wins."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -25,45 +25,45 @@ class ComputeConfig:
     name: InstanceName
     data_dir: Path
     engine_dir: Path
-    """The page shim, and the directory by which PostgreSQL is run (`binaries`)."""
+    """Where the engine's binaries and Boreal's C libraries are installed."""
     host: str
-    """To listen on, for the agent and for PostgreSQL."""
+    """The listen address of the agent and the database server."""
     control: str
     port: int
-    """Of the agent's own gRPC service."""
+    """The port of the agent's gRPC service."""
     postgres_port: int
     master_password: str
     postgres: str | None = None
     """`--postgres`: an installation directory or `bundled`; None: the default."""
     cluster: str = ""
-    """Whose instance it is; empty: of the first one that the storage nodes served."""
+    """The cluster it belongs to; empty: the first cluster on these storage nodes."""
     tier: int = 1
-    """Failover priority: 0 is appointed first, 15 last."""
+    """Failover priority: 0 is promoted first, 15 last."""
     cache_bytes: int = 0
-    """Soft bound on the relation files in PGDATA (`pages.cache`); 0: none."""
+    """A soft limit on the local page cache; 0: none."""
     settings: Settings = ()
-    """Further postgresql.conf settings."""
+    """Additional server settings."""
     module: Path | None = None
     """Our module for PostgreSQL (extension); None: it could not be built."""
     metrics_port: int | None = None
-    """HTTP: the agent's metrics; None: they are not served."""
+    """The HTTP port for metrics; None: disabled."""
     tls_dir: Path | None = None
-    """Who this node is, and what clients are shown (boreal.rpc.identity); None: unencrypted."""
+    """The node's certificates (`boreal.rpc.identity`); None: no TLS."""
     advertise: str | None = None
-    """The host by which others reach this node; None: that it listens on."""
+    """The host by which others reach this node; None: `host`."""
     takes_handovers: bool = True
-    """Whether endpoints that share a directory with it hand connections over."""
+    """Whether endpoints pass accepted client sockets to the server, instead of proxying."""
     shared_handover_dir: Path | None = None
-    """That directory, a part of it for each instance; None: it is the run directory."""
+    """A directory shared with the endpoints, with a subdirectory per instance; None: `run_dir`."""
 
     access_keys: Path | None = None
-    """A JSON object: access keys and their secrets, which sign tokens; None: there are none."""
+    """A JSON file of access keys and secrets for IAM tokens; None: no IAM logins."""
     encrypt: bool = False
     """Whether a volume that this instance creates must be encrypted at rest."""
     loopback_network: int = 0
     """N, where a local cluster's endpoints have the addresses 127.N.x.y."""
     known_as: tuple[str, ...] = ()
-    """HOST:PORT, by which clients know the cluster and its instances; none: any will do."""
+    """The HOST:PORT values that an IAM token may be signed for; empty: any."""
 
     @property
     def address(self) -> str:
@@ -77,27 +77,27 @@ class ComputeConfig:
 
     @property
     def run_dir(self) -> Path:
-        """Unix sockets: PostgreSQL's, the page service's and the feed's."""
+        """The directory of the Unix sockets of the server and the agent."""
         return self.data_dir / "run"
 
     @property
     def page_socket(self) -> Path:
-        """Where the shim asks for pages."""
+        """The socket on which the shim requests pages."""
         return self.run_dir / "pages"
 
     @property
     def login_socket(self) -> Path:
-        """Where our module in PostgreSQL asks whether a token lets a role log in."""
+        """The socket on which the server has IAM tokens checked."""
         return self.run_dir / "logins"
 
     @property
     def feed_dir(self) -> Path:
-        """The directory in which the feed listens, as libpq wants it."""
+        """The socket directory of the agent's walsender."""
         return self.run_dir / "feed"
 
     @property
     def handover_dir(self) -> Path | None:
-        """The directory of the socket by which PostgreSQL takes connections accepted elsewhere."""
+        """The directory of `handover_socket`."""
         if not self.takes_handovers:
             return None
         if self.shared_handover_dir is None:
@@ -106,6 +106,6 @@ class ComputeConfig:
 
     @property
     def handover_socket(self) -> Path | None:
-        """That socket, named as PostgreSQL does; None: connections come by TCP only."""
+        """The socket that receives connections accepted by an endpoint; None: TCP only."""
         folder = self.handover_dir
         return folder / f".s.PGSQL.{self.postgres_port}" if folder else None

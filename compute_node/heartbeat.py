@@ -1,4 +1,4 @@
-"""The agent's line to the control plane: a heartbeat is always under way."""
+"""Heartbeats to the control plane, as overlapping long polls that return the current order."""
 
 from __future__ import annotations
 
@@ -14,19 +14,19 @@ from boreal.rpc.generated import control_pb2, control_pb2_grpc
 
 _INTERVAL_S = 0.6
 _WAIT_MS = 1200
-"""Longer than it takes to the next report: so there is always one that waits for its answer."""
+"""The long poll's duration. It exceeds the interval, so one heartbeat is always waiting."""
 _MAX_IN_FLIGHT = 4
 _TIMEOUT_S = 10.0
-"""Longer than any answer is late. A call that we give up looks like our end over there."""
+"""Generous, because the control plane takes a cancelled call for the death of the agent."""
 
 _log = logs.Log()
 
 
 class HeartbeatSource(Protocol):
-    """Who reports."""
+    """Produces heartbeats and consumes their responses."""
 
     def next_heartbeat(self) -> control_pb2.ComputeHeartbeatRequest:
-        """What there is to say now; `wait_ms` is filled in."""
+        """The next request; `wait_ms` is filled in later."""
         ...
 
     async def on_response(
@@ -34,16 +34,15 @@ class HeartbeatSource(Protocol):
         request: control_pb2.ComputeHeartbeatRequest,
         response: control_pb2.ComputeHeartbeatResponse,
     ) -> None:
-        """The control plane answered `request`. A BorealError is noted, no more."""
+        """Apply the response to `request`. A BorealError is only logged."""
         ...
 
 
 class Heartbeats:
-    """Keeps a heartbeat under way (control.proto): an order comes as soon as it is given.
+    """Keeps a heartbeat in flight (control.proto), so that an order arrives as soon as it is given.
 
-    They overlap. With one at a time there would be moments with none, and an agent that was killed
-    in such a moment would only be noticed by its silence. With the control plane away it goes on
-    trying; nothing here depends on it.
+    Heartbeats overlap. Otherwise an agent killed between two of them would be detected only by
+    timeout. While the control plane is down, it retries and the instance keeps its role.
     """
 
     def __init__(
@@ -63,11 +62,11 @@ class Heartbeats:
         """Oldest first."""
 
     def report_now(self) -> None:
-        """There is something new to report: do so at once."""
+        """Send the next heartbeat at once."""
         self._report_due.set()
 
     async def run(self) -> NoReturn:
-        """Report until cancelled."""
+        """Send heartbeats until cancelled."""
         async with open_channel(self._control) as channel:
             await self._report_on(control_pb2_grpc.ControlStub(channel))
 
@@ -96,7 +95,7 @@ class Heartbeats:
                 timeout_s = _TIMEOUT_S + self._wait_ms / 1000
                 response = await control.ComputeHeartbeat(request, timeout=timeout_s)
         except BorealError as error:
-            # Off the data path: with the control plane down we go on as we are.
+            # Not on the data path: the instance keeps its role.
             _log.debug("control plane not reached", reason=error.message)
             return
         try:
@@ -104,5 +103,5 @@ class Heartbeats:
         except BorealError as error:
             _log.warning("an answer of the control plane makes no sense", reason=error.message)
         else:
-            if len(self._in_flight) == 1:  # a new order answers all that wait for one
+            if len(self._in_flight) == 1:  # a new order completes all waiting polls
                 self._report_due.set()

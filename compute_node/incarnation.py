@@ -1,4 +1,4 @@
-"""The states of a compute node, and the only place that changes them."""
+"""The state machine of an incarnation: one run of a compute node's database server."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ _log = logs.Log()
 
 
 class IncarnationState(Enum):
-    """Where one incarnation of a compute node stands. Names as in proto/compute.proto."""
+    """The state of an incarnation. The names are those of proto/compute.proto."""
 
     WAITING = "waiting"
     CREATING = "creating"
@@ -43,15 +43,15 @@ _NEXT = {
 
 
 class Incarnation:
-    """One incarnation: from an empty PGDATA to the end of its PostgreSQL.
+    """One incarnation: from an empty data directory to the exit of its server.
 
-    Invariant: states follow `_NEXT`. A node whose PostgreSQL ended begins a new life under a new
-    identity; the control plane gives an epoch to an identity, never to a machine, so no epoch is
-    ever used by two runs of PostgreSQL.
+    Invariant: states follow `_NEXT`. After the server exits, the node starts a new incarnation with
+    a new identity. The control plane assigns an epoch to an identity, not to a machine, so two runs
+    of the server never share an epoch.
     """
 
     def __init__(self, on_change: Callable[[], None] | None = None) -> None:
-        """`on_change` is called after each change of state; it must not wait."""
+        """`on_change` is called after each transition and must not block."""
         self._on_change = on_change
         self.identity = uuid.uuid4().hex
         self._state = IncarnationState.WAITING
@@ -63,7 +63,7 @@ class Incarnation:
         return self._state
 
     def become(self, state: IncarnationState, why: str) -> None:
-        """Change state; Internal if there is no such transition."""
+        """Make a transition. Raises Internal if it is not allowed."""
         if state not in _NEXT[self._state]:
             raise Internal(
                 f"a {self._state.value} compute node cannot become {state.value} ({why})"

@@ -1,13 +1,12 @@
-"""The writer's lease as its PostgreSQL sees it: three words in a file beside the page socket.
+"""The writer lease, shared with the database server as three 64-bit words in a mapped file.
 
-The page shim looks at them in each PostgreSQL process, once a client's message is in. While the
-lease that the first tells of has run out, the message is held back; so an agent that was frozen, or
-cut off from the storage nodes, serves nobody with data that a successor may have changed since
-(boreal.quorum.lease has the argument). With the second set, messages of sessions that are not in a
-transaction are held back too: a writer makes way, and none of its transactions is cut in two.
-
-The third is up to where the log is durable. Who decodes it for a subscriber reads no further, else
-a failover could take back what that one has applied (shim/decoding.c).
+The shim checks them in each backend after it receives a client's message.
+1. The lease's expiry. After it, messages are held back, so a frozen or partitioned writer cannot
+  serve data that its successor may have changed (see `boreal.quorum.lease`).
+2. The draining flag. It holds back messages of sessions outside a transaction, so a writer can step
+  down without aborting transactions.
+3. The VDL. Logical decoding reads no further, or a failover could undo changes that a subscriber
+  has applied.
 """
 
 from __future__ import annotations
@@ -30,9 +29,9 @@ _BYTES = 24
 _UNTIL, _DRAINING, _DURABLE = 0, 1, 2
 _NANOSECONDS = 1_000_000_000
 NOT_NEEDED = 0
-"""What a reader serves is durable, and told to be a moment old: it needs no lease."""
+"""The expiry on a reader, which serves only durable and admittedly stale data."""
 HELD_BACK = 1
-"""A time long past: no message of a client gets through."""
+"""An expiry in the past: all client messages are held back."""
 
 
 class FileOwner(Protocol):
@@ -43,13 +42,13 @@ class FileOwner(Protocol):
 
 
 def last_durable(socket: Path) -> Lsn | None:
-    """How far the agent that listened at `socket` knew its log durable; None: it wrote none."""
+    """The VDL last recorded in the lease file of `socket`; None if there was no writer."""
     words = memoryview(socket.with_name(socket.name + _SUFFIX).read_bytes()).cast("Q")
     return Lsn(words[_DURABLE]) or None
 
 
 class Lease:
-    """The agent's side of the file beside `socket`. `close` unmaps it; the file stays."""
+    """The agent's side of the lease file beside `socket`. `close` unmaps it; the file stays."""
 
     def __init__(self, socket: Path, account: FileOwner) -> None:
         path = socket.with_name(socket.name + _SUFFIX)
@@ -60,32 +59,32 @@ class Lease:
             self._map = mmap.mmap(descriptor, _BYTES)
         finally:
             os.close(descriptor)
-        # Whole words at once, which no struct format of a fixed byte order promises.
+        # Native format "Q" stores whole words, which the fixed byte order formats do not promise.
         self._words = memoryview(self._map).cast("Q")
         self._words[_UNTIL], self._words[_DRAINING] = NOT_NEEDED, 0
         self._words[_DURABLE] = 0
 
     def hold_back(self) -> None:
-        """Let no client's message through until `renew` says otherwise."""
+        """Hold back all client messages until the next successful `renew`."""
         self._words[_UNTIL] = HELD_BACK
 
     def renew(self, contacts: Iterable[float]) -> None:
-        """Tell how long the lease reaches, given when the nodes were last in contact."""
+        """Extend the lease, given the time of each node's last acknowledged append."""
         until = held_until(SIX_WAY, contacts)
-        # A word that was greater stands: what was held until then is held.
+        # A lease is never shortened.
         told = HELD_BACK if until is None else max(HELD_BACK, int(until * _NANOSECONDS))
         self._words[_UNTIL] = max(self._words[_UNTIL], told)
 
     def drain(self) -> None:
-        """Let no transaction begin any more; those under way go on."""
+        """Block new transactions; running ones continue."""
         self._words[_DRAINING] = 1
 
     def durable(self, vdl: Lsn) -> None:
-        """The log is durable up to here. On the commit path."""
+        """Publish the VDL. On the commit path."""
         self._words[_DURABLE] = vdl
 
     def held(self, clock: Callable[[], float]) -> bool:
-        """Whether messages get through now. `clock` is monotonic seconds."""
+        """Whether client messages pass now. `clock` returns monotonic seconds."""
         return self._words[_UNTIL] == NOT_NEEDED or clock() * _NANOSECONDS < self._words[_UNTIL]
 
     def close(self) -> None:
@@ -95,7 +94,7 @@ class Lease:
 
 
 class FormerLease:
-    """Until when the writer before us may still serve reads to its clients."""
+    """The former writer's lease, during which it may still serve reads."""
 
     def __init__(self, orders: Orders, clock: Callable[[], float] = time.monotonic) -> None:
         self._orders = orders
@@ -103,11 +102,11 @@ class FormerLease:
         self._until: float | None = None
 
     def fenced(self, until: float) -> None:
-        """A write quorum refuses it; it may hold its lease until then, on our clock."""
+        """Record that it is fenced, and that its lease ends by `until` on the local clock."""
         self._until = until
 
     async def ended(self) -> None:
-        """Return once it has run out, or nothing of that writer runs any more."""
+        """Return once the lease has expired, or the former writer is known to be gone."""
         while self._until is not None and self._clock() < self._until:
             order = self._orders.current
             if order is not None and order.former_gone:

@@ -1,8 +1,7 @@
-"""A compute node's metrics: of the agent, its role, and its PostgreSQL. See
-boreal.observability.metrics.
+"""The compute node's engine-neutral metrics (see `boreal.observability.metrics`).
 
-Counters of a role begin anew with each life, as they would with a new process; what only a writer
-has is there on the writer alone. `node` is a storage node's name, `reader` an instance's.
+An instance's counters restart with each incarnation, and a role's metrics exist only in that role.
+The label `node` is a storage node's name, `reader` an instance's.
 """
 
 from __future__ import annotations

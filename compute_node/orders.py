@@ -1,4 +1,4 @@
-"""The control plane's standing order to one incarnation of a compute node."""
+"""The control plane's order to an incarnation: the role that it should have."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _NO_EPOCH = Epoch(0)
 
 
 class OrderKind(Enum):
-    """Order.Kind of control.proto; names as there."""
+    """Order.Kind of control.proto, with the same names."""
 
     WAIT = "wait"
     CREATE_VOLUME = "create the volume"
@@ -27,7 +27,7 @@ class OrderKind(Enum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Order:
-    """What an incarnation is to do. See control.proto for the meaning of each kind."""
+    """An order. control.proto defines the meaning of each kind."""
 
     kind: OrderKind
     volume: VolumeId = _NO_VOLUME
@@ -38,7 +38,7 @@ class Order:
 
 
 def order_from_wire(wire: control_pb2.Order) -> Order:
-    """Read it; MalformedRequest if it is of no kind known here."""
+    """Decode an order. Raises MalformedRequest for an unknown kind."""
     try:
         kind = OrderKind[control_pb2.Order.Kind.Name(wire.kind)]
     except (KeyError, ValueError):
@@ -54,7 +54,7 @@ def order_from_wire(wire: control_pb2.Order) -> Order:
 
 
 def order_to_wire(order: Order) -> control_pb2.Order:
-    """The message it came in."""
+    """Encode an order."""
     wire = control_pb2.Order(
         kind=control_pb2.Order.Kind.Value(order.kind.name),
         reason=order.reason,
@@ -71,30 +71,30 @@ class ClusterIdentity:
     """Which cluster an instance serves: ClusterIdentity of control.proto."""
 
     id: str = ""
-    """Empty: the control plane is of a release that does not tell."""
+    """Empty if the control plane is of a release that does not send it."""
     inherited: bool = False
-    """Whether catalogs that record no cluster, as those of earlier releases, are another's."""
+    """Whether catalogs that record no cluster, as in earlier releases, came from a parent."""
 
 
 class Orders:
-    """The orders of one incarnation: the newest stands, what it replaced is void."""
+    """The current order of one incarnation. A new order replaces the previous one."""
 
     def __init__(self) -> None:
         self.current: Order | None = None
-        """None: no word yet."""
+        """None until the first heartbeat response."""
         self.cluster = ClusterIdentity()
-        """As the control plane told it with the standing order."""
+        """Sent with the current order."""
         self._changed = asyncio.Event()
 
     def give(self, order: Order) -> None:
-        """This is the standing order from now on."""
+        """Set the current order."""
         if order != self.current:
             self.current = order
             self._changed.set()
             self._changed = asyncio.Event()
 
     async def other_than(self, known: Order | None) -> Order:
-        """The standing order, once there is one and it is another than `known`."""
+        """Wait for a current order that differs from `known`, and return it."""
         while self.current is None or self.current == known:
             await self._changed.wait()
         return self.current

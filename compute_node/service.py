@@ -18,7 +18,7 @@ _Context = aio.ServicerContext[Any, Any]
 
 
 class ComputeService(compute_pb2_grpc.ComputeServicer):
-    """Answers from the agent's state; holds none of its own."""
+    """Delegates each call to the agent or its instance."""
 
     def __init__(self, agent: Agent) -> None:
         self._agent = agent
@@ -26,13 +26,13 @@ class ComputeService(compute_pb2_grpc.ComputeServicer):
     async def GetStatus(
         self, request: compute_pb2.GetComputeStatusRequest, context: _Context
     ) -> compute_pb2.ComputeStatus:
-        """What this node reports of itself."""
+        """The node's current status."""
         return self._agent.status()
 
     async def Follow(
         self, request_iterator: AsyncIterator[compute_pb2.FollowerReport], context: _Context
     ) -> AsyncIterator[compute_pb2.LogPiece]:
-        """Give a reader the log."""
+        """Stream the durable WAL to a reader."""
         instance = self._agent.instance or self._agent.writer  # the latter raises NotWriter
         async for piece in instance.follow(request_iterator):
             yield piece
@@ -50,7 +50,7 @@ class ComputeService(compute_pb2_grpc.ComputeServicer):
     async def DescribeSettings(
         self, request: compute_pb2.DescribeSettingsRequest, context: _Context
     ) -> compute_pb2.DescribeSettingsResponse:
-        """Look at settings that somebody proposes, and tell how some stand."""
+        """Validate proposed settings, and describe the named ones."""
         agent = self._agent
         found = await agent.engine.describe_settings(
             agent.instance, request.proposed, request.names
@@ -60,13 +60,13 @@ class ComputeService(compute_pb2_grpc.ComputeServicer):
     async def ListHotPages(
         self, request: compute_pb2.ListHotPagesRequest, context: _Context
     ) -> compute_pb2.ListHotPagesResponse:
-        """Tell a reader what is worth fetching."""
+        """List the writer's buffer pool for a reader's prewarm."""
         return compute_pb2.ListHotPagesResponse(lines=await self._agent.writer.list_hot_pages())
 
     async def GetActivity(
         self, request: compute_pb2.GetActivityRequest, context: _Context
     ) -> compute_pb2.Activity:
-        """Tell whether clients use this instance."""
+        """Report client activity, for auto-pause."""
         instance = self._agent.instance
         if instance is None or not instance.takes_clients:
             return compute_pb2.Activity(busy=_NOT_SERVING)
@@ -75,7 +75,7 @@ class ComputeService(compute_pb2_grpc.ComputeServicer):
     async def PreparePause(
         self, request_iterator: AsyncIterator[compute_pb2.Activity], context: _Context
     ) -> AsyncIterator[compute_pb2.PreparePauseResponse]:
-        """Keep an idle instance ready to be stopped, until the caller ends the stream."""
+        """Keep an idle instance ready for auto-pause, until the caller ends the stream."""
         async for request in request_iterator:
             instance = self._agent.instance
             if instance is None or not instance.takes_clients:

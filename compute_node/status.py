@@ -1,4 +1,4 @@
-"""What a compute node reports of itself (ComputeStatus of compute.proto)."""
+"""Builders for a compute node's status (ComputeStatus of compute.proto)."""
 
 from __future__ import annotations
 

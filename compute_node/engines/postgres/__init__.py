@@ -1,1 +1,1 @@
-"""An instance of stock PostgreSQL 16."""
+"""The PostgreSQL engine of the compute node: stock PostgreSQL 16 on a Boreal volume."""

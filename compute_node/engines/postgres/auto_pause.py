@@ -1,4 +1,4 @@
-"""Whether clients use a PostgreSQL: what decides about an auto-pause."""
+"""The instance's part in auto-pause: detecting client activity, and preparing for a stop."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What an instance lends to its roles, reader and writer."""
+"""The components that an instance shares with its roles, reader and writer."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from compute_node.storage.volume_client import VolumeClient
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class InstanceContext:
-    """One restored PostgreSQL and what serves it. All of it is the instance's to close."""
+    """One restored PostgreSQL and the agent's services for it. The instance closes them."""
 
     config: ComputeConfig
     engine: PostgresBinaries
@@ -30,9 +30,9 @@ class InstanceContext:
     fleet: VolumeClient
     postgres: Postgres
     source: LogSource
-    """The volume's log, as far as it is durable ..."""
+    """The volume's durable WAL."""
     feed: Feed
-    """... and how it gets into PostgreSQL."""
+    """Serves `source` to PostgreSQL's walreceiver."""
     pages: PageService
     lease: Lease
     warming: Warming
@@ -44,7 +44,7 @@ class InstanceContext:
     """The end of the bundle it was restored from."""
 
     def admit_clients(self) -> None:
-        """Begin to serve, in whichever role."""
+        """Start to accept clients, in either role."""
         vouch(self.config, self.fleet.volume, self.restored_redo)
         self.postgres.admit_clients()
         self.warming.begin()

@@ -1,4 +1,4 @@
-"""How a writer makes way: its clients' transactions end, its log gets durable."""
+"""Draining a writer that steps down: end its sessions and make all of its WAL durable."""
 
 from __future__ import annotations
 
@@ -14,10 +14,10 @@ from compute_node.engines.postgres.server.server import Connection, Postgres, ma
 from compute_node.lease import Lease
 
 _TRANSACTIONS_S = 1.0
-"""So long transactions under way may take to end."""
+"""The grace period for running transactions."""
 _DURABLE_S = 5.0
 _SETTLE_S = 0.01
-"""A message that was let through just before has begun its transaction by then."""
+"""A message that passed the lease check just before has begun its transaction by then."""
 _POLL_S = 0.005
 
 _CLIENTS = f"""
@@ -27,7 +27,7 @@ _END_ALL = f"select pg_terminate_backend(pid) {_CLIENTS}"
 _COUNT = f"select count(*) {_CLIENTS}"
 
 _SUBSCRIBERS_S = 1.0
-"""So long whoever takes changes may take to confirm the last ones."""
+"""The time that logical subscribers get to confirm the last changes."""
 _SENDERS = f"from pg_stat_activity where backend_type = 'walsender' and usename <> '{ADMIN}'"
 _COUNT_SENDERS = f"select count(*) {_SENDERS}"
 _END_SENDERS = f"select pg_terminate_backend(pid) {_SENDERS}"
@@ -36,10 +36,10 @@ _log = logs.Log()
 
 
 async def drain(config: ComputeConfig, postgres: Postgres, lease: Lease) -> None:
-    """Let no transaction begin any more, end all sessions, make all that was written durable.
+    """Block new transactions, terminate all sessions, and make all WAL durable.
 
-    A session is ended between two transactions, or after a second. What it takes to end PostgreSQL
-    without losing anything; whatever fails here, what was acknowledged is durable anyway.
+    A session is terminated between transactions, or after one second. If this fails, acknowledged
+    commits are durable all the same.
     """
     if config.handover_socket is not None:
         config.handover_socket.unlink(missing_ok=True)
@@ -61,10 +61,10 @@ async def drain(config: ComputeConfig, postgres: Postgres, lease: Lease) -> None
 
 
 async def part_with_subscribers(postgres: Postgres) -> None:
-    """Send whoever takes changes all there are, and end the connection once he has confirmed them.
+    """Send logical subscribers all changes, and disconnect each once it has confirmed them.
 
-    Or after a second, if the machine had time for them. Else a `pg_recvlogical`, which syncs its
-    file first, would get from the next writer what it has already.
+    Waits one second, longer on an overloaded machine. Without it, a `pg_recvlogical`, which
+    confirms only after syncing its file, would get changes again from the next writer.
     """
     session = await postgres.session()
     if not await _count(session, _COUNT_SENDERS):
@@ -80,17 +80,14 @@ async def part_with_subscribers(postgres: Postgres) -> None:
 
 
 async def rehearse(postgres: Postgres) -> None:
-    """Do what costs nothing now and would cost time then: read the catalogs it takes.
-
-    Also those that a promotion takes, for this is done once, when a reader is admitted.
-    """
+    """Run the queries of draining and promotion once, to load their catalog pages in advance."""
     session = await postgres.session()
     await _count(session)
     await conflicts.rehearse(session)
 
 
 async def _end_sessions(connection: Connection) -> int:
-    """End every client's session; return how many had a transaction cut off."""
+    """Terminate all client sessions; return how many were in a transaction."""
     deadline = time.monotonic() + _TRANSACTIONS_S
     while time.monotonic() < deadline:
         await connection.execute(_END_IDLE.encode())

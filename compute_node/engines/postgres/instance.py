@@ -1,6 +1,6 @@
-"""One life of a compute node: restored from storage, reading, and, when told to, writing.
+"""One incarnation of PostgreSQL: restore from storage, serve as a reader, promote, step down.
 
-Every instance starts as a reader; the writer is a reader that was promoted by the control plane.
+Every instance starts as a reader. The writer is a reader that the control plane promoted.
 """
 
 from __future__ import annotations
@@ -132,7 +132,7 @@ class PostgresInstance(Instance):
 
     @property
     def _vdl(self) -> Lsn:
-        """How far the log is durable, as known here."""
+        """The durable LSN, as far as this instance knows."""
         if self._writer:
             return self._writer.shipper.vdl
         return self._parts.source.durable if self._parts else Lsn(0)
@@ -146,29 +146,29 @@ class PostgresInstance(Instance):
 
     @property
     def takes_clients(self) -> bool:
-        """Whether clients are welcome."""
+        """True for the writer, and for a reader that has caught up."""
         if self._life.state is IncarnationState.READER and self._reader:
             return self._reader.takes_clients
         return self._life.state is IncarnationState.WRITER
 
     @property
     def _cut_off(self) -> bool:
-        """Whether it is known that too few storage nodes answer for a writer to do its work."""
+        """Whether fewer storage nodes answer than a writer needs."""
         if self._writer:
             return self._writer.shipper.cut_off
         if self._life.state is IncarnationState.PROMOTING:
-            return False  # a reader's sight is not kept up any more
+            return False  # the reader's quorum probe has stopped
         return self._reader is not None and self._reader.cut_off
 
     @property
     def has_served(self) -> bool:
-        """Whether it did what it was last told to: its bundle was as good as any."""
+        """False during a promotion, and before a reader has caught up."""
         if self._life.state is IncarnationState.PROMOTING:
             return False
         return self._writer is not None or (self._reader is not None and self._reader.takes_clients)
 
     def request_stop(self) -> None:
-        """Ask for a clean end: final bundle, PostgreSQL's fast shutdown."""
+        """A writer takes a final bundle; then PostgreSQL does a fast shutdown."""
         self._stop_requested.set()
 
     def status(self, *, links: bool = True) -> compute_pb2.ComputeStatus:
@@ -267,13 +267,13 @@ class PostgresInstance(Instance):
     # --- lifecycle -------------------------------------------------------------------------------
 
     async def run(self) -> None:
-        """Live, and do as ordered."""
+        """Restore, serve and follow the orders; afterwards save unlogged tables."""
         self._life.become(IncarnationState.RESTORING, "ordered to serve the volume")
         try:
             async with asyncio.TaskGroup() as group, AsyncExitStack() as stack:
                 await self._serve(group, stack)
         except BaseExceptionGroup as failures:
-            # Several tasks may fall over the same end; the first one names it.
+            # Several tasks may fail from one cause; the first names it.
             raise first_of(failures) from None
         finally:
             await self.postgres.stop(signal.SIGQUIT)
@@ -297,13 +297,13 @@ class PostgresInstance(Instance):
         parts = self._parts = await self._start(stack)
         if self._settings != self._config.settings:  # they changed meanwhile
             self.postgres.configure(self._settings)
-        # Before the parts are closed: a thread of theirs may be at work in one of them.
+        # Registered last, to run first: a task's thread may be using one of the components.
         stack.push_async_callback(end_tasks)
         reader = self._reader = Reader(parts, self._spec.report_now)
         reader.writer_at(self._view.writer_address)
         spawn(self._watch_fence(), "fence")
         spawn(self._watch_postgres(), "watch")
-        # Before PostgreSQL is consistent, for even that far it may not get under the old epoch.
+        # Started now, because reaching consistency may need the WAL of a newer epoch.
         reading = spawn(reader.run(), "reader")
         await self.postgres.wait_ready()
         self._life.become(IncarnationState.READER, "PostgreSQL is consistent")
@@ -325,7 +325,7 @@ class PostgresInstance(Instance):
             await self._end()
 
     async def _start(self, stack: AsyncExitStack) -> InstanceContext:
-        """Restore, and start PostgreSQL and what serves it; `stack` ends that."""
+        """Restore PGDATA, and start PostgreSQL and its services. `stack` closes the services."""
         config = self._config
         manifest, source = await restore(
             config, self._engine, self._fleet, self._spec.bundle_choice
@@ -433,7 +433,7 @@ class PostgresInstance(Instance):
         await self._shut_down()
 
     async def _part_with_subscribers(self) -> None:
-        """Have them end where the next writer begins with them."""
+        """Bring logical subscribers to the position from which the next writer continues."""
         if self._writer:
             try:
                 await part_with_subscribers(self.postgres)
@@ -442,7 +442,7 @@ class PostgresInstance(Instance):
             await self._writer.slots.save_confirmed()
 
     async def _shut_down(self) -> None:
-        """Have PostgreSQL write all it has, which takes longer than to end it."""
+        """A fast shutdown, which writes all buffers and takes longer than an immediate one."""
         if self._parts:
             self._parts.warming.close()
         await self.postgres.stop(signal.SIGINT)
@@ -455,7 +455,7 @@ class PostgresInstance(Instance):
     async def _obey(
         self, parts: InstanceContext, reader: Reader, reading: asyncio.Task[Any], spawn: Spawn
     ) -> None:
-        """Do as ordered; returns once this instance made way for another writer."""
+        """Follow the orders. Returns after stepping down."""
         promotion: asyncio.Task[None] | None = None
         order: Order | None = None
         while True:
@@ -468,7 +468,7 @@ class PostgresInstance(Instance):
                     IncarnationState.PROMOTING, f"ordered to write under {order.epoch}"
                 )
                 reading.cancel()
-                await asyncio.wait({reading})  # a reader takes over any newer epoch it hears of
+                await asyncio.wait({reading})  # a reader would follow any newer epoch
                 promotion = spawn(self._become_writer(parts, order.epoch, spawn), "promote")
             elif order.kind is OrderKind.YIELD and promotion is not None:
                 await promotion
@@ -476,7 +476,7 @@ class PostgresInstance(Instance):
                 return
 
     def _check(self, order: Order, *, writes: bool) -> None:
-        """Raise what ends this life if it cannot go on under such an order."""
+        """Raise if the order requires a new incarnation."""
         if order.kind is OrderKind.WAIT:
             return
         if order.kind is OrderKind.CREATE_VOLUME:
@@ -494,7 +494,7 @@ class PostgresInstance(Instance):
         self._writer = await promote(parts, epoch, self._spec.orders, spawn, readers)
 
     async def _make_way(self, lease: Lease) -> None:
-        """Let another instance write: nothing that was acknowledged or is under way gets lost."""
+        """Step down for a switchover, letting running transactions finish."""
         self._life.become(IncarnationState.YIELDING, "ordered to make way for another writer")
         unlogged = False
         try:
@@ -502,7 +502,7 @@ class PostgresInstance(Instance):
             await self._part_with_subscribers()
             unlogged = await asyncio.to_thread(worth_keeping, self._config.pgdata)
         except (BorealError, OSError, psycopg.Error, TimeoutError) as error:
-            # What was acknowledged is durable; the next writer finds it without our help.
+            # Acknowledged commits are durable, and the next writer's recovery finds them.
             _log.warning("making way without being drained", reason=str(error))
         self._life.become(IncarnationState.STOPPING, "made way for another writer")
         if unlogged:

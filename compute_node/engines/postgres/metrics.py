@@ -21,11 +21,11 @@ _BLOCK_BYTES = 512
 
 
 def disk_metrics(pgdata: Path) -> Iterator[Metric]:
-    """What PGDATA takes. Looks at every file: not for an event loop."""
+    """The disk space of the local page cache. Stats every file, so not for the event loop."""
     try:
         folders = [pgdata / "global", *(pgdata / "base").iterdir()]
         blocks = sum(map(_blocks_in, folders))
-    except OSError:  # it is being made anew
+    except OSError:  # PGDATA is being rebuilt
         return
     yield gauge(
         "boreal_cache_local_bytes",
@@ -35,10 +35,9 @@ def disk_metrics(pgdata: Path) -> Iterator[Metric]:
 
 
 def _blocks_in(folder: Path) -> int:
-    """What its files take, in stat(2)'s blocks.
+    """The disk space of a directory's files, in 512-byte blocks.
 
-    Cheaper than to look which are a relation's, which nearly all are: there are a thousand, and
-    what the scrape's thread does delays commits.
+    Nearly all are relation files. Filtering a thousand names would hold the GIL and delay commits.
     """
     blocks = 0
     with os.scandir(folder) as entries:

@@ -1,4 +1,4 @@
-"""How a reader becomes the writer. As short as it can be made: every client waits for its end."""
+"""Promotion of a reader to writer. Clients wait for it, so independent steps overlap."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ Spawn = Callable[[Coroutine[Any, Any, Any], str], asyncio.Task[Any]]
 
 
 class _Watch:
-    """How long each part of a promotion took."""
+    """The duration of each step of a promotion."""
 
     def __init__(self) -> None:
         self._began = self._last = time.monotonic()
@@ -54,11 +54,10 @@ async def promote(
     spawn: Spawn,
     readers: Collection[InstanceName] = (),
 ) -> Writer:
-    """Take the volume over under `epoch`; return the writer, which serves by then.
+    """Take over the volume under `epoch`; return the writer once it admits clients.
 
-    `spawn` runs what goes on for as long as the instance is the writer. `readers` are the other
-    instances that may have queries running. Raises StaleEpoch if a newer epoch took the volume
-    meanwhile.
+    `spawn` starts tasks that last as long as the instance. `readers` are the other instances, which
+    may have queries running. Raises StaleEpoch if a newer epoch takes over.
     """
     watch, former = _Watch(), FormerLease(orders)
     parts.fleet.raise_epoch(epoch)
@@ -81,7 +80,7 @@ async def promote(
     parts.pages.reads.become_writer(plan.end)
     await writer.hold_vacuum_for(readers)
     watch.lap("stream")
-    await unlogged  # from here on PostgreSQL may ask for it
+    await unlogged  # must be staged before recovery ends
     watch.lap("unlogged")
     subscriptions.hold(parts.config.pgdata, account)
     await parts.postgres.promote()
@@ -99,13 +98,13 @@ async def promote(
 
 
 async def _replay(parts: InstanceContext, plan: RecoveryPlan) -> None:
-    """Have PostgreSQL replay all there is, whoever is in the way."""
+    """Wait until PostgreSQL has replayed all WAL, cancelling queries that block it."""
     parts.fleet.follow_lineage(plan.lineage.last.epoch)
     await parts.source.extend(plan.end)
     session = await parts.postgres.session()
     conflicts = Conflicts(parts.postgres, parts.source)
     while True:
-        # Replay may be held up by the very question how far it is: then it cancels that.
+        # This query can itself conflict with recovery and be cancelled.
         with suppress(psycopg.errors.SerializationFailure):
             if await query_lsn(session, "select pg_last_wal_replay_lsn()") >= plan.end:
                 return

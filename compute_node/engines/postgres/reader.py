@@ -1,4 +1,4 @@
-"""What an instance does as a reader: it follows the writer, and takes clients once it caught up."""
+"""The reader role: a hot standby that follows the writer and admits clients once caught up."""
 
 from __future__ import annotations
 
@@ -32,14 +32,14 @@ _log = logs.Log()
 
 
 class Reader:
-    """The reader's duties, from the start of its PostgreSQL until a promotion.
+    """The reader's tasks, from the start of PostgreSQL until a promotion.
 
-    It takes clients from when it has replayed all that was durable when it joined: nobody reads
-    from it what was long past when he connected.
+    It admits clients after replaying all WAL that was durable when it started, so that no client
+    sees arbitrarily stale data.
     """
 
     def __init__(self, parts: InstanceContext, on_admitted: Callable[[], None]) -> None:
-        """`on_admitted` is called when clients are let in."""
+        """`on_admitted` is called when clients are admitted."""
         self._parts = parts
         self._on_admitted = on_admitted
         self._lag = ReplayLag()
@@ -51,46 +51,46 @@ class Reader:
         self._sight = Sight(parts.fleet)
         self._epoch = parts.fleet.epoch
         self._oldest_xmin = 0
-        """PostgreSQL's last feedback. It stands while the walreceiver changes timelines."""
+        """The last hot standby feedback. It is kept while the walreceiver changes timelines."""
         self.takes_clients = False
 
     @property
     def replayed(self) -> Lsn:
-        """How far PostgreSQL has replayed, as it said last."""
+        """PostgreSQL's last reported replay LSN."""
         return self._lag.replayed
 
     @property
     def lag_us(self) -> int:
-        """How long the oldest log that was given to PostgreSQL waits to be replayed."""
+        """The age of the oldest WAL that is available but not replayed."""
         return self._lag.lag_us(time.monotonic())
 
     @property
     def follows(self) -> bool:
-        """Whether it gets the log live from the writer."""
+        """Whether it receives live WAL from the writer."""
         return self._parts.source.is_followed
 
     @property
     def cut_off(self) -> bool:
-        """Whether it hears fewer storage nodes than it would need as the writer."""
+        """Whether it reaches fewer storage nodes than a writer needs."""
         return self._sight.cut_off
 
     def writer_at(self, address: str | None) -> None:
-        """Where the writer's agent listens, as far as the control plane knows."""
+        """Set the address of the writer's agent."""
         self._follower.writer_at(address)
 
     def consistent(self) -> None:
-        """PostgreSQL can be read from now on."""
+        """Record that PostgreSQL has reached consistency and accepts queries."""
         self._consistent.set()
 
     async def follow(self, epoch: Epoch) -> None:
-        """The writer of `epoch` has the volume: go on with its log."""
+        """Switch to the WAL of the writer of `epoch`."""
         if epoch > self._epoch:
             self._epoch = epoch
             self._parts.fleet.raise_epoch(epoch)
             await self._parts.source.new_lineage()
 
     async def run(self) -> NoReturn:
-        """Do all of it until cancelled."""
+        """Run the reader's tasks until cancelled."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self._follower.run(), name="follower")
             group.create_task(self._parts.source.poll(), name="poll")
@@ -103,7 +103,7 @@ class Reader:
         raise Internal("a reader's duties ended for no reason")
 
     async def _watch_replay(self) -> NoReturn:
-        """Note what PostgreSQL was given and what it has replayed: it tells as soon as it idles."""
+        """Track replay lag from the available WAL and the standby's status updates."""
         source = self._parts.source
         while True:
             given = source.durable
@@ -121,7 +121,7 @@ class Reader:
                 self._oldest_xmin = standby.oldest_xmin
 
     async def _pass_on(self) -> NoReturn:
-        """Tell the writer at once what a commit there waits for: that it was replayed here."""
+        """Report replayed remote_apply commits to the writer at once."""
         awaited = self._parts.feed.awaited
         while True:
             await awaited.wait()
@@ -133,7 +133,7 @@ class Reader:
         await self._usage.watch()
 
     async def _keep_files_recent(self) -> NoReturn:
-        """Make restartpoints: the next life reads the log from the last one on (`kept`)."""
+        """Request restartpoints, which bound the WAL that `cache_reuse` scans at the next start."""
         await self._consistent.wait()
         while True:
             due = max(self.replayed, self._parts.restored_end) + _RESTARTPOINT_BYTES
@@ -164,7 +164,7 @@ class Reader:
         self._take_reports()
         replayed = self._lag.replayed
         asked = self._parts.pages.reads.oldest_read
-        # Before its first report PostgreSQL is somewhere past where it began to replay.
+        # Before its first report, PostgreSQL is at or past the redo point.
         floor = max(replayed, self._parts.restored_redo)
         return Progress(
             replay=replayed,
@@ -175,6 +175,6 @@ class Reader:
 
 
 async def _hold_place(postgres: Postgres) -> None:
-    """Take the slot that a writer needs, as users might take its name, or all there are."""
+    """Reserve the writer's replication slot, before users take its name or all free slots."""
     session = await postgres.session()
     await session.execute("select pg_create_physical_replication_slot(%s)", (SLOT,))

@@ -1,6 +1,4 @@
-"""What an instance does as the writer: its log goes to storage and to the readers, bundles are
-taken, floors raised, the lease is kept.
-"""
+"""The writer role: ships WAL, acknowledges commits, renews the lease, advances GC horizons."""
 
 from __future__ import annotations
 
@@ -31,7 +29,7 @@ from compute_node.shipping.shipper import Shipper, storage_addresses
 
 _FLOORS_S = 0.25
 _LEASE_S = 0.25
-"""How often the lease is renewed; it lasts much longer (boreal.quorum.lease)."""
+"""The renewal interval. The lease lasts much longer (`boreal.quorum.lease`)."""
 _HOLD_POLL_S = 0.002
 _HOLD_WITHIN_S = 5.0
 
@@ -39,15 +37,16 @@ _OLDEST_UNFROZEN = """
     select next - (next - datfrozenxid::text::bigint) % 4294967296 as oldest
     from pg_database, cast(pg_snapshot_xmax(pg_current_snapshot())::text as bigint) as next
     where datconnlimit <> -2 order by oldest limit 1"""
-"""As a 64-bit transaction id. No snapshot is older, and vacuum removes nothing while it is held.
-(-2 marks a database whose DROP was interrupted: it is never vacuumed again.)"""
+"""The oldest unfrozen xid as 64 bits. No snapshot is older, so as an xmin it stops vacuum. A
+datconnlimit of -2 marks an interrupted DROP DATABASE, which is never vacuumed again.
+"""
 _IS_HELD = "select from pg_replication_slots where slot_name = %s and xmin is not null"
 
 _log = logs.Log()
 
 
 async def connect_stream(config: ComputeConfig) -> WalStream:
-    """A walsender of our PostgreSQL and the slot to read from. Works on a standby too."""
+    """Open a replication connection to PostgreSQL and create its slot. Works on a standby."""
     stream = await WalStream.connect(
         socket_dir=config.run_dir,
         port=config.postgres_port,
@@ -59,11 +58,11 @@ async def connect_stream(config: ComputeConfig) -> WalStream:
 
 
 class Writer:
-    """The writer's duties, for a PostgreSQL that is about to be promoted at `plan.end`.
+    """The writer's tasks, for a PostgreSQL that is about to be promoted at `plan.end`.
 
-    They begin with `run`, before the promotion, so that no WAL is ever written that has no way out.
-    Invariant: PostgreSQL is told that nothing is durable beyond `plan.end` until `serve`; so no
-    commit is acknowledged to a client while the former writer might still be serving.
+    `run` starts before the promotion, so that all new WAL can be shipped. Invariant: until `serve`,
+    PostgreSQL is told that nothing past `plan.end` is durable, so no commit is acknowledged while
+    the former writer may still be serving.
     """
 
     def __init__(
@@ -73,7 +72,7 @@ class Writer:
         stream: WalStream,
         stored: Slots | None = None,
     ) -> None:
-        """`stored` are the replication slots that PostgreSQL got from the former writer."""
+        """`stored` are the replication slots restored from the former writer."""
         self._parts = parts
         self._plan = plan
         self._stream = stream
@@ -113,16 +112,16 @@ class Writer:
 
     @property
     def lease(self) -> Lease:
-        """Under which its clients are served. To read."""
+        """The writer lease. Read only."""
         return self._parts.lease
 
     @property
     def pgmrpl(self) -> Lsn:
-        """Nobody will ask storage for anything below it; 0: not known yet."""
+        """The GC horizon: nothing is read from storage below it. 0: not known yet."""
         return self._floors.pgmrpl
 
     async def run(self) -> NoReturn:
-        """Do all of it until cancelled. Raises StaleEpoch when a newer writer owns the volume."""
+        """Run the writer's tasks until cancelled. Raises StaleEpoch once fenced."""
         try:
             async with asyncio.TaskGroup() as group:
                 group.create_task(self.shipper.run(), name="shipper")
@@ -141,10 +140,10 @@ class Writer:
         raise Internal("the writer's duties ended for no reason")
 
     async def hold_vacuum_for(self, readers: Collection[InstanceName]) -> None:
-        """Keep all dead rows until these readers have reported what their snapshots need.
+        """Hold back vacuum until these readers have reported their xmin.
 
-        To be called while `run` runs and before the promotion: autovacuum starts with that, and
-        sessions that were open already may prune pages at once.
+        Call it while `run` runs and before the promotion, after which autovacuum starts and open
+        sessions may prune pages at once.
         """
         if not readers:
             return
@@ -154,13 +153,13 @@ class Writer:
         self._stream.send_feedback(self.publisher.oldest_xmin())
         deadline = time.monotonic() + _HOLD_WITHIN_S
         while not (await session.execute(_IS_HELD, (SLOT,))).rowcount:
-            if time.monotonic() > deadline:  # a writer matters more than the readers' queries
+            if time.monotonic() > deadline:  # the promotion matters more
                 _log.warning("vacuum is not held back yet; queries on readers may be cancelled")
                 return
             await asyncio.sleep(_HOLD_POLL_S)
 
     def serve(self) -> None:
-        """The former writer serves nobody any more: acknowledge commits, under our own lease."""
+        """Start acknowledging commits under a new lease. The former writer's must have ended."""
         lease = self._parts.lease
         lease.hold_back()  # until three nodes have acknowledged something
         lease.renew(self.shipper.contacts)
@@ -177,12 +176,12 @@ class Writer:
         self._stream.send_status(vdl, self.publisher.applied(vdl))
 
     def _heed_readers(self) -> None:
-        """Let go what waited for readers: commits that they have applied, and rows to vacuum."""
+        """Pass the readers' progress to PostgreSQL: remote_apply and hot standby feedback."""
         if self._serving.is_set():
             self._stream.send_applied(self.publisher.applied(self.shipper.vdl))
             self._stream.send_feedback(self.publisher.oldest_xmin())
 
-    # --- the log -------------------------------------------------------------------------------
+    # --- WAL shipping ---
 
     async def _ship(self) -> None:
         plan, stream = self._plan, self._stream
@@ -192,15 +191,15 @@ class Writer:
 
         def on_wal(start: Lsn, data: bytes) -> None:
             if self.shipper.fenced:
-                return  # its `run` ends this life
+                return  # `shipper.run` ends the incarnation
             self.shipper.push(start, data)
             if self.shipper.full and not full.is_set():
                 full.set()
                 stream.pause_reading()
 
         try:
-            # Nothing of the former timeline is ours to ship, but its end is how the walsender tells
-            # that PostgreSQL was promoted, and where.
+            # The former timeline is not shipped, but its end shows that PostgreSQL was promoted,
+            # and at which LSN.
             ended = await stream.stream(
                 slot=SLOT, start=plan.end, timeline=former.timeline, on_wal=None
             )
@@ -219,14 +218,14 @@ class Writer:
             await stream.close()
 
     async def _relieve(self, full: asyncio.Event) -> None:
-        """Read on once the storage nodes have taken enough."""
+        """Resume reading WAL when the shipper's buffer has room again."""
         while True:
             await full.wait()
             await self.shipper.room()
             full.clear()
             self._stream.resume_reading()
 
-    # --- lease and floors ------------------------------------------------------------------------
+    # --- lease and GC horizons ---
 
     async def _keep_lease(self) -> None:
         while True:
@@ -234,10 +233,10 @@ class Writer:
             await asyncio.sleep(until_beat_s(_LEASE_S))
 
     async def _keep_floors(self) -> None:
-        """Let storage forget what nobody will ask for again, and vacuum what nobody sees."""
+        """Advance the GC horizon of storage and the xmin horizon of vacuum."""
         floors, publisher = self._floors, self.publisher
         while True:
             floors.advance(self.shipper.held_everywhere, publisher.floor(), self.slots.floor)
             self.shipper.set_pgmrpl(floors.pgmrpl)
-            self._heed_readers()  # those that were lost say nothing
+            self._heed_readers()  # also expires readers that stopped reporting
             await asyncio.sleep(until_beat_s(_FLOORS_S))

@@ -1,7 +1,8 @@
-"""Holds a PostgreSQL to its instance's size (`boreal.instance_size`), without privileges.
+"""Enforces a local instance's size (`boreal.instance_size`) without privileges.
 
-Processor time is rationed by the shim (`shim/throttle.c`). Memory is looked at from here: while
-sessions have more than their share, the largest one is ended, be it autovacuum's.
+The shim throttles CPU time (`shim/throttle.c`). Memory is polled here: while the backends exceed
+their share, the largest is terminated, even an autovacuum worker. A container has no size file; its
+runtime enforces the limits.
 """
 
 from __future__ import annotations
@@ -36,10 +37,10 @@ _log = logs.Log()
 
 
 class Capacity:
-    """Of one life. A size that changes is minded within a second."""
+    """Enforces the size for one incarnation. A change takes effect within a second."""
 
     def __init__(self, config: ComputeConfig, account: Account) -> None:
-        """Before PostgreSQL starts."""
+        """Create the shim's CPU budget file. Call it before PostgreSQL starts."""
         self._directory = config.data_dir
         self._budget = config.page_socket.with_suffix(".budget")
         self._budget.write_bytes(bytes(2 * _WORD_BYTES))
@@ -48,7 +49,7 @@ class Capacity:
         self._size: Size | None = None
 
     async def keep(self, postgres: Postgres) -> NoReturn:
-        """Until cancelled."""
+        """Poll the size and the memory use until cancelled."""
         told = ""
         while True:
             try:
@@ -86,7 +87,7 @@ async def _bound_memory(postgres: Postgres, size: Size) -> None:
 
 
 def _private_bytes(postmaster: int) -> dict[int, int]:
-    """By pid: resident memory that is neither shared nor a file's."""
+    """The private resident memory of each child, by pid."""
     used = {}
     for child in psutil.Process(postmaster).children():
         with suppress(psutil.NoSuchProcess):

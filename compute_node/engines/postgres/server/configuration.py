@@ -1,4 +1,4 @@
-"""PostgreSQL's configuration, and the directories it lives in."""
+"""Writes PostgreSQL's configuration files and prepares its directories."""
 
 from __future__ import annotations
 
@@ -28,8 +28,10 @@ _LEAST_BUFFERS_MIB, _MOST_BUFFERS_MIB = 128, 8192
 
 
 def shared_buffers_mib(memory_bytes: int) -> int:
-    """A sixteenth of the memory: several instances may share it, and the kernel caches the local
-    files as well. At least 128 MiB, unless that is over a quarter of it."""
+    """The default shared_buffers: 1/16 of the memory, from 128 MiB to 8 GiB, at most 1/4.
+
+    It is small because instances may share the machine, and the kernel caches the files too.
+    """
     memory_mib = memory_bytes // (1024 * 1024)
     return min(max(memory_mib // 16, _LEAST_BUFFERS_MIB), _MOST_BUFFERS_MIB, memory_mib // 4)
 
@@ -39,43 +41,43 @@ def _socket_dirs(config: ComputeConfig) -> tuple[Path, ...]:
 
 
 def _preloaded(config: ComputeConfig, engine: PostgresBinaries, asked: str) -> str:
-    """The libraries PostgreSQL loads when it starts: ours, then those asked for.
+    """shared_preload_libraries: Boreal's extension, then those requested.
 
-    Our module comes first: its hooks are then the innermost, right around PostgreSQL's own work.
+    The extension comes first so that its hooks are innermost, next to PostgreSQL's own code.
     """
     ours = [f'"{config.module}"'] if config.module else []
     return ", ".join((*ours, *preloaded(engine, asked)))
 
 
 def settings_of(config: ComputeConfig, engine: PostgresBinaries) -> dict[str, str]:
-    """All that postgresql.conf says. What Boreal depends on is as here, whatever `config` asks."""
+    """The contents of postgresql.conf. User settings cannot override those Boreal depends on."""
     asked = {name.lower(): value for name, value in config.settings if refusal(name) is None}
     buffers_mib = shared_buffers_mib(memory_limit_bytes())
-    with suppress(BadUsage):  # `Capacity` says what is wrong with the file
+    with suppress(BadUsage):  # `Capacity` logs an invalid size file
         if size := read_size(config.data_dir):
             buffers_mib = min(buffers_mib, size.buffers_mib)
     return {
         "listen_addresses": config.host,
         "port": str(config.postgres_port),
-        # By the second one the endpoints hand over connections they accepted (shim).
+        # The second directory is for connections handed over by the endpoints.
         "unix_socket_directories": ", ".join(str(path) for path in _socket_dirs(config)),
         "unix_socket_permissions": "0700",
-        # The log leaves through the agent, the only synchronous standby: PostgreSQL's own queue of
-        # commits waiting for it is the asynchronous group commit.
+        # The agent is the only synchronous standby, so PostgreSQL's SyncRep queue holds commits
+        # until their WAL is on a write quorum.
         "wal_level": "logical",
         "max_wal_senders": "10",
         "max_replication_slots": "10",
-        # A reader may become the writer, whose slots need so much of the log. PostgreSQL decodes no
-        # segment that it remembers to have removed, be it here again.
+        # A reader keeps the WAL that slots would need after its promotion. PostgreSQL refuses to
+        # decode a segment that it once removed, even if the file is restored.
         "wal_keep_size": f"{KEPT_FOR_SLOTS_MIB}MB",
         "max_slot_wal_keep_size": f"{KEPT_FOR_SLOTS_MIB}MB",
         "max_worker_processes": "8",
-        # Two-phase commit, for whoever coordinates transactions over several databases.
+        # Two-phase commit is enabled, for distributed transaction managers.
         "max_connections": "100",
         "max_prepared_transactions": "100",
         "max_locks_per_transaction": "64",
         "shared_buffers": f"{buffers_mib}MB",
-        # As initdb settles them for this locale.
+        # As initdb sets them for this locale.
         **dict.fromkeys(("lc_messages", "lc_monetary", "lc_numeric", "lc_time"), LOCALE),
         "default_text_search_config": "pg_catalog.english",
         "timezone": "UTC",
@@ -84,46 +86,45 @@ def settings_of(config: ComputeConfig, engine: PostgresBinaries) -> dict[str, st
         "wal_sender_timeout": "0",
         "superuser_reserved_connections": str(RESERVED),
         "hot_standby": "on",
-        # What a reader's queries still need stays in the volume: the agent tells the writer.
+        # The agent forwards the feedback to the writer.
         "hot_standby_feedback": "on",
         "wal_receiver_status_interval": "1s",
-        # As Aurora's: a query that holds up replay for longer is cancelled.
+        # As in Aurora: a query that blocks replay for longer is cancelled.
         "max_standby_streaming_delay": "14s",
         "primary_conninfo": (
             f"host={config.feed_dir} port={config.postgres_port} user={ADMIN} "
             "application_name=boreal_reader"
         ),
         "wal_receiver_timeout": "0",
-        # A client whose machine, or whose relaying endpoints, are gone must not keep its locks.
+        # Release the locks of a client whose machine or proxying endpoint has failed.
         "tcp_keepalives_idle": "60",
         "tcp_keepalives_interval": "10",
         "tcp_keepalives_count": "6",
         "wal_retrieve_retry_interval": "100ms",
         "recovery_target_timeline": "latest",
         "recovery_end_command": PLACE_COMMAND,
-        # Hints of what will be read soon let the page service fetch it in time: those of bitmap
-        # scans, and of redo, which looks ahead in the WAL it has received.
+        # Prefetch: bitmap scans and recovery announce their reads to the page service.
         "effective_io_concurrency": "32",
         "maintenance_io_concurrency": "64",
         "recovery_prefetch": "try",
         "wal_decode_buffer_size": "4MB",
-        # Local files are a cache: durability and page checksums are the storage nodes' work.
+        # Local files are a cache. The storage nodes provide durability and page checksums.
         "fsync": "off",
         "full_page_writes": "off",
-        # A backend that was killed may leave half a page in a local file, and nothing here would
-        # mend it: after a crash everything is rebuilt from storage.
+        # A killed backend may leave a torn page in a local file, and there are no full page writes
+        # to repair it. So after a crash, PGDATA is rebuilt from storage.
         "restart_after_crash": "off",
         "wal_log_hints": "off",
-        # Bundles take the checkpoints that bound recovery; these would only repeat the work.
+        # Bundles take the checkpoints that bound recovery.
         "checkpoint_timeout": "30min",
         "max_wal_size": "4GB",
-        # In PGDATA, which is made anew at every start: a PostgreSQL that was killed would leave
-        # its segments in /dev/shm for ever.
+        # Segments go into PGDATA, which is rebuilt at every start. In /dev/shm they would leak
+        # after a kill.
         "dynamic_shared_memory_type": "mmap",
         "logging_collector": "off",
         "log_line_prefix": "%m [%p] %b ",
         "cluster_name": config.name,
-        # By the first one Aurora's drivers recognise it.
+        # AWS's drivers recognize Aurora by the first entry.
         "rds.extensions": ", ".join(("aurora_stat_utils", *sorted(engine.extensions))),
         **(prewarm.SETTINGS if prewarm.EXTENSION in engine.extensions else {}),
         **asked,
@@ -132,9 +133,9 @@ def settings_of(config: ComputeConfig, engine: PostgresBinaries) -> dict[str, st
 
 
 def _hba(*, clients: bool, module: bool) -> str:
-    """Who may connect. The agent by its OS account alone; clients only if they may.
+    """pg_hba.conf: peer authentication for the agent, and clients only if `clients`.
 
-    Where it says "trust" our module asks for a token, or a password (`module/logins.c`).
+    For "trust", Boreal's extension requires a token or a password (`extension/logins.c`).
     """
     tokens = "trust" if clients and module else "reject"
     return "\n".join(
@@ -152,10 +153,10 @@ def _hba(*, clients: bool, module: bool) -> str:
 
 
 def needed(pgdata: Path) -> dict[str, int]:
-    """What a standby must allow for there (`control_file.needed`); nothing before it is one."""
+    """The minimum settings of a standby in `pgdata` (`control_file.needed`), if it has any."""
     try:
         return control_file.needed((pgdata / control_file.PATH).read_bytes())
-    except (FileNotFoundError, CorruptData):  # or what a killed PostgreSQL left of it
+    except (FileNotFoundError, CorruptData):  # missing, or torn by a kill
         return {}
 
 
@@ -164,23 +165,23 @@ def write_settings(
     engine: PostgresBinaries,
     former: Mapping[str, int] = MappingProxyType({}),
 ) -> None:
-    """Write postgresql.conf. `former`: what PostgreSQL needed here in its former life.
+    """Write postgresql.conf. `former` are the minimum settings of the previous incarnation.
 
-    The log may have told it then of a writer that allowed for more than the bundle knows of.
+    It may have replayed WAL from a writer with higher limits than the bundle records.
     """
     settings = settings_of(config, engine)
     here = needed(config.pgdata)
     for name in {*here, *former}:
         least = max(here.get(name, 0), former.get(name, 0))
-        if int(settings[name]) < least:  # `user_settings` has made these plain decimal numbers
+        if int(settings[name]) < least:  # `user_settings` made these plain integers
             settings[name] = str(least)
     _write(config.pgdata / "postgresql.conf", render(settings), engine)
 
 
 def write_as_writer(config: ComputeConfig, engine: PostgresBinaries) -> None:
-    """Write what a writer has otherwise than a reader: its log is bounded by the agent.
+    """Override the WAL retention limits for the writer, where the agent enforces them.
 
-    PostgreSQL would bound it for the slot as well by which it gets to storage (shim/slots.c).
+    PostgreSQL would apply them to the slot that ships WAL to storage too (shim/slots.c).
     """
     text = "wal_keep_size = 0\nmax_slot_wal_keep_size = -1\n"
     _write(config.pgdata / "postgresql.auto.conf", text, engine)
@@ -191,7 +192,7 @@ def write_configuration(
     engine: PostgresBinaries,
     former: Mapping[str, int] = MappingProxyType({}),
 ) -> None:
-    """Write PGDATA's configuration files, clients kept out. `former` as for `write_settings`."""
+    """Write all configuration files, with clients rejected. For `former` see `write_settings`."""
     write_settings(config, engine, former)
     agent = psutil.Process().username()
     _write(config.pgdata / "postgresql.auto.conf", "", engine)
@@ -200,7 +201,7 @@ def write_configuration(
 
 
 def write_access(config: ComputeConfig, engine: PostgresBinaries, *, clients: bool) -> None:
-    """Write who may connect; PostgreSQL minds it once told to reload its configuration."""
+    """Write pg_hba.conf. It takes effect at the next reload."""
     _write(
         config.pgdata / "pg_hba.conf",
         _hba(clients=clients, module=config.module is not None),
@@ -209,7 +210,7 @@ def write_access(config: ComputeConfig, engine: PostgresBinaries, *, clients: bo
 
 
 def _write(path: Path, text: str, engine: PostgresBinaries) -> None:
-    """Atomically: PostgreSQL's processes may be reading the file for an earlier reload."""
+    """Write atomically, because a process may be reading the file for an earlier reload."""
     draft = path.with_name(f"{path.name}.new")
     draft.touch(mode=0o600)
     draft.chmod(0o600)
@@ -219,9 +220,9 @@ def _write(path: Path, text: str, engine: PostgresBinaries) -> None:
 
 
 def prepare_directories(config: ComputeConfig, engine: PostgresBinaries) -> None:
-    """Make the directories PostgreSQL's account must get into, empty but for clients' certificate.
+    """Recreate PGDATA and the socket directories, empty except for the client-facing certificate.
 
-    It gets that one only: with the node's own, whoever breaks into PostgreSQL would be the node.
+    PostgreSQL never gets the node's own key, with which an intruder could impersonate the node.
     """
     sockets = _socket_dirs(config)
     for path in (config.pgdata, *sockets):

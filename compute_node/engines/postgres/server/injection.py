@@ -42,7 +42,7 @@ _LEAVE: Final = f"""
         perform pg_sleep(0.05);
     end loop;
 """
-"""Returns once the agent has it: the next fault would take its place."""
+"""Waits until the agent has taken the file, which the next fault would overwrite."""
 _FOR_A_WHILE: Final = """
     if pg_is_in_recovery() then
         raise object_not_in_prerequisite_state using message =
@@ -122,19 +122,19 @@ _NOTED: Final = """
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Crash:
-    """PostgreSQL is to end, or with `agent` that and the agent: at once, without a word."""
+    """A request to kill PostgreSQL, and with `agent` the agent too."""
 
     agent: bool
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ReplicaFailure:
-    """Replicas are to get less of the log."""
+    """A request to withhold WAL from replicas."""
 
     replica: str
     """Empty: all of them."""
     share: float
-    """Of the time."""
+    """The fraction of the time."""
     seconds: int
 
 
@@ -142,11 +142,11 @@ Fault = Crash | ReplicaFailure | DiskFault
 
 
 def create_functions_sql(who: str) -> list[str]:
-    """The statements that make the functions for members of `who`, one a line, for a superuser.
+    """The statements that create the functions and grant them to `who`, one per line.
 
-    PostgreSQL checks the right, for it knows on whose behalf a function is called: by an index, for
-    example, that a superuser analyzes. It is noted as if initdb had granted it, or dumps would have
-    it.
+    The check is an EXECUTE privilege because only PostgreSQL knows on whose behalf a function runs,
+    for example in an index expression that a superuser analyzes. The grant is recorded as an
+    initial privilege, so that pg_dump omits it.
     """
     names = ", ".join(f"'pg_catalog.{each}'::regprocedure" for each in _SIGNATURES)
     return [
@@ -158,10 +158,10 @@ def create_functions_sql(who: str) -> list[str]:
 
 
 def injected(pgdata: Path) -> Fault | None:
-    """What was asked for since the last call."""
+    """Take the pending fault request, if there is one."""
     file = pgdata / _FILE
     try:
-        # The directory is PostgreSQL's, and we may be root: whatever else lies there is not read.
+        # PostgreSQL owns the directory and the agent may be root: no symlinks, no blocking.
         found = os.open(file, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
         with os.fdopen(found, "rb") as opened:
             said = json.loads(opened.read(_MOST_BYTES))
@@ -174,5 +174,5 @@ def injected(pgdata: Path) -> Fault | None:
                 index=said["disk"], share=said["share"], seconds=said["seconds"], delays_s=delays_s
             )
         return ReplicaFailure(replica=said["replica"], share=said["share"], seconds=said["seconds"])
-    except (OSError, ValueError, LookupError, TypeError):  # there is none, or not all of it yet
+    except (OSError, ValueError, LookupError, TypeError):  # missing, or not completely written yet
         return None

@@ -1,4 +1,4 @@
-"""Ending what a former life of this compute node left running."""
+"""Kills PostgreSQL processes left over from a previous incarnation."""
 
 from __future__ import annotations
 
@@ -18,17 +18,16 @@ _LOOK_S = 0.01
 _IPC_RMID = 0
 _NAME = "postgres"
 _DELETED = " (deleted)"
-"""What the kernel puts behind the path of what was removed (proc(5))."""
+"""The suffix of a /proc link whose target was removed (proc(5))."""
 
 _log = logs.Log()
 
 
 async def end_leftover(pgdata: Path) -> None:
-    """End every process of PostgreSQL that works in `pgdata`, and remove what it held.
+    """Kill every PostgreSQL process that runs in `pgdata`, and free its shared memory.
 
-    On return none is left: the proof that nobody writes, and nobody answers a client, on behalf of
-    a former life. A postmaster that was killed does not take its backends along: they go on until
-    they next wait for something. ProcessFailed if one cannot be ended.
+    On return, no previous incarnation can write or answer a client. Killing the postmaster is not
+    enough: its backends run on until their next wait. Raises ProcessFailed if one survives.
     """
     deadline = time.monotonic() + _GONE_WITHIN_S
     while family := await asyncio.to_thread(_working_in, pgdata):
@@ -38,15 +37,15 @@ async def end_leftover(pgdata: Path) -> None:
         for process in family:
             with suppress(psutil.NoSuchProcess):
                 process.kill()
-        # Not waited for one by one: what its parent does not reap would never be gone.
+        # Poll instead of waiting for each: a zombie that is not reaped would never disappear.
         await asyncio.sleep(_LOOK_S)
     _remove_shared_memory(pgdata)
 
 
 def _working_in(pgdata: Path) -> list[psutil.Process]:
-    """All of them stay in the data directory (ChangeToDataDir, utils/init/miscinit.c).
+    """The live PostgreSQL processes whose working directory is `pgdata`.
 
-    Without those that have ended and are only not reaped yet.
+    They never leave it (ChangeToDataDir, utils/init/miscinit.c).
     """
     found = []
     home = str(pgdata.resolve())
@@ -58,17 +57,17 @@ def _working_in(pgdata: Path) -> list[psutil.Process]:
             if where != home or (entry / "exe").readlink().name.removesuffix(_DELETED) != _NAME:
                 continue
             process = psutil.Process(int(entry.name))
-        except (OSError, psutil.NoSuchProcess):  # ended meanwhile, or a stranger's
+        except (OSError, psutil.NoSuchProcess):  # it has exited, or belongs to another user
             continue
         found.append(process)
     return found
 
 
 def _remove_shared_memory(pgdata: Path) -> None:
-    """Remove the System V segment of a postmaster that was killed.
+    """Remove the System V segment of a killed postmaster.
 
-    PostgreSQL would find it again by its data directory's inode, and that is new at every start
-    here. Columns of /proc/sysvipc/shm, see proc(5): key shmid perms size cpid lpid nattch ...
+    PostgreSQL would find it by the data directory's inode, which here changes at every start. The
+    columns of /proc/sysvipc/shm are: key shmid perms size cpid lpid nattch ... (proc(5)).
     """
     try:
         postmaster = (pgdata / "postmaster.pid").read_text().split(maxsplit=1)[0]

@@ -1,4 +1,4 @@
-"""Running one PostgreSQL: its process, and the agent's own SQL on it."""
+"""The PostgreSQL server process, and the agent's superuser sessions on it."""
 
 from __future__ import annotations
 
@@ -48,10 +48,10 @@ _QUIT_TIMEOUT_S = 2
 _ANSWER_EVERY_S = 1.0
 _LOOK_S = 1.0
 _FROZEN_LOOKS = 5
-"""Seen stopped so often in a row, it is frozen: a moment may be somebody's look with a debugger."""
+"""Consecutive checks in the stopped state that mean frozen. A debugger may cause fewer."""
 _LATE_LOOKS = 10
 _STUCK = "select case when pg_is_in_recovery() then pg_is_wal_replay_paused() end"
-"""Nobody but PostgreSQL itself pauses it (RecoveryRequiresIntParameter, xlogrecovery.c)."""
+"""Only PostgreSQL itself pauses replay (RecoveryRequiresIntParameter, xlogrecovery.c)."""
 
 Connection = own_session.Connection
 
@@ -67,7 +67,7 @@ class Postgres:
         self._engine = engine
         self._shim = library
         self.started_with = config.settings
-        """The users' settings at its start. To read."""
+        """The user settings at its start. Read only."""
         self._process: subprocess.Popen[bytes] | None = None
         self._exited = asyncio.Event()
         self._kept: Connection | None = None
@@ -108,7 +108,7 @@ class Postgres:
         asyncio.get_running_loop().remove_reader(descriptor)
         os.close(descriptor)
         if self._process is not None:
-            self._process.wait()  # reaps it: a zombie's lock files count as a living postmaster's
+            self._process.wait()  # reap it: a zombie's lock files still count as held
         self._exited.set()
 
     async def exited(self) -> int:
@@ -123,13 +123,13 @@ class Postgres:
         process = self._process
         if process is not None and not self._exited.is_set():
             await self._end(process, how)
-        # Backends too, for one that is frozen would not end, nor would our session with it.
+        # Kill backends too: a frozen one would not exit, and its session would hang.
         await end_leftover(self._config.pgdata)
         await self._close_sessions()
 
     async def _close_sessions(self) -> None:
         for connection in list(self._connections):
-            async with connection.lock:  # libpq frees at once what somebody else's query still uses
+            async with connection.lock:  # closing frees memory that a running query uses
                 await connection.close()
 
     async def _end(self, process: subprocess.Popen[bytes], how: signal.Signals) -> None:
@@ -155,10 +155,10 @@ class Postgres:
             await connection.close()
 
     async def session(self) -> Connection:
-        """A connection that is kept: what is needed in a hurry is asked by it.
+        """The shared, long-lived session for urgent queries. Do not close it or leave a
+        transaction.
 
-        Not to be closed, nor its transactions left open. What a connection needs to begin is then
-        in memory already: on a new node the first one has to fetch the catalogs' pages.
+        On a cold instance, a new connection would first have to fetch catalog pages.
         """
         async with self._opening:
             if self._kept is None or self._kept.closed:
@@ -177,33 +177,33 @@ class Postgres:
         return connection
 
     async def load_shim(self, *settings: str) -> None:
-        """Do what `shim/slots.c` says that a LOAD does, in a session with these settings."""
+        """Run the shim's LOAD hook (`shim/slots.c`) in a session with these settings."""
         async with self.connect() as session:
             for setting in settings:
                 await session.execute(f"set {setting}".encode())
             await session.execute(f"load '{self._shim}'".encode())
 
     async def watch_answers(self) -> NoReturn:
-        """Ask it something again and again; ProcessFailed once it is frozen (SIGSTOP).
+        """Query the server periodically. Raises ProcessFailed once it is frozen (SIGSTOP).
 
-        It would not end then, and would serve nobody. One that is only late is waited for, however
-        long: to build it anew would be more work for a machine that has too much already.
+        A server that is merely slow is waited for indefinitely, because a restart would add load to
+        an overloaded machine.
         """
         connection: Connection | None = None
         while True:
             asked = asyncio.create_task(self._answer(connection))
             try:
                 pids = [self.pid]
-                if connection and not connection.closed:  # as `promote` closes them
+                if connection and not connection.closed:  # `promote` may close it
                     pids.append(connection.info.backend_pid)
                 await done_or_frozen(asked, pids)
             finally:
-                # Not waited for: a query that gets no answer is long in being cancelled.
+                # Not awaited: cancelling a query on a frozen server takes long.
                 asked.cancel()
                 asked.add_done_callback(_forget)
             try:
                 connection = asked.result()
-            except psycopg.Error as error:  # it ends, which others notice, or ended this session
+            except psycopg.Error as error:  # it is exiting, or terminated this session
                 _log.info("PostgreSQL refused an answer", reason=str(error).strip())
                 connection = None
             await asyncio.sleep(until_beat_s(_ANSWER_EVERY_S))
@@ -220,9 +220,9 @@ class Postgres:
         return connection
 
     async def wait_ready(self) -> None:
-        """Wait until it takes connections (a hot standby: until it is consistent).
+        """Wait until it accepts connections; a hot standby does so once it is consistent.
 
-        As long as it lives: it waits for pages and log itself, and starting anew brings neither.
+        There is no timeout: it may be waiting for pages or WAL, which a restart would not bring.
         """
         ready = asyncio.create_task(self._become_ready())
         try:
@@ -238,7 +238,7 @@ class Postgres:
             await asyncio.sleep(_READY_POLL_S)
 
     def _ready(self) -> bool:
-        """Whether its pid file says so; asking by connecting would fill its log with refusals."""
+        """Check the pid file, because connection attempts would fill the server log."""
         try:
             lines = (self._config.pgdata / "postmaster.pid").read_text().splitlines()
         except FileNotFoundError:
@@ -246,13 +246,13 @@ class Postgres:
         return len(lines) > _STATUS_LINE and lines[_STATUS_LINE].strip() == "ready"
 
     async def promote(self) -> None:
-        """End recovery; returns when PostgreSQL accepts writes.
+        """End recovery, and return when PostgreSQL accepts writes.
 
-        As pg_ctl does it: pg_promote() looks only every 100 ms whether it is done.
+        It signals as pg_ctl does, because pg_promote() polls only every 100 ms.
         """
         if self._process is None:
             raise ProcessFailed("PostgreSQL was not started")
-        write_as_writer(self._config, self._engine)  # minded once clients are admitted
+        write_as_writer(self._config, self._engine)  # reloaded by `admit_clients`
         signal_file = self._config.pgdata / "promote"
         signal_file.touch(mode=0o600)
         self._engine.account.own(signal_file)
@@ -263,7 +263,7 @@ class Postgres:
                 raise ProcessFailed(f"PostgreSQL is not promoted after {_PROMOTE_WITHIN_S} s")
             await asyncio.sleep(_PROMOTE_POLL_S)
         if (await self.session()).info.dbname != DATABASE:
-            await self._close_sessions()  # the next ones can open it again (own_session)
+            await self._close_sessions()  # new ones can reopen DATABASE (admin_session)
 
     def admit_clients(self) -> None:
         """Let clients in from now on."""
@@ -276,7 +276,7 @@ class Postgres:
         self._reload()
 
     def configure(self, settings: Settings) -> None:
-        """Take these for `ComputeConfig.settings`; some take effect with the next start only."""
+        """Apply new user settings. Some take effect only at the next start."""
         self._config = replace(self._config, settings=settings)
         write_settings(self._config, self._engine)
         self._reload()
@@ -319,7 +319,7 @@ def _client_tls(config: ComputeConfig) -> shim.ClientTls | None:
 
 
 def _forget(task: asyncio.Task[Connection]) -> None:
-    """Whatever became of it, nobody asks any more."""
+    """Retrieve an abandoned task's exception, so that asyncio does not log it."""
     if not task.cancelled():
         task.exception()
 
@@ -336,9 +336,9 @@ async def query_lsn(connection: Connection, query: str) -> Lsn:
 
 
 async def make_durable(connection: Connection) -> Lsn:
-    """Return a record's end, once everything up to it is on a write quorum."""
+    """Wait until the WAL written so far is on a write quorum; return its end."""
     end = record_end_before(await query_lsn(connection, "select pg_current_wal_insert_lsn()"))
-    # A commit that is written after `end` and waits for the quorum. Without WAL before its commit
-    # record it would not wait (RecordTransactionCommit, access/transam/xact.c); hence the message.
+    # A commit after `end` waits for the quorum, but only if its transaction has written WAL
+    # (RecordTransactionCommit, access/transam/xact.c); hence the message.
     await connection.execute("select pg_logical_emit_message(true, 'boreal', 'durable')")
     return end

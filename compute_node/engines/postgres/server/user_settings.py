@@ -1,7 +1,7 @@
-"""PostgreSQL's settings as users chose them, on their way into one instance.
+"""Validates users' PostgreSQL settings for one instance.
 
-There are two routes: the control plane's settings for the whole cluster, and the instance's own
-`--setting`. Both end here, and nothing reaches postgresql.conf without a trial start of that file.
+They come from the cluster's settings in the control plane and from the instance's `--setting`. None
+reaches postgresql.conf without a trial start of that file.
 """
 
 from __future__ import annotations
@@ -38,21 +38,21 @@ _STANDING = """
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Verdict:
-    """What an instance makes of the settings that it was given."""
+    """The result of validating a set of settings."""
 
     accepted: Mapping[str, str] = field(default_factory=dict)
-    """As they are written: with formulas evaluated."""
+    """The values to write, with formulas evaluated."""
     problems: Mapping[str, str] = field(default_factory=dict)
-    """Why the others are left out, by name."""
+    """The reason for each rejected setting."""
     found: Mapping[str, Setting] = field(default_factory=dict)
     """All settings of a PostgreSQL that starts with the accepted ones; empty if not known."""
 
 
 def judge(config: ComputeConfig, engine: PostgresBinaries, wanted: Mapping[str, str]) -> Verdict:
-    """Accept as many as PostgreSQL starts with. ProcessFailed if that cannot be tried. Blocks.
+    """Accept as many settings as PostgreSQL starts with. Blocks; may raise ProcessFailed.
 
-    They may have been stored unchecked, or checked by another PostgreSQL on another machine. A
-    database that lacks a setting is better than no database.
+    They may have been stored unchecked, or checked by a different PostgreSQL. Starting without a
+    setting is better than not starting.
     """
     verdict = Verdict()
     problems: dict[str, str] = {}
@@ -62,7 +62,7 @@ def judge(config: ComputeConfig, engine: PostgresBinaries, wanted: Mapping[str, 
         except BadUsage as error:
             problems[name] = error.message
     batches = [[name for name in wanted if name not in problems]]
-    while batches:  # by halves, so that one bad setting among many takes few trials
+    while batches:  # bisect, so that one bad setting among many takes few trials
         names = batches.pop()
         try:
             verdict = _try(config, engine, {**verdict.accepted, **{n: wanted[n] for n in names}})
@@ -83,40 +83,40 @@ def _try(config: ComputeConfig, engine: PostgresBinaries, wanted: Mapping[str, s
     enforced = FORCE_SSL in found and config.tls_dir is not None
     if not enforced and wanted.get(FORCE_SSL, "0").lower() in {"1", "on", "true", "yes"}:
         raise BadUsage(f"{FORCE_SSL} needs TLS and Boreal's module, and {config.name} lacks one")
-    # The agent compares these with the control file's, so it takes them as PostgreSQL parsed them.
+    # The agent compares these with pg_control, so it needs them as plain numbers.
     parsed = {name: found[name].value for name in _COMPARED if name in wanted}
     return Verdict(accepted=evaluated(engine, wanted, size) | parsed, found=found)
 
 
 def _size(config: ComputeConfig) -> Size:
     """Its instance class, or else its container's or its machine's size."""
-    with suppress(BadUsage):  # `Capacity` says what is wrong with the file
+    with suppress(BadUsage):  # `Capacity` logs an invalid size file
         if size := read_size(config.data_dir):
             return size
     return Size(cpus=psutil.cpu_count() or 1, memory_mib=memory_limit_bytes() // (1024 * 1024))
 
 
 class UserSettings:
-    """The users' settings of one instance, through all its lives."""
+    """The user settings of one instance, across its incarnations."""
 
     def __init__(self, config: ComputeConfig, engine: PostgresBinaries) -> None:
         self._config = config
         self._engine = engine
         self._chosen: Mapping[str, str] | None = None
-        """As the control plane told them last."""
+        """The cluster's settings at the last validation."""
         self._verdict = Verdict()
         self._taking: asyncio.Task[None] | None = None
 
     @property
     def accepted(self) -> Settings:
-        """Those to be written to postgresql.conf."""
+        """The settings to write to postgresql.conf."""
         return tuple(self._verdict.accepted.items())
 
     async def take(self, chosen: Mapping[str, str]) -> None:
-        """Take the cluster's settings. Those that cannot be are left out, and logged as errors.
+        """Validate the cluster's settings. Invalid ones are omitted and logged as errors.
 
-        Called for every heartbeat. The trials may outlast one, so they go on if the caller is
-        cancelled. Only the first settings are waited for in full: later orders must not be delayed.
+        It is called for every heartbeat, and trials continue if the caller is cancelled. Only the
+        first validation is awaited in full, so that later orders are not delayed.
         """
         if self._taking is not None and self._taking.done():
             finished, self._taking = self._taking, None
@@ -139,7 +139,7 @@ class UserSettings:
         try:
             return await asyncio.to_thread(judge, self._config, self._engine, wanted)
         except ProcessFailed as error:
-            # Keep what was accepted. TLS stays required: a bad value of that one stops no start.
+            # Keep what was accepted, and keep TLS required: that setting cannot prevent a start.
             kept = {**self._verdict.accepted, **{n: v for n, v in wanted.items() if n == FORCE_SSL}}
             others = [name for name, value in wanted.items() if kept.get(name) != value]
             return Verdict(accepted=kept, problems=dict.fromkeys(others, error.message))
@@ -147,10 +147,10 @@ class UserSettings:
     async def describe(
         self, postgres: Postgres | None, proposed: Mapping[str, str], names: Collection[str]
     ) -> list[compute_pb2.SettingState]:
-        """How things would stand with `names` as the cluster's settings, valued as `proposed`.
+        """The state of the settings if the cluster's were `names`, with the values in `proposed`.
 
-        It lists those, and any other that has a problem or awaits a restart. BadUsage if a value
-        that is new here cannot be. NotNow after that check, if there is no `postgres` to ask.
+        The result also lists any other setting that has a problem or awaits a restart. Raises
+        BadUsage for an invalid new value, and otherwise NotNow if `postgres` is None.
         """
         if self._taking is not None:
             await asyncio.wait({self._taking})
@@ -188,7 +188,7 @@ class UserSettings:
     async def _after_restart(
         self, postgres: Postgres, verdict: Verdict, least: Mapping[str, int]
     ) -> dict[str, str]:
-        """The values after a restart of those that were set or reset since PostgreSQL started."""
+        """The value after a restart of each setting that has changed since PostgreSQL started."""
         changed = {name for name, _ in set(postgres.started_with) ^ verdict.accepted.items()}
         if not changed:
             return {}
@@ -204,7 +204,7 @@ class UserSettings:
 def _lowered(
     chosen: Mapping[str, str], verdict: Verdict, least: Mapping[str, int]
 ) -> dict[str, str]:
-    """Those below what the log needs, with why. A formula may be: instances differ in size."""
+    """Errors for settings below a standby's minimum. Formulas are exempt: instance sizes differ."""
     return {
         name: f"{name} cannot be lowered to {verdict.accepted[name]}: readers replay what a writer "
         f"did that had {least[name]}, and must hold as much. It can only be raised"
