@@ -38,7 +38,7 @@ async def serve(config: ComputeConfig) -> None:
     config.data_dir.mkdir(parents=True, exist_ok=True)
     engine = _ENGINE(config)
     if config.access_keys and not config.known_as:
-        _log.warning("tokens for any host and port let roles log in: there is no --known-as")
+        _log.warning("without --known-as, IAM tokens for any host and port are accepted")
     agent = Agent(engine)
     server = make_server()
     compute_pb2_grpc.add_ComputeServicer_to_server(ComputeService(agent), server)
@@ -77,10 +77,10 @@ def _checked(_context: click.Context, _option: click.Parameter, value: Sequence[
 @click.option("--control", required=True, help="HOST:PORT of the control plane.")
 @click.option("--host", default="127.0.0.1", show_default=True, help="Address to listen on.")
 @click.option("--advertise", metavar="HOST", help="How others reach this node.  [default: --host]")
-@click.option("--port", required=True, type=int, help="Of this agent's gRPC service.")
+@click.option("--port", required=True, type=int, help="The port of the agent's gRPC service.")
 @click.option("--postgres-port", required=True, type=int)
 @click.option("--metrics-port", type=click.IntRange(1, 65535), help="HTTP: Prometheus metrics.")
-@click.option("--cluster", default="", help="Its cluster.  [default: the first one]")
+@click.option("--cluster", default="", help="The cluster it belongs to.  [default: the first one]")
 @click.option(
     "--tier",
     type=click.IntRange(0, 15),
@@ -97,7 +97,7 @@ def _checked(_context: click.Context, _option: click.Parameter, value: Sequence[
 @click.option(
     "--engine-dir",
     type=click.Path(path_type=Path),
-    help="Where the page shim is built, and PostgreSQL laid out; compute nodes may share one.  "
+    help="Where PostgreSQL and Boreal's C libraries are installed; nodes may share it.  "
     "[default: engine in --data-dir]",
 )
 @click.option(
@@ -112,10 +112,8 @@ def _checked(_context: click.Context, _option: click.Parameter, value: Sequence[
     help="A directory that the endpoints see under the same path: they hand connections over by a "
     "socket in NAME there.  [default: one within --data-dir]",
 )
-@click.option(
-    "--no-handover", is_flag=True, help="The endpoints are elsewhere: they relay what clients say."
-)
-@click.option("--cache-size", type=int, default=0, help="Bytes of pages to keep; 0: no bound.")
+@click.option("--no-handover", is_flag=True, help="The endpoints proxy clients over TCP.")
+@click.option("--cache-size", type=int, default=0, help="Local page cache in bytes; 0: no limit.")
 @click.option("--setting", multiple=True, metavar="NAME=VALUE", help="Further PostgreSQL settings.")
 @click.option(
     "--access-keys",
@@ -129,7 +127,7 @@ def _checked(_context: click.Context, _option: click.Parameter, value: Sequence[
     multiple=True,
     metavar="HOST:PORT",
     callback=_checked,
-    help="What such tokens may be for.  [default: anything]",
+    help="An address that IAM tokens may be signed for.  [default: anything]",
 )
 @click.option(
     "--encrypt",
@@ -142,7 +140,7 @@ def _checked(_context: click.Context, _option: click.Parameter, value: Sequence[
     metavar="N",
     type=click.IntRange(0, 255),
     default=0,
-    help="Of a local cluster whose endpoints have the addresses 127.N.x.y.",
+    help="For a local cluster whose endpoints have the addresses 127.N.x.y.",
 )
 @identity_options
 def main(

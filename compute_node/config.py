@@ -43,8 +43,7 @@ class ComputeConfig:
     """A soft limit on the local page cache; 0: none."""
     settings: Settings = ()
     """Additional server settings."""
-    module: Path | None = None
-    """Our module for PostgreSQL (extension); None: it could not be built."""
+    module = True  # TEMPORARY: the extension is always loaded
     metrics_port: int | None = None
     """The HTTP port for metrics; None: disabled."""
     tls_dir: Path | None = None
@@ -91,7 +90,7 @@ class ComputeConfig:
         return self.run_dir / "logins"
 
     @property
-    def feed_dir(self) -> Path:
+    def walsender_dir(self) -> Path:
         """The socket directory of the agent's walsender."""
         return self.run_dir / "feed"
 

@@ -101,7 +101,7 @@ class Heartbeats:
         try:
             await self._source.on_response(request, response)
         except BorealError as error:
-            _log.warning("an answer of the control plane makes no sense", reason=error.message)
+            _log.warning("invalid heartbeat response", reason=error.message)
         else:
             if len(self._in_flight) == 1:  # a new order completes all waiting polls
                 self._report_due.set()

@@ -7,7 +7,7 @@ The label `node` is a storage node's name, `reader` an instance's.
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 
 from prometheus_client import Metric
 
@@ -16,7 +16,6 @@ from boreal.rpc.generated import compute_pb2
 from boreal.types import Lsn, NodeName
 from compute_node.incarnation import IncarnationState
 from compute_node.lease import Lease
-from compute_node.shipping.publisher import FollowerStatus
 from compute_node.shipping.shipper import LinkState, Shipper
 from compute_node.storage.read_path import ReadPath
 from compute_node.storage.volume_client import VolumeClient
@@ -34,17 +33,17 @@ def agent_metrics(
     )
     yield counter(
         "boreal_instance_lives_total",
-        "How often this instance began to serve from storage, the first time included.",
+        "Incarnations of this instance, including the first.",
         starts,
     )
     yield gauge(
         "boreal_instance_tier",
-        "Failover priority: of the readers that can, the one with the lowest takes over.",
+        "Failover priority: the eligible reader with the lowest tier is promoted.",
         tier,
     )
     yield gauge(
         "boreal_instance_control_silence_seconds",
-        "Since the control plane answered a heartbeat last.",
+        "Time since the last heartbeat response.",
         control_silence_s,
     )
 
@@ -53,7 +52,7 @@ def status_metrics(status: compute_pb2.ComputeStatus) -> Iterator[Metric]:
     """Metrics of a running instance, in either role."""
     yield gauge(
         "boreal_instance_epoch",
-        "The epoch under which this instance asks storage.",
+        "The epoch of this instance's storage calls.",
         status.volume.epoch,
     )
     yield gauge("boreal_instance_takes_clients", "1 if clients may connect.", status.takes_clients)
@@ -64,43 +63,43 @@ def status_metrics(status: compute_pb2.ComputeStatus) -> Iterator[Metric]:
     )
     yield gauge(
         "boreal_instance_vdl_bytes",
-        "The log is durable up to this position, as far as this instance knows.",
+        "The volume durable LSN (VDL), as far as this instance knows.",
         status.vdl,
     )
     yield gauge(
         "boreal_instance_bundle_end_bytes",
-        "The end of the newest bundle: from there on a new instance would have to replay.",
+        "The end LSN of the newest bundle, from which a new instance would replay.",
         status.bundle_end_lsn,
     )
 
 
-def storage_read_metrics(fleet: VolumeClient) -> Iterator[Metric]:
+def storage_read_metrics(storage: VolumeClient) -> Iterator[Metric]:
     """Latency, failures and hedging of reads from the storage nodes."""
-    paths = {"page": fleet.page_reads, "window": fleet.window_reads, "bulk": fleet.bulk_reads}
+    paths = {"page": storage.page_reads, "window": storage.range_reads, "bulk": storage.bulk_reads}
     yield histograms(
         "boreal_storage_read_seconds",
-        "How long storage nodes took to answer reads: of one page, of several, of anything else "
-        "(log, bundles, lists of relations).",
+        "Latency of storage reads: one page, a range of pages (window), or bulk data "
+        "(WAL, bundles, relation lists).",
         ("kind",),
         (((kind,), path.answers) for kind, path in paths.items()),
     )
     yield counters(
         "boreal_storage_read_failures_total",
-        "Reads that a storage node did not serve, so that another one was asked.",
+        "Reads that failed on one storage node and were retried on another.",
         ("kind",),
         (((kind,), path.failures) for kind, path in paths.items()),
     )
     yield counters(
         "boreal_storage_read_hedges_total",
-        "Reads for which a second node was asked because the first took unusually long.",
+        "Hedged reads: sent to a second node because the first was unusually slow.",
         ("kind",),
         (((kind,), path.hedges.spent) for kind, path in paths.items() if path.hedges),
     )
     yield gauges(
         "boreal_storage_read_latency_seconds",
-        "How long a node takes to answer a read of one page, smoothed; 0: it was not asked yet.",
+        "Smoothed latency of single-page reads from a node; 0: no read yet.",
         ("node",),
-        _latencies(fleet.page_reads, list(fleet.members)),
+        _latencies(storage.page_reads, list(storage.members)),
     )
 
 
@@ -113,36 +112,35 @@ def writer_metrics(shipper: Shipper, lease: Lease, pgmrpl: Lsn) -> Iterator[Metr
     """Metrics of log shipping and the lease."""
     yield histogram(
         "boreal_commit_latency_seconds",
-        "How long log took from its arrival at the agent until it was durable on a write quorum: "
-        "what a commit waits for.",
+        "Commit latency: from the arrival of WAL at the agent until a write quorum has it.",
         shipper.durability,
     )
     yield gauge(
-        "boreal_writer_log_end_bytes", "How far PostgreSQL has handed out its log.", shipper.end
+        "boreal_writer_log_end_bytes", "The end of the WAL received from the server.", shipper.end
     )
     yield gauge(
         "boreal_writer_backlog_bytes",
-        "Log that waits for a write quorum.",
+        "WAL that is not yet on a write quorum.",
         max(0, shipper.end - shipper.vdl),
     )
     yield gauge(
         "boreal_writer_backlog_limit_bytes",
-        "With so much waiting no more log is taken from PostgreSQL.",
-        shipper.window_bytes,
+        "The backlog at which the agent stops reading WAL.",
+        shipper.buffer_bytes,
     )
     yield gauge(
         "boreal_writer_lease_held",
-        "1 while the writer may serve clients: enough storage nodes answered lately.",
+        "1 while the writer holds its lease and may serve clients.",
         lease.held(time.monotonic),
     )
     yield gauge(
         "boreal_writer_pgmrpl_bytes",
-        "Nobody will ask storage for anything below this position; 0: not known yet.",
+        "The GC horizon (PGMRPL): nothing is read below this LSN; 0: not known yet.",
         pgmrpl,
     )
     yield histogram(
         "boreal_append_bytes",
-        "Log in each append that was sent to a storage node.",
+        "WAL per append to a storage node.",
         shipper.batch_bytes,
     )
     yield from _link_metrics(shipper)
@@ -158,47 +156,31 @@ def _link_metrics(shipper: Shipper) -> Iterator[Metric]:
     )
     yield histograms(
         "boreal_link_ack_seconds",
-        "How long a storage node took to acknowledge an append with log.",
+        "Latency of non-empty appends to a storage node.",
         ("node",),
         (((link.node,), link.acks) for link in links),
     )
     yield gauges(
         "boreal_link_scl_bytes",
-        "How far a storage node has the log, as it acknowledged.",
+        "The LSN up to which a storage node has acknowledged the WAL (SCL).",
         ("node",),
         (((link.node,), link.scl) for link in links),
     )
     yield gauges(
         "boreal_link_lag_bytes",
-        "Durable log that a storage node lacks.",
+        "Durable WAL that a storage node lacks.",
         ("node",),
         (((link.node,), max(0, vdl - link.scl)) for link in links),
     )
     yield counters(
         "boreal_link_shipped_bytes_total",
-        "Log sent to a storage node.",
+        "WAL sent to a storage node.",
         ("node",),
         (((link.node,), link.shipped_bytes) for link in links),
     )
     yield counters(
         "boreal_link_appends_total",
-        "Appends with log sent to a storage node.",
+        "Non-empty appends sent to a storage node.",
         ("node",),
         (((link.node,), link.batches) for link in links),
-    )
-
-
-def follower_metrics(followers: Sequence[FollowerStatus], vdl: Lsn) -> Iterator[Metric]:
-    """Replica lag as the writer sees it."""
-    yield gauges(
-        "boreal_follower_lag_bytes",
-        "Durable log that a reader, which follows this writer, has not replayed as it said last.",
-        ("reader",),
-        (((each.instance,), max(0, vdl - each.replay)) for each in followers),
-    )
-    yield gauges(
-        "boreal_follower_lag_seconds",
-        "How long the oldest log that such a reader received waits there to be replayed.",
-        ("reader",),
-        (((each.instance,), each.lag_us / 1e6) for each in followers),
     )

@@ -42,7 +42,7 @@ def order_from_wire(wire: control_pb2.Order) -> Order:
     try:
         kind = OrderKind[control_pb2.Order.Kind.Name(wire.kind)]
     except (KeyError, ValueError):
-        raise MalformedRequest(f"an order of kind {wire.kind} makes no sense here") from None
+        raise MalformedRequest(f"unknown order kind {wire.kind}") from None
     return Order(
         kind=kind,
         volume=VolumeId(wire.volume.volume_id),

@@ -7,7 +7,6 @@ from collections.abc import Iterable
 from boreal.rpc.generated import compute_pb2
 from compute_node.config import ComputeConfig
 from compute_node.incarnation import Incarnation
-from compute_node.shipping.publisher import FollowerStatus
 from compute_node.shipping.shipper import LinkReport
 
 
@@ -32,17 +31,4 @@ def links_to_wire(links: Iterable[LinkReport]) -> Iterable[compute_pb2.LinkStatu
             ack_latency_us=link.ack_latency_us,
             ack_p50_us=link.ack_p50_us,
             ack_p99_us=link.ack_p99_us,
-        )
-
-
-def followers_to_wire(followers: Iterable[FollowerStatus]) -> Iterable[compute_pb2.FollowerStatus]:
-    """The readers that follow the writer."""
-    for follower in followers:
-        yield compute_pb2.FollowerStatus(
-            instance=follower.instance,
-            sent_lsn=follower.sent,
-            replay_lsn=follower.replay,
-            floor_lsn=follower.floor,
-            oldest_xmin=follower.oldest_xmin,
-            lag_us=follower.lag_us,
         )

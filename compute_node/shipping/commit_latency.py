@@ -7,7 +7,7 @@ from collections import deque
 from boreal.observability.histogram import Durations
 from boreal.types import Lsn
 
-MOST_MARKS = 4096
+MAX_PENDING = 4096
 
 
 class CommitLatency:
@@ -24,7 +24,7 @@ class CommitLatency:
 
     def arrived(self, end: Lsn, now: float) -> None:
         """Record that the WAL up to `end` has arrived. `now` is monotonic."""
-        if len(self._marks) < MOST_MARKS:
+        if len(self._marks) < MAX_PENDING:
             self._marks.append((end, now))
 
     def durable(self, vdl: Lsn, now: float) -> None:

@@ -26,11 +26,11 @@ class InjectedDiskFault:
     def __init__(self, fault: DiskFault) -> None:
         self._fault = fault
         self._until = monotonic() + fault.seconds
-        self._luck = random.Random()  # noqa: S311 - which append suffers is no secret
+        self._random = random.Random()  # noqa: S311 - which append suffers is no secret
 
     def delay_s(self) -> float | None:
         """The delay of the next append; None if it fails."""
         fault = self._fault
-        if monotonic() >= self._until or self._luck.random() >= fault.share:
+        if monotonic() >= self._until or self._random.random() >= fault.share:
             return 0.0
-        return fault.delays_s and self._luck.uniform(*fault.delays_s)
+        return fault.delays_s and self._random.uniform(*fault.delays_s)

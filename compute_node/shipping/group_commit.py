@@ -8,9 +8,9 @@ from typing import Protocol
 
 from boreal.types import Lsn
 
-LEAST_GATHERING_S = 0.001
+MIN_DELAY_S = 0.001
 """The minimum wait after a group of several commits: the resolution of the loop's timers."""
-MOST_GATHERING_S = 0.010
+MAX_DELAY_S = 0.010
 FULL_MESSAGE_BYTES = 128 * 1024
 """A walsender message of this size (MAX_SEND_SIZE, walsender.c) is part of a larger write."""
 _SMOOTHING = 8
@@ -34,7 +34,7 @@ class Timers(Protocol):
         """Schedule `callback` in `delay` seconds."""
 
 
-class Waves:
+class GroupCommit:
     """Sends WAL in groups: what arrives while one is in flight waits until that one is durable.
 
     After a group of several arrivals, the next waits a little longer to fill. The messages of one
@@ -44,25 +44,25 @@ class Waves:
     Invariant: nothing past `end` is sent, and `end` never moves back.
     """
 
-    def __init__(self, start: Lsn, leave: Callable[[], None], timers: Timers | None = None) -> None:
+    def __init__(self, start: Lsn, send: Callable[[], None], timers: Timers | None = None) -> None:
         """The WAL below `start` is durable. `send` is called whenever `end` advances."""
         self.end = start
         """The end of the WAL that may be sent. Read only."""
-        self._leave = leave
+        self._send = send
         self._timers = timers
         self._log_end = self._vdl = start
-        self._arrivals = self._carried = 0
+        self._arrivals = self._last_group = 0
         self._began_at: float | None = None
         self._took_s = 0.0
         """The smoothed time from sending a group to its quorum."""
-        self._patience: Timer | None = None
+        self._timer: Timer | None = None
 
     def arrived(self, log_end: Lsn, size_bytes: int) -> None:
         """Record `size_bytes` of new WAL that end at `log_end`."""
         self._log_end = log_end
         if size_bytes < FULL_MESSAGE_BYTES:
             self._arrivals += 1
-        self._begin()
+        self._flush()
 
     def durable(self, vdl: Lsn) -> None:
         """Record that a write quorum has the WAL up to `vdl`."""
@@ -71,33 +71,33 @@ class Waves:
             took_s = self._loop.time() - self._began_at
             self._took_s += (took_s - self._took_s) / _SMOOTHING
             self._began_at = None
-        self._begin()
+        self._flush()
 
     def stop(self) -> None:
         """Cancel the timer."""
-        if self._patience is not None:
-            self._patience.cancel()
+        if self._timer is not None:
+            self._timer.cancel()
 
     @property
     def _loop(self) -> Timers:
         return self._timers or asyncio.get_running_loop()
 
-    def _begin(self, *, patient: bool = True) -> None:
+    def _flush(self, *, may_wait: bool = True) -> None:
         """Send the pending WAL, or with `may_wait` start the timer if the last group was large."""
         if self._vdl < self.end or self._log_end == self.end:
             return
-        if patient and self._carried > 1:
-            if self._patience is None:
+        if may_wait and self._last_group > 1:
+            if self._timer is None:
                 # Wait as long as a group takes. That is longer on a busy machine, which gains most
                 # from fewer, larger groups.
-                gathering_s = min(max(self._took_s, LEAST_GATHERING_S), MOST_GATHERING_S)
-                self._patience = self._loop.call_later(gathering_s, self._lose_patience)
+                delay_s = min(max(self._took_s, MIN_DELAY_S), MAX_DELAY_S)
+                self._timer = self._loop.call_later(delay_s, self._on_timer)
             return
         self.end = self._log_end
-        self._carried, self._arrivals = self._arrivals, 0
+        self._last_group, self._arrivals = self._arrivals, 0
         self._began_at = self._loop.time()
-        self._leave()
+        self._send()
 
-    def _lose_patience(self) -> None:
-        self._patience = None
-        self._begin(patient=False)
+    def _on_timer(self) -> None:
+        self._timer = None
+        self._flush(may_wait=False)

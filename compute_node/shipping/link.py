@@ -76,7 +76,7 @@ class LinkTiming:
     contact_interval_s: float = 0.5
     """An idle link sends empty appends, whose acknowledgements renew the lease."""
     backoff_first_s: float = 0.1
-    backoff_most_s: float = 0.5
+    backoff_max_s: float = 0.5
     """Short, because commits may be waiting for a restarted node."""
 
 
@@ -107,7 +107,7 @@ class LinkReport:
     """Latencies of all non-empty appends."""
 
 
-class _Lane(asyncio.Protocol):
+class _AppendStream(asyncio.Protocol):
     """The framed append stream to one node. `ended` resolves to the error that ended it."""
 
     def __init__(self, peer: NodeName, on_response: Callable[[bytes], None]) -> None:
@@ -158,13 +158,13 @@ class StorageLink:
         self.state = LinkState.CONNECTING
         self.injected_fault: InjectedDiskFault | None = None
         self._outbox = outbox
-        self._window = outbox.window
+        self._buffer = outbox.buffer
         self._timing = timing
         self._scl = Lsn(0)
-        self._lane: _Lane | None = None
-        self._under_way: Batch | None = None
+        self._stream: _AppendStream | None = None
+        self._in_flight: Batch | None = None
         self._sent_at = 0.0
-        self._told_vdl = Lsn(0)
+        self._sent_vdl = Lsn(0)
         self._fell_behind = asyncio.Event()
         self._backoff_s = timing.backoff_first_s
         self._ack_latency_s = 0.0
@@ -198,38 +198,40 @@ class StorageLink:
 
     def kick(self) -> None:
         """Send the released WAL, unless a batch is in flight; its acknowledgement sends it then."""
-        if self._under_way is None and self.state is LinkState.STREAMING:
-            if self._scl < self._window.start:
+        if self._in_flight is None and self.state is LinkState.STREAMING:
+            if self._scl < self._buffer.start:
                 self._fell_behind.set()
-            elif self._scl < self._outbox.waves.end:
+            elif self._scl < self._outbox.group_commit.end:
                 self._send(self._outbox.batch(self._scl))
 
-    def tell_vdl(self) -> bool:
+    def send_vdl(self) -> bool:
         """Send the VDL to a node that is up to date. False: the link is busy, so retry."""
-        if self.state is not LinkState.STREAMING or self._told_vdl >= self._outbox.vdl:
+        if self.state is not LinkState.STREAMING or self._sent_vdl >= self._outbox.vdl:
             return True
-        if self._under_way is None and self._scl >= self._window.end:
+        if self._in_flight is None and self._scl >= self._buffer.end:
             self._send(self._outbox.batch(self._scl))
-        return self._told_vdl >= self._outbox.vdl
+        return self._sent_vdl >= self._outbox.vdl
 
     def _keep_contact(self) -> None:
         """Send an empty append if the link has been idle."""
-        idle = self._under_way is None and self._window.start <= self._scl
+        idle = self._in_flight is None and self._buffer.start <= self._scl
         if idle and monotonic() - self._sent_at >= self._timing.contact_interval_s / 2:
             self._send(self._outbox.batch(self._scl))
 
     def _send(self, batch: Batch) -> None:
-        if self._lane is None or self._outbox.fenced is not None:
+        if self._stream is None or self._outbox.fenced is not None:
             return
         delay_s = self.injected_fault.delay_s() if self.injected_fault else 0.0
         if delay_s is None:
-            self._lane.end(Unreachable(f"the disk of {self.address.name} fails, as a client asked"))
+            self._stream.end(
+                Unreachable(f"the disk of {self.address.name} fails, as a client asked")
+            )
         elif delay_s:
-            asyncio.get_running_loop().call_later(delay_s, self._lane.write, batch.frame)
+            asyncio.get_running_loop().call_later(delay_s, self._stream.write, batch.frame)
         else:
-            self._lane.write(batch.frame)
-        self._under_way = batch
-        self._told_vdl = batch.vdl
+            self._stream.write(batch.frame)
+        self._in_flight = batch
+        self._sent_vdl = batch.vdl
         self._sent_at = monotonic()
         if batch.end > batch.start:
             self.shipped_bytes += batch.end - batch.start
@@ -240,13 +242,13 @@ class StorageLink:
         response = storage_pb2.AppendResponse.FromString(body)
         if not response.HasField("ack"):
             raise edge.error_from_wire(response.error)
-        scl, batch = Lsn(response.ack.scl), self._under_way
+        scl, batch = Lsn(response.ack.scl), self._in_flight
         if batch is None:
-            raise Internal(f"{self.address.name} answered what was not asked")
-        if not batch.end <= scl <= self._window.end:
+            raise Internal(f"{self.address.name} sent an unexpected acknowledgement")
+        if not batch.end <= scl <= self._buffer.end:
             raise Internal(
-                f"{self.address.name} acknowledged {format_lsn(scl)}; it was sent the log up to "
-                f"{format_lsn(batch.end)} of {format_lsn(self._window.end)}"
+                f"{self.address.name} acknowledged {format_lsn(scl)}; it was sent the WAL up to "
+                f"{format_lsn(batch.end)} of {format_lsn(self._buffer.end)}"
             )
         now = self.heard_at = monotonic()
         self.contact_at = self._sent_at
@@ -255,7 +257,7 @@ class StorageLink:
         if batch.end > batch.start:
             self._latencies.add(latency_s, now)
             self._acks.observe(latency_s)
-        self._under_way = None
+        self._in_flight = None
         self._scl = scl
         self._backoff_s = self._timing.backoff_first_s
         # The VDL first: commits wait for it, and the next batch carries it.
@@ -275,7 +277,7 @@ class StorageLink:
                 except BorealError as error:
                     self._lost(error)
                 await asyncio.sleep(self._backoff_s)
-                self._backoff_s = min(2 * self._backoff_s, self._timing.backoff_most_s)
+                self._backoff_s = min(2 * self._backoff_s, self._timing.backoff_max_s)
         finally:
             self._transition(LinkState.STOPPED, "the shipper stops")
 
@@ -287,43 +289,43 @@ class StorageLink:
 
     async def _session(self) -> NoReturn:
         """Serve one connection, and raise the error that ends it."""
-        async with self._open_lane() as lane, edge.open_channel(self.address.log) as channel:
+        async with self._open_stream() as stream, edge.open_channel(self.address.log) as channel:
             stub = storage_pb2_grpc.StorageLogStub(channel)
             self._transition(LinkState.ADOPTING, "connected")
             self._scl = await self._adopt(stub)
             self._outbox.adopted(self.address.name, self._scl)
             while True:
-                if self._scl < self._window.start:
+                if self._scl < self._buffer.start:
                     self._transition(LinkState.CATCHING_UP, self._distance())
-                    await self._catch_up(stub, lane)
+                    await self._catch_up(stub, stream)
                 self._transition(LinkState.STREAMING, self._distance())
                 self._fell_behind.clear()
                 self.kick()
                 self._keep_contact()
-                await self._watch(lane)
+                await self._watch(stream)
 
     def _distance(self) -> str:
         return (
-            f"at {format_lsn(self._scl)}, the window is "
-            f"[{format_lsn(self._window.start)}, {format_lsn(self._window.end)})"
+            f"at {format_lsn(self._scl)}, the buffer is "
+            f"[{format_lsn(self._buffer.start)}, {format_lsn(self._buffer.end)})"
         )
 
     @asynccontextmanager
-    async def _open_lane(self) -> AsyncIterator[_Lane]:
+    async def _open_stream(self) -> AsyncIterator[_AppendStream]:
         name, (host, _, port) = self.address.name, self.address.frames.rpartition(":")
-        lane = _Lane(name, self._on_response)
+        stream = _AppendStream(name, self._on_response)
         try:
             async with asyncio.timeout(self._timing.connect_timeout_s):
-                await framed_streams.connect(lambda: lane, host, int(port))
+                await framed_streams.connect(lambda: stream, host, int(port))
         except (OSError, TimeoutError) as error:
             raise Unreachable(f"{name} cannot be reached at {host}:{port}: {error!r}") from error
-        self._lane, self._under_way, self._told_vdl = lane, None, Lsn(0)
+        self._stream, self._in_flight, self._sent_vdl = stream, None, Lsn(0)
         self._sent_at = 0.0
         try:
-            yield lane
+            yield stream
         finally:
-            self._lane = None
-            lane.end(Unreachable(f"the connection to {name} was dropped"))
+            self._stream = None
+            stream.end(Unreachable(f"the connection to {name} was dropped"))
 
     async def _adopt(self, stub: storage_pb2_grpc.StorageLogAsyncStub) -> Lsn:
         outbox = self._outbox
@@ -337,16 +339,18 @@ class StorageLink:
             )
         return self._checked(position)
 
-    async def _catch_up(self, stub: storage_pb2_grpc.StorageLogAsyncStub, lane: _Lane) -> None:
+    async def _catch_up(
+        self, stub: storage_pb2_grpc.StorageLogAsyncStub, stream: _AppendStream
+    ) -> None:
         """Wait until the node has fetched from its peers the WAL that has left the buffer."""
         outbox, name = self._outbox, self.address.name
         request = storage_pb2.GetPositionRequest(
             volume=edge.volume_ref(outbox.volume, outbox.lineage.last.epoch)
         )
-        while self._scl < self._window.start:
-            await asyncio.wait({lane.ended}, timeout=self._timing.poll_interval_s)
-            if lane.ended.done():
-                raise lane.ended.result()
+        while self._scl < self._buffer.start:
+            await asyncio.wait({stream.ended}, timeout=self._timing.poll_interval_s)
+            if stream.ended.done():
+                raise stream.ended.result()
             with edge.calling(name, "GetPosition"):
                 position = await stub.GetPosition(request, timeout=self._timing.call_timeout_s)
             self._scl = self._checked(position)
@@ -357,28 +361,28 @@ class StorageLink:
         self.heard_at = monotonic()
         if edge.lineage_from_wire(position.lineage) != self._outbox.lineage:
             raise LineageNotAdopted(f"{self.address.name} follows another lineage")
-        if position.scl > self._window.end:
+        if position.scl > self._buffer.end:
             raise Internal(
-                f"{self.address.name} has the log up to {format_lsn(position.scl)}, beyond what "
-                f"its writer wrote: {format_lsn(self._window.end)}"
+                f"{self.address.name} has the WAL up to {format_lsn(position.scl)}, beyond what "
+                f"its writer wrote: {format_lsn(self._buffer.end)}"
             )
         return Lsn(position.scl)
 
-    async def _watch(self, lane: _Lane) -> None:
+    async def _watch(self, stream: _AppendStream) -> None:
         """Return when the node's SCL has left the buffer; raise if the connection fails."""
         behind = asyncio.ensure_future(self._fell_behind.wait())
         interval_s = min(self._timing.ack_timeout_s, self._timing.contact_interval_s)
         try:
             while not behind.done():
-                either: set[asyncio.Future[Any]] = {lane.ended, behind}
+                either: set[asyncio.Future[Any]] = {stream.ended, behind}
                 # All links use the same ticks, so the process wakes once, not six times.
                 timeout_s = until_beat_s(interval_s)
                 await asyncio.wait(either, timeout=timeout_s, return_when="FIRST_COMPLETED")
-                if lane.ended.done():
-                    raise lane.ended.result()
+                if stream.ended.done():
+                    raise stream.ended.result()
                 self._keep_contact()
                 silent_s = monotonic() - self._sent_at
-                if self._under_way is not None and silent_s > self._timing.ack_timeout_s:
+                if self._in_flight is not None and silent_s > self._timing.ack_timeout_s:
                     raise UnknownOutcome(f"{self.address.name} was silent for {silent_s:.1f} s")
         finally:
             behind.cancel()

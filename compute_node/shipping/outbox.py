@@ -15,8 +15,8 @@ from boreal.quorum import DurabilityTracker, Lineage
 from boreal.rpc import edge
 from boreal.rpc.generated import storage_pb2
 from boreal.types import Lsn, NodeName, VolumeId
-from compute_node.shipping.group_commit import Waves
-from compute_node.shipping.wal_buffer import LogWindow
+from compute_node.shipping.group_commit import GroupCommit
+from compute_node.shipping.wal_buffer import WalBuffer
 
 SLACK_BYTES = MAX_APPEND_BYTES
 """Accepted beyond `full`, because the producer can only pause after its current message."""
@@ -59,24 +59,24 @@ class Outbox:
         lineage: Lineage,
         start: Lsn,
         tracker: DurabilityTracker,
-        window_bytes: int,
+        buffer_bytes: int,
         on_vdl: Callable[[Lsn], None],
-        waves: Waves,
+        group_commit: GroupCommit,
     ) -> None:
         self.volume = volume
         self.lineage = lineage
         self.pgmrpl = Lsn(0)
         self.fenced: StaleEpoch | None = None
-        self.window = LogWindow(start, window_bytes + SLACK_BYTES)
+        self.buffer = WalBuffer(start, buffer_bytes + SLACK_BYTES)
         """Read only; `push` adds to it."""
         self.batch_bytes = Sizes(8, 20)
         """A histogram of the WAL bytes per append."""
-        self._window_bytes = window_bytes
+        self._buffer_bytes = buffer_bytes
         self._tracker = tracker
         self._on_vdl = on_vdl
         self._header = storage_pb2.AppendRequest(volume=edge.volume_ref(volume, lineage.last.epoch))
         self._newest: Batch | None = None
-        self.waves = waves
+        self.group_commit = group_commit
         """Decides when WAL may be sent."""
 
     @property
@@ -92,29 +92,29 @@ class Outbox:
     @property
     def full(self) -> bool:
         """Whether the WAL that is not yet durable fills the buffer."""
-        return self.window.pending_bytes >= self._window_bytes
+        return self.buffer.pending_bytes >= self._buffer_bytes
 
     @property
     def roomy(self) -> bool:
         """Whether the WAL that is not yet durable fills at most half of the buffer."""
-        return self.window.pending_bytes <= self._window_bytes // 2
+        return self.buffer.pending_bytes <= self._buffer_bytes // 2
 
     def push(self, start: Lsn, data: bytes) -> None:
         """Add WAL. Raises StaleEpoch once fenced."""
         if self.fenced is not None:
             raise self.fenced
-        self.window.push(start, data)
-        self.waves.arrived(self.window.end, len(data))
+        self.buffer.push(start, data)
+        self.group_commit.arrived(self.buffer.end, len(data))
 
     def batch(self, at: Lsn) -> Batch:
         """The released WAL from `at` on, up to one append. An empty batch carries only the VDL."""
-        end = min(max(self.waves.end, at), Lsn(at + MAX_APPEND_BYTES))
+        end = min(max(self.group_commit.end, at), Lsn(at + MAX_APPEND_BYTES))
         newest = self._newest
         if newest is not None and newest.start == at and newest.end == end and at < end:
             return newest
         header, vdl = self._header, self.vdl
         header.start_lsn, header.vdl, header.pgmrpl = at, vdl, self.pgmrpl
-        data = self.window.read(at, end)
+        data = self.buffer.read(at, end)
         # The data field is appended by hand (protobuf allows any field order), because a reused
         # message object retains every string it was ever given.
         body = b"".join((header.SerializeToString(), _DATA_TAG, _varint(len(data)), data))
@@ -137,6 +137,6 @@ class Outbox:
 
     def _advance(self, before: Lsn, vdl: Lsn) -> None:
         if vdl > before:
-            self.window.raise_floor(vdl)
+            self.buffer.release(vdl)
             self._on_vdl(vdl)  # first: commits wait for it
-            self.waves.durable(vdl)
+            self.group_commit.durable(vdl)

@@ -20,7 +20,7 @@ from boreal.rpc.generated import control_pb2
 from boreal.types import Lsn, NodeName, VolumeId
 from compute_node.shipping.commit_latency import CommitLatency
 from compute_node.shipping.disk_fault import DiskFault, InjectedDiskFault
-from compute_node.shipping.group_commit import Waves
+from compute_node.shipping.group_commit import GroupCommit
 from compute_node.shipping.link import (
     LinkReport,
     LinkState,
@@ -29,7 +29,7 @@ from compute_node.shipping.link import (
     StorageLink,
 )
 from compute_node.shipping.outbox import Outbox
-from compute_node.shipping.wal_buffer import LogWindow
+from compute_node.shipping.wal_buffer import WalBuffer
 
 __all__ = [
     "LinkReport",
@@ -40,7 +40,7 @@ __all__ = [
     "storage_addresses",
 ]
 
-WINDOW_BYTES = 64 * 1024 * 1024
+BUFFER_BYTES = 64 * 1024 * 1024
 VDL_DELAY_S = 0.02
 """An idle writer sends its final VDL after this delay; a busy one with the next batch."""
 
@@ -75,19 +75,19 @@ class Shipper:
         tracker: DurabilityTracker,
         members: Iterable[StorageAddress],
         on_vdl: Callable[[Lsn], None],
-        window_bytes: int = WINDOW_BYTES,
+        buffer_bytes: int = BUFFER_BYTES,
         timing: LinkTiming = _DEFAULT_TIMING,
     ) -> None:
         self._on_vdl = on_vdl
-        self.window_bytes = window_bytes
+        self.buffer_bytes = buffer_bytes
         self._outbox = Outbox(
             volume=volume,
             lineage=lineage,
             start=start,
             tracker=tracker,
-            window_bytes=window_bytes,
+            buffer_bytes=buffer_bytes,
             on_vdl=self._vdl_advanced,
-            waves=Waves(start, self._kick),
+            group_commit=GroupCommit(start, self._kick),
         )
         self._timing = timing
         self._links: dict[NodeName, StorageLink] = {}
@@ -111,10 +111,10 @@ class Shipper:
                     task.cancel()
         finally:
             self._group = None
-            self._outbox.waves.stop()
+            self._outbox.group_commit.stop()
             if self._vdl_timer is not None:
                 self._vdl_timer.cancel()
-        raise self._outbox.fenced or Internal("the links ended for no reason")
+        raise self._outbox.fenced or Internal("the storage links ended unexpectedly")
 
     def push(self, start: Lsn, data: bytes) -> None:
         """Add WAL that follows `end`; an overlap is compared and skipped.
@@ -124,7 +124,7 @@ class Shipper:
         """
         outbox = self._outbox
         outbox.push(start, data)
-        self._durability.arrived(outbox.window.end, monotonic())
+        self._durability.arrived(outbox.buffer.end, monotonic())
         if outbox.full:
             self._room.clear()
 
@@ -135,14 +135,14 @@ class Shipper:
                 self._links[name].injected_fault = InjectedDiskFault(fault)
 
     @property
-    def window(self) -> LogWindow:
+    def buffer(self) -> WalBuffer:
         """The recent WAL. Read only."""
-        return self._outbox.window
+        return self._outbox.buffer
 
     @property
     def end(self) -> Lsn:
         """The LSN of the next byte to push."""
-        return self._outbox.window.end
+        return self._outbox.buffer.end
 
     @property
     def vdl(self) -> Lsn:
@@ -247,25 +247,25 @@ class Shipper:
         if self._outbox.roomy:
             self._room.set()
         if self._vdl_timer is None:
-            self._tell_vdl_later()
+            self._send_vdl_later()
 
     def _kick(self) -> None:
         for link in self._links.values():
             link.kick()
 
-    def _tell_vdl_later(self) -> None:
+    def _send_vdl_later(self) -> None:
         self._vdl_timer = asyncio.get_running_loop().call_later(
-            VDL_DELAY_S, self._tell_vdl, self._outbox.window.end
+            VDL_DELAY_S, self._send_vdl, self._outbox.buffer.end
         )
 
-    def _tell_vdl(self, end: Lsn) -> None:
+    def _send_vdl(self, end: Lsn) -> None:
         """Send the VDL in an empty append, unless new WAL has arrived that will carry it."""
         self._vdl_timer = None
-        if end == self._outbox.window.end:
-            told = [link.tell_vdl() for link in self._links.values()]
-            if all(told):
+        if end == self._outbox.buffer.end:
+            sent = [link.send_vdl() for link in self._links.values()]
+            if all(sent):
                 return
-        self._tell_vdl_later()
+        self._send_vdl_later()
 
 
 def _by_name(report: LinkReport) -> str:

@@ -8,7 +8,7 @@ from boreal.errors import BelowLogStart, CorruptWal, Internal
 from boreal.types import Lsn, format_lsn
 
 
-class LogWindow:
+class WalBuffer:
     """A ring buffer of the most recent WAL.
 
     Invariant: it holds exactly [start, end), at most its capacity. WAL above the released LSN is
@@ -19,7 +19,7 @@ class LogWindow:
     def __init__(self, start: Lsn, capacity_bytes: int) -> None:
         self._capacity_bytes = capacity_bytes
         self._ring = mmap.mmap(-1, capacity_bytes)
-        self._floor = start
+        self._released = start
         self.start = start
         """The LSN of the oldest byte. Read only."""
         self.end = start
@@ -28,11 +28,11 @@ class LogWindow:
     @property
     def pending_bytes(self) -> int:
         """The bytes that must not be dropped."""
-        return self.end - self._floor
+        return self.end - self._released
 
-    def raise_floor(self, lsn: Lsn) -> None:
+    def release(self, lsn: Lsn) -> None:
         """Allow the WAL below `lsn` to be dropped."""
-        self._floor = max(self._floor, min(lsn, self.end))
+        self._released = max(self._released, min(lsn, self.end))
 
     def push(self, start: Lsn, data: bytes) -> None:
         """Append the part of `data` that is new.
@@ -67,7 +67,7 @@ class LogWindow:
         last = Lsn(min(start + len(data), self.end))
         if first < last and self.read(Lsn(first), last) != data[first - start : last - start]:
             raise CorruptWal(
-                f"other bytes than before were pushed at {format_lsn(first)}; the log is never "
+                f"other bytes than before were pushed at {format_lsn(first)}; the WAL is never "
                 "rewritten by the writer that wrote it",
                 lsn=first,
             )
@@ -76,11 +76,11 @@ class LogWindow:
         """A copy of the bytes [start, end). Raises BelowLogStart if they were dropped."""
         if start < self.start:
             raise BelowLogStart(
-                f"{format_lsn(start)} is below the window's start, {format_lsn(self.start)}",
+                f"{format_lsn(start)} is below the buffer's start, {format_lsn(self.start)}",
                 start_lsn=self.start,
             )
         if not start <= end <= self.end:
-            raise Internal(f"the window ends at {format_lsn(self.end)}, not {format_lsn(end)}")
+            raise Internal(f"the buffer ends at {format_lsn(self.end)}, not {format_lsn(end)}")
         at, until = start % self._capacity_bytes, start % self._capacity_bytes + end - start
         if until <= self._capacity_bytes:
             return self._ring[at:until]

@@ -5,7 +5,7 @@ from __future__ import annotations
 from boreal.types import Lsn
 from compute_node.storage.volume_client import ANY_END
 
-_LIVES_PER_BUNDLE = 2
+_ATTEMPTS_PER_BUNDLE = 2
 
 
 class BundleChoice:
@@ -33,7 +33,7 @@ class BundleChoice:
             return
         self._failures = self._failures + 1 if end == self._tried else 1
         self._tried = end
-        if self._failures >= _LIVES_PER_BUNDLE:
+        if self._failures >= _ATTEMPTS_PER_BUNDLE:
             self.max_end = Lsn(end - 1)
 
     def begin_again(self) -> None:

@@ -12,6 +12,7 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from typing import NamedTuple
 
+from boreal.engines.interface import Engine
 from boreal.errors import (
     CorruptData,
     Internal,
@@ -42,12 +43,12 @@ from boreal.types import (
     VolumeId,
     format_lsn,
 )
-from compute_node.storage.page_stream import PageLane
+from compute_node.storage.page_stream import PageStream
 
 MAX_PAGES_PER_CALL = 1024
 """The limit of GetPagesRequest.count (proto/storage.proto)."""
-MAX_IMPORT_PAGES = 128
-"""Pages per ImportPagesRequest."""
+MAX_IMPORT_BYTES = 1024 * 1024
+"""The limit on the pages in one ImportPagesRequest."""
 _RUNS_A_MESSAGE = 1024
 _CONTENT_CHUNK_BYTES = 1024 * 1024
 _HASHES_A_CALL = 16384
@@ -149,13 +150,16 @@ class StorageClient:
     after its deadline.
     """
 
-    def __init__(self, name: NodeName, addresses: Addresses, deadlines: Deadlines) -> None:
+    def __init__(
+        self, name: NodeName, addresses: Addresses, deadlines: Deadlines, engine: Engine
+    ) -> None:
         self.name = name
         self.addresses = addresses
         self._deadlines = deadlines
+        self._engine = engine
         self._log_channel = open_channel(addresses.log)
         self._pages_channel = open_channel(addresses.pages)
-        self._page_lane = PageLane(name, addresses.page_frames)
+        self._page_stream = PageStream(name, addresses.page_frames, engine.pages.page_bytes)
         self._log = storage_pb2_grpc.StorageLogStub(self._log_channel)
         self._bundles = storage_pb2_grpc.BundlesStub(self._log_channel)
         self._pages = storage_pb2_grpc.StoragePagesStub(self._pages_channel)
@@ -165,7 +169,7 @@ class StorageClient:
         await asyncio.gather(
             self._log_channel.close(grace_s),
             self._pages_channel.close(grace_s),
-            self._page_lane.close(grace_s=grace_s or 0.0),
+            self._page_stream.close(grace_s=grace_s or 0.0),
         )
 
     # --- log ---------------------------------------------------------------------------------
@@ -184,6 +188,7 @@ class StorageClient:
             system_identifier=system_identifier,
             start_lsn=start,
             encrypted=encrypted,
+            engine=self._engine.name,
         )
         with calling(self.name, "CreateVolume"):
             made = await self._log.CreateVolume(request, timeout=self._deadlines.call_s)
@@ -224,18 +229,18 @@ class StorageClient:
         """
         request = storage_pb2.GetLogRequest(volume=volume_ref(*on), start_lsn=start, end_lsn=end)
         log = bytearray()
-        async with _while_it_comes(self.name, "GetLog", within_s) as came:
+        async with _idle_timeout(self.name, "GetLog", within_s) as reset_timeout:
             async for chunk in self._log.GetLog(request, timeout=_STREAM_S):
-                came()
+                reset_timeout()
                 if chunk.start_lsn != start + len(log):
                     raise CorruptData(
-                        f"{self.name} sent log from {format_lsn(chunk.start_lsn)} where "
+                        f"{self.name} sent WAL from {format_lsn(chunk.start_lsn)} where "
                         f"{format_lsn(start + len(log))} was due"
                     )
                 log += chunk.data
         if len(log) != end - start:
             raise CorruptData(
-                f"{self.name} sent {len(log)} bytes of log from {format_lsn(start)}, "
+                f"{self.name} sent {len(log)} bytes of WAL from {format_lsn(start)}, "
                 f"not {end - start}"
             )
         return bytes(log)
@@ -267,7 +272,7 @@ class StorageClient:
             lineage_epoch=lineage_epoch,
             more=_ranges(more),
         )
-        return self._page_lane.get_pages(request, within_s)
+        return self._page_stream.get_pages(request, within_s)
 
     async def digest_pages(
         self,
@@ -321,17 +326,17 @@ class StorageClient:
 
     async def import_pages(self, on: VolumeEpoch, lsn: Lsn, runs: Iterable[PageRun]) -> int:
         """Import a new volume's base pages, valid as of `lsn`. Returns their number."""
-        sent = 0
+        sent, page_bytes = 0, self._engine.pages.page_bytes
 
         def counted() -> Iterator[PageRun]:
             nonlocal sent
             for run in runs:
-                sent += len(run.pages) // PAGE_BYTES
+                sent += len(run.pages) // page_bytes
                 yield run
 
         with calling(self.name, "ImportPages"):
             response = await self._pages.ImportPages(
-                _import_requests(volume_ref(*on), lsn, counted()),
+                _import_requests(volume_ref(*on), lsn, counted(), page_bytes),
                 timeout=self._deadlines.import_s,
             )
         if response.pages != sent:  # an older node reads only one run per message
@@ -412,7 +417,7 @@ class StorageClient:
 
 
 @asynccontextmanager
-async def _while_it_comes(
+async def _idle_timeout(
     peer: NodeName, what: str, within_s: float
 ) -> AsyncIterator[Callable[[], None]]:
     """`calling` for a stream: raises UnknownOutcome if the callback is idle for `within_s`."""
@@ -445,25 +450,22 @@ def _ranges(asked: Iterable[tuple[RelationFork, int, int]]) -> Iterator[storage_
 
 
 def _import_requests(
-    ref: common_pb2.VolumeRef, lsn: Lsn, runs: Iterable[PageRun]
+    ref: common_pb2.VolumeRef, lsn: Lsn, runs: Iterable[PageRun], page_bytes: int
 ) -> Iterator[storage_pb2.ImportPagesRequest]:
-    """Pack runs into messages of up to MAX_IMPORT_PAGES; most new relations are far smaller."""
-    message, room = storage_pb2.ImportPagesRequest(volume=ref, lsn=lsn), MAX_IMPORT_PAGES
+    """Pack runs into messages of up to MAX_IMPORT_BYTES; most new relations are far smaller."""
+    message, room = storage_pb2.ImportPagesRequest(volume=ref, lsn=lsn), MAX_IMPORT_BYTES
     for run in runs:
-        for start in range(0, max(len(run.pages), 1), MAX_IMPORT_PAGES * PAGE_BYTES):
-            pages = run.pages[start : start + MAX_IMPORT_PAGES * PAGE_BYTES]
-            count = len(pages) // PAGE_BYTES
-            if count > room or len(message.more) >= _RUNS_A_MESSAGE:
+        for start in range(0, max(len(run.pages), 1), MAX_IMPORT_BYTES):
+            pages = run.pages[start : start + MAX_IMPORT_BYTES]
+            if len(pages) > room or len(message.more) >= _RUNS_A_MESSAGE:
                 yield message
-                message, room = (
-                    storage_pb2.ImportPagesRequest(volume=ref, lsn=lsn),
-                    MAX_IMPORT_PAGES,
-                )
+                message = storage_pb2.ImportPagesRequest(volume=ref, lsn=lsn)
+                room = MAX_IMPORT_BYTES
             part = message.more.add() if message.HasField("fork") else message
             part.fork.CopyFrom(fork_to_wire(run.relation))
-            part.first_block = run.first + start // PAGE_BYTES
+            part.first_block = run.first + start // page_bytes
             part.pages = pages
-            room -= count
+            room -= len(pages)
     message.last = True
     yield message
 

@@ -39,16 +39,17 @@ MAX_CALLS: Final = 256
 Pages = asyncio.Future[list[bytes | None]]
 
 
-class PageLane:
+class PageStream:
     """Multiplexes GetPages calls to one node over one connection, on one event loop.
 
     The first call connects, and so does the first call after the connection broke.
     """
 
-    def __init__(self, peer: NodeName, address: str) -> None:
+    def __init__(self, peer: NodeName, address: str, page_bytes: int = PAGE_BYTES) -> None:
         """`address` is HOST:PORT."""
         self._peer = peer
         self._address = address
+        self._page_bytes = page_bytes
         self._connection: _Connection | None = None
         self._connecting: asyncio.Task[str] | None = None
         self._closed = False
@@ -101,7 +102,7 @@ class PageLane:
         try:
             async with asyncio.timeout(CONNECT_S):
                 self._connection = await framed_streams.connect(
-                    lambda: _Connection(self._peer), host, int(port)
+                    lambda: _Connection(self._peer, self._page_bytes), host, int(port)
                 )
         except TimeoutError:
             return f"no connection to {self._address} within {CONNECT_S:g} s"
@@ -135,8 +136,8 @@ class _Call:
         if not self.pages.done():
             self.pages.set_exception(error)
 
-    def take(self, answer: storage_pb2.PageAnswer, pages: memoryview) -> None:
-        """Add one response frame."""
+    def take(self, answer: storage_pb2.PageAnswer, pages: memoryview, size: int) -> None:
+        """Add one response frame, whose pages have `size` bytes each."""
         if self.pages.done():
             return
         if answer.WhichOneof("outcome") == "error":
@@ -148,7 +149,7 @@ class _Call:
         come = len(self._pages) + count
         if images.first_block != self._next_block:
             self._corrupt("out of order")
-        elif len(pages) != PAGE_BYTES * count or not count:
+        elif len(pages) != size * count or not count:
             self._corrupt("that are not whole")
         elif come > self._count or (answer.last and come < self._count):
             self._corrupt(f"that are {come}, not {self._count}")
@@ -163,7 +164,7 @@ class _Call:
                 self._pages.append(pages.tobytes() if exists[0] else None)
             else:
                 self._pages += [
-                    pages[at * PAGE_BYTES : (at + 1) * PAGE_BYTES].tobytes() if there else None
+                    pages[at * size : (at + 1) * size].tobytes() if there else None
                     for at, there in enumerate(exists)
                 ]
             if answer.last:
@@ -182,8 +183,9 @@ class _Connection(asyncio.BufferedProtocol):
 
     _transport: asyncio.Transport
 
-    def __init__(self, peer: NodeName) -> None:
+    def __init__(self, peer: NodeName, page_bytes: int) -> None:
         self._peer = peer
+        self._page_bytes = page_bytes
         self._frames = FrameBuffer()
         self._calls: dict[int, _Call] = {}
         self._last_number = 0
@@ -202,7 +204,7 @@ class _Connection(asyncio.BufferedProtocol):
         elif self._stuck:
             call.fail(NotNow(f"{self._peer} does not take the requests it has been sent"))
         elif len(self._calls) >= MAX_CALLS:
-            call.fail(NotNow(f"{MAX_CALLS} calls to {self._peer} are under way already"))
+            call.fail(NotNow(f"{MAX_CALLS} calls to {self._peer} are already in flight"))
         else:
             self._calls[number] = call
             within_ms = max(round(within_s * 1000), 1)
@@ -269,7 +271,7 @@ class _Connection(asyncio.BufferedProtocol):
             return  # the call was cancelled while this was in transit
         if answer.last:
             del self._calls[number]
-        call.take(answer, pages)
+        call.take(answer, pages, self._page_bytes)
 
     def connection_lost(self, exc: Exception | None) -> None:
         """Fail the calls in flight."""
@@ -283,3 +285,6 @@ class _Connection(asyncio.BufferedProtocol):
     def resume_writing(self) -> None:
         """The node reads again."""
         self._stuck = False
+
+
+PageLane = PageStream  # TEMPORARY

@@ -35,13 +35,13 @@ from boreal.observability import logs
 from boreal.observability.histogram import Durations
 from boreal.types import NodeName
 from compute_node.storage.client import StorageClient
-from compute_node.storage.patience import Outlook
+from compute_node.storage.retry_state import RetryState
 
 AVOID_S = 5.0
 """A node that failed is asked last for this long."""
 PROBE_EVERY = 64
 """One read in this many goes first to a node that is not the fastest."""
-ANOTHER_MAY_SERVE = (
+NODE_LOCAL_ERRORS = (
     Unreachable,
     UnknownOutcome,
     UnknownVolume,
@@ -61,13 +61,13 @@ _SMOOTHING = 0.2
 _RECENT = 128
 """The hedge delay comes from this many recent reads, and is recomputed every _DELAY_EVERY."""
 _DELAY_EVERY = 16
-_MOST_AT_ONCE = 3
+_MAX_CONCURRENT = 3
 """Concurrent attempts per read. Two nodes share a zone and may hang together."""
-_LONGEST_ATTEMPT_S = 60.0
+_MAX_ATTEMPT_S = 60.0
 """A node that does not answer in this time will not answer later either."""
 _NEVER = float("-inf")
 _FIRST_PAUSE_S = 0.02
-_LONGEST_PAUSE_S = 1.0
+_MAX_PAUSE_S = 1.0
 
 _log = logs.Log()
 _T = TypeVar("_T")
@@ -81,27 +81,27 @@ class NodeHealth(NamedTuple):
     latency_s: float = 0.0
     """Exponentially smoothed; 0 until the first answer, so that a new node is tried at once."""
     failed_at: float = _NEVER
-    under_way: int = 0
+    in_flight: int = 0
     """Calls in flight."""
 
     @property
     def expected_s(self) -> float:
         """The expected latency of another call, queued behind those in flight."""
-        return self.latency_s * (1 + self.under_way)
+        return self.latency_s * (1 + self.in_flight)
 
     def asked(self) -> NodeHealth:
         """The state after a call starts."""
-        return NodeHealth(self.latency_s, self.failed_at, self.under_way + 1)
+        return NodeHealth(self.latency_s, self.failed_at, self.in_flight + 1)
 
     def ended(self) -> NodeHealth:
         """The state after a call ends, with any outcome."""
-        return NodeHealth(self.latency_s, self.failed_at, self.under_way - 1)
+        return NodeHealth(self.latency_s, self.failed_at, self.in_flight - 1)
 
     def answered(self, latency_s: float) -> NodeHealth:
         """The state after an answer that took `latency_s`."""
         known = self.latency_s
         smoothed = latency_s if known == 0.0 else known + _SMOOTHING * (latency_s - known)
-        return NodeHealth(latency_s=smoothed, under_way=self.under_way)
+        return NodeHealth(latency_s=smoothed, in_flight=self.in_flight)
 
     def waited_for(self, so_far_s: float) -> NodeHealth:
         """The state after waiting `so_far_s` without an answer: a lower bound on latency."""
@@ -125,7 +125,7 @@ def order_nodes(health: Mapping[NodeName, NodeHealth], *, now: float, turn: int)
     good, bad = [], []
     for name, known in health.items():
         if now - known.failed_at >= AVOID_S:
-            good.append((known.expected_s, known.under_way, name))
+            good.append((known.expected_s, known.in_flight, name))
         else:
             bad.append((known.failed_at, 0, name))
     good.sort()
@@ -141,10 +141,10 @@ class Hedging:
 
     first_s: float = 0.05
     """The delay until there are enough samples."""
-    least_s: float = 0.005
-    most_s: float = 0.5
+    min_s: float = 0.005
+    max_s: float = 0.5
     quantile: float = 0.95
-    """The delay is this quantile of recent latencies, between `least_s` and `most_s`."""
+    """The delay is this quantile of recent latencies, between `min_s` and `max_s`."""
     share: float = 0.1
     """Hedged reads per read. More would add load when all nodes are slow."""
     burst: int = 64
@@ -171,7 +171,7 @@ class HedgeBudget:
         if self._answers % _DELAY_EVERY == 0:
             ordered = sorted(self._latencies)
             usual_s = ordered[int(rule.quantile * (len(ordered) - 1))]
-            self.delay_s = min(max(usual_s, rule.least_s), rule.most_s)
+            self.delay_s = min(max(usual_s, rule.min_s), rule.max_s)
 
     def spend(self) -> bool:
         """Take a token for one hedged read, if there is one."""
@@ -183,7 +183,7 @@ class HedgeBudget:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Patience:
+class ReadTimeouts:
     """Timeouts of one kind of read."""
 
     attempt_s: float
@@ -206,12 +206,12 @@ class ReadPath:
     slow, a read only ends when it is cancelled.
     """
 
-    def __init__(self, patience: Patience, clock: Callable[[], float]) -> None:
-        self._patience = patience
+    def __init__(self, timeouts: ReadTimeouts, clock: Callable[[], float]) -> None:
+        self._timeouts = timeouts
         self._clock = clock
         self._health: dict[NodeName, NodeHealth] = {}
         self._turn = 0
-        self.hedges = HedgeBudget(patience.hedging) if patience.hedging else None
+        self.hedges = HedgeBudget(timeouts.hedging) if timeouts.hedging else None
         self.answers = Durations()
         """Latencies of successful attempts."""
         self.failures = 0
@@ -230,20 +230,20 @@ class ReadPath:
         A `vital` read, whose failure would end the server, waits for unreachable nodes and is
         hedged to all nodes without a rate limit.
         """
-        outlook = Outlook(vital=vital, now=self._clock())
-        attempt_s = self._patience.attempt_s
+        retries = RetryState(vital=vital, now=self._clock())
+        attempt_s = self._timeouts.attempt_s
         pause_s = _FIRST_PAUSE_S
         reasons: dict[NodeName, BorealError] = {}
         while True:
             one = _Round(self, self.order(clients), clients, ask, attempt_s, vital=vital)
             try:
                 return await one.run()
-            except _NobodyServed:
+            except _AllFailed:
                 reasons |= one.errors
             now = self._clock()
             for name, error in one.errors.items():
-                outlook.failed(name, error, now)
-            if outlook.hopeless_for_s(now + pause_s) >= self._patience.total_s:
+                retries.failed(name, error, now)
+            if retries.stalled_for_s(now + pause_s) >= self._timeouts.total_s:
                 raise QuorumUnavailable(
                     f"no storage node served {what}, nor will within moments. "
                     + "; ".join(f"{name}: {e.code}: {e.message}" for name, e in reasons.items()),
@@ -251,8 +251,8 @@ class ReadPath:
                     needed=1,
                 )
             await asyncio.sleep(pause_s)
-            attempt_s = min(2 * attempt_s, _LONGEST_ATTEMPT_S)
-            pause_s = min(2 * pause_s, _LONGEST_PAUSE_S)
+            attempt_s = min(2 * attempt_s, _MAX_ATTEMPT_S)
+            pause_s = min(2 * pause_s, _MAX_PAUSE_S)
 
     def health(self, name: NodeName) -> NodeHealth:
         """The state of one node."""
@@ -304,7 +304,7 @@ class ReadPath:
             self._health[name] = change(self._health[name])
 
 
-class _NobodyServed(Exception):
+class _AllFailed(Exception):
     pass
 
 
@@ -320,7 +320,7 @@ class _Round(Generic[_T]):
         order: list[NodeName],
         clients: Mapping[NodeName, StorageClient],
         ask: Ask[_T],
-        chance_s: float,
+        attempt_s: float,
         *,
         vital: bool,
     ) -> None:
@@ -328,11 +328,11 @@ class _Round(Generic[_T]):
         self._to_ask = deque(order)
         self._clients = clients
         self._ask = ask
-        self._chance_s = chance_s
-        # This lets a new attempt start every `chance_s` without exceeding _MAX_CONCURRENT.
-        self._within_s = chance_s * (_MOST_AT_ONCE if path.hedges else 1)
+        self._attempt_s = attempt_s
+        # This lets a new attempt start every `attempt_s` without exceeding _MAX_CONCURRENT.
+        self._within_s = attempt_s * (_MAX_CONCURRENT if path.hedges else 1)
         self._vital = vital
-        self._most_at_once = len(order) if vital else _MOST_AT_ONCE
+        self._max_concurrent = len(order) if vital else _MAX_CONCURRENT
         self._loop = asyncio.get_running_loop()
         self._outcome: asyncio.Future[_T] = self._loop.create_future()
         self._asked_last = self._loop.time()
@@ -344,20 +344,20 @@ class _Round(Generic[_T]):
     async def run(self) -> _T:
         """The first good answer, or _AllFailed. Leaves nothing running."""
         try:
-            self._go_on()
+            self._advance()
             return await self._outcome
         finally:
             await self._end()
 
-    def _go_on(self) -> None:
+    def _advance(self) -> None:
         """Make sure that an attempt is running, and arm the hedge timer."""
         if not self._running and not self._start_next():
-            self._outcome.set_exception(_NobodyServed())
+            self._outcome.set_exception(_AllFailed())
             return
         hedges = self._path.hedges
-        if hedges and self._to_ask and len(self._running) < self._most_at_once:
+        if hedges and self._to_ask and len(self._running) < self._max_concurrent:
             delay_s = hedges.delay_s
-            self._hedge = self._loop.call_later(delay_s, self._late, hedges, delay_s)
+            self._hedge = self._loop.call_later(delay_s, self._on_hedge_timer, hedges, delay_s)
 
     def _start_next(self) -> bool:
         """Start an attempt on the next node; False if none is left."""
@@ -369,27 +369,27 @@ class _Round(Generic[_T]):
                 self._asked_last = self._loop.time()
                 call = asyncio.ensure_future(self._ask(client, self._within_s))
                 self._running[call] = (name, asked_at)
-                call.add_done_callback(self._came)
+                call.add_done_callback(self._on_done)
                 return True
         return False
 
-    def _late(self, hedges: HedgeBudget, delay_s: float) -> None:
+    def _on_hedge_timer(self, hedges: HedgeBudget, delay_s: float) -> None:
         """The hedge timer fired."""
         for name, _ in self._running.values():
             self._path.waited_for(name, delay_s)
-        had_its_chance = self._loop.time() - self._asked_last >= self._chance_s
-        if had_its_chance or self._vital or hedges.spend():  # else retry after the next delay
+        timed_out = self._loop.time() - self._asked_last >= self._attempt_s
+        if timed_out or self._vital or hedges.spend():  # else retry after the next delay
             self._to_ask = deque(self._path.rank(self._to_ask))
             self._start_next()
-        self._go_on()
+        self._advance()
 
-    def _came(self, call: asyncio.Future[_T]) -> None:
+    def _on_done(self, call: asyncio.Future[_T]) -> None:
         """An attempt has finished."""
         error = None if call.cancelled() else call.exception()  # retrieved, or asyncio logs it
         if call not in self._running:
             return  # another attempt won
         name, asked_at = self._running.pop(call)
-        if isinstance(error, ANOTHER_MAY_SERVE):
+        if isinstance(error, NODE_LOCAL_ERRORS):
             self._path.failed(name, error)
             self.errors[name] = error
         elif error is None and not call.cancelled():
@@ -398,9 +398,9 @@ class _Round(Generic[_T]):
             self._path.ended(name)
         if self._outcome.done():
             return
-        if isinstance(error, ANOTHER_MAY_SERVE):
+        if isinstance(error, NODE_LOCAL_ERRORS):
             self._stop_hedge()
-            self._go_on()
+            self._advance()
         elif error is not None:
             self._outcome.set_exception(error)
         elif call.cancelled():

@@ -9,7 +9,6 @@ import asyncio
 import time
 from collections.abc import Callable, Mapping
 
-from boreal.engines.postgres.wal import last_record_end
 from boreal.errors import (
     BorealError,
     CorruptData,
@@ -33,7 +32,7 @@ _FIRST_TAIL_BYTES = 64 * 1024
 
 
 async def recover(
-    fleet: VolumeClient,
+    storage: VolumeClient,
     epoch: Epoch,
     *,
     on_fenced: Callable[[float], None] | None = None,
@@ -48,45 +47,45 @@ async def recover(
     The plan is made once and then only executed. A second plan under the same epoch might truncate
     elsewhere, giving two histories one epoch. A caller that aborts needs a new epoch.
     """
-    answers = await _fence(fleet, epoch)
+    answers = await _fence(storage, epoch)
     if on_fenced is not None:
         silent_s = [answer.writer_silent_s for answer in answers.values()]
         on_fenced(former_holds_until(clock(), silent_s))
-    plan = await _plan(fleet, epoch, _states(answers))
+    plan = await _plan(storage, epoch, _states(answers))
     _log.info("recovery planned", epoch=epoch, end=format_lsn(plan.end), source=plan.source)
-    await _carry_out(fleet, plan)
+    await _carry_out(storage, plan)
     return plan
 
 
 async def _plan(
-    fleet: VolumeClient, epoch: Epoch, answers: dict[NodeName, SegmentState]
+    storage: VolumeClient, epoch: Epoch, answers: dict[NodeName, SegmentState]
 ) -> RecoveryPlan:
     while True:
         try:
             source = choose_source(SIX_WAY, epoch, answers)
-            end = await find_log_end(fleet, source, answers[source])
+            end = await find_log_end(storage, source, answers[source])
             return plan_recovery(SIX_WAY, epoch, answers, end)
         except (CorruptData, Unreachable, UnknownOutcome) as error:
             # Treat the node as silent. If the others still form a write quorum, one of them holds
             # all acknowledged WAL.
-            _log.warning("this node's log cannot be taken over", node=source, reason=error.message)
+            _log.warning("cannot recover from this node's WAL", node=source, reason=error.message)
             del answers[source]
         except QuorumUnavailable as error:
             _log.warning("waiting for storage nodes", reason=error.message)
             await asyncio.sleep(_RETRY_S)
-            answers = _states(await _fence(fleet, epoch))
+            answers = _states(await _fence(storage, epoch))
 
 
-async def _fence(fleet: VolumeClient, epoch: Epoch) -> dict[NodeName, SegmentPosition]:
+async def _fence(storage: VolumeClient, epoch: Epoch) -> dict[NodeName, SegmentPosition]:
     while True:
         try:
-            return await fleet.fence(epoch)
+            return await storage.fence(epoch)
         except QuorumUnavailable as error:
             _log.warning("waiting for storage nodes to fence", reason=error.message)
             await asyncio.sleep(_RETRY_S)
 
 
-async def find_log_end(fleet: VolumeClient, source: NodeName, state: SegmentState) -> Lsn:
+async def find_log_end(storage: VolumeClient, source: NodeName, state: SegmentState) -> Lsn:
     """The end of the last complete record in `source`'s WAL (T in `boreal.quorum`).
 
     Reads a growing tail until it holds a complete record, as a record can be of any length.
@@ -94,7 +93,9 @@ async def find_log_end(fleet: VolumeClient, source: NodeName, state: SegmentStat
     tail = _FIRST_TAIL_BYTES
     while True:
         start = Lsn(max(state.start, state.scl - tail) // PAGE_BYTES * PAGE_BYTES)
-        end = last_record_end(await _read(fleet, source, start, state.scl), start)
+        end = storage.engine.log.last_record_end(
+            await _read(storage, source, start, state.scl), start
+        )
         if end is not None:
             return end
         if start == state.start:
@@ -104,24 +105,24 @@ async def find_log_end(fleet: VolumeClient, source: NodeName, state: SegmentStat
         tail *= 4
 
 
-async def _read(fleet: VolumeClient, source: NodeName, start: Lsn, end: Lsn) -> bytes:
+async def _read(storage: VolumeClient, source: NodeName, start: Lsn, end: Lsn) -> bytes:
     pieces = range(start, end, MAX_READ_LOG_BYTES)
     return b"".join(
         [
-            await fleet.read_log(Lsn(at), Lsn(min(at + MAX_READ_LOG_BYTES, end)), node=source)
+            await storage.read_log(Lsn(at), Lsn(min(at + MAX_READ_LOG_BYTES, end)), node=source)
             for at in pieces
         ]
     )
 
 
-async def _carry_out(fleet: VolumeClient, plan: RecoveryPlan) -> None:
+async def _carry_out(storage: VolumeClient, plan: RecoveryPlan) -> None:
     """Have the nodes adopt the lineage, and wait until a write quorum holds all of its WAL.
 
     After adopting, a node that lags catches up from its peers.
     """
     while True:
         try:
-            states = _states(await fleet.adopt(plan.lineage))
+            states = _states(await storage.adopt(plan.lineage))
         except QuorumUnavailable as error:
             _log.warning("waiting for storage nodes to adopt", reason=error.message)
             await asyncio.sleep(_RETRY_S)
@@ -131,10 +132,10 @@ async def _carry_out(fleet: VolumeClient, plan: RecoveryPlan) -> None:
         for _ in range(int(1 / _POLL_S)):
             await asyncio.sleep(_POLL_S)
             try:
-                if plan.carried_out(SIX_WAY, _states(await fleet.positions())):
+                if plan.carried_out(SIX_WAY, _states(await storage.positions())):
                     return
             except BorealError as error:
-                _log.info("positions not to be had", reason=error.message)
+                _log.info("could not read the nodes' positions", reason=error.message)
 
 
 def _states(positions: Mapping[NodeName, SegmentPosition]) -> dict[NodeName, SegmentState]:

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import Any, NamedTuple, TypeVar
 
+from boreal.engines import POSTGRES, lookup
 from boreal.errors import (
     BorealError,
     MalformedRequest,
@@ -41,9 +42,9 @@ from compute_node.storage.client import (
     StorageClient,
     VolumeEpoch,
 )
-from compute_node.storage.read_path import Ask, Hedging, Patience, ReadPath
+from compute_node.storage.read_path import Ask, Hedging, ReadPath, ReadTimeouts
 
-LOG_OF_ONE_NODE_S = 5.0
+SINGLE_NODE_LOG_TIMEOUT_S = 5.0
 MAX_READ_LOG_BYTES = 16 * 1024 * 1024
 """`read_log` holds its result in memory."""
 
@@ -59,11 +60,11 @@ _Call = Callable[[StorageClient], Coroutine[Any, Any, _T]]
 class VolumeClientLimits:
     """Timeouts of a VolumeClient."""
 
-    pages: Patience
+    pages: ReadTimeouts
     """Single pages, for which a query is waiting."""
-    windows: Patience
+    ranges: ReadTimeouts
     """Page ranges. Mostly prefetches, so a hedged read costs more and gains less."""
-    bulk: Patience
+    bulk: ReadTimeouts
     """Other single-node reads: WAL, relation sizes, bundle contents."""
     changes: Deadlines
 
@@ -78,14 +79,14 @@ class BundlePut:
 
 
 DEFAULT_LIMITS = VolumeClientLimits(
-    pages=Patience(attempt_s=1.0, total_s=30.0, hedging=Hedging()),
-    windows=Patience(
-        attempt_s=2.0, total_s=30.0, hedging=Hedging(first_s=0.1, least_s=0.03, share=0.05)
+    pages=ReadTimeouts(attempt_s=1.0, total_s=30.0, hedging=Hedging()),
+    ranges=ReadTimeouts(
+        attempt_s=2.0, total_s=30.0, hedging=Hedging(first_s=0.1, min_s=0.03, share=0.05)
     ),
-    bulk=Patience(
+    bulk=ReadTimeouts(
         attempt_s=10.0,
         total_s=60.0,
-        hedging=Hedging(first_s=1.0, least_s=0.5, most_s=5.0, share=0.05, burst=16),
+        hedging=Hedging(first_s=1.0, min_s=0.5, max_s=5.0, share=0.05, burst=16),
     ),
     changes=Deadlines(),
 )
@@ -115,11 +116,14 @@ class VolumeClient:
         volume: VolumeId,
         epoch: Epoch,
         *,
+        engine: str = POSTGRES,
         rule: QuorumRule = SIX_WAY,
         limits: VolumeClientLimits = DEFAULT_LIMITS,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
         self._on = VolumeEpoch(volume, epoch)
+        self.engine = lookup(engine)
+        """The volume's WAL and page formats."""
         self._rule = rule
         self._limits = limits
         self._nodes: tuple[control_pb2.StorageNode, ...] = ()
@@ -129,7 +133,7 @@ class VolumeClient:
         self._lineage_epoch = Epoch(0)
         self.page_reads = ReadPath(limits.pages, clock)
         # Separate statistics: the latency of a range says nothing about that of a page.
-        self.window_reads = ReadPath(limits.windows, clock)
+        self.range_reads = ReadPath(limits.ranges, clock)
         self.bulk_reads = ReadPath(limits.bulk, clock)
         self._background: set[asyncio.Task[Any]] = set()
 
@@ -180,7 +184,9 @@ class VolumeClient:
                 self._spawn(client.close(grace_s=self._limits.changes.call_s))
         for name, addresses in wanted.items():
             if name not in self._clients:
-                client = self._clients[name] = StorageClient(name, addresses, self._limits.changes)
+                client = self._clients[name] = StorageClient(
+                    name, addresses, self._limits.changes, self.engine
+                )
                 if addresses.pages:
                     self.with_pages[name] = client
 
@@ -232,7 +238,7 @@ class VolumeClient:
                 within_s=within_s,
             )
 
-        path = self.page_reads if count == 1 else self.window_reads
+        path = self.page_reads if count == 1 else self.range_reads
         what = Run(relation, first, count)
         return await self._read(path, what, ask, node, pages=True, vital=vital)
 
@@ -253,7 +259,7 @@ class VolumeClient:
             )
 
         what = f"{len(runs)} runs of pages"
-        pages = iter(await self._read(self.window_reads, what, ask, None, pages=True))
+        pages = iter(await self._read(self.range_reads, what, ask, None, pages=True))
         return [list(islice(pages, blocks)) for _, _, blocks in runs]
 
     async def list_relations(
@@ -277,15 +283,17 @@ class VolumeClient:
         """
         if not 0 < end - start <= MAX_READ_LOG_BYTES:
             raise OversizeRequest(
-                f"{end - start} bytes of log asked for; 1 to {MAX_READ_LOG_BYTES} are read at once",
+                f"{end - start} bytes of WAL asked for; 1 to {MAX_READ_LOG_BYTES} are read at once",
                 limit_bytes=MAX_READ_LOG_BYTES,
             )
 
         def ask(client: StorageClient, within_s: float) -> Coroutine[Any, Any, bytes]:
             return client.read_log(self._on, start, end, within_s=within_s)
 
-        what = f"log from {format_lsn(start)}"
-        return await self._read(self.bulk_reads, what, ask, node, within_s=LOG_OF_ONE_NODE_S)
+        what = f"WAL from {format_lsn(start)}"
+        return await self._read(
+            self.bulk_reads, what, ask, node, within_s=SINGLE_NODE_LOG_TIMEOUT_S
+        )
 
     async def get_content(self, sha256: bytes) -> bytes:
         """One file's content from a bundle, checked against its hash."""
@@ -476,7 +484,7 @@ class VolumeClient:
             return await path.read(clients, what, ask, vital=vital)
         client = clients.get(node)
         if client is None:
-            raise Unreachable(f"{node} is not one of the fleet: {', '.join(clients)}")
+            raise Unreachable(f"{node} is not one of the storage nodes: {', '.join(clients)}")
         return await ask(client, within_s or self._limits.bulk.total_s)
 
     async def _ask_all(

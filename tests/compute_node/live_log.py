@@ -21,15 +21,15 @@ from boreal.rpc.generated import compute_pb2, compute_pb2_grpc
 from boreal.types import Epoch, InstanceName, Lsn, VolumeId
 from compute_node.engines.postgres.walsender.follower import Follower, Progress
 from compute_node.engines.postgres.walsender.log_source import LogSource, view_log
-from compute_node.shipping.publisher import Publisher
-from compute_node.shipping.wal_buffer import LogWindow
+from compute_node.engines.postgres.walsender.publisher import Publisher
+from compute_node.shipping.wal_buffer import WalBuffer
 from compute_node.storage.volume_client import VolumeClient
 from tests.compute_node.fleet_node import LOG_START, FleetNode, positions_of_all, running
 from tests.support.waiting import TIMEOUT_S
 from tests.support.wal_builder import WalBuilder, body
 
 VOLUME = VolumeId("v")
-WINDOW_BYTES = 32 * 1024 * 1024
+BUFFER_BYTES = 32 * 1024 * 1024
 
 
 async def until(condition: Callable[[], bool]) -> None:
@@ -73,7 +73,7 @@ class LiveWriter(compute_pb2_grpc.ComputeServicer):
     ) -> None:
         self.log = log
         self.epoch = Epoch(epoch)
-        self.window = LogWindow(start, WINDOW_BYTES)
+        self.window = WalBuffer(start, BUFFER_BYTES)
         self.publisher = Publisher(
             VOLUME, self.epoch, start, self.window, on_report=self._count_report, **clock
         )
@@ -89,7 +89,7 @@ class LiveWriter(compute_pb2_grpc.ComputeServicer):
         while self.window.end < end:
             upto = min(end, self.window.end + 1024 * 1024)
             self.window.push(self.window.end, self.log.bytes_at(self.window.end, upto))
-            self.window.raise_floor(self.window.end)
+            self.window.release(self.window.end)
         return end
 
     def commit(self, *lengths: int) -> Lsn:

@@ -17,8 +17,8 @@ from boreal.errors import OversizeRequest
 from boreal.quorum import Lineage, RecoveryPlan
 from boreal.rpc.generated import storage_pb2
 from boreal.types import KEPT_BUNDLES, Epoch, Lsn, NodeName, Timeline
-from compute_node.engines.postgres.bundles.unlogged_keeping import (
-    MOST_BYTES,
+from compute_node.engines.postgres.bundles.unlogged_transfer import (
+    MAX_BYTES,
     appendix,
     check_size,
     without_appendix,
@@ -92,7 +92,7 @@ def test_a_storage_node_collects_it_with_its_bundle(tmp_path: Path) -> None:
 
 
 def test_what_is_too_much_is_refused_with_a_remedy() -> None:
-    most = Unlogged(files=(), size_bytes=MOST_BYTES, has_content=True)
+    most = Unlogged(files=(), size_bytes=MAX_BYTES, has_content=True)
     check_size(most)
     with pytest.raises(OversizeRequest, match=r"129 MiB.*SET LOGGED"):
-        check_size(replace(most, size_bytes=MOST_BYTES + (1 << 20)))
+        check_size(replace(most, size_bytes=MAX_BYTES + (1 << 20)))

@@ -9,13 +9,13 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from boreal.types import InstanceName, Lsn
-from compute_node.shipping.applied import SILENT_S, STUCK_S, Applied
+from compute_node.engines.postgres.walsender.remote_apply import SILENT_S, STUCK_S, RemoteApply
 
 ONE, TWO = InstanceName("db-2"), InstanceName("db-3")
 
 
 def hear(
-    applied: Applied,
+    applied: RemoteApply,
     name: InstanceName,
     replay: int,
     *,
@@ -27,11 +27,11 @@ def hear(
 
 
 def test_without_a_reader_what_is_durable_is_applied() -> None:
-    assert Applied().upto(Lsn(700), 0.0) == 700
+    assert RemoteApply().upto(Lsn(700), 0.0) == 700
 
 
 def test_the_least_of_the_readers_counts() -> None:
-    applied = Applied()
+    applied = RemoteApply()
     hear(applied, ONE, 100, durable=100)
     hear(applied, TWO, 100, durable=100)
     hear(applied, ONE, 300, durable=300)
@@ -41,7 +41,7 @@ def test_the_least_of_the_readers_counts() -> None:
 
 
 def test_a_reader_that_joins_holds_nobody_up_before_it_serves() -> None:
-    applied = Applied()
+    applied = RemoteApply()
     hear(applied, ONE, 0, durable=100)
     hear(applied, ONE, 60, durable=200)
     assert applied.upto(Lsn(200), 0.0) == 200
@@ -50,7 +50,7 @@ def test_a_reader_that_joins_holds_nobody_up_before_it_serves() -> None:
 
 
 def test_a_lost_reader_is_waited_for_three_seconds_and_then_has_to_catch_up() -> None:
-    applied = Applied()
+    applied = RemoteApply()
     hear(applied, ONE, 100, durable=100)
     assert applied.upto(Lsn(200), SILENT_S) == 100
     assert applied.upto(Lsn(200), SILENT_S + 0.1) == 200
@@ -61,7 +61,7 @@ def test_a_lost_reader_is_waited_for_three_seconds_and_then_has_to_catch_up() ->
 
 
 def test_a_reader_whose_replay_is_stuck_is_not_waited_for_for_ever() -> None:
-    applied = Applied()
+    applied = RemoteApply()
     hear(applied, ONE, 100, durable=100)
     hear(applied, ONE, 100, durable=200, lag_s=STUCK_S)
     assert applied.upto(Lsn(200), 0.0) == 100
@@ -82,7 +82,7 @@ _REPORT = st.tuples(
 def test_nothing_is_applied_that_a_reader_in_service_lacks(
     reports: list[tuple[InstanceName, int, int, float]],
 ) -> None:
-    applied, durable, now = Applied(), 100, 0.0
+    applied, durable, now = RemoteApply(), 100, 0.0
     replay = {ONE: 100, TWO: 100}
     heard: dict[InstanceName, float] = {}
     for name in replay:

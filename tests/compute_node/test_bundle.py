@@ -30,11 +30,11 @@ from boreal.types import (
 from compute_node.engines.postgres.bundles.bundle import Bundle, batches, restore
 from compute_node.engines.postgres.bundles.files import PIECE_BYTES, collect_files
 from compute_node.storage.client import BundleFile, BundleManifest
-from compute_node.storage.read_path import Patience
+from compute_node.storage.read_path import ReadTimeouts
 from compute_node.storage.volume_client import DEFAULT_LIMITS, VolumeClient, VolumeClientLimits
 from tests.compute_node.fleet_node import LOG_START, FleetNode, running
 
-LIMITS = replace(DEFAULT_LIMITS, bulk=Patience(attempt_s=2.0, total_s=0.5))
+LIMITS = replace(DEFAULT_LIMITS, bulk=ReadTimeouts(attempt_s=2.0, total_s=0.5))
 ENGINE = PostgresBinaries(home=Path("/nowhere"), account=Account.current())
 PAGE = b"\x5a" * PAGE_BYTES
 HEAP = RelationFork(1663, 5, 16384, Fork.MAIN)

@@ -10,45 +10,41 @@ from typing import Any
 
 import pytest
 
-from boreal.errors import BadUsage
 from compute_node.engines.postgres.server.catalog import (
-    State,
-    bring_up,
-    check,
+    CatalogVersion,
     database_sql,
+    migrate,
     role_sql,
+    stored_version,
     volume_sql,
 )
 from tests.support.own_sessions import own_sessions
 from tests.support.prepared_postgres import prepared_postgres
 from tests.support.stock_postgres import StockPostgres, stock_postgres
 
-NOW = State(number=5, with_module=True)
+NOW = CatalogVersion()
 
 
-def test_the_comment_tells_the_state() -> None:
-    for state in (NOW, State(number=12)):
-        assert State.read(str(state)) == state
-    assert State.read(None) == State.read("a user's words") == State()
+@pytest.mark.parametrize(
+    ("comment", "migrated"),
+    [
+        (None, 5),
+        ("a user's words", 5),
+        ("Boreal itself; catalogs 2 with module", 5),
+        ("Boreal itself; catalogs 5", 5),
+        ("Boreal itself; catalogs 99", 99),
+    ],
+)
+def test_versions_that_need_a_migration(comment, migrated):
+    version = CatalogVersion.parse(comment)
+    assert version != version.migrated()
+    assert str(version.migrated()) == f"Boreal itself; catalogs {migrated} with module"
 
 
-def test_what_a_volume_lacks() -> None:
-    assert State().wanted(module=True) == NOW
-    assert State().wanted(module=False) == State(number=5)
-    assert State(number=5).wanted(module=True) == NOW
-    assert State(number=2, with_module=True).wanted(module=True) == NOW
-    assert NOW.wanted(module=True) is None
-
-
-def test_what_a_newer_release_made_stays() -> None:
-    newer = State(number=99, with_module=True)
-    assert newer.wanted(module=True) is None
-    assert State(number=99).wanted(module=True) == newer
-
-
-def test_rights_that_need_the_module_are_not_served_without() -> None:
-    with pytest.raises(BadUsage, match="apt-get install gcc"):
-        NOW.wanted(module=False)
+@pytest.mark.parametrize("number", [5, 99])
+def test_a_current_or_newer_version_is_left_alone(number):
+    version = CatalogVersion.parse(f"Boreal itself; catalogs {number} with module")
+    assert version == version.migrated()
 
 
 EARLIER = """
@@ -96,10 +92,10 @@ async def test_a_volume_of_an_earlier_release_gets_what_a_new_one_has() -> None:
             session.execute("create database theirs owner boreal")
         async with own_sessions(postgres) as server:
             leave_half_done(postgres)
-            assert await check(server, module=True) == NOW
+            assert await stored_version(server) != NOW
             for _ in range(2):
-                await bring_up(server, module=True)
-                assert await check(server, module=True) is None
+                await migrate(server)
+                assert await stored_version(server) == NOW
                 postgres.run("comment on role boreal_admin is null")
         postgres.run("create database later template template0")
         for database in ("postgres", "theirs", "later", "template1"):

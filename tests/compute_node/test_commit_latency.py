@@ -23,7 +23,7 @@ def test_arrivals_are_timed_until_the_vdl_passes_them() -> None:
 
 def test_with_too_many_under_way_further_ones_are_not_timed() -> None:
     durability = CommitLatency()
-    for end in range(1, commit_latency.MOST_MARKS + 10):
+    for end in range(1, commit_latency.MAX_PENDING + 10):
         durability.arrived(Lsn(end), 0.0)
-    durability.durable(Lsn(commit_latency.MOST_MARKS + 10), 1.0)
-    assert durability.took.reading().observations == commit_latency.MOST_MARKS
+    durability.durable(Lsn(commit_latency.MAX_PENDING + 10), 1.0)
+    assert durability.took.reading().observations == commit_latency.MAX_PENDING

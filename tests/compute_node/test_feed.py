@@ -22,7 +22,7 @@ from boreal.quorum import Lineage
 from boreal.types import PAGE_BYTES, Epoch, Lsn, Timeline, parse_lsn, wal_segment_start
 from compute_node.engines.postgres.server import protocol
 from compute_node.engines.postgres.server.replication_client import TimelineEnd, WalStream
-from compute_node.engines.postgres.walsender.server import Feed
+from compute_node.engines.postgres.walsender.server import WalSender
 from compute_node.engines.postgres.walsender.session import (
     MAX_DATA_BYTES,
     timeline_after,
@@ -95,7 +95,7 @@ def replayed(standby: StockPostgres) -> Lsn:
     return lsn_of(standby, "pg_last_wal_replay_lsn")
 
 
-def flushed_to(feed: Feed, lsn: Lsn) -> bool:
+def flushed_to(feed: WalSender, lsn: Lsn) -> bool:
     return [standby.flushed for standby in feed.standbys] == [lsn]
 
 
@@ -122,9 +122,9 @@ async def tailing(
 
 
 @asynccontextmanager
-async def fed(standby: StockStandby, log: LogInMemory) -> AsyncIterator[Feed]:
+async def fed(standby: StockStandby, log: LogInMemory) -> AsyncIterator[WalSender]:
     """A running standby behind a feed."""
-    feed = await Feed.start(log, socket_dir=standby.socket_directory, port=FEED_PORT)
+    feed = await WalSender.start(log, socket_dir=standby.socket_directory, port=FEED_PORT)
     try:
         await asyncio.to_thread(standby.start, {"wal_receiver_status_interval": "1h"})
         yield feed
@@ -177,7 +177,7 @@ async def test_standbys_replay_to_the_ceiling_and_follow_a_promotion(
 
 
 async def check_the_ceiling(
-    primary: StockPostgres, log: LogInMemory, standby: StockStandby, feed: Feed
+    primary: StockPostgres, log: LogInMemory, standby: StockStandby, feed: WalSender
 ) -> None:
     ceiling, before = log.durable, rows(standby)
     await asyncio.to_thread(primary.run, "INSERT INTO t SELECT generate_series(1, 5000)")
@@ -197,7 +197,7 @@ async def check_the_ceiling(
     await check_what_is_awaited(primary, log, feed)
 
 
-async def check_what_is_awaited(primary: StockPostgres, log: LogInMemory, feed: Feed) -> None:
+async def check_what_is_awaited(primary: StockPostgres, log: LogInMemory, feed: WalSender) -> None:
     """A commit with remote_apply makes the standby say by itself that it has replayed it.
 
     Once in a while that is also its answer to a question, and the feed cannot tell.
@@ -254,8 +254,8 @@ async def check_the_promotion(
 
 
 @asynccontextmanager
-async def asking(log: LogInMemory, directory: Path) -> AsyncIterator[tuple[WalStream, Feed]]:
-    feed = await Feed.start(log, socket_dir=directory, port=1)
+async def asking(log: LogInMemory, directory: Path) -> AsyncIterator[tuple[WalStream, WalSender]]:
+    feed = await WalSender.start(log, socket_dir=directory, port=1)
     stream = await WalStream.connect(socket_dir=directory, port=1, user="anyone")
     try:
         yield stream, feed
@@ -379,7 +379,7 @@ async def test_garbage_hurts_nobody_else(tmp_path: Path, garbage: bytes) -> None
 
 async def test_a_standby_is_asked_until_it_has_replayed_all(tmp_path: Path) -> None:
     log = small_log()
-    feed = await Feed.start(log, socket_dir=tmp_path, port=1)
+    feed = await WalSender.start(log, socket_dir=tmp_path, port=1)
     reader, writer = await asyncio.open_unix_connection(str(tmp_path / ".s.PGSQL.1"))
     messages = protocol.MessageReader()
     try:

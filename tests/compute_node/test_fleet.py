@@ -44,7 +44,13 @@ from boreal.types import (
     VolumeId,
 )
 from compute_node.storage.client import BundleFile, BundleManifest, Deadlines, PageRun
-from compute_node.storage.read_path import AVOID_S, PROBE_EVERY, NodeHealth, Patience, order_nodes
+from compute_node.storage.read_path import (
+    AVOID_S,
+    PROBE_EVERY,
+    NodeHealth,
+    ReadTimeouts,
+    order_nodes,
+)
 from compute_node.storage.volume_client import DEFAULT_LIMITS, MAX_READ_LOG_BYTES, VolumeClient
 from tests.compute_node.fleet_node import LOG_START, SYSTEM_IDENTIFIER, FleetNode, running
 from tests.support.waiting import TIMEOUT_S
@@ -53,9 +59,9 @@ HEAP = RelationFork(1663, 5, 16384, Fork.MAIN)
 LSN = Lsn(LOG_START + 100)
 LIMITS = replace(
     DEFAULT_LIMITS,
-    pages=Patience(attempt_s=0.3, total_s=2.0),
-    windows=Patience(attempt_s=0.3, total_s=2.0),
-    bulk=Patience(attempt_s=0.5, total_s=2.0),
+    pages=ReadTimeouts(attempt_s=0.3, total_s=2.0),
+    windows=ReadTimeouts(attempt_s=0.3, total_s=2.0),
+    bulk=ReadTimeouts(attempt_s=0.5, total_s=2.0),
     changes=Deadlines(call_s=2 * TIMEOUT_S),  # who waits for a hung node waits for good
 )
 
@@ -227,7 +233,7 @@ async def test_a_named_node_is_asked_alone_and_its_error_is_told() -> None:
         nodes[3].failure = CorruptData("checksum")
         with pytest.raises(CorruptData):
             await fleet.get_pages(HEAP, BlockNumber(0), 1, LSN, node=NodeName("sn-4"))
-        with pytest.raises(Unreachable, match="sn-9 is not one of the fleet"):
+        with pytest.raises(Unreachable, match="sn-9 is not one of the storage nodes"):
             await fleet.get_pages(HEAP, BlockNumber(0), 1, LSN, node=NodeName("sn-9"))
         assert sum(calls(nodes, "GetPages")) == 1
 

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from boreal.types import KEPT_BUNDLES, PAGE_BYTES, WAL_SEGMENT_BYTES, Lsn
-from compute_node.shipping.floors import GcHorizons
+from compute_node.shipping.gc_horizons import GcHorizons
 
 BASE = 9 * WAL_SEGMENT_BYTES + 100
 EVERYTHING = Lsn(1 << 62)

@@ -104,7 +104,7 @@ async def test_without_a_writer_storage_tells_how_far_the_log_goes() -> None:
     log = WrittenLog()
     storage = Storage(log)
     async with reading(storage) as reader:
-        joined = asyncio.create_task(reader.source.first_told())
+        joined = asyncio.create_task(reader.source.first_durable())
         assert await joined == LOG_START
         for lengths in ((100,), (20_000, 30), (3 * _MIB,)):
             before = log.end

@@ -23,11 +23,11 @@ from boreal.errors import NotNow
 from boreal.types import PAGE_BYTES, WAL_SEGMENT_BYTES, Lsn, Timeline
 from boreal.waiting import wait_until
 from compute_node.engines.postgres.bundles import bundle
-from compute_node.engines.postgres.bundles.files import read_settled
+from compute_node.engines.postgres.bundles.files import read_stable
 from compute_node.engines.postgres.server import control_file
 from compute_node.engines.postgres.server.subtransactions import find_subtransactions
 from compute_node.engines.postgres.walsender.session import label_first_page
-from compute_node.engines.postgres.walsender.subxact_preamble import Running, write_foreword
+from compute_node.engines.postgres.walsender.subxact_preamble import RunningXacts, write_preamble
 from tests.compute_node.stock_standby import StockStandby
 from tests.support.stock_postgres import StockPostgres, stock_postgres
 from tests.support.waiting import TIMEOUT_S
@@ -39,10 +39,10 @@ SEGMENT = 5 * WAL_SEGMENT_BYTES
 # --- framing -------------------------------------------------------------------------------------
 
 
-def running(before_redo: int, *xids: int) -> Running:
-    return Running(
+def running(before_redo: int, *xids: int) -> RunningXacts:
+    return RunningXacts(
         xids=xids,
-        lacks_some=True,
+        overflowed=True,
         next_xid=90_000,
         oldest_xid=min(xids),
         latest_completed_xid=89_999,
@@ -63,7 +63,7 @@ def running(before_redo: int, *xids: int) -> Running:
 )
 def test_it_ends_at_the_redo_point_behind_the_same_record(before: int, redo: int) -> None:
     subs = {10_000: list(range(10_001, 20_000)), 20_000: [20_001]}
-    written = write_foreword(
+    written = write_preamble(
         running(before, 20_000, 10_000),
         subs,
         [30_000],
@@ -217,8 +217,8 @@ async def test_a_standby_that_begins_among_many_subtransactions(primary: StockPo
         insert_by_subtransactions(first, "nested", 150)
         insert_by_subtransactions(second, "other", 70)
         taken = await take(primary)
-        control = read_settled(primary.data / control_file.PATH)
-        assert bundle.running_at(primary.data, control, ONE).lacks_some
+        control = read_stable(primary.data / control_file.PATH)
+        assert bundle.running_at(primary.data, control, ONE).overflowed
         with standby_of(primary, taken) as standby:
             standby.start()  # returns once it can be read
             counts = "select (select count(*) from nested), (select count(*) from other)"
@@ -244,4 +244,4 @@ def test_log_dropped_by_another_checkpoint_is_told_of(
 ) -> None:
     """`boreal verify` and DROP DATABASE make checkpoints too, and PostgreSQL drops log by them."""
     with pytest.raises(NotNow, match="another checkpoint"):
-        bundle.running_at(tmp_path, read_settled(primary.data / control_file.PATH), ONE)
+        bundle.running_at(tmp_path, read_stable(primary.data / control_file.PATH), ONE)

@@ -19,18 +19,18 @@ import pytest
 
 from boreal.rpc.generated import control_pb2
 from boreal.types import PAGE_BYTES, BlockNumber, Epoch, Fork, Lsn, NodeName, RelationFork, VolumeId
-from compute_node.storage.read_path import HedgeBudget, Hedging, NodeHealth, Patience
+from compute_node.storage.read_path import HedgeBudget, Hedging, NodeHealth, ReadTimeouts
 from compute_node.storage.volume_client import DEFAULT_LIMITS, VolumeClient
 from tests.compute_node.fleet_node import FleetNode, running
 from tests.support.waiting import TIMEOUT_S
 
 HEAP = RelationFork(1663, 5, 16384, Fork.MAIN)
 LSN = Lsn(1000)
-HEDGING = Hedging(first_s=0.05, least_s=0.02, burst=64)
+HEDGING = Hedging(first_s=0.05, min_s=0.02, burst=64)
 LIMITS = replace(
     DEFAULT_LIMITS,
-    pages=Patience(attempt_s=3.0, total_s=30.0, hedging=HEDGING),
-    windows=Patience(attempt_s=3.0, total_s=30.0, hedging=HEDGING),
+    pages=ReadTimeouts(attempt_s=3.0, total_s=30.0, hedging=HEDGING),
+    windows=ReadTimeouts(attempt_s=3.0, total_s=30.0, hedging=HEDGING),
 )
 
 
@@ -54,7 +54,7 @@ def node_process() -> Iterator[tuple[subprocess.Popen[str], control_pb2.StorageN
 @asynccontextmanager
 async def three() -> AsyncIterator[tuple[VolumeClient, dict[NodeName, subprocess.Popen[str]]]]:
     """Their attempts outlast the test: only a hedge gets a read away from a stopped node."""
-    endless = Patience(
+    endless = ReadTimeouts(
         attempt_s=2 * TIMEOUT_S, total_s=2 * TIMEOUT_S, hedging=replace(HEDGING, burst=1024)
     )
     fleet = VolumeClient(
@@ -81,13 +81,13 @@ async def test_a_stopped_node_does_not_show_in_the_tail(count: int) -> None:
     async with three() as (fleet, processes):
         for block in range(60):
             await read(fleet, block, count)
-        path = fleet.page_reads if count == 1 else fleet.window_reads
+        path = fleet.page_reads if count == 1 else fleet.range_reads
         fastest = path.order(fleet.members)[0]
         processes[fastest].send_signal(signal.SIGSTOP)
         for block in range(300):
             await read(fleet, block, count)
         known = path.health(fastest)
-        assert known.latency_s >= HEDGING.least_s
+        assert known.latency_s >= HEDGING.min_s
 
         processes[fastest].send_signal(signal.SIGCONT)
         async with asyncio.timeout(TIMEOUT_S):
@@ -124,7 +124,7 @@ async def test_a_slow_node_goes_on_beside_the_next() -> None:
     """On a busy machine all are slow: whoever is cut short has worked for nothing."""
     nodes = [FleetNode(f"sn-{number}") for number in range(1, 3)]
     never = Hedging(first_s=0.1, share=0.0, burst=0)
-    limits = replace(LIMITS, pages=Patience(attempt_s=2.0, total_s=30.0, hedging=never))
+    limits = replace(LIMITS, pages=ReadTimeouts(attempt_s=2.0, total_s=30.0, hedging=never))
     fleet = VolumeClient(VolumeId("v"), Epoch(1), limits=limits)
     try:
         async with running(*nodes) as members:
@@ -167,7 +167,7 @@ async def test_an_answer_that_lost_is_cancelled() -> None:
 
 
 def test_the_delay_is_that_of_nearly_all_answers() -> None:
-    budget = HedgeBudget(Hedging(first_s=0.05, least_s=0.005, most_s=0.5))
+    budget = HedgeBudget(Hedging(first_s=0.05, min_s=0.005, max_s=0.5))
     assert budget.delay_s == 0.05
     for _ in range(8):
         for latency_ms in (*[10] * 14, 80, 30):

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from compute_node.engines.postgres.server.orphans import end_leftover
+from compute_node.engines.postgres.server.orphans import kill_orphans
 
 
 @pytest.fixture
@@ -42,7 +42,7 @@ async def test_all_of_it_ends_and_nothing_else(tmp_path: Path, sleepers: ExitSta
     family = [sleep(sleepers, postgres, pgdata) for _ in range(3)]
     elsewhere = sleep(sleepers, postgres, tmp_path / "other")
     visitor = sleep(sleepers, other, pgdata)
-    await end_leftover(pgdata)
+    await kill_orphans(pgdata)
     assert [process.poll() is not None for process in family] == [True] * 3
     assert elsewhere.poll() is None
     assert visitor.poll() is None
@@ -54,9 +54,9 @@ async def test_it_is_found_in_a_directory_that_was_removed(
     pgdata = tmp_path / "pgdata"
     process = sleep(sleepers, copy_of_sleep(tmp_path / "postgres"), pgdata)
     pgdata.rmdir()
-    await end_leftover(pgdata)
+    await kill_orphans(pgdata)
     assert process.poll() is not None
 
 
 async def test_no_directory_is_no_trouble(tmp_path: Path) -> None:
-    await end_leftover(tmp_path / "never")
+    await kill_orphans(tmp_path / "never")

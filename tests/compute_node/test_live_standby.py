@@ -22,7 +22,7 @@ from boreal.types import Epoch, InstanceName, Lsn, Timeline, parse_lsn
 from compute_node.engines.postgres.server.replication_client import TimelineEnd, WalStream
 from compute_node.engines.postgres.walsender.follower import Follower, Progress
 from compute_node.engines.postgres.walsender.log_source import LogSource, view_log
-from compute_node.engines.postgres.walsender.server import Feed
+from compute_node.engines.postgres.walsender.server import WalSender
 from compute_node.storage.volume_client import VolumeClient
 from tests.compute_node.fleet_node import LOG_START, FleetNode, running
 from tests.compute_node.live_log import VOLUME, LiveWriter, WrittenLog
@@ -91,7 +91,7 @@ class RealWriter(LiveWriter):
 
     def on_wal(self, start: Lsn, data: bytes) -> None:
         self.window.push(start, data)
-        self.window.raise_floor(self.window.end)
+        self.window.release(self.window.end)
         self.log._builder.data += data
         self.log.ends.append(self.window.end)
         for node in self.nodes:
@@ -124,7 +124,7 @@ class StandbyReader:
     """A standby, its feed, source and follower."""
 
     def __init__(
-        self, standby: StockStandby, fleet: VolumeClient, source: LogSource, feed: Feed
+        self, standby: StockStandby, fleet: VolumeClient, source: LogSource, feed: WalSender
     ) -> None:
         self.standby, self.fleet, self.source, self.feed = standby, fleet, source, feed
         self.follower = Follower(
@@ -147,7 +147,7 @@ async def standing_by(
     fleet = VolumeClient(VOLUME, Epoch(1))
     await fleet.set_members(members)
     source = LogSource(fleet, view_log(await fleet.positions(within_s=TIMEOUT_S)), durable=durable)
-    feed = await Feed.start(source, socket_dir=standby.socket_directory, port=FEED_PORT)
+    feed = await WalSender.start(source, socket_dir=standby.socket_directory, port=FEED_PORT)
     reader = StandbyReader(standby, fleet, source, feed)
     tasks = [asyncio.create_task(source.poll()), asyncio.create_task(reader.follower.run())]
     try:

@@ -21,13 +21,13 @@ from boreal.errors import BadUsage, InvalidToken
 from boreal.types import InstanceName
 from compute_node.config import ComputeConfig
 from compute_node.engines.postgres.server.configuration import write_access
-from compute_node.engines.postgres.server.logins import YES, Logins, checker
+from compute_node.engines.postgres.server.iam_auth import YES, TokenServer, checker
 from tests.support.prepared_postgres import PreparedPostgres, prepared_postgres
 from tests.support.waiting import TIMEOUT_S
 from tests.test_iam_token import ADDRESS, KEY, ROLE, SECRET, made
 
 
-def config_of(home: Path, *, module: Path | None = None, keys: Path | None = None) -> ComputeConfig:
+def config_of(home: Path, *, keys: Path | None = None) -> ComputeConfig:
     return ComputeConfig(
         name=InstanceName("db-1"),
         data_dir=home,
@@ -37,7 +37,6 @@ def config_of(home: Path, *, module: Path | None = None, keys: Path | None = Non
         port=0,
         postgres_port=5432,
         master_password="secret",
-        module=module,
         access_keys=keys,
         known_as=(ADDRESS,),
     )
@@ -57,7 +56,7 @@ def keys(tmp_path: Path) -> Path:
 async def place(tmp_path: Path, keys: Path) -> AsyncIterator[Path]:
     path = tmp_path / "logins"
     check = checker(config_of(tmp_path, keys=keys))
-    logins = await Logins.start(check, socket=path, account=Account.current())
+    logins = await TokenServer.start(check, socket=path, account=Account.current())
     yield path
     logins.close()
 
@@ -125,16 +124,14 @@ def test_without_keys_the_reason_is_told(tmp_path: Path) -> None:
 # --- PostgreSQL's part ----------------------------------------------------------------------------
 
 
-@pytest.fixture(scope="module", params=[True, False], ids=["with module", "without"])
-def postgres(
-    request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
-) -> Iterator[PreparedPostgres]:
+@pytest.fixture(scope="module")
+def postgres(tmp_path_factory: pytest.TempPathFactory) -> Iterator[PreparedPostgres]:
     """Lets clients in as an instance does."""
-    with prepared_postgres(with_module=request.param) as server, server.connect() as admin:
+    with prepared_postgres() as server, server.connect() as admin:
         for role in ("member", "ordinary", "boss superuser"):
             admin.execute(f"create role {role} login password 'secret'".encode())
         admin.execute("grant rds_iam to member, boss")
-        config = config_of(tmp_path_factory.mktemp("instance"), module=server.module)
+        config = config_of(tmp_path_factory.mktemp("instance"))
         config.pgdata.mkdir()
         write_access(config, server.engine, clients=True)
         rules = (config.pgdata / "pg_hba.conf").read_text()
@@ -148,9 +145,7 @@ def postgres(
 def test_members_are_refused_where_no_token_can_be_checked(
     postgres: PreparedPostgres, role: str, password: str
 ) -> None:
-    why = "pg_hba.conf rejects"
-    if postgres.module:
-        why = "over TLS only" if role == "member" else "authentication failed"
+    why = "over TLS only" if role == "member" else "authentication failed"
     with pytest.raises(psycopg.OperationalError, match=why):
         postgres.connect(user=role, password=password)
 

@@ -20,18 +20,18 @@ from boreal.errors import (
     Unreachable,
 )
 from boreal.types import NodeName
-from compute_node.storage.patience import Outlook
+from compute_node.storage.retry_state import RetryState
 
 ONE, TWO = NodeName("sn-1"), NodeName("sn-2")
 
 
-def hopeless_for_s(*errors: BorealError, vital: bool = False) -> float:
+def stalled_for_s(*errors: BorealError, vital: bool = False) -> float:
     """After a minute in which both nodes failed so, one error a second."""
-    outlook = Outlook(vital=vital, now=0.0)
+    outlook = RetryState(vital=vital, now=0.0)
     for second in range(1, 61):
         for name in (ONE, TWO):
             outlook.failed(name, errors[second % len(errors)], float(second))
-    return outlook.hopeless_for_s(60.0)
+    return outlook.stalled_for_s(60.0)
 
 
 @pytest.mark.parametrize(
@@ -49,20 +49,20 @@ def hopeless_for_s(*errors: BorealError, vital: bool = False) -> float:
     ids=lambda value: value.code if isinstance(value, BorealError) else "",
 )
 def test_late_is_not_dead(error: BorealError, query_s: float, vital_s: float) -> None:
-    assert hopeless_for_s(error) == query_s
-    assert hopeless_for_s(error, vital=True) == vital_s
+    assert stalled_for_s(error) == query_s
+    assert stalled_for_s(error, vital=True) == vital_s
 
 
 def test_an_index_that_comes_nearer_is_waited_for() -> None:
-    outlook = Outlook(vital=False, now=0.0)
+    outlook = RetryState(vital=False, now=0.0)
     for second in range(1, 61):
         outlook.failed(ONE, Unreachable("gone"), float(second))
         outlook.failed(TWO, NotIndexedYet("behind", indexed_lsn=second), float(second))
-        assert outlook.hopeless_for_s(float(second)) == 0
+        assert outlook.stalled_for_s(float(second)) == 0
     outlook.failed(TWO, NotIndexedYet("made anew", indexed_lsn=3), 70.0)
-    assert outlook.hopeless_for_s(70.0) == 10
+    assert outlook.stalled_for_s(70.0) == 10
 
 
 def test_what_one_node_dropped_is_not_waited_for_on_the_others() -> None:
     dropped, silent = BelowLogStart("dropped"), UnknownOutcome("silent")
-    assert hopeless_for_s(dropped, silent, vital=True) == 60
+    assert stalled_for_s(dropped, silent, vital=True) == 60

@@ -17,7 +17,7 @@ import pytest
 
 from compute_node.config import ADMIN, MASTER
 from compute_node.engines.postgres.names import DATABASE
-from compute_node.engines.postgres.server.own_session import (
+from compute_node.engines.postgres.server.admin_session import (
     PINNED,
     RESERVED,
     Connection,
@@ -105,7 +105,7 @@ async def test_no_setting_of_a_database_reaches_them(postgres: PreparedPostgres)
 
 
 async def test_no_setting_of_the_cluster_ends_what_ships_the_log() -> None:
-    with prepared_postgres({"idle_session_timeout": "50"}, with_module=False) as postgres:
+    with prepared_postgres({"idle_session_timeout": "50"}) as postgres:
         stream = await WalStream.connect(
             socket_dir=postgres.socket_directory, port=5432, user=ADMIN
         )

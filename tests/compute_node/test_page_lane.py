@@ -26,7 +26,7 @@ from boreal.frames import MAX_FRAME_BYTES
 from boreal.rpc.edge import error_to_wire
 from boreal.rpc.generated import common_pb2, storage_pb2
 from boreal.types import PAGE_BYTES, NodeName
-from compute_node.storage.page_stream import MAX_CALLS, PageLane
+from compute_node.storage.page_stream import MAX_CALLS, PageStream
 from tests.compute_node.fake_lane import FakeLane
 from tests.support.waiting import TIMEOUT_S
 
@@ -67,10 +67,10 @@ class Node:
 
 
 @asynccontextmanager
-async def serving() -> AsyncIterator[tuple[Node, PageLane]]:
+async def serving() -> AsyncIterator[tuple[Node, PageStream]]:
     node = Node()
     await node.lane.start()
-    lane = PageLane(NodeName("sn-1"), f"127.0.0.1:{node.lane.port}")
+    lane = PageStream(NodeName("sn-1"), f"127.0.0.1:{node.lane.port}")
     try:
         yield node, lane
     finally:
@@ -94,7 +94,7 @@ async def until(condition: object) -> None:
             await asyncio.sleep(0.005)
 
 
-def under_way(lane: PageLane) -> int:
+def under_way(lane: PageStream) -> int:
     return 0 if lane._connection is None else len(lane._connection._calls)
 
 
@@ -260,7 +260,7 @@ async def test_a_node_that_is_killed_and_comes_back_is_found_again() -> None:
     "address", ["127.0.0.1:1", "", "nonsense", "127.0.0.1:x", "127.0.0.1:99999"]
 )
 async def test_an_address_where_nobody_is(address: str) -> None:
-    lane = PageLane(NodeName("sn-1"), address)
+    lane = PageStream(NodeName("sn-1"), address)
     found = await asyncio.gather(
         *(lane.get_pages(ask(1), TIMEOUT_S) for _ in range(3)), return_exceptions=True
     )
@@ -277,7 +277,7 @@ async def test_a_node_that_takes_no_connection_is_given_up_in_time() -> None:
         for each in fillers:
             each.setblocking(False)
             each.connect_ex(address)
-        lane = PageLane(NodeName("sn-1"), f"127.0.0.1:{address[1]}")
+        lane = PageStream(NodeName("sn-1"), f"127.0.0.1:{address[1]}")
         with pytest.raises(Unreachable):
             await lane.get_pages(ask(1), 0.1)
         await lane.close()

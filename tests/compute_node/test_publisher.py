@@ -19,8 +19,13 @@ from boreal.errors import BorealError, MalformedRequest, NotWriter, StaleEpoch, 
 from boreal.rpc.edge import calling, open_channel, volume_ref
 from boreal.rpc.generated import compute_pb2, compute_pb2_grpc
 from boreal.types import Lsn, VolumeId
-from compute_node.shipping.applied import SILENT_S
-from compute_node.shipping.publisher import BACKLOG_BYTES, HEARD_S, MAX_PIECE_BYTES, Publisher
+from compute_node.engines.postgres.walsender.publisher import (
+    BACKLOG_BYTES,
+    MAX_PIECE_BYTES,
+    REPORT_TTL_S,
+    Publisher,
+)
+from compute_node.engines.postgres.walsender.remote_apply import SILENT_S
 from tests.compute_node.fleet_node import LOG_START
 from tests.compute_node.live_log import VOLUME, LiveWriter, WrittenLog, report, until
 from tests.support.waiting import TIMEOUT_S
@@ -73,7 +78,7 @@ async def following(
         async def report_on() -> None:
             """As every follower does, however long it takes to read."""
             while True:
-                await asyncio.sleep(HEARD_S / 4)
+                await asyncio.sleep(REPORT_TTL_S / 4)
                 await call.write(first)
 
         reporting = asyncio.create_task(report_on())
@@ -316,7 +321,7 @@ async def test_floors_and_transactions_of_readers_count_until_they_are_silent_fo
     publisher = writer.publisher
     async with writer.serving():
         assert publisher.floor() == 0, "who its readers are it cannot know yet"
-        clock.now += HEARD_S
+        clock.now += REPORT_TTL_S
         assert (publisher.floor(), publisher.oldest_xmin()) == (None, 0)
         first = report(floor_lsn=700, oldest_xmin=(1 << 32) + 5)
         async with (
@@ -325,7 +330,7 @@ async def test_floors_and_transactions_of_readers_count_until_they_are_silent_fo
         ):
             await until(lambda: len(publisher.followers) == 2)
             assert (publisher.floor(), publisher.oldest_xmin()) == (700, (1 << 32) + 5)
-            clock.now += HEARD_S - 1
+            clock.now += REPORT_TTL_S - 1
             await other.call.write(report(instance="db-3", floor_lsn=950, oldest_xmin=7))
             await until(lambda: publisher.oldest_xmin() == 7)
             assert publisher.floor() == 700
@@ -333,7 +338,7 @@ async def test_floors_and_transactions_of_readers_count_until_they_are_silent_fo
             assert (publisher.floor(), publisher.oldest_xmin()) == (950, 7)
         await until(lambda: publisher.followers == ())
         assert publisher.floor() == 950, "its PostgreSQL may still be there"
-        clock.now += HEARD_S
+        clock.now += REPORT_TTL_S
         assert (publisher.floor(), publisher.oldest_xmin()) == (None, 0)
 
 
@@ -352,7 +357,7 @@ def test_a_reader_that_never_returns_holds_back_vacuum_for_a_bounded_time() -> N
     clock = Clock()
     publisher = LiveWriter(WrittenLog(), clock=clock).publisher
     publisher.await_readers(["db-2"], 3)
-    clock.now += HEARD_S - 1
+    clock.now += REPORT_TTL_S - 1
     assert publisher.oldest_xmin() == 3
     clock.now += 1
     assert publisher.oldest_xmin() == 0

@@ -16,7 +16,7 @@ import pytest
 
 from compute_node.config import ADMIN
 from compute_node.engines.postgres.server import client_sessions
-from compute_node.engines.postgres.server.client_sessions import Sessions, Usage
+from compute_node.engines.postgres.server.client_sessions import ClientMonitor, Sessions
 from tests.support.stock_postgres import StockPostgres, stock_postgres
 from tests.support.waiting import TIMEOUT_S
 
@@ -24,26 +24,26 @@ from tests.support.waiting import TIMEOUT_S
 def test_a_process_counts_until_it_is_known_to_serve_nobody() -> None:
     known = Sessions()
     assert not known.has_clients
-    known.look(frozenset({1, 2}))
+    known.set_children(frozenset({1, 2}))
     assert known.has_unknown
     assert known.has_clients
-    known.told({1: False, 2: False, 7: True})  # 7 ended meanwhile
+    known.classify({1: False, 2: False, 7: True})  # 7 ended meanwhile
     assert not known.has_unknown
     assert not known.has_clients
-    known.look(frozenset({1, 2, 3}))
+    known.set_children(frozenset({1, 2, 3}))
     assert known.has_clients, "it may be a client's"
-    known.told({1: False, 2: False})  # not listed before it has let the client in
+    known.classify({1: False, 2: False})  # not listed before it has let the client in
     assert known.has_unknown
-    known.told({1: False, 2: False, 3: True})
+    known.classify({1: False, 2: False, 3: True})
     assert (known.has_unknown, known.has_clients) == (False, True)
-    known.look(frozenset({1, 2}))
+    known.set_children(frozenset({1, 2}))
     assert not known.has_clients
-    known.look(frozenset({1, 2, 3}))
+    known.set_children(frozenset({1, 2, 3}))
     assert known.has_unknown, "another process with the number of one that ended"
 
 
 class Server:
-    """What `Usage` needs of a Postgres."""
+    """What `ClientMonitor` needs of a Postgres."""
 
     def __init__(self, stock: StockPostgres, session: psycopg.AsyncConnection[Any]) -> None:
         self.pid = stock.pid
@@ -66,11 +66,11 @@ async def until(condition: Callable[[], bool]) -> None:
 
 
 @asynccontextmanager
-async def watched(stock: StockPostgres) -> AsyncIterator[tuple[Usage, list[None]]]:
+async def watched(stock: StockPostgres) -> AsyncIterator[tuple[ClientMonitor, list[None]]]:
     """Its usage, and an entry for each time that it came into use."""
     uses: list[None] = []
     async with await connect(stock, ADMIN) as session:
-        usage = Usage(Server(stock, session), lambda: uses.append(None))  # type: ignore[arg-type]
+        usage = ClientMonitor(Server(stock, session), lambda: uses.append(None))  # type: ignore[arg-type]
         watching = asyncio.create_task(usage.watch())
         try:
             yield usage, uses

@@ -25,10 +25,10 @@ from boreal.quorum import SIX_WAY, DurabilityTracker, Lineage
 from boreal.quorum.lease import LEASE_S
 from boreal.rpc.generated import storage_pb2
 from boreal.types import WAL_SEGMENT_BYTES, Epoch, Lsn, NodeName, VolumeId
-from compute_node.shipping.group_commit import FULL_MESSAGE_BYTES, Waves
+from compute_node.shipping.group_commit import FULL_MESSAGE_BYTES, GroupCommit
 from compute_node.shipping.outbox import SLACK_BYTES, Outbox
 from compute_node.shipping.shipper import LinkState, LinkTiming, Shipper
-from compute_node.shipping.wal_buffer import LogWindow
+from compute_node.shipping.wal_buffer import WalBuffer
 from tests.compute_node.storage_fake import FakeNode
 from tests.support.waiting import TIMEOUT_S
 
@@ -75,7 +75,7 @@ class Fleet:
 
 @asynccontextmanager
 async def fleet(
-    *, window_bytes: int = 64 * MIB, down: int = 0, ack_timeout_s: float = 5.0
+    *, buffer_bytes: int = 64 * MIB, down: int = 0, ack_timeout_s: float = 5.0
 ) -> AsyncIterator[Fleet]:
     """A shipper and six nodes; the last `down` of them are not started."""
     nodes = [FakeNode(f"sn-{n}", FORMER, START) for n in range(1, 7)]
@@ -87,7 +87,7 @@ async def fleet(
         tracker=DurabilityTracker(SIX_WAY, START),
         members=[node.address for node in nodes],
         on_vdl=vdls.append,
-        window_bytes=window_bytes,
+        buffer_bytes=buffer_bytes,
         timing=LinkTiming(ack_timeout_s=ack_timeout_s),
     )
     task = asyncio.create_task(shipper.run())
@@ -222,7 +222,7 @@ async def test_a_paused_node_gets_one_batch_and_the_rest_when_it_wakes() -> None
 
 
 async def test_a_node_behind_the_window_catches_up_from_its_peers_first() -> None:
-    async with fleet(window_bytes=2 * MIB) as f:
+    async with fleet(buffer_bytes=2 * MIB) as f:
         late = f.nodes[5]
         await late.kill()
         for _ in range(20):
@@ -239,7 +239,7 @@ async def test_a_node_behind_the_window_catches_up_from_its_peers_first() -> Non
 
 
 async def test_a_paused_node_that_falls_out_of_the_window_is_left_to_its_peers() -> None:
-    async with fleet(window_bytes=2 * MIB) as f:
+    async with fleet(buffer_bytes=2 * MIB) as f:
         slow = f.nodes[0]
         slow.pause()
         for _ in range(20):
@@ -285,7 +285,7 @@ async def test_a_node_that_talks_nonsense_is_dropped_and_tried_again(garbage: by
 
 
 async def test_without_a_quorum_the_window_fills_and_pushes_are_refused() -> None:
-    async with fleet(window_bytes=2 * MIB, down=3) as f:
+    async with fleet(buffer_bytes=2 * MIB, down=3) as f:
         while not f.shipper.full:
             f.push(b"j" * 100_000)
         assert 2 * MIB <= len(f.sent) < 2 * MIB + 100_000
@@ -363,7 +363,7 @@ async def test_a_cancelled_shipper_leaves_no_connection() -> None:
 def test_the_window_holds_the_newest_bytes_and_never_drops_what_is_above_its_floor(
     capacity: int, steps: list[tuple[int, int, int]]
 ) -> None:
-    window, model, floor = LogWindow(START, capacity), bytearray(), START
+    window, model, floor = WalBuffer(START, capacity), bytearray(), START
     for size, settled, wanted in steps:
         data = bytes((len(model) + n) % 251 for n in range(size))
         overlap = min(wanted, len(model))
@@ -375,7 +375,7 @@ def test_the_window_holds_the_newest_bytes_and_never_drops_what_is_above_its_flo
             window.push(Lsn(window.end - overlap), pushed)
             model += data
         floor = max(floor, Lsn(min(START + settled, window.end)))
-        window.raise_floor(floor)
+        window.release(floor)
         assert window.end == START + len(model)
         assert window.start <= floor <= window.end
         assert window.end - window.start == min(len(model), capacity)
@@ -386,7 +386,7 @@ def test_the_window_holds_the_newest_bytes_and_never_drops_what_is_above_its_flo
                 window.read(Lsn(window.start - 1), window.end)
 
 
-class Patience:
+class ReadTimeouts:
     """Waves' timers: time passes when the test says so."""
 
     def __init__(self) -> None:
@@ -395,7 +395,7 @@ class Patience:
     def time(self) -> float:
         return 0.0
 
-    def call_later(self, _delay: float, callback: Callable[[], None], /) -> Patience:
+    def call_later(self, _delay: float, callback: Callable[[], None], /) -> ReadTimeouts:
         self.waiting.append(callback)
         return self
 
@@ -411,16 +411,16 @@ class Patience:
 
 
 def small_outbox(
-    on_vdl: Callable[[Lsn], None] = lambda _: None, patience: Patience | None = None
+    on_vdl: Callable[[Lsn], None] = lambda _: None, timeout: ReadTimeouts | None = None
 ) -> Outbox:
     return Outbox(
         volume=VolumeId("v"),
         lineage=LINEAGE,
         start=START,
         tracker=DurabilityTracker(SIX_WAY, START),
-        window_bytes=1000,
+        buffer_bytes=1000,
         on_vdl=on_vdl,
-        waves=Waves(START, lambda: None, patience or Patience()),
+        group_commit=GroupCommit(START, lambda: None, timeout or ReadTimeouts()),
     )
 
 
@@ -430,8 +430,8 @@ def test_the_vdl_is_what_four_nodes_hold_and_each_is_sent_every_byte_once(
 ) -> None:
     names = [NodeName(f"sn-{n}") for n in range(1, 7)]
     vdls: list[Lsn] = []
-    patience = Patience()
-    outbox = small_outbox(vdls.append, patience)
+    timeout = ReadTimeouts()
+    outbox = small_outbox(vdls.append, timeout)
     scls: dict[NodeName, Lsn] = {}
     logs = {name: bytearray() for name in names}
     pushed = bytearray()
@@ -443,7 +443,7 @@ def test_the_vdl_is_what_four_nodes_hold_and_each_is_sent_every_byte_once(
                 outbox.push(outbox.window.end, chunk)
                 pushed += chunk
                 if data.draw(st.booleans()):
-                    patience.lose()
+                    timeout.lose()
         elif name not in scls:
             outbox.adopted(name, START)
             scls[name] = START
@@ -456,7 +456,7 @@ def test_the_vdl_is_what_four_nodes_hold_and_each_is_sent_every_byte_once(
             logs[name] += request.data
             scls[name] = batch.end
             outbox.acked(name, batch.end)
-            assert batch.end <= max(outbox.waves.end, batch.start)
+            assert batch.end <= max(outbox.group_commit.end, batch.start)
         held = sorted((*scls.values(), *[START] * 6), reverse=True)
         assert outbox.vdl == held[3]
         assert outbox.window.start <= outbox.vdl
@@ -473,8 +473,8 @@ def test_nodes_at_the_same_place_are_sent_the_same_object() -> None:
 
 
 def test_the_log_leaves_in_waves() -> None:
-    patience = Patience()
-    outbox = small_outbox(patience=patience)
+    timeout = ReadTimeouts()
+    outbox = small_outbox(timeout=timeout)
     names = [NodeName(f"sn-{n}") for n in range(1, 5)]
     for name in names:
         outbox.adopted(name, START)
@@ -483,25 +483,25 @@ def test_the_log_leaves_in_waves() -> None:
         outbox.push(outbox.window.end, bytes(size_bytes))
 
     def all_acknowledge() -> None:
-        wave_end = outbox.waves.end
+        wave_end = outbox.group_commit.end
         for name in names:
             outbox.acked(name, wave_end)
 
     def all_left() -> bool:
-        return outbox.waves.end == outbox.window.end
+        return outbox.group_commit.end == outbox.window.end
 
     push()
     assert all_left(), "a first commit leaves at once"
     push()
     push()
     assert not all_left(), "nothing passes a wave under way"
-    assert not patience.waiting
+    assert not timeout.waiting
     all_acknowledge()
     assert all_left()
     push()
     all_acknowledge()
     assert not all_left(), "two came last time, so this one waits for others"
-    assert patience.lose()
+    assert timeout.lose()
     assert all_left(), "it waited long enough"
     all_acknowledge()
     push()
@@ -553,7 +553,7 @@ async def test_contact_is_when_what_was_answered_was_sent() -> None:
 
 async def test_a_writer_is_cut_off_while_fewer_than_four_nodes_answer() -> None:
     """Whether it is told so or, as with packets that are dropped, hears nothing at all."""
-    async with fleet(window_bytes=2 * MIB) as f:
+    async with fleet(buffer_bytes=2 * MIB) as f:
         await until(lambda: not f.shipper.cut_off)
         f.nodes[0].pause()
         f.nodes[1].pause()

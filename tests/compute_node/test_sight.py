@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 
 from boreal.types import Epoch, VolumeId
-from compute_node.storage.reach import Sight
+from compute_node.storage.quorum_probe import QuorumProbe
 from compute_node.storage.volume_client import VolumeClient
 from tests.compute_node.agent_kit import until
 from tests.compute_node.fleet_node import FleetNode, running
@@ -21,7 +21,7 @@ async def test_a_reader_knows_whether_storage_answers_as_many_as_a_writer_needs(
     fleet = VolumeClient(VolumeId("v"), Epoch(1))
     async with running(*nodes) as members:
         await fleet.set_members(members)
-        sight = Sight(fleet, ask_s=_ASK_S)
+        sight = QuorumProbe(fleet, ask_s=_ASK_S)
         keeping = asyncio.create_task(sight.keep())
         try:
             await until(lambda: "GetPosition" in nodes[0].calls, "the first question")

@@ -16,7 +16,7 @@ import pytest
 
 from boreal.engines.postgres.wal import last_record_end
 from boreal.types import PAGE_BYTES, Lsn
-from compute_node.engines.postgres.bundles.unlogged_keeping import clean_end
+from compute_node.engines.postgres.bundles.unlogged_transfer import clean_end
 from compute_node.engines.postgres.server import control_file, unlogged
 from tests.compute_node.stock_standby import stock_standby
 from tests.support.stock_postgres import StockPostgres, stock_postgres

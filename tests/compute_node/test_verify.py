@@ -36,7 +36,7 @@ from compute_node.engines.postgres.verify.nodes import split_by_majority
 from compute_node.engines.postgres.verify.targets import (
     RUN_BLOCKS,
     Target,
-    catalogued,
+    catalog_targets,
     local_blocks,
     runs,
     with_storage,
@@ -280,7 +280,7 @@ async def test_pages_are_judged_as_their_handler_makes_them_whatever_its_name() 
             ) as connection:
                 yield connection
 
-        found, silent = await catalogued(connect, server.data)
+        found, silent = await catalog_targets(connect, server.data)
     assert not silent
     assert {each.name: each.kind for each in found if each.name.startswith("public.")} == {
         "public.t": PageKind.HEAP,

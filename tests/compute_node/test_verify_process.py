@@ -16,12 +16,12 @@ from boreal.errors import ProcessFailed, Unreachable
 from boreal.rpc.generated import compute_pb2, control_pb2
 from boreal.types import PAGE_BYTES, Epoch, Fork, NodeName, RelationFork, VolumeId
 from compute_node.engines.postgres.names import DATABASE
-from compute_node.engines.postgres.server.own_session import open_raw_session
+from compute_node.engines.postgres.server.admin_session import open_raw_session
 from compute_node.engines.postgres.server.pgdata import relation_files
 from compute_node.engines.postgres.server.server import Connection
-from compute_node.engines.postgres.verify.process import Wanted
-from compute_node.engines.postgres.verify.run import compared
-from compute_node.engines.postgres.verify.targets import catalogued
+from compute_node.engines.postgres.verify.process import VerifyJob
+from compute_node.engines.postgres.verify.run import run_worker
+from compute_node.engines.postgres.verify.targets import catalog_targets
 from tests.compute_node.digest_node import DigestNode
 from tests.compute_node.fleet_node import running
 from tests.support.stock_postgres import StockPostgres, stock_postgres
@@ -49,8 +49,10 @@ def pages_of(data: Path) -> dict[RelationFork, list[bytes]]:
     return pages
 
 
-def wanted(postgres: StockPostgres, members: list[control_pb2.StorageNode], *names: str) -> Wanted:
-    return Wanted(
+def wanted(
+    postgres: StockPostgres, members: list[control_pb2.StorageNode], *names: str
+) -> VerifyJob:
+    return VerifyJob(
         pgdata=postgres.data,
         identity=None,
         volume=VolumeId("vol-1"),
@@ -69,7 +71,7 @@ async def test_everything_is_compared_in_another_process(postgres: StockPostgres
         node.pages = dict(pages)
     nodes[1].pages[fork] = [*pages[fork][:-1], pages[fork][0]]
     async with running(*nodes) as members:
-        events = [event async for event in compared(wanted(postgres, members))]
+        events = [event async for event in run_worker(wanted(postgres, members))]
     differing = [event.difference for event in events if event.HasField("difference")]
     assert [(each.node, each.relation) for each in differing] == [("sn-2", "public.t")]
     summary = events[-1].summary
@@ -77,13 +79,13 @@ async def test_everything_is_compared_in_another_process(postgres: StockPostgres
     assert summary.pages == sum(map(len, pages.values()))
 
 
-async def first_event(request: Wanted) -> compute_pb2.VerifyEvent:
-    async with aclosing(compared(request)) as events:
+async def first_event(request: VerifyJob) -> compute_pb2.VerifyEvent:
+    async with aclosing(run_worker(request)) as events:
         return await anext(events)
 
 
 async def test_what_ends_it_is_raised_here(postgres: StockPostgres, tmp_path: Path) -> None:
-    with pytest.raises(Unreachable, match="sn-9 is not one of the fleet"):
+    with pytest.raises(Unreachable, match="sn-9 is not a node with pages"):
         await first_event(wanted(postgres, [], "sn-9"))
     with pytest.raises(ProcessFailed, match="PostgreSQL does not run"):
         await first_event(wanted(postgres, [])._replace(pgdata=tmp_path))
@@ -113,7 +115,7 @@ class Sessions:
 async def test_a_database_dropped_meanwhile_is_passed_over(postgres: StockPostgres) -> None:
     postgres.run("create database short_lived", "create database kept")
     sessions = Sessions(postgres, {"short_lived": "drop database short_lived"})
-    targets, silent = await catalogued(sessions.connect, postgres.data)
+    targets, silent = await catalog_targets(sessions.connect, postgres.data)
     assert {target.database for target in targets} == {DATABASE, "kept", "template1"}
     assert silent == {}
 
@@ -121,6 +123,6 @@ async def test_a_database_dropped_meanwhile_is_passed_over(postgres: StockPostgr
 async def test_a_database_that_cannot_be_asked_is_told(postgres: StockPostgres) -> None:
     postgres.run("create database renamed")
     sessions = Sessions(postgres, {"renamed": "alter database renamed rename to otherwise"})
-    targets, silent = await catalogued(sessions.connect, postgres.data)
+    targets, silent = await catalog_targets(sessions.connect, postgres.data)
     assert "renamed" not in {target.database for target in targets}
     assert list(silent) == ["renamed"]

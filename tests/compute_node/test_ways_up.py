@@ -241,8 +241,8 @@ async def test_nothing_of_a_users_is_run_by_our_own_work(postgres: PreparedPostg
             ours.execute(f"comment on role {ADMIN} is null".encode())
         async with own_sessions(postgres) as server:
             kept = await server.session()
-            await catalog.bring_up(server, module=True)
-            assert await catalog.check(server, module=True) is None
+            await catalog.migrate(server)
+            assert await catalog.stored_version(server) == catalog.CatalogVersion()
             await make_durable(kept)
             await kept.execute(f"alter database {DATABASE} reset search_path".encode())
             await kept.execute("drop schema shadows cascade")

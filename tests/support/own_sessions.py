@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
-from compute_node.engines.postgres.server.own_session import Connection, open_session
+from compute_node.engines.postgres.server.admin_session import Connection, open_session
 from tests.support.stock_postgres import StockPostgres
 
 

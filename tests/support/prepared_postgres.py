@@ -25,8 +25,6 @@ from tests.support.stock_postgres import StockPostgres
 class PreparedPostgres(StockPostgres):
     """Made by `prepared_postgres`."""
 
-    module: Path | None = None
-
     def create(self) -> None:
         config = ComputeConfig(
             name=InstanceName("db-1"),
@@ -37,7 +35,6 @@ class PreparedPostgres(StockPostgres):
             port=0,
             postgres_port=0,
             master_password="secret",
-            module=self.module,
         )
         make_cluster(config, self.engine).path.rename(self.data)
         self._admit("")
@@ -78,19 +75,15 @@ class PreparedPostgres(StockPostgres):
 
 
 @contextmanager
-def prepared_postgres(
-    settings: Mapping[str, str] | None = None, *, with_module: bool = True
-) -> Iterator[PreparedPostgres]:
+def prepared_postgres(settings: Mapping[str, str] | None = None) -> Iterator[PreparedPostgres]:
     """Run one with these settings on top of the defaults; stop and remove it after."""
     home = Path(tempfile.mkdtemp(prefix="boreal-pg-"))
     try:
         home.chmod(0o755)
         engine = find_binaries(home / "engine")
         engine.account.own(home)
-        loaded = extension.build(home / "engine") if with_module else None
-        preloaded = {"shared_preload_libraries": f'"{loaded}"'} if loaded else {}
+        preloaded = {"shared_preload_libraries": f'"{extension.install(home / "engine")}"'}
         server = PreparedPostgres(engine, home, {**preloaded, **(settings or {})})
-        server.module = loaded
         try:
             server.create()
             server.start()

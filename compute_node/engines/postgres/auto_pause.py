@@ -16,7 +16,7 @@ from boreal.errors import NotNow, OversizeRequest
 from boreal.rpc.generated.compute_pb2 import Activity
 from compute_node.config import ADMIN
 from compute_node.engines import Instance
-from compute_node.engines.postgres.bundles.unlogged_keeping import check_size
+from compute_node.engines.postgres.bundles.unlogged_transfer import check_size
 from compute_node.engines.postgres.server import prewarm, sequences, unlogged
 from compute_node.engines.postgres.server.server import Postgres
 

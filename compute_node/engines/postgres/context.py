@@ -14,7 +14,7 @@ from compute_node.engines.postgres.server.hot_pages import HotPages
 from compute_node.engines.postgres.server.prewarm import Warming
 from compute_node.engines.postgres.server.server import Postgres
 from compute_node.engines.postgres.walsender.log_source import LogSource
-from compute_node.engines.postgres.walsender.server import Feed
+from compute_node.engines.postgres.walsender.server import WalSender
 from compute_node.incarnation import Incarnation
 from compute_node.lease import Lease
 from compute_node.storage.volume_client import VolumeClient
@@ -25,13 +25,13 @@ class InstanceContext:
     """One restored PostgreSQL and the agent's services for it. The instance closes them."""
 
     config: ComputeConfig
-    engine: PostgresBinaries
-    life: Incarnation
-    fleet: VolumeClient
+    binaries: PostgresBinaries
+    incarnation: Incarnation
+    storage: VolumeClient
     postgres: Postgres
     source: LogSource
     """The volume's durable WAL."""
-    feed: Feed
+    walsender: WalSender
     """Serves `source` to PostgreSQL's walreceiver."""
     pages: PageService
     lease: Lease
@@ -45,7 +45,7 @@ class InstanceContext:
 
     def admit_clients(self) -> None:
         """Start to accept clients, in either role."""
-        vouch(self.config, self.fleet.volume, self.restored_redo)
+        vouch(self.config, self.storage.volume, self.restored_redo)
         self.postgres.admit_clients()
         self.warming.begin()
         self.hot_pages.serves()

@@ -60,7 +60,7 @@ async def drain(config: ComputeConfig, postgres: Postgres, lease: Lease) -> None
     )
 
 
-async def part_with_subscribers(postgres: Postgres) -> None:
+async def drain_subscribers(postgres: Postgres) -> None:
     """Send logical subscribers all changes, and disconnect each once it has confirmed them.
 
     Waits one second, longer on an overloaded machine. Without it, a `pg_recvlogical`, which
@@ -70,20 +70,20 @@ async def part_with_subscribers(postgres: Postgres) -> None:
     if not await _count(session, _COUNT_SENDERS):
         return
     await postgres.load_shim("boreal.stop_senders = on")
-    patience = LoadAwareTimeout(_SUBSCRIBERS_S)
+    timeout = LoadAwareTimeout(_SUBSCRIBERS_S)
     while await _count(session, _COUNT_SENDERS):
-        if patience.is_over():
+        if timeout.is_over():
             _log.info("a subscriber has not confirmed the last changes; it may get them again")
             await session.execute(_END_SENDERS.encode())
             return
         await asyncio.sleep(_POLL_S)
 
 
-async def rehearse(postgres: Postgres) -> None:
+async def warm_catalogs(postgres: Postgres) -> None:
     """Run the queries of draining and promotion once, to load their catalog pages in advance."""
     session = await postgres.session()
     await _count(session)
-    await conflicts.rehearse(session)
+    await conflicts.warm_catalogs(session)
 
 
 async def _end_sessions(connection: Connection) -> int:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
-from dataclasses import replace
 
 import psycopg
 from prometheus_client import Metric
@@ -16,11 +15,12 @@ from boreal.rpc.generated import compute_pb2
 from compute_node.cluster_view import ClusterView
 from compute_node.config import ComputeConfig, Settings
 from compute_node.engines import Engine, Instance, InstanceSpec
-from compute_node.engines.postgres import extension, shim
+from compute_node.engines.postgres import shim
 from compute_node.engines.postgres.bundles.create_volume import create_volume
 from compute_node.engines.postgres.instance import PostgresInstance
 from compute_node.engines.postgres.metrics import disk_metrics
-from compute_node.engines.postgres.server.orphans import end_leftover
+from compute_node.engines.postgres.server import orphans
+from compute_node.engines.postgres.server.configuration import extension_library
 from compute_node.engines.postgres.server.user_settings import UserSettings
 from compute_node.orders import Order
 
@@ -32,10 +32,11 @@ class PostgresEngine(Engine):
     errors = (psycopg.Error,)
 
     def __init__(self, config: ComputeConfig) -> None:
+        super().__init__(config)
         config.engine_dir.mkdir(parents=True, exist_ok=True)
         binaries = self._binaries = find_binaries(config.engine_dir, settle(config.postgres))
-        super().__init__(replace(config, module=extension.build_if_possible(config.engine_dir)))
-        self._shim = shim.build(config.engine_dir)
+        extension_library(config.engine_dir)  # fails now if it is missing
+        self._shim = shim.install(config.engine_dir)
         self._settings = UserSettings(self.config, binaries)
         self.info = compute_pb2.Engine(
             version=binaries.version, origin=binaries.origin, extensions=binaries.extensions
@@ -58,7 +59,7 @@ class PostgresEngine(Engine):
 
     async def kill_orphans(self) -> None:
         """Kill every PostgreSQL process that runs in PGDATA."""
-        await end_leftover(self.config.pgdata)
+        await orphans.kill_orphans(self.config.pgdata)
 
     async def apply_settings(self, chosen: Mapping[str, str]) -> None:
         """Settings are validated by a trial start of PostgreSQL."""

@@ -40,12 +40,17 @@ from compute_node.cluster_view import ClusterView
 from compute_node.config import ComputeConfig
 from compute_node.engines import Instance, InstanceSpec
 from compute_node.engines.postgres.auto_pause import current_activity, prepared
-from compute_node.engines.postgres.bundles.restoring import restore
-from compute_node.engines.postgres.bundles.unlogged_keeping import clean_end, keep, worth_keeping
+from compute_node.engines.postgres.bundles.restore import restore
+from compute_node.engines.postgres.bundles.unlogged_transfer import (
+    clean_end,
+    has_unlogged_data,
+    save_unlogged,
+)
 from compute_node.engines.postgres.context import InstanceContext
-from compute_node.engines.postgres.draining import drain, part_with_subscribers
+from compute_node.engines.postgres.draining import drain, drain_subscribers
 from compute_node.engines.postgres.metrics import (
     cache_metrics,
+    follower_metrics,
     page_metrics,
     reader_metrics,
     statistics_metrics,
@@ -58,25 +63,30 @@ from compute_node.engines.postgres.pages.shared_prefetch_cache import Shelves
 from compute_node.engines.postgres.promotion import Spawn, promote
 from compute_node.engines.postgres.reader import Reader
 from compute_node.engines.postgres.server.capacity import Capacity
+from compute_node.engines.postgres.server.fault_injection import (
+    Crash,
+    Fault,
+    ReplicaFailure,
+    injected,
+)
 from compute_node.engines.postgres.server.hot_pages import HotPages
-from compute_node.engines.postgres.server.injection import Crash, Fault, ReplicaFailure, injected
-from compute_node.engines.postgres.server.logins import Logins, checker
+from compute_node.engines.postgres.server.iam_auth import TokenServer, checker
 from compute_node.engines.postgres.server.prewarm import Warming
 from compute_node.engines.postgres.server.replica_status import ReplicaStatusFile
 from compute_node.engines.postgres.server.server import Postgres
 from compute_node.engines.postgres.server.statistics import Statistics
 from compute_node.engines.postgres.server.user_settings import UserSettings
-from compute_node.engines.postgres.verify.process import Wanted
-from compute_node.engines.postgres.verify.run import compared
-from compute_node.engines.postgres.walsender.server import Feed
+from compute_node.engines.postgres.verify.process import VerifyJob
+from compute_node.engines.postgres.verify.run import run_worker
+from compute_node.engines.postgres.walsender.server import WalSender
 from compute_node.engines.postgres.writer import Writer
 from compute_node.incarnation import IncarnationState
 from compute_node.lease import Lease
-from compute_node.metrics import follower_metrics, storage_read_metrics, writer_metrics
+from compute_node.metrics import storage_read_metrics, writer_metrics
 from compute_node.orders import Order, OrderKind
 from compute_node.shipping.disk_fault import DiskFault
 from compute_node.shipping.shipper import storage_addresses
-from compute_node.status import base_status, followers_to_wire, links_to_wire
+from compute_node.status import base_status, links_to_wire
 from compute_node.storage.volume_client import BundlePut
 
 _log = logs.Log()
@@ -97,27 +107,27 @@ class PostgresInstance(Instance):
     def __init__(
         self,
         config: ComputeConfig,
-        engine: PostgresBinaries,
+        binaries: PostgresBinaries,
         shim: Path,
         settings: UserSettings,
         spec: InstanceSpec,
     ) -> None:
         config = self._config = replace(config, settings=settings.accepted)
-        self._engine = engine
+        self._binaries = binaries
         self._user_settings = settings
         self._settings = config.settings
         self._spec = spec
-        self._fleet = spec.storage
-        self._life = spec.incarnation
+        self._storage = spec.storage
+        self._incarnation = spec.incarnation
         self._view = spec.view
         self._roles_changed = asyncio.Event()
-        self._lines = DirectConnections(spec.storage, config.name)
-        self.postgres = Postgres(config, engine, shim)
+        self._direct = DirectConnections(spec.storage, config.name)
+        self.postgres = Postgres(config, binaries, shim)
         self._stop_requested = asyncio.Event()
         self._clean_end: Lsn | None = None
         """The end of the WAL after a writer's clean shutdown, when its files are complete."""
         self._fenced: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        self._parts: InstanceContext | None = None
+        self._context: InstanceContext | None = None
         self._hot_pages = HotPages(
             config, self.postgres, spec.incarnation, lambda: self._view.writer_address
         )
@@ -135,35 +145,35 @@ class PostgresInstance(Instance):
         """The durable LSN, as far as this instance knows."""
         if self._writer:
             return self._writer.shipper.vdl
-        return self._parts.source.durable if self._parts else Lsn(0)
+        return self._context.source.durable if self._context else Lsn(0)
 
     @property
     def bundle_end(self) -> Lsn:
         """The end of the newest bundle known here."""
         if self._writer:
-            return self._writer.bundling.end
-        return self._parts.restored_end if self._parts else Lsn(0)
+            return self._writer.bundles.end
+        return self._context.restored_end if self._context else Lsn(0)
 
     @property
     def takes_clients(self) -> bool:
         """True for the writer, and for a reader that has caught up."""
-        if self._life.state is IncarnationState.READER and self._reader:
+        if self._incarnation.state is IncarnationState.READER and self._reader:
             return self._reader.takes_clients
-        return self._life.state is IncarnationState.WRITER
+        return self._incarnation.state is IncarnationState.WRITER
 
     @property
     def _cut_off(self) -> bool:
         """Whether fewer storage nodes answer than a writer needs."""
         if self._writer:
             return self._writer.shipper.cut_off
-        if self._life.state is IncarnationState.PROMOTING:
+        if self._incarnation.state is IncarnationState.PROMOTING:
             return False  # the reader's quorum probe has stopped
         return self._reader is not None and self._reader.cut_off
 
     @property
     def has_served(self) -> bool:
         """False during a promotion, and before a reader has caught up."""
-        if self._life.state is IncarnationState.PROMOTING:
+        if self._incarnation.state is IncarnationState.PROMOTING:
             return False
         return self._writer is not None or (self._reader is not None and self._reader.takes_clients)
 
@@ -173,8 +183,8 @@ class PostgresInstance(Instance):
 
     def status(self, *, links: bool = True) -> compute_pb2.ComputeStatus:
         """The shared fields, plus WAL positions by role."""
-        status = base_status(self._config, self._life)
-        status.volume.CopyFrom(volume_ref(self._fleet.volume, self._fleet.epoch))
+        status = base_status(self._config, self._incarnation)
+        status.volume.CopyFrom(volume_ref(self._storage.volume, self._storage.epoch))
         status.vdl = self._vdl
         status.bundle_end_lsn = self.bundle_end
         status.postgres_pid = self.postgres.pid
@@ -186,11 +196,11 @@ class PostgresInstance(Instance):
             status.shipped_bytes = writer.shipper.shipped_bytes
             if links:
                 status.links.extend(links_to_wire(writer.shipper.links))
-            status.followers.extend(followers_to_wire(writer.publisher.followers))
-        elif self._reader and self._parts:
+            status.followers.extend(writer.publisher.followers)
+        elif self._reader and self._context:
             status.replay_lsn = self._reader.replayed
             status.replay_lag_us = self._reader.lag_us
-            status.received_lsn = self._parts.source.received
+            status.received_lsn = self._context.source.received
         return status
 
     def metrics(self) -> Iterator[Metric]:
@@ -199,9 +209,9 @@ class PostgresInstance(Instance):
         yield from cache_metrics(self._config.cache_bytes, evicted_bytes)
         if self._statistics.latest is not None:
             yield from statistics_metrics(self._statistics.latest)
-        if self._parts is not None:
-            yield from page_metrics(self._parts.pages)
-        yield from storage_read_metrics(self._fleet)
+        if self._context is not None:
+            yield from page_metrics(self._context.pages)
+        yield from storage_read_metrics(self._storage)
         if writer := self._writer:
             yield from writer_metrics(writer.shipper, writer.lease, writer.pgmrpl)
             yield from follower_metrics(writer.publisher.followers, self._vdl)
@@ -219,9 +229,9 @@ class PostgresInstance(Instance):
             self._reader.writer_at(view.writer_address)
         if (settings := self._user_settings.accepted) != self._settings:
             self._settings = settings
-            if self._parts:
+            if self._context:
                 self.postgres.configure(settings)
-        await self._fleet.set_members(view.members)
+        await self._storage.set_members(view.members)
         if self._writer:
             self._writer.shipper.set_members(storage_addresses(view.members))
 
@@ -241,7 +251,7 @@ class PostgresInstance(Instance):
 
     async def take_bundle(self) -> BundlePut:
         """Take a base backup without relation files."""
-        return await self._require_writer().bundling.take()
+        return await self._require_writer().bundles.take()
 
     async def list_hot_pages(self) -> str:
         """The contents of shared_buffers."""
@@ -249,26 +259,28 @@ class PostgresInstance(Instance):
 
     def verify(self, nodes: Collection[NodeName]) -> AsyncGenerator[compute_pb2.VerifyEvent]:
         """Compare every page of every relation, in a worker process."""
-        wanted = Wanted(
+        job = VerifyJob(
             pgdata=self._config.pgdata,
             identity=identity_directory(),
-            volume=self._fleet.volume,
-            epoch=self._fleet.epoch,
+            volume=self._storage.volume,
+            epoch=self._storage.epoch,
             names=tuple(nodes),
-            members=tuple(self._fleet.nodes),
+            members=tuple(self._storage.nodes),
         )
-        return compared(wanted)
+        return run_worker(job)
 
     def _require_writer(self) -> Writer:
         if self._writer is None:
-            raise NotWriter(f"{self._config.name} is {self._life.state.value}, not the writer")
+            raise NotWriter(
+                f"{self._config.name} is {self._incarnation.state.value}, not the writer"
+            )
         return self._writer
 
     # --- lifecycle -------------------------------------------------------------------------------
 
     async def run(self) -> None:
         """Restore, serve and follow the orders; afterwards save unlogged tables."""
-        self._life.become(IncarnationState.RESTORING, "ordered to serve the volume")
+        self._incarnation.become(IncarnationState.RESTORING, "ordered to serve the volume")
         try:
             async with asyncio.TaskGroup() as group, AsyncExitStack() as stack:
                 await self._serve(group, stack)
@@ -278,7 +290,7 @@ class PostgresInstance(Instance):
         finally:
             await self.postgres.stop(signal.SIGQUIT)
         if self._clean_end is not None:
-            await keep(self._fleet, self._config.pgdata, self._clean_end)
+            await save_unlogged(self._storage, self._config.pgdata, self._clean_end)
 
     async def _serve(self, group: asyncio.TaskGroup, stack: AsyncExitStack) -> None:
         tasks: set[asyncio.Task[Any]] = set()
@@ -294,77 +306,79 @@ class PostgresInstance(Instance):
             if tasks:
                 await asyncio.wait(tasks, timeout=_TASKS_END_S)
 
-        parts = self._parts = await self._start(stack)
+        context = self._context = await self._start(stack)
         if self._settings != self._config.settings:  # they changed meanwhile
             self.postgres.configure(self._settings)
         # Registered last, to run first: a task's thread may be using one of the components.
         stack.push_async_callback(end_tasks)
-        reader = self._reader = Reader(parts, self._spec.report_now)
+        reader = self._reader = Reader(context, self._spec.report_now)
         reader.writer_at(self._view.writer_address)
         spawn(self._watch_fence(), "fence")
         spawn(self._watch_postgres(), "watch")
         # Started now, because reaching consistency may need the WAL of a newer epoch.
         reading = spawn(reader.run(), "reader")
         await self.postgres.wait_ready()
-        self._life.become(IncarnationState.READER, "PostgreSQL is consistent")
+        self._incarnation.become(IncarnationState.READER, "PostgreSQL is consistent")
         reader.consistent()
-        spawn(self.postgres.watch_answers(), "health check")
+        spawn(self.postgres.check_health(), "health check")
         spawn(self._exchange_files(), "replica status")
-        spawn(parts.capacity.keep(self.postgres), "capacity")
+        spawn(context.capacity.run(self.postgres), "capacity")
         spawn(self._hot_pages.run(), "hot pages")
-        spawn(self._lines.give_notice(parts.pages.direct), "notices")
+        spawn(self._direct.give_notice(context.pages.direct), "notices")
         if self._config.metrics_port is not None:
             spawn(self._statistics.run(), "statistics")
         if self._config.cache_bytes:
-            spawn(self._bound_cache(parts.pages), "cache")
-        obeying = spawn(self._obey(parts, reader, reading, spawn), "orders")
+            spawn(self._bound_cache(context.pages), "cache")
+        following = spawn(self._follow_orders(context, reader, reading, spawn), "orders")
         stop = spawn(self._stop_requested.wait(), "stop")
-        await asyncio.wait({obeying, stop}, return_when=asyncio.FIRST_COMPLETED)
-        if not obeying.done():
-            obeying.cancel()
+        await asyncio.wait({following, stop}, return_when=asyncio.FIRST_COMPLETED)
+        if not following.done():
+            following.cancel()
             await self._end()
 
     async def _start(self, stack: AsyncExitStack) -> InstanceContext:
         """Restore PGDATA, and start PostgreSQL and its services. `stack` closes the services."""
         config = self._config
         manifest, source = await restore(
-            config, self._engine, self._fleet, self._spec.bundle_choice
+            config, self._binaries, self._storage, self._spec.bundle_choice
         )
-        feed = await Feed.start(source, socket_dir=config.feed_dir, port=config.postgres_port)
-        stack.push_async_callback(feed.close)
+        walsender = await WalSender.start(
+            source, socket_dir=config.walsender_dir, port=config.postgres_port
+        )
+        stack.push_async_callback(walsender.close)
         pages = await PageService.start(
-            self._fleet,
+            self._storage,
             socket=config.page_socket,
-            account=self._engine.account,
+            account=self._binaries.account,
             on_fenced=self._on_fenced,
-            lines=self._lines,
+            lines=self._direct,
         )
         stack.push_async_callback(pages.close)
-        shelves = Shelves(config.page_socket, self._engine.account, pages.losses)
-        foresight = PrefetchPlanner(
+        shelves = Shelves(config.page_socket, self._binaries.account, pages.losses)
+        planner = PrefetchPlanner(
             config.pgdata, pages.ahead, shelves, redo=manifest.redo, end=manifest.end
         )
-        stack.push_async_callback(foresight.close)
-        pages.watcher = foresight
-        feed.tell(foresight)
-        lease = Lease(config.page_socket, self._engine.account)
+        stack.push_async_callback(planner.close)
+        pages.watcher = planner
+        walsender.observe(planner)
+        lease = Lease(config.page_socket, self._binaries.account)
         stack.callback(lease.close)
-        warming = Warming(config, self._engine)
+        warming = Warming(config, self._binaries)
         stack.callback(warming.close)
-        logins = await Logins.start(
-            checker(config), socket=config.login_socket, account=self._engine.account
+        logins = await TokenServer.start(
+            checker(config), socket=config.login_socket, account=self._binaries.account
         )
         stack.callback(logins.close)
-        capacity = Capacity(config, self._engine.account)
+        capacity = Capacity(config, self._binaries.account)
         self.postgres.start()
         return InstanceContext(
             config=config,
-            engine=self._engine,
-            life=self._life,
-            fleet=self._fleet,
+            binaries=self._binaries,
+            incarnation=self._incarnation,
+            storage=self._storage,
             postgres=self.postgres,
             source=source,
-            feed=feed,
+            walsender=walsender,
             pages=pages,
             lease=lease,
             warming=warming,
@@ -378,14 +392,14 @@ class PostgresInstance(Instance):
         config = self._config
         files = RelationFiles(config.pgdata)
         self._cache = BoundedCache(files, pages.losses, config.cache_bytes)
-        await keep_within(self._cache, self.postgres, self._fleet, pages, self._life)
+        await keep_within(self._cache, self.postgres, self._storage, pages, self._incarnation)
 
     async def _exchange_files(self) -> NoReturn:
         """Refresh the file behind aurora_replica_status(), and pick up injected faults."""
         config = self._config
-        file = ReplicaStatusFile(config.pgdata, self._engine, config.loopback_network)
+        file = ReplicaStatusFile(config.pgdata, self._binaries, config.loopback_network)
         while True:
-            if self._life.state in _SERVING:
+            if self._incarnation.state in _SERVING:
                 view = self._view
                 try:
                     file.write(view.instances, self.status(links=False), age_s=view.age_s)
@@ -418,33 +432,33 @@ class PostgresInstance(Instance):
 
     async def _watch_postgres(self) -> None:
         code = await self.postgres.exited()
-        if self._life.state is not IncarnationState.STOPPING:
-            raise ProcessFailed(f"PostgreSQL ended by itself with exit code {code}")
+        if self._incarnation.state is not IncarnationState.STOPPING:
+            raise ProcessFailed(f"PostgreSQL exited unexpectedly with code {code}")
 
     async def _end(self) -> None:
-        if self._life.state is IncarnationState.WRITER:
+        if self._incarnation.state is IncarnationState.WRITER:
             try:
                 async with asyncio.timeout(_FINAL_BUNDLE_S):
                     await self.take_bundle()
             except (TimeoutError, BorealError, OSError, psycopg.Error) as error:
                 _log.warning("stopping without a final bundle", reason=str(error))
-            await self._part_with_subscribers()
-        self._life.become(IncarnationState.STOPPING, "asked to stop")
+            await self._drain_subscribers()
+        self._incarnation.become(IncarnationState.STOPPING, "asked to stop")
         await self._shut_down()
 
-    async def _part_with_subscribers(self) -> None:
+    async def _drain_subscribers(self) -> None:
         """Bring logical subscribers to the position from which the next writer continues."""
         if self._writer:
             try:
-                await part_with_subscribers(self.postgres)
+                await drain_subscribers(self.postgres)
             except psycopg.Error as error:
                 _log.warning("subscribers may get some changes again", reason=str(error))
             await self._writer.slots.save_confirmed()
 
     async def _shut_down(self) -> None:
         """A fast shutdown, which writes all buffers and takes longer than an immediate one."""
-        if self._parts:
-            self._parts.warming.close()
+        if self._context:
+            self._context.warming.close()
         await self.postgres.stop(signal.SIGINT)
         if self._writer:
             vdl = self._writer.shipper.vdl
@@ -452,8 +466,8 @@ class PostgresInstance(Instance):
 
     # --- orders --------------------------------------------------------------------------------
 
-    async def _obey(
-        self, parts: InstanceContext, reader: Reader, reading: asyncio.Task[Any], spawn: Spawn
+    async def _follow_orders(
+        self, context: InstanceContext, reader: Reader, reading: asyncio.Task[Any], spawn: Spawn
     ) -> None:
         """Follow the orders. Returns after stepping down."""
         promotion: asyncio.Task[None] | None = None
@@ -464,15 +478,15 @@ class PostgresInstance(Instance):
             if order.kind is OrderKind.READ and promotion is None:
                 await reader.follow(order.epoch)
             elif order.kind is OrderKind.WRITE and promotion is None:
-                self._life.become(
+                self._incarnation.become(
                     IncarnationState.PROMOTING, f"ordered to write under {order.epoch}"
                 )
                 reading.cancel()
                 await asyncio.wait({reading})  # a reader would follow any newer epoch
-                promotion = spawn(self._become_writer(parts, order.epoch, spawn), "promote")
+                promotion = spawn(self._become_writer(context, order.epoch, spawn), "promote")
             elif order.kind is OrderKind.YIELD and promotion is not None:
                 await promotion
-                await self._make_way(parts.lease)
+                await self._step_down(context.lease)
                 return
 
     def _check(self, order: Order, *, writes: bool) -> None:
@@ -480,31 +494,31 @@ class PostgresInstance(Instance):
         if order.kind is OrderKind.WAIT:
             return
         if order.kind is OrderKind.CREATE_VOLUME:
-            raise Internal(f"an instance of volume {self._fleet.volume} was to create another one")
-        if order.volume != self._fleet.volume:
-            raise Moved(f"the cluster went from volume {self._fleet.volume} to {order.volume}")
-        if order.start_over or (writes and order.epoch > self._fleet.epoch):
+            raise Internal(f"an instance of volume {self._storage.volume} was told to create one")
+        if order.volume != self._storage.volume:
+            raise Moved(f"the cluster went from volume {self._storage.volume} to {order.volume}")
+        if order.start_over or (writes and order.epoch > self._storage.epoch):
             raise StaleEpoch(
-                f"this instance was to write, and was superseded: {order.epoch} is another's epoch",
+                f"this instance was superseded as the writer by epoch {order.epoch}",
                 promised_epoch=order.epoch,
             )
 
-    async def _become_writer(self, parts: InstanceContext, epoch: Epoch, spawn: Spawn) -> None:
+    async def _become_writer(self, context: InstanceContext, epoch: Epoch, spawn: Spawn) -> None:
         readers = self._view.readers_other_than(self._config.name)
-        self._writer = await promote(parts, epoch, self._spec.orders, spawn, readers)
+        self._writer = await promote(context, epoch, self._spec.orders, spawn, readers)
 
-    async def _make_way(self, lease: Lease) -> None:
+    async def _step_down(self, lease: Lease) -> None:
         """Step down for a switchover, letting running transactions finish."""
-        self._life.become(IncarnationState.YIELDING, "ordered to make way for another writer")
+        self._incarnation.become(IncarnationState.YIELDING, "ordered to step down")
         unlogged = False
         try:
             await drain(self._config, self.postgres, lease)
-            await self._part_with_subscribers()
-            unlogged = await asyncio.to_thread(worth_keeping, self._config.pgdata)
+            await self._drain_subscribers()
+            unlogged = await asyncio.to_thread(has_unlogged_data, self._config.pgdata)
         except (BorealError, OSError, psycopg.Error, TimeoutError) as error:
             # Acknowledged commits are durable, and the next writer's recovery finds them.
-            _log.warning("making way without being drained", reason=str(error))
-        self._life.become(IncarnationState.STOPPING, "made way for another writer")
+            _log.warning("stepping down without draining", reason=str(error))
+        self._incarnation.become(IncarnationState.STOPPING, "stepped down for another writer")
         if unlogged:
             await self._shut_down()
         else:

@@ -3,18 +3,19 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from copy import copy
 from pathlib import Path
 
 from prometheus_client import Metric
 
-from boreal.observability.metrics import counter, counters, gauge, histograms
+from boreal.observability.metrics import counter, counters, gauge, gauges, histograms
+from boreal.rpc.generated.compute_pb2 import FollowerStatus
 from boreal.types import Lsn
 from compute_node.engines.postgres.pages.service import PagePath, PageService
 from compute_node.engines.postgres.reader import Reader
-from compute_node.engines.postgres.server.statistics import EngineStatistics
+from compute_node.engines.postgres.server.statistics import DatabaseStatistics
 
 _BLOCK_BYTES = 512
 """The unit of st_blocks on every file system (stat(2))."""
@@ -29,7 +30,7 @@ def disk_metrics(pgdata: Path) -> Iterator[Metric]:
         return
     yield gauge(
         "boreal_cache_local_bytes",
-        "Pages in local files: storage is not asked for them.",
+        "Size of the local page cache.",
         blocks * _BLOCK_BYTES,
     )
 
@@ -51,17 +52,17 @@ def cache_metrics(limit_bytes: int, evicted_bytes: int) -> Iterator[Metric]:
     """Metrics of the local page cache."""
     yield gauge(
         "boreal_cache_limit_bytes",
-        "Bound on the pages in local files; 0: none.",
+        "Limit of the local page cache; 0: none.",
         limit_bytes,
     )
     yield counter(
         "boreal_cache_evicted_bytes_total",
-        "Pages taken out of local files to keep within the bound.",
+        "Pages evicted from the local page cache.",
         evicted_bytes,
     )
 
 
-def statistics_metrics(latest: EngineStatistics) -> Iterator[Metric]:
+def statistics_metrics(latest: DatabaseStatistics) -> Iterator[Metric]:
     """Counters from pg_stat_database."""
     yield counters(
         "boreal_postgres_transactions_total",
@@ -89,19 +90,19 @@ def page_metrics(pages: PageService) -> Iterator[Metric]:
     waits[PagePath.STORAGE].add(direct.took, direct.sum_us)
     yield histograms(
         "boreal_page_request_seconds",
-        "What PostgreSQL waited for pages that were not in its local files: they had been fetched "
-        "ahead, a storage node was asked, or they had been cut off.",
+        "Wait for pages missing in the local cache, by path: prefetched, read from a storage "
+        "node, or truncated.",
         ("path",),
         (((path.value,), took) for path, took in waits.items()),
     )
     yield counter(
         "boreal_page_direct_requests_total",
-        "Those of these requests that a storage node answered by a direct line, past the agent.",
+        "Page requests served over a direct connection to a storage node, bypassing the agent.",
         sum(direct.took),
     )
     yield counters(
         "boreal_page_answers_total",
-        "Pages in the answers to these requests; zero: the page was empty.",
+        "Pages returned to PostgreSQL; zero: the page was empty.",
         ("content",),
         [
             (("page",), counters_now.pages + direct.pages),
@@ -121,7 +122,7 @@ def page_metrics(pages: PageService) -> Iterator[Metric]:
     if pages.reads.read_point is not None:
         yield gauge(
             "boreal_page_read_point_bytes",
-            "The position in the log as of which a writer's missing pages are read.",
+            "The LSN as of which the writer reads missing pages.",
             pages.reads.read_point,
         )
 
@@ -140,14 +141,30 @@ def reader_metrics(reader: Reader, vdl: Lsn, hot_pages: int) -> Iterator[Metric]
     )
     yield gauge(
         "boreal_reader_lag_bytes",
-        "Durable log, as far as this reader knows, that PostgreSQL has not replayed.",
+        "WAL known to be durable that PostgreSQL has not replayed.",
         max(0, vdl - reader.replayed),
     )
     yield gauge(
         "boreal_reader_lag_seconds",
-        "How long the oldest log given to PostgreSQL waits to be replayed.",
+        "Age of the oldest WAL that is available to PostgreSQL but not replayed.",
         reader.lag_us / 1e6,
     )
     yield gauge(
-        "boreal_reader_follows", "1 while it gets the log live from the writer.", reader.follows
+        "boreal_reader_follows", "1 while it receives live WAL from the writer.", reader.follows
+    )
+
+
+def follower_metrics(followers: Sequence[FollowerStatus], vdl: Lsn) -> Iterator[Metric]:
+    """Replica lag as the writer sees it."""
+    yield gauges(
+        "boreal_follower_lag_bytes",
+        "Durable WAL that a connected reader has not replayed, as of its last report.",
+        ("reader",),
+        (((each.instance,), max(0, vdl - each.replay_lsn)) for each in followers),
+    )
+    yield gauges(
+        "boreal_follower_lag_seconds",
+        "Age of the oldest WAL that a connected reader has received but not replayed.",
+        ("reader",),
+        (((each.instance,), each.lag_us / 1e6) for each in followers),
     )

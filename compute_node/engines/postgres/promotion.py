@@ -14,8 +14,8 @@ from boreal.errors import StaleEpoch
 from boreal.observability import logs
 from boreal.quorum import RecoveryPlan
 from boreal.types import Epoch, InstanceName, format_lsn
-from compute_node.engines.postgres.bundles.slot_loading import load_slots
-from compute_node.engines.postgres.bundles.unlogged_keeping import bring_back
+from compute_node.engines.postgres.bundles.slot_restore import load_slots
+from compute_node.engines.postgres.bundles.unlogged_transfer import restore_unlogged
 from compute_node.engines.postgres.context import InstanceContext
 from compute_node.engines.postgres.server import catalog, subscriptions
 from compute_node.engines.postgres.server.conflicts import Conflicts
@@ -33,7 +33,7 @@ _log = logs.Log()
 Spawn = Callable[[Coroutine[Any, Any, Any], str], asyncio.Task[Any]]
 
 
-class _Watch:
+class _Stopwatch:
     """The duration of each step of a promotion."""
 
     def __init__(self) -> None:
@@ -48,7 +48,7 @@ class _Watch:
 
 
 async def promote(
-    parts: InstanceContext,
+    context: InstanceContext,
     epoch: Epoch,
     orders: Orders,
     spawn: Spawn,
@@ -59,50 +59,52 @@ async def promote(
     `spawn` starts tasks that last as long as the instance. `readers` are the other instances, which
     may have queries running. Raises StaleEpoch if a newer epoch takes over.
     """
-    watch, former = _Watch(), FormerLease(orders)
-    parts.fleet.raise_epoch(epoch)
-    if parts.fleet.epoch > epoch:  # readers learn of newer epochs from storage
+    watch, former = _Stopwatch(), FormerLease(orders)
+    context.storage.raise_epoch(epoch)
+    if context.storage.epoch > epoch:  # readers learn of newer epochs from storage
         raise StaleEpoch(
-            f"epoch {epoch} was superseded before it began", promised_epoch=parts.fleet.epoch
+            f"epoch {epoch} was superseded before it began", promised_epoch=context.storage.epoch
         )
-    connecting = spawn(connect_stream(parts.config), "connect")
-    plan = await recover(parts.fleet, epoch, on_fenced=former.fenced)
+    connecting = spawn(connect_stream(context.config), "connect")
+    plan = await recover(context.storage, epoch, on_fenced=former.fenced)
     watch.lap("recovery")
-    account = parts.engine.account
-    unlogged = spawn(bring_back(parts.fleet, parts.config.pgdata, plan, account), "unlogged")
-    slots = spawn(load_slots(parts), "slots")
-    await _replay(parts, plan)
+    account = context.binaries.account
+    unlogged = spawn(
+        restore_unlogged(context.storage, context.config.pgdata, plan, account), "unlogged"
+    )
+    slots = spawn(load_slots(context), "slots")
+    await _replay(context, plan)
     watch.lap("replay")
     stored = await slots
     watch.lap("slots")
-    writer = Writer(parts, plan, await connecting, stored)
+    writer = Writer(context, plan, await connecting, stored)
     spawn(writer.run(), "writer")
-    parts.pages.reads.become_writer(plan.end)
+    context.pages.reads.become_writer(plan.end)
     await writer.hold_vacuum_for(readers)
     watch.lap("stream")
     await unlogged  # must be staged before recovery ends
     watch.lap("unlogged")
-    subscriptions.hold(parts.config.pgdata, account)
-    await parts.postgres.promote()
+    subscriptions.hold(context.config.pgdata, account)
+    await context.postgres.promote()
     watch.lap("promotion")
     await former.ended()
     watch.lap("former_lease")
     writer.serve()
-    await subscriptions.release(parts.postgres, parts.config.pgdata, orders.cluster)
-    await catalog.bring_up(parts.postgres, module=parts.config.module is not None)
+    await subscriptions.release(context.postgres, context.config.pgdata, orders.cluster)
+    await catalog.migrate(context.postgres)
     watch.lap("catalog")
-    parts.admit_clients()
-    parts.life.become(IncarnationState.WRITER, f"promoted at {format_lsn(plan.end)}")
+    context.admit_clients()
+    context.incarnation.become(IncarnationState.WRITER, f"promoted at {format_lsn(plan.end)}")
     _log.info("promoted", epoch=epoch, end=format_lsn(plan.end), **watch.took_ms)
     return writer
 
 
-async def _replay(parts: InstanceContext, plan: RecoveryPlan) -> None:
+async def _replay(context: InstanceContext, plan: RecoveryPlan) -> None:
     """Wait until PostgreSQL has replayed all WAL, cancelling queries that block it."""
-    parts.fleet.follow_lineage(plan.lineage.last.epoch)
-    await parts.source.extend(plan.end)
-    session = await parts.postgres.session()
-    conflicts = Conflicts(parts.postgres, parts.source)
+    context.storage.follow_lineage(plan.lineage.last.epoch)
+    await context.source.extend(plan.end)
+    session = await context.postgres.session()
+    conflicts = Conflicts(context.postgres, context.source)
     while True:
         # This query can itself conflict with recovery and be cancelled.
         with suppress(psycopg.errors.SerializationFailure):

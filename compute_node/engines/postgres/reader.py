@@ -14,19 +14,19 @@ from boreal.observability import logs
 from boreal.types import Epoch, Lsn, format_lsn
 from compute_node.engines.postgres.cache_reuse.files import MAX_LOG_BYTES
 from compute_node.engines.postgres.context import InstanceContext
-from compute_node.engines.postgres.draining import rehearse
+from compute_node.engines.postgres.draining import warm_catalogs
 from compute_node.engines.postgres.names import SLOT
 from compute_node.engines.postgres.server import catalog
-from compute_node.engines.postgres.server.client_sessions import Usage
+from compute_node.engines.postgres.server.client_sessions import ClientMonitor
 from compute_node.engines.postgres.server.server import Postgres
 from compute_node.engines.postgres.server.slots import has_new_mappings
 from compute_node.engines.postgres.walsender.follower import Follower, Progress
-from compute_node.engines.postgres.walsender.replay import ReplayLag
-from compute_node.storage.reach import Sight
+from compute_node.engines.postgres.walsender.replay_lag import ReplayLag
+from compute_node.storage.quorum_probe import QuorumProbe
 
-_LOOK_S = 0.02
+_POLL_S = 0.02
 _RESTARTPOINT_BYTES = MAX_LOG_BYTES // 4
-_RESTARTPOINT_LOOK_S = 2.0
+_RESTARTPOINT_POLL_S = 2.0
 
 _log = logs.Log()
 
@@ -38,18 +38,18 @@ class Reader:
     sees arbitrarily stale data.
     """
 
-    def __init__(self, parts: InstanceContext, on_admitted: Callable[[], None]) -> None:
+    def __init__(self, context: InstanceContext, on_admitted: Callable[[], None]) -> None:
         """`on_admitted` is called when clients are admitted."""
-        self._parts = parts
+        self._context = context
         self._on_admitted = on_admitted
         self._lag = ReplayLag()
         self._consistent = asyncio.Event()
         self._follower = Follower(
-            parts.config.name, parts.fleet.volume, parts.source, self._progress
+            context.config.name, context.storage.volume, context.source, self._progress
         )
-        self._usage = Usage(parts.postgres, self._follower.report_now)
-        self._sight = Sight(parts.fleet)
-        self._epoch = parts.fleet.epoch
+        self._clients = ClientMonitor(context.postgres, self._follower.report_now)
+        self._quorum_probe = QuorumProbe(context.storage)
+        self._epoch = context.storage.epoch
         self._oldest_xmin = 0
         """The last hot standby feedback. It is kept while the walreceiver changes timelines."""
         self.takes_clients = False
@@ -67,12 +67,12 @@ class Reader:
     @property
     def follows(self) -> bool:
         """Whether it receives live WAL from the writer."""
-        return self._parts.source.is_followed
+        return self._context.source.is_followed
 
     @property
     def cut_off(self) -> bool:
         """Whether it reaches fewer storage nodes than a writer needs."""
-        return self._sight.cut_off
+        return self._quorum_probe.cut_off
 
     def writer_at(self, address: str | None) -> None:
         """Set the address of the writer's agent."""
@@ -86,25 +86,25 @@ class Reader:
         """Switch to the WAL of the writer of `epoch`."""
         if epoch > self._epoch:
             self._epoch = epoch
-            self._parts.fleet.raise_epoch(epoch)
-            await self._parts.source.new_lineage()
+            self._context.storage.raise_epoch(epoch)
+            await self._context.source.new_lineage()
 
     async def run(self) -> NoReturn:
         """Run the reader's tasks until cancelled."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self._follower.run(), name="follower")
-            group.create_task(self._parts.source.poll(), name="poll")
-            group.create_task(self._sight.keep(), name="sight")
+            group.create_task(self._context.source.poll(), name="poll")
+            group.create_task(self._quorum_probe.run(), name="quorum probe")
             group.create_task(self._watch_replay(), name="replay")
-            group.create_task(self._pass_on(), name="awaited")
-            group.create_task(self._watch_usage(), name="usage")
+            group.create_task(self._report_remote_apply(), name="remote apply")
+            group.create_task(self._watch_clients(), name="usage")
             group.create_task(self._admit(), name="admit")
-            group.create_task(self._keep_files_recent(), name="restartpoints")
-        raise Internal("a reader's duties ended for no reason")
+            group.create_task(self._request_restartpoints(), name="restartpoints")
+        raise Internal("the reader's tasks ended unexpectedly")
 
     async def _watch_replay(self) -> NoReturn:
         """Track replay lag from the available WAL and the standby's status updates."""
-        source = self._parts.source
+        source = self._context.source
         while True:
             given = source.durable
             self._lag.given(given, time.monotonic())
@@ -112,69 +112,69 @@ class Reader:
             if self._lag.caught_up:
                 await source.wait_beyond(given)
             else:
-                await asyncio.sleep(_LOOK_S)
+                await asyncio.sleep(_POLL_S)
 
     def _take_reports(self) -> None:
-        for standby in self._parts.feed.standbys:
+        for standby in self._context.walsender.standbys:
             self._lag.replay(standby.applied)
             if standby.oldest_xmin is not None:
                 self._oldest_xmin = standby.oldest_xmin
 
-    async def _pass_on(self) -> NoReturn:
+    async def _report_remote_apply(self) -> NoReturn:
         """Report replayed remote_apply commits to the writer at once."""
-        awaited = self._parts.feed.awaited
+        remote_apply_replayed = self._context.walsender.remote_apply_replayed
         while True:
-            await awaited.wait()
-            awaited.clear()
+            await remote_apply_replayed.wait()
+            remote_apply_replayed.clear()
             self._follower.report_now()
 
-    async def _watch_usage(self) -> None:
+    async def _watch_clients(self) -> None:
         await self._consistent.wait()
-        await self._usage.watch()
+        await self._clients.watch()
 
-    async def _keep_files_recent(self) -> NoReturn:
+    async def _request_restartpoints(self) -> NoReturn:
         """Request restartpoints, which bound the WAL that `cache_reuse` scans at the next start."""
         await self._consistent.wait()
         while True:
-            due = max(self.replayed, self._parts.restored_end) + _RESTARTPOINT_BYTES
-            while self.replayed < due or has_new_mappings(self._parts.config.pgdata):
-                await asyncio.sleep(_RESTARTPOINT_LOOK_S)
+            due = max(self.replayed, self._context.restored_end) + _RESTARTPOINT_BYTES
+            while self.replayed < due or has_new_mappings(self._context.config.pgdata):
+                await asyncio.sleep(_RESTARTPOINT_POLL_S)
             try:
-                async with self._parts.postgres.connect() as connection:
+                async with self._context.postgres.connect() as connection:
                     await connection.execute("checkpoint")
             except psycopg.Error as error:
-                _log.info("no restartpoint this time", reason=str(error))
+                _log.info("restartpoint failed", reason=str(error))
 
     async def _admit(self) -> None:
-        source = self._parts.source
+        source = self._context.source
         await self._consistent.wait()
-        joined = await source.first_told()
+        joined = await source.first_durable()
         while self._lag.replayed < joined:
-            await asyncio.sleep(_LOOK_S)
-        postgres, module = self._parts.postgres, self._parts.config.module
-        await catalog.check(postgres, module=module is not None)
-        await rehearse(postgres)
-        await _hold_place(postgres)
-        self._parts.admit_clients()
+            await asyncio.sleep(_POLL_S)
+        postgres = self._context.postgres
+        await catalog.stored_version(postgres)  # loads the pages that a promotion reads
+        await warm_catalogs(postgres)
+        await _reserve_slot(postgres)
+        self._context.admit_clients()
         self.takes_clients = True
-        _log.info("a reader takes clients", caught_up_with=format_lsn(joined))
+        _log.info("reader admits clients", caught_up_with=format_lsn(joined))
         self._on_admitted()
 
     def _progress(self) -> Progress:
         self._take_reports()
         replayed = self._lag.replayed
-        asked = self._parts.pages.reads.oldest_read
+        asked = self._context.pages.reads.oldest_read
         # Before its first report, PostgreSQL is at or past the redo point.
-        floor = max(replayed, self._parts.restored_redo)
+        floor = max(replayed, self._context.restored_redo)
         return Progress(
             replay=replayed,
             floor=floor if asked is None else min(floor, asked),
-            oldest_xmin=self._oldest_xmin if self._usage.in_use else 0,
+            oldest_xmin=self._oldest_xmin if self._clients.in_use else 0,
             lag_us=self.lag_us,
         )
 
 
-async def _hold_place(postgres: Postgres) -> None:
+async def _reserve_slot(postgres: Postgres) -> None:
     """Reserve the writer's replication slot, before users take its name or all free slots."""
     session = await postgres.session()
     await session.execute("select pg_create_physical_replication_slot(%s)", (SLOT,))

@@ -14,20 +14,20 @@ from boreal.quorum import SIX_WAY, DurabilityTracker, RecoveryPlan
 from boreal.types import InstanceName, Lsn, Timeline, format_lsn
 from boreal.waiting import until_beat_s
 from compute_node.config import ADMIN, ComputeConfig
-from compute_node.engines.postgres.bundles.slot_keeping import SlotKeeper
-from compute_node.engines.postgres.bundles.taking import Bundling
+from compute_node.engines.postgres.bundles.scheduler import BundleScheduler
+from compute_node.engines.postgres.bundles.slot_persistence import SlotSaver
 from compute_node.engines.postgres.context import InstanceContext
 from compute_node.engines.postgres.names import SHIPPER_NAME, SLOT
 from compute_node.engines.postgres.pages.read_point import keep_read_point
 from compute_node.engines.postgres.server.replication_client import WalStream
 from compute_node.engines.postgres.server.slots import Slots
+from compute_node.engines.postgres.walsender.publisher import Publisher
 from compute_node.incarnation import IncarnationState
 from compute_node.lease import Lease
-from compute_node.shipping.floors import GcHorizons
-from compute_node.shipping.publisher import Publisher
+from compute_node.shipping.gc_horizons import GcHorizons
 from compute_node.shipping.shipper import Shipper, storage_addresses
 
-_FLOORS_S = 0.25
+_HORIZONS_S = 0.25
 _LEASE_S = 0.25
 """The renewal interval. The lease lasts much longer (`boreal.quorum.lease`)."""
 _HOLD_POLL_S = 0.002
@@ -67,42 +67,44 @@ class Writer:
 
     def __init__(
         self,
-        parts: InstanceContext,
+        context: InstanceContext,
         plan: RecoveryPlan,
         stream: WalStream,
         stored: Slots | None = None,
     ) -> None:
         """`stored` are the replication slots restored from the former writer."""
-        self._parts = parts
+        self._context = context
         self._plan = plan
         self._stream = stream
         self._serving = asyncio.Event()
         self.shipper = Shipper(
-            volume=parts.fleet.volume,
+            volume=context.storage.volume,
             lineage=plan.lineage,
             start=plan.end,
             tracker=DurabilityTracker(SIX_WAY, plan.end),
-            members=storage_addresses(parts.fleet.nodes),
+            members=storage_addresses(context.storage.nodes),
             on_vdl=self._on_vdl,
         )
         self.publisher = Publisher(
-            parts.fleet.volume,
+            context.storage.volume,
             plan.lineage.last.epoch,
             plan.end,
-            self.shipper.window,
-            on_report=self._heed_readers,
+            self.shipper.buffer,
+            on_report=self._forward_reader_feedback,
         )
-        self._floors = GcHorizons(start=plan.end, restored_redo=parts.restored_redo)
-        self.slots = SlotKeeper(
-            parts,
+        self._horizons = GcHorizons(start=plan.end, restored_redo=context.restored_redo)
+        self.slots = SlotSaver(
+            context,
             plan,
             stored or Slots(),
             durable=lambda: self.shipper.vdl,
             pgmrpl=lambda: self.pgmrpl,
         )
-        parts.pages.decoding = self.slots
-        parts.lease.durable(plan.end)
-        self.bundling = Bundling(parts, self.shipper, self.timeline, self._floors.bundle_stored)
+        context.pages.decoding = self.slots
+        context.lease.durable(plan.end)
+        self.bundles = BundleScheduler(
+            context, self.shipper, self.timeline, self._horizons.bundle_stored
+        )
         stream.send_status(plan.end, plan.end)
 
     @property
@@ -113,12 +115,12 @@ class Writer:
     @property
     def lease(self) -> Lease:
         """The writer lease. Read only."""
-        return self._parts.lease
+        return self._context.lease
 
     @property
     def pgmrpl(self) -> Lsn:
         """The GC horizon: nothing is read from storage below it. 0: not known yet."""
-        return self._floors.pgmrpl
+        return self._horizons.pgmrpl
 
     async def run(self) -> NoReturn:
         """Run the writer's tasks until cancelled. Raises StaleEpoch once fenced."""
@@ -127,17 +129,19 @@ class Writer:
                 group.create_task(self.shipper.run(), name="shipper")
                 group.create_task(self._ship(), name="ship")
                 await self._serving.wait()
-                group.create_task(self._keep_lease(), name="lease")
-                group.create_task(self._keep_floors(), name="floors")
+                group.create_task(self._renew_lease(), name="lease")
+                group.create_task(self._advance_horizons(), name="GC horizons")
                 group.create_task(
-                    keep_read_point(self._floors, self._parts.fleet, self._parts.pages.reads),
+                    keep_read_point(
+                        self._horizons, self._context.storage, self._context.pages.reads
+                    ),
                     name="read point",
                 )
-                group.create_task(self.bundling.keep(), name="bundles")
-                group.create_task(self.slots.keep(), name="slots")
+                group.create_task(self.bundles.run(), name="bundles")
+                group.create_task(self.slots.run(), name="slots")
         finally:
             self.publisher.close()
-        raise Internal("the writer's duties ended for no reason")
+        raise Internal("the writer's tasks ended unexpectedly")
 
     async def hold_vacuum_for(self, readers: Collection[InstanceName]) -> None:
         """Hold back vacuum until these readers have reported their xmin.
@@ -147,7 +151,7 @@ class Writer:
         """
         if not readers:
             return
-        session = await self._parts.postgres.session()
+        session = await self._context.postgres.session()
         ((oldest,),) = await (await session.execute(_OLDEST_UNFROZEN)).fetchall()
         self.publisher.await_readers(readers, int(str(oldest)))
         self._stream.send_feedback(self.publisher.oldest_xmin())
@@ -160,14 +164,14 @@ class Writer:
 
     def serve(self) -> None:
         """Start acknowledging commits under a new lease. The former writer's must have ended."""
-        lease = self._parts.lease
+        lease = self._context.lease
         lease.hold_back()  # until three nodes have acknowledged something
         lease.renew(self.shipper.contacts)
         self._acknowledge(self.shipper.vdl)
         self._serving.set()
 
     def _on_vdl(self, vdl: Lsn) -> None:
-        self._parts.lease.durable(vdl)
+        self._context.lease.durable(vdl)
         if self._serving.is_set():
             self._acknowledge(vdl)
         self.publisher.durable(vdl)
@@ -175,7 +179,7 @@ class Writer:
     def _acknowledge(self, vdl: Lsn) -> None:
         self._stream.send_status(vdl, self.publisher.applied(vdl))
 
-    def _heed_readers(self) -> None:
+    def _forward_reader_feedback(self) -> None:
         """Pass the readers' progress to PostgreSQL: remote_apply and hot standby feedback."""
         if self._serving.is_set():
             self._stream.send_applied(self.publisher.applied(self.shipper.vdl))
@@ -186,7 +190,7 @@ class Writer:
     async def _ship(self) -> None:
         plan, stream = self._plan, self._stream
         full = asyncio.Event()
-        relief = asyncio.create_task(self._relieve(full))
+        resuming = asyncio.create_task(self._resume_when_drained(full))
         former, ours = timelines_of(plan.lineage)[-2:]
 
         def on_wal(start: Lsn, data: bytes) -> None:
@@ -211,13 +215,13 @@ class Writer:
             await stream.stream(slot=SLOT, start=plan.end, timeline=ours.timeline, on_wal=on_wal)
             raise Internal("the writer's timeline ended while it was the writer")
         except Unreachable:
-            if self._parts.life.state is not IncarnationState.STOPPING:
+            if self._context.incarnation.state is not IncarnationState.STOPPING:
                 raise
         finally:
-            relief.cancel()
+            resuming.cancel()
             await stream.close()
 
-    async def _relieve(self, full: asyncio.Event) -> None:
+    async def _resume_when_drained(self, full: asyncio.Event) -> None:
         """Resume reading WAL when the shipper's buffer has room again."""
         while True:
             await full.wait()
@@ -227,16 +231,18 @@ class Writer:
 
     # --- lease and GC horizons ---
 
-    async def _keep_lease(self) -> None:
+    async def _renew_lease(self) -> None:
         while True:
-            self._parts.lease.renew(self.shipper.contacts)
+            self._context.lease.renew(self.shipper.contacts)
             await asyncio.sleep(until_beat_s(_LEASE_S))
 
-    async def _keep_floors(self) -> None:
+    async def _advance_horizons(self) -> None:
         """Advance the GC horizon of storage and the xmin horizon of vacuum."""
-        floors, publisher = self._floors, self.publisher
+        horizons, publisher = self._horizons, self.publisher
         while True:
-            floors.advance(self.shipper.held_everywhere, publisher.floor(), self.slots.floor)
-            self.shipper.set_pgmrpl(floors.pgmrpl)
-            self._heed_readers()  # also expires readers that stopped reporting
-            await asyncio.sleep(until_beat_s(_FLOORS_S))
+            horizons.advance(
+                self.shipper.held_everywhere, publisher.gc_horizon(), self.slots.gc_horizon
+            )
+            self.shipper.set_pgmrpl(horizons.pgmrpl)
+            self._forward_reader_feedback()  # also expires readers that stopped reporting
+            await asyncio.sleep(until_beat_s(_HORIZONS_S))

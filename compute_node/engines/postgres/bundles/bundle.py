@@ -29,11 +29,11 @@ from boreal.types import (
     Timeline,
     wal_file_name,
 )
-from compute_node.engines.postgres.bundles.files import Piece, collect_files, cut, read_settled
+from compute_node.engines.postgres.bundles.files import Piece, collect_files, cut, read_stable
 from compute_node.engines.postgres.server import control_file, pgdata
 from compute_node.engines.postgres.server.server import make_durable
 from compute_node.engines.postgres.server.subtransactions import find_subtransactions
-from compute_node.engines.postgres.walsender.subxact_preamble import Running, write_foreword
+from compute_node.engines.postgres.walsender.subxact_preamble import RunningXacts, write_preamble
 from compute_node.storage.client import BundleFile, BundleManifest
 from compute_node.storage.volume_client import BundlePut, VolumeClient
 
@@ -55,14 +55,14 @@ class Bundle:
     timeline: Timeline
     files: tuple[Piece, ...]
 
-    async def store(self, fleet: VolumeClient) -> BundlePut:
+    async def store(self, storage: VolumeClient) -> BundlePut:
         """Store it on a write quorum, sending only the contents that a node lacks.
 
         The WAL up to `end` must already be durable, or recovery could truncate WAL that it needs.
         """
         # In a thread: a large database has many files, and this event loop acknowledges commits.
-        manifest, contents = await in_thread(self._listed, fleet.epoch)
-        return await fleet.put_bundle(manifest, lambda sha256: contents[sha256].content())
+        manifest, contents = await in_thread(self._listed, storage.epoch)
+        return await storage.put_bundle(manifest, lambda sha256: contents[sha256].content())
 
     def _listed(self, epoch: Epoch) -> tuple[BundleManifest, dict[bytes, Piece]]:
         files = tuple(
@@ -97,22 +97,22 @@ async def take(
     """
     await connection.execute("checkpoint")
     # Read first, so that the other files are never older than the checkpoint it names.
-    control = read_settled(path / control_file.PATH)
+    control = read_stable(path / control_file.PATH)
     running = await in_thread(running_at, path, control, timeline)
-    if running.lacks_some:  # the preamble needs pg_xact and pg_subtrans as of a later time
+    if running.overflowed:  # the preamble needs pg_xact and pg_subtrans as of a later time
         await connection.execute("checkpoint")
     files = await in_thread(lambda: tuple(collect_files(path)))
-    start, foreword = control, list[Piece]()
-    if running.lacks_some:
-        start, foreword = await in_thread(_introduce, path, control, running, timeline)
+    start, preamble = control, list[Piece]()
+    if running.overflowed:
+        start, preamble = await in_thread(_with_preamble, path, control, running, timeline)
     end = await make_durable(connection)
     standby = cut(control_file.PATH, control_file.as_standby(start, end), 0o600)
     others = (file for file in files if file.path != control_file.PATH)
     redo, _ = control_file.redo_of(control)
-    return Bundle(redo=redo, end=end, timeline=timeline, files=(*others, *foreword, *standby))
+    return Bundle(redo=redo, end=end, timeline=timeline, files=(*others, *preamble, *standby))
 
 
-def running_at(path: Path, control: bytes, timeline: Timeline) -> Running:
+def running_at(path: Path, control: bytes, timeline: Timeline) -> RunningXacts:
     """The transactions that ran at the control file's checkpoint, read from pg_wal.
 
     Raises NotNow if that WAL has been removed.
@@ -120,28 +120,28 @@ def running_at(path: Path, control: bytes, timeline: Timeline) -> Running:
 
     def read(start: Lsn, end: Lsn) -> bytes:
         file = path / "pg_wal" / wal_file_name(timeline, start)
-        return read_settled(file, start % WAL_SEGMENT_BYTES, end - start)
+        return read_stable(file, start % WAL_SEGMENT_BYTES, end - start)
 
     redo, _ = control_file.redo_of(control)
     checkpoint = control_file.checkpoint_of(control)
     try:
-        return Running.at(read, redo, checkpoint, Lsn(checkpoint + 2 * PAGE_BYTES))
+        return RunningXacts.at(read, redo, checkpoint, Lsn(checkpoint + 2 * PAGE_BYTES))
     except FileNotFoundError as error:
         raise NotNow(
-            "another checkpoint came meanwhile, and PostgreSQL dropped the log this bundle begins "
+            "another checkpoint ran meanwhile, and PostgreSQL removed the WAL this bundle begins "
             "with"
         ) from error
 
 
-def _introduce(
-    path: Path, control: bytes, running: Running, timeline: Timeline
+def _with_preamble(
+    path: Path, control: bytes, running: RunningXacts, timeline: Timeline
 ) -> tuple[bytes, list[Piece]]:
     """The control file and the WAL files for a start from a `subxact_preamble`."""
-    family = find_subtransactions(path, running.oldest_xid, running.next_xid, running.xids)
-    foreword = write_foreword(
+    xids = find_subtransactions(path, running.oldest_xid, running.next_xid, running.xids)
+    preamble = write_preamble(
         running,
-        family.subtransactions,
-        family.others,
+        xids.subtransactions,
+        xids.others,
         redo=control_file.redo_of(control)[0],
         timeline=timeline,
         system_identifier=control_file.system_identifier_of(control),
@@ -149,10 +149,10 @@ def _introduce(
     )
     pieces = [
         piece
-        for segment, content in foreword.files.items()
+        for segment, content in preamble.files.items()
         for piece in cut(f"pg_wal/{wal_file_name(timeline, segment)}", content, 0o600)
     ]
-    return control_file.starting_at(control, foreword.checkpoint), pieces
+    return control_file.starting_at(control, preamble.checkpoint), pieces
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -169,7 +169,7 @@ class Restored:
 
 
 async def restore(
-    manifest: BundleManifest, fleet: VolumeClient, path: Path, engine: PostgresBinaries
+    manifest: BundleManifest, storage: VolumeClient, path: Path, binaries: PostgresBinaries
 ) -> Restored:
     """Restore a bundle into the empty directory `path`.
 
@@ -177,18 +177,18 @@ async def restore(
     sparse: they have the right length, and their pages are fetched on demand.
     """
     began = time.monotonic()
-    relations = await fleet.list_relations(manifest.redo)
+    relations = await storage.list_relations(manifest.redo)
     listed = time.monotonic()
     for batch in batches(manifest.files, _FETCHED_BYTES):
-        contents = await _fetch(fleet, {piece.sha256 for piece in batch if piece.sha256})
-        await asyncio.to_thread(_place, path, batch, contents, engine)
+        contents = await _fetch(storage, {piece.sha256 for piece in batch if piece.sha256})
+        await asyncio.to_thread(_place, path, batch, contents, binaries)
     placed = time.monotonic()
 
     def lay_out() -> None:
         for fork, blocks in relations.items():
             if fork.fork is not Fork.FSM:
-                _make_sparse(path, fork, blocks, engine)
-        _write(path / "standby.signal", b"", 0o600, engine)
+                _make_sparse(path, fork, blocks, binaries)
+        _write(path / "standby.signal", b"", 0o600, binaries)
 
     await asyncio.to_thread(lay_out)
     return Restored(
@@ -199,24 +199,24 @@ async def restore(
     )
 
 
-async def _fetch(fleet: VolumeClient, digests: set[bytes]) -> dict[bytes, bytes]:
+async def _fetch(storage: VolumeClient, digests: set[bytes]) -> dict[bytes, bytes]:
     gate = asyncio.Semaphore(_FETCHES_AT_ONCE)
 
     async def fetch(digest: bytes) -> bytes:
         async with gate:
-            return await fleet.get_content(digest)
+            return await storage.get_content(digest)
 
     async with asyncio.TaskGroup() as group:
         tasks = {digest: group.create_task(fetch(digest)) for digest in digests}
     return {digest: task.result() for digest, task in tasks.items()}
 
 
-def batches(pieces: Iterable[BundleFile], most_bytes: int) -> Iterator[list[BundleFile]]:
-    """Split the pieces into batches of at most `most_bytes`, or of one piece. Pure."""
+def batches(pieces: Iterable[BundleFile], max_bytes: int) -> Iterator[list[BundleFile]]:
+    """Split the pieces into batches of at most `max_bytes`, or of one piece. Pure."""
     batch: list[BundleFile] = []
     size_bytes = 0
     for piece in pieces:
-        if batch and size_bytes + piece.size_bytes > most_bytes:
+        if batch and size_bytes + piece.size_bytes > max_bytes:
             yield batch
             batch, size_bytes = [], 0
         batch.append(piece)
@@ -228,7 +228,7 @@ def _place(
     path: Path,
     pieces: Sequence[BundleFile],
     contents: Mapping[bytes, bytes],
-    engine: PostgresBinaries,
+    binaries: PostgresBinaries,
 ) -> None:
     """Write pieces in order, appending each to its file. PGDATA must have been empty."""
     for piece in pieces:
@@ -237,7 +237,7 @@ def _place(
             raise CorruptData(f"a bundle names a file outside PGDATA: {piece.path!r}")
         if not piece.sha256:
             target.mkdir(mode=piece.mode, exist_ok=True)
-            engine.account.own(target)
+            binaries.account.own(target)
             continue
         content = contents[piece.sha256]
         with target.open("ab") as file:
@@ -246,10 +246,10 @@ def _place(
             else:  # keep zeros sparse: most of a new WAL file or a large free space map
                 file.truncate(file.tell() + len(content))
         target.chmod(piece.mode)
-        engine.account.own(target)
+        binaries.account.own(target)
 
 
-def _make_sparse(path: Path, fork: RelationFork, blocks: int, engine: PostgresBinaries) -> None:
+def _make_sparse(path: Path, fork: RelationFork, blocks: int, binaries: PostgresBinaries) -> None:
     for segment, size in pgdata.segment_sizes(blocks):
         target = path / pgdata.relation_path(fork, segment)
         if not target.parent.exists():
@@ -257,10 +257,10 @@ def _make_sparse(path: Path, fork: RelationFork, blocks: int, engine: PostgresBi
         with target.open("wb") as file:
             file.truncate(size * PAGE_BYTES)
         target.chmod(0o600)
-        engine.account.own(target)
+        binaries.account.own(target)
 
 
-def _write(target: Path, content: bytes, mode: int, engine: PostgresBinaries) -> None:
+def _write(target: Path, content: bytes, mode: int, binaries: PostgresBinaries) -> None:
     target.write_bytes(content)
     target.chmod(mode)
-    engine.account.own(target)
+    binaries.account.own(target)

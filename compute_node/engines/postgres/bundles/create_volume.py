@@ -22,7 +22,6 @@ from boreal.observability import logs
 from boreal.quorum import DurabilityTracker, Lineage, QuorumRule
 from boreal.rpc.generated import control_pb2
 from boreal.types import (
-    PAGE_BYTES,
     RELATION_SEGMENT_BLOCKS,
     BlockNumber,
     Epoch,
@@ -38,7 +37,7 @@ from compute_node.engines.postgres.bundles.bundle import Bundle, collect_files
 from compute_node.engines.postgres.names import DATABASE, LOCALE
 from compute_node.engines.postgres.server import catalog, control_file, pgdata
 from compute_node.shipping.shipper import Shipper, storage_addresses
-from compute_node.storage.client import MAX_IMPORT_PAGES, PageRun
+from compute_node.storage.client import PageRun
 from compute_node.storage.volume_client import VolumeClient
 
 _log = logs.Log()
@@ -61,13 +60,13 @@ class FreshCluster:
     """Its WAL from the start of the checkpoint's segment up to `end`."""
 
 
-def make_cluster(config: ComputeConfig, engine: PostgresBinaries) -> FreshCluster:
+def make_cluster(config: ComputeConfig, binaries: PostgresBinaries) -> FreshCluster:
     """Run initdb and create Boreal's roles and functions. Blocks for a second or two."""
     path = config.data_dir / "initdb"
     shutil.rmtree(path, ignore_errors=True)
     path.mkdir(mode=0o700)
-    engine.account.own(path)
-    engine.run(
+    binaries.account.own(path)
+    binaries.run(
         "initdb",
         f"--pgdata={path}",
         f"--username={ADMIN}",
@@ -79,10 +78,10 @@ def make_cluster(config: ComputeConfig, engine: PostgresBinaries) -> FreshCluste
         "--set=dynamic_shared_memory_type=mmap",  # a kill leaves nothing in /dev/shm
     )
     for_all, roles = catalog.database_sql(), catalog.role_sql()
-    shared = catalog.new_volume_sql(config.master_password, module=config.module is not None)
-    _run_single_user(engine, path, "template1", [*roles, *for_all])
-    _run_single_user(engine, path, "template0", for_all)
-    _run_single_user(engine, path, DATABASE, [*for_all, *shared])
+    shared = catalog.new_volume_sql(config.master_password)
+    _run_single_user(binaries, path, "template1", [*roles, *for_all])
+    _run_single_user(binaries, path, "template0", for_all)
+    _run_single_user(binaries, path, DATABASE, [*for_all, *shared])
     control = (path / control_file.PATH).read_bytes()
     checkpoint = control_file.checkpoint_of(control)
     start = wal_segment_start(checkpoint)
@@ -100,21 +99,21 @@ def make_cluster(config: ComputeConfig, engine: PostgresBinaries) -> FreshCluste
 
 
 def _run_single_user(
-    engine: PostgresBinaries, path: Path, database: str, statements: Sequence[str]
+    binaries: PostgresBinaries, path: Path, database: str, statements: Sequence[str]
 ) -> None:
     done = subprocess.run(
         [
-            *(str(engine.tool("postgres")), "--single", "-D", str(path)),
+            *(str(binaries.tool("postgres")), "--single", "-D", str(path)),
             *("-c", "fsync=off", "-c", "exit_on_error=true", "-c", "log_checkpoints=off", database),
         ],
         input="".join(f"{statement}\n" for statement in statements),
-        env=engine.environment(),
+        env=binaries.environment(),
         capture_output=True,
         text=True,
         cwd=path,
         timeout=HANGS_S,
         check=False,
-        **engine.account.popen_arguments(),
+        **binaries.account.popen_arguments(),
     )
     if done.returncode != 0:
         raise ProcessFailed(f"could not prepare {database}: {done.stderr.strip()[-2000:]}")
@@ -122,23 +121,16 @@ def _run_single_user(
 
 def base_pages(cluster: Path) -> Iterator[PageRun]:
     """Every page of every relation, fork by fork; free space maps stay with the bundle."""
-    step = MAX_IMPORT_PAGES * PAGE_BYTES
     for file in pgdata.relation_files(cluster):
         if file.fork.fork is Fork.FSM:
             continue
-        first = file.segment * RELATION_SEGMENT_BLOCKS
-        content = (cluster / file.path).read_bytes()
-        for offset in range(0, max(len(content), 1), step):
-            yield PageRun(
-                relation=file.fork,
-                first=BlockNumber(first + offset // PAGE_BYTES),
-                pages=content[offset : offset + step],
-            )
+        first = BlockNumber(file.segment * RELATION_SEGMENT_BLOCKS)
+        yield PageRun(relation=file.fork, first=first, pages=(cluster / file.path).read_bytes())
 
 
 async def create_volume(
     config: ComputeConfig,
-    engine: PostgresBinaries,
+    binaries: PostgresBinaries,
     volume: VolumeId,
     epoch: Epoch,
     members: Sequence[control_pb2.StorageNode],
@@ -149,19 +141,19 @@ async def create_volume(
     created volume is never used: the next attempt gets a new id.
     """
     began = time.monotonic()
-    cluster = await asyncio.to_thread(make_cluster, config, engine)
+    cluster = await asyncio.to_thread(make_cluster, config, binaries)
     _log.info("initdb done", seconds=round(time.monotonic() - began, 2))
     start = wal_segment_start(cluster.checkpoint)
-    fleet = VolumeClient(volume, epoch, rule=_EVERY_NODE)
+    storage = VolumeClient(volume, epoch, rule=_EVERY_NODE)
     try:
-        await fleet.set_members(members)
-        await fleet.create_volume(
+        await storage.set_members(members)
+        await storage.create_volume(
             system_identifier=cluster.system_identifier,
             start=start,
             encrypted=config.encrypt,
         )
         pages = await asyncio.to_thread(lambda: list(base_pages(cluster.path)))  # some 25 MB
-        await fleet.import_pages(cluster.end, lambda: pages)
+        await storage.import_pages(cluster.end, lambda: pages)
         pages.clear()
         await _ship(volume, Lineage.of([(epoch, start)]), cluster.wal, members)
         bundle = Bundle(
@@ -170,11 +162,11 @@ async def create_volume(
             timeline=Timeline(1),
             files=tuple(await asyncio.to_thread(lambda: list(collect_files(cluster.path)))),
         )
-        await bundle.store(fleet)
+        await bundle.store(storage)
     finally:
-        await fleet.close()
+        await storage.close()
         await asyncio.to_thread(shutil.rmtree, cluster.path)
-    _log.info("volume made", volume=volume, seconds=round(time.monotonic() - began, 2))
+    _log.info("volume created", volume=volume, seconds=round(time.monotonic() - began, 2))
     return cluster.system_identifier
 
 
@@ -209,7 +201,7 @@ async def _ship(
             shipping.result()  # raises its error
         if waiting not in done:
             raise QuorumUnavailable(
-                f"not every storage node has the first log after {_SHIP_TIMEOUT_S} s"
+                f"not every storage node has the initial WAL after {_SHIP_TIMEOUT_S} s"
             )
     finally:
         shipping.cancel()

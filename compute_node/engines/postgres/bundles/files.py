@@ -29,7 +29,7 @@ MAPS_BYTES = 128 * 1024 * 1024
 """The limit for all free space maps together. It covers 512 GiB of tables."""
 HELD_BYTES = 64 * 1024 * 1024
 """The limit for other files held in memory."""
-_LEAST_MAP_BYTES = 3 * PAGE_BYTES
+_MIN_MAP_BYTES = 3 * PAGE_BYTES
 """The root, one middle page and the first leaf page of a map."""
 
 
@@ -103,22 +103,22 @@ def collect_files(
             continue
 
 
-def share_out(sizes: Mapping[str, int], most_bytes: int) -> dict[str, int]:
+def share_out(sizes: Mapping[str, int], max_bytes: int) -> dict[str, int]:
     """The bytes to keep of each free space map; maps not in the result are omitted. Pure.
 
     Maps get equal shares, and what small ones do not use goes to larger ones. If the shares would
     be too small to be useful, the smallest maps are omitted: their tables have little free space.
     """
-    fitting = max(1, most_bytes // _LEAST_MAP_BYTES)
+    fitting = max(1, max_bytes // _MIN_MAP_BYTES)
     kept = sorted(sizes, key=lambda path: (-sizes[path], path))[:fitting]
     shares = {}
     for left, path in zip(range(len(kept), 0, -1), reversed(kept), strict=True):
-        shares[path] = min(sizes[path], most_bytes // left // PAGE_BYTES * PAGE_BYTES)
-        most_bytes -= shares[path]
+        shares[path] = min(sizes[path], max_bytes // left // PAGE_BYTES * PAGE_BYTES)
+        max_bytes -= shares[path]
     return shares
 
 
-def read_settled(file: Path, offset: int = 0, size_bytes: int = PIECE_BYTES) -> bytes:
+def read_stable(file: Path, offset: int = 0, size_bytes: int = PIECE_BYTES) -> bytes:
     """Read a file that PostgreSQL may be writing, repeating until two reads agree."""
     before = _read(file, offset, size_bytes)
     while (after := _read(file, offset, size_bytes)) != before:
@@ -145,23 +145,23 @@ def _list(path: Path) -> tuple[list[Piece], list[_Source]]:
     return directories, sources
 
 
-def _newest(sources: list[_Source], most_bytes: int) -> set[str]:
-    """The most recently changed files that fit into `most_bytes`."""
+def _newest(sources: list[_Source], max_bytes: int) -> set[str]:
+    """The most recently changed files that fit into `max_bytes`."""
     newest = set()
     for source in sorted(sources, key=lambda each: each.changed_ns, reverse=True):
-        most_bytes -= source.size_bytes
-        if most_bytes < 0:
+        max_bytes -= source.size_bytes
+        if max_bytes < 0:
             break
         newest.add(source.path)
     return newest
 
 
-def _pieces(path: Path, source: _Source, most_bytes: int | None, *, hold: bool) -> Iterator[Piece]:
+def _pieces(path: Path, source: _Source, max_bytes: int | None, *, hold: bool) -> Iterator[Piece]:
     """A file's pieces; an empty file has one."""
     file, offset = path / source.path, 0
     while True:
-        wanted = PIECE_BYTES if most_bytes is None else min(PIECE_BYTES, most_bytes - offset)
-        content = read_settled(file, offset, wanted)
+        wanted = PIECE_BYTES if max_bytes is None else min(PIECE_BYTES, max_bytes - offset)
+        content = read_stable(file, offset, wanted)
         if offset and not content:
             return
         yield Piece(

@@ -24,7 +24,7 @@ from boreal.waiting import until_beat_s
 from compute_node.config import ComputeConfig
 from compute_node.engines.postgres.server.server import Postgres
 
-_LOOK_S = 1.0
+_POLL_S = 1.0
 _MIB = 1024 * 1024
 _WORD_BYTES = 8
 _END_LARGEST = """
@@ -48,19 +48,19 @@ class Capacity:
         self._machine_mib = memory_limit_bytes() // _MIB
         self._size: Size | None = None
 
-    async def keep(self, postgres: Postgres) -> NoReturn:
+    async def run(self, postgres: Postgres) -> NoReturn:
         """Poll the size and the memory use until cancelled."""
-        told = ""
+        logged = ""
         while True:
             try:
                 self._resize(read_size(self._directory))
                 if self._size and self._size.memory_mib < self._machine_mib:
                     await _bound_memory(postgres, self._size)
             except (BadUsage, OSError, psutil.Error, psycopg.Error) as error:
-                if told != str(error):
-                    _log.warning("the instance is not held to its size", why=str(error))
-                told = str(error)
-            await asyncio.sleep(until_beat_s(_LOOK_S))
+                if logged != str(error):
+                    _log.warning("cannot enforce the instance size", why=str(error))
+                logged = str(error)
+            await asyncio.sleep(until_beat_s(_POLL_S))
 
     def _resize(self, size: Size | None) -> None:
         if size != self._size:
@@ -68,7 +68,7 @@ class Capacity:
             with self._budget.open("r+b") as file:
                 file.write(millicores.to_bytes(_WORD_BYTES, sys.byteorder))
             self._size = size
-            _log.info("the instance has another size", size=str(size))
+            _log.info("instance size changed", size=str(size))
 
 
 async def _bound_memory(postgres: Postgres, size: Size) -> None:
@@ -79,7 +79,7 @@ async def _bound_memory(postgres: Postgres, size: Size) -> None:
     async with postgres.connect() as connection:
         async for pid, _ in await connection.execute(_END_LARGEST, {"pids": pids}):
             _log.warning(
-                "out of memory: the largest session was ended; a larger instance would do",
+                "out of memory: terminated the largest session; use a larger instance",
                 pid=pid,
                 session_mib=used[int(str(pid))] // _MIB,
                 instance_mib=size.memory_mib,

@@ -13,16 +13,14 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
-from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass
-from typing import Protocol, Self, cast
+from typing import Self, cast
 
-from boreal.errors import BadUsage
 from boreal.observability import logs
 from compute_node.config import ADMIN, MASTER
 from compute_node.engines.postgres.names import DATABASE
-from compute_node.engines.postgres.server import injection
-from compute_node.engines.postgres.server.own_session import Connection
+from compute_node.engines.postgres.server import fault_injection
+from compute_node.engines.postgres.server.admin_session import AdminSessions, Connection
 from compute_node.engines.postgres.server.replica_status import create_functions_sql
 
 MANAGERS = "rds_superuser"
@@ -79,36 +77,25 @@ _log = logs.Log()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class State:
-    """What a volume's catalogs hold."""
+class CatalogVersion:
+    """The version of Boreal's objects, stored as the admin role's comment."""
 
-    number: int = 0
-    with_module: bool = False
-    """Whether that includes rights which are safe only with our module."""
+    number: int = _NUMBER
+    with_extension: bool = True
+    """False if an earlier release served the volume without the extension and its privileges."""
 
     @classmethod
-    def read(cls, comment: str | None) -> Self:
-        """From our role's comment; a volume of an earlier release has none."""
+    def parse(cls, comment: str | None) -> Self:
+        """Parse the comment. The earliest releases wrote none."""
         found = re.search(r"catalogs (\d+)( with module)?$", comment or "")
-        return cls(number=int(found[1]), with_module=bool(found[2])) if found else cls()
+        return cls(number=int(found[1]) if found else 0, with_extension=bool(found and found[2]))
 
     def __str__(self) -> str:
-        return f"Boreal itself; catalogs {self.number}" + " with module" * self.with_module
+        return f"Boreal itself; catalogs {self.number}" + " with module" * self.with_extension
 
-    def wanted(self, *, module: bool) -> Self | None:
-        """What it is to become where the module is loaded or not; None: it can stay.
-
-        What a newer release has made stays, too. BadUsage if it cannot be served so.
-        """
-        if self.with_module and not module:
-            raise BadUsage(
-                "this volume's users hold rights that are safe only with Boreal's module in "
-                "PostgreSQL, and this instance could not build it: its log says why at its start. "
-                "Install a C compiler (`apt-get install gcc`) and start it again"
-            )
-        if self.number >= _NUMBER and self.with_module == module:
-            return None
-        return type(self)(number=max(self.number, _NUMBER), with_module=module)
+    def migrated(self) -> Self:
+        """The version after a migration. A newer release's number is kept."""
+        return type(self)(number=max(self.number, _NUMBER))
 
 
 # --- statements: one per line, each idempotent ---
@@ -120,7 +107,7 @@ def database_sql() -> list[str]:
     oids = ", ".join(f"'{function}'::regprocedure" for function in functions)
     return [
         *create_functions_sql().splitlines(),
-        *injection.create_functions_sql(MANAGERS),
+        *fault_injection.create_functions_sql(MANAGERS),
         f"grant execute on function {', '.join(functions)} to {MANAGERS}",
         _AS_INITIAL + f" and pg_proc.oid in ({oids})",
     ]
@@ -134,61 +121,47 @@ def role_sql() -> list[str]:
     ]
 
 
-def volume_sql(state: State) -> list[str]:
-    """What all databases share, once the master user is there.
-
-    In one transaction: no right that needs the module is there without the comment that says so.
-    """
+def volume_sql(version: CatalogVersion) -> list[str]:
+    """One transaction that grants the cluster-wide privileges and records `version`."""
     return [
         "begin",
         f"grant {', '.join(_ROLES)} to {MANAGERS} with admin option",
         f"grant {MANAGERS} to {MASTER} with admin option",
         f"grant set on parameter {', '.join(_SETTINGS)} to {MANAGERS}",
-        *([f"alter role {MASTER} replication"] if state.with_module else []),
-        f"comment on role {ADMIN} is '{state}'",
+        f"alter role {MASTER} replication",
+        f"comment on role {ADMIN} is '{version}'",
         "commit",
     ]
 
 
-def new_volume_sql(password: str, *, module: bool) -> list[str]:
-    """The statements that create a new volume's master user and shared objects, after `role_sql`.
-    """
+def new_volume_sql(password: str) -> list[str]:
+    """The statements for a new volume's master user and shared objects, after `role_sql`."""
     literal = "'" + password.replace("'", "''") + "'"
     return [
         f"create role {MASTER} login createdb createrole password {literal}",
         f"alter database {DATABASE} owner to {MASTER}",
-        *volume_sql(State(number=_NUMBER, with_module=module)),
+        *volume_sql(CatalogVersion()),
     ]
 
 
 # --- a volume in use ------------------------------------------------------------------------------
 
 
-class Server(Protocol):
-    """The PostgreSQL: `compute_node.engines.postgres.server.server.Postgres`."""
-
-    async def session(self) -> Connection:
-        """A connection that is kept."""
-
-    def connect(self, database: str) -> AbstractAsyncContextManager[Connection]:
-        """One of its own."""
-
-
-async def check(server: Server, *, module: bool) -> State | None:
-    """Return what the catalogs lack; BadUsage if they must not be served without the module."""
-    asked = await (await server.session()).execute(
+async def stored_version(server: AdminSessions) -> CatalogVersion:
+    """The version that the volume has."""
+    result = await (await server.session()).execute(
         f"select pg_catalog.shobj_description('{ADMIN}'::regrole, 'pg_authid')".encode()
     )
-    row = await asked.fetchone()
-    return State.read(str(row[0]) if row else None).wanted(module=module)
+    row = await result.fetchone()
+    return CatalogVersion.parse(str(row[0]) if row else None)
 
 
-async def bring_up(server: Server, *, module: bool) -> None:
-    """Give the volume what it lacks, as its writer, before clients are admitted."""
-    state = await check(server, module=module)
-    if state is None:
+async def migrate(server: AdminSessions) -> None:
+    """Create the objects that the volume lacks. For a writer, before it admits clients."""
+    version = await stored_version(server)
+    if version == version.migrated():
         return
-    _log.info("bringing the catalogs up to date", state=str(state))
+    _log.info("migrating the catalogs", version=str(version))
     session = await server.session()
     await _run(session, role_sql())
     for name in await open_databases(session):
@@ -199,7 +172,7 @@ async def bring_up(server: Server, *, module: bool) -> None:
     async with server.connect("template0") as connection:
         await _run(connection, database_sql())
     await session.execute("alter database template0 allow_connections false")
-    await _run(session, volume_sql(state))
+    await _run(session, volume_sql(version.migrated()))
 
 
 async def open_databases(session: Connection, condition: str = "true") -> list[str]:

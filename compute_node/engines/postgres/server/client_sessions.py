@@ -28,8 +28,8 @@ from compute_node.config import ADMIN
 from compute_node.engines.postgres.server import prewarm
 from compute_node.engines.postgres.server.server import Postgres
 
-_LOOK_S = 0.02
-_ASK_S = 0.25
+_POLL_S = 0.02
+_QUERY_S = 0.25
 """pg_stat_activity lists a session only after authentication."""
 _LINGER_S = 2.0
 """Bridges the gaps for clients that connect for each query."""
@@ -56,15 +56,15 @@ class Sessions:
         self._serves: Mapping[int, bool] = {}
         """Whether each child that PostgreSQL has listed is a client backend."""
 
-    def look(self, children: frozenset[int]) -> None:
+    def set_children(self, children: frozenset[int]) -> None:
         """Set the current children."""
         self.children = children
         self._serves = {pid: serves for pid, serves in self._serves.items() if pid in children}
 
-    def told(self, serves: Mapping[int, bool]) -> None:
+    def classify(self, serves: Mapping[int, bool]) -> None:
         """Set which processes are client backends, according to pg_stat_activity."""
         self._serves = serves
-        self.look(self.children)
+        self.set_children(self.children)
 
     @property
     def has_unknown(self) -> bool:
@@ -77,7 +77,7 @@ class Sessions:
         return self.has_unknown or any(self._serves.values())
 
 
-class Usage:
+class ClientMonitor:
     """Tracks whether a PostgreSQL has clients. Until that is known, it counts as in use."""
 
     def __init__(self, postgres: Postgres, on_use: Callable[[], None]) -> None:
@@ -103,37 +103,37 @@ class Usage:
             return
         try:
             while True:
-                await self._look(_read(descriptor))
-                await asyncio.sleep(_LOOK_S)
+                await self._poll(_read(descriptor))
+                await asyncio.sleep(_POLL_S)
         finally:
             os.close(descriptor)
 
-    async def _look(self, listing: bytes) -> None:
+    async def _poll(self, listing: bytes) -> None:
         now = time.monotonic()
         if listing != self._listing:
             self._listing = listing
-            self._sessions.look(frozenset(map(int, listing.split())))
+            self._sessions.set_children(frozenset(map(int, listing.split())))
         if self._sessions.has_clients:
             self._used_at = now
         was_in_use, self.in_use = self.in_use, now - self._used_at < _LINGER_S
         if self.in_use and not was_in_use:
             self._on_use()
-        if self._sessions.has_unknown and now - self._asked_at >= _ASK_S:
+        if self._sessions.has_unknown and now - self._asked_at >= _QUERY_S:
             self._asked_at = now
-            await self._ask()
+            await self._query()
 
-    async def _ask(self) -> None:
+    async def _query(self) -> None:
         try:
             rows = await (
                 await (await self._postgres.session()).execute(_KINDS, (ADMIN,))
             ).fetchall()
         except psycopg.Error as error:
-            _log.info("PostgreSQL does not say who is connected", reason=str(error).strip())
+            _log.info("could not query pg_stat_activity", reason=str(error).strip())
             return
         listed = {int(str(pid)): bool(serves) for pid, serves in rows}
         unlisted = self._sessions.children - listed.keys()
         silent = dict.fromkeys(filter(prewarm.is_leader, unlisted), False)
-        self._sessions.told(silent | listed)
+        self._sessions.classify(silent | listed)
 
 
 def _read(descriptor: int) -> bytes:

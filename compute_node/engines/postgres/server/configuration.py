@@ -5,6 +5,7 @@ from __future__ import annotations
 import shutil
 from collections.abc import Mapping
 from contextlib import suppress
+from functools import cache
 from pathlib import Path
 from types import MappingProxyType
 
@@ -17,14 +18,15 @@ from boreal.instance_size import read_size
 from boreal.memory import memory_limit_bytes
 from boreal.rpc.identity import AUTHORITY_FILE, PUBLIC_CERTIFICATE_FILE, PUBLIC_KEY_FILE
 from compute_node.config import ADMIN, ComputeConfig
+from compute_node.engines.postgres import extension
 from compute_node.engines.postgres.names import LOCALE, SHIPPER_NAME
 from compute_node.engines.postgres.server import control_file, prewarm
+from compute_node.engines.postgres.server.admin_session import RESERVED
 from compute_node.engines.postgres.server.catalog import IAM_USERS
-from compute_node.engines.postgres.server.own_session import RESERVED
 from compute_node.engines.postgres.server.slots import KEPT_FOR_SLOTS_MIB
 from compute_node.engines.postgres.server.unlogged import PLACE_COMMAND
 
-_LEAST_BUFFERS_MIB, _MOST_BUFFERS_MIB = 128, 8192
+_MIN_BUFFERS_MIB, _MAX_BUFFERS_MIB = 128, 8192
 
 
 def shared_buffers_mib(memory_bytes: int) -> int:
@@ -33,23 +35,28 @@ def shared_buffers_mib(memory_bytes: int) -> int:
     It is small because instances may share the machine, and the kernel caches the files too.
     """
     memory_mib = memory_bytes // (1024 * 1024)
-    return min(max(memory_mib // 16, _LEAST_BUFFERS_MIB), _MOST_BUFFERS_MIB, memory_mib // 4)
+    return min(max(memory_mib // 16, _MIN_BUFFERS_MIB), _MAX_BUFFERS_MIB, memory_mib // 4)
 
 
 def _socket_dirs(config: ComputeConfig) -> tuple[Path, ...]:
     return tuple(path for path in (config.run_dir, config.handover_dir) if path)
 
 
-def _preloaded(config: ComputeConfig, engine: PostgresBinaries, asked: str) -> str:
+@cache
+def extension_library(engine_dir: Path) -> Path:
+    """Install Boreal's extension once per process, and return its path."""
+    return extension.install(engine_dir)
+
+
+def _preloaded(config: ComputeConfig, binaries: PostgresBinaries, asked: str) -> str:
     """shared_preload_libraries: Boreal's extension, then those requested.
 
     The extension comes first so that its hooks are innermost, next to PostgreSQL's own code.
     """
-    ours = [f'"{config.module}"'] if config.module else []
-    return ", ".join((*ours, *preloaded(engine, asked)))
+    return ", ".join((f'"{extension_library(config.engine_dir)}"', *preloaded(binaries, asked)))
 
 
-def settings_of(config: ComputeConfig, engine: PostgresBinaries) -> dict[str, str]:
+def settings_of(config: ComputeConfig, binaries: PostgresBinaries) -> dict[str, str]:
     """The contents of postgresql.conf. User settings cannot override those Boreal depends on."""
     asked = {name.lower(): value for name, value in config.settings if refusal(name) is None}
     buffers_mib = shared_buffers_mib(memory_limit_bytes())
@@ -92,7 +99,7 @@ def settings_of(config: ComputeConfig, engine: PostgresBinaries) -> dict[str, st
         # As in Aurora: a query that blocks replay for longer is cancelled.
         "max_standby_streaming_delay": "14s",
         "primary_conninfo": (
-            f"host={config.feed_dir} port={config.postgres_port} user={ADMIN} "
+            f"host={config.walsender_dir} port={config.postgres_port} user={ADMIN} "
             "application_name=boreal_reader"
         ),
         "wal_receiver_timeout": "0",
@@ -125,19 +132,19 @@ def settings_of(config: ComputeConfig, engine: PostgresBinaries) -> dict[str, st
         "log_line_prefix": "%m [%p] %b ",
         "cluster_name": config.name,
         # AWS's drivers recognize Aurora by the first entry.
-        "rds.extensions": ", ".join(("aurora_stat_utils", *sorted(engine.extensions))),
-        **(prewarm.SETTINGS if prewarm.EXTENSION in engine.extensions else {}),
+        "rds.extensions": ", ".join(("aurora_stat_utils", *sorted(binaries.extensions))),
+        **(prewarm.SETTINGS if prewarm.EXTENSION in binaries.extensions else {}),
         **asked,
-        PRELOADED: _preloaded(config, engine, asked.get(PRELOADED, "")),
+        PRELOADED: _preloaded(config, binaries, asked.get(PRELOADED, "")),
     }
 
 
-def _hba(*, clients: bool, module: bool) -> str:
+def _hba(*, clients: bool) -> str:
     """pg_hba.conf: peer authentication for the agent, and clients only if `clients`.
 
     For "trust", Boreal's extension requires a token or a password (`extension/logins.c`).
     """
-    tokens = "trust" if clients and module else "reject"
+    tokens = "trust" if clients else "reject"
     return "\n".join(
         [
             f"local all {ADMIN} peer map=agent",
@@ -162,64 +169,60 @@ def needed(pgdata: Path) -> dict[str, int]:
 
 def write_settings(
     config: ComputeConfig,
-    engine: PostgresBinaries,
+    binaries: PostgresBinaries,
     former: Mapping[str, int] = MappingProxyType({}),
 ) -> None:
     """Write postgresql.conf. `former` are the minimum settings of the previous incarnation.
 
     It may have replayed WAL from a writer with higher limits than the bundle records.
     """
-    settings = settings_of(config, engine)
+    settings = settings_of(config, binaries)
     here = needed(config.pgdata)
     for name in {*here, *former}:
         least = max(here.get(name, 0), former.get(name, 0))
         if int(settings[name]) < least:  # `user_settings` made these plain integers
             settings[name] = str(least)
-    _write(config.pgdata / "postgresql.conf", render(settings), engine)
+    _write(config.pgdata / "postgresql.conf", render(settings), binaries)
 
 
-def write_as_writer(config: ComputeConfig, engine: PostgresBinaries) -> None:
+def write_as_writer(config: ComputeConfig, binaries: PostgresBinaries) -> None:
     """Override the WAL retention limits for the writer, where the agent enforces them.
 
     PostgreSQL would apply them to the slot that ships WAL to storage too (shim/slots.c).
     """
     text = "wal_keep_size = 0\nmax_slot_wal_keep_size = -1\n"
-    _write(config.pgdata / "postgresql.auto.conf", text, engine)
+    _write(config.pgdata / "postgresql.auto.conf", text, binaries)
 
 
 def write_configuration(
     config: ComputeConfig,
-    engine: PostgresBinaries,
+    binaries: PostgresBinaries,
     former: Mapping[str, int] = MappingProxyType({}),
 ) -> None:
     """Write all configuration files, with clients rejected. For `former` see `write_settings`."""
-    write_settings(config, engine, former)
+    write_settings(config, binaries, former)
     agent = psutil.Process().username()
-    _write(config.pgdata / "postgresql.auto.conf", "", engine)
-    write_access(config, engine, clients=False)
-    _write(config.pgdata / "pg_ident.conf", f"agent {agent} {ADMIN}\n", engine)
+    _write(config.pgdata / "postgresql.auto.conf", "", binaries)
+    write_access(config, binaries, clients=False)
+    _write(config.pgdata / "pg_ident.conf", f"agent {agent} {ADMIN}\n", binaries)
 
 
-def write_access(config: ComputeConfig, engine: PostgresBinaries, *, clients: bool) -> None:
+def write_access(config: ComputeConfig, binaries: PostgresBinaries, *, clients: bool) -> None:
     """Write pg_hba.conf. It takes effect at the next reload."""
-    _write(
-        config.pgdata / "pg_hba.conf",
-        _hba(clients=clients, module=config.module is not None),
-        engine,
-    )
+    _write(config.pgdata / "pg_hba.conf", _hba(clients=clients), binaries)
 
 
-def _write(path: Path, text: str, engine: PostgresBinaries) -> None:
+def _write(path: Path, text: str, binaries: PostgresBinaries) -> None:
     """Write atomically, because a process may be reading the file for an earlier reload."""
     draft = path.with_name(f"{path.name}.new")
     draft.touch(mode=0o600)
     draft.chmod(0o600)
     draft.write_text(text, encoding="utf-8", errors="surrogateescape")
-    engine.account.own(draft)
+    binaries.account.own(draft)
     draft.replace(path)
 
 
-def prepare_directories(config: ComputeConfig, engine: PostgresBinaries) -> None:
+def prepare_directories(config: ComputeConfig, binaries: PostgresBinaries) -> None:
     """Recreate PGDATA and the socket directories, empty except for the client-facing certificate.
 
     PostgreSQL never gets the node's own key, with which an intruder could impersonate the node.
@@ -227,10 +230,10 @@ def prepare_directories(config: ComputeConfig, engine: PostgresBinaries) -> None
     sockets = _socket_dirs(config)
     for path in (config.pgdata, *sockets):
         shutil.rmtree(path, ignore_errors=True)
-    for path in (config.pgdata, *sockets, config.feed_dir):
+    for path in (config.pgdata, *sockets, config.walsender_dir):
         path.mkdir(parents=True, exist_ok=True)
         path.chmod(0o700)
-        engine.account.own(path)
+        binaries.account.own(path)
     if config.tls_dir is not None:
         for name in (AUTHORITY_FILE, PUBLIC_CERTIFICATE_FILE, PUBLIC_KEY_FILE):
-            _write(config.run_dir / name, (config.tls_dir / name).read_text(), engine)
+            _write(config.run_dir / name, (config.tls_dir / name).read_text(), binaries)

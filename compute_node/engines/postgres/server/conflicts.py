@@ -12,7 +12,7 @@ from __future__ import annotations
 import os
 import signal
 import struct
-from contextlib import AbstractAsyncContextManager, suppress
+from contextlib import suppress
 from dataclasses import dataclass
 from enum import Enum
 from typing import Protocol, cast
@@ -22,7 +22,7 @@ import psycopg
 from boreal.engines.postgres.wal import HEAP_OPERATION_MASK, Heap2Info, Rmgr, WalDecoder, WalRecord
 from boreal.observability import logs
 from boreal.types import Lsn, format_lsn, parse_lsn
-from compute_node.engines.postgres.server.server import Connection
+from compute_node.engines.postgres.server.admin_session import AdminSessions, Connection
 
 _READ_BYTES = 64 * 1024
 _XID = struct.Struct("<I")
@@ -30,16 +30,6 @@ _DATABASE_AND_RELATION = struct.Struct("<4xII")
 """Of a RelFileLocator."""
 
 _log = logs.Log()
-
-
-class Server(Protocol):
-    """The PostgreSQL: `compute_node.engines.postgres.server.server.Postgres`."""
-
-    async def session(self) -> Connection:
-        """A connection that is kept."""
-
-    def connect(self, database: str) -> AbstractAsyncContextManager[Connection]:
-        """One of its own."""
 
 
 class Log(Protocol):
@@ -141,10 +131,10 @@ _USES_THE_RELATION = (
 class Conflicts:
     """Cancels the queries that block WAL replay in one PostgreSQL."""
 
-    def __init__(self, server: Server, log: Log) -> None:
+    def __init__(self, server: AdminSessions, log: Log) -> None:
         self._server = server
         self._log = log
-        self._impatient = False
+        self._delay_disabled = False
 
     async def end(self) -> None:
         """Resolve the current conflict, if there is one. Call it until replay is done."""
@@ -153,16 +143,21 @@ class Conflicts:
         conflict = _CONFLICTS.get(event)
         if conflict is None:
             return
-        if not self._impatient:
+        if not self._delay_disabled:
             await session.execute("alter system set max_standby_streaming_delay = 0")
-            self._impatient = True
+            self._delay_disabled = True
         try:
             ended = await self._end(session, startup, conflict, replayed)
         except psycopg.Error as error:  # best effort: PostgreSQL has its own timeout
-            _log.warning("who holds up replay is not to be had", reason=str(error).strip())
+            _log.warning("could not find the sessions that block replay", reason=str(error).strip())
             return
         if ended:
-            _log.info("ended what held up replay", at=format_lsn(replayed), wait=event, pids=ended)
+            _log.info(
+                "cancelled queries that blocked replay",
+                at=format_lsn(replayed),
+                wait=event,
+                pids=ended,
+            )
         # Wake it: it sleeps up to 1 s between snapshot checks, and must reload the setting.
         with suppress(ProcessLookupError):
             os.kill(startup, signal.SIGHUP)
@@ -221,7 +216,7 @@ class Conflicts:
             )
 
 
-async def rehearse(session: Connection) -> None:
+async def warm_catalogs(session: Connection) -> None:
     """Run the conflict queries without effect, to load the catalog pages that they need."""
     startup, *_ = await _waits(session)
     await _end_those(session, _HOLDS_THE_LOCK, startup)

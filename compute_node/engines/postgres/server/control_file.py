@@ -64,7 +64,7 @@ def starting_at(content: bytes, checkpoint: Lsn) -> bytes:
     _check(content)
     changed = bytearray(content)
     struct.pack_into("<QQ", changed, _CHECKPOINT_AT, checkpoint, checkpoint)
-    return _sealed(changed)
+    return _with_crc(changed)
 
 
 def needed(content: bytes) -> dict[str, int]:
@@ -95,7 +95,7 @@ def as_standby(content: bytes, consistent: Lsn) -> bytes:
     changed = bytearray(content)
     struct.pack_into("<I", changed, _STATE_AT, _IN_ARCHIVE_RECOVERY)
     struct.pack_into("<QI", changed, _MINIMUM_AT, consistent, timeline)
-    return _sealed(changed)
+    return _with_crc(changed)
 
 
 def as_shut_down_standby(content: bytes) -> bytes:
@@ -106,10 +106,10 @@ def as_shut_down_standby(content: bytes) -> bytes:
         return content
     changed = bytearray(content)
     struct.pack_into("<I", changed, _STATE_AT, _SHUT_DOWN_IN_RECOVERY)
-    return _sealed(changed)
+    return _with_crc(changed)
 
 
-def _sealed(changed: bytearray) -> bytes:
+def _with_crc(changed: bytearray) -> bytes:
     _CRC.pack_into(changed, _CRC_AT, google_crc32c.value(bytes(changed[:_CRC_AT])))
     return bytes(changed)
 

@@ -14,7 +14,7 @@ from boreal.errors import ProcessFailed
 from boreal.observability import logs
 
 _GONE_WITHIN_S = 10.0
-_LOOK_S = 0.01
+_POLL_S = 0.01
 _IPC_RMID = 0
 _NAME = "postgres"
 _DELETED = " (deleted)"
@@ -23,26 +23,26 @@ _DELETED = " (deleted)"
 _log = logs.Log()
 
 
-async def end_leftover(pgdata: Path) -> None:
+async def kill_orphans(pgdata: Path) -> None:
     """Kill every PostgreSQL process that runs in `pgdata`, and free its shared memory.
 
     On return, no previous incarnation can write or answer a client. Killing the postmaster is not
     enough: its backends run on until their next wait. Raises ProcessFailed if one survives.
     """
     deadline = time.monotonic() + _GONE_WITHIN_S
-    while family := await asyncio.to_thread(_working_in, pgdata):
+    while orphans := await asyncio.to_thread(_running_in, pgdata):
         if time.monotonic() > deadline:
-            raise ProcessFailed(f"processes of a former PostgreSQL in {pgdata} do not end")
-        _log.info("ending what is left of a PostgreSQL", pids=[each.pid for each in family])
-        for process in family:
+            raise ProcessFailed(f"orphaned PostgreSQL processes in {pgdata} do not exit")
+        _log.info("killing orphaned PostgreSQL processes", pids=[each.pid for each in orphans])
+        for process in orphans:
             with suppress(psutil.NoSuchProcess):
                 process.kill()
         # Poll instead of waiting for each: a zombie that is not reaped would never disappear.
-        await asyncio.sleep(_LOOK_S)
+        await asyncio.sleep(_POLL_S)
     _remove_shared_memory(pgdata)
 
 
-def _working_in(pgdata: Path) -> list[psutil.Process]:
+def _running_in(pgdata: Path) -> list[psutil.Process]:
     """The live PostgreSQL processes whose working directory is `pgdata`.
 
     They never leave it (ChangeToDataDir, utils/init/miscinit.c).

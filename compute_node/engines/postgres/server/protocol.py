@@ -250,7 +250,7 @@ def read_hot_standby_feedback(body: memoryview) -> HotStandbyFeedback:
 # --- what a server sends -----------------------------------------------------------------------
 
 
-def greeting(parameters: Mapping[str, str], *, process_id: int) -> bytes:
+def startup_response(parameters: Mapping[str, str], *, process_id: int) -> bytes:
     """AuthenticationOk, the parameters, BackendKeyData and ReadyForQuery."""
     told = b"".join(
         message(PARAMETER_STATUS, _text(name) + _text(value)) for name, value in parameters.items()

@@ -93,11 +93,11 @@ class ReplicaStatusFile:
     missing, the function returns no rows.
     """
 
-    def __init__(self, pgdata: Path, engine: PostgresBinaries, network: int = 0) -> None:
+    def __init__(self, pgdata: Path, binaries: PostgresBinaries, network: int = 0) -> None:
         self._network = network
         self._path = pgdata / FILE
         self._draft = self._path.with_suffix(".part")
-        self._engine = engine
+        self._binaries = binaries
 
     def write(
         self,
@@ -115,13 +115,13 @@ class ReplicaStatusFile:
         content = json.dumps(rows)
         if not self._path.parent.is_dir():
             self._path.parent.mkdir(mode=0o700)
-            self._engine.account.own(self._path.parent)
+            self._binaries.account.own(self._path.parent)
         # PostgreSQL owns the directory and the agent may be root, so do not follow a symlink.
         self._draft.unlink(missing_ok=True)
         new = os.open(self._draft, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
         with os.fdopen(new, "w") as file:
             file.write(content)
-        self._engine.account.own(self._draft)
+        self._binaries.account.own(self._draft)
         self._draft.rename(self._path)
 
 
@@ -141,17 +141,17 @@ def replica_status(
     last_update_timestamp is the time of an instance's last report. Aurora returns null for the
     local instance, which older drivers take to mean that it is gone. `host` is for clients.
     """
-    told = {each.status.instance: each for each in instances}
-    statuses = {name: each.status for name, each in told.items()} | {own.instance: own}
-    silent_s = {name: each.silent_ms / 1000 + age_s for name, each in told.items()}
+    reported = {each.status.instance: each for each in instances}
+    statuses = {name: each.status for name, each in reported.items()} | {own.instance: own}
+    silent_s = {name: each.silent_ms / 1000 + age_s for name, each in reported.items()}
     silent_s[own.instance] = 0.0
-    present = {name for name, each in told.items() if each.alive} | {own.instance}
+    present = {name for name, each in reported.items() if each.alive} | {own.instance}
     writer = _writer([statuses[name] for name in sorted(present)])
     followers = {each.instance: each for each in writer.followers} if writer else {}
     return [
         {
             **dict.fromkeys(_COLUMNS),
-            "host": _host(told[name], network) if name in told else None,
+            "host": _host(reported[name], network) if name in reported else None,
             "server_id": name,
             "is_current": name in present,
             "last_transport_error": 0,

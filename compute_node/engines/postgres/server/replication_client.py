@@ -17,7 +17,7 @@ from typing import cast
 from boreal.errors import BorealError, EngineError, Internal, MalformedRequest, Unreachable
 from boreal.types import Lsn, Timeline, format_lsn, parse_lsn
 from compute_node.engines.postgres.server import protocol
-from compute_node.engines.postgres.server.own_session import OPTIONS
+from compute_node.engines.postgres.server.admin_session import OPTIONS
 
 WalCallback = Callable[[Lsn, bytes], None]
 """Called with (start LSN, bytes), contiguous from call to call. Must not block. A BorealError it
@@ -71,7 +71,7 @@ class WalStream:
             async with asyncio.timeout(deadline_s):
                 loop = asyncio.get_running_loop()
                 await loop.create_unix_connection(lambda: connection, str(path))
-                await connection.greet(user, application_name)
+                await connection.start_up(user, application_name)
         except (OSError, TimeoutError) as error:
             raise Unreachable(f"PostgreSQL at {path} cannot be reached: {error!r}") from error
         return cls(connection)
@@ -222,7 +222,7 @@ class _Connection(asyncio.Protocol):
 
     def _control(self, kind: int, body: memoryview) -> None:
         if self._messages.full():
-            raise MalformedRequest(f"{self._peer} sends messages that nobody asked for")
+            raise MalformedRequest(f"{self._peer} sends unsolicited messages")
         self._messages.put_nowait((kind, body))
         # Handled here, because the task that reads the queue may run much later.
         if kind == protocol.COPY_BOTH:
@@ -262,15 +262,15 @@ class _Connection(asyncio.Protocol):
             if item[0] not in {protocol.NOTICE_RESPONSE, protocol.PARAMETER_STATUS}:
                 return item
 
-    async def greet(self, user: str, application_name: str) -> None:
+    async def start_up(self, user: str, application_name: str) -> None:
         """Perform the startup handshake for physical replication."""
         try:
-            await self._greet(user, application_name)
+            await self._start_up(user, application_name)
         except BaseException:
             self.abort()
             raise
 
-    async def _greet(self, user: str, application_name: str) -> None:
+    async def _start_up(self, user: str, application_name: str) -> None:
         parameters = {
             "user": user,
             "replication": "true",

@@ -42,22 +42,22 @@ async def log_positions(postgres: Postgres) -> None:
 
     A sequence that cannot be reached, or not in time, skips up to 32 values at the next start.
     """
-    patience = LoadAwareTimeout(_WITHIN_S)
+    deadline = LoadAwareTimeout(_WITHIN_S)
     for (name,) in await (await (await postgres.session()).execute(_DATABASES)).fetchall():
         try:
             async with postgres.connect(cast("bytes", name).decode()) as connection:
-                await _log_database(connection, patience)
+                await _log_database(connection, deadline)
         except (psycopg.Error, UnicodeError) as error:
             _log.warning("a database's sequences may skip values", reason=str(error))
-        if patience.is_over():
+        if deadline.is_over():
             _log.warning("some sequences may skip values", reason="there are too many to log")
             return
 
 
-async def _log_database(connection: Connection, patience: LoadAwareTimeout) -> None:
+async def _log_database(connection: Connection, deadline: LoadAwareTimeout) -> None:
     await connection.execute(_SETTINGS)
     for oid, schema, name in await (await connection.execute(_SEQUENCES)).fetchall():
-        if patience.is_over():
+        if deadline.is_over():
             return
         try:
             await connection.execute(_LOG.format(oid, sql.Identifier(str(schema), str(name))))

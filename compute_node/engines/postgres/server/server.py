@@ -26,13 +26,13 @@ from boreal.waiting import until_beat_s
 from compute_node.config import ComputeConfig, Settings
 from compute_node.engines.postgres import extension, shim
 from compute_node.engines.postgres.names import DATABASE
-from compute_node.engines.postgres.server import own_session
+from compute_node.engines.postgres.server import admin_session
 from compute_node.engines.postgres.server.configuration import (
     write_access,
     write_as_writer,
     write_settings,
 )
-from compute_node.engines.postgres.server.orphans import end_leftover
+from compute_node.engines.postgres.server.orphans import kill_orphans
 
 _APPLICATION = "boreal_agent"
 
@@ -45,15 +45,15 @@ _PROMOTE_POLL_S = 0.002
 _STOP_TIMEOUT_S = 60
 _QUIT_TIMEOUT_S = 2
 """An immediate shutdown takes milliseconds, unless processes are frozen."""
-_ANSWER_EVERY_S = 1.0
-_LOOK_S = 1.0
-_FROZEN_LOOKS = 5
+_HEALTH_CHECK_S = 1.0
+_CHECK_S = 1.0
+_FROZEN_CHECKS = 5
 """Consecutive checks in the stopped state that mean frozen. A debugger may cause fewer."""
-_LATE_LOOKS = 10
-_STUCK = "select case when pg_is_in_recovery() then pg_is_wal_replay_paused() end"
+_WARN_EVERY_CHECKS = 10
+_REPLAY_PAUSED = "select case when pg_is_in_recovery() then pg_is_wal_replay_paused() end"
 """Only PostgreSQL itself pauses replay (RecoveryRequiresIntParameter, xlogrecovery.c)."""
 
-Connection = own_session.Connection
+Connection = admin_session.Connection
 
 
 class Postgres:
@@ -62,15 +62,15 @@ class Postgres:
     Started by `start`, ended by `stop` or by itself; `exited` waits for either.
     """
 
-    def __init__(self, config: ComputeConfig, engine: PostgresBinaries, library: Path) -> None:
+    def __init__(self, config: ComputeConfig, binaries: PostgresBinaries, library: Path) -> None:
         self._config = config
-        self._engine = engine
+        self._binaries = binaries
         self._shim = library
         self.started_with = config.settings
         """The user settings at its start. Read only."""
         self._process: subprocess.Popen[bytes] | None = None
         self._exited = asyncio.Event()
-        self._kept: Connection | None = None
+        self._shared: Connection | None = None
         self._opening = asyncio.Lock()
         self._connections: WeakSet[Connection] = WeakSet()
         self.sessions_opened = 0
@@ -91,15 +91,15 @@ class Postgres:
             tls=_client_tls(self._config),
         )
         ours[extension.SOCKET_VARIABLE] = str(self._config.login_socket)
-        environment = self._engine.environment(ours)
+        environment = self._binaries.environment(ours)
         # Not through the event loop: uvloop cannot start a child as another account.
         self._process = subprocess.Popen(
-            [str(self._engine.tool("postgres")), "-D", str(self._config.pgdata)],
+            [str(self._binaries.tool("postgres")), "-D", str(self._config.pgdata)],
             env=environment,
             cwd=self._config.pgdata,
             stdin=subprocess.DEVNULL,
             start_new_session=True,
-            **self._engine.account.popen_arguments(),
+            **self._binaries.account.popen_arguments(),
         )
         descriptor = os.pidfd_open(self._process.pid)
         asyncio.get_running_loop().add_reader(descriptor, self._on_exit, descriptor)
@@ -124,7 +124,7 @@ class Postgres:
         if process is not None and not self._exited.is_set():
             await self._end(process, how)
         # Kill backends too: a frozen one would not exit, and its session would hang.
-        await end_leftover(self._config.pgdata)
+        await kill_orphans(self._config.pgdata)
         await self._close_sessions()
 
     async def _close_sessions(self) -> None:
@@ -134,9 +134,9 @@ class Postgres:
 
     async def _end(self, process: subprocess.Popen[bytes], how: signal.Signals) -> None:
         process.send_signal(how)
-        patience_s = _QUIT_TIMEOUT_S if how is signal.SIGQUIT else _STOP_TIMEOUT_S
+        timeout_s = _QUIT_TIMEOUT_S if how is signal.SIGQUIT else _STOP_TIMEOUT_S
         try:
-            async with asyncio.timeout(patience_s):
+            async with asyncio.timeout(timeout_s):
                 await self.exited()
         except TimeoutError:
             _log.warning("PostgreSQL did not stop in time; killing it", pid=process.pid)
@@ -161,12 +161,12 @@ class Postgres:
         On a cold instance, a new connection would first have to fetch catalog pages.
         """
         async with self._opening:
-            if self._kept is None or self._kept.closed:
-                self._kept = await self._connect(DATABASE)
-            return self._kept
+            if self._shared is None or self._shared.closed:
+                self._shared = await self._connect(DATABASE)
+            return self._shared
 
     async def _connect(self, database: str, application: str = _APPLICATION) -> Connection:
-        connection = await own_session.open_session(
+        connection = await admin_session.open_session(
             host=self._config.run_dir,
             port=self._config.postgres_port,
             application=application,
@@ -183,7 +183,7 @@ class Postgres:
                 await session.execute(f"set {setting}".encode())
             await session.execute(f"load '{self._shim}'".encode())
 
-    async def watch_answers(self) -> NoReturn:
+    async def check_health(self) -> NoReturn:
         """Query the server periodically. Raises ProcessFailed once it is frozen (SIGSTOP).
 
         A server that is merely slow is waited for indefinitely, because a restart would add load to
@@ -191,7 +191,7 @@ class Postgres:
         """
         connection: Connection | None = None
         while True:
-            asked = asyncio.create_task(self._answer(connection))
+            asked = asyncio.create_task(self._ping(connection))
             try:
                 pids = [self.pid]
                 if connection and not connection.closed:  # `promote` may close it
@@ -200,22 +200,22 @@ class Postgres:
             finally:
                 # Not awaited: cancelling a query on a frozen server takes long.
                 asked.cancel()
-                asked.add_done_callback(_forget)
+                asked.add_done_callback(_ignore_result)
             try:
                 connection = asked.result()
             except psycopg.Error as error:  # it is exiting, or terminated this session
-                _log.info("PostgreSQL refused an answer", reason=str(error).strip())
+                _log.info("health check query failed", reason=str(error).strip())
                 connection = None
-            await asyncio.sleep(until_beat_s(_ANSWER_EVERY_S))
+            await asyncio.sleep(until_beat_s(_HEALTH_CHECK_S))
 
-    async def _answer(self, connection: Connection | None) -> Connection:
+    async def _ping(self, connection: Connection | None) -> Connection:
         if connection is None or connection.closed:
             connection = await self._connect(DATABASE)
-        row = await (await connection.execute(_STUCK)).fetchone()
+        row = await (await connection.execute(_REPLAY_PAUSED)).fetchone()
         if row and row[0]:
             raise ProcessFailed(
-                "PostgreSQL replays no more log: the writer's settings allow for more than this "
-                "reader's. It starts over with those of today"
+                "PostgreSQL has paused WAL replay because a setting is lower than on the writer. "
+                "The instance restarts with the current settings"
             )
         return connection
 
@@ -252,10 +252,10 @@ class Postgres:
         """
         if self._process is None:
             raise ProcessFailed("PostgreSQL was not started")
-        write_as_writer(self._config, self._engine)  # reloaded by `admit_clients`
+        write_as_writer(self._config, self._binaries)  # reloaded by `admit_clients`
         signal_file = self._config.pgdata / "promote"
         signal_file.touch(mode=0o600)
-        self._engine.account.own(signal_file)
+        self._binaries.account.own(signal_file)
         self._process.send_signal(signal.SIGUSR1)
         deadline = time.monotonic() + _PROMOTE_WITHIN_S
         while await _in_recovery(await self.session()):
@@ -267,18 +267,18 @@ class Postgres:
 
     def admit_clients(self) -> None:
         """Let clients in from now on."""
-        write_access(self._config, self._engine, clients=True)
+        write_access(self._config, self._binaries, clients=True)
         self._reload()
 
     def refuse_clients(self) -> None:
         """Reject new client connections until `admit_clients`; open sessions go on."""
-        write_access(self._config, self._engine, clients=False)
+        write_access(self._config, self._binaries, clients=False)
         self._reload()
 
     def configure(self, settings: Settings) -> None:
         """Apply new user settings. Some take effect only at the next start."""
         self._config = replace(self._config, settings=settings)
-        write_settings(self._config, self._engine)
+        write_settings(self._config, self._binaries)
         self._reload()
 
     def _reload(self) -> None:
@@ -287,17 +287,17 @@ class Postgres:
 
 
 async def done_or_frozen(
-    task: asyncio.Task[Any], pids: Collection[int], *, look_s: float = _LOOK_S
+    task: asyncio.Task[Any], pids: Collection[int], *, look_s: float = _CHECK_S
 ) -> None:
     """Return once `task` is done; ProcessFailed if one of the processes is frozen meanwhile."""
-    frozen = looks = 0
+    frozen = checks = 0
     while not (await asyncio.wait({task}, timeout=look_s))[0]:
-        looks += 1
+        checks += 1
         frozen = frozen + 1 if any(map(_is_stopped, pids)) else 0
-        if frozen == _FROZEN_LOOKS:
+        if frozen == _FROZEN_CHECKS:
             raise ProcessFailed("PostgreSQL is frozen")
-        if looks % _LATE_LOOKS == 0:
-            _log.warning("PostgreSQL is late with an answer", seconds=round(looks * look_s))
+        if checks % _WARN_EVERY_CHECKS == 0:
+            _log.warning("PostgreSQL is slow to respond", seconds=round(checks * look_s))
 
 
 def _is_stopped(pid: int) -> bool:
@@ -318,7 +318,7 @@ def _client_tls(config: ComputeConfig) -> shim.ClientTls | None:
     )
 
 
-def _forget(task: asyncio.Task[Connection]) -> None:
+def _ignore_result(task: asyncio.Task[Connection]) -> None:
     """Retrieve an abandoned task's exception, so that asyncio does not log it."""
     if not task.cancelled():
         task.exception()

@@ -96,7 +96,7 @@ class Slots:
     """Snapshot and mapping files, by path below PGDATA."""
 
     @property
-    def floor(self) -> Lsn | None:
+    def gc_horizon(self) -> Lsn | None:
         """The oldest LSN that a slot needs; None if none does."""
         starts = [Slot.parse(state).restart for state in self.states.values()]
         return min((start for start in starts if start), default=None)

@@ -22,7 +22,7 @@ _log = logs.Log()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class EngineStatistics:
+class DatabaseStatistics:
     """Sums over all databases in pg_stat_database."""
 
     commits: int
@@ -42,7 +42,7 @@ class Statistics:
 
     def __init__(self, postgres: Postgres) -> None:
         self._postgres = postgres
-        self.latest: EngineStatistics | None = None
+        self.latest: DatabaseStatistics | None = None
         """None until the first result."""
 
     async def run(self) -> NoReturn:
@@ -54,15 +54,15 @@ class Statistics:
                         self.latest = await _ask(connection)
                         await asyncio.sleep(EVERY_S)
             except psycopg.Error as error:  # it is shutting down, or terminated this session
-                _log.info("PostgreSQL tells no statistics", reason=str(error).strip())
+                _log.info("could not query pg_stat_database", reason=str(error).strip())
             await asyncio.sleep(EVERY_S)
 
 
-async def _ask(connection: Connection) -> EngineStatistics:
+async def _ask(connection: Connection) -> DatabaseStatistics:
     row = await (await connection.execute(_QUERY)).fetchone()
     if row is None:
         raise psycopg.DataError("an aggregate without a row")
     commits, rollbacks, hit, read, sessions = (int(str(value or 0)) for value in row)
-    return EngineStatistics(
+    return DatabaseStatistics(
         commits=commits, rollbacks=rollbacks, blocks_hit=hit, blocks_read=read, sessions=sessions
     )

@@ -19,8 +19,8 @@ from psycopg import sql
 from boreal.engines.postgres.binaries import Account
 from boreal.observability import logs
 from compute_node.config import ADMIN
-from compute_node.engines.postgres.server.catalog import Server, open_databases
-from compute_node.engines.postgres.server.own_session import Connection
+from compute_node.engines.postgres.server.admin_session import AdminSessions, Connection
+from compute_node.engines.postgres.server.catalog import open_databases
 from compute_node.engines.postgres.server.pgdata import AGENT_DIRECTORY
 from compute_node.orders import ClusterIdentity
 
@@ -63,7 +63,7 @@ def hold(pgdata: Path, account: Account) -> None:
     path.touch(exist_ok=False)
 
 
-async def release(server: Server, pgdata: Path, cluster: ClusterIdentity) -> None:
+async def release(server: AdminSessions, pgdata: Path, cluster: ClusterIdentity) -> None:
     """Detach subscriptions that are another cluster's, then let the others start.
 
     To be called by a writer whose commits are acknowledged, before it admits clients.
@@ -80,7 +80,7 @@ async def release(server: Server, pgdata: Path, cluster: ClusterIdentity) -> Non
     (pgdata / _HOLD_FILE).unlink(missing_ok=True)
 
 
-async def _adopt_catalogs(server: Server, cluster: ClusterIdentity) -> None:
+async def _adopt_catalogs(server: AdminSessions, cluster: ClusterIdentity) -> None:
     session = await server.session()
     recorded = await (await session.execute(_RECORDED, (ADMIN, _CLUSTER_ID))).fetchone()
     if not cluster.id or recorded == (cluster.id,):
@@ -112,7 +112,7 @@ async def _detach(connection: Connection) -> None:
         _log.warning("disabling inherited subscriptions; their slots are the parent's", slots=slots)
 
 
-async def _forget_unsynced_tables(server: Server) -> None:
+async def _forget_unsynced_tables(server: AdminSessions) -> None:
     subscribed = "oid in (select subdbid from pg_subscription)"
     for database in await open_databases(await server.session(), subscribed):
         async with server.connect(database) as connection, connection.transaction():

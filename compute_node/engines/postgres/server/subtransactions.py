@@ -21,9 +21,9 @@ _PARENTS_A_FILE = _FILE_BYTES // 4
 _STATUSES_A_BYTE = 4
 _STATUSES_A_FILE = _FILE_BYTES * _STATUSES_A_BYTE
 _FIRST_XID, _PAST_LAST_XID = 3, 1 << 32
-_MOST = 16 * 1024 * 1024
+_MAX_SUBXACTS = 16 * 1024 * 1024
 """The limit on subtransactions in a preamble, where this many take 64 MiB."""
-_MOST_OTHERS = 1024
+_MAX_OTHERS = 1024
 """A standby has room for 65 xids per session (TOTAL_MAX_CACHED_SUBXIDS, procarray.c). Only the
 newest matter, since a session has at most one xid whose parent is not yet recorded. Older ones were
 aborted by an earlier crash, and are in range only because a prepared transaction is older.
@@ -39,7 +39,7 @@ _ANY_UNFINISHED = re.compile(
 )
 
 
-class Family(NamedTuple):
+class RunningXids(NamedTuple):
     """The xids in a range that may be running."""
 
     subtransactions: dict[int, list[int]]
@@ -48,25 +48,25 @@ class Family(NamedTuple):
     """The newest unfinished xids that have no recorded parent."""
 
 
-def find_subtransactions(path: Path, first: int, end: int, running: Collection[int]) -> Family:
+def find_subtransactions(path: Path, first: int, end: int, running: Collection[int]) -> RunningXids:
     """Classify the xids in [first, end), a range that may wrap around.
 
     `path` is PGDATA; `running` are the top-level xids. There may be millions, and commits wait for
     the GIL meanwhile, so files without subtransactions are skipped at C speed.
     """
-    family = Family(defaultdict(list), [])
-    search = _Search(path, frozenset(running), family)
+    result = RunningXids(defaultdict(list), [])
+    search = _Search(path, frozenset(running), result)
     if end < first:
-        search.look(first, _PAST_LAST_XID)
+        search.scan(first, _PAST_LAST_XID)
         first = _FIRST_XID
-    search.look(first, end)
-    return family
+    search.scan(first, end)
+    return result
 
 
 class _Search:
-    def __init__(self, path: Path, running: frozenset[int], family: Family) -> None:
+    def __init__(self, path: Path, running: frozenset[int], result: RunningXids) -> None:
         self._running = running
-        self._family = family
+        self._result = result
         self._count = 0
         self._tops = {0: 0} | {xid: xid for xid in running}
         """The running top-level xid of each parent seen so far; 0: none."""
@@ -74,7 +74,7 @@ class _Search:
         self._parents = partial(held, path / "pg_subtrans")
         self._statuses = partial(held, path / "pg_xact")
 
-    def look(self, first: int, end: int) -> None:
+    def scan(self, first: int, end: int) -> None:
         """Classify the xids in [first, end)."""
         for number in range(first // _PARENTS_A_FILE, -(-end // _PARENTS_A_FILE)):
             base = number * _PARENTS_A_FILE
@@ -82,13 +82,13 @@ class _Search:
             parents = self._parents(number)
             if parents.count(0) == len(parents):
                 alone = (xid for xid in self._unfinished(low, high) if xid not in self._running)
-                self._family.others.extend(alone)
+                self._result.others.extend(alone)
             else:
                 self._sort(low, memoryview(parents).cast("I")[low - base : high - base].tolist())
-            del self._family.others[:-_MOST_OTHERS]
+            del self._result.others[:-_MAX_OTHERS]
 
     def _sort(self, first: int, parents: list[int]) -> None:
-        tops, subtransactions = self._tops, self._family.subtransactions
+        tops, subtransactions = self._tops, self._result.subtransactions
         orphans = []
         for xid, parent in enumerate(parents, first):
             top = tops.get(parent)
@@ -101,10 +101,10 @@ class _Search:
                 orphans.append(xid)
         if orphans:
             unfinished = set(self._unfinished(first, first + len(parents))) - self._running
-            self._family.others.extend(sorted(unfinished.intersection(orphans)))
-        if self._count > _MOST:
+            self._result.others.extend(sorted(unfinished.intersection(orphans)))
+        if self._count > _MAX_SUBXACTS:
             raise NotNow(
-                f"more than {_MOST} subtransactions are open; a bundle waits for their end"
+                f"more than {_MAX_SUBXACTS} subtransactions are open; a bundle waits for their end"
             )
 
     def _top(self, xid: int) -> int:

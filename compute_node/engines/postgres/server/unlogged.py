@@ -99,7 +99,7 @@ def pack(pgdata: Path, unlogged: Unlogged) -> Path:
         for file in unlogged.files:
             path = pgdata / file.path
             if file.fork.fork is Fork.MAIN:
-                _forget_stamps(path)
+                _reset_gist_lsns(path)
             packed.add(path, f"{file.fork.database}/{path.name}")
     return archive
 
@@ -126,7 +126,7 @@ def link(pgdata: Path, unlogged: Unlogged, directory: Path) -> None:
     for file in unlogged.files:
         path = pgdata / file.path
         if file.fork.fork is Fork.MAIN:
-            _forget_stamps(path)
+            _reset_gist_lsns(path)
         target = partial / str(file.fork.database) / path.name
         target.parent.mkdir(mode=0o700, exist_ok=True)
         target.hardlink_to(path)
@@ -145,7 +145,7 @@ def stage_linked(pgdata: Path, directory: Path, account: Account) -> None:
 def _unpack(packed: tarfile.TarFile, member: tarfile.TarInfo, directory: Path) -> int:
     content = packed.extractfile(member)
     if content is None or parse_relation_path(f"base/{member.name}") is None:
-        raise CorruptData(f"{member.name!r} was kept, which is no relation's file")
+        raise CorruptData(f"{member.name!r} in the archive is not a relation file")
     target = directory / member.name
     target.parent.mkdir(mode=0o700, exist_ok=True)
     with target.open("wb") as file:
@@ -181,7 +181,7 @@ def _may_be_sequence(path: Path) -> bool:
     return not any(page) or page[_SEQUENCE_AT:] == _SEQUENCE_MAGIC.to_bytes(8, "little")
 
 
-def _forget_stamps(path: Path) -> None:
+def _reset_gist_lsns(path: Path) -> None:
     """Reset the LSN and NSN of GiST pages to those of a newly built index."""
     descriptor = os.open(path, os.O_RDWR | os.O_CLOEXEC)
     try:

@@ -30,14 +30,14 @@ _log = logs.Log()
 
 _WAIT_S = 0.1
 _COMPARED = (*LEAST, "max_prepared_transactions")
-_STANDING = """
+_CURRENT_VALUES = """
     select lower(name), setting, current_setting(name), context = 'postmaster', short_desc
     from pg_catalog.pg_settings where lower(name) = any(%s::text[])
 """
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Verdict:
+class Validation:
     """The result of validating a set of settings."""
 
     accepted: Mapping[str, str] = field(default_factory=dict)
@@ -48,13 +48,15 @@ class Verdict:
     """All settings of a PostgreSQL that starts with the accepted ones; empty if not known."""
 
 
-def judge(config: ComputeConfig, engine: PostgresBinaries, wanted: Mapping[str, str]) -> Verdict:
+def validate(
+    config: ComputeConfig, binaries: PostgresBinaries, wanted: Mapping[str, str]
+) -> Validation:
     """Accept as many settings as PostgreSQL starts with. Blocks; may raise ProcessFailed.
 
     They may have been stored unchecked, or checked by a different PostgreSQL. Starting without a
     setting is better than not starting.
     """
-    verdict = Verdict()
+    validation = Validation()
     problems: dict[str, str] = {}
     for name, value in wanted.items():
         try:
@@ -65,27 +67,30 @@ def judge(config: ComputeConfig, engine: PostgresBinaries, wanted: Mapping[str, 
     while batches:  # bisect, so that one bad setting among many takes few trials
         names = batches.pop()
         try:
-            verdict = _try(config, engine, {**verdict.accepted, **{n: wanted[n] for n in names}})
+            validation = _try(
+                config, binaries, {**validation.accepted, **{n: wanted[n] for n in names}}
+            )
         except BadUsage as error:
             if len(names) > 1:
                 batches += [names[len(names) // 2 :], names[: len(names) // 2]]
             else:
                 problems |= dict.fromkeys(names, error.message)
-    return replace(verdict, problems=problems)
+    return replace(validation, problems=problems)
 
 
-def _try(config: ComputeConfig, engine: PostgresBinaries, wanted: Mapping[str, str]) -> Verdict:
+def _try(
+    config: ComputeConfig, binaries: PostgresBinaries, wanted: Mapping[str, str]
+) -> Validation:
     def file_of(values: Mapping[str, str]) -> str:
-        return render(settings_of(replace(config, settings=tuple(values.items())), engine))
+        return render(settings_of(replace(config, settings=tuple(values.items())), binaries))
 
     size = _size(config)
-    found = check(engine, wanted, size, file_of)
-    enforced = FORCE_SSL in found and config.tls_dir is not None
-    if not enforced and wanted.get(FORCE_SSL, "0").lower() in {"1", "on", "true", "yes"}:
-        raise BadUsage(f"{FORCE_SSL} needs TLS and Boreal's module, and {config.name} lacks one")
+    found = check(binaries, wanted, size, file_of)
+    if config.tls_dir is None and wanted.get(FORCE_SSL, "0").lower() in {"1", "on", "true", "yes"}:
+        raise BadUsage(f"{FORCE_SSL} needs TLS, and {config.name} runs without it")
     # The agent compares these with pg_control, so it needs them as plain numbers.
     parsed = {name: found[name].value for name in _COMPARED if name in wanted}
-    return Verdict(accepted=evaluated(engine, wanted, size) | parsed, found=found)
+    return Validation(accepted=evaluated(binaries, wanted, size) | parsed, found=found)
 
 
 def _size(config: ComputeConfig) -> Size:
@@ -99,18 +104,18 @@ def _size(config: ComputeConfig) -> Size:
 class UserSettings:
     """The user settings of one instance, across its incarnations."""
 
-    def __init__(self, config: ComputeConfig, engine: PostgresBinaries) -> None:
+    def __init__(self, config: ComputeConfig, binaries: PostgresBinaries) -> None:
         self._config = config
-        self._engine = engine
+        self._binaries = binaries
         self._chosen: Mapping[str, str] | None = None
         """The cluster's settings at the last validation."""
-        self._verdict = Verdict()
+        self._validation = Validation()
         self._taking: asyncio.Task[None] | None = None
 
     @property
     def accepted(self) -> Settings:
         """The settings to write to postgresql.conf."""
-        return tuple(self._verdict.accepted.items())
+        return tuple(self._validation.accepted.items())
 
     async def take(self, chosen: Mapping[str, str]) -> None:
         """Validate the cluster's settings. Invalid ones are omitted and logged as errors.
@@ -127,22 +132,25 @@ class UserSettings:
             await asyncio.wait({self._taking}, timeout=None if self._chosen is None else _WAIT_S)
 
     async def _take(self, chosen: Mapping[str, str]) -> None:
-        self._verdict, self._chosen = await self._judge(chosen), dict(chosen)
-        for name, why in self._verdict.problems.items():
+        self._validation, self._chosen = await self._validate(chosen), dict(chosen)
+        for name, why in self._validation.problems.items():
             _log.error("a setting is left out", setting=name, why=why)
 
-    async def _judge(self, chosen: Mapping[str, str]) -> Verdict:
+    async def _validate(self, chosen: Mapping[str, str]) -> Validation:
         given = (*self._config.settings, *chosen.items())
         wanted = {name.lower(): value for name, value in given}
         if not wanted and not self.accepted:
-            return Verdict()  # most clusters have none, and start without a trial
+            return Validation()  # most clusters have none, and start without a trial
         try:
-            return await asyncio.to_thread(judge, self._config, self._engine, wanted)
+            return await asyncio.to_thread(validate, self._config, self._binaries, wanted)
         except ProcessFailed as error:
             # Keep what was accepted, and keep TLS required: that setting cannot prevent a start.
-            kept = {**self._verdict.accepted, **{n: v for n, v in wanted.items() if n == FORCE_SSL}}
+            kept = {
+                **self._validation.accepted,
+                **{n: v for n, v in wanted.items() if n == FORCE_SSL},
+            }
             others = [name for name, value in wanted.items() if kept.get(name) != value]
-            return Verdict(accepted=kept, problems=dict.fromkeys(others, error.message))
+            return Validation(accepted=kept, problems=dict.fromkeys(others, error.message))
 
     async def describe(
         self, postgres: Postgres | None, proposed: Mapping[str, str], names: Collection[str]
@@ -154,24 +162,24 @@ class UserSettings:
         """
         if self._taking is not None:
             await asyncio.wait({self._taking})
-        known, present = self._chosen, self._verdict
+        known, present = self._chosen, self._validation
         if known is None:
             raise NotNow(f"{self._config.name} has not heard from the control plane yet")
         chosen = {name: known[name] for name in names if name in known} | dict(proposed)
-        verdict = present if chosen == known else await self._judge(chosen)
+        validation = present if chosen == known else await self._validate(chosen)
         least = needed(self._config.pgdata)
-        problems = {**verdict.problems, **_lowered(chosen, verdict, least)}
+        problems = {**validation.problems, **_lowered(chosen, validation, least)}
         for name, why in problems.items():
-            displaced = name in present.accepted and name not in verdict.accepted
+            displaced = name in present.accepted and name not in validation.accepted
             if name in chosen and (displaced or chosen[name] != known.get(name)):
                 raise BadUsage(why)
         if postgres is None:
             raise NotNow(f"{self._config.name} does not serve yet")
-        after = await self._after_restart(postgres, verdict, least)
+        after = await self._after_restart(postgres, validation, least)
         states = {name: compute_pb2.SettingState(name=name) for name in problems}
         if asked := [*chosen, *after]:
             async with postgres.connect() as connection:
-                rows = await (await connection.execute(_STANDING, (asked,))).fetchall()
+                rows = await (await connection.execute(_CURRENT_VALUES, (asked,))).fetchall()
             for row, now, shown, static, description in rows:
                 name = str(row)
                 states[name] = compute_pb2.SettingState(
@@ -186,28 +194,28 @@ class UserSettings:
         return [states[name] for name in sorted(states)]
 
     async def _after_restart(
-        self, postgres: Postgres, verdict: Verdict, least: Mapping[str, int]
+        self, postgres: Postgres, validation: Validation, least: Mapping[str, int]
     ) -> dict[str, str]:
         """The value after a restart of each setting that has changed since PostgreSQL started."""
-        changed = {name for name, _ in set(postgres.started_with) ^ verdict.accepted.items()}
+        changed = {name for name, _ in set(postgres.started_with) ^ validation.accepted.items()}
         if not changed:
             return {}
-        found = verdict.found
+        found = validation.found
         if not found:
             with suppress(ProcessFailed):
-                arguments = (self._config, self._engine, verdict.accepted)
-                found = (await asyncio.to_thread(judge, *arguments)).found
+                arguments = (self._config, self._binaries, validation.accepted)
+                found = (await asyncio.to_thread(validate, *arguments)).found
         after = {name: found[name].value for name in changed & found.keys()}
         return after | {n: str(max(int(after[n]), least[n])) for n in after.keys() & least}
 
 
 def _lowered(
-    chosen: Mapping[str, str], verdict: Verdict, least: Mapping[str, int]
+    chosen: Mapping[str, str], validation: Validation, least: Mapping[str, int]
 ) -> dict[str, str]:
     """Errors for settings below a standby's minimum. Formulas are exempt: instance sizes differ."""
     return {
-        name: f"{name} cannot be lowered to {verdict.accepted[name]}: readers replay what a writer "
-        f"did that had {least[name]}, and must hold as much. It can only be raised"
-        for name in chosen.keys() & verdict.accepted.keys() & least.keys()
-        if int(verdict.accepted[name]) < least[name] and not is_formula(chosen[name])
+        name: f"{name} cannot be lowered to {validation.accepted[name]}: readers replay the "
+        f"WAL of a writer that had {least[name]}. It can only be raised"
+        for name in chosen.keys() & validation.accepted.keys() & least.keys()
+        if int(validation.accepted[name]) < least[name] and not is_formula(chosen[name])
     }

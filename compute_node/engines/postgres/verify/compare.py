@@ -115,7 +115,7 @@ class Comparer:
 
     def __init__(self, process: asyncio.subprocess.Process) -> None:
         if process.stdin is None or process.stdout is None:
-            raise ProcessFailed("the comparing process was started without its pipes")
+            raise ProcessFailed("the verify worker has no pipes")
         self._process = process
         self._requests, self._answers = process.stdin, process.stdout
 

@@ -82,22 +82,22 @@ class NotCompared:
 
     def event(self) -> compute_pb2.VerifyEvent:
         """Its wire form."""
-        told = compute_pb2.NotCompared(
+        responses = compute_pb2.NotCompared(
             node=self.node or "", database=self.database, reason=self.reason
         )
         if self.run is not None:
             target, first, _ = self.run.pieces[0]
-            told.database, told.relation = target.database, target.name
-            told.fork.CopyFrom(fork_to_wire(target.fork))
-            told.first_block, told.blocks = first, self.run.blocks
-        return compute_pb2.VerifyEvent(not_compared=told)
+            responses.database, responses.relation = target.database, target.name
+            responses.fork.CopyFrom(fork_to_wire(target.fork))
+            responses.first_block, responses.blocks = first, self.run.blocks
+        return compute_pb2.VerifyEvent(not_compared=responses)
 
 
 Finding = Difference | NotCompared
 
 
 @dataclass(frozen=True, slots=True)
-class _Told:
+class _Responses:
     """The nodes' responses for one run."""
 
     pages: dict[NodeName, list[list[bytes | None]]] = field(default_factory=dict)
@@ -157,26 +157,26 @@ class Verification:
     ) -> tuple[dict[RelationFork, int], list[Finding]]:
         names, lsn = self.nodes.names, self.lsn
         answers = await asyncio.gather(*(self.nodes.sizes(name, lsn) for name in names))
-        told: dict[NodeName, dict[RelationFork, int]] = {}
+        responses: dict[NodeName, dict[RelationFork, int]] = {}
         found: list[Finding] = []
         for name, answer in zip(names, answers, strict=True):
             if not isinstance(answer, BorealError):
-                told[name] = answer
+                responses[name] = answer
             elif name not in self.nodes.lost:
-                found.append(NotCompared(node=name, reason=f"it does not tell its forks: {answer}"))
-        agreed, odd = split_by_majority(told, lambda sizes: frozenset(sizes.items()))
-        sizes = told[agreed[0]] if agreed else {}
+                found.append(NotCompared(node=name, reason=f"could not list its forks: {answer}"))
+        agreed, odd = split_by_majority(responses, lambda sizes: frozenset(sizes.items()))
+        sizes = responses[agreed[0]] if agreed else {}
         found += [
             Difference(
                 node=name,
                 target=known.get(fork) or _orphan(fork),
-                block=BlockNumber(min(sizes.get(fork, 0), told[name].get(fork, 0))),
-                reason=f"{_blocks(told[name].get(fork))} here, {_blocks(sizes.get(fork))} on the "
-                "other nodes",
+                block=BlockNumber(min(sizes.get(fork, 0), responses[name].get(fork, 0))),
+                reason=f"{_blocks(responses[name].get(fork))} here, "
+                f"{_blocks(sizes.get(fork))} on the other nodes",
             )
             for name in odd
-            for fork in sorted(sizes.keys() | told[name].keys())
-            if sizes.get(fork) != told[name].get(fork)
+            for fork in sorted(sizes.keys() | responses[name].keys())
+            if sizes.get(fork) != responses[name].get(fork)
         ]
         for fork, target in known.items():
             blocks = local_blocks(self._path, fork)
@@ -187,7 +187,7 @@ class Verification:
                     block=BlockNumber(blocks),
                     reason=f"{_blocks(theirs[fork])} here, {_blocks(blocks)} in PostgreSQL",
                 )
-                for name, theirs in told.items()
+                for name, theirs in responses.items()
                 if blocks is not None and blocks < theirs.get(fork, 0)
             ]
         return sizes, found
@@ -208,44 +208,46 @@ class Verification:
         names, lsn = self.nodes.names, self.lsn
         if not names:
             return []
-        speaker = names[run.number % len(names)]
-        told = _Told()
+        source = names[run.number % len(names)]
+        responses = _Responses()
         await asyncio.gather(
-            self._fetch(told, speaker, run, lsn),
-            *(self._fetch_digest(told, name, run, lsn) for name in names if name != speaker),
+            self._fetch(responses, source, run, lsn),
+            *(self._fetch_digest(responses, name, run, lsn) for name in names if name != source),
         )
-        agreed, odd = split_by_majority(told.digests)
-        unseen = [name for name in odd if name not in told.pages]
-        if agreed and not any(name in told.pages for name in agreed):
+        agreed, odd = split_by_majority(responses.digests)
+        unseen = [name for name in odd if name not in responses.pages]
+        if agreed and not any(name in responses.pages for name in agreed):
             unseen.append(agreed[0])
-        await asyncio.gather(*(self._fetch(told, name, run, lsn) for name in unseen))
+        await asyncio.gather(*(self._fetch(responses, name, run, lsn) for name in unseen))
         failures = [
             _failed(name, run, piece, error)
-            for name, (piece, error) in told.failures.items()
+            for name, (piece, error) in responses.failures.items()
             if name not in self.nodes.lost
         ]
-        return failures + await self._judge(run, told.pages, agreed, odd)
+        return failures + await self._compare_pages(run, responses.pages, agreed, odd)
 
-    async def _fetch(self, told: _Told, name: NodeName, run: Run, lsn: Lsn) -> None:
+    async def _fetch(self, responses: _Responses, name: NodeName, run: Run, lsn: Lsn) -> None:
         pages: list[list[bytes | None]] = []
         for piece in run.pieces:
             answer = await self.nodes.pages(name, piece.target.fork, piece.first, piece.blocks, lsn)
             if isinstance(answer, BorealError):
-                told.failures[name] = (piece, answer)
+                responses.failures[name] = (piece, answer)
                 return
             pages.append(answer)
-        told.pages[name] = pages
-        told.digests[name] = digest_pages(chain.from_iterable(pages))
+        responses.pages[name] = pages
+        responses.digests[name] = digest_pages(chain.from_iterable(pages))
 
-    async def _fetch_digest(self, told: _Told, name: NodeName, run: Run, lsn: Lsn) -> None:
+    async def _fetch_digest(
+        self, responses: _Responses, name: NodeName, run: Run, lsn: Lsn
+    ) -> None:
         ranges = [(piece.target.fork, piece.first, piece.blocks) for piece in run.pieces]
         digest = await self.nodes.digest(name, ranges, lsn)
         if isinstance(digest, BorealError):
-            told.failures[name] = (run.pieces[0], digest)
+            responses.failures[name] = (run.pieces[0], digest)
         else:
-            told.digests[name] = digest
+            responses.digests[name] = digest
 
-    async def _judge(
+    async def _compare_pages(
         self,
         run: Run,
         pages: dict[NodeName, list[list[bytes | None]]],
@@ -253,14 +255,14 @@ class Verification:
         odd: Sequence[NodeName],
     ) -> list[Finding]:
         """Compare the majority's pages with PostgreSQL's, and the minority's with both."""
-        spoken = next((pages[name] for name in agreed if name in pages), None)
-        if spoken is None:
+        majority = next((pages[name] for name in agreed if name in pages), None)
+        if majority is None:
             return []
         found: list[Finding] = []
         for number, piece in enumerate(run.pieces):
-            reference = spoken[number]
-            speaker = next(name for name in agreed if name in pages)
-            faults = dict.fromkeys(agreed, await self._against_postgres(speaker, piece, reference))
+            reference = majority[number]
+            source = next(name for name in agreed if name in pages)
+            faults = dict.fromkeys(agreed, await self._against_postgres(source, piece, reference))
             for name in odd:
                 if name in pages:
                     theirs = pages[name][number]
@@ -285,9 +287,9 @@ class Verification:
             found = await comparer.compare(target.kind, target.fork, piece.first, stored)
         finally:
             self._comparers.put_nowait(comparer)
-        return await self._not_as_written(name, target, found) if found else found
+        return await self._recheck_at_page_lsn(name, target, found) if found else found
 
-    async def _not_as_written(
+    async def _recheck_at_page_lsn(
         self, name: NodeName, target: Target, found: Sequence[PageFault]
     ) -> list[PageFault]:
         """The faults that persist when storage's page is read as of the local page's LSN.
@@ -334,13 +336,13 @@ def _blocks(count: int | None) -> str:
 async def comparison(
     path: Path,
     checkpoint: Callable[[], Coroutine[Any, Any, Lsn]],
-    fleet: VolumeClient,
+    storage: VolumeClient,
     names: Sequence[NodeName],
     retry_s: float = RETRY_S,
 ) -> AsyncIterator[Verification]:
     """Set up a Verification and its workers. Empty `names` means every node."""
     async with AsyncExitStack() as stack:
-        nodes = VerifyNodes(fleet, names, retry_s)
+        nodes = VerifyNodes(storage, names, retry_s)
         stack.push_async_callback(nodes.close)
         comparers = []
         for _ in range(_COMPARERS):

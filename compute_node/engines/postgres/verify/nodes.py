@@ -54,17 +54,15 @@ class VerifyNodes:
     not compared. An error about one page or LSN fails only that request.
     """
 
-    def __init__(self, fleet: VolumeClient, names: Iterable[NodeName], retry_s: float) -> None:
+    def __init__(self, storage: VolumeClient, names: Iterable[NodeName], retry_s: float) -> None:
         self._retry_s = retry_s
-        self._on = VolumeEpoch(fleet.volume, fleet.epoch)
-        members = {name: client.addresses for name, client in fleet.with_pages.items()}
+        self._on = VolumeEpoch(storage.volume, storage.epoch)
+        members = {name: client.addresses for name, client in storage.with_pages.items()}
         self._clients: dict[NodeName, StorageClient] = {}
         for name in list(names) or sorted(members):
             if name not in members:
-                raise Unreachable(
-                    f"{name} is not one of the fleet that makes pages: {', '.join(sorted(members))}"
-                )
-            self._clients[name] = StorageClient(name, members[name], Deadlines())
+                raise Unreachable(f"{name} is not a node with pages: {', '.join(sorted(members))}")
+            self._clients[name] = StorageClient(name, members[name], Deadlines(), storage.engine)
         self.lost: dict[NodeName, BorealError] = {}
 
     @property

@@ -24,7 +24,7 @@ from boreal.rpc.edge import error_to_wire, expected, use_identity
 from boreal.rpc.generated import compute_pb2, control_pb2
 from boreal.rpc.identity import Identity
 from boreal.types import Epoch, Lsn, NodeName, VolumeId
-from compute_node.engines.postgres.server.own_session import open_raw_session, open_session
+from compute_node.engines.postgres.server.admin_session import open_raw_session, open_session
 from compute_node.engines.postgres.server.server import Connection, make_durable
 from compute_node.engines.postgres.verify.comparison import (
     Difference,
@@ -33,7 +33,7 @@ from compute_node.engines.postgres.verify.comparison import (
     Verification,
     comparison,
 )
-from compute_node.engines.postgres.verify.targets import catalogued, runs, with_storage
+from compute_node.engines.postgres.verify.targets import catalog_targets, runs, with_storage
 from compute_node.storage.volume_client import VolumeClient
 
 EVENT, FAILURE = b"E", b"F"
@@ -49,7 +49,7 @@ _PROGRESS_PAGES = 256
 _PORT_LINE, _SOCKET_LINE = 3, 4
 
 
-class Wanted(NamedTuple):
+class VerifyJob(NamedTuple):
     """The worker's input, encoded as one line per field."""
 
     pgdata: Path
@@ -116,26 +116,24 @@ class _Postgres:
             return await make_durable(connection)
 
 
-async def compare(wanted: Wanted) -> AsyncIterator[compute_pb2.VerifyEvent]:
+async def compare(job: VerifyJob) -> AsyncIterator[compute_pb2.VerifyEvent]:
     """Compare every page of every relation, yielding the events of the Verify call."""
-    postgres = _Postgres(wanted.pgdata)
-    fleet = VolumeClient(wanted.volume, wanted.epoch)
+    postgres = _Postgres(job.pgdata)
+    storage = VolumeClient(job.volume, job.epoch)
     try:
-        await fleet.set_members(wanted.members)
-        async with comparison(
-            wanted.pgdata, postgres.checkpoint, fleet, wanted.names
-        ) as verification:
-            async for event in _events(verification, postgres, wanted.pgdata):
+        await storage.set_members(job.members)
+        async with comparison(job.pgdata, postgres.checkpoint, storage, job.names) as verification:
+            async for event in _events(verification, postgres, job.pgdata):
                 yield event
     finally:
-        await fleet.close()
+        await storage.close()
 
 
 async def _events(
     verification: Verification, postgres: _Postgres, pgdata: Path
 ) -> AsyncIterator[compute_pb2.VerifyEvent]:
     compared = verification.nodes.names
-    listed, silent = await catalogued(postgres.connect, pgdata)
+    listed, silent = await catalog_targets(postgres.connect, pgdata)
     sizes, found = await verification.sizes(listed)
     targets, orphans = with_storage(listed, sizes)
     summary = compute_pb2.VerifySummary(
@@ -147,7 +145,7 @@ async def _events(
         orphan_pages=sum(target.blocks for target in orphans),
     )
 
-    def told(finding: Finding) -> compute_pb2.VerifyEvent:
+    def counted(finding: Finding) -> compute_pb2.VerifyEvent:
         if isinstance(finding, Difference):
             summary.differences += 1
         else:
@@ -155,28 +153,32 @@ async def _events(
         return finding.event()
 
     for database, reason in silent.items():
-        yield told(NotCompared(database=database, reason=f"its catalogs cannot be read: {reason}"))
+        yield counted(
+            NotCompared(database=database, reason=f"its catalogs cannot be read: {reason}")
+        )
     for finding in found:
-        yield told(finding)
-    done = last_told = 0
+        yield counted(finding)
+    done = last_reported = 0
     checks = (verification.check(run) for run in runs((*targets, *orphans)))
-    async with aclosing(_in_window(checks, _RUNS_A_NODE * len(compared))) as checked:
+    async with aclosing(_concurrently(checks, _RUNS_A_NODE * len(compared))) as checked:
         async for run, found in checked:
             for finding in found:
-                yield told(finding)
+                yield counted(finding)
             done += run.blocks
-            if done - last_told >= _PROGRESS_PAGES or done == summary.pages:
-                last_told = done
+            if done - last_reported >= _PROGRESS_PAGES or done == summary.pages:
+                last_reported = done
                 progress = compute_pb2.VerifyProgress(pages_done=done, pages_total=summary.pages)
                 yield compute_pb2.VerifyEvent(progress=progress)
     for name, error in verification.nodes.lost.items():
         reason = f"it was not compared to the end: {error.message}"
-        yield told(NotCompared(node=name, reason=reason))
+        yield counted(NotCompared(node=name, reason=reason))
     summary.lsn = verification.lsn
     yield compute_pb2.VerifyEvent(summary=summary)
 
 
-async def _in_window(calls: Iterable[Coroutine[None, None, _T]], width: int) -> AsyncGenerator[_T]:
+async def _concurrently(
+    calls: Iterable[Coroutine[None, None, _T]], width: int
+) -> AsyncGenerator[_T]:
     """Run the calls, `width` at a time, and yield their results in completion order."""
     running: set[asyncio.Task[_T]] = set()
     try:
@@ -197,14 +199,14 @@ async def _in_window(calls: Iterable[Coroutine[None, None, _T]], width: int) -> 
 # --- the process ---------------------------------------------------------------------------------
 
 
-async def _tell(wanted: Wanted, answers: BinaryIO) -> None:
+async def _report(job: VerifyJob, answers: BinaryIO) -> None:
     def write(kind: bytes, body: bytes) -> None:
         answers.write(frame(kind + body))
         answers.flush()
 
     # In a thread, so that a slow consumer does not block the responses of the nodes.
     try:
-        async for event in compare(wanted):
+        async for event in compare(job):
             await asyncio.to_thread(write, EVENT, event.SerializeToString())
     except Exception as error:  # noqa: BLE001 - the edge: the agent raises it again
         failure = error_to_wire(expected(error))
@@ -219,20 +221,20 @@ async def _abandoned(requests: BinaryIO) -> None:
     await reader.read()
 
 
-async def _run(wanted: Wanted) -> None:
-    telling = asyncio.create_task(_tell(wanted, sys.stdout.buffer))
+async def _run(job: VerifyJob) -> None:
+    reporting = asyncio.create_task(_report(job, sys.stdout.buffer))
     abandoned = asyncio.create_task(_abandoned(sys.stdin.buffer))
-    await asyncio.wait({telling, abandoned}, return_when=asyncio.FIRST_COMPLETED)
-    for task in (telling, abandoned):
+    await asyncio.wait({reporting, abandoned}, return_when=asyncio.FIRST_COMPLETED)
+    for task in (reporting, abandoned):
         task.cancel()
-    await asyncio.gather(telling, abandoned, return_exceptions=True)
+    await asyncio.gather(reporting, abandoned, return_exceptions=True)
 
 
 def main() -> None:
     """The worker's entry point."""
     os.nice(_NICENESS)
-    wanted = Wanted.read(sys.stdin.buffer)
+    job = VerifyJob.read(sys.stdin.buffer)
     logs.configure("verify")
-    if wanted.identity is not None:
-        use_identity(Identity.load(wanted.identity))
-    uvloop.run(_run(wanted))
+    if job.identity is not None:
+        use_identity(Identity.load(job.identity))
+    uvloop.run(_run(job))

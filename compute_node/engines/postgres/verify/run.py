@@ -15,15 +15,15 @@ from boreal.errors import ProcessFailed
 from boreal.frames import FrameReader
 from boreal.rpc.edge import error_from_wire
 from boreal.rpc.generated import common_pb2, compute_pb2
-from compute_node.engines.postgres.verify.process import FAILURE, Wanted
+from compute_node.engines.postgres.verify.process import FAILURE, VerifyJob
 
 _READ_BYTES = 64 * 1024
 _STOP_S = 5.0
 
 
-async def compared(wanted: Wanted) -> AsyncGenerator[compute_pb2.VerifyEvent]:
+async def run_worker(job: VerifyJob) -> AsyncGenerator[compute_pb2.VerifyEvent]:
     """Yield the worker's events, ending with the summary. Raises the worker's error."""
-    async with _process(wanted) as answers:
+    async with _process(job) as answers:
         frames = FrameReader("verify")
         while data := await answers.read(_READ_BYTES):
             for body in frames.feed(data):
@@ -33,11 +33,11 @@ async def compared(wanted: Wanted) -> AsyncGenerator[compute_pb2.VerifyEvent]:
                 yield event
                 if event.HasField("summary"):
                     return
-    raise ProcessFailed("the process that compares has ended before it was done; its log says why")
+    raise ProcessFailed("the verify worker exited early; see the instance's log")
 
 
 @asynccontextmanager
-async def _process(wanted: Wanted) -> AsyncIterator[asyncio.StreamReader]:
+async def _process(job: VerifyJob) -> AsyncIterator[asyncio.StreamReader]:
     """Start the worker and yield its stdout. It exits when its stdin closes."""
     process = await asyncio.create_subprocess_exec(
         *(sys.executable, "-P", "-m", "compute_node.verify.process"),
@@ -45,9 +45,9 @@ async def _process(wanted: Wanted) -> AsyncIterator[asyncio.StreamReader]:
         stdout=asyncio.subprocess.PIPE,
     )
     if process.stdin is None or process.stdout is None:
-        raise ProcessFailed("the comparing process was started without its pipes")
+        raise ProcessFailed("the verify worker has no pipes")
     try:
-        process.stdin.write(wanted.lines())
+        process.stdin.write(job.lines())
         yield process.stdout
     finally:
         process.stdin.close()

@@ -75,8 +75,7 @@ class Piece(NamedTuple):
 
 
 class Run(NamedTuple):
-    """The unit of comparison: pieces of up to `RUN_BLOCKS` in total, as most relations are small.
-    """
+    """The unit of comparison: pieces of up to `RUN_BLOCKS` in total, as most forks are small."""
 
     number: int
     pieces: tuple[Piece, ...]
@@ -87,7 +86,7 @@ class Run(NamedTuple):
         return sum(piece.blocks for piece in self.pieces)
 
 
-async def catalogued(connect: Connect, path: Path) -> tuple[list[Target], dict[str, str]]:
+async def catalog_targets(connect: Connect, path: Path) -> tuple[list[Target], dict[str, str]]:
     """Every WAL-logged fork that the catalogs name, with its local size.
 
     Also returns the error for each database that could not be queried. A database that was dropped

@@ -103,11 +103,11 @@ class Follower:
                 except CorruptWal:
                     raise
                 except StaleEpoch as error:
-                    _log.info("the writer is newer than our log", why=error.message)
+                    _log.info("the writer has a newer epoch", why=error.message)
                     await self._find_lineage(Epoch(error.details.get("promised_epoch", 0)))
                     continue
                 except BorealError as error:
-                    _log.info("the writer's log ended", writer=address, why=str(error))
+                    _log.info("the writer's WAL stream ended", writer=address, why=str(error))
                 if self._source.received > received:
                     backoff_s = _FIRST_BACKOFF_S
                 await asyncio.sleep(backoff_s)
@@ -126,11 +126,11 @@ class Follower:
         with calling(address, "Follow"):
             call = stub.Follow(self._reports(epoch))
             try:
-                async with asyncio.timeout(self._silence_s) as patience:
+                async with asyncio.timeout(self._silence_s) as timeout:
                     async for piece in call:
                         if source.epoch != epoch:
                             return  # reconnect under the new lineage
-                        patience.reschedule(loop.time() + self._silence_s)
+                        timeout.reschedule(loop.time() + self._silence_s)
                         source.followed(True)
                         source.live(Lsn(piece.start_lsn), piece.data, Lsn(piece.durable_lsn))
             except TimeoutError:

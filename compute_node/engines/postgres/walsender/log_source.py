@@ -17,7 +17,7 @@ from boreal.errors import BorealError, Internal, QuorumUnavailable, StaleEpoch
 from boreal.observability import logs
 from boreal.types import Epoch, Lsn, NodeName, format_lsn
 from compute_node.engines.postgres.walsender.log_view import Held, LogView, view_log
-from compute_node.shipping.wal_buffer import LogWindow
+from compute_node.shipping.wal_buffer import WalBuffer
 from compute_node.storage.volume_client import VolumeClient
 
 __all__ = ["Held", "LogSource", "LogView", "view_log"]
@@ -37,7 +37,7 @@ _READ_ATTEMPTS = 50
 _log = logs.Log()
 
 
-class _Stretch(NamedTuple):
+class _WalRange(NamedTuple):
     """A range of WAL read from storage."""
 
     start: Lsn
@@ -56,16 +56,16 @@ class LogSource:
     record's start would not end its timeline there.
     """
 
-    def __init__(self, fleet: VolumeClient, view: LogView, *, durable: Lsn) -> None:
-        self._fleet = fleet
+    def __init__(self, storage: VolumeClient, view: LogView, *, durable: Lsn) -> None:
+        self._storage = storage
         self._view = view
         self._durable = durable
-        self._live = LogWindow(durable, LIVE_BYTES)
-        self._read = _Stretch(durable, b"")
+        self._live = WalBuffer(durable, LIVE_BYTES)
+        self._read = _WalRange(durable, b"")
         self._changed = asyncio.Event()
-        self._told = asyncio.Event()
-        self._look_now = asyncio.Event()
-        self._looked_upto = durable
+        self._known = asyncio.Event()
+        self._poll_now = asyncio.Event()
+        self._scanned_upto = durable
         self._reading = False
         """True while `poll` runs, that is, on a reader."""
         self.is_followed = False
@@ -127,9 +127,9 @@ class LogSource:
         """The LSN up to which the WAL is known to be durable."""
         return self._durable
 
-    async def first_told(self) -> Lsn:
+    async def first_durable(self) -> Lsn:
         """Wait for the first durable LSN from the writer or from storage, and return it."""
-        await self._told.wait()
+        await self._known.wait()
         return self._durable
 
     def live(self, start: Lsn, data: bytes, durable: Lsn) -> None:
@@ -139,20 +139,20 @@ class LogSource:
         """
         if data:
             if not self._live.start <= start <= self._live.end:
-                self._live = LogWindow(start, LIVE_BYTES)
+                self._live = WalBuffer(start, LIVE_BYTES)
             self._live.push(start, data)
-            self._live.raise_floor(self._live.end)
+            self._live.release(self._live.end)
         self._grow(durable)
 
     def followed(self, now: bool) -> None:
         """Record whether live WAL is arriving. Storage is polled only while it is not."""
         self.is_followed = now
         if not now:
-            self._look_now.set()
+            self._poll_now.set()
 
     async def new_lineage(self) -> None:
         """Poll for a newer writer's lineage now, and until it appears."""
-        self._look_now.set()
+        self._poll_now.set()
 
     async def later_than(self, epoch: Epoch) -> None:
         """Return once the WAL is that of a writer after `epoch`."""
@@ -167,13 +167,13 @@ class LogSource:
         self._reading = True
         try:
             while True:
-                awaited = self._fleet.epoch > self.epoch
-                if awaited or not self.is_followed or self._look_now.is_set():
-                    self._look_now.clear()
-                    await self._look()
+                awaited = self._storage.epoch > self.epoch
+                if awaited or not self.is_followed or self._poll_now.is_set():
+                    self._poll_now.clear()
+                    await self._poll_once()
                 with suppress(TimeoutError):
                     async with asyncio.timeout(_SOON_S if awaited else _POLL_S):
-                        await self._look_now.wait()
+                        await self._poll_now.wait()
         finally:
             self._reading = False
 
@@ -181,17 +181,17 @@ class LogSource:
 
     async def extend(self, durable: Lsn) -> None:
         """Advance to `durable`, the record end up to which recovery made the WAL durable."""
-        view = await self._ask()
+        view = await self._fetch_view()
         while view is None:
             await asyncio.sleep(_RETRY_S)
-            view = await self._ask()
-        self._take(view)
+            view = await self._fetch_view()
+        self._set_view(view)
         self._grow(durable)
 
     # --- internals ---
 
     def _grow(self, durable: Lsn) -> None:
-        self._told.set()
+        self._known.set()
         if durable > self._durable:
             self._durable = durable
             self._notify()
@@ -200,53 +200,53 @@ class LogSource:
         changed, self._changed = self._changed, asyncio.Event()
         changed.set()
 
-    async def _ask(self) -> LogView | None:
+    async def _fetch_view(self) -> LogView | None:
         """Fetch the nodes' positions; None without a read quorum."""
         try:
-            return view_log(await self._fleet.positions(within_s=_POSITIONS_S))
+            return view_log(await self._storage.positions(within_s=_POSITIONS_S))
         except StaleEpoch as error:
             if not self._reading:
                 raise
-            self._fleet.raise_epoch(Epoch(error.details["promised_epoch"]))
-            self._look_now.set()
+            self._storage.raise_epoch(Epoch(error.details["promised_epoch"]))
+            self._poll_now.set()
         except QuorumUnavailable as error:
-            _log.info("where the log ends is not to be had", reason=error.message)
+            _log.info("could not find the end of the WAL", reason=error.message)
         return None
 
-    def _take(self, view: LogView) -> None:
+    def _set_view(self, view: LogView) -> None:
         former, self._view = self._view.lineage, view
         parting = view.lineage.parts_from(former)
         if parting is None:
             return
         if parting < self._durable:
             raise Internal(
-                f"the log of epoch {view.epoch} parts at {format_lsn(parting)} from what was "
-                f"handed out up to {format_lsn(self._durable)}"
+                f"the WAL of epoch {view.epoch} diverges at {format_lsn(parting)}, but was "
+                f"already served up to {format_lsn(self._durable)}"
             )
-        _log.info("the log has a new writer", epoch=view.epoch, start=format_lsn(parting))
-        self._fleet.follow_lineage(view.epoch)
+        _log.info("the WAL has a new writer", epoch=view.epoch, start=format_lsn(parting))
+        self._storage.follow_lineage(view.epoch)
         self._notify()
 
-    async def _look(self) -> None:
+    async def _poll_once(self) -> None:
         """Advance `durable` to the last record end that storage proves durable."""
-        view = await self._ask()
+        view = await self._fetch_view()
         if view is None:
             return
-        self._take(view)
-        if view.durable <= max(self._durable, self._looked_upto):
+        self._set_view(view)
+        if view.durable <= max(self._durable, self._scanned_upto):
             self._grow(self._durable)
             return
         holders = [name for name, held in view.holders.items() if held.scl >= view.durable]
         if not holders:
             return
         end = await self._last_end(view.durable, holders[0])
-        again = await self._ask()
+        again = await self._fetch_view()
         if again is None:
             return
-        self._take(again)
+        self._set_view(again)
         # The node had the same lineage before and after the read, so the WAL belongs to it.
         if again.lineage == view.lineage and holders[0] in again.holders and end is not None:
-            self._looked_upto = view.durable
+            self._scanned_upto = view.durable
             self._grow(end)
 
     async def _last_end(self, limit: Lsn, node: NodeName) -> Lsn | None:
@@ -254,21 +254,21 @@ class LogSource:
         ends = RecordEnds(self._durable)
         for start in ends.looks(limit):
             try:
-                data = await self._fleet.read_log(start, limit, node=node)
+                data = await self._storage.read_log(start, limit, node=node)
             except BorealError as error:
-                _log.info("log not to be had from this node", node=node, reason=error.message)
+                _log.info("could not read WAL", node=node, reason=error.message)
                 return None
             if ends.look(start, data):
                 break
         return ends.last
 
     async def _stored(self, start: Lsn, end: Lsn) -> bytes:
-        stretch = self._read
-        if not stretch.has(start, end):
-            stretch = self._read = await self._fetch(start, end)
-        return stretch.data[start - stretch.start : end - stretch.start]
+        cached = self._read
+        if not cached.has(start, end):
+            cached = self._read = await self._fetch(start, end)
+        return cached.data[start - cached.start : end - cached.start]
 
-    async def _fetch(self, start: Lsn, end: Lsn) -> _Stretch:
+    async def _fetch(self, start: Lsn, end: Lsn) -> _WalRange:
         """Read [start, end) from storage, with read-ahead up to the live buffer."""
         upto = max(end, min(self._durable, Lsn(start + READ_AHEAD_BYTES)))
         if end <= self._live.start < upto:
@@ -278,19 +278,19 @@ class LogSource:
                 if not held.start <= start < end <= held.scl:
                     continue
                 try:
-                    data = await self._fleet.read_log(start, min(upto, held.scl), node=name)
-                    return _Stretch(start, data)
+                    data = await self._storage.read_log(start, min(upto, held.scl), node=name)
+                    return _WalRange(start, data)
                 except StaleEpoch:
                     if not self._reading:
                         raise
-                    self._look_now.set()
+                    self._poll_now.set()
                     break
                 except BorealError as error:
-                    _log.info("log not to be had from this node", node=name, reason=error.message)
-                    self._look_now.set()  # refresh the view, or this node would be tried first again
+                    _log.info("could not read WAL", node=name, reason=error.message)
+                    self._poll_now.set()  # refresh the view, or this node would be tried first again
             if attempt:
                 await asyncio.sleep(_RETRY_S)
-            view = await self._ask()
+            view = await self._fetch_view()
             if view is not None:
-                self._take(view)
-        raise QuorumUnavailable(f"no storage node gives the log up to {format_lsn(end)}")
+                self._set_view(view)
+        raise QuorumUnavailable(f"no storage node serves the WAL up to {format_lsn(end)}")

@@ -40,7 +40,7 @@ def view_log(positions: Mapping[NodeName, SegmentPosition]) -> LogView:
     """The view on the lineage of the highest position. Raises QuorumUnavailable."""
     if len(positions) < SIX_WAY.read:
         raise QuorumUnavailable(
-            f"{len(positions)} storage nodes tell their position; {SIX_WAY.read} are needed",
+            f"{len(positions)} storage nodes reported their position; {SIX_WAY.read} are needed",
             answered=len(positions),
             needed=SIX_WAY.read,
         )

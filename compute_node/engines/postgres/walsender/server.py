@@ -15,9 +15,13 @@ from typing import Protocol
 from boreal.engines.postgres.timelines import TimelineStart
 from boreal.observability import logs
 from boreal.types import Lsn
-from compute_node.engines.postgres.walsender.session import FeedSession, FeedSource, StandbyProgress
+from compute_node.engines.postgres.walsender.session import (
+    StandbyProgress,
+    WalSenderSession,
+    WalSource,
+)
 
-__all__ = ["Feed", "FeedSource", "FeedWatcher", "StandbyProgress"]
+__all__ = ["StandbyProgress", "WalObserver", "WalSender", "WalSource"]
 
 MAX_CONNECTIONS = 16
 """There is one standby, but its old connections may still be closing."""
@@ -25,7 +29,7 @@ MAX_CONNECTIONS = 16
 _log = logs.Log()
 
 
-class FeedWatcher(Protocol):
+class WalObserver(Protocol):
     """Sees the WAL before the standby can replay it, for prefetching. Must not block."""
 
     def fed(self, start: Lsn, data: bytes) -> None:
@@ -35,12 +39,12 @@ class FeedWatcher(Protocol):
         """All durable WAL, up to `end`, has been sent."""
 
 
-class _Watched:
+class _ObservedSource:
     """A WalSource that reports its reads to an observer."""
 
-    def __init__(self, source: FeedSource, watcher: FeedWatcher) -> None:
+    def __init__(self, source: WalSource, observer: WalObserver) -> None:
         self._source = source
-        self._watcher = watcher
+        self._observer = observer
 
     @property
     def system_identifier(self) -> int:
@@ -55,40 +59,40 @@ class _Watched:
 
     async def read(self, start: Lsn, end: Lsn) -> bytes:
         data = await self._source.read(start, end)
-        self._watcher.fed(start, data)
+        self._observer.fed(start, data)
         return data
 
     async def wait_beyond(self, lsn: Lsn) -> None:
-        self._watcher.caught_up(lsn)
+        self._observer.caught_up(lsn)
         await self._source.wait_beyond(lsn)
 
 
-class Feed:
+class WalSender:
     """The walsender for `primary_conninfo = 'host=<socket_dir> port=<port>'`.
 
     The permissions of the socket's directory are its only authentication.
     """
 
-    def __init__(self, source: FeedSource, path: Path) -> None:
+    def __init__(self, source: WalSource, path: Path) -> None:
         self._source = source
         self._path = path
         self._server: asyncio.Server | None = None
-        self._sessions: dict[FeedSession, asyncio.Task[None]] = {}
-        self.awaited = asyncio.Event()
+        self._sessions: dict[WalSenderSession, asyncio.Task[None]] = {}
+        self.remote_apply_replayed = asyncio.Event()
         """Set when the standby has replayed a remote_apply commit. The consumer clears it."""
 
     @classmethod
-    async def start(cls, source: FeedSource, *, socket_dir: Path, port: int) -> Feed:
+    async def start(cls, source: WalSource, *, socket_dir: Path, port: int) -> WalSender:
         """Listen on `<socket_dir>/.s.PGSQL.<port>` (an old socket file is replaced; mode 0777)."""
-        feed = cls(source, socket_dir / f".s.PGSQL.{port}")
-        feed._path.unlink(missing_ok=True)
-        feed._server = await asyncio.start_unix_server(feed._accept, feed._path)
-        feed._path.chmod(0o777)  # PostgreSQL runs under another account than the agent
-        return feed
+        walsender = cls(source, socket_dir / f".s.PGSQL.{port}")
+        walsender._path.unlink(missing_ok=True)
+        walsender._server = await asyncio.start_unix_server(walsender._accept, walsender._path)
+        walsender._path.chmod(0o777)  # PostgreSQL runs under another account than the agent
+        return walsender
 
-    def tell(self, watcher: FeedWatcher) -> None:
+    def observe(self, observer: WalObserver) -> None:
         """Show `observer` the WAL of all later connections."""
-        self._source = _Watched(self._source, watcher)
+        self._source = _ObservedSource(self._source, observer)
 
     @property
     def standbys(self) -> tuple[StandbyProgress, ...]:
@@ -109,10 +113,10 @@ class Feed:
 
     def _accept(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         if len(self._sessions) >= MAX_CONNECTIONS:
-            _log.warning("feed is full", connections=len(self._sessions))
+            _log.warning("walsender has too many connections", connections=len(self._sessions))
             writer.close()
             return
-        session = FeedSession(self._source, reader, writer, self.awaited.set)
-        task = asyncio.get_running_loop().create_task(session.run(), name="feed session")
+        session = WalSenderSession(self._source, reader, writer, self.remote_apply_replayed.set)
+        task = asyncio.get_running_loop().create_task(session.run(), name="walsender session")
         self._sessions[session] = task
         task.add_done_callback(lambda _: self._sessions.pop(session, None))

@@ -21,11 +21,11 @@ SERVER_VERSION = "16.14"
 MAX_DATA_BYTES = 128 * 1024
 """The largest message of a stock walsender (MAX_SEND_SIZE)."""
 KEEPALIVE_S = 10.0
-FIRST_ASK_S = 0.02
+MIN_REPLY_REQUEST_S = 0.02
 """A standby reports after writing WAL, not after replaying it. So a reply is requested soon after
 each send, then at growing intervals until it has replayed everything.
 """
-LAST_ASK_S = 0.5
+MAX_REPLY_REQUEST_S = 0.5
 STARTUP_TIMEOUT_S = 10.0
 
 _PAGE_TIMELINE_AT = 4
@@ -40,7 +40,7 @@ _HISTORY = re.compile(r"TIMELINE_HISTORY (\d+)", re.IGNORECASE)
 _log = logs.Log()
 
 
-class FeedSource(Protocol):
+class WalSource(Protocol):
     """The WAL that a walsender serves. It may change while standbys are connected."""
 
     @property
@@ -114,22 +114,22 @@ def label_first_page(data: bytes, start: Lsn, timeline: TimelineStart) -> bytes:
     return data[:at] + timeline.timeline.to_bytes(4, "little") + data[at + 4 :]
 
 
-class _Asks:
+class _ReplyBackoff:
     """The backoff between reply requests to a standby."""
 
     def __init__(self) -> None:
-        self._wait_s = FIRST_ASK_S
+        self._wait_s = MIN_REPLY_REQUEST_S
 
     def begin(self) -> None:
         """Reset it, after WAL was sent."""
-        self._wait_s = FIRST_ASK_S
+        self._wait_s = MIN_REPLY_REQUEST_S
 
     def next_s(self) -> float:
-        wait_s, self._wait_s = self._wait_s, min(2 * self._wait_s, LAST_ASK_S)
+        wait_s, self._wait_s = self._wait_s, min(2 * self._wait_s, MAX_REPLY_REQUEST_S)
         return wait_s
 
 
-class FeedSession:
+class WalSenderSession:
     """One replication connection, from startup packet to disconnection.
 
     Invariant: all WAL sent is below the source's durable LSN, and below the end of its timeline as
@@ -138,16 +138,16 @@ class FeedSession:
 
     def __init__(
         self,
-        source: FeedSource,
+        source: WalSource,
         reader: asyncio.StreamReader,
         writer: asyncio.StreamWriter,
-        on_awaited: Callable[[], None] = lambda: None,
+        on_remote_apply: Callable[[], None] = lambda: None,
     ) -> None:
         """`on_remote_apply` is called when the standby has replayed a remote_apply commit."""
         self.progress: StandbyProgress | None = None
         """Set while streaming."""
-        self._on_awaited = on_awaited
-        self._asked = False
+        self._on_remote_apply = on_remote_apply
+        self._reply_requested = False
         """Whether a reply request is outstanding."""
         self._source = source
         self._reader = reader
@@ -162,12 +162,12 @@ class FeedSession:
             while await self._command():
                 pass
         except (ConnectionError, asyncio.IncompleteReadError, TimeoutError) as error:
-            _log.info("feed connection ended", standby=self._application_name, why=repr(error))
+            _log.info("walsender connection ended", standby=self._application_name, why=repr(error))
         except asyncio.CancelledError:
             self._writer.transport.abort()  # do not wait for a peer that is not reading
             raise
         except BorealError as error:
-            _log.warning("feed connection failed", code=error.code, why=error.message)
+            _log.warning("walsender connection failed", code=error.code, why=error.message)
             self._writer.write(
                 protocol.error_response("FATAL", protocol.CONNECTION_FAILURE, error.message)
             )
@@ -193,14 +193,14 @@ class FeedSession:
         if code >> 16 != protocol.PROTOCOL_3 >> 16 or parameters.get("replication") != "true":
             raise MalformedRequest("this socket serves physical replication only")
         self._application_name = parameters.get("application_name", "")
-        told = {
+        reported = {
             "server_version": SERVER_VERSION,
             "server_encoding": "UTF8",
             "client_encoding": "UTF8",
             "integer_datetimes": "on",
             "standard_conforming_strings": "on",
         }
-        self._writer.write(protocol.greeting(told, process_id=os.getpid()))
+        self._writer.write(protocol.startup_response(reported, process_id=os.getpid()))
 
     async def _message(self) -> tuple[int, memoryview]:
         header = await self._reader.readexactly(5)
@@ -224,7 +224,7 @@ class FeedSession:
             newest = self._source.timelines()[-1].timeline
             await self._stream(parse_lsn(match[1]), Timeline(int(match[2] or newest)))
         else:
-            text = f"the feed does not know the command: {command[:100]}"
+            text = f"unsupported replication command: {command[:100]}"
             self._writer.write(
                 protocol.error_response("ERROR", protocol.FEATURE_NOT_SUPPORTED, text)
             )
@@ -273,7 +273,7 @@ class FeedSession:
         )
         sender = asyncio.ensure_future(self._send_wal(start, timeline))
         try:
-            await self._converse(sender)
+            await self._receive_until_done(sender)
         finally:
             self.progress = None
             await _end(sender)
@@ -288,7 +288,7 @@ class FeedSession:
             self._answer(row, "SELECT")
         self._writer.write(protocol.command_complete("START_STREAMING"))
 
-    async def _converse(self, sender: asyncio.Future[TimelineStart]) -> None:
+    async def _receive_until_done(self, sender: asyncio.Future[TimelineStart]) -> None:
         """Receive status updates until the client's CopyDone; raise either side's error."""
         receiver = asyncio.ensure_future(self._receive())
         try:
@@ -302,7 +302,7 @@ class FeedSession:
 
     async def _send_wal(self, position: Lsn, timeline: Timeline) -> TimelineStart:
         """Send WAL as it becomes durable. When the timeline ends, return the next one."""
-        source, asks = self._source, _Asks()
+        source, backoff = self._source, _ReplyBackoff()
         streamed = next(each for each in source.timelines() if each.timeline == timeline)
         while True:
             following = timeline_after(source.timelines(), timeline)
@@ -313,24 +313,24 @@ class FeedSession:
             if following is not None:
                 ceiling = min(ceiling, following.start)
             if position >= ceiling:
-                await self._wait_beyond(position, asks)
+                await self._wait_beyond(position, backoff)
                 continue
             data = await source.read(position, _message_end(position, ceiling))
             data = label_first_page(data, position, streamed)
             self._writer.write(protocol.xlog_data(position, ceiling, _now_us(), data))
             position = Lsn(position + len(data))
-            asks.begin()
+            backoff.begin()
             if self.progress is not None:
                 self.progress = replace(self.progress, sent=position)
             await self._writer.drain()
 
-    async def _wait_beyond(self, position: Lsn, asks: _Asks) -> None:
+    async def _wait_beyond(self, position: Lsn, backoff: _ReplyBackoff) -> None:
         replayed = self.progress is None or self.progress.applied >= position
         try:
-            async with asyncio.timeout(KEEPALIVE_S if replayed else asks.next_s()):
+            async with asyncio.timeout(KEEPALIVE_S if replayed else backoff.next_s()):
                 await self._source.wait_beyond(position)
         except TimeoutError:
-            self._asked = self._asked or not replayed
+            self._reply_requested = self._reply_requested or not replayed
             self._writer.write(
                 protocol.keepalive(position, _now_us(), reply_requested=not replayed)
             )
@@ -341,7 +341,7 @@ class FeedSession:
             if kind == protocol.COPY_DONE:
                 return
             if kind == protocol.TERMINATE:
-                raise ConnectionResetError("the standby took leave")
+                raise ConnectionResetError("the standby sent Terminate")
             if kind == protocol.COPY_DATA and len(body) > 0:
                 self._take_report(body)
 
@@ -355,7 +355,7 @@ class FeedSession:
                 progress, written=status.written, flushed=status.flushed, applied=status.applied
             )
             if (status.written, status.flushed) == (progress.written, progress.flushed):
-                self._take_unwritten()
+                self._on_idle_status()
             if status.reply_requested:
                 self._writer.write(
                     protocol.keepalive(progress.sent, _now_us(), reply_requested=False)
@@ -364,16 +364,16 @@ class FeedSession:
             feedback = protocol.read_hot_standby_feedback(body)
             self.progress = replace(progress, oldest_xmin=feedback.xmin_epoch << 32 | feedback.xmin)
 
-    def _take_unwritten(self) -> None:
+    def _on_idle_status(self) -> None:
         """Handle a status update without newly written WAL.
 
         Unless it answers a request, the standby has replayed a commit flagged as remote_apply
         (XLogRequestWalReceiverReply, xlogrecovery.c), or it is the update sent once a second.
         """
-        if self._asked:
-            self._asked = False
+        if self._reply_requested:
+            self._reply_requested = False
         else:
-            self._on_awaited()
+            self._on_remote_apply()
 
 
 def _message_end(position: Lsn, ceiling: Lsn) -> Lsn:

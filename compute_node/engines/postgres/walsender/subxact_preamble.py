@@ -54,7 +54,7 @@ _RUNNING = struct.Struct("<ii?3xIII")
 _ASSIGNMENT = struct.Struct("<Ii")
 """xl_xact_assignment (access/xact.h); the subtransactions follow."""
 _ASSIGNED_AT_ONCE = 4096
-_MOST_RECORDS_BETWEEN = 100_000
+_MAX_RECORDS_BETWEEN = 100_000
 
 _PAGE_MAGIC = 0xD113
 _CONTRECORD, _LONG = 0x0001, 0x0002
@@ -62,16 +62,16 @@ _PAGE_HEADER = struct.Struct("<HHIQI4x")
 _LONG_PART = struct.Struct("<QII")
 _SHORT_BYTES, _LONG_BYTES = _PAGE_HEADER.size, _PAGE_HEADER.size + _LONG_PART.size
 _CRC = struct.Struct("<I")
-_LEAST_FILLER_BYTES = PAGE_BYTES
+_MIN_FILLER_BYTES = PAGE_BYTES
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Running:
+class RunningXacts:
     """The xl_running_xacts record of a checkpoint."""
 
     xids: tuple[int, ...]
     """Top-level xids, and all their subtransactions unless `overflowed`."""
-    lacks_some: bool
+    overflowed: bool
     next_xid: int
     """No xid from this one on had been assigned."""
     oldest_xid: int
@@ -86,17 +86,17 @@ class Running:
         `read` returns WAL between `redo` and `end`, which lies past the checkpoint record.
         """
         at = checkpoint
-        for _ in range(_MOST_RECORDS_BETWEEN):
+        for _ in range(_MAX_RECORDS_BETWEEN):
             record = record_at(read, at, end)
             if record.rmgr == Rmgr.STANDBY and record.info == _RUNNING_XACTS:
-                count, sub_count, lacks_some, next_xid, oldest, completed = _RUNNING.unpack_from(
+                count, sub_count, overflowed, next_xid, oldest, completed = _RUNNING.unpack_from(
                     record.main_data
                 )
                 return cls(
                     xids=struct.unpack_from(
                         f"<{count + sub_count}I", record.main_data, _RUNNING.size
                     ),
-                    lacks_some=lacks_some,
+                    overflowed=overflowed,
                     next_xid=next_xid,
                     oldest_xid=oldest,
                     latest_completed_xid=completed,
@@ -109,7 +109,7 @@ class Running:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Foreword:
+class Preamble:
     """Synthetic WAL that ends at a redo point."""
 
     checkpoint: Lsn
@@ -118,8 +118,8 @@ class Foreword:
     """Whole segment files by start LSN."""
 
 
-def write_foreword(
-    running: Running,
+def write_preamble(
+    running: RunningXacts,
     subtransactions: Mapping[int, Sequence[int]],
     alone: Iterable[int],
     *,
@@ -127,7 +127,7 @@ def write_foreword(
     timeline: Timeline,
     system_identifier: int,
     checkpoint: Callable[[Lsn], bytes],
-) -> Foreword:
+) -> Preamble:
     """Build the preamble for `running` and their `subtransactions`.
 
     `alone` are further xids that may be running. `checkpoint` returns the struct CheckPoint for a
@@ -145,10 +145,10 @@ def write_foreword(
             assigned = _ASSIGNMENT.pack(top, len(some)) + _u32s(some)
             records.append((Rmgr.XACT, XactInfo.ASSIGNMENT, assigned))
     size_bytes = sum(len(data) + RECORD_HEADER.size + 16 for _, _, data in records)
-    pages = (size_bytes + _LEAST_FILLER_BYTES) // (PAGE_BYTES - _LONG_BYTES) + 2
+    pages = (size_bytes + _MIN_FILLER_BYTES) // (PAGE_BYTES - _LONG_BYTES) + 2
     first_page = running.before_redo // PAGE_BYTES - pages
     if first_page < 1:
-        raise NotNow("there is too little log yet to begin with what a standby must know")
+        raise NotNow("there is too little WAL yet to hold a subtransaction preamble")
     log = _Writer(Lsn(first_page * PAGE_BYTES), timeline, system_identifier)
     start = log.next_record()
     log.add(Rmgr.XLOG, XlogInfo.CHECKPOINT_ONLINE, checkpoint(start))
@@ -156,7 +156,7 @@ def write_foreword(
         log.add(rmgr, info, data)
     log.fill(running.before_redo)
     log.fill(redo)
-    return Foreword(checkpoint=start, files=log.files())
+    return Preamble(checkpoint=start, files=log.files())
 
 
 def _u32s(numbers: Sequence[int]) -> bytes:

@@ -13,7 +13,7 @@ from boreal.threads import in_thread
 from boreal.types import Epoch, format_lsn
 from compute_node.config import ComputeConfig
 from compute_node.engines.postgres.bundles import bundle
-from compute_node.engines.postgres.bundles.unlogged_keeping import without_appendix
+from compute_node.engines.postgres.bundles.unlogged_transfer import without_appendix
 from compute_node.engines.postgres.cache_reuse.files import KeptFiles
 from compute_node.engines.postgres.cache_reuse.record import open_account
 from compute_node.engines.postgres.server import prewarm, saved_statistics
@@ -33,7 +33,7 @@ _log = logs.Log()
 
 
 async def restore(
-    config: ComputeConfig, engine: PostgresBinaries, fleet: VolumeClient, choice: BundleChoice
+    config: ComputeConfig, binaries: PostgresBinaries, storage: VolumeClient, choice: BundleChoice
 ) -> tuple[BundleManifest, LogSource]:
     """Rebuild PGDATA as a standby; return the bundle used and the source of the WAL after it.
 
@@ -43,14 +43,14 @@ async def restore(
     former = needed(config.pgdata)
     prewarm.put_aside(config)
     saved_statistics.put_aside(config)
-    kept = await in_thread(KeptFiles, config, fleet.volume)
+    kept = await in_thread(KeptFiles, config, storage.volume)
     while True:
-        await asyncio.to_thread(prepare_directories, config, engine)
+        await asyncio.to_thread(prepare_directories, config, binaries)
         try:
-            return await _restore(config, engine, fleet, choice, former, kept)
+            return await _restore(config, binaries, storage, choice, former, kept)
         except StaleEpoch as error:
             # Another writer has taken over; continue under its epoch.
-            fleet.raise_epoch(Epoch(error.details["promised_epoch"]))
+            storage.raise_epoch(Epoch(error.details["promised_epoch"]))
         except QuorumUnavailable as error:
             _log.warning("waiting for storage nodes", reason=error.message)
             await asyncio.sleep(_RETRY_S)
@@ -58,23 +58,23 @@ async def restore(
 
 async def _restore(
     config: ComputeConfig,
-    engine: PostgresBinaries,
-    fleet: VolumeClient,
+    binaries: PostgresBinaries,
+    storage: VolumeClient,
     choice: BundleChoice,
     former: Mapping[str, int],
     kept: KeptFiles,
 ) -> tuple[BundleManifest, LogSource]:
-    manifest = without_appendix(await _choose(fleet, choice))
+    manifest = without_appendix(await _choose(storage, choice))
     # After choosing the bundle, so that the view covers the bundle's WAL.
-    view = view_log(await fleet.positions())
-    fleet.follow_lineage(view.lineage.last.epoch)
-    restored = await bundle.restore(manifest, fleet, config.pgdata, engine)
-    source = LogSource(fleet, view, durable=manifest.end)
+    view = view_log(await storage.positions())
+    storage.follow_lineage(view.lineage.last.epoch)
+    restored = await bundle.restore(manifest, storage, config.pgdata, binaries)
+    source = LogSource(storage, view, durable=manifest.end)
     kept_bytes = await kept.take_over(source, manifest.redo)
     await in_thread(kept.discard)
-    open_account(config, engine.account)
-    saved_statistics.put_back(config, fleet.volume)
-    write_configuration(config, engine, former)
+    open_account(config, binaries.account)
+    saved_statistics.put_back(config, storage.volume)
+    write_configuration(config, binaries, former)
     _log.info(
         "restored",
         redo=format_lsn(manifest.redo),
@@ -86,11 +86,11 @@ async def _restore(
     return manifest, source
 
 
-async def _choose(fleet: VolumeClient, choice: BundleChoice) -> BundleManifest:
+async def _choose(storage: VolumeClient, choice: BundleChoice) -> BundleManifest:
     try:
-        return await fleet.latest_bundle(choice.max_end)
+        return await storage.latest_bundle(choice.max_end)
     except NoBundle:
         if not choice.max_end:
             raise
     choice.begin_again()
-    return await fleet.latest_bundle()
+    return await storage.latest_bundle()

@@ -24,7 +24,7 @@ class _Reader:
     heard_at: float
 
 
-class Applied:
+class RemoteApply:
     """Tracks the replay LSN of the readers that serve clients. Pure; times are monotonic seconds.
 
     A reader counts once it has replayed what was durable at its first report, which is when it

@@ -21,39 +21,39 @@ _CHECK_S = 1.0
 _WAL_BYTES = 64 * 1024 * 1024
 """A bundle is always due after this much WAL."""
 _AGE_S = 30.0
-_LEAST_BYTES = 64 * 1024
+_MIN_BYTES = 64 * 1024
 """After _AGE_S this much WAL is enough. A bundle's own checkpoint is less."""
 _REPLAY_BYTES = 256 * 1024
 """After a pause this much is enough. With cold pages it takes one or two seconds to replay, for
 which clients wait after a crash.
 """
 _PAUSE_S = 5.0
-_PAUSES = 10.0
+_PAUSE_FACTOR = 10.0
 """The pause is _PAUSE_S, or this multiple of the time the last bundle took if that is longer."""
 
 _log = logs.Log()
 
 
-class Bundling:
+class BundleScheduler:
     """Takes one writer's bundles, one at a time."""
 
     def __init__(
         self,
-        parts: InstanceContext,
+        context: InstanceContext,
         shipper: Shipper,
         timeline: Timeline,
         on_stored: Callable[[Lsn], None],
     ) -> None:
         """`on_stored` gets the redo LSN of each bundle once it is on a write quorum."""
-        self._parts = parts
+        self._context = context
         self._shipper = shipper
         self._timeline = timeline
         self._on_stored = on_stored
-        self._one_at_a_time = asyncio.Lock()
-        self.end = parts.restored_end
+        self._lock = asyncio.Lock()
+        self.end = context.restored_end
         """The end LSN of the newest bundle known here."""
 
-    async def keep(self) -> NoReturn:
+    async def run(self) -> NoReturn:
         """Take bundles as they become due, until cancelled. Raises StaleEpoch once fenced."""
         last_end, last_at, took_s = self.end, 0.0, 0.0
         clock = asyncio.get_running_loop().time
@@ -65,16 +65,16 @@ class Bundling:
                 except StaleEpoch:
                     raise
                 except (BorealError, OSError, psycopg.Error) as error:
-                    _log.warning("no bundle this time", reason=str(error))
+                    _log.warning("bundle failed", reason=str(error))
                 last_end, last_at = self._shipper.vdl, clock()
                 took_s = last_at - began
             await asyncio.sleep(until_beat_s(_CHECK_S))
 
     async def take(self) -> BundlePut:
         """Take one bundle and store it on a write quorum."""
-        async with self._one_at_a_time:
+        async with self._lock:
             taken = await self._collect()
-            put = await taken.store(self._parts.fleet)
+            put = await taken.store(self._context.storage)
             self.end = taken.end
             self._on_stored(taken.redo)
             _log.info(
@@ -87,12 +87,12 @@ class Bundling:
             return put
 
     async def _collect(self) -> bundle.Bundle:
-        pgdata = self._parts.config.pgdata
-        async with self._parts.postgres.connect() as connection:
+        pgdata = self._context.config.pgdata
+        async with self._context.postgres.connect() as connection:
             taken = await bundle.take(connection, pgdata, self._timeline)
         if taken.end > self._shipper.vdl:
             raise Internal(
-                f"a bundle up to {format_lsn(taken.end)} was to be stored, but the log is only "
+                f"a bundle up to {format_lsn(taken.end)} was to be stored, but the WAL is only "
                 f"durable up to {format_lsn(self._shipper.vdl)}"
             )
         return taken
@@ -102,5 +102,5 @@ def _is_due(written: int, since_s: float, took_s: float) -> bool:
     """Whether to take a bundle, `since_s` after the last one, which took `took_s`. Pure."""
     if written >= _WAL_BYTES:
         return True
-    rested = since_s >= max(_PAUSE_S, _PAUSES * took_s)
-    return (written >= _REPLAY_BYTES and rested) or (written >= _LEAST_BYTES and since_s >= _AGE_S)
+    rested = since_s >= max(_PAUSE_S, _PAUSE_FACTOR * took_s)
+    return (written >= _REPLAY_BYTES and rested) or (written >= _MIN_BYTES and since_s >= _AGE_S)

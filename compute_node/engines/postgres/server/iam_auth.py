@@ -20,9 +20,9 @@ from compute_node.engines.postgres.server.sockets import listen_for
 
 YES = b"yes"
 
-_QUESTION_BYTES = 64 + 4096 + 2
-_ANSWER_BYTES = 500
-_WITHIN_S = 5.0
+_MAX_REQUEST_BYTES = 64 + 4096 + 2
+_MAX_RESPONSE_BYTES = 500
+_TIMEOUT_S = 5.0
 
 Check = Callable[[str, str], None]
 """Takes a token and a role; raises BorealError if the token is not valid for the role."""
@@ -49,17 +49,17 @@ def _refuse(_token: str, _role: str) -> None:
     raise InvalidToken("this instance was started without --access-keys")
 
 
-class Logins:
+class TokenServer:
     """The token checking server of one PostgreSQL. Created by `start`."""
 
     def __init__(self, server: asyncio.Server) -> None:
         self._server = server
 
     @classmethod
-    async def start(cls, check: Check, *, socket: Path, account: Account) -> Logins:
+    async def start(cls, check: Check, *, socket: Path, account: Account) -> TokenServer:
         """Listen on `socket` for processes of `account`."""
         server = await asyncio.get_running_loop().create_unix_server(
-            lambda: _Question(check), sock=listen_for(account, socket)
+            lambda: _Request(check), sock=listen_for(account, socket)
         )
         return cls(server)
 
@@ -68,43 +68,43 @@ class Logins:
         self._server.close()
 
 
-class _Question(asyncio.Protocol):
+class _Request(asyncio.Protocol):
     """One backend's connection: one request, which must arrive within `_TIMEOUT_S`."""
 
     def __init__(self, check: Check) -> None:
         self._check = check
-        self._asked = b""
+        self._request = b""
         self._transport: asyncio.Transport | None = None
-        self._patience: asyncio.TimerHandle | None = None
+        self._timer: asyncio.TimerHandle | None = None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = transport  # type: ignore[assignment]  # a stream's is a Transport
-        self._patience = asyncio.get_running_loop().call_later(_WITHIN_S, self._hang_up)
+        self._timer = asyncio.get_running_loop().call_later(_TIMEOUT_S, self._abort)
 
     def connection_lost(self, _exc: Exception | None) -> None:
-        if self._patience is not None:
-            self._patience.cancel()
+        if self._timer is not None:
+            self._timer.cancel()
 
     def data_received(self, data: bytes) -> None:
-        self._asked += data
-        if len(self._asked) > _QUESTION_BYTES:
-            self._hang_up()
-        elif self._transport is not None and self._asked.count(b"\0") == 2:
+        self._request += data
+        if len(self._request) > _MAX_REQUEST_BYTES:
+            self._abort()
+        elif self._transport is not None and self._request.count(b"\0") == 2:
             self._transport.write(self._answer())
             self._transport.close()
 
-    def _hang_up(self) -> None:
+    def _abort(self) -> None:
         if self._transport is not None:
             self._transport.abort()
 
     def _answer(self) -> bytes:
-        role, token, _ = self._asked.split(b"\0")
+        role, token, _ = self._request.split(b"\0")
         try:
             self._check(token.decode(), role.decode())
         except UnicodeDecodeError:
             return b"it is not in UTF-8"
         except BorealError as error:
-            return error.message.encode()[:_ANSWER_BYTES]
+            return error.message.encode()[:_MAX_RESPONSE_BYTES]
         except Exception as error:  # noqa: BLE001 - the edge: PostgreSQL waits for an answer
             _log.error("a token could not be checked", exc_info=error)
             return b"it could not be checked"

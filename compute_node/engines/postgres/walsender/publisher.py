@@ -6,7 +6,6 @@ import asyncio
 import random
 import time
 from collections.abc import AsyncIterator, Callable, Iterable
-from dataclasses import dataclass
 from typing import NamedTuple, Protocol
 
 from boreal.engines.postgres.wal.boundaries import RecordEnds
@@ -20,7 +19,7 @@ from boreal.errors import (
 from boreal.observability import logs
 from boreal.rpc.generated import compute_pb2
 from boreal.types import Epoch, InstanceName, Lsn, VolumeId, format_lsn
-from compute_node.shipping.applied import Applied
+from compute_node.engines.postgres.walsender.remote_apply import RemoteApply
 
 MAX_PIECE_BYTES = 1024 * 1024
 """LogPiece.data, proto/compute.proto."""
@@ -28,7 +27,7 @@ BACKLOG_BYTES = 8 * 1024 * 1024
 """A reader that lags more reads the rest from storage."""
 MAX_FOLLOWERS = 32
 """Two streams for each of 15 readers: an old one may still be closing."""
-HEARD_S = 30.0
+REPORT_TTL_S = 30.0
 """A reader's last report counts for this long: it keeps reading pages while its agent restarts."""
 HEARTBEAT_S = 1.0
 """The keepalive interval of an idle writer."""
@@ -52,22 +51,7 @@ class RetainedLog(Protocol):
         ...
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class FollowerStatus:
-    """A reader's last reported state."""
-
-    instance: InstanceName
-    sent: Lsn
-    replay: Lsn
-    floor: Lsn
-    """The reader's GC horizon: it requests no page at an older LSN. 0: not known yet."""
-    oldest_xmin: int
-    """As a 64-bit transaction id; 0: none."""
-    lag_us: int
-    """The age of the oldest WAL that it has received but not replayed."""
-
-
-class _Heard(NamedTuple):
+class _Report(NamedTuple):
     """A reader's last report and its time."""
 
     report: compute_pb2.FollowerReport
@@ -97,9 +81,9 @@ class _Stream:
         """The latest report."""
         self.sent = Lsn(first.from_lsn)
         """The follower has the WAL up to here, or will read it from storage."""
-        self.told = Lsn(0)
+        self.durable_sent = Lsn(0)
         """The durable LSN last sent to it."""
-        self.news = asyncio.Event()
+        self.wake = asyncio.Event()
         self.over = False
 
 
@@ -135,21 +119,20 @@ class Publisher:
         self._clock = clock
         self._began_at = clock()
         self._vdl = start
-        self._ends = RecordEnds(start)
-        self._heard: dict[InstanceName, _Heard] = {}
+        self._record_ends = RecordEnds(start)
+        self._reports: dict[InstanceName, _Report] = {}
         self._awaited: set[InstanceName] = set()
         """The former writer's readers that have not reported yet."""
         self._awaited_xmin = 0
         """The xmin assumed for them."""
-        self._applied = Applied()
+        self._applied = RemoteApply()
         self._streams: dict[InstanceName, _Stream] = {}
         self._newest = compute_pb2.LogPiece()
         self._blocked = _Blocked()
         self._closed = False
 
     def block(self, reader: str, share: float, seconds: float) -> None:
-        """Withhold WAL from `reader` ("": all) for `share` of the time. Replaces any earlier call.
-        """
+        """Withhold WAL from `reader` ("": all) for `share` of the time. The last call wins."""
         self._blocked = _Blocked(reader, share, self._clock() + seconds)
 
     # --- the writer's side ---------------------------------------------------------------------
@@ -158,40 +141,40 @@ class Publisher:
         """Record a new VDL and wake the streams. On the commit path."""
         self._vdl = vdl
         for stream in self._streams.values():
-            stream.news.set()
+            stream.wake.set()
 
     @property
-    def followers(self) -> tuple[FollowerStatus, ...]:
+    def followers(self) -> tuple[compute_pb2.FollowerStatus, ...]:
         """The connected readers, by name."""
         return tuple(
-            FollowerStatus(
+            compute_pb2.FollowerStatus(
                 instance=name,
-                sent=stream.sent,
-                replay=Lsn(stream.report.replay_lsn),
-                floor=Lsn(stream.report.floor_lsn),
+                sent_lsn=stream.sent,
+                replay_lsn=stream.report.replay_lsn,
+                floor_lsn=stream.report.floor_lsn,
                 oldest_xmin=stream.report.oldest_xmin,
                 lag_us=stream.report.lag_us,
             )
             for name, stream in sorted(self._streams.items())
         )
 
-    def floor(self) -> Lsn | None:
+    def gc_horizon(self) -> Lsn | None:
         """The oldest LSN at which a reader may request a page; None without readers.
 
         It is 0 during the first `REPORT_TTL_S`, as a new writer does not know its readers yet.
         """
-        if self._clock() - self._began_at < HEARD_S:
+        if self._clock() - self._began_at < REPORT_TTL_S:
             return Lsn(0)
         return min((Lsn(report.floor_lsn) for report in self._recent()), default=None)
 
     def await_readers(self, readers: Iterable[InstanceName], xmin: int) -> None:
         """Assume that `readers` need `xmin` until all have reported, for up to `REPORT_TTL_S`."""
-        self._awaited = set(readers) - self._heard.keys()
+        self._awaited = set(readers) - self._reports.keys()
         self._awaited_xmin = xmin
 
     def oldest_xmin(self) -> int:
         """The oldest xmin of any reader's snapshots, as a 64-bit id; 0: none."""
-        if self._awaited and self._clock() - self._began_at < HEARD_S:
+        if self._awaited and self._clock() - self._began_at < REPORT_TTL_S:
             return self._awaited_xmin
         return min((r.oldest_xmin for r in self._recent() if r.oldest_xmin), default=0)
 
@@ -203,12 +186,12 @@ class Publisher:
         """End every stream with NotWriter. Idempotent."""
         self._closed = True
         for stream in self._streams.values():
-            stream.news.set()
+            stream.wake.set()
 
     def _recent(self) -> list[compute_pb2.FollowerReport]:
-        oldest = self._clock() - HEARD_S
-        self._heard = {name: heard for name, heard in self._heard.items() if heard.at >= oldest}
-        return [heard.report for heard in self._heard.values()]
+        oldest = self._clock() - REPORT_TTL_S
+        self._reports = {name: entry for name, entry in self._reports.items() if entry.at >= oldest}
+        return [entry.report for entry in self._reports.values()]
 
     # --- a follower's side ---------------------------------------------------------------------
 
@@ -227,22 +210,22 @@ class Publisher:
                 self._check_open()
                 if self._blocked.concerns(stream.instance, self._clock()):
                     await asyncio.sleep(HEARTBEAT_S)
-                    yield self._sign_of_life(stream)
+                    yield self._keepalive(stream)
                     continue
-                stream.news.clear()
+                stream.wake.clear()
                 piece = self._next_piece(stream)
                 if piece is None:
                     piece = await self._wait(stream)
                 if piece is None:
                     continue
                 yield piece
-                if stream.told >= self._ends.last:
+                if stream.durable_sent >= self._record_ends.last:
                     await asyncio.sleep(PAUSE_S * len(self._streams))
         finally:
             listening.cancel()
             if self._streams.get(stream.instance) is stream:
                 del self._streams[stream.instance]
-            _log.info("no longer followed", by=stream.instance, sent=format_lsn(stream.sent))
+            _log.info("follower disconnected", reader=stream.instance, sent=format_lsn(stream.sent))
 
     def _check_open(self) -> None:
         if self._closed:
@@ -262,30 +245,30 @@ class Publisher:
                 f"the writer of epoch {self._epoch} was superseded by {first.volume.epoch}"
             )
         if not first.instance or first.from_lsn > self._log.end:
-            raise MalformedRequest(f"nobody follows from {format_lsn(first.from_lsn)} on here")
+            raise MalformedRequest(f"invalid Follow request from {format_lsn(first.from_lsn)}")
         if len(self._streams) >= MAX_FOLLOWERS:
             raise NotNow(f"{MAX_FOLLOWERS} readers follow already")
         stream = _Stream(first)
         former = self._streams.get(stream.instance)
         if former is not None:
             former.over = True
-            former.news.set()
+            former.wake.set()
         self._streams[stream.instance] = stream
-        self._hear(stream, first)
-        _log.info("followed", by=stream.instance, start=format_lsn(stream.sent))
+        self._record_report(stream, first)
+        _log.info("follower connected", reader=stream.instance, start=format_lsn(stream.sent))
         return stream
 
-    def _hear(self, stream: _Stream, report: compute_pb2.FollowerReport) -> None:
+    def _record_report(self, stream: _Stream, report: compute_pb2.FollowerReport) -> None:
         now = self._clock()
         stream.report = report
-        self._heard[stream.instance] = _Heard(report, now)
+        self._reports[stream.instance] = _Report(report, now)
         self._awaited.discard(stream.instance)
         if not self._blocked.concerns(stream.instance, now):  # else commits would wait for it
             self._applied.hear(
                 stream.instance,
                 Lsn(report.replay_lsn),
                 lag_s=report.lag_us / 1e6,
-                durable=self._round(),
+                durable=self._durable_record_end(),
                 now=now,
             )
         self._on_report()
@@ -294,61 +277,61 @@ class Publisher:
         self, stream: _Stream, reports: AsyncIterator[compute_pb2.FollowerReport]
     ) -> None:
         try:
-            async with asyncio.timeout(HEARD_S) as patience:
+            async with asyncio.timeout(REPORT_TTL_S) as timeout:
                 async for report in reports:
-                    self._hear(stream, report)
-                    patience.reschedule(asyncio.get_running_loop().time() + HEARD_S)
+                    self._record_report(stream, report)
+                    timeout.reschedule(asyncio.get_running_loop().time() + REPORT_TTL_S)
         except TimeoutError:
             _log.warning("a follower went silent", instance=stream.instance)
         finally:
             stream.over = True
-            stream.news.set()
+            stream.wake.set()
 
     async def _wait(self, stream: _Stream) -> compute_pb2.LogPiece | None:
         """Wait for new WAL; return a keepalive if none comes in time."""
         try:
             async with asyncio.timeout(HEARTBEAT_S):
-                await stream.news.wait()
+                await stream.wake.wait()
         except TimeoutError:
-            return self._sign_of_life(stream)
+            return self._keepalive(stream)
         return None
 
     @staticmethod
-    def _sign_of_life(stream: _Stream) -> compute_pb2.LogPiece:
-        return compute_pb2.LogPiece(start_lsn=stream.sent, durable_lsn=stream.told)
+    def _keepalive(stream: _Stream) -> compute_pb2.LogPiece:
+        return compute_pb2.LogPiece(start_lsn=stream.sent, durable_lsn=stream.durable_sent)
 
     def _next_piece(self, stream: _Stream) -> compute_pb2.LogPiece | None:
-        durable = self._round()
-        if durable <= stream.told:
+        durable = self._durable_record_end()
+        if durable <= stream.durable_sent:
             return None
         start = max(stream.sent, self._log.start)
         if durable - start > BACKLOG_BYTES:
             start = durable
         end = max(start, min(durable, Lsn(start + MAX_PIECE_BYTES)))
         # Announce the durable LSN with the last piece only: the reader reads up to it at once.
-        told = durable if end >= durable else stream.told
-        stream.sent, stream.told = end, told
-        return self._piece(start, end, told)
+        durable_sent = durable if end >= durable else stream.durable_sent
+        stream.sent, stream.durable_sent = end, durable_sent
+        return self._piece(start, end, durable_sent)
 
-    def _piece(self, start: Lsn, end: Lsn, told: Lsn) -> compute_pb2.LogPiece:
+    def _piece(self, start: Lsn, end: Lsn, durable_sent: Lsn) -> compute_pb2.LogPiece:
         """Build a piece, shared by all followers at the same position."""
         newest = self._newest
         if end == start:
-            return compute_pb2.LogPiece(start_lsn=start, durable_lsn=told)
-        if (newest.start_lsn, newest.durable_lsn) != (start, told):
+            return compute_pb2.LogPiece(start_lsn=start, durable_lsn=durable_sent)
+        if (newest.start_lsn, newest.durable_lsn) != (start, durable_sent):
             newest = self._newest = compute_pb2.LogPiece(
-                start_lsn=start, data=self._log.read(start, end), durable_lsn=told
+                start_lsn=start, data=self._log.read(start, end), durable_lsn=durable_sent
             )
         return newest
 
-    def _round(self) -> Lsn:
+    def _durable_record_end(self) -> Lsn:
         """The last durable record end that can be found in the buffer."""
-        for start in self._ends.looks(self._vdl):
+        for start in self._record_ends.looks(self._vdl):
             if start < self._log.start:
                 break  # no longer buffered; later records will show an end
-            if self._ends.look(start, self._log.read(start, self._vdl)):
+            if self._record_ends.look(start, self._log.read(start, self._vdl)):
                 break
-        return self._ends.last
+        return self._record_ends.last
 
 
 async def _first_of(
@@ -358,4 +341,4 @@ async def _first_of(
         async with asyncio.timeout(_FIRST_REPORT_S):
             return await anext(reports)
     except (TimeoutError, StopAsyncIteration):
-        raise MalformedRequest("whoever follows says first who it is") from None
+        raise MalformedRequest("the follower sent no initial report") from None

@@ -19,7 +19,7 @@ from boreal.engines.postgres.binaries import Account
 from boreal.errors import BorealError, CorruptData
 from boreal.observability import logs
 from boreal.types import wal_file_name, wal_segment_start
-from compute_node.engines.postgres.bundles.slot_keeping import LOADED_REVISION
+from compute_node.engines.postgres.bundles.slot_persistence import LOADED_REVISION
 from compute_node.engines.postgres.context import InstanceContext
 from compute_node.engines.postgres.server import slots
 from compute_node.engines.postgres.server.pgdata import AGENT_DIRECTORY
@@ -35,58 +35,58 @@ _LOGICAL = (
 _log = logs.Log()
 
 
-async def load_slots(parts: InstanceContext) -> Slots:
+async def load_slots(context: InstanceContext) -> Slots:
     """Load the volume's slots into the standby, and return them.
 
     Call it after the former writer is fenced. Slots created on this reader are dropped, as at a
     restart. If PostgreSQL rejects the volume's slots they are lost: the promotion matters more.
     """
-    stored = await parts.fleet.latest_slots()
+    stored = await context.storage.latest_slots()
     if stored:
-        await parts.fleet.put_slots(LOADED_REVISION, stored)  # see slot_persistence.py
+        await context.storage.put_slots(LOADED_REVISION, stored)  # see slot_persistence.py
     try:
-        async with parts.postgres.connect() as session:
-            await _end_own(session)
+        async with context.postgres.connect() as session:
+            await _drop_local_slots(session)
         found = Slots.unpack(stored)
         if found.states:
-            await _load(parts, found)
+            await _load(context, found)
     except (BorealError, OSError, psycopg.Error, ValueError, KeyError, zlib.error) as error:
-        _log.error("replication slots are lost; subscribers must begin anew", why=str(error))
+        _log.error("replication slots are lost; subscribers must resynchronize", why=str(error))
         return Slots()
     return found
 
 
-async def _load(parts: InstanceContext, found: Slots) -> None:
-    await asyncio.to_thread(_lay_out_states, parts, found)
-    await parts.postgres.load_shim()
-    async with parts.postgres.connect() as session:
+async def _load(context: InstanceContext, found: Slots) -> None:
+    await asyncio.to_thread(_write_states, context, found)
+    await context.postgres.load_shim()
+    async with context.postgres.connect() as session:
         rows = await (await session.execute(_LOGICAL.encode())).fetchall()
     if missing := found.states.keys() - {name for name, _ in rows}:
         raise CorruptData(f"PostgreSQL did not take {', '.join(sorted(missing))}")
     # Only now: a checkpoint removes these files unless a slot needs them.
-    await asyncio.to_thread(_lay_out_others, parts, found)
-    _log.info("replication slots are there again", slots=sorted(found.states))
+    await asyncio.to_thread(_write_other_files, context, found)
+    _log.info("replication slots restored", slots=sorted(found.states))
 
 
-async def _end_own(session: Connection) -> None:
+async def _drop_local_slots(session: Connection) -> None:
     for name, pid in await (await session.execute(_LOGICAL.encode())).fetchall():
         if pid is not None:
             await session.execute("select pg_terminate_backend(%s, 5000)", (pid,))
         await session.execute("select pg_drop_replication_slot(%s)", (name,))
 
 
-def _lay_out_states(parts: InstanceContext, found: Slots) -> None:
-    pgdata, account = parts.config.pgdata, parts.engine.account
+def _write_states(context: InstanceContext, found: Slots) -> None:
+    pgdata, account = context.config.pgdata, context.binaries.account
     shutil.rmtree(pgdata / _LOADED_FROM, ignore_errors=True)
     for name, state in found.states.items():
         for directory in (pgdata, pgdata / _LOADED_FROM):
             _write(directory, f"{slots.DIRECTORY}/{name}/state", state, account)
 
 
-def _lay_out_others(parts: InstanceContext, found: Slots) -> None:
+def _write_other_files(context: InstanceContext, found: Slots) -> None:
     for path, content in found.others.items():
-        _write(parts.config.pgdata, path, content, parts.engine.account)
-    _forget_foreword(parts)
+        _write(context.config.pgdata, path, content, context.binaries.account)
+    _remove_preamble(context)
 
 
 def _write(directory: Path, path: str, content: bytes, account: Account) -> None:
@@ -99,9 +99,9 @@ def _write(directory: Path, path: str, content: bytes, account: Account) -> None
         account.own(made)
 
 
-def _forget_foreword(parts: InstanceContext) -> None:
+def _remove_preamble(context: InstanceContext) -> None:
     """Remove the bundle's synthetic WAL files (`subxact_preamble`), which must not be decoded."""
-    first = wal_file_name(0, wal_segment_start(parts.restored_redo))[8:]
-    for path in (parts.config.pgdata / "pg_wal").glob("[0-9A-F]" * 24):
+    first = wal_file_name(0, wal_segment_start(context.restored_redo))[8:]
+    for path in (context.config.pgdata / "pg_wal").glob("[0-9A-F]" * 24):
         if path.name[8:] < first:
             path.unlink()

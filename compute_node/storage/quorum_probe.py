@@ -14,38 +14,38 @@ from boreal.errors import StaleEpoch
 from boreal.quorum import SIX_WAY
 from compute_node.storage.volume_client import VolumeClient
 
-_ASK_S = 1.0
+_TIMEOUT_S = 1.0
 """The timeout of a probe, and the interval while probes fail. A node that syncs to a busy disk can
 take tenths of a second.
 """
-_WHILE_SEEN = 2.0
+_HEALTHY_INTERVAL = 2.0
 """The interval after a successful probe, in timeouts."""
-_OUT_OF_SIGHT = 4.0
+_CUT_OFF_AFTER = 4.0
 """In timeouts: two probes in a row may fail. This is less than it takes to replace a writer that
 lost its nodes at the same moment (LEASE_S plus the control plane's CUT_OFF_S).
 """
 
 
-class Sight:
+class QuorumProbe:
     """Polls the storage nodes' positions while `run` runs."""
 
-    def __init__(self, fleet: VolumeClient, *, ask_s: float = _ASK_S) -> None:
-        self._fleet = fleet
-        self._ask_s = ask_s
-        self._seen_at = monotonic()
+    def __init__(self, storage: VolumeClient, *, timeout_s: float = _TIMEOUT_S) -> None:
+        self._storage = storage
+        self._timeout_s = timeout_s
+        self._reached_at = monotonic()
 
     @property
     def cut_off(self) -> bool:
         """Whether no recent probe reached a write quorum. Valid while `run` runs."""
-        return monotonic() - self._seen_at > _OUT_OF_SIGHT * self._ask_s
+        return monotonic() - self._reached_at > _CUT_OFF_AFTER * self._timeout_s
 
-    async def keep(self) -> NoReturn:
+    async def run(self) -> NoReturn:
         """Probe until cancelled."""
-        self._seen_at = monotonic()
+        self._reached_at = monotonic()
         while True:
-            asked_at, pause_s = monotonic(), self._ask_s
+            asked_at, pause_s = monotonic(), self._timeout_s
             with suppress(StaleEpoch):  # LogSource handles a newer epoch
-                if len(await self._fleet.positions(within_s=self._ask_s)) >= SIX_WAY.write:
-                    self._seen_at = asked_at  # not now: a hung node delays the whole result
-                    pause_s *= _WHILE_SEEN
+                if len(await self._storage.positions(within_s=self._timeout_s)) >= SIX_WAY.write:
+                    self._reached_at = asked_at  # not now: a hung node delays the whole result
+                    pause_s *= _HEALTHY_INTERVAL
             await asyncio.sleep(asked_at + pause_s - monotonic())

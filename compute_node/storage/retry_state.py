@@ -21,24 +21,24 @@ from boreal.errors import (
 )
 from boreal.types import NodeName
 
-_LATE = (UnknownOutcome, NotNow)
+_OVERLOADED = (UnknownOutcome, NotNow)
 """The node is alive but overloaded."""
-_PASSING = (Unreachable, UnknownVolume, LineageNotAdopted, BeyondLog, NotIndexedYet)
+_TRANSIENT = (Unreachable, UnknownVolume, LineageNotAdopted, BeyondLog, NotIndexedYet)
 """The node may serve the read after a restart or after catching up."""
 _DROPPED = (BelowLogStart, NoBundle)
 """Garbage collection removed the data. The other nodes have removed it too, or soon will."""
 
 
-class Outlook:
+class RetryState:
     """Tracks whether the failures of one read still show signs of progress. Pure.
 
     A *vital* read, whose failure would end the server, also waits for nodes that may come back.
     """
 
     def __init__(self, *, vital: bool, now: float) -> None:
-        self._hope = (*_LATE, *_PASSING) if vital else _LATE
+        self._retryable = (*_OVERLOADED, *_TRANSIENT) if vital else _OVERLOADED
         self._began = now
-        self._hopeful_at = now
+        self._progress_at = now
         self._indexed: dict[NodeName, int] = {}
         self._dropped = False
 
@@ -46,14 +46,14 @@ class Outlook:
         """Record that a node failed the read."""
         if isinstance(error, _DROPPED):
             self._dropped = True
-        elif isinstance(error, self._hope) or self._comes_nearer(name, error):
-            self._hopeful_at = now
+        elif isinstance(error, self._retryable) or self._index_advanced(name, error):
+            self._progress_at = now
 
-    def hopeless_for_s(self, now: float) -> float:
+    def stalled_for_s(self, now: float) -> float:
         """The time since the last sign of progress."""
-        return now - (self._began if self._dropped else self._hopeful_at)
+        return now - (self._began if self._dropped else self._progress_at)
 
-    def _comes_nearer(self, name: NodeName, error: BorealError) -> bool:
+    def _index_advanced(self, name: NodeName, error: BorealError) -> bool:
         if not isinstance(error, NotIndexedYet):
             return False
         indexed = error.details.get("indexed_lsn", 0)

@@ -22,7 +22,7 @@ from compute_node.engines.postgres.server.pgdata import AGENT_DIRECTORY
 from compute_node.shipping.disk_fault import DiskFault
 
 _FILE: Final = f"{AGENT_DIRECTORY}/injected"
-_MOST_BYTES: Final = 1000
+_MAX_BYTES: Final = 1000
 _SIGNATURES: Final = (
     "aurora_inject_crash(text)",
     "aurora_inject_replica_failure(double precision, integer, text)",
@@ -32,7 +32,7 @@ _SIGNATURES: Final = (
 _HEAD: Final = """
     language plpgsql volatile security definer set search_path = pg_catalog, pg_temp as $$ begin
 """
-_LEAVE: Final = f"""
+_SUBMIT: Final = f"""
     perform pg_advisory_xact_lock(hashtextextended('{_FILE}', 0));
     execute format('copy (select %L) to %L', fault,
         current_setting('data_directory') || '/{_FILE}');
@@ -43,7 +43,7 @@ _LEAVE: Final = f"""
     end loop;
 """
 """Waits until the agent has taken the file, which the next fault would overwrite."""
-_FOR_A_WHILE: Final = """
+_CHECK_ARGUMENTS: Final = """
     if pg_is_in_recovery() then
         raise object_not_in_prerequisite_state using message =
             'replicas and disks get the log from the writer: ask there';
@@ -60,7 +60,7 @@ _CRASH: Final = f"""
         raise invalid_parameter_value using message =
             format('%L is no kind of crash; there are instance, dispatcher and node', kind);
     end if;
-    declare fault text := json_build_object('crash', lower(kind)); begin {_LEAVE} end;
+    declare fault text := json_build_object('crash', lower(kind)); begin {_SUBMIT} end;
     perform pg_sleep(30);
     raise exception 'the instance did not crash';
     end $$
@@ -68,7 +68,7 @@ _CRASH: Final = f"""
 _REPLICA_FAILURE: Final = f"""
     create or replace function pg_catalog.aurora_inject_replica_failure(
         percentage_of_failure double precision, seconds integer, replica_name text default '')
-    returns text {_HEAD} {_FOR_A_WHILE}
+    returns text {_HEAD} {_CHECK_ARGUMENTS}
     if replica_name <> '' and not exists (select from aurora_replica_status() as known
             where known.server_id = replica_name) then
         raise invalid_parameter_value using message =
@@ -76,42 +76,44 @@ _REPLICA_FAILURE: Final = f"""
     end if;
     declare fault text := json_build_object('replica', coalesce(replica_name, ''),
             'share', percentage_of_failure / 100, 'seconds', seconds);
-    begin {_LEAVE} end;
+    begin {_SUBMIT} end;
     return format('%s %% of replication is blocked for %s seconds', percentage_of_failure, seconds);
     end $$
 """
-_OF_A_DISK: Final = "percentage_of_failure float8, index integer, is_disk boolean, seconds integer"
-_AIL: Final = f"""
-    {_FOR_A_WHILE}
+_DISK_ARGUMENTS: Final = (
+    "percentage_of_failure float8, index integer, is_disk boolean, seconds integer"
+)
+_DISK_FAULT: Final = f"""
+    {_CHECK_ARGUMENTS}
     if index is null or not index between 0 and {SIX_WAY.copies - 1} then
         raise invalid_parameter_value using message =
             'the index is 0 to {SIX_WAY.copies - 1}: each storage node has one disk';
     end if;
     declare fault text := json_build_object('disk', index, 'delays_s', delays_s,
             'share', percentage_of_failure / 100, 'seconds', seconds);
-    begin {_LEAVE} end;
+    begin {_SUBMIT} end;
     return format('%s %% of the writes to disk %s suffer for %s seconds',
         percentage_of_failure, index, seconds);
 """
 _DISK_FAILURE: Final = f"""
-    create or replace function pg_catalog.aurora_inject_disk_failure({_OF_A_DISK})
+    create or replace function pg_catalog.aurora_inject_disk_failure({_DISK_ARGUMENTS})
     returns text {_HEAD}
-    declare delays_s float8[]; begin {_AIL} end;
+    declare delays_s float8[]; begin {_DISK_FAULT} end;
     end $$
 """
 _DISK_CONGESTION: Final = f"""
-    create or replace function pg_catalog.aurora_inject_disk_congestion({_OF_A_DISK},
+    create or replace function pg_catalog.aurora_inject_disk_congestion({_DISK_ARGUMENTS},
         minimum float8, maximum float8)
     returns text {_HEAD}
     if (0 <= minimum and minimum <= maximum and maximum <= 1000) is not true then
         raise invalid_parameter_value using message = 'say 0 to 1000 milliseconds, the least first';
     end if;
-    declare delays_s float8[] := array[minimum / 1000, maximum / 1000]; begin {_AIL} end;
+    declare delays_s float8[] := array[minimum / 1000, maximum / 1000]; begin {_DISK_FAULT} end;
     end $$
 """
 _FUNCTIONS: Final = (_CRASH, _REPLICA_FAILURE, _DISK_FAILURE, _DISK_CONGESTION)
 
-_NOTED: Final = """
+_AS_INITIAL: Final = """
     insert into pg_catalog.pg_init_privs
     select oid, 'pg_catalog.pg_proc'::regclass, 0, 'i', proacl from pg_catalog.pg_proc
     where oid in ({names}) and oid not in (
@@ -153,7 +155,7 @@ def create_functions_sql(who: str) -> list[str]:
         *(" ".join(each.split()) for each in _FUNCTIONS),
         *(f"revoke execute on function pg_catalog.{each} from public" for each in _SIGNATURES),
         *(f"grant execute on function pg_catalog.{each} to {who}" for each in _SIGNATURES),
-        " ".join(_NOTED.format(names=names).split()),
+        " ".join(_AS_INITIAL.format(names=names).split()),
     ]
 
 
@@ -164,15 +166,20 @@ def injected(pgdata: Path) -> Fault | None:
         # PostgreSQL owns the directory and the agent may be root: no symlinks, no blocking.
         found = os.open(file, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
         with os.fdopen(found, "rb") as opened:
-            said = json.loads(opened.read(_MOST_BYTES))
+            request = json.loads(opened.read(_MAX_BYTES))
         file.unlink()
-        if "crash" in said:
-            return Crash(agent=said["crash"] != "instance")
-        if "disk" in said:
-            delays_s = said["delays_s"] and tuple(said["delays_s"])
+        if "crash" in request:
+            return Crash(agent=request["crash"] != "instance")
+        if "disk" in request:
+            delays_s = request["delays_s"] and tuple(request["delays_s"])
             return DiskFault(
-                index=said["disk"], share=said["share"], seconds=said["seconds"], delays_s=delays_s
+                index=request["disk"],
+                share=request["share"],
+                seconds=request["seconds"],
+                delays_s=delays_s,
             )
-        return ReplicaFailure(replica=said["replica"], share=said["share"], seconds=said["seconds"])
+        return ReplicaFailure(
+            replica=request["replica"], share=request["share"], seconds=request["seconds"]
+        )
     except (OSError, ValueError, LookupError, TypeError):  # missing, or not completely written yet
         return None

@@ -32,13 +32,13 @@ from compute_node.engines.postgres.server.pgdata import AGENT_DIRECTORY
 from compute_node.storage.client import BundleFile, BundleManifest
 from compute_node.storage.volume_client import VolumeClient
 
-MOST_BYTES = 128 * 1024 * 1024
+MAX_BYTES = 128 * 1024 * 1024
 """The limit for all unlogged relations together, as clients wait for the transfer."""
-_KEEP_WITHIN_S = 10.0
+_SAVE_TIMEOUT_S = 10.0
 """A switchover allows less: after 5 s the control plane promotes the next writer anyway, and a
 later save is refused or ignored.
 """
-_FETCH_WITHIN_S = 10.0
+_FETCH_TIMEOUT_S = 10.0
 _PIECE_BYTES = 16 * 1024 * 1024
 _PIECE = f"{AGENT_DIRECTORY}/unlogged.piece."
 _LOCAL = "unlogged"
@@ -84,7 +84,7 @@ def _discard_local(pgdata: Path) -> None:
 # --- the writer that stops ---
 
 
-async def keep(fleet: VolumeClient, pgdata: Path, end: Lsn) -> None:
+async def save_unlogged(storage: VolumeClient, pgdata: Path, end: Lsn) -> None:
     """Save the unlogged relations of a PostgreSQL that shut down at `end`. Never raises.
 
     A failure is logged as an error and empties them, as a crash does, unless this instance is the
@@ -96,16 +96,16 @@ async def keep(fleet: VolumeClient, pgdata: Path, end: Lsn) -> None:
         if not found.has_content:
             return
         check_size(found)
-        await asyncio.to_thread(_keep_local, fleet, pgdata, found, end)
-        async with asyncio.timeout(_KEEP_WITHIN_S):
-            await _store(fleet, end, await asyncio.to_thread(_pieces, pgdata, found))
+        await asyncio.to_thread(_save_local, storage, pgdata, found, end)
+        async with asyncio.timeout(_SAVE_TIMEOUT_S):
+            await _store(storage, end, await asyncio.to_thread(_pieces, pgdata, found))
     except TimeoutError:
-        _tell_loss(f"they were not stored within {_KEEP_WITHIN_S:g} s; only this instance has them")
+        _log_loss(f"they were not stored within {_SAVE_TIMEOUT_S:g} s; only this instance has them")
     except (BorealError, OSError) as error:
-        _tell_loss(str(error))
+        _log_loss(str(error))
     else:
         _log.info(
-            "unlogged tables kept",
+            "unlogged tables saved",
             end=format_lsn(end),
             size_bytes=found.size_bytes,
             files=len(found.files),
@@ -113,15 +113,15 @@ async def keep(fleet: VolumeClient, pgdata: Path, end: Lsn) -> None:
         )
 
 
-def _keep_local(fleet: VolumeClient, pgdata: Path, found: unlogged.Unlogged, end: Lsn) -> None:
+def _save_local(storage: VolumeClient, pgdata: Path, found: unlogged.Unlogged, end: Lsn) -> None:
     _discard_local(pgdata)
     try:
-        unlogged.link(pgdata, found, _local_copy(pgdata, fleet.volume, fleet.epoch, end))
+        unlogged.link(pgdata, found, _local_copy(pgdata, storage.volume, storage.epoch, end))
     except OSError as error:
-        _log.warning("unlogged tables are kept in storage only", why=str(error))
+        _log.warning("unlogged tables are saved in storage only", why=str(error))
 
 
-def worth_keeping(pgdata: Path) -> bool:
+def has_unlogged_data(pgdata: Path) -> bool:
     """Whether unlogged relations hold data and are within the size limit."""
     found = unlogged.find(pgdata)
     if not found.has_content:
@@ -129,22 +129,22 @@ def worth_keeping(pgdata: Path) -> bool:
     try:
         check_size(found)
     except OversizeRequest as error:
-        _tell_loss(error.message)
+        _log_loss(error.message)
         return False
     return True
 
 
 def check_size(found: unlogged.Unlogged) -> None:
     """Raise OversizeRequest if they exceed MAX_BYTES."""
-    if found.size_bytes > MOST_BYTES:
+    if found.size_bytes > MAX_BYTES:
         raise OversizeRequest(
-            f"they take {found.size_bytes >> 20} MiB, and up to {MOST_BYTES >> 20} MiB are kept; "
+            f"they take {found.size_bytes >> 20} MiB, and up to {MAX_BYTES >> 20} MiB are kept; "
             "make tables that must outlive a planned stop logged ones (ALTER TABLE ... SET LOGGED)",
-            limit_bytes=MOST_BYTES,
+            limit_bytes=MAX_BYTES,
         )
 
 
-def _tell_loss(why: str) -> None:
+def _log_loss(why: str) -> None:
     _log.error("unlogged tables will be empty for the next writer", why=why)
 
 
@@ -172,8 +172,8 @@ def _pieces(pgdata: Path, found: unlogged.Unlogged) -> Sequence[tuple[bytes, _Pi
     return [(hashlib.sha256(piece.read()).digest(), piece) for piece in cut]
 
 
-async def _store(fleet: VolumeClient, end: Lsn, pieces: Sequence[tuple[bytes, _Piece]]) -> None:
-    bundle = without_appendix(await fleet.latest_bundle())
+async def _store(storage: VolumeClient, end: Lsn, pieces: Sequence[tuple[bytes, _Piece]]) -> None:
+    bundle = without_appendix(await storage.latest_bundle())
     directory = BundleFile(path=AGENT_DIRECTORY, sha256=b"", size_bytes=0, mode=0o700)
     files = [
         BundleFile(path=f"{_PIECE}{n:04}", sha256=sha256, size_bytes=piece.size_bytes, mode=0o600)
@@ -191,37 +191,37 @@ async def _store(fleet: VolumeClient, end: Lsn, pieces: Sequence[tuple[bytes, _P
         raise NotNow(f"there is a bundle that ends later, at {format_lsn(bundle.end)}")
     known = {file.path for file in bundle.files}
     parents = () if AGENT_DIRECTORY in known else (directory,)
-    kept = replace(bundle, end=end, epoch=fleet.epoch, files=(*bundle.files, *parents, *files))
-    await fleet.put_bundle(kept, content)
+    kept = replace(bundle, end=end, epoch=storage.epoch, files=(*bundle.files, *parents, *files))
+    await storage.put_bundle(kept, content)
 
 
 # --- the next writer ---
 
 
-async def bring_back(
-    fleet: VolumeClient, pgdata: Path, plan: RecoveryPlan, account: Account
+async def restore_unlogged(
+    storage: VolumeClient, pgdata: Path, plan: RecoveryPlan, account: Account
 ) -> None:
     """Stage the relations saved for this writer, to be moved into place at the end of recovery.
 
     Never raises: on failure, unlogged relations are empty.
     """
     began = time.monotonic()
-    if await asyncio.to_thread(_take_local, fleet.volume, pgdata, plan, account):
+    if await asyncio.to_thread(_take_local, storage.volume, pgdata, plan, account):
         return
     try:
-        async with asyncio.timeout(_FETCH_WITHIN_S):
-            pieces = appendix(await fleet.latest_bundle(), plan)
+        async with asyncio.timeout(_FETCH_TIMEOUT_S):
+            pieces = appendix(await storage.latest_bundle(), plan)
             if not pieces:
                 return
-            contents = [await fleet.get_content(piece.sha256) for piece in pieces]
+            contents = [await storage.get_content(piece.sha256) for piece in pieces]
         size_bytes = await asyncio.to_thread(unlogged.stage, pgdata, contents, account)
     except TimeoutError:
-        _tell_loss(f"what was kept of them, if any, did not come within {_FETCH_WITHIN_S:g} s")
+        _log_loss(f"the saved copy, if any, did not arrive within {_FETCH_TIMEOUT_S:g} s")
     except (BorealError, OSError) as error:
-        _tell_loss(str(error))
+        _log_loss(str(error))
     else:
         _log.info(
-            "unlogged tables brought back",
+            "unlogged tables restored",
             size_bytes=size_bytes,
             took_ms=round((time.monotonic() - began) * 1000),
         )
@@ -233,10 +233,10 @@ def _take_local(volume: VolumeId, pgdata: Path, plan: RecoveryPlan, account: Acc
         for former in plan.lineage.entries[-2:-1]:
             if (copy := _local_copy(pgdata, volume, former.epoch, plan.end)).is_dir():
                 unlogged.stage_linked(pgdata, copy, account)
-                _log.info("unlogged tables brought back from this instance's last stop")
+                _log.info("unlogged tables restored from the local copy")
                 return True
     except OSError as error:
-        _log.warning("the local copy of unlogged tables is of no use", why=str(error))
+        _log.warning("the local copy of unlogged tables is unusable", why=str(error))
     finally:
         _discard_local(pgdata)
     return False

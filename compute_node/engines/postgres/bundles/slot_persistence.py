@@ -1,0 +1,183 @@
+"""Saving the writer's logical replication slots in the volume, so that they survive a failover.
+
+PostgreSQL writes a slot's state to disk before it releases the catalog rows
+(`effective_catalog_xmin`) and WAL that the older state needs (LogicalConfirmReceivedLocation,
+replication/logical.c; slot.c). Here the disk is the volume: the shim blocks that write until
+`slots_changed` has stored the state on a write quorum. So the state that a read quorum returns
+needs nothing that a failed writer removed. That state may be on only a few nodes, so the next
+writer stores it again first (`slot_restore`). Once the former writer is fenced, it cannot store
+another.
+
+The stored confirmed LSN is never too high, since it comes from the state file or from
+pg_replication_slots. After a kill it is up to `_POLL_S` old (in stock PostgreSQL, as old as the
+last checkpoint), so `pg_recvlogical` may get changes twice. A subscriber tracks its own position
+and does not.
+
+A slot is invalidated when it retains more than `KEPT_FOR_SLOTS_MIB` of WAL. This includes physical
+and temporary slots: they are not stored, but they retain WAL in the writer's pg_wal.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import NoReturn
+
+import psycopg
+
+from boreal.engines.postgres.timelines import timelines_of
+from boreal.errors import BorealError, NotNow
+from boreal.observability import logs
+from boreal.quorum import RecoveryPlan
+from boreal.types import WAL_SEGMENT_BYTES, Lsn, Timeline, format_lsn, parse_lsn, wal_file_name
+from compute_node.engines.postgres.context import InstanceContext
+from compute_node.engines.postgres.names import SLOT
+from compute_node.engines.postgres.server import slots
+from compute_node.engines.postgres.server.server import Connection
+from compute_node.engines.postgres.server.slots import KEPT_FOR_SLOTS_MIB, Slot, Slots
+from compute_node.storage.volume_client import MAX_READ_LOG_BYTES
+
+LOADED_REVISION = 1
+"""The revision under which a new writer stores the slots it found. Later ones are higher."""
+_SAVE_WITHIN_S = 10.0
+"""A checkpoint may wait for the save, and a bundle for the checkpoint, so the wait is bounded."""
+_POLL_S = 5.0
+_INVALIDATED_WITHIN_S = 30.0
+_CONFIRMED = """
+    select slot_name::text, confirmed_flush_lsn::text from pg_replication_slots
+    where slot_type = 'logical' and not temporary and confirmed_flush_lsn is not null"""
+_BEHIND = """
+    select slot_name::text from pg_replication_slots
+    where restart_lsn < %s::pg_lsn and slot_name <> %s order by 1"""
+
+_log = logs.Log()
+
+
+async def slots_behind(session: Connection, segment: int) -> list[str]:
+    """The users' slots, of any kind, that retain WAL from before this segment."""
+    start = format_lsn(Lsn(segment * WAL_SEGMENT_BYTES))
+    rows = await (await session.execute(_BEHIND, (start, SLOT))).fetchall()
+    return [str(name) for (name,) in rows]
+
+
+class SlotSaver:
+    """Saves one writer's slots in the volume.
+
+    Invariant: `_stored` is the volume's current or previous state, so `gc_horizon` is at or below
+    the LSN from which a successor would decode.
+    """
+
+    def __init__(
+        self,
+        context: InstanceContext,
+        plan: RecoveryPlan,
+        stored: Slots,
+        *,
+        durable: Callable[[], Lsn],
+        pgmrpl: Callable[[], Lsn],
+    ) -> None:
+        """`stored` are the slots restored for the writer that begins with `plan`.
+
+        `durable` returns the VDL; WAL below `pgmrpl` may have been garbage collected.
+        """
+        self._context = context
+        self._plan = plan
+        self._durable = durable
+        self._pgmrpl = pgmrpl
+        self._stored = stored
+        self._storing = asyncio.Lock()
+        self._revision = LOADED_REVISION
+
+    @property
+    def gc_horizon(self) -> Lsn | None:
+        """The oldest LSN that a slot needs; None without slots."""
+        return self._stored.gc_horizon
+
+    # --- requests from the shim ---
+
+    async def slots_changed(self) -> None:
+        """Store the slots' current state on a write quorum."""
+        async with asyncio.timeout(_SAVE_WITHIN_S), self._storing:
+            await self._store(await asyncio.to_thread(slots.read, self._context.config.pgdata))
+
+    async def log_wanted(self, timeline: Timeline, segment: int) -> None:
+        """Fetch a WAL segment into pg_wal that was never replayed here or has been removed."""
+        start = Lsn(segment * WAL_SEGMENT_BYTES)
+        end = Lsn(start + WAL_SEGMENT_BYTES)
+        if timeline != self._timeline_at(end) or end > self._plan.end:
+            raise NotNow(f"no segment of timeline {timeline} begins at {format_lsn(start)} here")
+        path = self._context.config.pgdata / "pg_wal" / wal_file_name(timeline, start)
+        fresh = path.with_suffix(".fetched")
+        with fresh.open("wb") as file:
+            for at in range(start, end, MAX_READ_LOG_BYTES):
+                upto = Lsn(min(at + MAX_READ_LOG_BYTES, end))
+                file.write(await self._context.storage.read_log(Lsn(at), upto))
+        fresh.chmod(0o600)
+        self._context.binaries.account.own(fresh)
+        fresh.rename(path)
+        _log.info("WAL segment fetched for logical decoding", start=format_lsn(start))
+
+    def _timeline_at(self, end: Lsn) -> Timeline:
+        """The timeline of a segment's last byte, after which PostgreSQL names the file."""
+        timelines = timelines_of(self._plan.lineage)
+        return [each.timeline for each in timelines if each.start < end][-1]
+
+    # --- periodic work ---
+
+    async def run(self) -> NoReturn:
+        """Save confirmed LSNs and invalidate lagging slots, until cancelled."""
+        while True:
+            await asyncio.sleep(_POLL_S)
+            await self.save_confirmed()
+            await self._invalidate_lagging()
+
+    async def _invalidate_lagging(self) -> None:
+        oldest = max(0, self._durable() - KEPT_FOR_SLOTS_MIB * 1024 * 1024) // WAL_SEGMENT_BYTES
+        if not oldest:
+            return
+        try:
+            async with asyncio.timeout(_INVALIDATED_WITHIN_S):
+                late = await slots_behind(await self._context.postgres.session(), oldest)
+                if not late:
+                    return
+                _log.warning(
+                    "replication slots are lost: their clients are too far behind",
+                    slots=late,
+                    durable=format_lsn(self._durable()),
+                    kept_mib=KEPT_FOR_SLOTS_MIB,
+                )
+                await self._context.postgres.load_shim(f"boreal.oldest_segment = '{oldest}'")
+        except (TimeoutError, psycopg.Error) as error:
+            _log.warning("could not invalidate lagging slots; will retry", why=str(error))
+
+    async def save_confirmed(self) -> None:
+        """Store the current confirmed LSNs. Never raises: an older state is still correct."""
+        if not self._stored.states:
+            return
+        try:
+            async with asyncio.timeout(_SAVE_WITHIN_S), self._storing:
+                found = await asyncio.to_thread(slots.read, self._context.config.pgdata)
+                await self._store(found.confirmed(await self._positions()))
+        except (BorealError, OSError, TimeoutError, psycopg.Error) as error:
+            _log.warning("could not save the slots' confirmed LSNs", why=str(error))
+
+    async def _positions(self) -> dict[str, Lsn]:
+        session: Connection = await self._context.postgres.session()
+        rows = await (await session.execute(_CONFIRMED.encode())).fetchall()
+        return {str(name): parse_lsn(str(lsn)) for name, lsn in rows}
+
+    async def _store(self, found: Slots) -> None:
+        # A state file may lag the confirmed LSN already stored, which must not move back.
+        known = {name: Slot.parse(state).confirmed for name, state in self._stored.states.items()}
+        found = found.confirmed(known)
+        if found == self._stored:
+            return
+        for name, state in found.states.items():
+            if name not in known and 0 < Slot.parse(state).restart < self._pgmrpl():
+                raise NotNow(
+                    f"the replication slot {name!r} took so long to create that the WAL it "
+                    "needs may be gone. Create it again"
+                )
+        self._revision += 1
+        await self._context.storage.put_slots(self._revision, found.pack())
+        self._stored = found

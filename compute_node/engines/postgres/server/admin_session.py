@@ -1,0 +1,166 @@
+"""Boreal's own superuser sessions, isolated from anything that a user can set.
+
+A database's owner can change the settings of all its sessions (`ALTER DATABASE … SET`) and disallow
+connections. Options in the startup packet take precedence, so every setting that could end such a
+session, block its work or change the meaning of its statements is pinned there. The others can only
+slow it down. The walsender of `replication_client` has no database, but cluster-wide settings reach
+it too.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+from contextlib import AbstractAsyncContextManager
+from pathlib import Path
+from types import MappingProxyType
+from typing import Protocol
+from urllib.parse import quote, urlencode
+
+import psycopg
+from psycopg import pq
+
+from boreal.observability import logs
+from compute_node.config import ADMIN
+from compute_node.engines.postgres.names import DATABASE
+
+Connection = psycopg.AsyncConnection[tuple[object, ...]]
+
+RESERVED = 10
+"""`superuser_reserved_connections`: slots kept free for these sessions."""
+_TEMPLATE = "template1"
+"""Owned by the admin role, so no user can close, rename or drop it."""
+
+PINNED: Mapping[str, str] = MappingProxyType(
+    {
+        # The session's identity, and code that runs before its first statement.
+        "role": "none",
+        "local_preload_libraries": "",
+        "session_preload_libraries": "",
+        # Settings that end or block its work. A standby rejects serializable transactions.
+        "default_transaction_isolation": "read committed",
+        "default_transaction_read_only": "off",
+        "default_transaction_deferrable": "off",
+        "statement_timeout": "0",
+        "lock_timeout": "0",
+        "idle_session_timeout": "0",
+        "idle_in_transaction_session_timeout": "0",
+        "exit_on_error": "off",
+        "temp_file_limit": "-1",
+        "synchronous_commit": "on",
+        # The meaning of its statements and the format of results.
+        "search_path": "pg_catalog, pg_temp",
+        "session_replication_role": "origin",
+        "row_security": "off",
+        "standard_conforming_strings": "on",
+        "transform_null_equals": "off",
+        "array_nulls": "on",
+        "quote_all_identifiers": "off",
+        "check_function_bodies": "on",
+        "default_tablespace": "",
+        "temp_tablespaces": "",
+        "default_table_access_method": "heap",
+        "createrole_self_grant": "",
+        "password_encryption": "scram-sha-256",
+        "client_min_messages": "notice",
+        "DateStyle": "ISO, MDY",
+        "IntervalStyle": "postgres",
+        "TimeZone": "UTC",
+        "bytea_output": "hex",
+        "extra_float_digits": "1",
+    }
+)
+
+
+def _options(settings: Mapping[str, str]) -> str:
+    """Format settings as the startup packet's `options`, with spaces escaped."""
+    escaped = {name: value.replace(" ", r"\ ") for name, value in settings.items()}
+    return " ".join(f"-c {name}={value}" for name, value in escaped.items())
+
+
+OPTIONS = _options(PINNED)
+
+_log = logs.Log()
+
+
+class AdminSessions(Protocol):
+    """A source of such sessions, such as `server.Postgres`."""
+
+    async def session(self) -> Connection:
+        """The shared, long-lived session."""
+
+    def connect(self, database: str) -> AbstractAsyncContextManager[Connection]:
+        """A new session in `database`."""
+
+
+async def open_session(
+    *, host: Path | str, port: int, application: str, database: str = DATABASE
+) -> Connection:
+    """Open a superuser session in autocommit mode, over the Unix socket in `host`.
+
+    If `DATABASE` disallows connections, a writer allows them again and a reader uses template1.
+    Raises OperationalError if PostgreSQL accepts no connection.
+    """
+    try:
+        return await _connect(host, port, application, database)
+    except psycopg.OperationalError:
+        if database != DATABASE:
+            raise
+        connection = await _connect(host, port, application, _TEMPLATE)
+    if await _reopen(connection):
+        # A session in the template would block CREATE DATABASE.
+        await connection.close()
+        connection = await _connect(host, port, application, database)
+    return connection
+
+
+async def open_raw_session(
+    *, host: Path | str, port: int, application: str, database: bytes
+) -> Connection:
+    """Open a superuser session in autocommit mode that returns text as bytes.
+
+    A database's name is in the encoding of the database it was created from. psycopg accepts only
+    UTF-8 names, so this calls libpq directly. Raises OperationalError.
+    """
+    parameters = {
+        "host": str(host),
+        "port": port,
+        "user": ADMIN,
+        "dbname": database,
+        "application_name": application,
+        "client_encoding": "SQL_ASCII",
+        "options": OPTIONS,
+    }
+    uri = f"postgresql://?{urlencode(parameters, quote_via=quote)}"
+    raw = await asyncio.to_thread(pq.PGconn.connect, uri.encode())
+    if raw.status != pq.ConnStatus.OK:
+        message = raw.error_message.decode(errors="backslashreplace")
+        raw.finish()
+        raise psycopg.OperationalError(message)
+    raw.nonblocking = 1
+    connection: Connection = psycopg.AsyncConnection(raw)
+    await connection.set_autocommit(True)
+    return connection
+
+
+async def _reopen(connection: Connection) -> bool:
+    """Allow connections to `DATABASE` again; False on a standby."""
+    row = await (await connection.execute("select pg_is_in_recovery()")).fetchone()
+    if row != (False,):
+        return False
+    await connection.execute(f"alter database {DATABASE} allow_connections true".encode())
+    _log.warning("allowed connections again to a database that Boreal needs", database=DATABASE)
+    return True
+
+
+async def _connect(host: Path | str, port: int, application: str, database: str) -> Connection:
+    return await psycopg.AsyncConnection.connect(
+        host=str(host),
+        port=port,
+        user=ADMIN,
+        dbname=database,
+        autocommit=True,
+        application_name=application,
+        client_encoding="UTF8",
+        options=OPTIONS,
+    )
