@@ -60,7 +60,7 @@ LSN = Lsn(LOG_START + 100)
 LIMITS = replace(
     DEFAULT_LIMITS,
     pages=ReadTimeouts(attempt_s=0.3, total_s=2.0),
-    windows=ReadTimeouts(attempt_s=0.3, total_s=2.0),
+    ranges=ReadTimeouts(attempt_s=0.3, total_s=2.0),
     bulk=ReadTimeouts(attempt_s=0.5, total_s=2.0),
     changes=Deadlines(call_s=2 * TIMEOUT_S),  # who waits for a hung node waits for good
 )

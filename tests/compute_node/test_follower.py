@@ -84,11 +84,11 @@ async def test_where_the_reader_stands_gets_to_the_writer() -> None:
         reader.progress = Progress(replay=Lsn(5), floor=Lsn(4), oldest_xmin=3, lag_us=2)
         reader.follower.writer_at(writer.address)
         await until(lambda: len(writer.publisher.followers) == 1)
-        assert writer.publisher.followers[0].replay == 5
+        assert writer.publisher.followers[0].replay_lsn == 5
         reader.progress = Progress(replay=Lsn(15), floor=Lsn(14), oldest_xmin=13, lag_us=12)
-        await until(lambda: writer.publisher.followers[0].replay == 15)
+        await until(lambda: writer.publisher.followers[0].replay_lsn == 15)
         (status,) = writer.publisher.followers
-        assert (status.floor, status.oldest_xmin, status.lag_us) == (14, 13, 12)
+        assert (status.floor_lsn, status.oldest_xmin, status.lag_us) == (14, 13, 12)
         writer.reports = 0
         for number in range(1, 51):  # each at once, not with the next that is due
             reader.follower.report_now()
@@ -244,7 +244,7 @@ async def test_a_history_without_what_was_fed_ends_the_reader() -> None:
     async with reading(storage) as reader:
         await caught_up(reader, log)
         storage.adopt(Lineage.of([(1, LOG_START), (2, log.ends[1])]))
-        with pytest.raises(Internal, match="parts at"):
+        with pytest.raises(Internal, match="diverges at"):
             await reader.ended()
 
 

@@ -30,7 +30,7 @@ HEDGING = Hedging(first_s=0.05, min_s=0.02, burst=64)
 LIMITS = replace(
     DEFAULT_LIMITS,
     pages=ReadTimeouts(attempt_s=3.0, total_s=30.0, hedging=HEDGING),
-    windows=ReadTimeouts(attempt_s=3.0, total_s=30.0, hedging=HEDGING),
+    ranges=ReadTimeouts(attempt_s=3.0, total_s=30.0, hedging=HEDGING),
 )
 
 
@@ -58,7 +58,7 @@ async def three() -> AsyncIterator[tuple[VolumeClient, dict[NodeName, subprocess
         attempt_s=2 * TIMEOUT_S, total_s=2 * TIMEOUT_S, hedging=replace(HEDGING, burst=1024)
     )
     fleet = VolumeClient(
-        VolumeId("v"), Epoch(1), limits=replace(LIMITS, pages=endless, windows=endless)
+        VolumeId("v"), Epoch(1), limits=replace(LIMITS, pages=endless, ranges=endless)
     )
     with ExitStack() as stack:
         nodes = [stack.enter_context(node_process()) for _ in range(3)]

@@ -320,26 +320,26 @@ async def test_floors_and_transactions_of_readers_count_until_they_are_silent_fo
     writer = LiveWriter(WrittenLog(), clock=clock)
     publisher = writer.publisher
     async with writer.serving():
-        assert publisher.floor() == 0, "who its readers are it cannot know yet"
+        assert publisher.gc_horizon() == 0, "who its readers are it cannot know yet"
         clock.now += REPORT_TTL_S
-        assert (publisher.floor(), publisher.oldest_xmin()) == (None, 0)
+        assert (publisher.gc_horizon(), publisher.oldest_xmin()) == (None, 0)
         first = report(floor_lsn=700, oldest_xmin=(1 << 32) + 5)
         async with (
             following(writer, first),
             following(writer, report(instance="db-3", floor_lsn=900)) as other,
         ):
             await until(lambda: len(publisher.followers) == 2)
-            assert (publisher.floor(), publisher.oldest_xmin()) == (700, (1 << 32) + 5)
+            assert (publisher.gc_horizon(), publisher.oldest_xmin()) == (700, (1 << 32) + 5)
             clock.now += REPORT_TTL_S - 1
             await other.call.write(report(instance="db-3", floor_lsn=950, oldest_xmin=7))
             await until(lambda: publisher.oldest_xmin() == 7)
-            assert publisher.floor() == 700
+            assert publisher.gc_horizon() == 700
             clock.now += 2
-            assert (publisher.floor(), publisher.oldest_xmin()) == (950, 7)
+            assert (publisher.gc_horizon(), publisher.oldest_xmin()) == (950, 7)
         await until(lambda: publisher.followers == ())
-        assert publisher.floor() == 950, "its PostgreSQL may still be there"
+        assert publisher.gc_horizon() == 950, "its PostgreSQL may still be there"
         clock.now += REPORT_TTL_S
-        assert (publisher.floor(), publisher.oldest_xmin()) == (None, 0)
+        assert (publisher.gc_horizon(), publisher.oldest_xmin()) == (None, 0)
 
 
 async def test_readers_of_the_former_writer_hold_back_vacuum_until_all_have_reported() -> None:
@@ -393,7 +393,7 @@ async def test_status_of_followers() -> None:
     async with writer.serving(), following(writer, first) as follower:
         await follower.told(writer.commit(10))
         (status,) = writer.publisher.followers
-        assert (status.sent, status.replay, status.floor) == (writer.log.end, 1, 2)
+        assert (status.sent_lsn, status.replay_lsn, status.floor_lsn) == (writer.log.end, 1, 2)
         assert (status.oldest_xmin, status.lag_us) == (3, 4)
         await follower.call.write(report(replay_lsn=11, floor_lsn=12, lag_us=14))
-        await until(lambda: writer.publisher.followers[0].replay == 11)
+        await until(lambda: writer.publisher.followers[0].replay_lsn == 11)

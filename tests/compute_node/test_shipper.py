@@ -386,7 +386,7 @@ def test_the_window_holds_the_newest_bytes_and_never_drops_what_is_above_its_flo
                 window.read(Lsn(window.start - 1), window.end)
 
 
-class ReadTimeouts:
+class ManualTimers:
     """Waves' timers: time passes when the test says so."""
 
     def __init__(self) -> None:
@@ -395,7 +395,7 @@ class ReadTimeouts:
     def time(self) -> float:
         return 0.0
 
-    def call_later(self, _delay: float, callback: Callable[[], None], /) -> ReadTimeouts:
+    def call_later(self, _delay: float, callback: Callable[[], None], /) -> ManualTimers:
         self.waiting.append(callback)
         return self
 
@@ -411,7 +411,7 @@ class ReadTimeouts:
 
 
 def small_outbox(
-    on_vdl: Callable[[Lsn], None] = lambda _: None, timeout: ReadTimeouts | None = None
+    on_vdl: Callable[[Lsn], None] = lambda _: None, timeout: ManualTimers | None = None
 ) -> Outbox:
     return Outbox(
         volume=VolumeId("v"),
@@ -420,7 +420,7 @@ def small_outbox(
         tracker=DurabilityTracker(SIX_WAY, START),
         buffer_bytes=1000,
         on_vdl=on_vdl,
-        group_commit=GroupCommit(START, lambda: None, timeout or ReadTimeouts()),
+        group_commit=GroupCommit(START, lambda: None, timeout or ManualTimers()),
     )
 
 
@@ -430,7 +430,7 @@ def test_the_vdl_is_what_four_nodes_hold_and_each_is_sent_every_byte_once(
 ) -> None:
     names = [NodeName(f"sn-{n}") for n in range(1, 7)]
     vdls: list[Lsn] = []
-    timeout = ReadTimeouts()
+    timeout = ManualTimers()
     outbox = small_outbox(vdls.append, timeout)
     scls: dict[NodeName, Lsn] = {}
     logs = {name: bytearray() for name in names}
@@ -440,14 +440,14 @@ def test_the_vdl_is_what_four_nodes_hold_and_each_is_sent_every_byte_once(
         if name is None:
             if not outbox.full:
                 chunk = data.draw(st.binary(max_size=300))
-                outbox.push(outbox.window.end, chunk)
+                outbox.push(outbox.buffer.end, chunk)
                 pushed += chunk
                 if data.draw(st.booleans()):
                     timeout.lose()
         elif name not in scls:
             outbox.adopted(name, START)
             scls[name] = START
-        elif scls[name] >= outbox.window.start:
+        elif scls[name] >= outbox.buffer.start:
             batch = outbox.batch(scls[name])
             (body,) = FrameReader("Append").feed(batch.frame)
             request = storage_pb2.AppendRequest.FromString(body)
@@ -459,8 +459,8 @@ def test_the_vdl_is_what_four_nodes_hold_and_each_is_sent_every_byte_once(
             assert batch.end <= max(outbox.group_commit.end, batch.start)
         held = sorted((*scls.values(), *[START] * 6), reverse=True)
         assert outbox.vdl == held[3]
-        assert outbox.window.start <= outbox.vdl
-        assert outbox.window.end - outbox.window.start <= 1000 + SLACK_BYTES
+        assert outbox.buffer.start <= outbox.vdl
+        assert outbox.buffer.end - outbox.buffer.start <= 1000 + SLACK_BYTES
         assert all(pushed.startswith(log) for log in logs.values())
     assert vdls == sorted(set(vdls))
 
@@ -473,14 +473,14 @@ def test_nodes_at_the_same_place_are_sent_the_same_object() -> None:
 
 
 def test_the_log_leaves_in_waves() -> None:
-    timeout = ReadTimeouts()
+    timeout = ManualTimers()
     outbox = small_outbox(timeout=timeout)
     names = [NodeName(f"sn-{n}") for n in range(1, 5)]
     for name in names:
         outbox.adopted(name, START)
 
     def push(size_bytes: int = 6) -> None:
-        outbox.push(outbox.window.end, bytes(size_bytes))
+        outbox.push(outbox.buffer.end, bytes(size_bytes))
 
     def all_acknowledge() -> None:
         wave_end = outbox.group_commit.end
@@ -488,7 +488,7 @@ def test_the_log_leaves_in_waves() -> None:
             outbox.acked(name, wave_end)
 
     def all_left() -> bool:
-        return outbox.group_commit.end == outbox.window.end
+        return outbox.group_commit.end == outbox.buffer.end
 
     push()
     assert all_left(), "a first commit leaves at once"
@@ -521,10 +521,10 @@ def test_a_fenced_outbox_takes_nothing_and_its_vdl_stays() -> None:
     outbox.push(START, b"abc")
     outbox.fenced = StaleEpoch("superseded", promised_epoch=3)
     for n in range(1, 7):
-        outbox.adopted(NodeName(f"sn-{n}"), outbox.window.end)
+        outbox.adopted(NodeName(f"sn-{n}"), outbox.buffer.end)
     assert (outbox.vdl, vdls) == (START, [])
     with pytest.raises(StaleEpoch):
-        outbox.push(outbox.window.end, b"def")
+        outbox.push(outbox.buffer.end, b"def")
 
 
 # --- contact with the nodes --------------------------------------------------------------------

@@ -21,8 +21,8 @@ async def test_a_reader_knows_whether_storage_answers_as_many_as_a_writer_needs(
     fleet = VolumeClient(VolumeId("v"), Epoch(1))
     async with running(*nodes) as members:
         await fleet.set_members(members)
-        sight = QuorumProbe(fleet, ask_s=_ASK_S)
-        keeping = asyncio.create_task(sight.keep())
+        sight = QuorumProbe(fleet, timeout_s=_ASK_S)
+        keeping = asyncio.create_task(sight.run())
         try:
             await until(lambda: "GetPosition" in nodes[0].calls, "the first question")
             assert not sight.cut_off

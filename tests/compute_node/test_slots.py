@@ -52,7 +52,7 @@ def shown(server: StockPostgres) -> list[tuple[str, Lsn, Lsn]]:
 def test_the_logical_slots_are_read_as_postgresql_shows_them(server: StockPostgres) -> None:
     found = slots.read(server.data)
     assert parsed(found) == shown(server)
-    assert found.floor == min(restart for _, restart, _ in shown(server))
+    assert found.gc_horizon == min(restart for _, restart, _ in shown(server))
     restart = {name: lsn for name, lsn, _ in shown(server)}["moved"]
     assert list(found.others) == [
         f"pg_logical/snapshots/{restart >> 32:X}-{restart & 0xFFFFFFFF:X}.snap"

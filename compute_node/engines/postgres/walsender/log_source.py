@@ -287,7 +287,7 @@ class LogSource:
                     break
                 except BorealError as error:
                     _log.info("could not read WAL", node=name, reason=error.message)
-                    self._poll_now.set()  # refresh the view, or this node would be tried first again
+                    self._poll_now.set()  # or this node would be tried first again
             if attempt:
                 await asyncio.sleep(_RETRY_S)
             view = await self._fetch_view()
