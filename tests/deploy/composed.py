@@ -19,13 +19,13 @@ from pathlib import Path
 from typing import Any
 
 import psycopg
-import pytest
 
 from boreal.names import HOST
 from boreal_cli.summary import psql_program
 from tests.cluster.local import BOREAL, until
 from tests.deploy.docker_engine import compose, docker, run
 from tests.support.ports import free_ports
+from tests.support.services import unavailable
 from tests.support.waiting import TIMEOUT_S
 
 REPOSITORY = Path(__file__).parents[2]
@@ -105,7 +105,7 @@ class ComposedCluster:
         """
         pids = [self.inspect(name)["State"]["Pid"] for name in names]
         if os.geteuid() != 0 or not all(Path(f"/proc/{pid}").exists() for pid in pids):
-            pytest.skip("crashing a container's process takes root on the engine's machine")
+            unavailable("crashing a container's process takes root on the engine's machine")
         for pid in pids:
             os.kill(pid, signal.SIGKILL)
 
@@ -140,7 +140,7 @@ class ComposedCluster:
         """
         pid = self.inspect(name)["State"]["Pid"]
         if os.geteuid() != 0 or not (shutil.which("nsenter") and Path(f"/proc/{pid}").exists()):
-            pytest.skip("dropping a container's packets takes root, nsenter and iptables")
+            unavailable("dropping a container's packets takes root, nsenter and iptables")
         networks = [self.inspect(other)["NetworkSettings"]["Networks"] for other in others]
         addresses = [each["IPAddress"] for found in networks for each in found.values()]
         rules = [["INPUT", "-s", each] for each in addresses]

@@ -14,8 +14,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-import pytest
-
+from tests.support.services import unavailable
 from tests.support.waiting import TIMEOUT_S
 
 BASE_IMAGE = "python:3.11-slim-bookworm"
@@ -57,9 +56,9 @@ def run(
 def engine() -> Iterator[None]:
     """Within it a Docker engine answers. Skips, with the reason, where none can be had."""
     if shutil.which("docker") is None:
-        pytest.skip("docker is not installed (Debian: docker.io, docker-compose)")
+        unavailable("docker is not installed (Debian: docker.io, docker-compose)")
     if compose() is None:
-        pytest.skip("neither `docker compose` nor docker-compose is installed")
+        unavailable("neither `docker compose` nor docker-compose is installed")
     if _answers():
         yield
     else:
@@ -87,7 +86,7 @@ def _answers() -> bool:
 @contextmanager
 def _started() -> Iterator[None]:
     if os.geteuid() != 0 or shutil.which("dockerd") is None:
-        pytest.skip(
+        unavailable(
             "no Docker engine answers, and none can be started: that takes root and dockerd"
         )
     with tempfile.NamedTemporaryFile("w+", suffix=".log") as log:
@@ -97,7 +96,7 @@ def _started() -> Iterator[None]:
             while not _answers():
                 if process.poll() is not None or time.monotonic() > deadline:
                     last = Path(log.name).read_text().splitlines()[-3:]
-                    pytest.skip("dockerd does not start here: " + " / ".join(last))
+                    unavailable("dockerd does not start here: " + " / ".join(last))
                 time.sleep(0.2)
             yield
         finally:
@@ -114,12 +113,12 @@ def need_base_image() -> None:
             docker("pull", "--quiet", BASE_IMAGE, timeout_s=_PULL_S)
         except (AssertionError, subprocess.TimeoutExpired) as no_registry:
             if os.geteuid() != 0 or shutil.which("debootstrap") is None:
-                pytest.skip(f"no {BASE_IMAGE}, nor debootstrap and root to make it: {no_registry}")
+                unavailable(f"no {BASE_IMAGE}, nor debootstrap and root to make it: {no_registry}")
             _bootstrap(Path(scratch) / "root")
 
 
 def _bootstrap(root: Path) -> None:
-    """As the issue "Deploy" describes it: Debian's own Python 3.11 under that name."""
+    """Make a stand-in for the base image from Debian's own Python 3.11."""
     options = ["--variant=minbase", f"--include={_DEBIAN}", "bookworm", str(root)]
     run(["debootstrap", *options], timeout_s=_BOOTSTRAP_S)
     run(["sh", "-c", f"tar -C {root} -c . | docker import - {BASE_IMAGE}"], timeout_s=_BOOTSTRAP_S)

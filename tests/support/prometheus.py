@@ -1,9 +1,8 @@
-"""A real Prometheus, if the machine has one, and what is asked of it."""
+"""A real Prometheus server and promtool, for tests."""
 
 from __future__ import annotations
 
 import json
-import shutil
 import subprocess
 import urllib.error
 import urllib.parse
@@ -14,20 +13,17 @@ from math import isfinite
 from pathlib import Path
 from typing import Any
 
-import pytest
 import yaml
 
 from boreal.names import HOST
 from boreal.waiting import wait_until
 from tests.support.ports import free_ports
+from tests.support.services import needs
 from tests.support.waiting import TIMEOUT_S
 
 DEPLOY = Path(__file__).parents[2] / "deploy"
 
-needed = pytest.mark.skipif(
-    shutil.which("prometheus") is None or shutil.which("promtool") is None,
-    reason="there is no prometheus or promtool here (Debian: apt-get install prometheus)",
-)
+needed = needs("prometheus", "promtool")
 
 
 def promtool(*arguments: str | Path, stdin: str | None = None) -> str:
