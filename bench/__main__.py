@@ -1,4 +1,4 @@
-"""The command: `python -m bench`, `make bench`."""
+"""`python -m bench` and `make bench`: Boreal and stock PostgreSQL side by side."""
 
 from __future__ import annotations
 
@@ -16,30 +16,30 @@ from rich.console import Console
 from rich.progress import BarColumn, Progress, SpinnerColumn, TextColumn, TimeElapsedColumn
 
 from bench import accounting, bulk_report, machine, report
-from bench.choice import make_system
+from bench.factory import make_system
 from bench.harness import command_errors, dir_option, ignore_interrupts, results_option
-from bench.plan import BASELINE, BULK_SYSTEMS, Chore, Plan, Script, SystemName
-from bench.runner import BulkOutcome, Failure, Outcome, Runner, Undone
+from bench.plan import BASELINE, BULK_SYSTEMS, BulkTask, Plan, Script, SystemName
+from bench.runner import BulkFailure, BulkOutcome, Failure, Outcome, Runner
 from bench.systems import System
 from bench.workspace import make_workspace, require_disk
 from boreal.engines.postgres.binaries import PostgresBinaries, find_binaries
 
 _FILE_COLUMNS = 220
-"""The width of the tables where standard output is no terminal."""
+"""The tables' width when standard output is not a terminal."""
 _MAX_CLIENTS = 80
 """PostgreSQL's default is 100 connections, and Boreal's agent needs some for itself."""
-_ROWS, _ROWS_A_CORE = 1_000_000, 250_000
+_ROWS, _ROWS_PER_CORE = 1_000_000, 250_000
 
 
 class _Table(StrEnum):
-    """What the bench can print."""
+    """The values of --only."""
 
     PGBENCH = "pgbench"
     BULK = "bulk"
 
 
 class _Choices(click.ParamType[tuple[Any, ...]]):
-    """A comma-separated list of values of one kind, each once."""
+    """A comma-separated list, without duplicates."""
 
     name = "list"
 
@@ -77,7 +77,7 @@ def _client_count(word: str) -> int:
 @click.option("--systems", default=",".join(SystemName), type=_Choices(SystemName))
 @click.option(
     "--rows",
-    default=min(_ROWS, _ROWS_A_CORE * accounting.cores()),
+    default=min(_ROWS, _ROWS_PER_CORE * accounting.cores()),
     type=click.IntRange(1000, 100_000_000),
     help="Rows that bulk work is done on.  [default: by the machine's cores, up to a million]",
     show_default=False,
@@ -105,10 +105,8 @@ def main(
 ) -> None:
     """Compare Boreal with stock PostgreSQL, with and without a quorum, side by side.
 
-    Prints tables of pgbench's loads and of everyday bulk work, and writes every figure to a JSON
-    file. Leaves nothing else behind, also when it is interrupted.
-
-    The bulk work alone:  python -m bench --only bulk
+    Prints tables for pgbench and for bulk operations, and writes every figure to a JSON file.
+    Removes everything else, also when interrupted.
     """
     if only is _Table.BULK:
         scripts = ()
@@ -122,7 +120,7 @@ def main(
         scale=scale,
         seconds=seconds,
         rounds=rounds,
-        chores=() if only is _Table.PGBENCH else tuple(Chore),
+        chores=() if only is _Table.PGBENCH else tuple(BulkTask),
         rows=rows,
     )
     with command_errors():
@@ -131,7 +129,7 @@ def main(
 
 
 def _bench(plan: Plan, directory: Path, results: Path) -> bool:
-    """Run it all, print and write the report. True if any load failed."""
+    """Run the plan, then print and write the report. True if any measurement failed."""
     require_disk(directory)
     date = datetime.now(UTC)
     metadata: dict[str, object] = {
@@ -141,9 +139,9 @@ def _bench(plan: Plan, directory: Path, results: Path) -> bool:
         "machine": machine.describe_machine(directory),
     }
     with make_workspace(directory) as workspace, _display() as display:
-        display.say(
+        display.log(
             f"{plan.rounds} × ({len(plan.cells)} loads × {len(plan.systems)} systems × "
-            f"{plan.seconds} s + {len(plan.chores)} chores × {len(plan.bulk_systems)} systems): "
+            f"{plan.seconds} s + {len(plan.chores)} tasks × {len(plan.bulk_systems)} systems): "
             f"about {plan.estimate_s() / 60:.0f} minutes, in {workspace}"
         )
         engine = find_binaries(workspace)
@@ -160,18 +158,18 @@ def _bench(plan: Plan, directory: Path, results: Path) -> bool:
     if loads:
         _print_loads(console, loads, titles)
     if chores:
-        _print_chores(console, chores, titles, plan.rows)
+        _print_bulk(console, chores, titles, plan.rows)
     console.print(f"Written to {path}", highlight=False, soft_wrap=True)
-    return any(isinstance(outcome, Failure | Undone) for outcome in (*loads, *chores))
+    return any(isinstance(outcome, Failure | BulkFailure) for outcome in (*loads, *chores))
 
 
 def _measure(runner: Runner, display: _Display) -> tuple[list[Outcome], list[BulkOutcome]]:
     loads, chores = [], []
     for outcome in runner.measurements():
-        display.say(report.line(outcome))
+        display.log(report.line(outcome))
         loads.append(outcome)
     for done in runner.chores():
-        display.say(bulk_report.line(done))
+        display.log(bulk_report.line(done))
         chores.append(done)
     return loads, chores
 
@@ -184,7 +182,7 @@ def _print_loads(
         console.print(note, highlight=False)
 
 
-def _print_chores(
+def _print_bulk(
     console: Console, outcomes: list[BulkOutcome], titles: Mapping[SystemName, str], rows: int
 ) -> None:
     console.print(bulk_report.bulk_table(outcomes, rows))
@@ -196,7 +194,7 @@ def _print_chores(
 def _started(
     plan: Plan, engine: PostgresBinaries, workspace: Path, display: _Display
 ) -> Iterator[Mapping[SystemName, System]]:
-    """All the systems, side by side; afterwards, whatever happened, none of their processes."""
+    """Start all systems, and stop them afterwards in any case."""
     systems: dict[SystemName, System] = {}
     try:
         for name in plan.systems:
@@ -207,24 +205,24 @@ def _started(
     finally:
         display.show("stopping", 0)
         ignore_interrupts()
-        with contextlib.ExitStack() as stops:  # one that cannot be stopped does not save the others
+        with contextlib.ExitStack() as stops:  # stops the others even if one stop fails
             for system in systems.values():
                 stops.callback(system.stop)
 
 
 class _Display:
-    """What goes on, on standard error: a bar while it does, a line for what is done."""
+    """Progress on standard error: a bar for the current step, a line for each result."""
 
     def __init__(self, progress: Progress) -> None:
         self._progress = progress
         self._task = progress.add_task("", total=1)
 
     def show(self, text: str, part: float) -> None:
-        """Tell what is being done and which part of it is done, 0 to 1."""
+        """Show the current step and its progress, from 0 to 1."""
         self._progress.update(self._task, description=text, completed=part)
 
-    def say(self, text: str) -> None:
-        """Leave a line."""
+    def log(self, text: str) -> None:
+        """Print a line."""
         self._progress.console.print(text, highlight=False, soft_wrap=True)
 
 

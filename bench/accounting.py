@@ -1,8 +1,8 @@
-"""CPU time by kind of process, over process trees whose members come and go.
+"""CPU time by kind of process, for process trees whose members start and exit.
 
-A living process shows its own time; when it ends and is waited for, that time moves into its
-parent's children time (proc(5): cutime, cstime). So two snapshots of a tree tell all the time spent
-between them, also that of processes which began *and* ended in between: client backends, above all.
+When a process is reaped, its time moves to its parent's cutime and cstime (proc(5)). So two
+snapshots of a tree account for all time between them, including that of processes that started and
+exited in between, such as client backends.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ import psutil
 
 
 class Kind(StrEnum):
-    """What a process does, in the words of the report."""
+    """A process's role, as the report names it."""
 
     BACKENDS = "backends"
     WALSENDER = "walsender"
@@ -34,8 +34,9 @@ class Kind(StrEnum):
 
 
 _REAPED_AS = {Kind.POSTGRES: Kind.BACKENDS, Kind.AGENT: Kind.POSTGRES}
-"""What the ended children of a process were. A postmaster's are nearly all client backends; the few
-autovacuum workers among them count as such."""
+"""The kind of a process's exited children. A postmaster's count as client backends, including the
+few autovacuum workers.
+"""
 
 _TITLE = re.compile(r"postgres: (?:\S+: )?(?P<role>.+)")
 """A PostgreSQL process's title: `postgres: [cluster_name: ]role ...` (ps_status.c)."""
@@ -62,7 +63,7 @@ def standby_kind(title: str) -> Kind:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Tree:
-    """A process, its descendants, and how to tell their kinds."""
+    """A root process, and how to classify it and its descendants."""
 
     root_pid: int
     root_kind: Kind
@@ -71,7 +72,7 @@ class Tree:
 
 
 class ProcessId(NamedTuple):
-    """A process for ever: pids are used again, pids with a start time are not."""
+    """A unique identity: a pid can be reused, but not with the same start time."""
 
     pid: int
     started: float
@@ -86,17 +87,17 @@ class Process:
     title: str
     own_s: float
     reaped_s: float
-    """Time of its ended descendants."""
+    """The CPU time of its exited descendants."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Usage:
-    """A process's time, and where it is to be booked."""
+    """A process's CPU time, and the kinds that it is charged to."""
 
     kind: Kind
     reaped_kind: Kind
     ended_kind: Kind | None
-    """Where its parent will show its time once it has ended; None for the root of a tree."""
+    """The kind under which its parent will report its time after it exits; None for a root."""
     own_s: float
     reaped_s: float
 
@@ -139,7 +140,7 @@ def spent(before: Usages, after: Usages) -> dict[Kind, float]:
         seconds[usage.reaped_kind] += usage.reaped_s - (earlier.reaped_s if earlier else 0)
     for process, usage in before.items():
         if process not in after and usage.ended_kind is not None:
-            # Its whole life has come up in its parent's children time; this part was before.
+            # Its parent now reports its whole lifetime; subtract the part before the interval.
             seconds[usage.ended_kind] -= usage.own_s + usage.reaped_s
     return {kind: seconds[kind] for kind in Kind if kind in seconds}
 
@@ -151,7 +152,7 @@ def process_table() -> list[Process]:
     for process in psutil.process_iter(wanted):
         info = process.info
         times = info["cpu_times"]
-        if times is None:  # ended while being looked at
+        if times is None:  # exited meanwhile
             continue
         table.append(
             Process(
@@ -173,5 +174,5 @@ def machine_busy_s() -> float:
 
 
 def cores() -> int:
-    """How many CPU seconds this machine has in a second."""
+    """The number of logical CPUs."""
     return psutil.cpu_count() or 1

@@ -1,4 +1,4 @@
-"""Everyday bulk work: how each chore is prepared and done, over one connection."""
+"""Bulk operations (COPY, CREATE INDEX, VACUUM, ...), each over one connection."""
 
 from __future__ import annotations
 
@@ -11,36 +11,36 @@ import psycopg
 from psycopg import sql
 
 from bench.load import Target
-from bench.plan import Chore
+from bench.plan import BulkTask
 from boreal.errors import ProcessFailed
 
 _DEADLINE_MS = 30 * 60 * 1000
-_LINES_A_PIECE = 5000
+_LINES_PER_CHUNK = 5000
 _TABLES = 200
-_ROWS_A_DOCUMENT = 50
-"""GIN takes some fifty times as long for a row as COPY does."""
+_ROWS_PER_DOCUMENT = 50
+"""A row costs about fifty times as much with GIN as with COPY."""
 _DOCUMENTS_AT_ONCE = 100
 
 _Connection = psycopg.Connection[tuple[Any, ...]]
 
 
-def prepare(target: Target, chore: Chore) -> None:
-    """Make what the chore needs and undo what it left last time. ProcessFailed."""
+def prepare(target: Target, chore: BulkTask) -> None:
+    """Create the task's objects, dropping those of the last round. ProcessFailed."""
     match chore:
-        case Chore.COPY:
+        case BulkTask.COPY:
             statements = [  # autovacuum would do a part of VACUUM's work
                 "DROP TABLE IF EXISTS bulk",
                 "CREATE TABLE bulk (id int, n int, t text) WITH (autovacuum_enabled = off)",
             ]
-        case Chore.GIN:
+        case BulkTask.GIN:
             statements = [
                 "DROP TABLE IF EXISTS documents",
                 "CREATE TABLE documents (content jsonb)",
                 "CREATE INDEX ON documents USING gin (content)",
             ]
-        case Chore.DATABASE:
+        case BulkTask.DATABASE:
             statements = ["DROP DATABASE IF EXISTS bulk"]
-        case Chore.TABLES:
+        case BulkTask.TABLES:
             statements = ["DROP SCHEMA IF EXISTS many CASCADE", "CREATE SCHEMA many"]
         case _:
             statements = []
@@ -50,43 +50,43 @@ def prepare(target: Target, chore: Chore) -> None:
 
 
 class Worker:
-    """Does chores with a number of rows, whose COPY data it has ready."""
+    """Runs bulk tasks of a given size; the COPY data is generated in advance."""
 
     def __init__(self, rows: int) -> None:
         self._rows = rows
         self._pieces = [
             b"".join(
-                # Small rows, of some 25 bytes each; `n` is in no order.
+                # Rows of about 25 bytes; `n` is unordered.
                 b"%d\t%d\t%08x\n" % (row, row * 7919 % rows, row * 2654435761 % 2**32)
-                for row in range(first, min(first + _LINES_A_PIECE, rows))
+                for row in range(first, min(first + _LINES_PER_CHUNK, rows))
             )
-            for first in range(0, rows, _LINES_A_PIECE)
+            for first in range(0, rows, _LINES_PER_CHUNK)
         ]
 
-    def do(self, target: Target, chore: Chore) -> float:
-        """Do the chore; how many seconds it took. ProcessFailed."""
+    def do(self, target: Target, chore: BulkTask) -> float:
+        """Run the task, and return its duration in seconds. ProcessFailed."""
         with _connected(target) as connection:
             began = time.monotonic()
             self._do(connection, chore)
             return time.monotonic() - began
 
-    def _do(self, connection: _Connection, chore: Chore) -> None:
+    def _do(self, connection: _Connection, chore: BulkTask) -> None:
         match chore:
-            case Chore.COPY:
+            case BulkTask.COPY:
                 with connection.cursor().copy("COPY bulk FROM STDIN") as copy:
                     for piece in self._pieces:
                         copy.write(piece)
-            case Chore.INDEX:
+            case BulkTask.INDEX:
                 connection.execute("CREATE INDEX ON bulk (n)")
-            case Chore.UPDATE:
+            case BulkTask.UPDATE:
                 connection.execute("UPDATE bulk SET n = n + 1 WHERE id % 10 = 0")
-            case Chore.VACUUM:
+            case BulkTask.VACUUM:
                 connection.execute("VACUUM bulk")
-            case Chore.GIN:
-                _insert_documents(connection, self._rows // _ROWS_A_DOCUMENT)
-            case Chore.DATABASE:
+            case BulkTask.GIN:
+                _insert_documents(connection, self._rows // _ROWS_PER_DOCUMENT)
+            case BulkTask.DATABASE:
                 connection.execute("CREATE DATABASE bulk")
-            case Chore.TABLES:
+            case BulkTask.TABLES:
                 create = sql.SQL("CREATE TABLE many.{} (id int PRIMARY KEY, t text)")
                 for number in range(_TABLES):
                     connection.execute(create.format(sql.Identifier(f"small_{number}")))

@@ -1,4 +1,4 @@
-"""The table of bulk work, for people, and its records, for programs."""
+"""The table and the JSON records of bulk operations."""
 
 from __future__ import annotations
 
@@ -8,24 +8,24 @@ from dataclasses import asdict
 
 from rich.table import Table
 
-from bench.plan import BULK_SYSTEMS, Chore, SystemName
-from bench.report import noise, troubles
-from bench.runner import BulkOutcome, Done, Undone
+from bench.plan import BULK_SYSTEMS, BulkTask, SystemName
+from bench.report import anomalies, noise
+from bench.runner import BulkFailure, BulkMeasurement, BulkOutcome
 
 _PEERS = (SystemName.QUORUM, SystemName.ALONE)
 
 
-def speed(outcomes: Iterable[BulkOutcome], done: Done, peer: SystemName) -> float | None:
-    """How many times as fast as the peer it was in the same round; None if that did not finish."""
+def speed(outcomes: Iterable[BulkOutcome], done: BulkMeasurement, peer: SystemName) -> float | None:
+    """The speedup over the peer in the same round; None if the peer failed."""
     for other in outcomes:
         same = (other.round, other.chore, other.system) == (done.round, done.chore, peer)
-        if same and isinstance(other, Done):
+        if same and isinstance(other, BulkMeasurement):
             return other.took_s / done.took_s
     return None
 
 
 def bulk_table(outcomes: Sequence[BulkOutcome], rows: int) -> Table:
-    """Seconds, and Boreal's speed next to its peers': medians, and from where to where they go."""
+    """Median seconds, and Boreal's speedup over each peer with its range."""
     table = Table(title=f"bulk work, {rows:,} rows, side by side", title_justify="left")
     table.add_column("work", no_wrap=True)
     systems = [name for name in BULK_SYSTEMS if any(one.system == name for one in outcomes)]
@@ -37,62 +37,66 @@ def bulk_table(outcomes: Sequence[BulkOutcome], rows: int) -> Table:
         table.add_column(heading, justify="right")
     for chore in dict.fromkeys(one.chore for one in outcomes):
         done = {name: list(_done(outcomes, chore, name)) for name in systems}
-        cells = [_middle([one.took_s for one in done[name]]) or "failed" for name in systems]
+        cells = [_median_text([one.took_s for one in done[name]]) or "failed" for name in systems]
         for peer in peers:
             ratios = [speed(outcomes, one, peer) for one in done[SystemName.BOREAL]]
             cells.append(_spread([ratio for ratio in ratios if ratio is not None]))
-        cells += [_middle([one.cost.wal_bytes / 2**20 for one in done[name]]) for name in systems]
+        cells += [
+            _median_text([one.cost.wal_bytes / 2**20 for one in done[name]]) for name in systems
+        ]
         if compares:
             drains = [one.cost.drain_s for one in done[SystemName.BOREAL]]
-            cells.append(_middle([each for each in drains if each is not None]))
+            cells.append(_median_text([each for each in drains if each is not None]))
         table.add_row(chore, *cells)
     return table
 
 
 def line(outcome: BulkOutcome) -> str:
-    """One outcome as it comes."""
+    """The progress line for one outcome."""
     where = f"{outcome.chore!s:<26} {outcome.system:<21}"
-    if isinstance(outcome, Undone):
+    if isinstance(outcome, BulkFailure):
         return f"{where} failed: {outcome.reason}"
     return f"{where} {outcome.took_s:9.2f} s   {outcome.cost.wal_bytes / 2**20:.1f} MiB of WAL"
 
 
 def notes(outcomes: Sequence[BulkOutcome], titles: Mapping[SystemName, str]) -> list[str]:
-    """What a reader must know to read the table right."""
+    """The notes below the table."""
     lines = [f"{name}: {title}." for name, title in titles.items() if name in BULK_SYSTEMS]
-    lines.append("×: how many times as fast. drained: until the storage nodes had indexed the log.")
-    lines += noise([one.cost for one in outcomes if isinstance(one, Done)])
+    lines.append("×: how many times as fast. drained: until the storage nodes had indexed the WAL.")
+    lines += noise([one.cost for one in outcomes if isinstance(one, BulkMeasurement)])
     for outcome in outcomes:
         where = f"{outcome.system}, {outcome.chore}"
-        if isinstance(outcome, Undone):
+        if isinstance(outcome, BulkFailure):
             lines.append(f"FAILED {where}: {outcome.reason}")
         else:
-            lines += troubles(where, outcome.cost)
+            lines += anomalies(where, outcome.cost)
     return lines
 
 
 def records(outcomes: Sequence[BulkOutcome]) -> list[dict[str, object]]:
-    """Everything, for the JSON file."""
+    """The outcomes as JSON records."""
     found = []
     for outcome in outcomes:
         record = asdict(outcome)
-        if isinstance(outcome, Done):
+        if isinstance(outcome, BulkMeasurement):
             for peer in _PEERS:
                 record[f"speed_to_{peer}"] = speed(outcomes, outcome, peer)
         found.append(record)
     return found
 
 
-def _done(outcomes: Iterable[BulkOutcome], chore: Chore, system: SystemName) -> Iterator[Done]:
+def _done(
+    outcomes: Iterable[BulkOutcome], chore: BulkTask, system: SystemName
+) -> Iterator[BulkMeasurement]:
     for one in outcomes:
-        if isinstance(one, Done) and (one.chore, one.system) == (chore, system):
+        if isinstance(one, BulkMeasurement) and (one.chore, one.system) == (chore, system):
             yield one
 
 
-def _middle(figures: Sequence[float]) -> str:
+def _median_text(figures: Sequence[float]) -> str:
     return f"{statistics.median(figures):.2f}" if figures else ""
 
 
 def _spread(ratios: Sequence[float]) -> str:
-    text = _middle(ratios)
+    text = _median_text(ratios)
     return f"{text} ({min(ratios):.2f} - {max(ratios):.2f})" if len(ratios) > 1 else text

@@ -1,23 +1,16 @@
-"""`python -m bench.cold`: how fast does a compute node read that has nothing yet?
+"""`python -m bench.cold`: read performance of an instance with an empty cache.
 
-Each figure is taken on a compute node started anew, so that every page comes from storage:
+Scan: `select count(*)` by a sequential scan, in MB/s of the table, with the configured prefetch,
+parallel workers and shared_buffers.
 
-*Sequential*: `select count(*)` over the whole table by a sequential scan, in MB/s of the table.
-Prefetch, parallel workers and shared_buffers are as configured.
+Lookups: the first three seconds of `pgbench -S -M prepared` with one and eight clients, and with
+eight on a warm instance before and after a restart. Scan and lookups report the median of
+`--rounds`, and are repeated with pages sent over TCP and TLS, as between containers.
 
-*Lookups*: `pgbench -S -M prepared` for the first three seconds, with one client and with eight; and
-with eight before and after a restart of an instance that has the table. Of these and of the scan
-the median of `--rounds` counts. As many rounds follow *by TCP*: pages pass TCP and TLS, as
-they do between containers.
-
-*Random*: primary-key lookups over a prepared statement, one after the other, each on a heap page
-not read before. A page has received `--chain` records since its base (other rows were updated), so
-storage must redo as many to make it. Before that, each lookup's way
-through the index is read by a search between two neighbouring keys, which ends at the leaf without
-touching the heap; what is measured then is one miss of a heap page each. That warming is itself
-measured: nearly every search misses one leaf of the index, whose history is the index build's.
-Times are those of the client, over TCP, all included; `warm` is the same lookup again, when nothing
-is missing, for comparison.
+Random reads: sequential primary-key lookups, each on an unread heap page that needs redo of
+`--chain` WAL records. A range search between adjacent keys first loads the index leaf without
+touching the heap, so each lookup misses exactly one page. That search is reported as the index
+miss; `warm` is the same lookup again. All times are measured at the client, over TCP.
 """
 
 from __future__ import annotations
@@ -39,8 +32,8 @@ from bench.harness import (
     dir_option,
     drain,
     fresh_cluster,
+    log,
     results_option,
-    say,
     write_result,
 )
 from bench.load import Target, percentile
@@ -51,17 +44,17 @@ from boreal.errors import ProcessFailed
 from boreal.types import PAGE_BYTES
 
 _SCALE_BYTES = 12.8 * 2**20
-"""Of pgbench_accounts, for each unit of pgbench's scale."""
+"""The size of pgbench_accounts per unit of scale."""
 _UPDATED_AT_ONCE = 50
-"""Pages a transaction."""
-_RECORDS_AN_UPDATE = 2
-"""On the page the row was on, if that is full."""
-_FRESH_SHARE = 0.05
-"""Of the table, at most, in the local files of a compute node that counts as fresh."""
+"""Pages updated per transaction."""
+_RECORDS_PER_UPDATE = 2
+"""WAL records per update on the row's old page, if that page is full."""
+_MAX_COLD_SHARE = 0.05
+"""The largest fraction of the table that a cold instance may have locally."""
 _SEED = 1
 _LOOKUPS_S = 3
 _OPTIONS = ("--setting", "pg_prewarm.autoprewarm=off")
-"""Else a new instance reads again what the one before it had."""
+"""Otherwise a restarted instance prewarms its predecessor's pages."""
 
 Connection = psycopg.Connection[tuple[object, ...]]
 
@@ -73,12 +66,12 @@ class Scan:
     table_bytes: int
     seconds: float
     mb_per_s: float
-    """Of 10^6 bytes."""
+    """1 MB is 10^6 bytes."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Fresh:
-    """A scan, and lookups by key a second, each on an instance that has nothing."""
+class ColdRound:
+    """A scan, and lookups per second with 1 and 8 clients, each on a cold instance."""
 
     scan: Scan
     cold_1: float
@@ -86,8 +79,8 @@ class Fresh:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Round(Fresh):
-    """And lookups on one that has all, before and after its restart."""
+class Round(ColdRound):
+    """Adds lookups per second on a warm instance, before and after its restart."""
 
     warm_8: float
     restarted_8: float
@@ -105,7 +98,7 @@ class Latency:
 
     @classmethod
     def of(cls, times_ms: Sequence[float]) -> Latency:
-        """Of at least one time."""
+        """Summarize at least one sample."""
         ordered = sorted(times_ms)
         return cls(
             count=len(ordered),
@@ -124,36 +117,36 @@ class Latency:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Cold:
-    """What was measured."""
+    """The result of a run."""
 
     fill_s: float
     drain_s: float
     settle_s: float | None
-    """From then until the pages were stored; None: they were not in time."""
+    """From then until all pages were materialized; None on timeout."""
     scan: Scan
-    """The median one."""
+    """The median scan."""
     rounds: list[Round]
-    by_tcp: list[Fresh]
+    by_tcp: list[ColdRound]
     chain: int
-    """Records on each page looked up since its base."""
+    """WAL records to redo for each page that is looked up."""
     heap_miss: Latency
     index_miss: Latency
     warm: Latency
     stolen_percent: float
-    """Of the processors' time, by a virtual machine's host, while these three were measured."""
+    """CPU steal time during the three latency measurements."""
 
 
 def measure(
     engine: PostgresBinaries, boreal: Boreal, *, scale: int, lookups: int, chain: int, rounds: int
 ) -> Cold:
-    """Fill, scan, make chains, look up."""
-    say(f"filling at scale {scale}")
+    """Load the table, then measure scans, lookups and random reads."""
+    log(f"loading at scale {scale}")
     began = time.monotonic()
     load.fill(engine, boreal.target, scale, 300 + 60 * scale)
     fill_s = time.monotonic() - began
-    say(f"filled in {fill_s:.0f} s; waiting for the index")
+    log(f"filled in {fill_s:.0f} s; waiting for the index")
     drain_s = drain(boreal)
-    say("waiting for the pages to be stored")
+    log("waiting for the pages to be materialized")
     settle_s = boreal.settle()
     done = [_round(engine, boreal) for _ in range(rounds)]
     scan = sorted((each.scan for each in done), key=lambda each: each.seconds)[rounds // 2]
@@ -165,12 +158,12 @@ def measure(
     with _connect(boreal.target) as connection:
         index = _timed(connection, "select 1 from pgbench_accounts where aid > %s and aid < %s",
                        [(aid, aid + 1) for aid in aids])  # fmt: skip
-        say(f"index misses: {index}")
+        log(f"index misses: {index}")
         by_key = "select abalance from pgbench_accounts where aid = %s"
         heap = _timed(connection, by_key, [(aid,) for aid in aids])
-        say(f"heap misses:  {heap}")
+        log(f"heap misses:  {heap}")
         warm = _timed(connection, by_key, [(aid,) for aid in aids])
-        say(f"warm:         {warm}")
+        log(f"warm:         {warm}")
     return Cold(
         fill_s=fill_s,
         drain_s=drain_s,
@@ -191,7 +184,7 @@ def _look_up(engine: PostgresBinaries, boreal: Boreal, clients: int) -> float:
     return round(load.run(engine, boreal.target, cell, _LOOKUPS_S, lambda: None).summary.tps)
 
 
-def _fresh(engine: PostgresBinaries, boreal: Boreal, *, by_tcp: bool = False) -> Fresh:
+def _fresh(engine: PostgresBinaries, boreal: Boreal, *, by_tcp: bool = False) -> ColdRound:
     _restart(boreal, by_tcp=by_tcp)
     cold_1 = _look_up(engine, boreal, 1)
     _restart(boreal, by_tcp=by_tcp)
@@ -199,19 +192,19 @@ def _fresh(engine: PostgresBinaries, boreal: Boreal, *, by_tcp: bool = False) ->
     _restart(boreal, by_tcp=by_tcp)
     scan = _scan(boreal)
     way = "by TCP" if by_tcp else "cold"
-    say(f"{way}: {cold_1} and {cold_8} lookups/s, scan {scan.mb_per_s:.0f} MB/s")
-    return Fresh(scan=scan, cold_1=cold_1, cold_8=cold_8)
+    log(f"{way}: {cold_1} and {cold_8} lookups/s, scan {scan.mb_per_s:.0f} MB/s")
+    return ColdRound(scan=scan, cold_1=cold_1, cold_8=cold_8)
 
 
 def _round(engine: PostgresBinaries, boreal: Boreal) -> Round:
     fresh = _fresh(engine, boreal)
-    with _connect(boreal.target) as connection:  # the scan has brought the table; the index, too
+    with _connect(boreal.target) as connection:  # the scan cached the table; cache the index too
         connection.execute("set enable_seqscan = off")
         _number(connection, "select count(aid) from pgbench_accounts")
     warm = _look_up(engine, boreal, 8)
     boreal.command("restart", "db-1")
     again = _look_up(engine, boreal, 8)
-    say(f"warm: {warm} lookups/s, {again} after a restart")
+    log(f"warm: {warm} lookups/s, {again} after a restart")
     return Round(
         scan=fresh.scan, cold_1=fresh.cold_1, cold_8=fresh.cold_8, warm_8=warm, restarted_8=again
     )
@@ -229,7 +222,7 @@ def _number(connection: Connection, query: str) -> int:
 
 
 def _restart(boreal: Boreal, *, by_tcp: bool = False) -> None:
-    """A compute node that has nothing: ProcessFailed if it kept what it should have lost."""
+    """Restart the instance with an empty cache. ProcessFailed if it is not cold."""
     if by_tcp:
         boreal.restart_by_tcp("db-1")
     else:
@@ -241,7 +234,7 @@ def _restart(boreal: Boreal, *, by_tcp: bool = False) -> None:
         raise ProcessFailed("pgbench_accounts has no file")
     file = boreal.directory / "db-1" / "pgdata" / str(path[0])
     here = sum(each.stat().st_blocks * 512 for each in (file, *file.parent.glob(f"{file.name}.*")))
-    if here > max(_FRESH_SHARE * table, 64 * PAGE_BYTES):
+    if here > max(_MAX_COLD_SHARE * table, 64 * PAGE_BYTES):
         raise ProcessFailed(f"the compute node began with {here} of {table} bytes: it is not cold")
 
 
@@ -257,19 +250,19 @@ def _scan(boreal: Boreal) -> Scan:
 
 
 def _make_chains(boreal: Boreal, lookups: int, chain: int) -> tuple[list[int], int]:
-    """Put `chain` records on each of `lookups` pages; keys of rows there that were left alone, and
-    how many records it was.
+    """Write `chain` WAL records to each of `lookups` pages.
 
-    pgbench fills the table in the order of its keys, as many rows to each page. A row on a full
-    page is locked before it is put elsewhere (heap_update, heapam.c): an update is two records.
+    Returns an untouched key on each page, and the actual chain length. pgbench loads rows in key
+    order, equally many per page. A row on a full page is locked before it moves (heap_update,
+    heapam.c), so an update is two records.
     """
     with _connect(boreal.target) as connection:
         connection.execute("alter table pgbench_accounts set (autovacuum_enabled = off)")
         rows = _number(connection, "select count(*) from pgbench_accounts where ctid < '(1,0)'")
         pages = _number(connection, "select max(aid) from pgbench_accounts") // rows
         blocks = random.Random(_SEED).sample(range(pages), min(lookups, pages))
-        updates = chain // _RECORDS_AN_UPDATE
-        say(f"updating {updates} rows on each of {len(blocks)} pages")
+        updates = chain // _RECORDS_PER_UPDATE
+        log(f"updating {updates} rows on each of {len(blocks)} pages")
         for at in range(0, len(blocks), _UPDATED_AT_ONCE):
             with connection.transaction():
                 for block in blocks[at : at + _UPDATED_AT_ONCE]:
@@ -279,7 +272,7 @@ def _make_chains(boreal: Boreal, lookups: int, chain: int) -> tuple[list[int], i
                         " where aid between %s and %s",
                         (first, first + updates - 1),
                     )
-        return [block * rows + rows for block in blocks], updates * _RECORDS_AN_UPDATE
+        return [block * rows + rows for block in blocks], updates * _RECORDS_PER_UPDATE
 
 
 def _timed(
@@ -303,11 +296,11 @@ def _timed(
 @click.option("--mb", default=1024, type=click.IntRange(10), help="Size of the table, MiB.")
 @click.option("--lookups", default=2000, type=click.IntRange(10), help="Random reads.")
 @click.option("--chain", default=32, type=click.IntRange(0, 100), help="Records on each page.")
-@click.option("--rounds", default=3, type=click.IntRange(1), help="Of scans and lookups.")
+@click.option("--rounds", default=3, type=click.IntRange(1), help="Rounds of scans and lookups.")
 @dir_option
 @results_option
 def main(*, mb: int, lookups: int, chain: int, rounds: int, directory: Path, results: Path) -> None:
-    """Measure cold reads on a cluster of its own; writes a JSON file. Leaves nothing else."""
+    """Measure cold reads on a temporary cluster, and write a JSON file."""
     scale = max(1, round(mb * 2**20 / _SCALE_BYTES))
     with command_errors(), fresh_cluster(directory, _OPTIONS) as (engine, boreal, metadata):
         done = measure(engine, boreal, scale=scale, lookups=lookups, chain=chain, rounds=rounds)
@@ -323,7 +316,7 @@ def main(*, mb: int, lookups: int, chain: int, rounds: int, directory: Path, res
     print(f"random heap page {done.heap_miss}, chains of {done.chain}")
     print(f"random leaf page {done.index_miss}")
     print(f"nothing missing  {done.warm}")
-    print(f"the host took    {done.stolen_percent:.0f} % of the processors meanwhile")
+    print(f"steal time       {done.stolen_percent:.0f} %")
     print(f"Written to {path}")
 
 

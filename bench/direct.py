@@ -1,4 +1,4 @@
-"""Boreal without its writer endpoint: what that one costs."""
+"""Boreal without its writer endpoint, to measure the endpoint's cost."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from bench.load import Target
 from bench.systems import Boreal, StorageState
 
 
-class PastTheEndpoint:
-    """A cluster whose clients connect to the writer's own port.
+class DirectToWriter:
+    """A system whose clients connect to the writer's own port.
 
-    Made of a `Boreal` that is measured through its endpoint in the same run: two clusters differ by
-    more than an endpoint costs. Whoever comes first starts it, pauses it, stops it.
+    It shares the cluster of the `Boreal` system, because two clusters differ by more than an
+    endpoint costs. Either system may start, pause or stop it.
     """
 
     title = "the same Boreal, clients at the instance's own port instead of the writer endpoint"

@@ -1,4 +1,4 @@
-"""What the commands share that measure one Boreal cluster by itself."""
+"""Options, set-up and output shared by the benchmark commands."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ results_option = click.option(
 def fresh_cluster(
     directory: Path, options: Sequence[str] = ()
 ) -> Iterator[tuple[PostgresBinaries, Boreal, dict[str, object]]]:
-    """A cluster started fresh, and the facts of the run; afterwards neither it nor its data."""
+    """A temporary cluster, with PostgreSQL's binaries and the run's metadata."""
     require_disk(directory)
     metadata: dict[str, object] = {
         "date": datetime.now(UTC).isoformat(timespec="seconds"),
@@ -66,7 +66,7 @@ def ignore_interrupts() -> None:
 
 @contextlib.contextmanager
 def command_errors() -> Iterator[None]:
-    """Errors and interrupts of a command, as people see them."""
+    """Report errors and interrupts as messages instead of tracebacks."""
     for number in _INTERRUPTS:
         signal.signal(number, signal.default_int_handler)
     try:
@@ -77,20 +77,20 @@ def command_errors() -> Iterator[None]:
         raise click.ClickException("interrupted; everything is removed") from None
 
 
-def say(text: str) -> None:
-    """Leave a line on standard error, with the time."""
+def log(text: str) -> None:
+    """Print a timestamped line on standard error."""
     print(f"{datetime.now(UTC):%H:%M:%S}  {text}", file=sys.stderr, flush=True)
 
 
 def drain(boreal: Boreal) -> float:
-    """Wait until every storage node has indexed its log; how long that took."""
+    """Wait until every storage node has indexed its WAL, and return the seconds waited."""
     if (waited_s := await_indexed(boreal, _DRAIN_S)) is None:
         raise ProcessFailed(f"storage did not index its WAL within {_DRAIN_S:.0f} s")
     return waited_s
 
 
 def write_result(results: Path, name: str, content: Mapping[str, object]) -> Path:
-    """Write the JSON file of a run; its path."""
+    """Write a timestamped JSON file, which git ignores, and return its path."""
     path = results / f"{name}-{datetime.now(UTC):%Y%m%d-%H%M%S}.json"
     report.write_json(json.dumps(content, indent=2, allow_nan=False) + "\n", path)
     return path

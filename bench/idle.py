@@ -1,4 +1,4 @@
-"""`python -m bench.idle`: what a local cluster costs while nobody uses it."""
+"""`python -m bench.idle`: CPU and memory of an idle local cluster."""
 
 from __future__ import annotations
 
@@ -10,14 +10,14 @@ import click
 import psutil
 
 from bench import accounting
-from bench.harness import command_errors, dir_option, fresh_cluster, say
+from bench.harness import command_errors, dir_option, fresh_cluster, log
 
-_CALM_AFTER_S = 20
-"""A new cluster takes its first bundle, and its nodes ask each other more often."""
+_WARM_UP_S = 20
+"""A new cluster takes its first bundle, and its nodes poll each other more often."""
 
 
 def _memory_bytes(usages: accounting.Usages) -> int:
-    """What processes share is counted once."""
+    """The sum of PSS, so shared memory counts once."""
     total = 0
     for process in usages:
         with suppress(psutil.NoSuchProcess):
@@ -29,10 +29,10 @@ def _memory_bytes(usages: accounting.Usages) -> int:
 @click.option("--seconds", default=60, type=click.IntRange(1), help="How long it is watched.")
 @dir_option
 def main(*, seconds: int, directory: Path) -> None:
-    """Measure a new cluster of its own. Leaves nothing."""
+    """Measure an idle temporary cluster."""
     with command_errors(), fresh_cluster(directory) as (_, boreal, _):
-        say(f"doing nothing for {_CALM_AFTER_S} + {seconds} s")
-        time.sleep(_CALM_AFTER_S)
+        log(f"doing nothing for {_WARM_UP_S} + {seconds} s")
+        time.sleep(_WARM_UP_S)
         trees = boreal.trees()
         before = accounting.attribute(accounting.process_table(), trees)
         time.sleep(seconds)

@@ -1,7 +1,7 @@
-"""`python -m bench.joins`: index scans and nested loops on an instance that has nothing.
+"""`python -m bench.joins`: index scans and nested loops on a cold instance.
 
-The table's rows lie in another order than its index, twenty to a key. Each query reads 5,000 of
-them, nearly each on a page of its own. It runs with and without fetching ahead, in turn.
+The table's physical order differs from its index, with twenty rows per key. Each query reads 5,000
+rows, nearly all on different pages, alternately with and without prefetch.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from typing import LiteralString
 import click
 import psycopg
 
-from bench.harness import command_errors, dir_option, drain, fresh_cluster, say
+from bench.harness import command_errors, dir_option, drain, fresh_cluster, log
 from bench.systems import Boreal
 from boreal.errors import ProcessFailed
 
@@ -34,7 +34,7 @@ _QUERIES: dict[str, LiteralString] = {
 _PLANS = ("seqscan", "bitmapscan", "hashjoin", "mergejoin")
 
 
-def _seconds(boreal: Boreal, query: LiteralString, *, by_tcp: bool, ahead: bool) -> float:
+def _seconds(boreal: Boreal, query: LiteralString, *, by_tcp: bool, prefetch: bool) -> float:
     if by_tcp:
         boreal.restart_by_tcp("db-1")
     else:
@@ -42,9 +42,9 @@ def _seconds(boreal: Boreal, query: LiteralString, *, by_tcp: bool, ahead: bool)
     with psycopg.connect(boreal.target.dsn, autocommit=True) as connection:
         for plan in _PLANS:
             connection.execute(f"set enable_{plan} = off".encode())
-        if not ahead:
+        if not prefetch:
             connection.execute("set effective_io_concurrency = 0")
-        connection.execute("explain " + query)  # the catalogs
+        connection.execute("explain " + query)  # loads the catalogs
         began = time.monotonic()
         if (row := connection.execute(query).fetchone()) != (_ROWS,):
             raise ProcessFailed(f"{query!r} gave {row}, not {_ROWS}")
@@ -55,10 +55,10 @@ def _seconds(boreal: Boreal, query: LiteralString, *, by_tcp: bool, ahead: bool)
 @click.option("--rounds", default=3, type=click.IntRange(1), help="The median counts.")
 @dir_option
 def main(*, rounds: int, directory: Path) -> None:
-    """Measure on a cluster of its own. Leaves nothing."""
+    """Measure prefetch on a temporary cluster."""
     options = ("--setting", "pg_prewarm.autoprewarm=off")
     with command_errors(), fresh_cluster(directory, options) as (_, boreal, _):
-        say("filling")
+        log("filling")
         with psycopg.connect(boreal.target.dsn, autocommit=True) as connection:
             for statement in _FILL:
                 connection.execute(statement)
@@ -66,12 +66,15 @@ def main(*, rounds: int, directory: Path) -> None:
         boreal.settle()
         for by_tcp, (name, query) in product((False, True), _QUERIES.items()):
             pairs = [
-                [_seconds(boreal, query, by_tcp=by_tcp, ahead=ahead) for ahead in (True, False)]
+                [
+                    _seconds(boreal, query, by_tcp=by_tcp, prefetch=prefetch)
+                    for prefetch in (True, False)
+                ]
                 for _ in range(rounds)
             ]
-            ahead, alone = (_ROWS / median(seconds) for seconds in zip(*pairs, strict=True))
+            prefetch, alone = (_ROWS / median(seconds) for seconds in zip(*pairs, strict=True))
             way = "by TCP" if by_tcp else "local"
-            print(f"{name}, {way}: {ahead:,.0f} rows/s; {alone:,.0f} without fetching ahead")
+            print(f"{name}, {way}: {prefetch:,.0f} rows/s; {alone:,.0f} without prefetch")
 
 
 if __name__ == "__main__":

@@ -1,13 +1,10 @@
-"""`make lag`: how long after it was written is a commit seen on a reader?
+"""`make lag`: replication lag, from an insert on the writer until a reader shows it.
 
-pgbench writes rows, each with the writer's clock_timestamp(), at a steady rate of commits through
-the writer endpoint. On each reader a client asks in a tight loop for the rows it has not seen, each
-with the reader's clock_timestamp() (one machine, one clock). A commit's lag is the difference when
-it is first seen; so it holds the commit itself, its quorum included, whose latency pgbench tells.
-Lags are counted after a warm-up.
+pgbench inserts rows with the writer's clock_timestamp() at a fixed rate. A client polls each reader
+in a tight loop, and subtracts that from the reader's clock_timestamp() (same machine). So the lag
+includes the commit latency, which pgbench reports. The warm-up is not counted.
 
-Judged is, with exit code 1, that every reader saw every commit; whether pgbench held the rate is
-told.
+The exit code is 1 if a reader missed a commit. The output says whether pgbench kept the rate.
 """
 
 from __future__ import annotations
@@ -29,8 +26,8 @@ from bench.harness import (
     command_errors,
     dir_option,
     fresh_cluster,
+    log,
     results_option,
-    say,
     write_result,
 )
 from bench.load import Target, parse_summary, percentile, pgbench
@@ -48,14 +45,14 @@ _READ = """
     from beats where id > %s
 """
 _WINDOW = 500
-"""Rows commit out of the order of their ids, but not by so many."""
-_PATIENCE_S = 30.0
-_HELD = 0.97
+"""The most by which commit order can differ from id order."""
+_TIMEOUT_S = 30.0
+_MIN_RATE_SHARE = 0.97
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Lag:
-    """Of one reader, in milliseconds."""
+    """One reader's lag, in milliseconds."""
 
     commits: int
     p50_ms: float
@@ -63,11 +60,11 @@ class Lag:
     p99_ms: float
     worst_ms: float
     looks_per_s: float
-    """How often it was asked: a lag is too large by up to so long a wait."""
+    """The polling rate: a lag is overestimated by up to one interval."""
 
     @classmethod
     def of(cls, lags_s: Iterable[float], looks_per_s: float) -> Lag:
-        """Of at least one commit."""
+        """Summarize at least one commit."""
         ordered = sorted(1000 * each for each in lags_s)
         return cls(
             commits=len(ordered),
@@ -81,12 +78,12 @@ class Lag:
     def __str__(self) -> str:
         return (
             f"p50 {self.p50_ms:.1f} ms, p95 {self.p95_ms:.1f}, p99 {self.p99_ms:.1f}, worst "
-            f"{self.worst_ms:.1f}; {self.commits:,} commits, {self.looks_per_s:,.0f} looks a second"
+            f"{self.worst_ms:.1f}; {self.commits:,} commits, {self.looks_per_s:,.0f} polls/s"
         )
 
 
-class Follower:
-    """A client that looks for new rows on one reader, in a thread, from entering until leaving."""
+class ReaderPoller:
+    """A thread that polls one reader for new rows, within `with`."""
 
     def __init__(self, dsn: str, warm_up_s: float) -> None:
         self._dsn = dsn
@@ -98,7 +95,7 @@ class Follower:
         self._stopping = threading.Event()
         self._thread = threading.Thread(target=self._run, name="follower", daemon=True)
         self.seen = 0
-        """Rows, those of the warm-up too."""
+        """Rows seen, including the warm-up."""
 
     def __enter__(self) -> Self:
         self._thread.start()
@@ -106,15 +103,15 @@ class Follower:
 
     def __exit__(self, *exc: object) -> None:
         self._stopping.set()
-        self._thread.join(_PATIENCE_S)
+        self._thread.join(_TIMEOUT_S)
 
     def check(self) -> None:
-        """Raise what ended it, if something did."""
+        """Raise the error that ended the thread, if any."""
         if self._failure is not None:
             raise self._failure
 
     def lag(self) -> Lag:
-        """What it found; ProcessFailed if that is nothing."""
+        """The measured lag. ProcessFailed if no row was seen."""
         self.check()
         if not self._lags_s:
             raise ProcessFailed("the reader showed no row")
@@ -123,12 +120,12 @@ class Follower:
     def _run(self) -> None:
         try:
             with psycopg.connect(self._dsn, autocommit=True, prepare_threshold=None) as session:
-                self._follow(session)
+                self._poll(session)
         except psycopg.Error as error:
             self._failure = ProcessFailed(f"polling a reader failed: {error}")
 
-    def _follow(self, session: psycopg.Connection[tuple[Any, ...]]) -> None:
-        unseen = Unseen()
+    def _poll(self, session: psycopg.Connection[tuple[Any, ...]]) -> None:
+        unseen = NewRowFilter()
         began = time.monotonic()
         while not self._stopping.is_set():
             rows = session.execute(_READ, (unseen.below,)).fetchall()
@@ -141,10 +138,10 @@ class Follower:
                 self._lags_s += [lag_s for row, lag_s in rows if row in fresh]
 
 
-class Unseen:
-    """Which rows of those shown again are new. Rows appear about in the order of their ids.
+class NewRowFilter:
+    """Filters rows that were already seen. Rows appear roughly in id order.
 
-    Invariant: every row up to `below` was seen, or a good many after it were: it is none then.
+    Invariant: every id up to `below` was seen, or lies more than _WINDOW rows back and is unused.
     """
 
     def __init__(self) -> None:
@@ -152,7 +149,7 @@ class Unseen:
         self._seen: set[int] = set()
 
     def take(self, shown: Iterable[int]) -> set[int]:
-        """The new ones among rows above `below`; they count as seen from now on."""
+        """Return the new ids among those above `below`, and mark them as seen."""
         fresh = set(shown) - self._seen
         self._seen |= fresh
         if len(self._seen) > _WINDOW:
@@ -164,25 +161,25 @@ class Unseen:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Written:
-    """What pgbench says of itself."""
+class PgbenchSummary:
+    """pgbench's summary."""
 
     commits: int
     tps: float
     commit_ms: float
-    """Of one commit, on average."""
+    """The mean commit latency."""
     late_ms: float
-    """How long after its turn one began, on average: large if the rate is not held."""
+    """The mean schedule lag; large if the rate was not kept."""
 
 
-def parse_written(output: str) -> Written:
-    """Read the output of a pgbench that was given a rate."""
+def parse_written(output: str) -> PgbenchSummary:
+    """Parse the output of `pgbench --rate`."""
     summary = parse_summary(output)
     match = re.search(r"^rate limit schedule lag: avg ([\d.]+) ", output, re.MULTILINE)
     if match is None:
         raise Internal(f"pgbench does not tell how late it was: {output[-500:]}")
     late_ms = float(match[1])
-    return Written(
+    return PgbenchSummary(
         commits=summary.transactions,
         tps=summary.tps,
         commit_ms=summary.latency_mean_ms - late_ms,
@@ -198,20 +195,20 @@ def write_steadily(
     rate: int,
     clients: int,
     seconds: float,
-) -> Written:
+) -> PgbenchSummary:
     """Run pgbench at `rate` commits a second."""
     script = directory / "beat.sql"
     script.write_text(_WRITE)
     options = (f"--rate={rate}", f"--client={clients}", "--jobs=1", f"--time={seconds:.0f}")
     arguments = ("--no-vacuum", f"--file={script}", "--protocol=prepared", *options)
-    return parse_written(pgbench(engine, target, arguments, seconds + _PATIENCE_S))
+    return parse_written(pgbench(engine, target, arguments, seconds + _TIMEOUT_S))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Measured:
-    """One run."""
+    """The result of a run."""
 
-    written: Written
+    written: PgbenchSummary
     lags: dict[str, Lag]
     """By reader."""
     unseen: dict[str, int]
@@ -227,42 +224,42 @@ def measure(
     seconds: float,
     warm_up_s: float,
 ) -> Measured:
-    """Write, and read on every reader meanwhile."""
+    """Write at a fixed rate while polling every reader."""
     config = cluster.load(boreal.directory)
     readers = [name for name in config.instance_names if name != boreal.writer()["name"]]
     query(boreal.target, _SCHEMA)
     for name in readers:
         retrying(config.instance_dsn(name), lambda session: session.execute("table beats"))
-    followers = {name: Follower(config.instance_dsn(name), warm_up_s) for name in readers}
+    pollers = {name: ReaderPoller(config.instance_dsn(name), warm_up_s) for name in readers}
     with contextlib.ExitStack() as running:
-        for follower in followers.values():
-            running.enter_context(follower)
-        say(f"{rate} commits a second for {seconds + warm_up_s:.0f} s")
+        for poller in pollers.values():
+            running.enter_context(poller)
+        log(f"{rate} commits a second for {seconds + warm_up_s:.0f} s")
         written = write_steadily(
             engine, boreal.target, boreal.directory, rate=rate, clients=clients,
             seconds=seconds + warm_up_s,
         )  # fmt: skip
-        _await_all_seen(list(followers.values()), written.commits)
+        _await_all_seen(list(pollers.values()), written.commits)
     return Measured(
         written=written,
-        lags={name: follower.lag() for name, follower in followers.items()},
-        unseen={name: written.commits - each.seen for name, each in followers.items()},
+        lags={name: poller.lag() for name, poller in pollers.items()},
+        unseen={name: written.commits - each.seen for name, each in pollers.items()},
     )
 
 
-def _await_all_seen(followers: Sequence[Follower], written: int) -> None:
-    deadline = time.monotonic() + _PATIENCE_S
-    while any(each.seen < written for each in followers) and time.monotonic() < deadline:
-        for each in followers:
+def _await_all_seen(pollers: Sequence[ReaderPoller], written: int) -> None:
+    deadline = time.monotonic() + _TIMEOUT_S
+    while any(each.seen < written for each in pollers) and time.monotonic() < deadline:
+        for each in pollers:
             each.check()
         time.sleep(0.05)
 
 
 @click.command(context_settings={"show_default": True})
 @click.option("--rate", default=1000, type=click.IntRange(1), help="Commits a second.")
-@click.option("--seconds", default=30.0, type=click.FloatRange(1), help="That count.")
+@click.option("--seconds", default=30.0, type=click.FloatRange(1), help="Measured duration.")
 @click.option("--warm-up", "warm_up_s", default=5.0, type=click.FloatRange(0), help="Seconds.")
-@click.option("--clients", default=16, type=click.IntRange(1, 80), help="That write.")
+@click.option("--clients", default=16, type=click.IntRange(1, 80), help="Writing clients.")
 @click.option("--readers", default=1, type=click.IntRange(1, 15))
 @dir_option
 @results_option
@@ -276,7 +273,7 @@ def main(
     directory: Path,
     results: Path,
 ) -> None:
-    """Measure the readers' lag on a cluster of its own; writes a JSON file."""
+    """Measure replication lag on a temporary cluster, and write a JSON file."""
     options = ["--readers", str(readers)]
     with command_errors(), fresh_cluster(directory, options) as (engine, boreal, metadata):
         done = measure(
@@ -285,7 +282,9 @@ def main(
         )  # fmt: skip
         plan = {"rate": rate, "seconds": seconds, "clients": clients, "readers": readers}
         path = write_result(results, "lag", {**metadata, "plan": plan, **asdict(done)})
-    held = "" if done.written.tps >= _HELD * rate else f"; the rate of {rate} was NOT held"
+    held = (
+        "" if done.written.tps >= _MIN_RATE_SHARE * rate else f"; the rate of {rate} was NOT held"
+    )
     print(
         f"{done.written.tps:,.0f} commits a second of {done.written.commit_ms:.1f} ms on average, "
         f"begun {done.written.late_ms:.1f} ms late{held}"
@@ -294,7 +293,7 @@ def main(
         print(f"{name}: {lag}")
     missing = {name: count for name, count in done.unseen.items() if count > 0}
     for name, count in missing.items():
-        print(f"VIOLATED: {count} commits never were seen on {name}")
+        print(f"VIOLATED: {count} commits were never seen on {name}")
     print(f"Written to {path}")
     sys.exit(1 if missing else 0)
 

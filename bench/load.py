@@ -1,4 +1,4 @@
-"""pgbench: fill the tables, run a load, read what it says."""
+"""Runs pgbench, and parses its output."""
 
 from __future__ import annotations
 
@@ -15,9 +15,10 @@ from psycopg.conninfo import conninfo_to_dict, make_conninfo
 from bench.plan import Cell
 from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.errors import Internal, ProcessFailed
+from lab.report.figures import nearest_rank
 
 SAMPLING_RATE = 0.25
-"""The part of the transactions pgbench logs. Enough for a p99, light enough not to be measured."""
+"""The fraction of transactions that pgbench logs: enough for a p99, with negligible overhead."""
 _THREADS = 2
 _GRACE_S = 30
 """How much longer than asked pgbench may take: a commit may be waiting for its quorum."""
@@ -25,7 +26,7 @@ _GRACE_S = 30
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Target:
-    """Where SQL is served. Always TCP, so that every system pays for the same client connection."""
+    """Connection parameters. Always TCP, so that all systems have the same connection cost."""
 
     host: str
     port: int
@@ -69,7 +70,7 @@ class Target:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Summary:
-    """What pgbench says at its end."""
+    """pgbench's final summary."""
 
     transactions: int
     failed: int
@@ -90,7 +91,7 @@ class Load:
 
 
 def parse_summary(output: str) -> Summary:
-    """Read pgbench's standard output. Internal if it is not that of a finished run."""
+    """Parse pgbench's standard output. Internal if the run did not finish."""
 
     def figure(pattern: str) -> float:
         match = re.search(pattern, output, re.MULTILINE)
@@ -109,9 +110,9 @@ def parse_summary(output: str) -> Summary:
 
 
 def parse_log(lines: Iterable[str]) -> list[float]:
-    """Read the latencies (ms) of a transaction log: `client number time_us script epoch_s us`.
+    """Parse the latencies (ms) in a transaction log: `client number time_us script epoch_s us`.
 
-    A failed or skipped transaction has a word instead of a time, and is none.
+    Failed and skipped transactions have a word instead of a time, and are left out.
     """
     latencies = []
     for line in lines:
@@ -121,16 +122,14 @@ def parse_log(lines: Iterable[str]) -> list[float]:
     return latencies
 
 
-def percentile(ordered: Sequence[float], percent: float) -> float:
-    """The nearest-rank percentile of ascending values; NaN of nothing."""
-    if not ordered:
-        return float("nan")
-    rank = -(-len(ordered) * percent // 100)  # ceiling
-    return ordered[max(int(rank), 1) - 1]
+def percentile(ordered: Sequence[float], percent: int) -> float:
+    """The nearest-rank percentile of ascending values; NaN if there are none."""
+    found = nearest_rank(ordered, percent)
+    return float("nan") if found is None else found
 
 
 def fill(engine: PostgresBinaries, target: Target, scale: int, deadline_s: float) -> None:
-    """Make pgbench's tables."""
+    """Create and load pgbench's tables."""
     pgbench(engine, target, ("--initialize", "--quiet", f"--scale={scale}"), deadline_s)
 
 

@@ -1,4 +1,4 @@
-"""What the figures were taken on and with, for the JSON file."""
+"""Describes the hardware and the software versions, for the JSON file."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from boreal.engines.postgres.binaries import PostgresBinaries
 
 
 def describe_machine(directory: Path) -> dict[str, object]:
-    """The machine, and how busy it was before we began."""
+    """The machine, and its load before the run."""
     return {
         "cpu": _cpu_model(),
         "cores": os.cpu_count(),
@@ -27,7 +27,7 @@ def describe_machine(directory: Path) -> dict[str, object]:
 
 
 def describe_versions(engine: PostgresBinaries) -> dict[str, object]:
-    """Of everything that takes part."""
+    """The versions of Boreal, PostgreSQL, Python and the main libraries."""
     return {
         "boreal": metadata.version("boreal"),
         "commit": _commit(),

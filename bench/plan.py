@@ -1,4 +1,4 @@
-"""What one run of the bench consists of. Pure."""
+"""The plan of a benchmark run: loads, systems and their order. Pure."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ _Work = TypeVar("_Work")
 
 
 class Script(StrEnum):
-    """What a client does, again and again."""
+    """A pgbench script."""
 
     SIMPLE_UPDATE = "simple-update"  # pgbench -N
     TPCB_LIKE = "tpcb-like"  # pgbench's default
@@ -20,7 +20,7 @@ class Script(StrEnum):
 
     @property
     def options(self) -> tuple[str, ...]:
-        """What tells pgbench."""
+        """Its pgbench options."""
         if self is Script.CONNECT:
             return ("--builtin=select-only", "--connect")
         if self is Script.LOOKUP:
@@ -28,8 +28,8 @@ class Script(StrEnum):
         return (f"--builtin={self}",)
 
 
-class Chore(StrEnum):
-    """Bulk work as everybody has it, in the order it is done: it goes on with what COPY left."""
+class BulkTask(StrEnum):
+    """Bulk operations, in execution order: later ones use COPY's table. `chore` in the JSON."""
 
     COPY = "COPY"
     INDEX = "CREATE INDEX"
@@ -41,7 +41,7 @@ class Chore(StrEnum):
 
 
 class SystemName(StrEnum):
-    """What is compared."""
+    """The systems that can be compared."""
 
     BOREAL = "boreal"
     PAGES_STOPPED = "boreal-pages-stopped"
@@ -51,16 +51,16 @@ class SystemName(StrEnum):
 
 
 BASELINE = SystemName.QUORUM
-"""The peer: same promise (four of six copies durable at commit), so ratios are to it."""
+"""Ratios refer to this system, which has the same durability: four of six copies at commit."""
 
 
 BULK_SYSTEMS = (SystemName.BOREAL, SystemName.QUORUM, SystemName.ALONE)
-"""What chores are done on: not on parts of a system, which show what a commit costs."""
+"""The systems that run bulk tasks; the others exist only to break down the cost of a commit."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Cell:
-    """One load. Every system gets the same one."""
+    """A script and a client count."""
 
     script: Script
     clients: int
@@ -78,21 +78,21 @@ class Turn(NamedTuple):
     system: SystemName
 
 
-class Errand(NamedTuple):
-    """One chore on one system."""
+class BulkTurn(NamedTuple):
+    """One bulk task on one system."""
 
     round: int
     """From 1."""
-    chore: Chore
+    chore: BulkTask
     system: SystemName
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Plan:
-    """Scripts x clients x systems, and chores x systems, as often as there are rounds.
+    """Scripts x clients x systems, and bulk tasks x systems, for each round.
 
-    Invariant of `turns` and `errands`: the systems take turns within a cell, so what else the
-    machine does hits all alike; and each cell begins with the next system, so none is always first.
+    Invariant: systems alternate within each load or task, so background noise affects all alike,
+    and the starting system rotates, so none is always first.
     """
 
     scripts: tuple[Script, ...]
@@ -101,9 +101,9 @@ class Plan:
     scale: int
     seconds: int
     rounds: int = 1
-    chores: tuple[Chore, ...] = ()
+    chores: tuple[BulkTask, ...] = ()
     rows: int = 0
-    """That COPY brings; the other chores go by it."""
+    """The rows that COPY loads; the other tasks scale with it."""
 
     @property
     def cells(self) -> tuple[Cell, ...]:
@@ -116,16 +116,16 @@ class Plan:
 
     @property
     def bulk_systems(self) -> tuple[SystemName, ...]:
-        """Those that chores are done on; none without chores."""
+        """The systems that run bulk tasks; empty without tasks."""
         return tuple(name for name in self.systems if self.chores and name in BULK_SYSTEMS)
 
     def turns(self) -> Iterator[Turn]:
         """The loads, in order."""
         return (Turn(*turn) for turn in self._in_turn(self.cells, self.systems))
 
-    def errands(self) -> Iterator[Errand]:
-        """The chores, in order."""
-        return (Errand(*turn) for turn in self._in_turn(self.chores, self.bulk_systems))
+    def bulk_turns(self) -> Iterator[BulkTurn]:
+        """The bulk tasks, in order."""
+        return (BulkTurn(*turn) for turn in self._in_turn(self.chores, self.bulk_systems))
 
     def _in_turn(
         self, works: Sequence[_Work], systems: Sequence[SystemName]
@@ -139,7 +139,7 @@ class Plan:
     def estimate_s(self) -> float:
         """Roughly how long it takes, with set-up; on a loaded machine it is more."""
         one_load_s = self.seconds + 6
-        one_system_s = 8 + 5 * self.scale  # most of it until Boreal has stored all pages
+        one_system_s = 8 + 5 * self.scale  # mostly Boreal materializing the loaded pages
         loads = self.rounds * len(self.cells)
         chores = self.rounds * len(self.chores) * len(self.bulk_systems)
         return len(self.systems) * (

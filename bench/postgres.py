@@ -1,4 +1,4 @@
-"""One stock PostgreSQL server: the block the stock systems are built of."""
+"""One stock PostgreSQL server, from which the stock systems are built."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from boreal.waiting import wait_until
 from compute_node.engines.postgres.server.configuration import shared_buffers_mib
 
 SETTINGS: Mapping[str, str] = {
-    # These two as Boreal has them: what is compared is the storage.
+    # These two match Boreal's, so that only the storage differs.
     "shared_buffers": f"{shared_buffers_mib(psutil.virtual_memory().total)}MB",
     "ssl": "on",
     "fsync": "on",
@@ -31,8 +31,8 @@ SETTINGS: Mapping[str, str] = {
     "max_wal_senders": "20",  # a base backup takes two, and six are taken at a time
     "max_replication_slots": "10",
     "wal_keep_size": "1GB",  # six checkpoints at once, one for each base backup
-    # No checkpoint falls into a run: stock PostgreSQL then writes no full-page image at all, the
-    # most favourable case for it. (Boreal never needs one.)
+    # No checkpoint during a run, and so no full-page images: the best case for stock PostgreSQL.
+    # Boreal never needs them.
     "checkpoint_timeout": "1d",
     "max_wal_size": "64GB",
     "listen_addresses": "127.0.0.1",
@@ -44,7 +44,7 @@ _STATEMENT_MS = 60_000
 
 
 class PostgresServer:
-    """A data directory, which is the caller's to remove, and the postmaster that runs on it."""
+    """A postmaster and its data directory, which the caller removes."""
 
     def __init__(
         self, engine: PostgresBinaries, directory: Path, *, port: int, password: str
@@ -99,13 +99,13 @@ class PostgresServer:
             "--create-slot",
             f"--slot={name}",
             "--write-recovery-conf",
-            # Boreal's log is not encrypted within one machine either.
+            # Boreal's WAL is not encrypted within one machine either.
             f"--dbname=application_name={name} sslmode=disable",
             env=primary.target.environment(),
         )
 
     def start(self) -> None:
-        """Start and wait until it serves SQL. ProcessFailed with the log's end if it does not."""
+        """Start and wait until it serves SQL. ProcessFailed, with the server log's tail, if not."""
         settings = {
             **SETTINGS,
             "port": str(self.target.port),
@@ -116,7 +116,7 @@ class PostgresServer:
             command += ["-c", f"{name}={value}"]
         log = self._directory / "log"
         with log.open("ab") as output:
-            # A session of its own: Ctrl-C on the terminal is for the bench, which then stops us.
+            # In its own session: Ctrl-C must reach only the benchmark, which stops the server.
             self._process = subprocess.Popen(
                 command,
                 env=self._engine.environment(),
@@ -150,7 +150,7 @@ class PostgresServer:
         return query(self.target, sql)
 
     def stop(self) -> None:
-        """End it at once, children too: nobody needs the data any more."""
+        """Immediate shutdown: the data is discarded anyway."""
         if self._process is None:
             return
         for number in (signal.SIGQUIT, signal.SIGKILL):
@@ -182,7 +182,7 @@ def query(target: Target, sql: LiteralString) -> list[tuple[Any, ...]]:
 
 
 def is_encrypted(target: Target) -> bool:
-    """Whether its clients speak TLS. Boreal's `pg_stat_ssl` would not tell."""
+    """Whether clients use TLS. Boreal's `pg_stat_ssl` would not show it."""
     try:
         with psycopg.connect(target.dsn, connect_timeout=int(START_S)) as connection:
             return connection.pgconn.ssl_in_use

@@ -1,9 +1,8 @@
-"""`make readers`: how soon does a new reader answer, and what does it keep of the database?
+"""`make readers`: the time to add a reader, and its disk and memory footprint.
 
-On a filled database whose pages are stored one reader after the other is added by `boreal
-add-reader`. Timed is, from the start of that command, the first answer at the new instance's own
-port: a row by its key. Right afterwards is counted what the reader has on disk. At the end every
-instance is asked once more, and the memory of all of them is told.
+Readers are added one by one to a loaded, fully materialized database. The time runs from the start
+of `boreal add-reader` to the first primary-key lookup on the new instance's own port. Disk usage is
+measured right after that, and memory at the end.
 """
 
 from __future__ import annotations
@@ -22,8 +21,8 @@ from bench.harness import (
     dir_option,
     drain,
     fresh_cluster,
+    log,
     results_option,
-    say,
     write_result,
 )
 from bench.postgres import query
@@ -34,47 +33,47 @@ from boreal.local import cluster, process_tree
 from boreal.waiting import wait_until
 
 _SCALE_BYTES = 15.0 * 2**20
-"""Of pgbench's tables and indexes, for each unit of its scale."""
+"""The size of pgbench's tables and indexes per unit of scale."""
 _BOUND_S = 60.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Added:
+class AddedReader:
     """A reader that was added."""
 
     name: str
     answered_s: float
     """From the start of the command to the first answer."""
     local_bytes: int
-    """Its data directory on disk then."""
+    """The disk usage of its data directory at that time."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Measured:
-    """One run."""
+    """The result of a run."""
 
     settle_s: float | None
-    """From when the database was filled until its pages were stored; None: they were not in time.
-
-    While they are being stored it takes two to three times as long to add a reader."""
+    """From the end of the load until its pages were materialized; None on timeout. Adding a reader
+    takes two to three times as long before that.
+    """
     database_bytes: int
-    added: Sequence[Added]
+    added: Sequence[AddedReader]
     memory_bytes: dict[str, int]
-    """Of each instance: agent and PostgreSQL, what only they have (USS)."""
+    """The private memory (USS) of each instance: agent and PostgreSQL."""
 
 
 def measure(engine: PostgresBinaries, boreal: Boreal, *, scale: int, readers: int) -> Measured:
-    """Fill, then add so many readers."""
-    say(f"filling at scale {scale}")
+    """Load the database, then add the readers."""
+    log(f"loading at scale {scale}")
     load.fill(engine, boreal.target, scale, 300 + 60 * scale)
     drain(boreal)
-    say("waiting for the pages to be stored")
+    log("waiting for the pages to be materialized")
     settle_s = boreal.settle()
     ((size,),) = query(boreal.target, "select pg_database_size(current_database())")
     added = []
     for _ in range(readers):
         added.append(_add(boreal))
-        say(f"{added[-1].name} answered after {added[-1].answered_s:.2f} s")
+        log(f"{added[-1].name} answered after {added[-1].answered_s:.2f} s")
     config = cluster.load(boreal.directory)
     for name in config.instance_names:
         if not _answers(config.instance_dsn(name)):
@@ -87,7 +86,7 @@ def measure(engine: PostgresBinaries, boreal: Boreal, *, scale: int, readers: in
     )
 
 
-def _add(boreal: Boreal) -> Added:
+def _add(boreal: Boreal) -> AddedReader:
     before = set(cluster.load(boreal.directory).instance_names)
     began = time.monotonic()
     boreal.command("add-reader")
@@ -98,7 +97,7 @@ def _add(boreal: Boreal) -> Added:
         timeout_s=_BOUND_S,
         otherwise=lambda: ProcessFailed(f"{name} does not answer"),
     )
-    return Added(
+    return AddedReader(
         name=name,
         answered_s=time.monotonic() - began,
         local_bytes=_stored_bytes(boreal.directory / name / "pgdata"),
@@ -118,7 +117,7 @@ def _stored_bytes(directory: Path) -> int:
         try:
             found += 512 * file.lstat().st_blocks
         except FileNotFoundError:
-            continue  # one of PostgreSQL's that came and went
+            continue  # PostgreSQL deleted it meanwhile
     return found
 
 
@@ -138,7 +137,7 @@ def _memory_bytes(agent_pid: int) -> int:
 @dir_option
 @results_option
 def main(*, mb: int, readers: int, directory: Path, results: Path) -> None:
-    """Add readers to a database in a cluster of its own; writes a JSON file."""
+    """Add readers to a temporary cluster, and write a JSON file."""
     scale = max(1, round(mb * 2**20 / _SCALE_BYTES))
     with command_errors(), fresh_cluster(directory) as (engine, boreal, metadata):
         done = measure(engine, boreal, scale=scale, readers=readers)

@@ -1,4 +1,4 @@
-"""The tables for people and the JSON for programs."""
+"""The tables and the JSON file of pgbench measurements."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from bench.runner import Cost, Failure, Measurement, Outcome
 _Outcome = TypeVar("_Outcome", Measurement, Outcome)
 
 _NOISE_SHARE = 0.10
-"""Where other work took more than this part of the machine, the table says so."""
+"""The report warns if other work used more than this fraction of the machine."""
 
 
 def ratio(outcomes: Iterable[Outcome], measurement: Measurement) -> float | None:
@@ -35,8 +35,8 @@ def ratio(outcomes: Iterable[Outcome], measurement: Measurement) -> float | None
     return None
 
 
-def middle(outcomes: Iterable[Outcome]) -> list[Outcome]:
-    """Of the rounds of each load on each system the one with the median tps; failures have none."""
+def median_rounds(outcomes: Iterable[Outcome]) -> list[Outcome]:
+    """For each load and system, the round with the median tps; failures rank lowest."""
     rounds: dict[tuple[Cell, SystemName], list[Outcome]] = {}
     for outcome in outcomes:
         rounds.setdefault((outcome.cell, outcome.system), []).append(outcome)
@@ -48,7 +48,7 @@ def _tps(outcome: Outcome) -> float:
 
 
 def _ratio_text(outcomes: Sequence[Outcome], cell: Cell, system: SystemName) -> str:
-    """The median of the rounds' ratios, and from where to where they go."""
+    """The median and the range of the rounds' ratios."""
     rounds = [
         ratio(outcomes, one)
         for one in outcomes
@@ -64,7 +64,7 @@ def _ratio_text(outcomes: Sequence[Outcome], cell: Cell, system: SystemName) -> 
 
 
 def load_table(outcomes: Sequence[Outcome], titles: Mapping[SystemName, str]) -> Table:
-    """Throughput, latency and log volume: the middle round's, but ratios of all rounds."""
+    """Throughput, latency and WAL volume of the median round, with ratios from all rounds."""
     table = Table(title="pgbench, side by side", title_justify="left", expand=False)
     table.add_column("load", no_wrap=True)
     table.add_column("system", no_wrap=True)
@@ -72,7 +72,7 @@ def load_table(outcomes: Sequence[Outcome], titles: Mapping[SystemName, str]) ->
                     "ack p50", "ack p99", "backlog MiB", "drained s",
                     "WAL B/tx", "shipped B/tx", "CPU ms/tx", "other load"):  # fmt: skip
         table.add_column(heading, justify="right")
-    for cell, group in _by_cell(middle(outcomes), titles):
+    for cell, group in _by_cell(median_rounds(outcomes), titles):
         for outcome in group:
             label = str(cell) if outcome is group[0] else ""
             table.add_row(label, str(outcome.system), *_load_cells(outcomes, outcome))
@@ -82,7 +82,7 @@ def load_table(outcomes: Sequence[Outcome], titles: Mapping[SystemName, str]) ->
 
 def cpu_table(outcomes: Sequence[Outcome], titles: Mapping[SystemName, str]) -> Table:
     """CPU by kind of process."""
-    measured = [outcome for outcome in middle(outcomes) if isinstance(outcome, Measurement)]
+    measured = [outcome for outcome in median_rounds(outcomes) if isinstance(outcome, Measurement)]
     kinds = [kind for kind in Kind if any(kind in one.cost.cpu_s for one in measured)]
     table = Table(
         title="CPU milliseconds per transaction, by kind of process", title_justify="left"
@@ -105,7 +105,7 @@ def cpu_table(outcomes: Sequence[Outcome], titles: Mapping[SystemName, str]) -> 
 
 
 def line(outcome: Outcome) -> str:
-    """One outcome as it comes."""
+    """The progress line for one outcome."""
     where = f"{outcome.cell!s:<26} {outcome.system:<21}"
     if isinstance(outcome, Failure):
         return f"{where} failed: {outcome.reason}"
@@ -113,22 +113,22 @@ def line(outcome: Outcome) -> str:
 
 
 def notes(outcomes: Sequence[Outcome], titles: Mapping[SystemName, str]) -> list[str]:
-    """What a reader must know to read the tables right."""
+    """The notes below the tables."""
     lines = [f"{name}: {title}." for name, title in titles.items()]
     lines.append(
-        "shipped: log bytes sent to all copies together. CPU and log are counted until the system "
+        "shipped: WAL bytes sent to all copies together. CPU and WAL are counted until the system "
         "was idle again. other load: share of the machine's CPU used by anything else meanwhile. "
         "ack: ms of an append's ack at the load's end, by the fourth fastest of the six nodes. "
-        "backlog: log not indexed when the load ended, and the seconds until it was."
+        "backlog: WAL not indexed when the load ended, and the seconds until it was."
     )
-    lines += where_time_goes(outcomes, titles)
+    lines += cpu_breakdown(outcomes, titles)
     lines += noise([one.cost for one in outcomes if isinstance(one, Measurement)])
     for outcome in outcomes:
         where = f"{outcome.system}, {outcome.cell}"
         if isinstance(outcome, Failure):
             lines.append(f"FAILED {where}: {outcome.reason}")
             continue
-        lines += troubles(where, outcome.cost)
+        lines += anomalies(where, outcome.cost)
         if outcome.load.summary.failed:
             lines.append(f"{where}: {outcome.load.summary.failed} transactions failed")
     return lines
@@ -147,8 +147,8 @@ def noise(costs: Sequence[Cost]) -> list[str]:
     return [text]
 
 
-def troubles(where: str, cost: Cost) -> list[str]:
-    """A line for each thing that was not as it should be during a measurement."""
+def anomalies(where: str, cost: Cost) -> list[str]:
+    """A warning for each anomaly during a measurement."""
     lines, storage = [], cost.storage
     if storage is not None and cost.drain_s is None:
         lines.append(f"NOT DRAINED {where}: the index did not catch up")
@@ -158,15 +158,15 @@ def troubles(where: str, cost: Cost) -> list[str]:
             "end, because the index lagged"
         )
     if not cost.settled:
-        lines.append(f"unsettled {where}: work put off was still going on, and is not counted")
+        lines.append(f"unsettled {where}: deferred work was still running, and is not counted")
     return lines
 
 
-def where_time_goes(outcomes: Sequence[Outcome], titles: Mapping[SystemName, str]) -> list[str]:
-    """In words, for each load of Boreal's: what took the CPU, and what a commit waits for."""
+def cpu_breakdown(outcomes: Sequence[Outcome], titles: Mapping[SystemName, str]) -> list[str]:
+    """For each of Boreal's loads: the CPU breakdown, and what a commit waits for."""
     lines = []
     for cell, group in _by_cell(
-        [o for o in middle(outcomes) if isinstance(o, Measurement)], titles
+        [o for o in median_rounds(outcomes) if isinstance(o, Measurement)], titles
     ):
         whole = {one.system: one for one in group}
         for one in group:
@@ -175,22 +175,22 @@ def where_time_goes(outcomes: Sequence[Outcome], titles: Mapping[SystemName, str
             total = sum(one.cost.cpu_s.values()) or math.nan
             shares = sorted(one.cost.cpu_s.items(), key=lambda item: -item[1])
             text = ", ".join(f"{kind} {s / total:.0%}" for kind, s in shares if s > 0.005 * total)
-            told = (
+            text = (
                 f"{one.system}, {cell}: {one.per_transaction(1000 * total):.2f} ms of CPU for each "
                 f"transaction: {text}."
             )
             if one.cost.storage.ack_p50_ms is not None:
-                told += (
+                text += (
                     f" Of its p50 of {one.load.p50_ms:.2f} ms the fourth storage node's ack is "
                     f"{one.cost.storage.ack_p50_ms:.2f} ms."
                 )
-            lines.append(told)
+            lines.append(text)
         lines += _cost_of_pages(cell, whole) + _cost_of_endpoint(cell, whole)
     return lines
 
 
 def _cost_of_pages(cell: Cell, whole: Mapping[SystemName, Measurement]) -> list[str]:
-    """What indexing and background work cost, where both were measured."""
+    """The cost of indexing and background work, if both variants were measured."""
     full, bare = whole.get(SystemName.BOREAL), whole.get(SystemName.PAGES_STOPPED)
     if full is None or bare is None or not bare.load.summary.tps:
         return []
@@ -206,12 +206,12 @@ def _cost_of_pages(cell: Cell, whole: Mapping[SystemName, Measurement]) -> list[
 
 
 def _cost_of_endpoint(cell: Cell, whole: Mapping[SystemName, Measurement]) -> list[str]:
-    """What the writer endpoint costs, where clients also went past it."""
+    """The cost of the writer endpoint, if direct connections were measured too."""
     through, past = whole.get(SystemName.BOREAL), whole.get(SystemName.DIRECT)
     if through is None or past is None or not past.load.summary.tps:
         return []
     lost = 1 - through.load.summary.tps / past.load.summary.tps
-    # The mean: what pgbench logs of a transaction, and so its p50, is without the connecting.
+    # Use the mean: pgbench's transaction log, and so the p50, excludes connecting.
     text = (
         f"{cell}: the writer endpoint costs {lost:.1%} of the transactions; one takes "
         f"{through.load.summary.latency_mean_ms:.2f} ms through it and "
@@ -221,13 +221,13 @@ def _cost_of_endpoint(cell: Cell, whole: Mapping[SystemName, Measurement]) -> li
 
 
 def as_json(outcomes: Sequence[Outcome], metadata: Mapping[str, object]) -> str:
-    """Everything, for programs: `metadata` about the run, and its loads' `outcomes`."""
+    """The JSON document: the run's `metadata`, and the loads' `outcomes`."""
     records = [_record(outcomes, outcome) for outcome in outcomes]
     return json.dumps({**metadata, "outcomes": records}, indent=2, allow_nan=False) + "\n"
 
 
 def write_json(text: str, path: Path) -> None:
-    """Write the file in one piece, its directory too."""
+    """Write the file atomically, creating its directory."""
     path.parent.mkdir(parents=True, exist_ok=True)
     scratch = path.with_suffix(".part")
     scratch.write_text(text)

@@ -1,4 +1,4 @@
-"""One measurement after the other, and the waiting between them."""
+"""Runs a plan's measurements in sequence, each on an idle system."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from typing import LiteralString, TypeVar
 from bench import accounting, bulk, load
 from bench.accounting import Kind, Usages
 from bench.load import Load
-from bench.plan import Cell, Chore, Errand, Plan, SystemName, Turn
+from bench.plan import BulkTask, BulkTurn, Cell, Plan, SystemName, Turn
 from bench.postgres import is_encrypted, query
 from bench.systems import StorageState, System, await_indexed
 from boreal.engines.postgres.binaries import PostgresBinaries
@@ -19,7 +19,7 @@ from boreal.errors import BorealError
 from boreal.types import parse_lsn
 
 _IDLE_CORES = 0.25
-"""A system that uses less of a core than this has done its work: heartbeats are not nothing."""
+"""A system that uses less of a core counts as idle; heartbeats always use some."""
 _SETTLE_S = 30.0
 _SETTLE_STEP_S = 0.5
 _DRAIN_S = 120.0
@@ -37,24 +37,26 @@ _Result = TypeVar("_Result")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Cost:
-    """What some work took beyond its time. CPU and log are counted until the system was idle again,
-    so what was put off (replay on standbys, page ingest) is charged to the work that caused it.
+    """The resources that a piece of work used.
+
+    CPU and WAL are counted until the system is idle again, so deferred work (standby replay, page
+    indexing) is charged to its cause.
     """
 
     wal_bytes: int
     shipped_bytes: int | None
     cpu_s: Mapping[Kind, float]
     elsewhere_share: float
-    """Of the machine's CPU, used by anything else during the work: other programs, the kernel's own
-    threads, other guests on the host. What makes figures of a shared machine doubtful."""
+    """The fraction of the machine's CPU used by anything else meanwhile: other programs, kernel
+    threads, other guests on the host.
+    """
     settle_s: float
     settled: bool
-    """False if the system still worked when the wait for it to be idle was given up."""
+    """False if the system was still busy when the wait timed out."""
     storage: StorageState | None
-    """Right after the work; None where there is none."""
+    """Right after the work; None for stock PostgreSQL."""
     drain_s: float | None
-    """From the end of the work until every storage node had indexed its log; None if it never came
-    to that."""
+    """From the end of the work until every storage node had indexed its WAL; None on timeout."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -75,7 +77,7 @@ class Measurement:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Failure:
-    """A load that did not come to its end."""
+    """A load that failed."""
 
     round: int
     cell: Cell
@@ -84,44 +86,44 @@ class Failure:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Done:
-    """One chore on one system."""
+class BulkMeasurement:
+    """One bulk task on one system."""
 
     round: int
-    chore: Chore
+    chore: BulkTask
     system: SystemName
     took_s: float
     cost: Cost
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Undone:
-    """A chore that did not come to its end."""
+class BulkFailure:
+    """A bulk task that failed."""
 
     round: int
-    chore: Chore
+    chore: BulkTask
     system: SystemName
     reason: str
 
 
 Outcome = Measurement | Failure
-BulkOutcome = Done | Undone
+BulkOutcome = BulkMeasurement | BulkFailure
 Report = Callable[[str, float], None]
-"""Told what is being done and which part of it is done, 0 to 1."""
+"""Receives the current step and its progress, from 0 to 1."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Prepared:
-    """A system with tables in it."""
+    """A system after loading its tables."""
 
     fill_s: float
     settle_s: float | None
-    """From then until nothing put off was left."""
+    """From then until its deferred work was done."""
     settings: Mapping[str, str]
 
 
 class Runner:
-    """Drives systems that have been started through a plan: one works, the others are paused."""
+    """Runs a plan on started systems. One system works at a time; the others are paused."""
 
     def __init__(
         self,
@@ -137,11 +139,11 @@ class Runner:
         self._worker = bulk.Worker(plan.rows)
 
     def prepare(self, name: SystemName) -> Prepared:
-        """Make the tables of the loads, warm up, and leave the system paused."""
+        """Load the tables, warm up, and leave the system paused."""
         system = self._systems[name]
-        system.resume()  # it may be another one's cluster, which was left paused
+        system.resume()  # it may share a cluster that another system left paused
         took_s = self._fill(name, system) if self._plan.cells else 0.0
-        self._report(f"{name}: waiting until it has stored all that", 0)
+        self._report(f"{name}: waiting for deferred work", 0)
         settle_s = system.settle()
         settings = dict(query(system.target, _SETTINGS))
         settings["client_tls"] = "on" if is_encrypted(system.target) else "off"
@@ -149,8 +151,8 @@ class Runner:
         return Prepared(fill_s=took_s, settle_s=settle_s, settings=settings)
 
     def _fill(self, name: SystemName, system: System) -> float:
-        """How long the filling took."""
-        self._report(f"{name}: filling at scale {self._plan.scale}", 0)
+        """Load and warm up; return the seconds that loading took."""
+        self._report(f"{name}: loading at scale {self._plan.scale}", 0)
         began = time.monotonic()
         load.fill(self._engine, system.target, self._plan.scale, 60 + 30 * self._plan.scale)
         took_s = time.monotonic() - began
@@ -160,7 +162,7 @@ class Runner:
         return took_s
 
     def measurements(self) -> Iterator[Outcome]:
-        """Run the plan, on prepared systems. A load that fails is an outcome; the others go on."""
+        """Run the loads on prepared systems. A failure is yielded, and the rest continue."""
         for turn in self._plan.turns():
             system = self._systems[turn.system]
             try:
@@ -172,38 +174,38 @@ class Runner:
                 system.pause()
 
     def chores(self) -> Iterator[BulkOutcome]:
-        """Do the chores, on prepared systems. One that fails is an outcome; the others go on."""
-        for errand in self._plan.errands():
-            system = self._systems[errand.system]
+        """Run the bulk tasks on prepared systems. A failure is yielded, and the rest continue."""
+        for turn in self._plan.bulk_turns():
+            system = self._systems[turn.system]
             try:
                 system.resume()
-                yield self._do(errand)
+                yield self._do(turn)
             except BorealError as error:
-                yield Undone(**errand._asdict(), reason=error.message)
+                yield BulkFailure(**turn._asdict(), reason=error.message)
             finally:
                 system.pause()
 
     def _measure(self, turn: Turn) -> Measurement:
         _, cell, name = turn
         system = self._systems[name]
-        _tidy(system)
-        done, cost = self._watch(system, f"{name}: {cell}", lambda: self._load(cell, name))
+        _vacuum(system)
+        done, cost = self._with_cost(system, f"{name}: {cell}", lambda: self._load(cell, name))
         return Measurement(**turn._asdict(), load=done, cost=cost)
 
-    def _do(self, errand: Errand) -> Done:
-        _, chore, name = errand
+    def _do(self, turn: BulkTurn) -> BulkMeasurement:
+        _, chore, name = turn
         target = self._systems[name].target
         self._report(f"{name}: {chore}", 0)
         bulk.prepare(target, chore)
-        took_s, cost = self._watch(
+        took_s, cost = self._with_cost(
             self._systems[name], f"{name}: {chore}", lambda: self._worker.do(target, chore)
         )
-        return Done(**errand._asdict(), took_s=took_s, cost=cost)
+        return BulkMeasurement(**turn._asdict(), took_s=took_s, cost=cost)
 
-    def _watch(
+    def _with_cost(
         self, system: System, what: str, work: Callable[[], _Result]
     ) -> tuple[_Result, Cost]:
-        """Do the work on an idle system; what it came to, and what it cost."""
+        """Run the work on an idle system, and return its result and cost."""
         self._settle(system)
         wal_before, shipped_before = _log_position(system), system.shipped_bytes()
         before, busy_before_s = _usages(system), accounting.machine_busy_s()
@@ -241,7 +243,7 @@ class Runner:
         return load.run(self._engine, self._systems[name].target, cell, self._plan.seconds, tick)
 
     def _settle(self, system: System) -> tuple[float, bool]:
-        """Wait until the system idles; how long that took, and whether it came to it."""
+        """Wait until the system is idle; return the seconds waited, and whether it is."""
         began = time.monotonic()
         before = _usages(system)
         while (waited_s := time.monotonic() - began) < _SETTLE_S:
@@ -253,8 +255,8 @@ class Runner:
         return waited_s, False
 
 
-def _tidy(system: System) -> None:
-    # What pgbench does itself before a load, done here so that it is not counted as part of it.
+def _vacuum(system: System) -> None:
+    # pgbench's own preparation, done here to keep it out of the measurement.
     query(system.target, "VACUUM pgbench_branches")
     query(system.target, "VACUUM pgbench_tellers")
     query(system.target, "TRUNCATE pgbench_history")

@@ -1,13 +1,12 @@
-"""`make soak MINUTES=30`: does a cluster under steady load keep its size, its memory and its word?
+"""`make soak MINUTES=30`: checks that disk and memory usage stay flat under steady load.
 
-pgbench (TPC-B) runs again and again; each run begins, as pgbench does, by emptying its history
-table, so the data stay as large as they are and whatever else grows, grows because something is not
-given back. Every few seconds is sampled what each storage node takes on disk (allocated blocks, by
-directory), what memory each process has, how far the index is behind, and what pgbench says.
+pgbench (TPC-B) runs repeatedly, and each run truncates its history table. So the data size is
+constant, and any growth is a leak. Every few seconds the soak samples each storage node's allocated
+blocks, each process's memory, the index backlog and pgbench's progress.
 
-Judged is what comes after the warm-up (the first third): each node's size stays within ±20 % of its
-mean, and no transaction failed. Memory is told as growth per hour: of anonymous memory, since what
-is mapped from files is the kernel's to take back.
+It passes if no transaction fails and, after the first third, each node's size stays within 20 % of
+its mean. Memory is reported as hourly growth of anonymous memory, since the kernel can reclaim file
+mappings.
 """
 
 from __future__ import annotations
@@ -30,8 +29,8 @@ from bench.harness import (
     command_errors,
     dir_option,
     fresh_cluster,
+    log,
     results_option,
-    say,
     write_result,
 )
 from bench.systems import Boreal
@@ -39,9 +38,9 @@ from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.errors import BorealError
 
 FLATNESS = 0.20
-"""How far a node's size may be from its mean, as a part of it."""
-KEPT = 90
-"""Samples that go into the file."""
+"""The allowed deviation of a node's size from its mean, as a fraction."""
+MAX_SAMPLES = 90
+"""The number of samples written to the JSON file."""
 _GRACE_S = 60.0
 _PROGRESS = re.compile(
     r"^progress: (?P<epoch_s>[\d.]+) s, (?P<tps>[\d.]+) tps, lat (?P<latency_ms>[\d.]+|NaN) ms"
@@ -53,16 +52,16 @@ _T = TypeVar("_T")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Plan:
-    """One soak."""
+    """The parameters of a soak."""
 
     minutes: float
     run_s: int
-    """Of each pgbench."""
+    """The duration of each pgbench run."""
     sample_s: float
     clients: int
     scale: int
     bundle_s: float | None = None
-    """How often a bundle is asked for, besides those the compute node takes by itself."""
+    """The interval of extra bundles, besides those that the writer takes by itself."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -79,11 +78,11 @@ class Sample:
     backlog_bytes: int | None
 
     def node_bytes(self, node: str) -> int:
-        """All that a node takes."""
+        """A node's total disk usage."""
         return sum(self.disk_bytes[node].values())
 
     def record(self) -> dict[str, object]:
-        """What is worth keeping of it."""
+        """The sample as it is written to the JSON file."""
         return {
             "at_s": round(self.at_s, 1),
             "disk_mib": {node: self.node_bytes(node) >> 20 for node in self.disk_bytes},
@@ -112,14 +111,14 @@ class Flatness:
     mean_bytes: float
     lowest: float
     highest: float
-    """As parts of the mean: 0.9, 1.1."""
+    """`lowest` and `highest` are fractions of the mean, such as 0.9 and 1.1."""
     holds: bool
-    """Whether that is flat."""
+    """Whether both are within the allowed deviation."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Verdict:
-    """What the samples amount to."""
+    """The evaluation of a soak."""
 
     flatness: Mapping[str, Flatness]
     """By node."""
@@ -136,11 +135,11 @@ class Verdict:
         return not self.errors and all(each.holds for each in self.flatness.values())
 
 
-# --- judging: pure -------------------------------------------------------------------------------
+# --- evaluation: pure -----------------------------------------------------------------------------
 
 
-def thinned(items: Sequence[_T], most: int = KEPT) -> Sequence[_T]:
-    """At most `most` of them, evenly spread, the last one among them."""
+def downsample(items: Sequence[_T], most: int = MAX_SAMPLES) -> Sequence[_T]:
+    """At most `most` evenly spaced items, including the last."""
     step = -(-len(items) // most) or 1
     return items[::-1][::step][::-1]
 
@@ -151,7 +150,7 @@ def judge(
     errors: Sequence[str],
     flatness: float = FLATNESS,
 ) -> Verdict:
-    """What at least three samples say after their first third; what is flat, `flatness` says."""
+    """Evaluate three or more samples, without their first third. `flatness`: see FLATNESS."""
     warm = samples[len(samples) // 3 :]
     nodes = sorted(warm[0].disk_bytes)
     processes = sorted(set(warm[0].anonymous_bytes) & set(warm[-1].anonymous_bytes))
@@ -192,7 +191,7 @@ def _flatness(sizes: Sequence[int], allowed: float) -> Flatness:
 
 
 def slope(points: Sequence[tuple[float, float]]) -> float:
-    """The least-squares line's rise for each unit; 0 where there is no line."""
+    """The least-squares slope; 0 if it is undefined."""
     count = len(points)
     mean_x = sum(x for x, _ in points) / max(1, count)
     mean_y = sum(y for _, y in points) / max(1, count)
@@ -201,7 +200,7 @@ def slope(points: Sequence[tuple[float, float]]) -> float:
 
 
 def parse_progress(lines: Iterable[str], began_epoch_s: float) -> list[Throughput]:
-    """Read what pgbench says with --progress and --progress-timestamp."""
+    """Parse the output of pgbench's --progress with --progress-timestamp."""
     found = []
     for line in lines:
         match = _PROGRESS.match(line)
@@ -219,7 +218,7 @@ def parse_progress(lines: Iterable[str], began_epoch_s: float) -> list[Throughpu
 
 
 def summary(verdict: Verdict) -> list[str]:
-    """For people."""
+    """The verdict as lines of text."""
     mib = 2**20
     lines = [f"{verdict.tps_mean:,.0f} transactions a second"]
     for node, flat in verdict.flatness.items():
@@ -243,7 +242,7 @@ def summary(verdict: Verdict) -> list[str]:
 
 
 def disk_bytes(directory: Path) -> dict[str, dict[str, int]]:
-    """What each storage node of a cluster takes: log, bundles, and each part of pages."""
+    """Each storage node's disk usage, by directory: WAL, bundles, and the parts of pages."""
     found: dict[str, dict[str, int]] = {}
     for node in sorted(path for path in directory.iterdir() if _NODE.fullmatch(path.name)):
         parts = found[node.name] = dict[str, int]()
@@ -251,7 +250,7 @@ def disk_bytes(directory: Path) -> dict[str, dict[str, int]]:
             try:
                 found_here = file.stat()
             except FileNotFoundError:
-                continue  # a segment that was dropped under the walk
+                continue  # garbage-collected meanwhile
             if stat.S_ISREG(found_here.st_mode):
                 below = file.relative_to(node / "volumes").parts[1:-1]
                 part = "/".join(below[: 2 if below[:1] == ("pages",) else 1]) or "state"
@@ -313,22 +312,22 @@ def take_sample(boreal: Boreal, began: float) -> Sample:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Soaked:
-    """What a soak gathered."""
+class SoakData:
+    """The samples and errors of a soak."""
 
     samples: list[Sample]
     throughput: list[Throughput]
     errors: list[str]
 
 
-def soak(engine: PostgresBinaries, boreal: Boreal, plan: Plan) -> Soaked:
-    """Run pgbench until the time is over, however often that is, and sample meanwhile."""
-    say(f"filling at scale {plan.scale}")
+def soak(engine: PostgresBinaries, boreal: Boreal, plan: Plan) -> SoakData:
+    """Repeat pgbench until the time is over, sampling meanwhile."""
+    log(f"loading at scale {plan.scale}")
     load.fill(engine, boreal.target, plan.scale, 120 + 60 * plan.scale)
-    # Else the filling's pages would be stored one by one in the first half hour.
-    say("waiting for the pages to be stored")
+    # Otherwise materializing the loaded pages would continue through the first half hour.
+    log("waiting for the pages to be materialized")
     boreal.settle()
-    found = Soaked(samples=[], throughput=[], errors=[])
+    found = SoakData(samples=[], throughput=[], errors=[])
     began, began_epoch_s = time.monotonic(), time.time()
     sample_due_s, bundle_due_s = 0.0, plan.bundle_s
 
@@ -356,7 +355,7 @@ def soak(engine: PostgresBinaries, boreal: Boreal, plan: Plan) -> Soaked:
             break
         sizes = [sample.node_bytes(node) / 2**20 for sample in found.samples[-1:]
                  for node in sample.disk_bytes]  # fmt: skip
-        say(
+        log(
             f"{(time.monotonic() - began) / 60:.1f} min: "
             f"{sum(each.tps for each in fresh) / max(1, len(fresh)):,.0f} tps, "
             f"{min(sizes, default=0):,.0f} to {max(sizes, default=0):,.0f} MiB a node"
@@ -368,7 +367,7 @@ def soak(engine: PostgresBinaries, boreal: Boreal, plan: Plan) -> Soaked:
 def _pgbench(
     engine: PostgresBinaries, boreal: Boreal, plan: Plan, seconds: int, on_tick: Callable[[], None]
 ) -> tuple[int, list[str]]:
-    """One run of TPC-B, history emptied first; its exit code and what it said."""
+    """Run TPC-B once, and return its exit code and output."""
     command = [
         str(engine.tool("pgbench")),
         "--builtin=tpcb-like",
@@ -382,9 +381,9 @@ def _pgbench(
     environment = engine.environment(boreal.target.environment())
     deadline = time.monotonic() + seconds + _GRACE_S
     with (
-        output.open("wb") as log,
+        output.open("wb") as file,
         subprocess.Popen(
-            command, env=environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log
+            command, env=environment, stdin=subprocess.DEVNULL, stdout=file, stderr=file
         ) as process,
     ):
         try:
@@ -402,16 +401,18 @@ def _pgbench(
 
 @click.command(context_settings={"show_default": True})
 @click.option("--minutes", default=30.0, type=click.FloatRange(0.2), help="How long in all.")
-@click.option("--run-seconds", default=300, type=click.IntRange(5), help="Of each pgbench.")
+@click.option(
+    "--run-seconds", default=300, type=click.IntRange(5), help="Duration of each pgbench run."
+)
 @click.option("--sample-seconds", default=5.0, type=click.FloatRange(0.5))
 @click.option("--clients", default=8, type=click.IntRange(1, 80))
 @click.option("--scale", default=20, type=click.IntRange(1, 1000))
 @click.option("--retain-log-mib", type=click.IntRange(1), help="As `boreal up` takes it.")
-@click.option("--history-size", help="The same.")
+@click.option("--history-size", help="As `boreal up` takes it.")
 @click.option(
     "--bundle-seconds",
     type=click.FloatRange(0.5),
-    help="Take bundles this often: log is kept from the oldest of three on.",
+    help="Take bundles this often; WAL is kept from the oldest of the last three.",
 )
 @click.option(
     "--flatness",
@@ -435,7 +436,7 @@ def main(
     directory: Path,
     results: Path,
 ) -> None:
-    """Soak a cluster of its own; writes a JSON file. Fails unless its size is flat and no error."""
+    """Soak a temporary cluster, and write a JSON file. Fails on growth or on any error."""
     plan = Plan(
         minutes=minutes,
         run_s=run_seconds,
@@ -456,8 +457,8 @@ def main(
             "holds": verdict.holds,
             "verdict": asdict(verdict),
             "errors": found.errors,
-            "samples": [sample.record() for sample in thinned(found.samples)],
-            "throughput": [asdict(line) for line in thinned(found.throughput)],
+            "samples": [sample.record() for sample in downsample(found.samples)],
+            "throughput": [asdict(line) for line in downsample(found.throughput)],
         }
         path = write_result(results, "soak", content)
     for line in summary(verdict):

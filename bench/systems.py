@@ -1,6 +1,4 @@
-"""The systems compared. Each is started fresh in a directory of its own and can say where SQL is
-served, which processes it consists of, how much log it has shipped, and how far storage is.
-"""
+"""The systems under test: Boreal, a stock PostgreSQL quorum, and stock PostgreSQL alone."""
 
 from __future__ import annotations
 
@@ -46,31 +44,25 @@ _STANDBYS = ("s1", "s2", "s3", "s4", "s5", "s6")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StorageState:
-    """What Boreal's status tells of its storage nodes at one moment.
-
-    They report every half second: a backlog is that much older than it looks.
-    """
+    """The storage nodes' state according to `boreal status`; up to half a second old."""
 
     backlog_bytes: int
-    """Log that the node furthest behind holds and has not indexed."""
+    """The largest amount of unindexed WAL on any node."""
     ack_p50_ms: float | None
     ack_p99_ms: float | None
-    """Of appends in the last seconds, by the fourth fastest of the six: what commits wait for. None
-    without any."""
+    """Recent append latency of the fourth fastest node, which commits wait for; None if idle."""
     ack_p99_worst_ms: float | None
-    """By the slowest of the six."""
+    """That of the slowest node."""
     ack_delay_ms: float
-    """How long acks are held back because the index lags: back-pressure."""
+    """Back-pressure: the delay that nodes add to acknowledgements because their index lags."""
 
 
 class System(Protocol):
-    """Something that serves SQL. `stop` undoes `start`, also one that failed half-way, and may be
-    called twice.
-    """
+    """A SQL server under test. `stop` is idempotent, and also cleans up a failed `start`."""
 
     @property
     def title(self) -> str:
-        """What it is, for the reader of the report."""
+        """Its description in the report."""
 
     @property
     def target(self) -> Target:
@@ -86,26 +78,26 @@ class System(Protocol):
         """Use no CPU until `resume`: it is another system's turn."""
 
     def resume(self) -> None:
-        """Go on, and return when everything is as it was before the pause."""
+        """Continue, and return once it is fully operational."""
 
     def trees(self) -> Sequence[Tree]:
         """Its processes."""
 
     def shipped_bytes(self) -> int | None:
-        """Log bytes sent to all copies together since some fixed moment; None if it ships none."""
+        """A counter of the WAL bytes sent to all copies; None if it does not replicate."""
 
     def storage_state(self) -> StorageState | None:
-        """How far storage is; None if there is none."""
+        """The storage nodes' state; None if it has none."""
 
     def settle(self) -> float | None:
-        """Wait until it has done all that it put off; how long that took. None: it was given up."""
+        """Wait for all deferred work; return the seconds waited, or None on timeout."""
 
     def under_load(self) -> AbstractContextManager[None]:
-        """What is special about it while a load runs."""
+        """A context that is held while a load runs."""
 
 
 class _Stock:
-    """What stock PostgreSQL needs not do for the bench: an idle one uses no CPU anyway."""
+    """No-op hooks for stock PostgreSQL, which uses no CPU when idle."""
 
     def pause(self) -> None:
         return
@@ -124,7 +116,7 @@ class _Stock:
 
 
 class StockAlone(_Stock):
-    """One PostgreSQL that fsyncs its own log: what a commit costs with one copy."""
+    """One PostgreSQL with fsync: the cost of a commit with a single copy."""
 
     title = "stock PostgreSQL alone, fsync"
 
@@ -154,7 +146,7 @@ class StockAlone(_Stock):
 
 
 class StockQuorum(_Stock):
-    """PostgreSQL's own way to Boreal's promise: six fsyncing standbys, any four for a commit."""
+    """Stock PostgreSQL with Boreal's durability: six fsyncing standbys, any four for a commit."""
 
     title = "stock PostgreSQL, ANY 4 of 6 fsyncing standbys"
 
@@ -173,7 +165,7 @@ class StockQuorum(_Stock):
         return self._primary.target
 
     def start(self) -> None:
-        """Ends only when all six stream and every commit waits for four of them."""
+        """Returns once all six stream, and commits wait for four of them."""
         self._primary.create()
         self._primary.start()
         with ThreadPoolExecutor(len(_STANDBYS)) as pool:
@@ -220,11 +212,10 @@ class StockQuorum(_Stock):
 
 
 class Boreal:
-    """A local Boreal cluster, started and asked through the `boreal` command as a user would.
+    """A local Boreal cluster, managed through the `boreal` command.
 
-    With `pages_stopped` the page processes of all storage nodes are frozen while a load runs: what
-    is left is the way of a commit. Next to the whole it shows what indexing and background work
-    cost.
+    With `pages_stopped`, the storage nodes' page processes are frozen during each load. That leaves
+    only the commit path, and shows by comparison what indexing and background work cost.
     """
 
     def __init__(
@@ -234,7 +225,7 @@ class Boreal:
         pages_stopped: bool = False,
         options: Sequence[str] = (),
     ) -> None:
-        """`options` are further ones for `boreal up`."""
+        """`options` are passed to `boreal up`."""
         self._directory = directory
         self._options = options
         self._pages_stopped = pages_stopped
@@ -245,7 +236,7 @@ class Boreal:
 
     @property
     def directory(self) -> Path:
-        """Where all its data are."""
+        """The cluster's data directory."""
         return self._directory
 
     @property
@@ -270,18 +261,18 @@ class Boreal:
 
     @property
     def direct_target(self) -> Target:
-        """The writer's own port, past the endpoint."""
+        """The writer's own port, bypassing the endpoint."""
         if self._direct_target is None:
             raise Internal("asked where Boreal serves SQL before it was started")
         return self._direct_target
 
     def stop(self) -> None:
         if self._processes.names():
-            self._unfreeze()  # a compute node that stops wants its storage nodes
+            self._unfreeze()  # a clean shutdown needs the storage nodes
             self.command("down")
 
     def pause(self) -> None:
-        # Heartbeats are some percent of a core, which the others would have to do without.
+        # Heartbeats use a few percent of a core, which would disturb the other systems.
         for name in self._alive():
             self._processes.pause(name)
 
@@ -290,7 +281,7 @@ class Boreal:
         wait_until(
             self._ships_to_all,
             timeout_s=START_S,
-            otherwise=lambda: ProcessFailed("Boreal did not find together again after a pause"),
+            otherwise=lambda: ProcessFailed("Boreal did not reconnect after a pause"),
             poll_s=0.2,
         )
 
@@ -307,7 +298,7 @@ class Boreal:
         return len(links) == SIX_WAY.copies and set(links) == {"streaming"}
 
     def pids(self) -> dict[str, int]:
-        """Of the processes that are alive, by name; those below them not."""
+        """The pids of the live top-level processes, by name."""
         found = {name: self._processes.status(name).pid for name in self._processes.names()}
         return {name: pid for name, pid in found.items() if pid is not None}
 
@@ -323,14 +314,14 @@ class Boreal:
         return shipped
 
     def storage_state(self) -> StorageState | None:
-        # Not by the command: to start Python costs more than what is to be measured.
+        # In-process: starting the command would disturb the measurement.
         found = status.to_json(asyncio.run(status.gather(cluster.load(self._directory))))
         return read_storage_state(found)
 
     def unsettled_layers(self) -> int | None:
-        """Layers of the page index, at the node that has most, whose pages wait to be stored.
+        """The most index layers that await materialization on any node.
 
-        None if a node, or the control plane, does not answer.
+        None if a node or the control plane does not answer.
         """
         config = cluster.load(self._directory)
         found = asyncio.run(status.gather(config)).cluster
@@ -342,7 +333,7 @@ class Boreal:
             return None
 
     def settle(self) -> float | None:
-        """Wait until every storage node has stored the pages that loads left."""
+        """Wait until every storage node has materialized the pages of earlier loads."""
         began = time.monotonic()
         while (waited_s := time.monotonic() - began) < _SETTLE_S:
             if self.unsettled_layers() == 0:
@@ -351,14 +342,14 @@ class Boreal:
         return None
 
     def restart_by_tcp(self, name: str) -> None:
-        """Start an instance cold, and have it reach storage as from another machine: with TLS."""
+        """Restart an instance cold, connected to storage over TCP and TLS."""
         (self._directory / name / CACHE_RECORD).unlink(missing_ok=True)
         words = command_line(cluster.load(self._directory), name)
         self._processes.restart(name, ("env", f"{via.VARIABLE}=localhost", *words))
         self.command("wait")
 
     def take_bundle(self) -> None:
-        """Have the writer take a bundle, if the moment allows it."""
+        """Ask the writer for a bundle; it may decline for now."""
         with suppress(NotNow):
             asyncio.run(_take_bundle(cluster.load(self._directory)))
 
@@ -384,7 +375,7 @@ class Boreal:
                 process_tree.send(process, signal.SIGCONT)
 
     def writer(self) -> Any:
-        """The writer's line of the status."""
+        """The writer's entry in the status."""
         found = self._status()
         return next(row for row in found["compute"] if row["name"] == found["writer"])
 
@@ -392,7 +383,7 @@ class Boreal:
         return json.loads(self.command("status", "--json"))
 
     def command(self, verb: str, *arguments: str) -> str:
-        """Run one `boreal` command on it; what that printed. ProcessFailed if it fails."""
+        """Run a `boreal` verb on the cluster, and return its output. ProcessFailed."""
         return command.boreal(self._directory, verb, *arguments)
 
 
@@ -428,7 +419,7 @@ async def _most_unsettled(found: control_pb2.ClusterStatus, identity: Identity |
 
 
 def read_storage_state(found: Any) -> StorageState | None:
-    """Read what `boreal status --json` prints; None if the control plane does not answer. Pure."""
+    """Extract it from `boreal status --json`; None if the control plane is down. Pure."""
     lags = [node["indexed_lag_bytes"] for node in found["storage"]]
     if None in lags:
         return None
@@ -439,14 +430,14 @@ def read_storage_state(found: Any) -> StorageState | None:
     )
     return StorageState(
         backlog_bytes=max(lags),
-        ack_p50_ms=_by_the_quorum(p50s),
-        ack_p99_ms=_by_the_quorum(p99s),
+        ack_p50_ms=_quorum_latency(p50s),
+        ack_p99_ms=_quorum_latency(p99s),
         ack_p99_worst_ms=p99s[-1] if p99s else None,
         ack_delay_ms=max(node.get("ack_delay_us") or 0 for node in found["storage"]) / 1000,
     )
 
 
-def _by_the_quorum(ascending: Sequence[float]) -> float | None:
+def _quorum_latency(ascending: Sequence[float]) -> float | None:
     return ascending[SIX_WAY.write - 1] if len(ascending) >= SIX_WAY.write else None
 
 

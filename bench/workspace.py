@@ -1,4 +1,4 @@
-"""The directory all data of a run are in, and the end of everything in it."""
+"""A run's temporary directory, and the clean-up of processes left in it."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from boreal.errors import BadUsage
 from boreal.local import process_tree
 
 _IN_MEMORY = ("tmpfs", "ramfs")
-_PATIENCE_S = 10.0
+_TIMEOUT_S = 10.0
 
 
 def filesystem(path: Path) -> str:
@@ -37,9 +37,9 @@ def require_disk(path: Path) -> None:
 
 @contextlib.contextmanager
 def make_workspace(parent: Path) -> Iterator[Path]:
-    """A fresh directory; afterwards neither it nor any process that works in it exists."""
+    """A temporary directory; afterwards it is deleted, and processes running in it are killed."""
     workspace = Path(tempfile.mkdtemp(prefix="boreal-bench-", dir=parent.resolve()))
-    workspace.chmod(0o711)  # the account PostgreSQL runs as has to get through
+    workspace.chmod(0o711)  # PostgreSQL's account must traverse it
     try:
         yield workspace
     finally:
@@ -48,13 +48,12 @@ def make_workspace(parent: Path) -> Iterator[Path]:
 
 
 def _end_processes_in(directory: Path) -> None:
-    # The systems have been stopped. This is for what an interrupted set-up leaves: initdb's
-    # children do not end with initdb, and are not ours to wait for.
+    # The systems are stopped by now, but an interrupted initdb leaves its children running.
     left = [process for process in psutil.process_iter() if _works_in(process, directory)]
     for number in (signal.SIGTERM, signal.SIGKILL):
         for process in left:
             process_tree.send(process, number)
-        _, left = psutil.wait_procs(left, timeout=_PATIENCE_S)
+        _, left = psutil.wait_procs(left, timeout=_TIMEOUT_S)
 
 
 def _works_in(process: psutil.Process, directory: Path) -> bool:

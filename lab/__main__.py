@@ -1,4 +1,4 @@
-"""`boreal experiment`: run experiments, list and show those that come with Boreal, check files."""
+"""`boreal experiment`: run, list, show and check experiments."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ _COMMAND = "boreal experiment"
 
 @click.group(cls=Verbs, context_settings={"help_option_names": ["-h", "--help"]})
 def main() -> None:
-    """Experiments: do something to a cluster under load, and see what holds.
+    """Fault-injection experiments: run workloads and faults on a cluster, and check the outcome.
 
     Each is a YAML file. Try `boreal experiment list`, then `boreal experiment run writer-killed`.
     """
@@ -53,21 +53,21 @@ def _seeds(_context: click.Context, _option: click.Parameter, text: str) -> list
     show_default=True,
     metavar="N|FIRST-LAST,...",
     callback=_seeds,
-    help="Several follow each other on one cluster, up to the first that fails.",
+    help="Several seeds run in sequence on one cluster, until one fails.",
 )
 @click.option(
     "--report",
     type=click.Path(path_type=Path, dir_okay=False),
-    help="Where the page goes; the result as JSON and the history go beside it.  "
+    help="The HTML report's path; the JSON result and the history go next to it.  "
     f"[default: {_RESULTS}/NAME-SEED.html]",
 )
 @deployment_options
 def run(
     names: tuple[str, ...], seeds: list[int], report: Path | None, options: DeploymentOptions
 ) -> None:
-    """Run experiments one after the other. Succeeds only if all expectations of all hold.
+    """Run experiments in sequence. Succeeds only if every expectation passes.
 
-    The same seed makes the same choices: who is hit, and what clients ask.
+    The seed determines the faults' targets and the clients' operations.
     """
     if report and len(names) * len(seeds) > 1:
         raise BadUsage("--report names one file, for one experiment; leave it out for several")
@@ -77,13 +77,13 @@ def run(
     (report.parent if report else _RESULTS).mkdir(parents=True, exist_ok=True)
     display = Display(Console())
     for left in cluster_fixture.undo_leftovers():
-        display.log(f"removed {left}, which an experiment that was killed had left")
+        display.log(f"removed {left}, left by a killed experiment")
     outcomes = Counter[VerdictStatus]()
     for experiment, name in zip(experiments, names, strict=True):
         display.log(f"{experiment.name}: {experiment.description}")
         with options.deployment(experiment, display) as deployment:
             for seed in seeds:
-                command = f"{_COMMAND} run {shlex.quote(name)} --seed {seed}{options.words}"
+                command = f"{_COMMAND} run {shlex.quote(name)} --seed {seed}{options.arguments}"
                 result = runner.run(experiment, seed, deployment, display, command)
                 display.verdicts(result)
                 page = report or _RESULTS / f"{experiment.name}-{seed}.html"
@@ -103,7 +103,7 @@ def run(
 @main.command("list")
 @click.option("--against", type=AGAINST, default="local", help="Only those that can be run there.")
 def list_(against: str) -> None:
-    """List the experiments that come with Boreal."""
+    """List the built-in experiments."""
     for each in map(builtin_experiments.read, builtin_experiments.names()):
         if against == "local" or not containers.unsupported(each):
             click.echo(f"{each.name:<28}{each.description}")
@@ -112,14 +112,14 @@ def list_(against: str) -> None:
 @main.command()
 @click.argument("name")
 def show(name: str) -> None:
-    """Print one of them, to begin a file of your own with."""
+    """Print a built-in experiment, as a template for your own."""
     click.echo(builtin_experiments.text(name), nl=False)
 
 
 @main.command()
 @click.argument("files", nargs=-1, required=True, metavar="FILE|NAME...")
 def check(files: tuple[str, ...]) -> None:
-    """Say whether files can be run, and on which line they are wrong. Nothing is started."""
+    """Validate experiment files without starting anything. Errors name the line."""
     wrong = 0
     for name in files:
         try:
@@ -141,18 +141,18 @@ def check(files: tuple[str, ...]) -> None:
 @main.command()
 @deployment_options
 def undo(options: DeploymentOptions) -> None:
-    """Undo what an experiment left that was killed itself. The next `run` does it, too.
+    """Clean up after a killed run: undo its faults and delete its temporary clusters.
 
-    Clusters that it had made are deleted.
+    The next `run` does this too.
     """
     done = [f"removed {path}" for path in cluster_fixture.undo_leftovers()]
-    if there := options.there:
-        done += [f"{name} is at work again" for name in cluster_fixture.undo(there)]
+    if existing := options.existing:
+        done += [f"{name} is restored" for name in cluster_fixture.undo(existing)]
     click.echo("\n".join(done) or "there was nothing to undo")
 
 
 if __name__ == "__main__":
     for number in (signal.SIGTERM, signal.SIGHUP):
-        if signal.getsignal(number) is signal.SIG_DFL:  # nohup ignores one
-            signal.signal(number, signal.default_int_handler)  # as Ctrl-C: all is undone
+        if signal.getsignal(number) is signal.SIG_DFL:  # nohup ignores SIGHUP
+            signal.signal(number, signal.default_int_handler)  # clean up as after Ctrl-C
     main(prog_name=_COMMAND)

@@ -1,4 +1,4 @@
-"""What stays of a run: the report, and beside it the result as JSON and the history."""
+"""The files of a run: HTML report, JSON result and history."""
 
 from __future__ import annotations
 
@@ -11,9 +11,9 @@ from lab.result import Result, VerdictStatus
 
 
 def save(result: Result, page: Path, logs: Path) -> dict[str, Path]:
-    """Write the three files, and copy the `logs` of a run that did not pass; what is where."""
+    """Write the three files, and copy `logs` unless the run passed. Returns the paths by label."""
     history, document = page.with_suffix(".history.jsonl"), page.with_suffix(".json")
-    # The history first: should the others fail, it has all that they are made of.
+    # The history first: it is the most useful one if rendering fails.
     with history.open("w") as file:
         file.writelines(to_lines(result.operations))
     document.write_text(as_json(result) + "\n")

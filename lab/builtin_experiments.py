@@ -1,4 +1,4 @@
-"""Where experiments are: files of one's own, and those that come with Boreal."""
+"""Loads an experiment from a file, or a built-in one by name."""
 
 from __future__ import annotations
 
@@ -17,19 +17,19 @@ _MAX_BYTES = 4 * MAX_CHARACTERS
 
 
 def names() -> list[str]:
-    """Those that come with Boreal."""
+    """The names of the built-in experiments."""
     return sorted(path.stem for path in _DIRECTORY.glob("*.yaml"))
 
 
 def text(name: str) -> str:
-    """One of them, as it was written. BadUsage if there is none of that name."""
+    """The YAML text of a built-in experiment. BadUsage if there is none of that name."""
     if name not in names():
-        raise BadUsage(f"no experiment {name!r} comes with Boreal; {suggestion(name, names())}")
+        raise BadUsage(f"no experiment {name!r} is built in; {suggestion(name, names())}")
     return (_DIRECTORY / f"{name}.yaml").read_text()
 
 
 def read(name: str) -> Experiment:
-    """The one in that file, or of that name. BadUsage says what is wrong with it."""
+    """Load and validate a file or a built-in experiment. BadUsage if it is invalid."""
     path = Path(name)
     if name in names():
         content, source = text(name), name
@@ -37,13 +37,12 @@ def read(name: str) -> Experiment:
         content, source = read_text(path, _MAX_BYTES), name
     else:
         raise BadUsage(
-            f"{name} is neither a file nor an experiment that comes with Boreal; "
-            f"{suggestion(path.stem, names())}"
+            f"{name} is neither a file nor a built-in experiment; {suggestion(path.stem, names())}"
         )
     experiment = parse(content, source, path.stem, runner.VOCABULARY)
     loads = tuple(_with_file_located(load, path.parent) for load in experiment.loads)
     for load in loads:
-        runner.workload(load, seed=1)  # only it knows its options
+        runner.workload(load, seed=1)  # validates its options
     return replace(experiment, loads=loads)
 
 

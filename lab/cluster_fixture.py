@@ -1,4 +1,4 @@
-"""The cluster of an experiment: one for it alone, or one that is there. Only one runs on each."""
+"""Provides an experiment's cluster, temporary or existing, under an exclusive lock."""
 
 from __future__ import annotations
 
@@ -28,20 +28,20 @@ from lab.faults import network
 from lab.faults.journal import Journal
 
 _PARENT_DIR = Path("/var/tmp")  # noqa: S108 - each directory in it is made by mkdtemp
-"""On a disk, unlike /tmp on many machines; and PostgreSQL's account gets there."""
+"""On a real disk, unlike /tmp on many machines, and accessible to PostgreSQL's account."""
 _PREFIX = "boreal-lab-"
 _LOCK = Path("run/experiment.lock")
 
 
 @contextmanager
 def temporary(experiment: Experiment, display: Display) -> Iterator[Deployment]:
-    """A new cluster, gone without a trace afterwards."""
+    """A new cluster that is deleted afterwards."""
     directory = Path(tempfile.mkdtemp(prefix=_PREFIX, dir=_PARENT_DIR))
     with _exclusive(directory):
         try:
-            directory.chmod(0o755)  # PostgreSQL's account must get in
+            directory.chmod(0o755)  # for PostgreSQL's account
             (port,) = free_ports(1)
-            with display.waiting("a new cluster starts ..."):
+            with display.waiting("starting a temporary cluster ..."):
                 options = UpOptions(
                     data_dir=directory, postgres_port=port, readers=experiment.readers
                 )
@@ -49,13 +49,13 @@ def temporary(experiment: Experiment, display: Display) -> Iterator[Deployment]:
             with _local(config, experiment, display) as deployment:
                 yield deployment
         finally:
-            with display.waiting("the cluster is deleted ..."):
+            with display.waiting("deleting the cluster ..."):
                 _discard(directory)
 
 
 @contextmanager
 def existing(data_dir: Path, experiment: Experiment, display: Display) -> Iterator[Deployment]:
-    """The cluster that is there, which stays. BadUsage if it has too few readers."""
+    """A running local cluster, which stays. BadUsage if it has too few readers."""
     config = cluster.load(data_dir)
     _check_readers(experiment, len(config.compute), f"`boreal add-reader{where_option(data_dir)}`")
     with _exclusive(data_dir):
@@ -69,13 +69,12 @@ def existing(data_dir: Path, experiment: Experiment, display: Display) -> Iterat
 
 @contextmanager
 def in_containers(deployment: Deployment, experiment: Experiment) -> Iterator[Deployment]:
-    """The same of a cluster in containers."""
+    """A running cluster in containers, which stays. BadUsage if it has too few readers."""
     with _exclusive(deployment.state_dir):
         _undo(deployment)
         with deployment.connected():
-            if instances := deployment.status()[
-                "compute"
-            ]:  # else its control plane is only starting
+            # Empty while the control plane is starting.
+            if instances := deployment.status()["compute"]:
                 _check_readers(experiment, len(instances), "another instance")
             yield deployment
 
@@ -83,29 +82,29 @@ def in_containers(deployment: Deployment, experiment: Experiment) -> Iterator[De
 @contextmanager
 def _local(config: ClusterConfig, experiment: Experiment, display: Display) -> Iterator[Deployment]:
     if experiment.needs_proxy:
-        with display.waiting("a proxy comes between the processes ..."):
+        with display.waiting("restarting the processes behind the fault proxy ..."):
             network.begin(config)
     deployment = LocalDeployment(config)
     with deployment.connected():
         yield deployment
 
 
-def _check_readers(experiment: Experiment, instances: int, undo_action: str) -> None:
+def _check_readers(experiment: Experiment, instances: int, remedy: str) -> None:
     if instances <= experiment.readers:
         raise BadUsage(
             f"readers that this experiment needs: {experiment.readers}; that the cluster has: "
-            f"{instances - 1}. Run {undo_action}, or let it make a cluster of its own"
+            f"{instances - 1}. Run {remedy}, or let it make a cluster of its own"
         )
 
 
 def undo_leftovers() -> list[Path]:
-    """Remove the clusters that killed runners left; which they were."""
+    """Delete the temporary clusters of killed runs, and return their directories."""
     found = [path for path in _PARENT_DIR.glob(f"{_PREFIX}*") if _is_ours(path)]
     return [path for path in found if _discard_if_left(path)]
 
 
 def undo(where: Path | Deployment) -> list[str]:
-    """Undo what a killed runner did to this cluster; to which processes."""
+    """Undo a killed run's faults on this cluster, and return the affected processes."""
     if not isinstance(where, Path):
         with _exclusive(where.state_dir):
             return _undo(where)
@@ -138,7 +137,7 @@ def _exclusive(data_dir: Path) -> Iterator[None]:
 
 
 def _is_ours(directory: Path) -> bool:
-    """Anybody can make a directory of that name, with a cluster file that runs his programs."""
+    """Check ownership: any user can create such a directory, with a cluster file to execute."""
     try:
         found = directory.lstat()
     except FileNotFoundError:
@@ -154,19 +153,19 @@ def _discard_if_left(directory: Path) -> bool:
     try:
         with _exclusive(directory):
             _discard(directory)
-    except BadUsage:  # its runner lives
+    except BadUsage:  # its run is still going on
         return False
     return True
 
 
 def _discard(directory: Path) -> None:
-    """Its data is worth nothing: what runs is killed, frozen or not."""
+    """Kill all processes, frozen or not, and delete the directory."""
     processes = LocalProcesses(directory)
-    # The control plane first: it would bring others back.
+    # The control plane first: it would restart the others.
     for name in sorted(processes.names(), key=lambda name: name != CONTROL):
-        with suppress(BadUsage):  # it does not run
+        with suppress(BadUsage):  # not running
             processes.kill(name)
     take_down(directory)
-    demolish(directory)  # the lock last: interrupted, it is found again
-    if directory.exists():  # what an `up` has left that was killed
+    demolish(directory)  # removes the lock last, so an interrupted removal is found again
+    if directory.exists():  # left by a killed `up`
         shutil.rmtree(directory)

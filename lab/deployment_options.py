@@ -1,4 +1,4 @@
-"""The options of the command that say on which cluster an experiment is run."""
+"""The command-line options that select an experiment's cluster."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ AGAINST = click.Choice(("local", "compose", "kubernetes"))
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DeploymentOptions:
-    """BadUsage if the options do not go together."""
+    """--against, --data-dir, --context and --endpoint. BadUsage if they conflict."""
 
     against: str
     data_dir: Path | None
@@ -41,16 +41,16 @@ class DeploymentOptions:
             raise BadUsage("--context and --endpoint go together, and with --against kubernetes")
 
     @property
-    def words(self) -> str:
-        """As on a command line, with a space before."""
+    def arguments(self) -> str:
+        """The options as command-line text, with a leading space."""
         given = {each.name.replace("_", "-"): getattr(self, each.name) for each in fields(self)}
         if self.against == "local":
             del given["against"]
         return "".join(f" --{name} {shlex.quote(str(it))}" for name, it in given.items() if it)
 
     @property
-    def there(self) -> Path | Deployment | None:
-        """The cluster that is there already; None: each experiment gets a new one."""
+    def existing(self) -> Path | Deployment | None:
+        """The existing cluster to use; None: each experiment gets a temporary one."""
         if self.against == "compose":
             return Compose(os.environ.get("COMPOSE_PROJECT_NAME") or "boreal")
         if self.against == "kubernetes":
@@ -60,17 +60,17 @@ class DeploymentOptions:
     def deployment(
         self, experiment: Experiment, display: Display
     ) -> AbstractContextManager[Deployment]:
-        """Within it the cluster is this experiment's alone."""
-        there = self.there
-        if there is None:
+        """A context in which the experiment has the cluster to itself."""
+        existing = self.existing
+        if existing is None:
             return cluster_fixture.temporary(experiment, display)
-        if isinstance(there, Path):
-            return cluster_fixture.existing(there, experiment, display)
-        return cluster_fixture.in_containers(there, experiment)
+        if isinstance(existing, Path):
+            return cluster_fixture.existing(existing, experiment, display)
+        return cluster_fixture.in_containers(existing, experiment)
 
 
 def deployment_options(command: Callable[..., None]) -> Callable[..., None]:
-    """The command gets them as its argument `options`."""
+    """Add the options to a command, which receives them as `options`."""
 
     @click.option(
         "--against",
@@ -82,11 +82,11 @@ def deployment_options(command: Callable[..., None]) -> Callable[..., None]:
     @click.option(
         "--data-dir",
         type=click.Path(path_type=Path, file_okay=False),
-        help="Use the local cluster there, which must run; it is whole again afterwards.  "
+        help="Use this running local cluster; all faults are undone afterwards.  "
         "[default: a new cluster for each experiment, deleted afterwards]",
     )
-    @click.option("--context", help=f"Of kubectl.  [default: {KIND_CONTEXT}]")
-    @click.option("--endpoint", metavar="HOST:PORT", help="Of the writer in that context.")
+    @click.option("--context", help=f"kubectl's context.  [default: {KIND_CONTEXT}]")
+    @click.option("--endpoint", metavar="HOST:PORT", help="The writer endpoint in that context.")
     @wraps(command)
     def with_options(**given: Any) -> None:
         options = DeploymentOptions(

@@ -1,4 +1,4 @@
-"""What a run shows while it goes on."""
+"""Console output of a run."""
 
 from __future__ import annotations
 
@@ -17,26 +17,26 @@ _STYLES = {
 }
 
 Show = Callable[[float, int], None]
-"""Seconds gone, operations done."""
+"""Takes the elapsed seconds and the number of operations."""
 
 
 class Display:
-    """A bar at the bottom where there is a terminal, and a line for each event everywhere.
+    """A line for each event, and a progress bar on a terminal.
 
-    Any thread may tell. Users' words are shown as they are, without rich's markup.
+    Thread-safe. Users' text is printed verbatim, without rich's markup.
     """
 
     def __init__(self, console: Console) -> None:
         self._console = console
 
     def log(self, text: str, at_s: float | None = None) -> None:
-        """One line; with the time, if the load is on."""
+        """Print a line, with the experiment's time if given."""
         when = "        " if at_s is None else f"{at_s:6.1f}s "
         self._console.print(f"{when} {text}", markup=False, highlight=False, soft_wrap=True)
 
     @contextmanager
     def waiting(self, for_what: str) -> Iterator[None]:
-        """Something that takes a while."""
+        """Show a spinner during the block."""
         if not self._console.is_terminal:
             self.log(for_what)
         with self._console.status(for_what):
@@ -44,7 +44,7 @@ class Display:
 
     @contextmanager
     def load(self, duration_s: float) -> Iterator[Show]:
-        """The time under load: call what this gives again and again."""
+        """Show the progress bar; yields the function that updates it."""
         columns = (BarColumn(), TextColumn("{task.description}", markup=False))
         silent = not self._console.is_terminal
         with Progress(*columns, console=self._console, transient=True, disable=silent) as progress:
@@ -57,7 +57,7 @@ class Display:
             yield show
 
     def verdicts(self, result: Result) -> None:
-        """A line each, the first contradictions, and what it comes to."""
+        """Print each verdict with its evidence, then the overall one."""
         width = max(len(each.expectation) for each in result.verdicts)
         for each in result.verdicts:
             self._line(each.holds, f"{each.expectation:<{width}}  {each.summary}")

@@ -1,7 +1,7 @@
-"""A YAML document whose values know on which line they stand, for errors that say so. Pure.
+"""A YAML reader whose values keep their line numbers, for error messages. Pure.
 
-What people write stays what they wrote: only plain whole and decimal numbers, `true`, `false` and
-`null` are more than text. (YAML makes a truth of `no` and a number of `12:30`.)
+Only plain integers, decimals, `true`, `false` and `null` are converted; the rest stays text. (YAML
+1.1 would read `no` as a boolean and `12:30` as a number.)
 """
 
 from __future__ import annotations
@@ -26,12 +26,12 @@ _WORDS = {"true": True, "false": False, "null": None, "~": None, "": None}
 
 
 class _Composer(yaml.SafeLoader):
-    """Refuses what makes a small document a huge one."""
+    """Rejects aliases and deep nesting, which can expand a small document into a huge one."""
 
     depth = 0
 
     def compose_node(self, parent: yaml.Node | None, index: Any) -> yaml.Node | None:
-        """One value, with all in it."""
+        """Compose one node and its children."""
         event: Any = self.peek_event()  # type: ignore[no-untyped-call]
         mark: Any = event.start_mark
         if isinstance(event, yaml.AliasEvent):
@@ -52,10 +52,10 @@ class _Composer(yaml.SafeLoader):
 
 @dataclass(frozen=True, slots=True)
 class Value:
-    """One value of the document. Its methods raise BadUsage, with the line, if it is another."""
+    """A YAML node. Its accessors raise BadUsage, with the line, if the type or range is wrong."""
 
     source: str
-    """The file, for people."""
+    """The file's name, for messages."""
     node: yaml.Node
 
     @property
@@ -64,93 +64,93 @@ class Value:
         return f"{self.source}, line {self.node.start_mark.line + 1}"
 
     def refuse(self, message: str) -> NoReturn:
-        """Say what is wrong with it, and what would be right."""
+        """Raise BadUsage with this value's file and line."""
         raise BadUsage(f"{self.place}: {message}")
 
     @property
     def is_list(self) -> bool:
-        """Whether it is one."""
+        """Whether it is a sequence."""
         return isinstance(self.node, yaml.SequenceNode)
 
     @property
     def has_fields(self) -> bool:
-        """Whether it is `name: value` lines."""
+        """Whether it is a mapping."""
         return isinstance(self.node, yaml.MappingNode)
 
     @property
     def is_empty(self) -> bool:
-        """Whether nothing was said."""
+        """Whether it is null or absent."""
         return isinstance(self.node, yaml.ScalarNode) and self.plain() is None
 
     def text(self) -> str:
-        """The words, as they were written."""
+        """The scalar as it was written."""
         if not isinstance(self.node, yaml.ScalarNode):
             self.refuse("this must be a word or a text")
         return str(self.node.value).strip()
 
     def word(self, known: Collection[str], what: str) -> str:
-        """One of the known words; `what` says for people what they are."""
+        """One of `known`; `what` names the category in the error message."""
         word = self.text()
         if word not in known:
-            self.refuse(f"{word[:_SHOWN]!r} is no {what}; {suggestion(word, known)}")
+            self.refuse(f"{word[:_SHOWN]!r} is not a {what}; {suggestion(word, known)}")
         return word
 
     def number(self, least: float, most: float) -> float:
-        """A number in these bounds."""
+        """A number within these bounds."""
         found = self.plain()
         if isinstance(found, bool) or not isinstance(found, int | float):
             quotes = ", without quotes" if getattr(self.node, "style", None) else ""
             self.refuse(
-                f"{self._shown()} is no number; write one from {least:g} to {most:g}{quotes}"
+                f"{self._shown()} is not a number; write one from {least:g} to {most:g}{quotes}"
             )
         if not least <= found <= most:
-            self.refuse(f"{found} is out of bounds; {least:g} to {most:g} will do")
+            self.refuse(f"{found} is out of bounds; {least:g} to {most:g} is allowed")
         return float(found)
 
     def count(self, least: int, most: int) -> int:
-        """A whole number in these bounds."""
+        """An integer within these bounds."""
         found = self.number(least, most)
         if not found.is_integer():
-            self.refuse(f"{found} is no whole number; write one from {least} to {most}")
+            self.refuse(f"{found} is not a whole number; write one from {least} to {most}")
         return int(found)
 
     def duration_s(self, least_s: float, most_s: float) -> float:
-        """A span of time in these bounds."""
+        """A duration within these bounds."""
         try:
             found = parse_seconds(self.text() if isinstance(self.node, yaml.ScalarNode) else "")
         except ValueError as error:
-            self.refuse(f"{self._shown()} is no duration: {error}; write 500ms, 10s or 1m30s")
+            self.refuse(f"{self._shown()} is not a duration: {error}; write 500ms, 10s or 1m30s")
         if not least_s <= found <= most_s:
-            self.refuse(f"{self.text()} is out of bounds; {least_s:g}s to {most_s:g}s will do")
+            self.refuse(f"{self.text()} is out of bounds; {least_s:g}s to {most_s:g}s is allowed")
         return found
 
     def items(self) -> list[Value]:
-        """Those of a list."""
+        """The items of a sequence."""
         if not isinstance(self.node, yaml.SequenceNode):
             self.refuse("this must be a list, each item after a `-`")
         return [Value(self.source, each) for each in self.node.value]
 
     def fields(self, known: Collection[str] | None = None) -> dict[str, Value]:
-        """What is said, by name. Unknown names and repeated ones are refused."""
+        """The fields of a mapping. Unknown and repeated names are rejected."""
         if not isinstance(self.node, yaml.MappingNode):
             self.refuse("this must be `name: value` lines")
         found: dict[str, Value] = {}
         for key_node, node in self.node.value:
             key = Value(self.source, key_node)
-            name = key.text() if known is None else key.word(known, "field here")
+            name = key.text() if known is None else key.word(known, "known field")
             if name in found:
-                key.refuse(f"`{name}` was said before; say it once")
+                key.refuse(f"`{name}` appears twice; remove one")
             found[name] = Value(self.source, node)
         return found
 
     def plain(self) -> Any:
-        """The value as Python has it: text, numbers, truths, None, lists and dictionaries."""
+        """The value as Python's str, int, float, bool, None, list or dict."""
         if isinstance(self.node, yaml.MappingNode):
             return {name: value.plain() for name, value in self.fields().items()}
         if isinstance(self.node, yaml.SequenceNode):
             return [value.plain() for value in self.items()]
         text = str(self.node.value)
-        if getattr(self.node, "style", None) is not None:  # it has quotes, or is a block
+        if getattr(self.node, "style", None) is not None:  # quoted, or a block
             return text
         if _WHOLE.fullmatch(text):
             return int(text)
@@ -165,7 +165,7 @@ class Value:
 
 
 def read(text: str, source: str) -> Value:
-    """The document. BadUsage, with the line, if it is none."""
+    """Parse a document. BadUsage, with the line, if it is not valid YAML."""
     if len(text) > MAX_CHARACTERS:
         raise BadUsage(f"{source} has {len(text)} characters; {MAX_CHARACTERS} are the limit")
     try:
@@ -175,14 +175,14 @@ def read(text: str, source: str) -> Value:
         line = f", line {mark.line + 1}" if mark else ""
         raise BadUsage(f"{source}{line}: {error.problem or error.context}{_hint(text)}") from error
     except yaml.YAMLError as error:
-        raise BadUsage(f"{source} is no YAML: {error}") from error
+        raise BadUsage(f"{source} is not valid YAML: {error}") from error
     if node is None:
         raise BadUsage(f"{source} is empty; `boreal experiment show` has examples")
     return Value(source, node)
 
 
 def _hint(text: str) -> str:
-    """Name the first character that looks like a space and is none to YAML."""
+    """Point out a tab or no-break space, which looks like a space but is not one to YAML."""
     for number, line in enumerate(text.splitlines(), 1):
         if found := re.search(r"^ *\t|(?:^ *|:|-)\xa0", line):
             what = "a tab" if found[0].endswith("\t") else "a no-break space"
@@ -191,7 +191,7 @@ def _hint(text: str) -> str:
 
 
 def suggestion(word: str, known: Collection[str]) -> str:
-    """The nearest known word, or all of them."""
+    """Suggest the closest known word, or list them all."""
     near = get_close_matches(word.lower(), known, n=1)
     if near:
         return f"did you mean `{near[0]}`?"

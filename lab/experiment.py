@@ -1,7 +1,7 @@
-"""What an experiment's file says. Pure.
+"""The schema and parser of experiment files. Pure.
 
-The words that workloads and checkers bring are told by `Vocabulary`. Whoever reads a file gets an
-experiment that makes sense for the cluster it asks for, or BadUsage with the line that does not.
+`parse` returns an experiment that is valid for the cluster it asks for, or raises BadUsage with the
+offending line.
 """
 
 from __future__ import annotations
@@ -24,9 +24,9 @@ _MAX_TRIGGERS = 100
 _MAX_TARGETS = 20
 _MAX_DURATION_S = 3600.0
 MIN_REMAINING_S = 1.0
-"""A fault that begins later than so long before the end would hit nobody."""
+"""A fault must start at least this long before the end."""
 _DEFAULT_FAULT_S = 5.0
-_NO_READER = "there is no reader; say `cluster: {readers: 1}` at the top"
+_NO_READER = "there is no reader; add `cluster: {readers: 1}` at the top"
 
 WRITER, READER, STORAGE_NODE, ZONE = "writer", "reader", "storage-node", "zone"
 ZONE_NAMES = {f"zone-{zone}": zone for zone in sorted(set(ZONES.values()))}
@@ -36,12 +36,11 @@ _STORAGE_TARGETS = (STORAGE_NODE, ZONE, *ZONE_NAMES, *ZONES)
 WHOLE_AGAIN, PAGES_AGREE = "whole-again", "pages-agree"
 _SECONDS = "seconds"
 CLUSTER_EXPECTATIONS = {WHOLE_AGAIN: _SECONDS, PAGES_AGREE: ""}
-"""Expectations that no history tells of, with the units of their bounds: the runner looks at the
-cluster."""
+"""Expectations that are checked on the cluster, not on the history, with their bounds' units."""
 
 
 class FaultKind(StrEnum):
-    """What can be done to processes."""
+    """The faults, by their names in experiment files."""
 
     KILL = "kill"
     FREEZE = "freeze"
@@ -83,9 +82,9 @@ DISK_FAULTS = {
     FaultKind.FULL_DISK: "full",
     FaultKind.WRONG_CLOCK: "clock",
 }
-"""What a storage node runs with, as disk.c calls it."""
+"""Faults that disk.c implements, with its names for them."""
 _STORAGE_FAULTS = {*DISK_FAULTS, FaultKind.LOST_DISK, FaultKind.FLIPPED_BITS}
-"""Those that only storage nodes can suffer."""
+"""Faults that apply only to storage nodes."""
 NETWORK_FAULTS = frozenset(
     {
         FaultKind.CUT_OFF,
@@ -95,7 +94,7 @@ NETWORK_FAULTS = frozenset(
         FaultKind.LOSSY_NETWORK,
     }
 )
-"""Those that need a proxy between the processes."""
+"""Faults that need the proxy between the processes."""
 _DEFAULT_DELAY_S = 0.1
 _MAX_DELAY_S = 10.0
 _DEFAULT_LOSS_PERCENT = 5.0
@@ -109,19 +108,19 @@ _ACTION_FIELDS = ("for", *_NETWORK_FIELDS, *FaultKind)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Action:
-    """One thing that is done."""
+    """A fault with its targets and parameters."""
 
     kind: FaultKind
     targets: tuple[str, ...]
-    """Names and roles, each of a process or of a zone. Of a failover: who is to be the writer."""
+    """Names or roles of processes or zones. For a failover: the new writer."""
     for_s: float
-    """After which it is undone."""
+    """The time after which it is undone."""
     towards: tuple[str, ...] = ()
-    """Of the network: between whom and the targets. Nobody is named: all others."""
+    """The other end of a network fault; empty: all other processes."""
     by_s: float = 0.0
-    """How much later what is sent arrives, in the mean."""
+    """The mean added latency."""
     share: float = 0.0
-    """Of the packets that are lost."""
+    """The fraction of packets lost."""
 
     def __str__(self) -> str:
         joined = ", ".join(self.targets)
@@ -133,13 +132,13 @@ class Action:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Trigger:
-    """When something is done, and what."""
+    """An entry of `faults`: when it fires, and its actions."""
 
     at_s: float
     every_s: float | None
     """None: once."""
     choices: tuple[Action, ...]
-    """Of which the seed picks one."""
+    """The seed picks one."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -150,24 +149,24 @@ class WorkloadSpec:
     kind: str
     clients: int
     rate: float | None
-    """Operations a second of all its clients; None: as many as they can."""
+    """Operations per second, for all its clients together; None: unlimited."""
     options: Mapping[str, Any]
     place: str
-    """Where the file says it, for errors that only the workload itself finds."""
+    """File and line, for errors that the workload finds in its options."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ExpectationSpec:
-    """What must hold."""
+    """An entry of `expectations`."""
 
     name: str
     bound: float | None
-    """Seconds or a number; None: it has none, or the usual."""
+    """Seconds or a count; None: no bound, or the default."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Experiment:
-    """Invariant: every target can exist in its cluster, and every fault begins within its time."""
+    """A parsed file. Invariant: every target can exist, and every fault starts before the end."""
 
     name: str
     description: str
@@ -179,84 +178,84 @@ class Experiment:
 
     @property
     def fault_kinds(self) -> frozenset[FaultKind]:
-        """All that may be done."""
+        """Every kind of fault that it may inject."""
         return frozenset(action.kind for each in self.triggers for action in each.choices)
 
     @property
     def needs_proxy(self) -> bool:
-        """Whether the network is among its faults."""
+        """Whether it has network faults."""
         return bool(self.fault_kinds & NETWORK_FAULTS)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Vocabulary:
-    """What can be said besides the words of this module."""
+    """The names that workloads and checkers contribute to the schema."""
 
     kinds: Collection[str]
-    """Of workloads."""
+    """The kinds of workload."""
     expectations: Mapping[str, Expectation]
 
 
-def parse(text: str, source: str, name: str, words: Vocabulary) -> Experiment:
-    """Read a file's content. BadUsage names `source`, the line, and what would be right."""
+def parse(text: str, source: str, name: str, vocabulary: Vocabulary) -> Experiment:
+    """Parse a file's content. BadUsage names `source`, the line and a remedy."""
     root = read(text, source)
-    said = root.fields(
+    fields = root.fields(
         ("description", "cluster", "duration", "workloads", "faults", "expectations")
     )
     for needed in ("duration", "workloads", "expectations"):
-        if needed not in said:
+        if needed not in fields:
             root.refuse(f"`{needed}` is missing; `boreal experiment show` has examples")
-    duration_s = said["duration"].duration_s(1, _MAX_DURATION_S)
-    readers = _readers(said.get("cluster"))
-    loads = _loads(said["workloads"], words.kinds)
+    duration_s = fields["duration"].duration_s(1, _MAX_DURATION_S)
+    readers = _readers(fields.get("cluster"))
+    loads = _loads(fields["workloads"], vocabulary.kinds)
     experiment = Experiment(
         name=name,
-        description=" ".join(said["description"].text().split()) if "description" in said else "",
+        description=" ".join(fields["description"].text().split())
+        if "description" in fields
+        else "",
         readers=readers,
         duration_s=duration_s,
         loads=loads,
-        triggers=_triggers(said.get("faults"), duration_s, readers),
-        expectations=_expectations(said["expectations"], words.expectations, loads),
+        triggers=_triggers(fields.get("faults"), duration_s, readers),
+        expectations=_expectations(fields["expectations"], vocabulary.expectations, loads),
     )
     if FaultKind.CLONE in experiment.fault_kinds:
         if experiment.needs_proxy:
-            said["faults"].refuse("`clone` cannot be combined with network faults; leave one out")
+            fields["faults"].refuse("`clone` cannot be combined with network faults; leave one out")
         if all(load.kind != "ledger" for load in loads):
-            said["faults"].refuse("`clone` is checked by reading a `ledger` workload; add one")
+            fields["faults"].refuse("`clone` is checked by reading a `ledger` workload; add one")
     return experiment
 
 
 def _readers(cluster: Value | None) -> int:
-    said = cluster.fields(("readers",)) if cluster else {}
-    return said["readers"].count(0, MAX_READERS) if "readers" in said else 0
+    fields = cluster.fields(("readers",)) if cluster else {}
+    return fields["readers"].count(0, MAX_READERS) if "readers" in fields else 0
 
 
 # --- workloads -----------------------------------------------------------------------------------
 
 
 def _loads(value: Value, kinds: Collection[str]) -> tuple[WorkloadSpec, ...]:
-    said = value.fields()
-    if not 1 <= len(said) <= _MAX_WORKLOADS:
+    fields = value.fields()
+    if not 1 <= len(fields) <= _MAX_WORKLOADS:
         value.refuse(f"there must be 1 to {_MAX_WORKLOADS} workloads")
-    return tuple(_load(name, each, kinds) for name, each in said.items())
+    return tuple(_load(name, each, kinds) for name, each in fields.items())
 
 
 def _load(name: str, value: Value, kinds: Collection[str]) -> WorkloadSpec:
-    said = {} if value.is_empty else value.fields(("kind", "clients", "rate", "options"))
-    if "kind" in said:
-        kind = said["kind"].word(kinds, "kind of workload")
+    fields = {} if value.is_empty else value.fields(("kind", "clients", "rate", "options"))
+    if "kind" in fields:
+        kind = fields["kind"].word(kinds, "kind of workload")
     elif name in kinds:
         kind = name
     else:
-        value.refuse(
-            f"of which kind is `{name[:60]}`? Say `kind:` below it; {suggestion(name, kinds)}"
-        )
-    options = said.get("options")
+        value.refuse(f"workload `{name[:60]}` needs a `kind:`; {suggestion(name, kinds)}")
+    options = fields.get("options")
     return WorkloadSpec(
         name=name,
         kind=kind,
-        clients=said["clients"].count(1, MAX_CLIENTS) if "clients" in said else 1,
-        rate=said["rate"].number(0.1, _MAX_RATE) if "rate" in said else None,
+        clients=fields["clients"].count(1, MAX_CLIENTS) if "clients" in fields else 1,
+        rate=fields["rate"].number(0.1, _MAX_RATE) if "rate" in fields else None,
         options={k: each.plain() for k, each in options.fields().items()} if options else {},
         place=(options or value).place,
     )
@@ -273,42 +272,42 @@ def _triggers(value: Value | None, duration_s: float, readers: int) -> tuple[Tri
 
 
 def _trigger(value: Value, duration_s: float, readers: int) -> Trigger:
-    said = value.fields(("at", "every", "one-of", *_ACTION_FIELDS))
-    if not said.keys() & {"at", "every"}:
-        value.refuse("when? Say `at: 10s`, or `every: 10s`")
-    every_s = said["every"].duration_s(1, _MAX_DURATION_S) if "every" in said else None
-    at_s = said["at"].duration_s(0, _MAX_DURATION_S) if "at" in said else every_s or 0.0
+    fields = value.fields(("at", "every", "one-of", *_ACTION_FIELDS))
+    if not fields.keys() & {"at", "every"}:
+        value.refuse("the fault has no time; add `at: 10s`, or `every: 10s`")
+    every_s = fields["every"].duration_s(1, _MAX_DURATION_S) if "every" in fields else None
+    at_s = fields["at"].duration_s(0, _MAX_DURATION_S) if "at" in fields else every_s or 0.0
     if at_s > duration_s - MIN_REMAINING_S:
-        (said.get("at") or said["every"]).refuse(
+        (fields.get("at") or fields["every"]).refuse(
             f"{at_s:g}s is too late: the duration is {duration_s:g}s, and a fault must begin "
             f"{MIN_REMAINING_S:g}s before its end"
         )
-    if "one-of" not in said:
-        return Trigger(at_s=at_s, every_s=every_s, choices=(_action(value, said, readers),))
-    if said.keys() & {*_ACTION_FIELDS}:
-        value.refuse("say what is done, and for how long, within `one-of` or without it, not both")
-    items = said["one-of"].items()
+    if "one-of" not in fields:
+        return Trigger(at_s=at_s, every_s=every_s, choices=(_action(value, fields, readers),))
+    if fields.keys() & {*_ACTION_FIELDS}:
+        value.refuse("put the action and its `for` inside `one-of`, or use no `one-of`")
+    items = fields["one-of"].items()
     if not items:
-        said["one-of"].refuse("one of what? List actions such as `- kill: writer`")
+        fields["one-of"].refuse("`one-of` is empty; list actions such as `- kill: writer`")
     choices = tuple(_action(each, each.fields(_ACTION_FIELDS), readers) for each in items)
     return Trigger(at_s=at_s, every_s=every_s, choices=choices)
 
 
-def _action(value: Value, said: Mapping[str, Value], readers: int) -> Action:
-    fault_kinds = [kind for kind in FaultKind if kind in said]
+def _action(value: Value, fields: Mapping[str, Value], readers: int) -> Action:
+    fault_kinds = [kind for kind in FaultKind if kind in fields]
     if len(fault_kinds) != 1:
-        value.refuse(f"say one of {', '.join(FaultKind)} here, such as `kill: writer`")
+        value.refuse(f"name exactly one of {', '.join(FaultKind)} here, such as `kill: writer`")
     (kind,) = fault_kinds
-    if kind in (FaultKind.FAILOVER, FaultKind.CLONE) and "for" in said:
-        said["for"].refuse(f"a {kind} is not undone; leave out `for`")
+    if kind in (FaultKind.FAILOVER, FaultKind.CLONE) and "for" in fields:
+        fields["for"].refuse(f"a {kind} is not undone; leave out `for`")
     if kind is FaultKind.CLONE:
-        targets: tuple[str, ...] = (said[kind].word(("cluster",), "source of a clone"),)
+        targets: tuple[str, ...] = (fields[kind].word(("cluster",), "source of a clone"),)
     elif kind is FaultKind.FAILOVER:
         if not readers:
-            said[kind].refuse(_NO_READER)
-        targets = (_target(said[kind], readers, (READER, *_instances(readers))),)
+            fields[kind].refuse(_NO_READER)
+        targets = (_target(fields[kind], readers, (READER, *_instances(readers))),)
     else:
-        items = said[kind].items() if said[kind].is_list else [said[kind]]
+        items = fields[kind].items() if fields[kind].is_list else [fields[kind]]
         if kind in _STORAGE_FAULTS:
             targets = tuple(each.word(_STORAGE_TARGETS, "storage node") for each in items)
         else:
@@ -316,32 +315,34 @@ def _action(value: Value, said: Mapping[str, Value], readers: int) -> Action:
             known = instances if kind in INSTANCE_FAULTS else _targets(readers)
             targets = tuple(_target(each, readers, known) for each in items)
         if not targets or len(targets) > _MAX_TARGETS:
-            said[kind].refuse(f"whom? Name 1 to {_MAX_TARGETS} processes")
+            fields[kind].refuse(f"name 1 to {_MAX_TARGETS} processes")
     default_s = 0.0 if kind in (FaultKind.RESTART, FaultKind.FAILOVER) else _DEFAULT_FAULT_S
-    for_s = said["for"].duration_s(0, _MAX_DURATION_S) if "for" in said else default_s
-    return replace(_network_action(kind, said, readers), targets=targets, for_s=for_s)
+    for_s = fields["for"].duration_s(0, _MAX_DURATION_S) if "for" in fields else default_s
+    return replace(_network_action(kind, fields, readers), targets=targets, for_s=for_s)
 
 
-def _network_action(kind: FaultKind, said: Mapping[str, Value], readers: int) -> Action:
-    """What only faults of the network have: another one with these words is refused."""
+def _network_action(kind: FaultKind, fields: Mapping[str, Value], readers: int) -> Action:
+    """Parse `towards`, `by` and `percent`, which only network faults may have."""
     found = Action(kind=kind, targets=(), for_s=0.0)
     for word, fault_kinds in _NETWORK_FIELDS.items():
-        if word in said and kind not in fault_kinds:
-            said[word].refuse(
+        if word in fields and kind not in fault_kinds:
+            fields[word].refuse(
                 f"`{word}` goes with {', '.join(sorted(fault_kinds))}, not with {kind}"
             )
-    if "towards" in said:
-        value = said["towards"]
+    if "towards" in fields:
+        value = fields["towards"]
         items = value.items() if value.is_list else [value]
         if not 0 < len(items) <= _MAX_TARGETS:
-            value.refuse(f"towards whom? Name 1 to {_MAX_TARGETS} processes, or leave it out")
+            value.refuse(f"`towards` needs 1 to {_MAX_TARGETS} processes, or leave it out")
         towards = tuple(_target(each, readers, _targets(readers)) for each in items)
         found = replace(found, towards=towards)
     if kind is FaultKind.SLOW_NETWORK:
-        by_s = said["by"].duration_s(0.001, _MAX_DELAY_S) if "by" in said else _DEFAULT_DELAY_S
+        by_s = fields["by"].duration_s(0.001, _MAX_DELAY_S) if "by" in fields else _DEFAULT_DELAY_S
         found = replace(found, by_s=by_s)
     if kind is FaultKind.LOSSY_NETWORK:
-        percent = said["percent"].number(0.1, 90) if "percent" in said else _DEFAULT_LOSS_PERCENT
+        percent = (
+            fields["percent"].number(0.1, 90) if "percent" in fields else _DEFAULT_LOSS_PERCENT
+        )
         found = replace(found, share=percent / 100)
     return found
 
@@ -382,12 +383,12 @@ def _expected(
     names = (*known, *CLUSTER_EXPECTATIONS)
     bound: Value | None = None
     if value.has_fields:
-        said = value.fields(names)
-        if len(said) != 1:
+        fields = value.fields(names)
+        if len(fields) != 1:
             value.refuse("put each expectation after a `-` of its own")
-        ((name, bound),) = said.items()
+        ((name, bound),) = fields.items()
     else:
-        name = value.word(names, "expectation")
+        name = value.word(names, "known expectation")
     unit = known[name].BOUND if name in known else CLUSTER_EXPECTATIONS[name]
     if name in known and kinds.isdisjoint(judged := known[name].WORKLOADS):
         value.refuse(f"{name} judges only workloads of the kinds {', '.join(sorted(judged))}")

@@ -1,6 +1,6 @@
-"""What clients asked and were told: the only thing that checkers judge by. Pure.
+"""The history: clients' operations and their outcomes, the checkers' only input. Pure.
 
-A history is a file of JSON lines, one operation each, in the order in which they ended.
+Its file has one operation per line, as JSON, ordered by end time.
 """
 
 from __future__ import annotations
@@ -17,13 +17,13 @@ and by a stale-read watcher."""
 
 
 class Outcome(StrEnum):
-    """What a client knows of an operation."""
+    """What the client knows about an operation's effect."""
 
     OK = "ok"
     FAILED = "failed"
-    """It certainly did not happen."""
+    """It certainly did not take effect."""
     UNKNOWN = "unknown"
-    """The answer never came: it may have happened, or may yet."""
+    """No reply came: it may have taken effect, or may still."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -31,18 +31,17 @@ class Operation:
     """One transaction of one client. Times are seconds since the experiment began."""
 
     workload: str
-    """As the experiment names it."""
+    """The workload's name in the experiment."""
     client: int
-    """Of each, one at a time is under way. After an unknown outcome it goes on as another."""
+    """A client runs one operation at a time, and takes a new number after an unknown outcome."""
     asked_s: float
     ended_s: float
-    """When the answer came, or was given up."""
+    """The time of the reply or timeout."""
     outcome: Outcome
     steps: tuple[tuple[Any, ...], ...]
-    """What was done in it and what came of it: the workload's own words, of numbers, strings, None
-    and lists."""
+    """Statements and their results in the workload's notation: numbers, strings, None and lists."""
     instance: str = ""
-    """That answered."""
+    """The instance that answered."""
     error: str = ""
     sqlstate: str = ""
 
@@ -53,13 +52,13 @@ class Operation:
 
 
 def to_lines(operations: Iterable[Operation]) -> Iterator[str]:
-    """As a history file has them."""
+    """Serialize operations as the lines of a history file."""
     for each in operations:
         yield json.dumps(asdict(each), separators=(",", ":")) + "\n"
 
 
 def from_lines(lines: Iterable[str]) -> Iterator[Operation]:
-    """Read a history file. ValueError, TypeError or KeyError: it is none."""
+    """Parse a history file. ValueError, TypeError or KeyError if it is malformed."""
     for line in lines:
         fields = json.loads(line)
         fields["outcome"] = Outcome(fields["outcome"])

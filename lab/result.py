@@ -1,4 +1,4 @@
-"""What came of an experiment: everything that the report shows. Pure."""
+"""The result of a run: everything that the report shows. Pure."""
 
 from __future__ import annotations
 
@@ -9,30 +9,30 @@ from lab.history import Operation
 
 
 class VerdictStatus(StrEnum):
-    """How an expectation fared."""
+    """Whether an expectation was met."""
 
     PASSED = "passed"
     FAILED = "failed"
     VOID = "void"
-    """Too little happened for it to mean anything."""
+    """Too little happened to decide."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Verdict:
-    """Of one expectation."""
+    """The verdict on one expectation."""
 
     expectation: str
-    """As the experiment has it."""
+    """Its name in experiment files."""
     holds: VerdictStatus
     summary: str
-    """One sentence for people, with the figures."""
+    """One sentence, with the figures."""
     evidence: tuple[str, ...] = ()
-    """What contradicts it, the first few."""
+    """The first few violations."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Span:
-    """Something that lasted. Times are seconds since the experiment began."""
+    """A labelled interval, in seconds since the experiment began."""
 
     title: str
     began_s: float
@@ -41,33 +41,33 @@ class Span:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Fault(Span):
-    """What was done to whom, until it was undone."""
+    """An injected fault, from its start until it was undone."""
 
     hit: tuple[str, ...]
-    """The processes; none: there was nobody to be hit."""
+    """The affected processes; empty if there was no target."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Result:
-    """Of one run."""
+    """One run of an experiment with one seed."""
 
     name: str
     description: str
     seed: int
     command: str
-    """What repeats it."""
+    """The command that repeats it."""
     began_at: str
-    """ISO 8601, with its zone."""
+    """ISO 8601, with the time zone."""
     duration_s: float
     operations: tuple[Operation, ...]
     faults: tuple[Fault, ...]
     roles: dict[str, tuple[Span, ...]]
-    """What each instance was over time: writer, reader, away."""
+    """Each instance's roles over time: writer, reader, away."""
     verdicts: tuple[Verdict, ...]
 
     @property
     def holds(self) -> VerdictStatus:
-        """All in all: the worst, where failed is worse than void."""
+        """The worst verdict; failed is worse than void."""
         found = {verdict.holds for verdict in self.verdicts}
         return next(
             (each for each in (VerdictStatus.FAILED, VerdictStatus.VOID) if each in found),

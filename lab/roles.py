@@ -1,4 +1,4 @@
-"""What a cluster's status means: who is what to clients, and is it whole. Pure."""
+"""Interprets a cluster's status: the instances' roles, and its health. Pure."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from lab.faults.targets import Topology
 from lab.result import Span
 
 SMALL_LAG_BYTES = 4 * 1024 * 1024
-"""A storage node that is behind by less goes with the load."""
+"""A storage node that lags by less is keeping up with the load."""
 WRITER, UNAVAILABLE = "writer", "away"
 
 Status = Mapping[str, Any]
@@ -18,7 +18,7 @@ Status = Mapping[str, Any]
 
 
 def roles(status: Status) -> dict[str, str]:
-    """What each instance is to clients: writer, reader or away."""
+    """Each instance's role as clients see it: writer, reader or away."""
     return {each["name"]: _role(each, status) for each in status["compute"]}
 
 
@@ -28,7 +28,7 @@ def _role(instance: Status, status: Status) -> str:
 
 
 def topology_of(status: Status) -> Topology:
-    """Whom a fault could hit."""
+    """The processes and roles that a fault can target."""
     found = roles(status)
     processes = (status["control"], status["endpoints"], *status["storage"], *status["compute"])
     letters = dict(zip(sorted({node["zone"] for node in status["storage"]}), "abc", strict=False))
@@ -43,7 +43,7 @@ def topology_of(status: Status) -> Topology:
 
 
 def unhealthy(status: Status, lag_bytes: int = SMALL_LAG_BYTES) -> str:
-    """Who keeps the cluster from being whole, for people; nothing: it is."""
+    """List what is missing from a healthy cluster, for a message; empty if it is healthy."""
     found = roles(status)
     missing = [name for name, role in found.items() if role == UNAVAILABLE]
     if WRITER not in found.values():
@@ -67,7 +67,7 @@ def _runs(process: Status) -> bool:
 def spans(
     samples: Iterable[tuple[float, Mapping[str, str]]], end_s: float
 ) -> dict[str, tuple[Span, ...]]:
-    """Each instance's roles one after the other, of looks at them in the order of time."""
+    """Merge time-ordered role samples into spans, per instance."""
     found: dict[str, list[Span]] = {}
     for at_s, by_name in samples:
         for name, role in by_name.items():

@@ -1,4 +1,4 @@
-"""Runs an experiment on a cluster: load, faults, recovery, judgement."""
+"""Runs an experiment on a cluster: workloads, faults, recovery and verdicts."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ Clock = Callable[[], float]
 
 
 def workload(load: WorkloadSpec, seed: int) -> Workload:
-    """What an experiment asks for. BadUsage, with the line, if its options are wrong."""
+    """Build a workload. BadUsage, with the line, if its options are invalid."""
     try:
         return KINDS[load.kind](name=load.name, options=load.options, seed=seed)
     except BadUsage as error:
@@ -51,13 +51,13 @@ def workload(load: WorkloadSpec, seed: int) -> Workload:
 def run(
     experiment: Experiment, seed: int, deployment: Deployment, display: Display, command: str
 ) -> Result:
-    """Run it on a cluster that no other experiment uses; whatever happens, undo its faults.
+    """Run an experiment on a locked cluster. Its faults are undone in any case.
 
-    `command` is what repeats it. ProcessFailed if the cluster is not whole to begin with.
+    `command` goes into the report. ProcessFailed if the cluster is unhealthy at the start.
     """
     if missing := _await_healthy(deployment.status, _DEFAULT_RECOVERY_S):
         raise ProcessFailed(
-            f"the cluster is not whole, so nothing was done to it; it lacks {missing}. Start what "
+            f"the cluster is not healthy, so no fault was injected; it lacks {missing}. Start what "
             "is missing; on this machine `boreal up` does"
         )
     began_at, began = datetime.now().astimezone(), time.monotonic()
@@ -71,7 +71,7 @@ def run(
     ):
         faults = _run_faults(experiment, seed, deployment, loads, display, clock)
         whole = _recovery_verdict(experiment, deployment, display)
-        with display.waiting("the last reads ..."):
+        with display.waiting("reading the final state ..."):
             loads.stop()
             loads.read_final_state(display, on_instances=whole.holds is VerdictStatus.PASSED)
         operations = loads.history
@@ -97,13 +97,13 @@ def run(
 def _roles_watched(
     deployment: Deployment, clock: Clock
 ) -> Iterator[list[tuple[float, Mapping[str, str]]]]:
-    """Afterwards the list says when instances changed their roles, and what all were then."""
+    """Sample the roles during the block; yields a list of (time, roles) at each change."""
     changes: list[tuple[float, Mapping[str, str]]] = []
     over = threading.Event()
 
     def watch() -> None:
         while not over.is_set():
-            with suppress(BorealError):  # who ends just now may answer anything; we look again
+            with suppress(BorealError):  # an exiting process may fail the call: try again
                 at_s, found = clock(), roles(deployment.status())
                 if not changes or changes[-1][1] != found:
                     changes.append((at_s, found))
@@ -191,7 +191,7 @@ def _run_faults(
     display: Display,
     clock: Clock,
 ) -> list[Fault]:
-    """Keep the load on for as long as the file says, with its faults; all are undone afterwards."""
+    """Run the fault schedule for the experiment's duration, then undo all faults."""
     over = threading.Event()
     injector = Injector(deployment, clock, over, lambda text: display.log(text, clock()))
     pending = deque(plan(experiment.triggers, experiment.duration_s, seed))
@@ -223,13 +223,13 @@ def _duration_s(faults: Sequence[Fault]) -> float:
     return sum(each.ended_s - each.began_s for each in faults)
 
 
-# --- the cluster afterwards ----------------------------------------------------------------------
+# --- checks of the cluster ------------------------------------------------------------------------
 
 
 def _await_healthy(
     status: Callable[[], Status], within_s: float, lag_bytes: int = SMALL_LAG_BYTES
 ) -> str:
-    """Who is still missing after that time; nobody: the cluster is whole."""
+    """Wait for a healthy cluster. Returns what is still missing at the timeout, if anything."""
     timeout = LoadAwareTimeout(within_s)
     while (missing := unhealthy(status(), lag_bytes)) and not timeout.is_over():
         time.sleep(_ROLES_S)
@@ -237,19 +237,19 @@ def _await_healthy(
 
 
 def _recovery_verdict(experiment: Experiment, deployment: Deployment, display: Display) -> Verdict:
-    said = (each.bound for each in experiment.expectations if each.name == WHOLE_AGAIN)
-    within_s = next(said, None) or _DEFAULT_RECOVERY_S
+    bounds = (each.bound for each in experiment.expectations if each.name == WHOLE_AGAIN)
+    within_s = next(bounds, None) or _DEFAULT_RECOVERY_S
     began = time.monotonic()
-    with display.waiting("the cluster becomes whole again ..."):
+    with display.waiting("waiting for the cluster to recover ..."):
         missing = _await_healthy(deployment.status, within_s)
     return verdicts.recovery_verdict(missing, time.monotonic() - began)
 
 
 def _pages_verdict(deployment: Deployment, display: Display) -> Verdict:
-    with display.waiting("the pages of all storage nodes are compared ..."):
+    with display.waiting("comparing the pages of all storage nodes ..."):
         if missing := _await_healthy(deployment.status, _DEFAULT_RECOVERY_S, lag_bytes=0):
             return verdicts.pages_void_verdict(f"{missing} did not catch up")
         try:
             return verdicts.pages_verdict(*deployment.verify())
-        except BorealError as error:  # the history is still worth its verdicts
+        except BorealError as error:  # the other verdicts are still valid
             return verdicts.pages_void_verdict(error.message)

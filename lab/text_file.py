@@ -1,4 +1,4 @@
-"""Reads the text files that people write for experiments, as editors on any system save them."""
+"""Reads experiment and script files in the encodings that common editors write."""
 
 from __future__ import annotations
 
@@ -9,9 +9,9 @@ from boreal.errors import BadUsage
 
 
 def read_text(path: Path, max_bytes: int) -> str:
-    """The content, without a byte order mark: UTF-8, or UTF-16 if the mark says so.
+    """Read UTF-8, or UTF-16 with a byte order mark, and strip the mark.
 
-    BadUsage, with the line, if it is neither; OSError.
+    BadUsage, with the line, for any other encoding; OSError.
     """
     with path.open("rb") as file:
         content = file.read(max_bytes + 1)
@@ -28,4 +28,4 @@ def read_text(path: Path, max_bytes: int) -> str:
         if not nul:
             return text.lstrip("\ufeff")
     line = before.count("\n") + 1
-    raise BadUsage(f"{path}, line {line}: this is no text in UTF-8; save the file as UTF-8")
+    raise BadUsage(f"{path}, line {line}: this is not UTF-8 text; save the file as UTF-8")

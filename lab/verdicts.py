@@ -20,7 +20,7 @@ def judge(
     operations: Sequence[Operation],
     cluster_verdicts: Mapping[str, Verdict],
 ) -> tuple[Verdict, ...]:
-    """In the order of the file; then what is expected of every experiment."""
+    """All verdicts: the file's expectations in order, then the implicit ones."""
     bounds = {each.name: each.bound for each in expectations}
     names = dict.fromkeys((*bounds, *cluster_verdicts, ENOUGH_HAPPENED))
     return tuple(
@@ -32,34 +32,34 @@ def judge(
 
 
 def faults_verdict(faults: Sequence[Fault]) -> dict[str, Verdict]:
-    """Whether each hit somebody; nothing where none was planned."""
+    """`faults-hit`: void if a fault found no target; absent if there were no faults."""
     if not faults:
         return {}
     missed = [fault for fault in faults if not fault.hit]
     verdict = Verdict(
         expectation=FAULTS_HIT,
         holds=VerdictStatus.VOID if missed else VerdictStatus.PASSED,
-        summary=f"{len(faults) - len(missed)} of {len(faults)} faults hit somebody",
+        summary=f"{len(faults) - len(missed)} of {len(faults)} faults found a target",
         evidence=tuple(
-            f"{fault.title} at {fault.began_s:.1f} s hit nobody" for fault in missed[:_SHOWN]
+            f"{fault.title} at {fault.began_s:.1f} s found no target" for fault in missed[:_SHOWN]
         ),
     )
     return {FAULTS_HIT: verdict}
 
 
 def recovery_verdict(missing: str, took_s: float) -> Verdict:
-    """Whether every process was at work again."""
+    """`whole-again`: whether every process recovered in time."""
     return Verdict(
         expectation=WHOLE_AGAIN,
         holds=VerdictStatus.FAILED if missing else VerdictStatus.PASSED,
         summary=f"after {took_s:.1f} s the cluster still lacks {missing}"
         if missing
-        else f"the cluster was whole {took_s:.1f} s after the duration was over",
+        else f"the cluster was healthy {took_s:.1f} s after the duration ended",
     )
 
 
 def pages_verdict(differing: Sequence[str], summary: compute_pb2.VerifySummary | None) -> Verdict:
-    """What `boreal verify` found."""
+    """`pages-agree`: the result of `boreal verify`."""
     if summary is None:
         return pages_void_verdict("the comparison ended without a result")
     if summary.not_compared and not differing:
@@ -73,7 +73,7 @@ def pages_verdict(differing: Sequence[str], summary: compute_pb2.VerifySummary |
 
 
 def pages_void_verdict(why: str) -> Verdict:
-    """Nothing is known of them."""
+    """`pages-agree` when the comparison could not be made."""
     return Verdict(
         expectation=PAGES_AGREE,
         holds=VerdictStatus.VOID,

@@ -1,4 +1,4 @@
-"""What a history must obey: pure functions of its operations."""
+"""Checkers: pure functions from a history to a verdict."""
 
 from __future__ import annotations
 
@@ -28,4 +28,4 @@ EXPECTATIONS: Mapping[str, Expectation] = MappingProxyType(
         )
     }
 )
-"""By the name that an experiment's file has for them."""
+"""By their names in experiment files."""

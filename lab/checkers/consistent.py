@@ -1,13 +1,9 @@
-"""Whether transactions on lists were as isolated as they had asked for.
+"""Isolation checker for list-append transactions: finds cycles in the dependency graph.
 
-Transactions that each come before the other by what they saw and wrote are an anomaly. Which one it
-is depends on the dependencies in the cycle, and each isolation level forbids some:
-
-    read committed    G0 (only write-write) and G1c (also write-read)
-    repeatable read   ... and cycles in which no two read-write dependencies follow each other:
-                      lost update and G-single with one of them, G-nonadjacent with several;
-                      PostgreSQL's is snapshot isolation, which rules them out
-    serializable      ... and every other: G2-item
+Read committed forbids G0 (only write-write edges) and G1c (also write-read). Repeatable read is
+snapshot isolation in PostgreSQL, and also forbids cycles without two adjacent read-write edges:
+lost update and G-single (one such edge), and G-nonadjacent (several). Serializable forbids all
+other cycles too: G2-item.
 
 (Adya, "Weak Consistency", 1999; Fekete and others, "Making Snapshot Isolation Serializable", 2005.)
 """
@@ -19,7 +15,7 @@ from enum import IntEnum
 from typing import NamedTuple
 
 from lab.checkers.cycles import components, short_cycle
-from lab.checkers.dependencies import Dependency, Kind, dependencies, gather, impossible
+from lab.checkers.dependencies import Dependency, Kind, dependencies, direct_anomalies, gather
 from lab.checkers.expectation import Expectation, Findings, by_workload, describe
 from lab.history import Operation
 
@@ -38,10 +34,10 @@ _LEVELS = {
 
 
 class _Search(NamedTuple):
-    """For cycles of these dependencies."""
+    """A search for cycles made of certain kinds of dependencies."""
 
     level: _Level
-    """That forbids them, as do those above it."""
+    """The weakest level that forbids such cycles."""
     kinds: frozenset[Kind]
     apart: bool = False
     """Only cycles in which no two read-write dependencies follow each other."""
@@ -53,13 +49,13 @@ _SEARCHES = (
     _Search(_Level.REPEATABLE_READ, frozenset(Kind), apart=True),
     _Search(_Level.SERIALIZABLE, frozenset(Kind)),
 )
-"""The worst first."""
+"""The most severe first."""
 _SHOWN = 8
-"""Of a cycle's dependencies: it may be as long as the history."""
+"""The most edges reported for a cycle, which may be as long as the history."""
 
 
 class Consistent(Expectation):
-    """Judged at the isolation level that the workload used."""
+    """Checks the isolation level that the workload used."""
 
     NAME = "consistent"
     DESCRIPTION = "Transactions are isolated from each other as their level promises."
@@ -70,17 +66,17 @@ class Consistent(Expectation):
         for own in by_workload(operations).values():
             lists = gather(own)
             if not lists.reads:
-                continue  # another kind's, most likely
+                continue  # probably another kind of workload
             reads += len(lists.reads)
-            violations += impossible(lists)
+            violations += direct_anomalies(lists)
             violations += _anomalies(own, list(dependencies(lists)), _level(own))
-        names = sorted({story.partition(":")[0] for story in violations})
+        names = sorted({description.partition(":")[0] for description in violations})
         summary = f"{reads} reads of lists show {', '.join(names) or 'no anomaly'}."
         return Findings(judged=reads, summary=summary, violations=violations)
 
 
 def _level(operations: Sequence[Operation]) -> _Level:
-    """The weakest that was used."""
+    """The weakest isolation level in the history."""
     used = (step[1] for each in operations for step in each.steps if step[0] == "isolation")
     return min((_LEVELS[name] for name in used), default=_Level.READ_COMMITTED)
 
@@ -88,15 +84,15 @@ def _level(operations: Sequence[Operation]) -> _Level:
 def _anomalies(
     operations: Sequence[Operation], found: Sequence[Dependency], level: _Level
 ) -> Iterator[str]:
-    """One cycle of each set of transactions that are in cycles with each other."""
+    """Describe one cycle of each strongly connected component."""
     searches = [search for search in _SEARCHES if search.level <= level]
     if not any(components(_graph(len(operations), found, searches[-1]))):
-        return  # the last finds what the others find, and mostly there is nothing
+        return  # the usual case; the last search finds whatever the others find
     known: set[int] = set()
     for search in searches:
         for cycle in _cycles(len(operations), found, search, known):
-            story = [*_describe_cycle(operations, cycle[:_SHOWN]), "and so on"][: len(cycle)]
-            yield f"{_name(cycle, search)}: {'; '.join(story)}"
+            description = [*_describe_cycle(operations, cycle[:_SHOWN]), "and so on"][: len(cycle)]
+            yield f"{_name(cycle, search)}: {'; '.join(description)}"
 
 
 def _graph(transactions: int, found: Sequence[Dependency], search: _Search) -> list[list[int]]:
@@ -109,7 +105,7 @@ def _graph(transactions: int, found: Sequence[Dependency], search: _Search) -> l
 def _cycles(
     transactions: int, found: Sequence[Dependency], search: _Search, known: set[int]
 ) -> list[list[Dependency]]:
-    """Of transactions that are not `known` to be in worse ones. They are from then on."""
+    """Cycles among transactions that are not in `known`, a worse cycle. Adds them to `known`."""
     graph = _graph(transactions, found, search)
     cycles = []
     for component in components(graph):
@@ -128,8 +124,9 @@ def _cycles(
 
 
 def _edges(found: Sequence[Dependency], search: _Search) -> Iterator[tuple[int, int, Dependency]]:
-    """Transaction n is node 2n. To keep read-write dependencies apart, they lead to 2n + 1, where
-    none begins.
+    """The graph's edges. Transaction n is node 2n.
+
+    To keep read-write edges apart, they lead to node 2n + 1, where no such edge starts.
     """
     for each in found:
         if each.kind in search.kinds:

@@ -1,7 +1,4 @@
-"""Cycles in large graphs: where they are, and a short one of each. Pure.
-
-A graph has for each node those that follow it, never itself.
-"""
+"""Cycle detection in large graphs, given as adjacency lists without self-loops. Pure."""
 
 from __future__ import annotations
 
@@ -10,18 +7,15 @@ from collections.abc import Collection, Iterator, Sequence
 Graph = Sequence[Sequence[int]]
 
 _MAX_VISITS = 1_000_000
-"""Of nodes, in search of a shorter cycle: to find the shortest takes long in a large component."""
+"""Bounds the search for a shorter cycle: finding the shortest in a large component is slow."""
 
 
 def components(graph: Graph) -> Iterator[list[int]]:
-    """Sets of nodes of which each leads to all others: every cycle lies within one.
-
-    Tarjan's algorithm, with a stack of its own, in linear time.
-    """
+    """Strongly connected components of two or more nodes: Tarjan's algorithm, iteratively."""
     found = [0] * len(graph)
-    """As which each was found; 0: not yet."""
+    """Each node's discovery index; 0: not visited yet."""
     back = [0] * len(graph)
-    """The earliest to which it is known to lead."""
+    """Each node's low-link."""
     closed = len(graph) + 1
     number = 0
     pending: list[int] = []
@@ -52,7 +46,7 @@ def components(graph: Graph) -> Iterator[list[int]]:
 
 
 def _cut(pending: list[int], node: int) -> list[int]:
-    """Take off what was found since `node`, and it."""
+    """Pop the stack down to and including `node`."""
     component = [pending.pop()]
     while component[-1] != node:
         component.append(pending.pop())
@@ -75,7 +69,7 @@ def short_cycle(graph: Graph, component: Collection[int]) -> list[int]:
 
 
 def _cycle(graph: Graph, inside: Collection[int], start: int, most: int) -> tuple[list[int], int]:
-    """The shortest cycle from `start` of at most so many nodes, if any; how many were visited."""
+    """The shortest cycle through `start` of at most `most` nodes, and how many were visited."""
     before = {start: start}
     reached = [start]
     for _ in range(most):
@@ -83,7 +77,7 @@ def _cycle(graph: Graph, inside: Collection[int], start: int, most: int) -> tupl
         for node in reached:
             for after in graph[node]:
                 if after == start:
-                    return _way(before, node), len(before)
+                    return _path(before, node), len(before)
                 if after in inside and after not in before:
                     before[after] = node
                     further.append(after)
@@ -91,8 +85,8 @@ def _cycle(graph: Graph, inside: Collection[int], start: int, most: int) -> tupl
     return [], len(before)
 
 
-def _way(before: dict[int, int], end: int) -> list[int]:
-    way = [end]
-    while before[way[-1]] != way[-1]:
-        way.append(before[way[-1]])
-    return way[::-1]
+def _path(before: dict[int, int], end: int) -> list[int]:
+    path = [end]
+    while before[path[-1]] != path[-1]:
+        path.append(before[path[-1]])
+    return path[::-1]

@@ -1,8 +1,8 @@
-"""What transactions on lists tell of each other: who came before whom, and what can't be. Pure.
+"""Dependencies between list-append transactions, and anomalies that need no cycle. Pure.
 
-Each value is appended once, so a list that was read is its own history. The longest one that was
-seen of a key gives the order of all appends to it, and from that order follow the dependencies
-(Adya, "Weak Consistency", 1999, section 4.4; Kingsbury and Alvaro, "Elle", VLDB 2020).
+Each value is appended once, so the longest list read for a key gives the order of all appends to
+it. The dependencies follow from that order (Adya, "Weak Consistency", 1999, section 4.4; Kingsbury
+and Alvaro, "Elle", VLDB 2020).
 """
 
 from __future__ import annotations
@@ -17,18 +17,18 @@ from lab.history import Operation, Outcome
 
 
 class Kind(IntEnum):
-    """Of a dependency."""
+    """The kind of a dependency."""
 
     WRITE_WRITE = 0
-    """The later one appended the next value."""
+    """The later transaction appended the next value."""
     WRITE_READ = 1
-    """The later one saw the value of the former."""
+    """The later transaction read the earlier one's value."""
     READ_WRITE = 2
-    """The former one did not see the value of the later."""
+    """The earlier transaction did not see the later one's value."""
 
 
 class Dependency(NamedTuple):
-    """Of two transactions, which are places in the history."""
+    """An edge between two transactions, which are indexes into the history."""
 
     former: int
     later: int
@@ -38,30 +38,30 @@ class Dependency(NamedTuple):
 
 
 class Read(NamedTuple):
-    """By a transaction that was acknowledged."""
+    """A list read by an acknowledged transaction."""
 
     reader: int
     key: int
     values: list[int]
     own: int | None
-    """What the reader itself had appended there last."""
+    """The last value that the reading transaction itself had appended to the key."""
 
 
 class Lists(NamedTuple):
-    """All that a history tells of them."""
+    """Indexes over a list-append history."""
 
     operations: Sequence[Operation]
     writers: dict[tuple[int, int], int]
-    """By key and value."""
+    """The appending transaction, by key and value."""
     last: dict[tuple[int, int], int]
-    """By transaction and key: the value that it left there."""
+    """The last value appended, by transaction and key."""
     reads: list[Read]
     longest: dict[int, Read]
-    """By key."""
+    """The longest read, by key."""
 
 
 def gather(operations: Sequence[Operation]) -> Lists:
-    """Look through a history of list-append transactions."""
+    """Index a list-append history."""
     lists = Lists(operations, {}, {}, [], {})
     for place, operation in enumerate(operations):
         for step in operation.steps:
@@ -79,14 +79,14 @@ def gather(operations: Sequence[Operation]) -> Lists:
     return lists
 
 
-def impossible(lists: Lists) -> Iterator[str]:
-    """What no isolation level allows, whatever else happened: by its usual name, with the story."""
+def direct_anomalies(lists: Lists) -> Iterator[str]:
+    """Describe the anomalies that no isolation level allows, each under its usual name."""
     for read in lists.reads:
-        for name, seen in [*_odd_read(lists, read), *_odd_values(lists, read)]:
+        for name, seen in [*_read_anomalies(lists, read), *_value_anomalies(lists, read)]:
             yield f"{name}: {describe(lists.operations[read.reader])} saw in {read.key} {seen}"
 
 
-def _odd_read(lists: Lists, read: Read) -> Iterator[tuple[str, str]]:
+def _read_anomalies(lists: Lists, read: Read) -> Iterator[tuple[str, str]]:
     reader, key, values, own = read
     longest = lists.longest[key].values
     if values != longest[: len(values)]:
@@ -98,22 +98,22 @@ def _odd_read(lists: Lists, read: Read) -> Iterator[tuple[str, str]]:
         yield "G1b", f"{values[-1]} without what the same transaction appended after it"
 
 
-def _odd_values(lists: Lists, read: Read) -> Iterator[tuple[str, str]]:
+def _value_anomalies(lists: Lists, read: Read) -> Iterator[tuple[str, str]]:
     _, key, values, _ = read
     if read is not lists.longest[key]:
-        return  # the others have the same values
+        return  # shorter reads are prefixes of the longest
     if len(set(values)) < len(values):
         yield "duplicate elements", f"{values}"
     for value in values:
         writer = lists.writers.get((key, value))
         if writer is None:
-            yield "unknown value", f"{value}, which nobody appended"
+            yield "unknown value", f"{value}, which was never appended"
         elif lists.operations[writer].outcome is Outcome.FAILED:
             yield "G1a", f"{value}, whose transaction had failed"
 
 
 def dependencies(lists: Lists) -> Iterator[Dependency]:
-    """Who came before whom."""
+    """The edges of the dependency graph."""
     for key, longest in lists.longest.items():
         writers = [lists.writers.get((key, value)) for value in longest.values]
         for (former, later), value in zip(pairwise(writers), longest.values[1:], strict=True):
@@ -125,7 +125,7 @@ def dependencies(lists: Lists) -> Iterator[Dependency]:
         before = lists.writers.get((key, values[-1])) if seen else None
         after = lists.writers.get((key, order[seen])) if seen < len(order) else None
         if before == after:
-            continue  # it saw half of a transaction, which is told of as G1b
+            continue  # it saw half of a transaction, which is reported as G1b
         if seen:
             yield from _dependency(before, reader, Kind.WRITE_READ, key, values[-1])
         if seen < len(order):

@@ -1,4 +1,4 @@
-"""What every expectation is."""
+"""The base class of checkers, and their helpers."""
 
 from __future__ import annotations
 
@@ -20,32 +20,31 @@ _SHOWN = 10
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Findings:
-    """What an expectation found in a history."""
+    """A checker's findings in one history."""
 
     judged: int
-    """How much there was to judge."""
+    """The number of operations or values that were checked."""
     minimum: float = _MIN_JUDGED
-    """With less, that nothing contradicts it means nothing."""
+    """With fewer checked, the verdict is void."""
     summary: str
     violations: Sequence[str] = ()
-    """What contradicts the expectation."""
 
 
 class Expectation(ABC):
-    """Something that a history must obey."""
+    """A property that a history must have."""
 
     NAME: ClassVar[str]
-    """As users write it."""
+    """The name in experiment files."""
     DESCRIPTION: ClassVar[str]
     WORKLOADS: ClassVar[frozenset[str]]
-    """It judges what these kinds do: an experiment needs one of them."""
+    """The kinds of workload it checks; an experiment needs at least one."""
     BOUND: ClassVar[str] = ""
-    """What its bound is a number of; empty: it takes none."""
+    """The unit of its bound; empty if it takes none."""
     DEFAULT_BOUND: ClassVar[float | None] = None
-    """The bound, if none is given; None: one has to be."""
+    """None: the experiment must give a bound."""
 
     def judge(self, operations: Sequence[Operation], bound: object | None = None) -> Verdict:
-        """Judge a whole history. BadUsage for a bound that can't be, whatever the history is."""
+        """Check a whole history. BadUsage for an invalid bound."""
         found = self._find(operations, self._checked(bound))
         holds = VerdictStatus.PASSED if found.judged >= found.minimum else VerdictStatus.VOID
         return Verdict(
@@ -67,16 +66,16 @@ class Expectation(ABC):
 
     @abstractmethod
     def _find(self, operations: Sequence[Operation], bound: float, /) -> Findings:
-        """Look for what contradicts it."""
+        """Search the history for violations."""
 
 
 def acknowledged(operations: Iterable[Operation]) -> list[Operation]:
-    """Those that certainly happened."""
+    """The operations that certainly took effect."""
     return [each for each in operations if each.outcome is Outcome.OK]
 
 
 def by_workload(operations: Iterable[Operation]) -> Mapping[str, list[Operation]]:
-    """Each has a table of its own."""
+    """Group operations by workload; each workload has its own table."""
     found = defaultdict(list)
     for each in operations:
         found[each.workload].append(each)
@@ -84,7 +83,7 @@ def by_workload(operations: Iterable[Operation]) -> Mapping[str, list[Operation]
 
 
 def describe(operation: Operation) -> str:
-    """An operation, for people."""
+    """Identify an operation in a message."""
     who = f"{operation.workload}'s client {operation.client}"
     if operation.marker == WATCH:
         who = f"the watcher of {operation.instance}"

@@ -1,4 +1,4 @@
-"""Whether clients were served at all, and without long pauses."""
+"""Liveness checkers: stalls, and the amount of work done."""
 
 from __future__ import annotations
 
@@ -10,14 +10,14 @@ from lab.checkers.expectation import EVERY_KIND, Expectation, Findings, acknowle
 from lab.history import Operation
 
 _IDLE_S = 1.0
-"""If nobody asks for so long, nobody waits. Clients who were refused ask again sooner."""
+"""A longer gap without requests is idle time, not a stall. Rejected clients retry sooner."""
 
 
 class LongestStall(Expectation):
-    """A stall ends with the next acknowledgement, to whichever client."""
+    """A stall ends with the next acknowledgement to any client."""
 
     NAME = "longest-stall"
-    DESCRIPTION = "While clients ask, somebody is answered within so many seconds."
+    DESCRIPTION = "Under load, no gap between acknowledgements exceeds the bound."
     WORKLOADS = EVERY_KIND
     BOUND = "seconds"
 
@@ -27,10 +27,9 @@ class LongestStall(Expectation):
         longest_s = _length_s(stalls[0]) if stalls else 0.0
         return Findings(
             judged=len(asked),
-            summary=f"The longest time without an answer was {longest_s:.3f} s"
-            f" of the {bound:g} s that are allowed.",
+            summary=f"The longest stall was {longest_s:.3f} s of the {bound:g} s that are allowed.",
             violations=[
-                f"nobody was answered from {stall[0]:.3f} to {stall[1]:.3f} s"
+                f"no acknowledgement from {stall[0]:.3f} to {stall[1]:.3f} s"
                 for stall in stalls
                 if _length_s(stall) > bound
             ],
@@ -38,10 +37,10 @@ class LongestStall(Expectation):
 
 
 class EnoughHappened(Expectation):
-    """Void if it did not: nothing else that was found then means much."""
+    """Void, not failed, if too few operations were acknowledged to prove anything."""
 
     NAME = "enough-happened"
-    DESCRIPTION = "At least so many operations were acknowledged; fewer prove nothing."
+    DESCRIPTION = "At least this many operations were acknowledged; fewer prove nothing."
     WORKLOADS = EVERY_KIND
     BOUND = "operations"
     DEFAULT_BOUND = 100
@@ -60,7 +59,7 @@ def _length_s(stall: tuple[float, float]) -> float:
 
 
 def _stalls(asked: Sequence[Operation]) -> Iterator[tuple[float, float]]:
-    """From when to when somebody waited and nobody was answered."""
+    """The intervals in which a request was pending and none was acknowledged."""
     answers = sorted(each.ended_s for each in acknowledged(asked))
     for began_s, ended_s in _busy(asked):
         within = answers[bisect_left(answers, began_s) : bisect_right(answers, ended_s)]
@@ -68,7 +67,7 @@ def _stalls(asked: Sequence[Operation]) -> Iterator[tuple[float, float]]:
 
 
 def _busy(asked: Sequence[Operation]) -> Iterator[tuple[float, float]]:
-    """From when to when clients asked."""
+    """The intervals in which clients sent requests."""
     times = sorted((each.asked_s, each.ended_s) for each in asked)
     if not times:
         return

@@ -1,7 +1,7 @@
-"""Whether what happened one after the other is in that order in the database.
+"""Real-time order checkers: stale reads, and split brain.
 
-Only this is certain of two operations: if one had ended when the other was asked for, it came
-first. Whatever was under way at the same time may have come in either order.
+An operation that ended before another began must be ordered first. Concurrent operations may take
+effect in either order.
 """
 
 from __future__ import annotations
@@ -15,20 +15,20 @@ from lab.history import Operation
 
 
 class _Observation(NamedTuple):
-    """A point in the history of something that only grows."""
+    """An observation of a value that only grows."""
 
     operation: Operation
     saw: int
-    """The state before the operation, or later."""
+    """At least the value before the operation."""
     left: int
-    """The state after it, or earlier."""
+    """At most the value after the operation."""
 
 
 class NoReadGoesBack(Expectation):
-    """Also no write: it would have written over an older state."""
+    """Finds stale reads, and writes that were based on a stale state."""
 
     NAME = "no-read-goes-back"
-    DESCRIPTION = "Nobody is shown an older state than one that was known when he asked."
+    DESCRIPTION = "No read returns a state older than one acknowledged before it began."
     WORKLOADS = frozenset({"ledger", "register"})
 
     def _find(self, operations: Sequence[Operation], _bound: float) -> Findings:
@@ -49,16 +49,16 @@ class NoReadGoesBack(Expectation):
             for former, later in _out_of_order(own)
         ]
         judged = sum(map(len, observations.values()))
-        summary = f"{len(violations)} of {judged} reads and writes went back."
+        summary = f"{len(violations)} of {judged} reads and writes were stale."
         return Findings(judged=judged, summary=summary, violations=violations)
 
 
 class OneWriter(Expectation):
-    """Each writer has a timeline of its own, higher than the former one's, and writes on from where
-    that one's last acknowledged write is.
+    """Finds split brain.
 
-    So two that acknowledge in turn are found out by the older one's first write that was asked for
-    after one of the newer.
+    Each writer has a higher timeline than its predecessor, and continues after the predecessor's
+    last acknowledged write. So an old writer is exposed by its first write that was sent after the
+    new writer acknowledged one.
     """
 
     NAME = "one-writer"
@@ -87,7 +87,7 @@ class OneWriter(Expectation):
             ]
         names = sorted(set().union(*writers.values()))
         summary = (
-            f"{len(places)} writes were acknowledged, by {', '.join(names) or 'nobody'};"
+            f"{len(places)} writes were acknowledged, by {', '.join(names) or 'no instance'};"
             f" {len(violations)} show two writers at a time."
         )
         return Findings(judged=len(places), summary=summary, violations=violations)
@@ -100,7 +100,7 @@ def _wrote(insert: _Observation) -> str:
 def _out_of_order(
     observations: Iterable[_Observation],
 ) -> Iterator[tuple[_Observation, _Observation]]:
-    """Pairs of which the later one saw an older state. Of each offender, one pair."""
+    """Pairs in which the later operation saw an older state; one pair per offender."""
     by_asked = sorted(observations, key=lambda observation: observation.operation.asked_s)
     by_ended = iter(sorted(by_asked, key=lambda observation: observation.operation.ended_s))
     ended, newest = next(by_ended, None), None

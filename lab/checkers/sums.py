@@ -1,4 +1,4 @@
-"""Whether money appeared or vanished."""
+"""Atomicity checker for the bank workload."""
 
 from __future__ import annotations
 
@@ -9,10 +9,10 @@ from lab.history import Operation
 
 
 class SumsAreConserved(Expectation):
-    """A total that is off has seen half of a transfer, or one that was lost by half."""
+    """A wrong total means that half of a transfer was visible, or was lost."""
 
     NAME = "sums-are-conserved"
-    DESCRIPTION = "Whoever adds up all accounts finds what was put in."
+    DESCRIPTION = "The sum of all accounts is constant."
     WORKLOADS = frozenset({"bank"})
 
     def _find(self, operations: Sequence[Operation], _bound: float) -> Findings:

@@ -1,6 +1,1 @@
-"""Where the cluster of an experiment runs, and how it is asked and hit there.
-
-site        what an experiment needs of any
-local       processes of this machine, asked by `link`
-containers  what `compose` and `kubernetes` share; they are asked by `probe`, from within
-"""
+"""Where an experiment's cluster runs: as local processes, in Docker Compose or on Kubernetes."""

@@ -8,7 +8,7 @@ from lab.deployments.containers import ContainerDeployment
 
 
 class Compose(ContainerDeployment):
-    """Found by its project's labels, so no other container of such a name is hit."""
+    """Finds containers by project label, so that others with the same name are never hit."""
 
     how_to_start = "`make compose-up`"
 
@@ -17,7 +17,7 @@ class Compose(ContainerDeployment):
         self._project = project
 
     def containers(self, name: str, *options: str) -> list[str]:
-        """Without clones, which are one-off containers of db-1's service."""
+        """Excludes clones, which are one-off containers of db-1's service."""
         labels = (f"project={self._project}", f"service={name}", "oneoff=False")
         filters = (f"--filter=label=com.docker.compose.{label}" for label in labels)
         return run("docker", "ps", "--quiet", *filters, *options).split()
@@ -27,14 +27,14 @@ class Compose(ContainerDeployment):
         return ("docker", "exec", "--interactive", container)
 
     def end(self, container: str, *, cleanly: bool) -> None:
-        """It stays down until it is started."""
+        """The container stays down until `start`."""
         run("docker", "stop" if cleanly else "kill", container)
 
     def start(self, name: str) -> None:
-        """Nothing happens if the cluster was removed meanwhile."""
+        """Does nothing if the cluster has been removed."""
         for container in self.containers(name, "--all"):
             run("docker", "start", container)
 
     def endpoint(self) -> str:
-        """The port that is published."""
+        """The published port."""
         return run("docker", "port", self.one_of(ENDPOINTS), "5432").split()[0]

@@ -1,4 +1,4 @@
-"""A cluster that runs in containers: what is the same with Docker Compose and on Kubernetes."""
+"""The part of a `Deployment` that Docker Compose and Kubernetes share."""
 
 from __future__ import annotations
 
@@ -33,12 +33,12 @@ from lab.workloads.ledger import WATCH_OPTION
 FAULT_KINDS: Final = frozenset(
     {FaultKind.KILL, FaultKind.FREEZE, FaultKind.RESTART, FaultKind.FAILOVER}
 )
-"""The others need a proxy or a library in the processes, or their files."""
+"""The other faults need a proxy, a preloaded library, or access to the processes' files."""
 _PROBE_HOST: Final = "aws"
-"""It reaches the control plane, and no fault hits it."""
+"""This container reaches the control plane, and is never a fault's target."""
 _VERIFY_S = 3600.0
 
-Ask = Callable[..., Any]
+Request = Callable[..., Any]
 
 
 def unsupported(experiment: Experiment) -> list[str]:
@@ -57,46 +57,46 @@ def check(experiment: Experiment) -> None:
 
 
 class ContainerDeployment(ABC):
-    """A `Deployment`. Processes are named as in a local cluster; one may be several containers."""
+    """A `Deployment` in containers. One process name may stand for several containers."""
 
     how_to_start: str
 
     def __init__(self, name: str) -> None:
-        """`name` tells it from other clusters."""
+        """`name` identifies the cluster's state directory."""
         state = Path(os.environ.get("XDG_STATE_HOME") or Path.home() / ".local" / "state")
         self.state_dir = state / "boreal" / quote(name, safe="")
-        self._ask: Ask
+        self._ask: Request
 
     @abstractmethod
     def containers(self, name: str) -> list[str]:
-        """Those of a process that run."""
+        """The running containers of a process."""
 
     @abstractmethod
     def inside(self, container: str) -> tuple[str, ...]:
-        """What goes before a command that is to run there, with its input."""
+        """The prefix that runs a command in the container, with standard input attached."""
 
     @abstractmethod
     def end(self, container: str, *, cleanly: bool) -> None:
-        """End all its processes."""
+        """Stop or kill all processes of the container."""
 
     @abstractmethod
     def start(self, name: str) -> None:
-        """Have a process run again."""
+        """Start a process again."""
 
     @abstractmethod
     def endpoint(self) -> str:
-        """HOST:PORT of the writer's, from this machine."""
+        """HOST:PORT of the writer endpoint, as seen from this machine."""
 
-    # --- asking ----------------------------------------------------------------------------------
+    # --- queries ---------------------------------------------------------------------------------
 
     @contextmanager
     def connected(self) -> Iterator[None]:
-        """BadUsage if the cluster does not run."""
+        """Start the probe. BadUsage if the cluster is not running."""
         with self._probe(_PROBE_HOST) as self._ask:
             yield
 
     def dsn(self) -> str:
-        """With the password that the cluster was made with, unless PGPASSWORD says another."""
+        """Uses the cluster's initial password, unless PGPASSWORD is set."""
         host, _, port = self.endpoint().rpartition(":")
         read = (*self.inside(self.one_of("db-1")), "cat", "/etc/boreal/master-password")
         password = os.environ.get("PGPASSWORD") or run(*read).strip()
@@ -109,7 +109,7 @@ class ContainerDeployment(ABC):
         return {}
 
     def status(self) -> Status:
-        """Who reports to the control plane runs. Of the endpoints the clients tell."""
+        """A process counts as running if it reports to the control plane; endpoints always do."""
         status: Status = self._ask("status")
         for each in (
             status["control"],
@@ -122,52 +122,52 @@ class ContainerDeployment(ABC):
         return status
 
     def fail_over(self, target: str) -> str:
-        """By a probe of its own: roles are looked at meanwhile."""
+        """Uses a separate probe, so that roles can be sampled meanwhile."""
         with self._probe(_PROBE_HOST) as ask:
             return str(ask("failover", target))
 
     def verify(self) -> VerifyResult:
-        """From beside the control plane, which may talk to instances."""
+        """Runs in the control plane's container, which is allowed to call instances."""
         with self._probe(CONTROL, _VERIFY_S) as ask:
             differing, summary = ask("verify")
         return differing, summary and compute_pb2.VerifySummary.FromString(bytes.fromhex(summary))
 
     def one_of(self, name: str) -> str:
-        """Any container of a process; BadUsage if none runs."""
+        """Any running container of a process. BadUsage if there is none."""
         if found := self.containers(name):
             return found[0]
         raise BadUsage(f"no container of {name} runs; {self.how_to_start} starts the cluster")
 
     @contextmanager
-    def _probe(self, beside: str, within_s: float = TIMEOUT_S) -> Iterator[Ask]:
+    def _probe(self, beside: str, within_s: float = TIMEOUT_S) -> Iterator[Request]:
         command = (*self.inside(self.one_of(beside)), "python3", "-m", "lab.deployments.probe")
         process = subprocess.Popen(
             command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, start_new_session=True
         )
         one_at_a_time = threading.Lock()
 
-        def ask(*question: str) -> Any:
+        def ask(*request: str) -> Any:
             with one_at_a_time:
-                said = _exchange(process, question, within_s)
-            if "error" in said:
-                raise error_from_wire(common_pb2.Error.FromString(bytes.fromhex(said["error"])))
-            return said["answer"]
+                reply = _exchange(process, request, within_s)
+            if "error" in reply:
+                raise error_from_wire(common_pb2.Error.FromString(bytes.fromhex(reply["error"])))
+            return reply["answer"]
 
         with process:
             try:
                 yield ask
             finally:
                 with suppress(subprocess.TimeoutExpired):
-                    process.communicate(timeout=5)  # ends its input
+                    process.communicate(timeout=5)  # closes its input
                 process.kill()
 
     # --- faults ----------------------------------------------------------------------------------
 
     def prepare(self, scheduled: ScheduledFault, names: Sequence[str]) -> None:  # noqa: B027
-        """None of DEEDS needs anything."""
+        """No supported fault needs preparation."""
 
     def inject(self, scheduled: ScheduledFault, names: Sequence[str]) -> tuple[str, ...]:
-        """All at about the same moment."""
+        """Hit all containers concurrently."""
         kind = scheduled.action.kind
 
         def hit(container: str) -> None:
@@ -182,11 +182,11 @@ class ContainerDeployment(ABC):
         return tuple(name for name in names if found[name])
 
     def has_recovered(self, name: str) -> bool:  # noqa: ARG002
-        """It is not asked: each question would be a process."""
+        """Always False: each check would cost a subprocess."""
         return False
 
     def undo(self, undo_actions: Mapping[str, UndoAction]) -> None:
-        """Thaw, or start."""
+        """Resume or start the processes."""
         for name, undo_action in undo_actions.items():
             if undo_action is UndoAction.RESUME:
                 for container in self.containers(name):
@@ -195,19 +195,19 @@ class ContainerDeployment(ABC):
                 self.start(name)
 
     def signalling(self, container: str, signal: str) -> tuple[str, ...]:
-        """The command that sends it to all processes in the container, but for its init."""
+        """The command that signals every process in the container except its init."""
         return (*self.inside(container), "bash", "-c", f"kill -{signal} -1")
 
 
-def _exchange(process: subprocess.Popen[bytes], question: Sequence[str], within_s: float) -> Any:
+def _exchange(process: subprocess.Popen[bytes], request: Sequence[str], within_s: float) -> Any:
     line = b""
     if process.stdin and process.stdout:
         with suppress(BrokenPipeError):
-            os.write(process.stdin.fileno(), json.dumps(question).encode() + b"\n")
+            os.write(process.stdin.fileno(), json.dumps(request).encode() + b"\n")
         if select.select([process.stdout], [], [], within_s)[0]:
             line = process.stdout.readline()
     if not line.endswith(b"\n"):
-        process.kill()  # a late answer would pass for the next one
+        process.kill()  # a late reply would be mistaken for the next one
         raise ProcessFailed(
             "the cluster's containers do not answer. Is their image as new as this command? "
             "`make image` builds it"

@@ -1,4 +1,4 @@
-"""The runner's connection to the services of a local cluster: one thread asks for everybody."""
+"""A blocking, thread-safe connection to a local cluster's control plane."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _T = TypeVar("_T")
 
 
 class ControlConnection:
-    """To be used within `with`. (gRPC's asyncio does not bear several event loops at a time.)"""
+    """A context manager with one event loop thread: grpc.aio does not support several at once."""
 
     def __init__(self, config: ClusterConfig) -> None:
         self._config = config
@@ -36,11 +36,11 @@ class ControlConnection:
 
     def __exit__(self, *exc: object) -> None:
         self._loop.call_soon_threadsafe(self._over.set)
-        self._thread.join()  # every call in it has a deadline
+        self._thread.join()  # every call has a deadline
 
-    def call(self, question: Callable[[ControlClient], Coroutine[Any, Any, _T]]) -> _T:
-        """Its answer, from any thread."""
-        return asyncio.run_coroutine_threadsafe(question(self._remote), self._loop).result()
+    def call(self, request: Callable[[ControlClient], Coroutine[Any, Any, _T]]) -> _T:
+        """Run a call from any thread, and return its result."""
+        return asyncio.run_coroutine_threadsafe(request(self._remote), self._loop).result()
 
     async def _serve(self) -> None:
         self._loop, self._over = asyncio.get_running_loop(), asyncio.Event()
@@ -50,7 +50,7 @@ class ControlConnection:
 
 
 async def compare(remote: ControlClient) -> VerifyResult:
-    """Storage's pages with the writer's."""
+    """Compare storage's pages with the writer's, as `boreal verify` does."""
     differing: list[str] = []
     summary = None
     async for event in remote.verify(await remote.writer(), ()):

@@ -1,4 +1,4 @@
-"""What an experiment needs of the place where its cluster runs."""
+"""The interface through which experiments query a cluster and inject faults."""
 
 from __future__ import annotations
 
@@ -13,42 +13,42 @@ from lab.faults.schedule import ScheduledFault
 from lab.roles import Status
 
 VerifyResult = tuple[list[str], compute_pb2.VerifySummary | None]
-"""The pages that differ, for people, and the totals."""
+"""Descriptions of the pages that differ, and the totals."""
 
 
 class Deployment(Protocol):
-    """Any thread may call. All raise BorealError."""
+    """A running cluster. Methods are thread-safe, and raise BorealError."""
 
     @property
     def state_dir(self) -> Path:
         """The directory for the journal and the lock."""
 
     def connected(self) -> AbstractContextManager[object]:
-        """Within it the cluster can be asked and hit. It can be mended at any time."""
+        """The context that all methods but `undo` require."""
 
     def dsn(self) -> str:
-        """Where clients find the writer."""
+        """The writer endpoint's connection string."""
 
     def instance_dsns(self) -> Mapping[str, str]:
         """Connection strings by instance name; empty where instances cannot be reached directly."""
 
     def status(self) -> Status:
-        """Everybody's standing."""
+        """The cluster's status, as `boreal status --json` prints it."""
 
     def fail_over(self, target: str) -> str:
-        """Have an instance, or without one whoever is next, made the writer; who it is then."""
+        """Switch over to `target`, or if empty to the next in line. Returns the new writer."""
 
     def verify(self) -> VerifyResult:
         """Compare storage's pages with the writer's."""
 
     def prepare(self, scheduled: ScheduledFault, names: Sequence[str]) -> None:
-        """Do what has to be done to these processes before the fault begins."""
+        """Prepare the processes for a fault."""
 
     def inject(self, scheduled: ScheduledFault, names: Sequence[str]) -> tuple[str, ...]:
-        """Begin it; those it was done to, for one may have ended meanwhile."""
+        """Start a fault, and return the processes that were hit: one may have exited meanwhile."""
 
     def has_recovered(self, name: str) -> bool:
-        """Whether it is known that a process which was ended or frozen runs again."""
+        """Whether a killed or frozen process is known to be running again."""
 
     def undo(self, undo_actions: Mapping[str, UndoAction]) -> None:
-        """Undo faults. What is well already stays as it is."""
+        """Undo faults. Idempotent."""

@@ -10,7 +10,7 @@ from lab.deployments.containers import ContainerDeployment
 
 KIND_CONTEXT: Final = "kind-boreal"
 KIND_ENDPOINT: Final = "127.0.0.1:55432"
-"""Those of deploy/kind/cluster.yaml."""
+"""As in deploy/kind/cluster.yaml."""
 _KILLED = 137
 _RUNNING = (
     "{{range .items}}{{if not .metadata.deletionTimestamp}}{{$name := .metadata.name}}"
@@ -19,7 +19,7 @@ _RUNNING = (
 
 
 class Kubernetes(ContainerDeployment):
-    """Always by a context that was named: kubectl's current one may be anybody's cluster."""
+    """Always uses an explicit context: kubectl's current one could be any cluster."""
 
     how_to_start = "deploy/kind/up.sh"
 
@@ -29,7 +29,7 @@ class Kubernetes(ContainerDeployment):
         self._endpoint = endpoint
 
     def containers(self, name: str) -> list[str]:
-        """The pod of that name, or all of the StatefulSet or the Deployment."""
+        """The pod of that name, or all pods of the StatefulSet or Deployment."""
         ours = "--selector=app.kubernetes.io/name=boreal"
         pods = run(*self._kubectl, "get", "pods", ours, f"--output=go-template={_RUNNING}").split()
         return [pod for pod in pods if re.fullmatch(rf"{name}(-\d+|-\w+-\w{{5}})?", pod)]
@@ -39,14 +39,14 @@ class Kubernetes(ContainerDeployment):
         return (*self._kubectl, "exec", "--stdin", container, "--")
 
     def end(self, container: str, *, cleanly: bool) -> None:
-        """The pod goes, too: in the same one a container is started later after each crash."""
+        """Deletes the pod too: within one pod, the restart back-off grows with each crash."""
         if not cleanly:
             run(*self.signalling(container, "KILL"), also_good=_KILLED)
         run(*self._kubectl, "delete", "pod", container, f"--wait={str(cleanly).lower()}")
 
     def start(self, name: str) -> None:
-        """Kubernetes has done so."""
+        """Kubernetes restarts pods by itself."""
 
     def endpoint(self) -> str:
-        """As it was told."""
+        """As given to the constructor."""
         return self._endpoint

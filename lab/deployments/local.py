@@ -1,4 +1,4 @@
-"""A cluster of processes on this machine: every deed can be done there."""
+"""A cluster of local processes, which supports every kind of fault."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from lab.roles import Status, topology_of
 
 
 class LocalDeployment:
-    """A `Deployment`."""
+    """The `Deployment` of a cluster directory."""
 
     def __init__(self, config: ClusterConfig) -> None:
         self.state_dir = config.data_dir
@@ -37,7 +37,7 @@ class LocalDeployment:
         self._rules_lock = threading.Lock()
 
     def connected(self) -> ControlConnection:
-        """Once."""
+        """Can be entered only once."""
         return self._control
 
     def dsn(self) -> str:
@@ -65,14 +65,14 @@ class LocalDeployment:
         return self._control.call(compare)
 
     def prepare(self, scheduled: ScheduledFault, names: Sequence[str]) -> None:
-        """Return once nodes are at work on disks that can have the fault."""
+        """For a disk fault, restart the nodes with the preloaded library and wait for them."""
         if fault := DISK_FAULTS.get(scheduled.action.kind):
             pids = [disks.restart_with_preload(self._config, name, fault) for name in names]
             for name, pid in zip(names, pids, strict=True):
                 self._await_node(name, pid)
 
     def inject(self, scheduled: ScheduledFault, names: Sequence[str]) -> tuple[str, ...]:
-        """By signals, the proxy, or the node's files."""
+        """Inject through signals, the proxy, or the node's files."""
         kind = scheduled.action.kind
         if kind in NETWORK_FAULTS:
             return self._add_network_rules(scheduled, names)
@@ -95,11 +95,11 @@ class LocalDeployment:
         return tuple(names)
 
     def has_recovered(self, name: str) -> bool:
-        """The control plane starts instances and endpoints again."""
+        """The control plane restarts instances and endpoints by itself."""
         return self._processes.status(name).state is ProcessState.RUNNING
 
     def undo(self, undo_actions: Mapping[str, UndoAction]) -> None:
-        """The control plane first: whoever starts asks it for work."""
+        """The control plane goes first, since starting processes depend on it."""
         for name in sorted(undo_actions, key=lambda name: name != CONTROL):
             match undo_actions[name]:
                 case UndoAction.START:
@@ -135,7 +135,7 @@ class LocalDeployment:
     def _add_network_rules(
         self, scheduled: ScheduledFault, names: Sequence[str]
     ) -> tuple[str, ...]:
-        """Nobody is hit where nobody is whom they would not reach."""
+        """Hits nothing if `towards` matches no process."""
         action = scheduled.action
         towards: tuple[str, ...] = ()
         if action.towards:
@@ -152,7 +152,7 @@ def _apply(inject: Callable[[str], object], names: Sequence[str]) -> list[str]:
     for name in names:
         try:
             inject(name)
-        except BadUsage:  # it does not run, or has nothing to be hit
+        except BadUsage:  # not running, or without data to damage
             continue
         hit.append(name)
     return hit

@@ -1,7 +1,7 @@
-"""`python -m lab.deployments.probe`: asks a cluster in containers from one of them.
+"""`python -m lab.deployments.probe`: queries a containerized cluster from inside a container.
 
-There it has a certificate, and reaches the instances and whichever control plane leads. It answers
-each line of JSON with one, and ends with its input: also when its runner is killed.
+There it has a certificate, and reaches the instances and the leading control plane. It answers each
+line of JSON with one, and exits at the end of its input, also if its runner is killed.
 """
 
 from __future__ import annotations
@@ -21,8 +21,8 @@ from boreal_cli import status
 from lab.deployments.control_connection import compare
 
 
-async def _answer(place: RemoteCluster, remote: ControlClient, question: list[str]) -> object:
-    match question:
+async def _answer(place: RemoteCluster, remote: ControlClient, request: list[str]) -> object:
+    match request:
         case ["failover", target]:
             return (await remote.failover(target)).writer
         case ["verify"]:
@@ -41,10 +41,10 @@ async def _serve() -> None:
     async with connect(place) as remote:
         while line := await asyncio.to_thread(sys.stdin.readline):
             try:
-                said = {"answer": await _answer(place, remote, json.loads(line))}
+                reply = {"answer": await _answer(place, remote, json.loads(line))}
             except BorealError as error:
-                said = {"error": error_to_wire(error).SerializeToString().hex()}
-            sys.stdout.write(json.dumps(said) + "\n")
+                reply = {"error": error_to_wire(error).SerializeToString().hex()}
+            sys.stdout.write(json.dumps(reply) + "\n")
             sys.stdout.flush()
 
 

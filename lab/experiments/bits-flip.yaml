@@ -1,5 +1,5 @@
-description: Bits flip in the log and the pages of a whole zone, and the only instance has to start
-  from storage meanwhile. Checksums find them, and other nodes serve.
+description: Bits flip in the WAL and pages of a whole zone while the only instance restarts from
+  storage. Checksums detect them, and other nodes serve.
 
 duration: 20s
 

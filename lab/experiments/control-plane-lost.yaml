@@ -1,5 +1,5 @@
-description: The writer dies and the control plane with it. Nobody takes over until that is back, and
-  no commit is lost.
+description: The writer and the control plane are killed together. Failover waits for the control
+  plane, and no commit is lost.
 
 cluster:
   readers: 1

@@ -1,5 +1,5 @@
-description: A storage node loses all its files, and another one's clock is wrong meanwhile. The lost copy is made
-  again from the others.
+description: One storage node loses its files while another has a wrong clock. The lost copy is
+  rebuilt from the others.
 
 duration: 40s
 

@@ -1,5 +1,5 @@
-description: One storage node's disk is full, then another one's fails, then a zone's are slow. Four of six
-  suffice, so clients notice little.
+description: One storage node's disk is full, then another's fails, then a zone's are slow. Four of
+  six suffice, so clients notice little.
 
 duration: 40s
 

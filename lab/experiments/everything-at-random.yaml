@@ -1,4 +1,4 @@
-description: Whatever can fail does, every five seconds, by the seed. Try --seed 2, 3, 4, and so on.
+description: A random fault every five seconds. Try --seed 2, 3, 4, and so on.
 
 cluster:
   readers: 2

@@ -1,4 +1,5 @@
-description: First nothing that the writer says reaches the control plane, then nothing reaches a zone.
+description: First the writer's messages do not reach the control plane, then nothing reaches one
+  zone.
 
 cluster:
   readers: 1

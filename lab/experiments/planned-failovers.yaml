@@ -1,5 +1,5 @@
-description: The writer's role moves every seven seconds, as for maintenance. Money is neither made nor
-  lost.
+description: A switchover every seven seconds, as for maintenance. The sum of all accounts stays
+  constant.
 
 cluster:
   readers: 1

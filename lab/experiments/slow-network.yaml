@@ -1,4 +1,4 @@
-description: A zone is far away, then one in fifty packets is lost everywhere around the writer.
+description: One zone has high latency, then 2 % of the writer's packets are lost.
 
 cluster:
   readers: 1

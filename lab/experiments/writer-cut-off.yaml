@@ -1,5 +1,5 @@
-description: The writer runs on, and reaches nobody. Another instance takes over, and only one of the two
-  acknowledges.
+description: The writer is partitioned from all other processes. A reader is promoted, and only one
+  of the two acknowledges writes.
 
 cluster:
   readers: 1

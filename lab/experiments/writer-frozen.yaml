@@ -1,5 +1,4 @@
-description: The writer hangs for 12 seconds. Another one takes over, and the former one answers nobody
-  with what is no longer true.
+description: The writer hangs for 12 seconds. A reader is promoted, and no client gets a stale read.
 
 cluster:
   readers: 1

@@ -1,5 +1,5 @@
-description: Three writers die, one soon after the other. Each successor takes over all that was
-  committed.
+description: Three writers are killed in quick succession. Each successor has every acknowledged
+  commit.
 
 cluster:
   readers: 2

@@ -1,7 +1,7 @@
-"""Bits that flip on a storage node's disk: one in each of many pages of log and stored pages.
+"""Bit flips in a storage node's files: one bit in each of many WAL pages and stored pages.
 
-A single one would hardly be read during an experiment. Each is noted before it is flipped, with
-the bytes around it, and is flipped back only where the node has not written something else since.
+A single flip would rarely be read during an experiment. Each is recorded first, with the bytes
+around it, and is reverted only if the node has not overwritten them since.
 """
 
 from __future__ import annotations
@@ -22,10 +22,10 @@ from boreal.types import PAGE_BYTES
 _MAX_FLIPS_PER_FILE = 4096
 _NEWEST_FILES = 2
 _SKIPPED_TAIL_PAGES = 2
-"""At the log's end, where damage looks like a write that a crash broke off."""
+"""Damage at the end of the WAL would look like a torn write."""
 _CONTEXT_BYTES = 16
 _PAGE_OFFSETS = range(64, 1024)
-"""Of a page: past its header, and within any value that LMDB gives pages of its own."""
+"""Past the page header, and inside any value that LMDB keeps in overflow pages."""
 _LMDB_PAGE_BYTES = os.sysconf("SC_PAGESIZE")
 _LMDB_HEAD = struct.Struct("=Q2xH")
 _OVERFLOW = 4
@@ -39,29 +39,29 @@ class _Flip(NamedTuple):
 
 
 def flip(data_dir: Path, node: str, seed: int) -> None:
-    """Flip them, in a node that stands still. BadUsage if it has nothing."""
-    rng = random.Random(seed)  # noqa: S311 - it is to be repeated
-    # Each once: a clone shares files of the log, and two flips could hide each other.
+    """Flip bits in a paused node. BadUsage if it has no data."""
+    rng = random.Random(seed)  # noqa: S311 - must be reproducible
+    # Each inode once: clones share WAL files, and two flips could cancel out.
     files = {file[1].stat().st_ino: file for file in _files(data_dir / node)}
     flips = {
         pattern: [_choose(path, page, rng) for page in islice(pages, _MAX_FLIPS_PER_FILE)]
         for pattern, path, pages in files.values()
     }
     if not any(flips.values()):
-        raise BadUsage(f"{node} has neither log nor pages")
-    write_atomic(_note(data_dir, node), json.dumps(flips))
+        raise BadUsage(f"{node} has no WAL or pages")
+    write_atomic(_record_path(data_dir, node), json.dumps(flips))
     _change(data_dir, node, back=False)
 
 
 def flip_back(data_dir: Path, node: str) -> None:
-    """Undo that, in a node that does not run. Nothing happens if there is nothing to undo."""
-    if _note(data_dir, node).exists():
+    """Revert the flips, if any, in a stopped node."""
+    if _record_path(data_dir, node).exists():
         _change(data_dir, node, back=True)
-        _note(data_dir, node).unlink()
+        _record_path(data_dir, node).unlink()
 
 
 def _files(node: Path) -> Iterator[tuple[str, Path, Iterator[int]]]:
-    """A pattern that will find each file again, the file, and where its pages begin."""
+    """For each file: a glob that will find it again, its path, and its pages' offsets."""
     for log in sorted(node.glob("volumes/*/log")):
         for path in sorted(log.glob("[0-9A-F]" * 24))[-_NEWEST_FILES:]:
             # A failover renames it: the first eight digits are the timeline.
@@ -94,7 +94,7 @@ def _choose(path: Path, page: int, rng: random.Random) -> _Flip:
 
 
 def _change(data_dir: Path, node: str, *, back: bool) -> None:
-    for pattern, flips in json.loads(_note(data_dir, node).read_text()).items():
+    for pattern, flips in json.loads(_record_path(data_dir, node).read_text()).items():
         for path in (data_dir / node).glob(pattern):
             with path.open("r+b", buffering=0) as file:
                 for offset, original, flipped in flips:
@@ -103,5 +103,5 @@ def _change(data_dir: Path, node: str, *, back: bool) -> None:
                         os.pwrite(file.fileno(), bytes.fromhex(wanted), offset)
 
 
-def _note(data_dir: Path, node: str) -> Path:
+def _record_path(data_dir: Path, node: str) -> Path:
     return data_dir / "run" / f"{node}.bits"

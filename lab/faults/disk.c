@@ -1,9 +1,8 @@
 /*
- * A storage node's disk that is slow, fails or is full, or its clock that is wrong. Preloaded into the
- * node.
+ * LD_PRELOAD library that injects disk and clock faults into a storage node.
  *
- * LAB_DISK is the directory of the node's files, LAB_DISK_FAULT what ails it: slow, failing, full,
- * clock. It does only while the file LAB_DISK_WHILE is there.
+ * LAB_DISK is the node's directory. LAB_DISK_FAULT is slow, failing, full or clock. The fault is
+ * active only while the file LAB_DISK_WHILE exists.
  */
 #define _GNU_SOURCE
 #include <dlfcn.h>
@@ -30,8 +29,8 @@ static __attribute__((constructor)) void begin(void)
     flag = getenv("LAB_DISK_WHILE");
 }
 
-/* Whether the file behind `fd` is on that disk, and the disk has this fault now. */
-static int ails(int fd, const char *what)
+/* Whether `fd` is a file of the node, and this fault is active. */
+static int has_fault(int fd, const char *what)
 {
     char link[64], path[PATH_MAX];
     int saved = errno;
@@ -50,9 +49,9 @@ static int ails(int fd, const char *what)
 
 static int synced(int fd, int (*sync)(int))
 {
-    if (ails(fd, "slow"))
+    if (has_fault(fd, "slow"))
         usleep(SLOW_US);
-    if (!ails(fd, "failing"))
+    if (!has_fault(fd, "failing"))
         return sync(fd);
     errno = EIO;
     return -1;
@@ -60,14 +59,14 @@ static int synced(int fd, int (*sync)(int))
 
 static int full(int fd)
 {
-    if (!ails(fd, "full"))
+    if (!has_fault(fd, "full"))
         return 0;
     errno = ENOSPC;
     return 1;
 }
 
 /* Seconds by which the time of day is wrong. */
-static time_t wrong(void)
+static time_t clock_skew(void)
 {
     int saved = errno;
     time_t by = fault && flag && !strcmp(fault, "clock") && !access(flag, F_OK) ? WRONG_BY_S : 0;
@@ -83,7 +82,7 @@ int clock_gettime(clockid_t clock, struct timespec *now)
     int outcome = REAL(clock_gettime)(clock, now);
 
     if (!outcome && (clock == CLOCK_REALTIME || clock == CLOCK_REALTIME_COARSE))
-        now->tv_sec += wrong();
+        now->tv_sec += clock_skew();
     return outcome;
 }
 

@@ -1,4 +1,4 @@
-"""Storage nodes on a disk that is slow, fails or is full (disk.c)."""
+"""Disk and clock faults of storage nodes, through a preloaded library (disk.c)."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from lab.faults.network import command_line
 
 
 def restart_with_preload(config: ClusterConfig, name: str, fault: str) -> int:
-    """Restart a node on such a disk, which is sound until it is spoilt; its pid."""
+    """Restart a node with the library, its fault still disabled. Returns the pid."""
     library = libraries.path("boreal_disk_faults")
     variables = {
         "LD_PRELOAD": library,
@@ -26,13 +26,13 @@ def restart_with_preload(config: ClusterConfig, name: str, fault: str) -> int:
 
 
 def enable_fault(config: ClusterConfig, names: Iterable[str]) -> None:
-    """From now on the disks have their faults."""
+    """Switch the preloaded fault on."""
     for name in names:
         _flag(config, name).touch()
 
 
 def restore(config: ClusterConfig, name: str) -> None:
-    """Restart a node on the disk that it had."""
+    """Restart a node without the library."""
     _flag(config, name).unlink(missing_ok=True)
     LocalProcesses(config.data_dir).restart(name, command_line(config, name))
 

@@ -1,4 +1,4 @@
-"""Carries out an experiment's faults, and undoes each."""
+"""Injects an experiment's faults and undoes them."""
 
 from __future__ import annotations
 
@@ -36,15 +36,15 @@ _NOT_SELF_HEALING = {
 }
 """Faults that may last although the process is reported as running."""
 _TARGET_TIMEOUT_S = 10.0
-"""How long a fault waits for somebody to hit: there may be no writer at this moment."""
+"""How long a fault waits for a target: there may be no writer at the moment."""
 _CONTROL_TIMEOUT_S = 60.0
 _POLL_S = 0.1
 
 
 class Injector:
-    """Invariant: no process is hit by two faults at a time, and the journal knows all that are.
+    """The fault driver. Thread-safe; setting `over` ends all faults early.
 
-    Any thread may carry out a fault. Setting `over` ends them all early.
+    Invariant: a process has at most one fault at a time, and the journal lists it.
     """
 
     def __init__(
@@ -62,14 +62,14 @@ class Injector:
         self._lock = threading.Lock()
 
     def execute(self, scheduled: ScheduledFault) -> Fault:
-        """Do it, wait, undo it; what came of it."""
+        """Inject a fault, hold it for its duration, and undo it."""
         action = scheduled.action
         if action.kind is FaultKind.FAILOVER:
             began_s, hit = self._fail_over(action.targets[0])
         else:
             began_s, hit = self._inject(scheduled)
         if not hit:
-            self._log(f"{action}: there was nobody to be hit")
+            self._log(f"{action}: no target was available")
         return Fault(title=str(action), began_s=began_s, ended_s=self._clock(), hit=hit)
 
     def clone(self, workloads: Sequence[Workload]) -> tuple[Fault, list[Operation]]:
@@ -93,7 +93,7 @@ class Injector:
         return Fault(title="clone", began_s=began_s, ended_s=self._clock(), hit=(name,)), reads
 
     def undo(self) -> None:
-        """Undo whatever is not undone yet."""
+        """Undo every fault that is still in the journal."""
         with self._lock:
             undo_actions = self._journal.open
             self._deployment.undo(undo_actions)
@@ -106,19 +106,19 @@ class Injector:
             return self._clock(), ()
         self._deployment.prepare(scheduled, names)
         began_s = self._clock()
-        # To prepare may take until the end, on a busy machine: that would be no fault.
+        # On a busy machine, preparing may last until the experiment is over.
         hit = () if self._over.is_set() else self._deployment.inject(scheduled, names)
         self._log(f"{action.kind} {', '.join(hit)}")
         left = self._hold(names, action)
         self._deployment.undo(dict.fromkeys(left, _UNDO_ACTIONS[action.kind]))
         self._close(left)
-        self._log(f"  over: {action.kind} {', '.join(hit)}")
+        self._log(f"  ended: {action.kind} {', '.join(hit)}")
         return began_s, hit
 
     def _hold(self, names: Sequence[str], action: Action) -> list[str]:
-        """Leave them alone for as long as was said; who is to be mended then.
+        """Wait out the fault, and return the processes that still need undoing.
 
-        Others bring some back before: the control plane does that for instances and endpoints.
+        The control plane restarts instances and endpoints earlier.
         """
         left, end_s = list(names), self._clock() + action.for_s
         while left and (rest_s := end_s - self._clock()) > 0:
@@ -136,7 +136,7 @@ class Injector:
                 self._journal.close(names)
 
     def _claim(self, scheduled: ScheduledFault) -> tuple[str, ...]:
-        """Find whom to hit and write them down; nobody if there is nobody in time."""
+        """Choose the targets and journal them; empty if none is available in time."""
         timeout = LoadAwareTimeout(_TARGET_TIMEOUT_S)
         action = scheduled.action
         while True:
@@ -150,9 +150,9 @@ class Injector:
                 return ()
 
     def _fail_over(self, target: str) -> tuple[float, tuple[str, ...]]:
-        """Have the writer's role moved: when, and who had it. Nobody if that is not to be had."""
+        """Switch over. Returns the start time and the old writer, or no name if it was refused."""
         timeout = LoadAwareTimeout(_TARGET_TIMEOUT_S)
-        refusal = "there is no writer that could yield"
+        refusal = "there is no writer to step down"
         while True:
             former, began_s = topology_of(self._deployment.status()).writer, self._clock()
             if former and former != target:
@@ -162,7 +162,7 @@ class Injector:
                 except (Refused, Unreachable) as error:
                     refusal = error.message
                 except BorealError as error:
-                    # It had begun. What became of it is what the experiment is about.
+                    # The failover has started; the checkers judge its outcome.
                     self._log(f"no answer to the failover from {former}: {error.message}")
                     return began_s, (former,)
                 else:

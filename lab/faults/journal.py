@@ -1,4 +1,4 @@
-"""What is still to be undone on one cluster: a small file that a killed runner leaves behind."""
+"""The undo journal: a file of the active faults, so that a killed run can be cleaned up."""
 
 from __future__ import annotations
 
@@ -12,41 +12,41 @@ from boreal.files import write_atomic
 
 
 class UndoAction(StrEnum):
-    """What undoes a fault of a process."""
+    """How a fault is undone. The values are stored in the journal."""
 
     START = "start"
     RESUME = "resume"
     RESTORE = "restore"
-    """Its disk."""
+    """Restart without the disk fault."""
     FLIP_BACK = "flip back"
     DROP = "drop"
     """Drop the clone of that name."""
     REACH = "reach"
-    """It and the others, again."""
+    """Remove its network rules."""
 
 
 class Journal:
-    """Invariant: whoever was hit and not mended is in the file, from before the blow on.
+    """Invariant: a process is in the file from before its fault until it is undone.
 
-    For one thread at a time.
+    Not thread-safe.
     """
 
     def __init__(self, data_dir: Path) -> None:
-        # Where a cluster's locks are: it goes with the cluster.
+        # Next to the cluster's locks, so that it is deleted with the cluster.
         self._path = data_dir / "run" / "experiment.journal"
         self._open = _read(self._path)
 
     @property
     def open(self) -> Mapping[str, UndoAction]:
-        """What each process needs."""
+        """The pending undo actions, by process."""
         return dict(self._open)
 
     def add(self, names: Iterable[str], undo_action: UndoAction) -> None:
-        """To be called before it is done to them."""
+        """Call before injecting the fault."""
         self._write(self._open | dict.fromkeys(names, undo_action))
 
     def close(self, names: Iterable[str]) -> None:
-        """They are mended."""
+        """Call after undoing the fault."""
         gone = set(names)
         self._write({name: each for name, each in self._open.items() if name not in gone})
 
@@ -68,6 +68,6 @@ def _read(path: Path) -> dict[str, UndoAction]:
         return {}
     except (ValueError, AttributeError) as error:
         raise BadUsage(
-            f"{path} is no list of what an experiment has to undo: {error}. Run `boreal up` on "
+            f"{path} is not a valid undo journal: {error}. Run `boreal up` on "
             "that cluster, which starts what is missing, and delete the file"
         ) from error

@@ -1,4 +1,4 @@
-"""Puts a proxy between the processes of a local cluster, and takes it away again."""
+"""Inserts the fault proxy between the processes of a local cluster, and removes it."""
 
 from __future__ import annotations
 
@@ -18,13 +18,13 @@ from lab.faults.network_rules import NetworkRules, Rule
 from lab.faults.proxy import hosts, ports
 
 _PROXY = "network"
-"""Its name as a process."""
+"""The proxy's process name."""
 _READY_WITHIN_S = 30.0
 _POLL_S = 0.05
 
 
 def command_line(config: ClusterConfig, name: str) -> tuple[str, ...]:
-    """How a process is started, which finds the others by the proxy if there is one."""
+    """A process's command line, routed through the proxy if there is one."""
     words = command_lines.command_line(config, name)
     if not NetworkRules(config.data_dir).exists:
         return words
@@ -32,13 +32,10 @@ def command_line(config: ClusterConfig, name: str) -> tuple[str, ...]:
 
 
 def begin(config: ClusterConfig) -> None:
-    """Have all processes meet by a proxy from now on: each is started anew.
-
-    BadUsage, ProcessFailed.
-    """
+    """Start the proxy, and restart all processes to use it. BadUsage, ProcessFailed."""
     if cluster.others(config.data_dir):
         raise BadUsage(
-            "faults of the network are for a cluster without clones: drop them (`boreal clusters` "
+            "network faults need a cluster without clones: drop them (`boreal clusters` "
             "lists them), or leave out --data-dir"
         )
     processes = LocalProcesses(config.data_dir)
@@ -48,24 +45,24 @@ def begin(config: ClusterConfig) -> None:
     timeout = LoadAwareTimeout(_READY_WITHIN_S)
     while not _listens(config):
         if timeout.is_over() or not processes.status(_PROXY).alive:
-            raise processes.failure(_PROXY, "did not come to stand between the processes")
+            raise processes.failure(_PROXY, "did not start listening")
         time.sleep(_POLL_S)
     _stop(config)
     _start(config)
 
 
 def end(config: ClusterConfig) -> None:
-    """Have them meet as before. Nothing happens if they do."""
+    """Restart all processes without the proxy, if there is one."""
     network_rules = NetworkRules(config.data_dir)
     if network_rules.exists:
-        _stop(config)  # by the proxy: they have something to tell each other at their end
+        _stop(config)  # while the proxy runs: a clean shutdown needs the network
         network_rules.end()
         LocalProcesses(config.data_dir).stop(_PROXY)
         _start(config)
 
 
 def _listens(config: ClusterConfig) -> bool:
-    """Whether it does at the last address, and so at all."""
+    """Whether the proxy listens on its last address, and therefore on all."""
     *_, host = hosts(config).values()
     *_, port = ports(config)
     try:
@@ -77,7 +74,7 @@ def _listens(config: ClusterConfig) -> bool:
 
 def _stop(config: ClusterConfig) -> None:
     processes, instances = LocalProcesses(config.data_dir), config.instance_names
-    # Instances first: their last words are for the storage nodes.
+    # Instances first: their shutdown writes to the storage nodes.
     for group in (instances, [name for name in hosts(config) if name not in instances]):
         processes.stop(*group)
 
@@ -89,7 +86,7 @@ def _start(config: ClusterConfig) -> None:
 
 
 def rules(action: Action, hit: Sequence[str], towards: Sequence[str]) -> tuple[Rule, ...]:
-    """What the weather has to be for it. `towards` nobody: towards everybody else."""
+    """The proxy's rules for a fault. An empty `towards` means all other processes."""
     until = time.monotonic() + action.for_s
 
     def rule(senders: Sequence[str], receivers: Sequence[str]) -> Rule:
@@ -110,4 +107,4 @@ def rules(action: Action, hit: Sequence[str], towards: Sequence[str]) -> tuple[R
         case FaultKind.CUT_OFF | FaultKind.SLOW_NETWORK | FaultKind.LOSSY_NETWORK:
             return rule(hit, towards), rule(towards, hit)
         case _:
-            raise Internal(f"{action.kind} is no matter of the network")
+            raise Internal(f"{action.kind} is not a network fault")

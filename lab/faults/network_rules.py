@@ -1,6 +1,4 @@
-"""What the network between processes is like at this moment, by rules that end by themselves. Pure
-but for the file they are kept in.
-"""
+"""Expiring rules for the fault proxy (partition, latency, loss), and the file that holds them."""
 
 from __future__ import annotations
 
@@ -17,46 +15,47 @@ from boreal.errors import CorruptData
 from boreal.files import write_atomic
 
 _SEGMENT_BYTES: Final = 1448
-"""What a packet carries (Ethernet, with TCP's timestamps)."""
+"""The payload of a packet: Ethernet, with TCP timestamps."""
 _RETRANSMIT_S: Final = 0.2
-"""TCP waits at least so long before it sends again what was lost (tcp(7))."""
+"""TCP's minimum retransmission timeout (tcp(7))."""
 
 _WRITE_LOCK: Final = threading.Lock()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Rule:
-    """What happens to bytes on their way from some processes to others."""
+    """A fault on the traffic from some processes to others."""
 
     senders: tuple[str, ...]
-    """Empty: from everybody else."""
+    """Empty: all other processes."""
     receivers: tuple[str, ...]
-    """Empty: to everybody else."""
+    """Empty: all other processes."""
     until: float
-    """By time.monotonic, which all processes of a machine share: who set the rule may die."""
+    """The expiry on time.monotonic, which is machine-wide: the rule ends even if the runner dies.
+    """
     cut: bool = False
-    """Nothing arrives before the rule ends."""
+    """Nothing is delivered until the rule expires."""
     delay_s: float = 0.0
-    """On average; from half of it to half as much again."""
+    """The mean; each delay is 0.5 to 1.5 times this."""
     loss: float = 0.0
-    """The share of packets that are lost. TCP sends them again, so what comes of it is delay."""
+    """The fraction of packets lost. TCP retransmits them, so the effect is a delay."""
 
     def concerns(self, sender: str, receiver: str) -> bool:
-        """Whether it is about bytes from the one to the other."""
+        """Whether the rule applies to traffic from `sender` to `receiver`."""
         to_others = sender in self.senders and not self.receivers and receiver not in self.senders
         of_others = receiver in self.receivers and not self.senders and sender not in self.receivers
         return to_others or of_others or (sender in self.senders and receiver in self.receivers)
 
 
 def is_cut(rules: Iterable[Rule], sender: str, receiver: str, now: float) -> bool:
-    """Whether nothing passes from the one to the other."""
+    """Whether traffic from `sender` to `receiver` is blocked."""
     return any(r.cut and r.until > now and r.concerns(sender, receiver) for r in rules)
 
 
 def lag_s(
     rules: Iterable[Rule], sender: str, receiver: str, now: float, size: int, rng: random.Random
 ) -> float:
-    """How much longer so many bytes take on their way."""
+    """The added delay for `size` bytes."""
     lag = 0.0
     for rule in rules:
         if rule.until > now and rule.concerns(sender, receiver):
@@ -67,7 +66,7 @@ def lag_s(
 
 
 class NetworkRules:
-    """The file with the rules. One process writes it, the proxy reads it."""
+    """The rules file. The runner writes it, and the proxy reads it."""
 
     def __init__(self, data_dir: Path) -> None:
         self._path = data_dir / "run" / "experiment.weather"
@@ -76,12 +75,12 @@ class NetworkRules:
 
     @property
     def exists(self) -> bool:
-        """Whether the cluster's processes meet through a proxy."""
+        """Whether the cluster's traffic goes through the proxy."""
         return self._path.exists()
 
     @property
     def rules(self) -> Sequence[Rule]:
-        """Those in force. Reads the file if it is another one; CorruptData."""
+        """The unexpired rules. Reloads the file if it changed; CorruptData."""
         found = self._path.stat()
         if (at := (found.st_ino, found.st_mtime_ns)) != self._read_at:
             try:
@@ -93,28 +92,28 @@ class NetworkRules:
         return [rule for rule in self._rules if rule.until > now]
 
     def begin(self) -> None:
-        """Nothing is the matter."""
+        """Create the file, without rules."""
         self._write(())
 
     def add(self, *rules: Rule) -> None:
-        """Have them apply beside those there are."""
+        """Add rules to the active ones."""
         with _WRITE_LOCK:
             self._write((*self.rules, *rules))
 
     def clear(self, names: Collection[str]) -> None:
-        """End every rule that was made for one of these processes."""
+        """Remove every rule that names one of these processes."""
         with _WRITE_LOCK:
             left = [r for r in self.rules if not {*r.senders, *r.receivers}.intersection(names)]
             self._write(left)
 
     def end(self) -> None:
-        """There is no proxy any more, or there will be none in a moment."""
+        """Delete the file, which makes the proxy exit."""
         self._path.unlink(missing_ok=True)
 
     def _write(self, rules: Iterable[Rule]) -> None:
         write_atomic(self._path, json.dumps([asdict(rule) for rule in rules]) + "\n")
 
 
-def _rule(said: dict[str, Any]) -> Rule:
-    groups = {"senders": tuple(said["senders"]), "receivers": tuple(said["receivers"])}
-    return Rule(**(said | groups))
+def _rule(value: dict[str, Any]) -> Rule:
+    groups = {"senders": tuple(value["senders"]), "receivers": tuple(value["receivers"])}
+    return Rule(**(value | groups))

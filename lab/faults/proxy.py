@@ -1,10 +1,8 @@
-"""`python -m lab.faults.proxy DATA_DIR`: the network between the processes of a local cluster.
+"""`python -m lab.faults.proxy DATA_DIR`: the TCP proxy that injects network faults.
 
-Each process has a host of its own here, at which the ports of all the others are (boreal.rpc.via).
-So the proxy knows both ends of a connection, and applies lab.faults.network_rules to it.
-It ends with the file that has the weather.
-
-Bounded: _MOST_UNDER_WAY pieces of _PIECE_BYTES each way of a connection.
+Each process reaches the others' ports at a loopback address of its own (boreal.rpc.via). So the
+proxy knows both ends of a connection, and can apply lab.faults.network_rules. It exits when the
+rules file is deleted. Each direction buffers at most _MAX_IN_FLIGHT chunks of _CHUNK_BYTES.
 """
 
 from __future__ import annotations
@@ -32,13 +30,13 @@ _POLL_S: Final = 0.02
 
 
 def hosts(config: ClusterConfig) -> dict[str, str]:
-    """Where each process finds the others."""
+    """The address at which each process reaches the others."""
     names = (CONTROL, ENDPOINTS, *(n.name for n in config.storage), *config.instance_names)
     return {name: f"127.0.77.{number}" for number, name in enumerate(names, 1)}
 
 
 def ports(config: ClusterConfig) -> dict[int, str]:
-    """Whose port is whose, of those that others of the cluster connect to."""
+    """The process behind each port that is used within the cluster."""
     found = {config.control_port: CONTROL}
     for node in config.storage:
         theirs = (node.log_port, node.frames_port, node.pages_port, node.page_frames_port)
@@ -49,16 +47,16 @@ def ports(config: ClusterConfig) -> dict[int, str]:
 
 
 class RuleCache:
-    """The weather, looked at often."""
+    """The current rules, polled from their file."""
 
     def __init__(self, network_rules: NetworkRules) -> None:
         self._network_rules = network_rules
         self._rules = network_rules.rules
         self._changed = asyncio.Event()
-        self._rng = random.Random()  # noqa: S311 - how long a packet takes is nobody's secret
+        self._rng = random.Random()  # noqa: S311 - not for security
 
     async def watch(self) -> None:
-        """Look until there is none."""
+        """Poll until the file is deleted."""
         while True:
             try:
                 rules = self._network_rules.rules
@@ -71,11 +69,11 @@ class RuleCache:
             await asyncio.sleep(_POLL_S)
 
     def lag_s(self, sender: str, receiver: str, size: int) -> float:
-        """How much longer so many bytes take."""
+        """The added delay for `size` bytes."""
         return lag_s(self._rules, sender, receiver, time.monotonic(), size, self._rng)
 
     async def await_path(self, sender: str, receiver: str) -> None:
-        """Return once there is a way from the one to the other."""
+        """Wait until traffic from `sender` to `receiver` is not blocked."""
         while is_cut(self._rules, sender, receiver, time.monotonic()):
             await self._changed.wait()
 
@@ -86,41 +84,41 @@ async def forward(
     reader: asyncio.StreamReader,
     writer: asyncio.StreamWriter,
 ) -> None:
-    """Take bytes from the first process of `way` to the second, until it has no more; then say so.
+    """Forward bytes from the first process of `way` to the second, and then the EOF.
 
-    Also that it has no more takes its time: who is cut off does not learn that the other died.
+    The rules apply to the EOF too: a partitioned process does not learn that its peer died.
     """
-    pieces: asyncio.Queue[tuple[float, bytes]] = asyncio.Queue(_MAX_IN_FLIGHT)
+    chunks: asyncio.Queue[tuple[float, bytes]] = asyncio.Queue(_MAX_IN_FLIGHT)
     loop = asyncio.get_running_loop()
 
-    async def take() -> None:
+    async def receive() -> None:
         due = 0.0
         while True:
             try:
-                piece = await reader.read(_CHUNK_BYTES)
+                chunk = await reader.read(_CHUNK_BYTES)
             except ConnectionError:
-                piece = b""
-            due = max(due, loop.time() + cache.lag_s(*way, len(piece)))
-            await pieces.put((due, piece))
-            if not piece:
+                chunk = b""
+            due = max(due, loop.time() + cache.lag_s(*way, len(chunk)))
+            await chunks.put((due, chunk))
+            if not chunk:
                 return
 
-    async def give() -> None:
+    async def send() -> None:
         while True:
-            due, piece = await pieces.get()
+            due, chunk = await chunks.get()
             if (rest_s := due - loop.time()) > 0:
                 await asyncio.sleep(rest_s)
             await cache.await_path(*way)
-            if not piece:
+            if not chunk:
                 break
-            writer.write(piece)
+            writer.write(chunk)
             await writer.drain()
         writer.write_eof()
 
-    taking = loop.create_task(take())
+    taking = loop.create_task(receive())
     try:
-        with suppress(OSError, RuntimeError):  # whoever it was for has gone
-            await give()
+        with suppress(OSError, RuntimeError):  # the receiver has gone
+            await send()
     finally:
         taking.cancel()
 
@@ -130,36 +128,35 @@ async def relay(
     caller: str,
     callee: str,
     port: int,
-    own: tuple[asyncio.StreamReader, asyncio.StreamWriter],
+    downstream: tuple[asyncio.StreamReader, asyncio.StreamWriter],
 ) -> None:
     """Serve one connection that `caller` made to a port of `callee`."""
-    writers = [own[1]]
+    writers = [downstream[1]]
     try:
         await cache.await_path(caller, callee)
-        there = await asyncio.open_connection(HOST, port, limit=_CHUNK_BYTES)
-        writers.append(there[1])
+        upstream = await asyncio.open_connection(HOST, port, limit=_CHUNK_BYTES)
+        writers.append(upstream[1])
         async with asyncio.TaskGroup() as ways:
-            ways.create_task(forward(cache, (caller, callee), own[0], there[1]))
-            ways.create_task(forward(cache, (callee, caller), there[0], own[1]))
+            ways.create_task(forward(cache, (caller, callee), downstream[0], upstream[1]))
+            ways.create_task(forward(cache, (callee, caller), upstream[0], downstream[1]))
     except OSError:
-        own[1].transport.abort()  # nobody listens there
+        downstream[1].transport.abort()  # the callee is not listening
     finally:
         for writer in writers:
             writer.close()
 
 
 async def serve(
-    names: Mapping[str, str], whose: Mapping[int, str], network_rules: NetworkRules
+    names: Mapping[str, str], owners: Mapping[int, str], network_rules: NetworkRules
 ) -> None:
-    """Stand between the processes whose hosts and ports these are, for as long as there is any
-    weather."""
+    """Listen on every pair of address and port until the rules file is deleted."""
     cache = RuleCache(network_rules)
     servers = []
     try:
         for caller, host in names.items():
-            for port, callee in whose.items():
+            for port, callee in owners.items():
 
-                async def come(
+                async def accept(
                     reader: asyncio.StreamReader,
                     writer: asyncio.StreamWriter,
                     caller: str = caller,
@@ -168,7 +165,7 @@ async def serve(
                 ) -> None:
                     await relay(cache, caller, callee, port, (reader, writer))
 
-                server = await asyncio.start_server(come, host, port, limit=_CHUNK_BYTES)
+                server = await asyncio.start_server(accept, host, port, limit=_CHUNK_BYTES)
                 servers.append(server)
         await cache.watch()
     finally:

@@ -1,4 +1,4 @@
-"""When what is done: an experiment's faults in the order of time, by its seed. Pure."""
+"""Expands an experiment's triggers into a schedule, determined by the seed. Pure."""
 
 from __future__ import annotations
 
@@ -11,20 +11,20 @@ from lab.experiment import MIN_REMAINING_S, Action, Trigger
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ScheduledFault:
-    """One fault to come."""
+    """One fault of the schedule."""
 
     at_s: float
     action: Action
     seed: int
-    """The seed of what is left open: which reader, which storage node."""
+    """Decides what the file leaves open, such as which reader or storage node."""
 
 
 def plan(triggers: Sequence[Trigger], duration_s: float, seed: int) -> tuple[ScheduledFault, ...]:
-    """All faults that begin within that time. The same seed gives the same."""
+    """All faults that start within the duration, in order of time."""
     found = (
         scheduled
         for number, trigger in enumerate(triggers)
-        # Each has luck of its own: a line that is added to the file leaves the others as they were.
+        # One generator per trigger: appending a trigger leaves the others' choices unchanged.
         for scheduled in _of(trigger, duration_s, random.Random(f"{seed}/{number}"))  # noqa: S311
     )
     return tuple(sorted(found, key=lambda scheduled: scheduled.at_s))

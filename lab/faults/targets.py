@@ -1,4 +1,4 @@
-"""Whom the words of an experiment mean at this moment. Pure."""
+"""Resolves target words such as `writer` or `zone` to processes. Pure."""
 
 from __future__ import annotations
 
@@ -12,28 +12,27 @@ from lab.experiment import READER, STORAGE_NODE, WRITER, ZONE, ZONE_NAMES
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Topology:
-    """Who is there."""
+    """The cluster's processes and roles at one moment."""
 
     writer: str | None
-    """That takes clients."""
+    """Only if it accepts clients."""
     readers: tuple[str, ...]
-    """That take clients."""
+    """Those that accept clients."""
     running: frozenset[str]
-    """Every process that runs."""
     zones: Mapping[str, str] = field(default_factory=ZONES.copy)
-    """Of the storage nodes: a, b or c. On Kubernetes the scheduler chooses."""
+    """Each storage node's zone: a, b or c. On Kubernetes the scheduler decides."""
 
 
 def choose(
     targets: Sequence[str], topology: Topology, excluded: Collection[str], seed: int
 ) -> tuple[str, ...]:
-    """The processes that the words name together, each once; none if one word finds nobody.
+    """The distinct processes for all target words; empty if any word has no match.
 
-    Who is `excluded` is hit by another fault already. Luck decides where a word fits several.
+    `excluded` already have a fault. The seed decides between several matches.
     """
-    rng = random.Random(seed)  # noqa: S311 - it is to be repeated
+    rng = random.Random(seed)  # noqa: S311 - must be reproducible
     hit: list[str] = []
-    # Names first: a role then finds somebody else.
+    # Explicit names first, so that roles resolve to other processes.
     for word in sorted(targets, key=lambda word: word in (STORAGE_NODE, ZONE, READER)):
         free = topology.running - {*excluded, *hit}
         groups = [
@@ -46,7 +45,7 @@ def choose(
 
 
 def _candidates(word: str, topology: Topology) -> list[tuple[str, ...]]:
-    """The groups of processes of which the word means one."""
+    """The groups of processes that a word can stand for."""
     match word:
         case _ if word == WRITER:
             return [(topology.writer,)] if topology.writer else []

@@ -1,4 +1,4 @@
-"""A run as one drawing: charts, faults and roles on one time axis. Pure."""
+"""The report's SVG: charts, faults and roles on one time axis. Pure."""
 
 from __future__ import annotations
 
@@ -9,111 +9,115 @@ from math import log10
 from typing import Final
 
 from lab.report.figures import Bucket, Figures
-from lab.report.layout import Frame, Placed, logarithmic, place, steps, text_width
-from lab.report.markup import Markup, element, together
-from lab.report.words import lasting, number, shortened
+from lab.report.formatting import format_duration, number, truncate
+from lab.report.layout import Label, TimeAxis, logarithmic, place, steps, text_width
+from lab.report.markup import Markup, concat, element
 from lab.result import Result, Span
 
-MOST_FAULTS: Final = 100
-MOST_LANES: Final = 30
-_MOST_SPANS: Final = 400
-"""In all lanes."""
-_MOST_STALLS: Final = 50
-_SIZE: Final = 14
-"""Of the text."""
+MAX_FAULTS: Final = 100
+MAX_INSTANCES: Final = 30
+_MAX_SPANS: Final = 400
+"""Across all instance rows."""
+_MAX_STALLS: Final = 50
+_FONT_SIZE: Final = 14
+"""The font size."""
 _ROW: Final = 22
-_LANE: Final = 26
+_INSTANCE_ROW: Final = 26
 _ROLES: Final = frozenset({"writer", "reader", "away"})
-"""Those with a look of their own."""
+"""Roles that have their own CSS class."""
 
 
 @dataclass(slots=True)
 class _Drawing:
-    """Grows downwards. What lies behind was found out later, so it is kept apart."""
+    """An SVG that grows downwards. Backgrounds are computed last, so they are kept separately."""
 
-    frame: Frame
+    axis: TimeAxis
     bottom: float = 0
-    behind: list[Markup] = field(default_factory=list)
-    before: list[Markup] = field(default_factory=list)
+    background: list[Markup] = field(default_factory=list)
+    foreground: list[Markup] = field(default_factory=list)
 
 
 def draw(result: Result, figures: Figures, width: float) -> Markup:
     """An SVG element whose text is readable at that width."""
-    names = [shortened(name, 14) for name in list(result.roles)[:MOST_LANES]]
-    left = max([64.0, *(text_width(name, _SIZE) + 8 for name in names)])
-    frame = Frame(width=width, left=left, right=width - 28, extent_s=figures.extent_s)
-    drawing = _Drawing(frame)
-    bands = _hang(
+    names = [truncate(name, 14) for name in list(result.roles)[:MAX_INSTANCES]]
+    left = max([64.0, *(text_width(name, _FONT_SIZE) + 8 for name in names)])
+    axis = TimeAxis(width=width, left=left, right=width - 28, extent_s=figures.extent_s)
+    drawing = _Drawing(axis)
+    bands = _label_spans(
         drawing,
         [
-            (fault, (f"{index} {shortened(fault.title, 40)}", str(index)))
-            for index, fault in enumerate(result.faults[:MOST_FAULTS], 1)
+            (fault, (f"{index} {truncate(fault.title, 40)}", str(index)))
+            for index, fault in enumerate(result.faults[:MAX_FAULTS], 1)
         ],
         rows=8,
-        look="fault",
+        css_class="fault",
     )
     if figures.buckets:
         _throughput(drawing, figures)
         _latency(drawing, figures.buckets)
         _errors(drawing, figures)
     if names:
-        _lanes(drawing, result.roles, names)
+        _instance_rows(drawing, result.roles, names)
     bands(drawing.bottom)
     _time(drawing)
     return element(
         "svg",
-        *drawing.behind,
-        *drawing.before,
+        *drawing.background,
+        *drawing.foreground,
         element("line", class_="cursor", y1=0, y2=drawing.bottom, visibility="hidden"),
         viewBox=f"0 0 {width:g} {drawing.bottom + 26:g}",
         role="img",
-        aria_label=_told(result, figures),
-        data_left=str(frame.left),
-        data_right=str(frame.right),
+        aria_label=_alt_text(result, figures),
+        data_left=str(axis.left),
+        data_right=str(axis.right),
         data_buckets=str(figures.extent_s / figures.width_s),
     )
 
 
-def _told(result: Result, figures: Figures) -> str:
-    """The drawing in words."""
-    stalls = ", ".join(lasting(each.ended_s - each.began_s) for each in figures.stalls[:5])
+def _alt_text(result: Result, figures: Figures) -> str:
+    """The text alternative for screen readers."""
+    stalls = ", ".join(format_duration(each.ended_s - each.began_s) for each in figures.stalls[:5])
     return (
-        f"Throughput, latency, errors and the roles of instances over {lasting(figures.extent_s)}. "
-        f"Faults: {len(result.faults)}. Stalls: {stalls or 'none'}. Tables below have all of it."
+        f"Throughput, latency, errors and roles over {format_duration(figures.extent_s)}. "
+        f"Faults: {len(result.faults)}. Stalls: {stalls or 'none'}. See the tables below."
     )
 
 
-def _hang(
-    drawing: _Drawing, spans: Sequence[tuple[Span, Sequence[str]]], *, rows: int, look: str
+def _label_spans(
+    drawing: _Drawing, spans: Sequence[tuple[Span, Sequence[str]]], *, rows: int, css_class: str
 ) -> Callable[[float], None]:
-    """Labels in rows. What is returned shades each span, from its label down to there."""
-    frame, top = drawing.frame, drawing.bottom
-    wanted = [(frame.x(span.began_s), frame.x(span.ended_s), texts) for span, texts in spans]
-    labels = place(wanted, size=_SIZE, right=frame.width, rows=rows)
+    """Place the spans' labels in rows. Returns a function that shades them down to a height."""
+    axis, top = drawing.axis, drawing.bottom
+    wanted = [(axis.x(span.began_s), axis.x(span.ended_s), texts) for span, texts in spans]
+    labels = place(wanted, size=_FONT_SIZE, right=axis.width, rows=rows)
     drawing.bottom += _ROW * max([0, *(label.row + 1 for label in labels if label)])
     start = drawing.bottom
 
     def shade(bottom: float) -> None:
         for (span, _), label in zip(spans, labels, strict=True):
-            drawing.behind.append(_band(frame, span, _under(top, label, start), bottom, look))
+            drawing.background.append(
+                _band(axis, span, _under(top, label, start), bottom, css_class)
+            )
 
     for label in labels:
         if label:
             baseline = _under(top, label, start) - 6
-            drawing.before.append(_text(label.text, label.left, baseline, class_=f"{look}-label"))
+            drawing.foreground.append(
+                _text(label.text, label.left, baseline, class_=f"{css_class}-label")
+            )
     return shade
 
 
-def _under(top: float, label: Placed | None, otherwise: float) -> float:
+def _under(top: float, label: Label | None, otherwise: float) -> float:
     return top + _ROW * (label.row + 1) if label else otherwise
 
 
-def _band(frame: Frame, span: Span, top: float, bottom: float, look: str) -> Markup:
-    left = frame.x(span.began_s)
-    width = max(frame.x(span.ended_s) - left, 2)
-    return together(
-        element("rect", class_=look, x=left, y=top, width=width, height=bottom - top),
-        element("rect", class_=f"{look}-edge", x=left, y=top - 1.5, width=width, height=3),
+def _band(axis: TimeAxis, span: Span, top: float, bottom: float, css_class: str) -> Markup:
+    left = axis.x(span.began_s)
+    width = max(axis.x(span.ended_s) - left, 2)
+    return concat(
+        element("rect", class_=css_class, x=left, y=top, width=width, height=bottom - top),
+        element("rect", class_=f"{css_class}-edge", x=left, y=top - 1.5, width=width, height=3),
     )
 
 
@@ -121,29 +125,29 @@ def _throughput(drawing: _Drawing, figures: Figures) -> None:
     buckets, workloads = figures.buckets, figures.workloads
     _heading(
         drawing,
-        "Acknowledged a second",
+        "Acknowledged per second",
         [(f"w{index}", name) for index, name in enumerate(workloads)],
     )
     longest = sorted(figures.stalls, key=lambda each: each.began_s - each.ended_s)
-    bands = _hang(
+    bands = _label_spans(
         drawing,
-        [(stall, _stalled(stall, workloads)) for stall in longest[:_MOST_STALLS]],
+        [(stall, _stalled(stall, workloads)) for stall in longest[:_MAX_STALLS]],
         rows=3,
-        look="stall",
+        css_class="stall",
     )
-    heaps = [list(accumulate(map(bucket.rate, workloads), initial=0.0)) for bucket in buckets]
-    marks = steps(max(heap[-1] for heap in heaps), 4)
+    stacks = [list(accumulate(map(bucket.rate, workloads), initial=0.0)) for bucket in buckets]
+    marks = steps(max(stack[-1] for stack in stacks), 4)
     y = _scale(drawing, 150, [(mark / marks[-1], number(mark)) for mark in marks])
     for index in range(len(workloads)):
-        upper = [y(heap[index + 1] / marks[-1]) for heap in heaps]
-        lower = [y(heap[index] / marks[-1]) for heap in heaps]
-        drawing.before.append(_area(drawing.frame, buckets, upper, lower, f"w{index}"))
+        upper = [y(stack[index + 1] / marks[-1]) for stack in stacks]
+        lower = [y(stack[index] / marks[-1]) for stack in stacks]
+        drawing.foreground.append(_area(drawing.axis, buckets, upper, lower, f"w{index}"))
     bands(drawing.bottom)
 
 
 def _stalled(stall: Span, workloads: Sequence[str]) -> Sequence[str]:
-    length = lasting(stall.ended_s - stall.began_s)
-    name = f"{shortened(stall.title, 20)} " if len(workloads) > 1 else ""
+    length = format_duration(stall.ended_s - stall.began_s)
+    name = f"{truncate(stall.title, 20)} " if len(workloads) > 1 else ""
     return f"{name}stalled {length}", length
 
 
@@ -159,10 +163,10 @@ def _latency(drawing: _Drawing, buckets: Sequence[Bucket]) -> None:
     def part(seconds: float) -> float:
         return log10(max(seconds, marks[0]) / marks[0]) / log10(marks[-1] / marks[0])
 
-    y = _scale(drawing, 130, [(part(mark), lasting(mark)) for mark in marks])
+    y = _scale(drawing, 130, [(part(mark), format_duration(mark)) for mark in marks])
     for name, line in lines.items():
         heights = [None if each is None else y(part(each)) for each in line]
-        drawing.before.append(_line(drawing.frame, buckets, heights, name))
+        drawing.foreground.append(_line(drawing.axis, buckets, heights, name))
 
 
 def _errors(drawing: _Drawing, figures: Figures) -> None:
@@ -171,136 +175,140 @@ def _errors(drawing: _Drawing, figures: Figures) -> None:
     if not most:
         _heading(drawing, "No errors", [])
         return
-    title = f"Errors per {lasting(figures.width_s)}"
+    title = f"Errors per {format_duration(figures.width_s)}"
     _heading(drawing, title, [("failed", "failed"), ("unknown", "unknown")])
     marks = steps(max(most, 2), 2)
     y = _scale(drawing, 64, [(mark / marks[-1], number(mark)) for mark in marks])
     for bucket in buckets:
-        left, right = drawing.frame.x(bucket.began_s), drawing.frame.x(bucket.ended_s)
+        left, right = drawing.axis.x(bucket.began_s), drawing.axis.x(bucket.ended_s)
         below = 0
         for name, count in (("failed", bucket.failed), ("unknown", bucket.unknown)):
             if count:
                 top, foot = y((below + count) / marks[-1]), y(below / marks[-1])
                 width = max(right - left - 0.6, 1)
-                drawing.before.append(
+                drawing.foreground.append(
                     element("rect", class_=name, x=left, y=top, width=width, height=foot - top)
                 )
             below += count
 
 
-def _lanes(drawing: _Drawing, roles: dict[str, tuple[Span, ...]], names: Sequence[str]) -> None:
+def _instance_rows(
+    drawing: _Drawing, roles: dict[str, tuple[Span, ...]], names: Sequence[str]
+) -> None:
     _heading(drawing, "Instances", [])
-    frame, start = drawing.frame, drawing.bottom
+    axis, start = drawing.axis, drawing.bottom
     for name, (whole, spans) in zip(names, roles.items(), strict=False):
         top = drawing.bottom
-        drawing.before.append(
+        drawing.foreground.append(
             element("g", element("title", whole), _text(name, 0, top + 17, class_="name"))
         )
         longest = sorted(spans, key=lambda span: span.began_s - span.ended_s)
-        shown = longest[: _MOST_SPANS // len(names)]
-        drawing.before += [_role(frame, span, top) for span in shown]
-        drawing.bottom += _LANE
-    _moments(drawing, start)
+        shown = longest[: _MAX_SPANS // len(names)]
+        drawing.foreground += [_role(axis, span, top) for span in shown]
+        drawing.bottom += _INSTANCE_ROW
+    _time_grid(drawing, start)
     if len(roles) > len(names):
-        drawing.bottom += _LANE
+        drawing.bottom += _INSTANCE_ROW
         rest = f"… and {len(roles) - len(names)} more"
-        drawing.before.append(_text(rest, 0, drawing.bottom - 9))
+        drawing.foreground.append(_text(rest, 0, drawing.bottom - 9))
 
 
-def _role(frame: Frame, span: Span, top: float) -> Markup:
-    left, right = frame.x(span.began_s), frame.x(span.ended_s)
-    look = span.title if span.title in _ROLES else "other"
-    label = shortened(span.title, 20)
-    fits = text_width(label, _SIZE) + 8 <= right - left
+def _role(axis: TimeAxis, span: Span, top: float) -> Markup:
+    left, right = axis.x(span.began_s), axis.x(span.ended_s)
+    css_class = span.title if span.title in _ROLES else "other"
+    label = truncate(span.title, 20)
+    fits = text_width(label, _FONT_SIZE) + 8 <= right - left
     width = max(right - left - 1, 1)
     return element(
         "g",
-        element("title", f"{span.title}, {lasting(span.ended_s - span.began_s)}"),
-        element("rect", x=left, y=top + 2, width=width, height=_LANE - 5, rx=3),
+        element("title", f"{span.title}, {format_duration(span.ended_s - span.began_s)}"),
+        element("rect", x=left, y=top + 2, width=width, height=_INSTANCE_ROW - 5, rx=3),
         _text(label, left + 7, top + 17) if fits else "",
-        class_=f"role {look}",
+        class_=f"role {css_class}",
     )
 
 
 def _time(drawing: _Drawing) -> None:
-    frame = drawing.frame
-    for moment_s, label in frame.ticks():
-        x, y = frame.x(moment_s), drawing.bottom + 19
-        drawing.before.append(_text(label, x, y, text_anchor="middle"))
+    axis = drawing.axis
+    for moment_s, label in axis.ticks():
+        x, y = axis.x(moment_s), drawing.bottom + 19
+        drawing.foreground.append(_text(label, x, y, text_anchor="middle"))
 
 
-def _moments(drawing: _Drawing, top: float) -> None:
-    """Lines at round ones, from there down to the bottom."""
-    for moment_s, _ in drawing.frame.ticks():
-        x = drawing.frame.x(moment_s)
-        drawing.behind.append(element("line", class_="grid", x1=x, x2=x, y1=top, y2=drawing.bottom))
+def _time_grid(drawing: _Drawing, top: float) -> None:
+    """Draw vertical grid lines from `top` to the current bottom."""
+    for moment_s, _ in drawing.axis.ticks():
+        x = drawing.axis.x(moment_s)
+        drawing.background.append(
+            element("line", class_="grid", x1=x, x2=x, y1=top, y2=drawing.bottom)
+        )
 
 
 def _heading(drawing: _Drawing, title: str, legend: Iterable[tuple[str, str]]) -> None:
-    """The title, and what the colours mean: beside it, or below where it is narrow."""
-    keys = [(look, shortened(name, 24)) for look, name in legend]
+    """Draw a title with its legend, which wraps below it if there is no room."""
+    keys = [(css_class, truncate(name, 24)) for css_class, name in legend]
     drawing.bottom += 50
-    drawing.before.append(_text(title, 0, drawing.bottom - 16, class_="heading"))
-    x = text_width(title, _SIZE + 2) + 12
-    room = drawing.frame.width
-    if x + sum(text_width(name, _SIZE) + 28 for _, name in keys) > room:
+    drawing.foreground.append(_text(title, 0, drawing.bottom - 16, class_="heading"))
+    x = text_width(title, _FONT_SIZE + 2) + 12
+    room = drawing.axis.width
+    if x + sum(text_width(name, _FONT_SIZE) + 28 for _, name in keys) > room:
         x = room
-    for look, name in keys:
-        width = text_width(name, _SIZE) + 28
+    for css_class, name in keys:
+        width = text_width(name, _FONT_SIZE) + 28
         if x + width > room:
             x, drawing.bottom = 0, drawing.bottom + _ROW
         y = drawing.bottom - 16
-        drawing.before.append(
-            element("rect", class_=f"key {look}", x=x, y=y - 10, width=11, height=11, rx=2)
+        drawing.foreground.append(
+            element("rect", class_=f"key {css_class}", x=x, y=y - 10, width=11, height=11, rx=2)
         )
-        drawing.before.append(_text(name, x + 16, y))
+        drawing.foreground.append(_text(name, x + 16, y))
         x += width
 
 
 def _scale(
     drawing: _Drawing, height: float, marks: Iterable[tuple[float, str]]
 ) -> Callable[[float], float]:
-    """Room for a chart, with lines at marks. Returned: where a part of its height lies."""
+    """Reserve a chart area with grid lines. Returns a map from a fraction of its height to y."""
     foot = drawing.bottom + height + 4
     drawing.bottom = foot
-    frame = drawing.frame
-    _moments(drawing, foot - height)
+    axis = drawing.axis
+    _time_grid(drawing, foot - height)
     for part, label in marks:
         y = foot - part * height
-        drawing.behind.append(
-            element("line", class_="grid", x1=frame.left, x2=frame.right, y1=y, y2=y)
+        drawing.background.append(
+            element("line", class_="grid", x1=axis.left, x2=axis.right, y1=y, y2=y)
         )
-        drawing.before.append(_text(label, frame.left - 7, y + 4, text_anchor="end"))
+        drawing.foreground.append(_text(label, axis.left - 7, y + 4, text_anchor="end"))
     return lambda part: foot - part * height
 
 
 def _area(
-    frame: Frame,
+    axis: TimeAxis,
     buckets: Sequence[Bucket],
     upper: Sequence[float],
     lower: Sequence[float],
-    look: str,
+    css_class: str,
 ) -> Markup:
-    """Between two lines of steps: a bucket says nothing of the time between it and the next."""
-    edges = [(frame.x(each.began_s), frame.x(each.ended_s)) for each in buckets]
+    """A stepped area between two series: values are not interpolated between buckets."""
+    edges = [(axis.x(each.began_s), axis.x(each.ended_s)) for each in buckets]
     there = [f"{x:.1f},{y:.1f}" for ends, y in zip(edges, upper, strict=True) for x in ends]
     back = [f"{x:.1f},{y:.1f}" for ends, y in zip(edges, lower, strict=True) for x in ends]
-    return element("polygon", class_=look, points=" ".join([*there, *reversed(back)]))
+    return element("polygon", class_=css_class, points=" ".join([*there, *reversed(back)]))
 
 
 def _line(
-    frame: Frame, buckets: Sequence[Bucket], heights: Sequence[float | None], look: str
+    axis: TimeAxis, buckets: Sequence[Bucket], heights: Sequence[float | None], css_class: str
 ) -> Markup:
-    """Broken where there is nothing to tell; what stands alone is a dot."""
+    """A line with gaps where there is no value; an isolated value is a dot."""
     path, pen = [], "M"
     for bucket, y in zip(buckets, heights, strict=True):
         if y is None:
             pen = "M"
             continue
-        x = frame.x((bucket.began_s + bucket.ended_s) / 2)
+        x = axis.x((bucket.began_s + bucket.ended_s) / 2)
         path.append(f"{pen}{x:.1f} {y:.1f}" + ("h0" if pen == "M" else ""))
         pen = "L"
-    return element("path", class_=f"line {look}", d="".join(path))
+    return element("path", class_=f"line {css_class}", d="".join(path))
 
 
 def _text(text: str, x: float, y: float, **attributes: str) -> Markup:

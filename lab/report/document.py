@@ -1,4 +1,4 @@
-"""A result for programs. Pure."""
+"""The JSON form of a result. Pure."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from lab.result import Result
 
 
 def as_json(result: Result) -> str:
-    """All of a result but its single operations; `figures` has what the page draws of them."""
+    """The result without its operations, plus the aggregated `figures`."""
     document = asdict(replace(result, operations=()))
     del document["operations"]
     document |= {"holds": result.holds, "figures": asdict(figures(result))}

@@ -1,4 +1,4 @@
-"""What a history comes to: figures over time and altogether. Pure."""
+"""Aggregates a history into time buckets, totals and stalls. Pure."""
 
 from __future__ import annotations
 
@@ -14,57 +14,57 @@ from lab.result import Result, Span
 
 OTHERS: Final = "others"
 _WIDTHS_S: Final = (0.5, 1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600)
-_MOST_BUCKETS: Final = 240
+_MAX_BUCKETS: Final = 240
 _MAX_WORKLOADS: Final = 4
-_MOST_ERRORS: Final = 8
-_SHORTEST_STALL_S: Final = 1.0
-_UNUSUAL: Final = 10
-"""So many times as long as the usual wait for the next answer is a stall, not a slow workload."""
+_MAX_ERRORS: Final = 8
+_MIN_STALL_S: Final = 1.0
+_STALL_FACTOR: Final = 10
+"""A gap is a stall only if it is this many times the workload's median gap."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Bucket:
-    """Of the operations that ended in some time."""
+    """Statistics of the operations that ended in one interval."""
 
     began_s: float
     ended_s: float
     acknowledged: dict[str, int]
-    """By workload."""
+    """Counts by workload."""
     failed: int
     unknown: int
     p50_s: float | None
-    """How long acknowledged ones took; None: there were none."""
+    """The latency of acknowledged operations; None if there were none."""
     p99_s: float | None
 
     def rate(self, workload: str) -> float:
-        """Acknowledged a second."""
+        """Acknowledged operations per second."""
         return self.acknowledged.get(workload, 0) / (self.ended_s - self.began_s)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Figures:
-    """All that the report draws and counts."""
+    """The data behind the report's charts and totals."""
 
     extent_s: float
     """The time axis ends here."""
     width_s: float
-    """Of each bucket but the last, which is up to half as long again, or as short."""
+    """The width of a bucket; the last one is 0.5 to 1.5 times as wide."""
     workloads: tuple[str, ...]
-    """The busiest first; beyond a few they are counted together, as OTHERS."""
+    """The busiest first; the rest are merged as OTHERS."""
     buckets: tuple[Bucket, ...]
-    """None if there were no operations."""
+    """Empty if there were no operations."""
     total: Bucket
     stalls: tuple[Span, ...]
-    """When none of a workload's operations was acknowledged, titled by the workload."""
+    """Intervals without an acknowledgement, titled by workload."""
     errors: tuple[tuple[str, int], ...]
-    """The most frequent ones."""
+    """The most frequent messages, with their counts."""
 
 
 def figures(result: Result) -> Figures:
-    """Those of one run."""
+    """Aggregate one run."""
     operations = [each for each in result.operations if each.marker not in (CLONE, WATCH)]
     extent_s = max([result.duration_s, 0.001, *(each.ended_s for each in operations)])
-    width_s = next((w for w in _WIDTHS_S if extent_s <= w * _MOST_BUCKETS), extent_s / 240)
+    width_s = next((w for w in _WIDTHS_S if extent_s <= w * _MAX_BUCKETS), extent_s / 240)
     count = max(1, round(extent_s / width_s)) if operations else 0
     groups: list[list[Operation]] = [[] for _ in range(count)]
     for each in operations:
@@ -83,7 +83,7 @@ def figures(result: Result) -> Figures:
         ),
         total=_bucket(operations, names, 0, extent_s),
         stalls=_stalls(operations),
-        errors=tuple(errors.most_common(_MOST_ERRORS)),
+        errors=tuple(errors.most_common(_MAX_ERRORS)),
     )
 
 
@@ -99,18 +99,18 @@ def _bucket(
         acknowledged=dict(Counter(names.get(each.workload, OTHERS) for each in acknowledged)),
         failed=outcomes[Outcome.FAILED],
         unknown=outcomes[Outcome.UNKNOWN],
-        p50_s=_percentile(took_s, 50),
-        p99_s=_percentile(took_s, 99),
+        p50_s=nearest_rank(took_s, 50),
+        p99_s=nearest_rank(took_s, 99),
     )
 
 
-def _percentile(ascending: Sequence[float], percent: int) -> float | None:
-    """By the nearest rank."""
+def nearest_rank(ascending: Sequence[float], percent: int) -> float | None:
+    """The nearest-rank percentile."""
     return ascending[-(-len(ascending) * percent // 100) - 1] if ascending else None
 
 
 def _stalls(operations: Iterable[Operation]) -> tuple[Span, ...]:
-    """By workload: readers go on while the writer is away."""
+    """Per workload: one may continue while another stalls."""
     by_workload = defaultdict(list)
     for each in operations:
         by_workload[each.workload].append(each)
@@ -119,10 +119,10 @@ def _stalls(operations: Iterable[Operation]) -> tuple[Span, ...]:
 
 
 def _stalls_of(workload: str, operations: Sequence[Operation]) -> Iterable[Span]:
-    """From the first question to the last answer, be it none: nobody waits before or after."""
+    """Only between the workload's first request and the end of its last one."""
     answered_s = sorted(each.ended_s for each in operations if each.outcome is Outcome.OK)
     waits_s = [after - before for before, after in pairwise(answered_s)]
-    least_s = max(_SHORTEST_STALL_S, _UNUSUAL * median(waits_s or [0.0]))
+    least_s = max(_MIN_STALL_S, _STALL_FACTOR * median(waits_s or [0.0]))
     first_s = min(each.asked_s for each in operations)
     last_s = max(each.ended_s for each in operations)
     for before, after in pairwise([first_s, *answered_s, last_s]):

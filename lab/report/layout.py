@@ -1,4 +1,4 @@
-"""Where things lie on a drawing: moments, values and labels. Pure. Lengths are in pixels."""
+"""Chart geometry, in pixels: axes, ticks and label placement. Pure."""
 
 from __future__ import annotations
 
@@ -10,12 +10,12 @@ from unicodedata import east_asian_width
 
 _STEPS: Final = (0.1, 0.2, 0.5, 1, 2, 5, 10, 15, 20, 30, 60)
 _UNITS: Final = ((1, "s"), (60, "min"), (3600, "h"))
-_MOST_OF_A_UNIT: Final = 180
+_MAX_TICK_VALUE: Final = 180
 _GAP: Final = 10
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Frame:
+class TimeAxis:
     """The time axis that all parts of a drawing share."""
 
     width: float
@@ -24,13 +24,13 @@ class Frame:
     extent_s: float
 
     def x(self, moment_s: float) -> float:
-        """Of a moment; the nearest end of the axis for one outside."""
+        """The position of a time, clamped to the axis."""
         return self.left + (self.right - self.left) * min(max(moment_s / self.extent_s, 0), 1)
 
     def ticks(self) -> list[tuple[float, str]]:
-        """Moments to be marked, and what they are called: round ones, in one unit."""
+        """Round tick times with their labels, all in one unit."""
         unit_s, unit = next(
-            (each for each in _UNITS if self.extent_s <= each[0] * _MOST_OF_A_UNIT), _UNITS[-1]
+            (each for each in _UNITS if self.extent_s <= each[0] * _MAX_TICK_VALUE), _UNITS[-1]
         )
         room = max(2, int((self.right - self.left) / 75))
         extent = self.extent_s / unit_s
@@ -42,19 +42,19 @@ class Frame:
 
 
 def round_up(value: float) -> float:
-    """To 1, 2 or 5 times a power of ten."""
+    """Round up to 1, 2 or 5 times a power of ten."""
     power = 10.0 ** floor(log10(value))
     return next(each * power for each in (1, 2, 5, 10) if value <= each * power * 1.000001)
 
 
 def steps(highest: float, most: int) -> list[float]:
-    """Ascending round values from 0 to at least the highest, with at most so many steps."""
+    """Linear ticks from 0 to at least `highest`, in at most `most` steps."""
     step = round_up(max(highest, 1) / most)
     return [index * step for index in range(max(1, ceil(highest / step - 1e-6)) + 1)]
 
 
 def logarithmic(lowest: float, highest: float) -> list[float]:
-    """Ascending round values around both, at least two: powers of ten if there are many."""
+    """At least two logarithmic ticks that enclose the range; powers of ten for a wide one."""
     powers = [10.0**power for power in range(floor(log10(lowest)) - 1, ceil(log10(highest)) + 2)]
     fine = [power * digit for power in powers for digit in (1, 2, 5)]
     for marks in (fine, powers):
@@ -66,14 +66,14 @@ def logarithmic(lowest: float, highest: float) -> list[float]:
 
 
 def text_width(text: str, size: float) -> float:
-    """At most, in any usual typeface: labels that are placed by it do not meet."""
+    """An upper bound for common fonts, so that labels do not overlap."""
     wide = sum(east_asian_width(each) in "WF" or each in "MWmw@%" for each in text)
     return size * (0.65 * len(text) + 0.4 * wide)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Placed:
-    """A label with a place of its own."""
+class Label:
+    """A label and its position."""
 
     row: int
     left: float
@@ -82,14 +82,11 @@ class Placed:
 
 def place(
     wanted: Iterable[tuple[float, float, Sequence[str]]], *, size: float, right: float, rows: int
-) -> list[Placed | None]:
-    """For what lies between two edges, the first of the texts that finds room in a row, above it.
-
-    None: none does.
-    """
+) -> list[Label | None]:
+    """For each (left, right, texts), place the first text that fits in a row; None if none does."""
     taken: list[list[tuple[float, float]]] = [[] for _ in range(rows)]
 
-    def put(left: float, until: float, texts: Sequence[str]) -> Placed | None:
+    def put(left: float, until: float, texts: Sequence[str]) -> Label | None:
         for text in texts:
             width = text_width(text, size)
             start = max(0.0, min(left, right - width))
@@ -97,7 +94,7 @@ def place(
             for row, others in enumerate(taken):
                 if all(end <= begins or ends <= start for begins, ends in others):
                     others.append((start, end))
-                    return Placed(row=row, left=start, text=text)
+                    return Label(row=row, left=start, text=text)
         return None
 
     return [put(*each) for each in wanted]

@@ -1,4 +1,4 @@
-"""A result as one page of HTML. Pure, but for the style sheet and the script beside it."""
+"""The HTML report. Pure, except that it reads page.css and page.js on import."""
 
 from __future__ import annotations
 
@@ -9,10 +9,10 @@ from hashlib import sha256
 from pathlib import Path
 from typing import Final
 
-from lab.report.charts import MOST_FAULTS, draw
+from lab.report.charts import MAX_FAULTS, draw
 from lab.report.figures import Bucket, Figures, figures
-from lab.report.markup import Markup, element, together
-from lab.report.words import lasting, moment, number, shortened
+from lab.report.formatting import format_duration, format_time, number, truncate
+from lab.report.markup import Markup, concat, element
 from lab.result import Fault, Result, Span, Verdict, VerdictStatus
 
 _STYLE: Final = Markup(Path(__file__).with_name("page.css").read_text("utf-8"))
@@ -23,14 +23,14 @@ _POLICY: Final = (
 )
 """Nothing is fetched, and no script runs but the page's own."""
 _WIDTHS: Final = {"wide": 1120, "medium": 700, "narrow": 358}
-"""The drawing is made for each, since text that shrinks with it could not be read on a phone."""
+"""One drawing per screen width: scaled-down text would be unreadable on a phone."""
 _MARKS: Final = {VerdictStatus.PASSED: "✓", VerdictStatus.FAILED: "✕", VerdictStatus.VOID: "–"}
-_LONGEST_TEXT: Final = 1000
-_MOST_ROLES: Final = 400
+_MAX_TEXT: Final = 1000
+_MAX_ROLES: Final = 400
 
 
 def render(result: Result) -> str:
-    """The page. However much happened, it stays below a megabyte."""
+    """Render the page, which stays below a megabyte for any history."""
     found = figures(result)
     body = element(
         "main",
@@ -40,7 +40,7 @@ def render(result: Result) -> str:
         _expectations(result.verdicts),
         _faults(result.faults),
         _errors(found.errors),
-        _table(found, result.faults[:MOST_FAULTS]) if found.buckets else "",
+        _table(found, result.faults[:MAX_FAULTS]) if found.buckets else "",
         _roles(result.roles) if result.roles else "",
     )
     head = element(
@@ -56,7 +56,7 @@ def render(result: Result) -> str:
 
 
 def _text(text: str) -> str:
-    return shortened(text, _LONGEST_TEXT)
+    return truncate(text, _MAX_TEXT)
 
 
 def _header(result: Result) -> Markup:
@@ -68,13 +68,19 @@ def _header(result: Result) -> Markup:
         element("p", _badge(result.holds), " ", _overall(result), class_="overall"),
         element(
             "p",
-            f"Began {_began(result.began_at)} · lasted {lasting(result.duration_s)} · "
+            f"Began {_began(result.began_at)} · lasted {format_duration(result.duration_s)} · "
             f"seed {result.seed}",
             class_="facts",
         ),
         element(
             "div",
-            element("code", result.command, id="command", tabindex="0", aria_label="To repeat it"),
+            element(
+                "code",
+                result.command,
+                id="command",
+                tabindex="0",
+                aria_label="Command to repeat the run",
+            ),
             element("button", "Copy", id="copy", type="button", hidden=True),
             class_="command",
         ),
@@ -104,12 +110,12 @@ def _totals(found: Figures) -> Markup:
     acknowledged = sum(total.acknowledged.values())
     shown = {
         "acknowledged": number(acknowledged),
-        "a second": number(acknowledged / found.extent_s),
+        "per second": number(acknowledged / found.extent_s),
         "failed": number(total.failed),
         "unknown": number(total.unknown),
         "p50": _latency(total.p50_s),
         "p99": _latency(total.p99_s),
-        "longest stall": "none" if longest is None else lasting(longest),
+        "longest stall": "none" if longest is None else format_duration(longest),
     }
     return element(
         "dl",
@@ -122,16 +128,14 @@ def _totals(found: Figures) -> Markup:
 
 
 def _latency(seconds: float | None) -> str:
-    return "–" if seconds is None else lasting(seconds)
+    return "–" if seconds is None else format_duration(seconds)
 
 
 def _drawings(result: Result, found: Figures) -> Markup:
     return element(
         "section",
-        element("h2", "What happened"),
-        ""
-        if found.buckets
-        else element("p", "No client asked for anything: there are no operations.", class_="none"),
+        element("h2", "Timeline"),
+        "" if found.buckets else element("p", "The history has no operations.", class_="none"),
         element(
             "figure",
             *(
@@ -149,7 +153,7 @@ def _expectations(verdicts: Sequence[Verdict]) -> Markup:
         return Markup()
     return element(
         "section",
-        element("h2", "What had to hold"),
+        element("h2", "Expectations"),
         element("ul", *map(_verdict, verdicts), class_="verdicts"),
     )
 
@@ -169,45 +173,45 @@ def _verdict(verdict: Verdict) -> Markup:
 
 
 def _faults(faults: Sequence[Fault]) -> Markup:
-    return _listed(
-        "What was done",
-        ("", "Fault", "To", "From", "For"),
+    return _table_section(
+        "Faults",
+        ("", "Fault", "Targets", "From", "For"),
         (
             (
                 str(index),
-                shortened(fault.title, 200),
-                shortened(", ".join(fault.hit), 200) or "nobody: there was none to be hit",
-                moment(fault.began_s),
+                truncate(fault.title, 200),
+                truncate(", ".join(fault.hit), 200) or "no target was available",
+                format_time(fault.began_s),
                 _length(fault),
             )
-            for index, fault in enumerate(faults[:MOST_FAULTS], 1)
+            for index, fault in enumerate(faults[:MAX_FAULTS], 1)
         ),
-        more=len(faults) - MOST_FAULTS,
+        more=len(faults) - MAX_FAULTS,
     )
 
 
 def _errors(errors: Sequence[tuple[str, int]]) -> Markup:
     rows = ((number(count), _text(error) or "(no message)") for error, count in errors)
-    return _listed("What clients were told", ("Times", "Error"), rows)
+    return _table_section("Client errors", ("Times", "Error"), rows)
 
 
-def _listed(
+def _table_section(
     title: str, names: Sequence[str], rows: Iterable[Sequence[str]], more: int = 0
 ) -> Markup:
     written = _rows(rows)
     if not written:
         return Markup()
     rest = element("p", f"… and {more} more") if more > 0 else ""
-    return element("section", element("h2", title), _tabled(names, written), rest)
+    return element("section", element("h2", title), _html_table(names, written), rest)
 
 
 def _table(found: Figures, faults: Sequence[Fault]) -> Markup:
-    """What the drawing shows, for those who cannot see it; the script reads it out too."""
-    names = ("Time", *(f"{name}, a second" for name in found.workloads))
+    """The charts' data as a table, for screen readers and for the tooltip script."""
+    names = ("Time", *(f"{name}, per second" for name in found.workloads))
     return element(
         "details",
         element("summary", "The charts as a table"),
-        _tabled(
+        _html_table(
             (*map(_text, names), "p50", "p99", "Failed", "Unknown", "Faults"),
             _rows(_row(each, found.workloads, faults) for each in found.buckets),
         ),
@@ -217,19 +221,19 @@ def _table(found: Figures, faults: Sequence[Fault]) -> Markup:
 
 def _roles(roles: dict[str, tuple[Span, ...]]) -> Markup:
     rows = [
-        (shortened(name, 60), shortened(span.title, 60), moment(span.began_s), _length(span))
+        (truncate(name, 60), truncate(span.title, 60), format_time(span.began_s), _length(span))
         for name, spans in roles.items()
         for span in spans
     ]
     return element(
         "details",
         element("summary", "The roles of instances as a table"),
-        _tabled(("Instance", "Role", "From", "For"), _rows(rows[:_MOST_ROLES])),
+        _html_table(("Instance", "Role", "From", "For"), _rows(rows[:_MAX_ROLES])),
     )
 
 
 def _length(span: Span) -> str:
-    return lasting(span.ended_s - span.began_s)
+    return format_duration(span.ended_s - span.began_s)
 
 
 def _row(bucket: Bucket, workloads: Sequence[str], faults: Sequence[Fault]) -> Sequence[str]:
@@ -239,7 +243,7 @@ def _row(bucket: Bucket, workloads: Sequence[str], faults: Sequence[Fault]) -> S
         if fault.began_s < bucket.ended_s and bucket.began_s < fault.ended_s
     )
     return (
-        moment(bucket.began_s),
+        format_time(bucket.began_s),
         *(number(bucket.rate(name)) for name in workloads),
         _latency(bucket.p50_s),
         _latency(bucket.p99_s),
@@ -249,11 +253,11 @@ def _row(bucket: Bucket, workloads: Sequence[str], faults: Sequence[Fault]) -> S
     )
 
 
-def _tabled(names: Iterable[str], rows: Markup) -> Markup:
+def _html_table(names: Iterable[str], rows: Markup) -> Markup:
     head = element("tr", *(element("th", name, scope="col") for name in names))
     table = element("table", element("thead", head), element("tbody", rows))
     return element("div", table, class_="table")
 
 
 def _rows(rows: Iterable[Sequence[str]]) -> Markup:
-    return together(*(element("tr", *(element("td", cell) for cell in row)) for row in rows))
+    return concat(*(element("tr", *(element("td", cell) for cell in row)) for row in rows))

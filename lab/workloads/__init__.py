@@ -1,7 +1,4 @@
-"""Clients that can prove something: each transaction says what it did and what it saw.
-
-A workload names its steps with words of its own. By these the checkers know what they can judge.
-"""
+"""Workloads: transactions that record their statements and results as steps for the checkers."""
 
 from __future__ import annotations
 
@@ -30,4 +27,4 @@ KINDS: Mapping[str, type[Workload]] = MappingProxyType(
         "pgbench": Pgbench,
     }
 )
-"""By the name that an experiment's file has for them."""
+"""By their names in experiment files."""

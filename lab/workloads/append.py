@@ -1,4 +1,4 @@
-"""Lists that transactions read and append to: what they saw tells in which order they came."""
+"""The list-append workload: each read reveals the order of the appends before it."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from types import MappingProxyType
 from lab.workloads.workload import Session, Step, Workload
 
 _LENGTH = 64
-"""About so long lists get, then others are begun: each read takes as long as its list is."""
+"""At about this length new keys are used, since a read's cost grows with its list."""
 _MAX_STEPS = 4
 _READS = 0.5
 
@@ -18,7 +18,7 @@ _READS = 0.5
 class Append(Workload):
     """Steps: ("isolation", level), ("append", key, value), ("r", key, [value, ...] or None).
 
-    No value comes twice. None: there is no such list yet, or the transaction did not end well.
+    Values are unique. None: the list does not exist yet, or the transaction failed.
     """
 
     DESCRIPTION = "Transactions read lists and append to them, which shows every anomaly."
@@ -35,7 +35,7 @@ class Append(Workload):
             key = first + random.randrange(keys)
             reads = random.random() < _READS
             steps.append(("r", key, None) if reads else ("append", key, next(self._unique_numbers)))
-        # All lock rows in the same order: PostgreSQL takes a second to find a deadlock.
+        # Lock rows in key order: PostgreSQL takes a second to detect a deadlock.
         return [("isolation", self.options["isolation"]), *sorted(steps, key=itemgetter(1))]
 
     def _do(self, session: Session, step: Step) -> Step:

@@ -1,4 +1,4 @@
-"""Money that moves between accounts: whoever adds them up finds what was put in."""
+"""The bank workload: transfers between accounts, whose total must stay constant."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ _READS = 0.25
 
 
 class Bank(Workload):
-    """Steps: ("transfer", from, to, amount), ("total", found or None, put in)."""
+    """Steps: ("transfer", from, to, amount), ("total", found or None, expected)."""
 
     DESCRIPTION = "Transactions move money between accounts, and others add all accounts up."
     OPTIONS = MappingProxyType({"accounts": 10})
@@ -41,7 +41,7 @@ class Bank(Workload):
                 ((found,),) = self._run(session, "select sum(balance) from {}")
                 return "total", int(found), expected
             case ("transfer", payer, payee, amount):
-                # In order of their numbers: two transfers never wait for each other.
+                # Lock in account order, to avoid deadlocks.
                 for account, change in sorted([(payer, -amount), (payee, amount)]):
                     self._run(
                         session,

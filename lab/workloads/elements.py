@@ -1,4 +1,4 @@
-"""Elements that are put into a set, which is read at the end."""
+"""The set workload: inserts of unique elements, which are read at the end."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Rows that each client numbers: which are there, and in which writer's log they came."""
+"""The ledger workload: numbered rows per client, each recorded with its timeline and LSN."""
 
 from __future__ import annotations
 
@@ -18,9 +18,9 @@ _NEWEST = "select coalesce(max(number), 0) from {} where client = %s"
 class Ledger(Workload):
     """Steps: ("insert", client, number, timeline, lsn), ("newest", client, number or None).
 
-    At the end ("rows", client, [number, ...]). The place in the log is somewhere in the
-    transaction: before its commit, after all that was durable when it began. Each writer that wrote
-    anything has a timeline of its own (ARCHITECTURE.md, invariant 13).
+    At the end: ("rows", client, [number, ...]). The LSN lies before the commit record, and after
+    all WAL that was durable when the transaction began. Each writer that wrote anything has its own
+    timeline (an invariant in ARCHITECTURE.md).
     """
 
     DESCRIPTION = "Each client inserts consecutive numbers, and looks for the newest of others."
@@ -59,7 +59,7 @@ class Ledger(Workload):
     def _plan(self, client: int, random: Random) -> Sequence[Step]:
         if self._newest and random.random() < _READS:
             return [("newest", random.choice(list(self._newest)), None)]
-        # What failed is not tried again: if it is there nevertheless, that must show.
+        # A failed number is never reused, so that its row is detected if it exists anyway.
         number = self._newest[client] = self._newest.get(client, 0) + 1
         return [("insert", client, number)]
 

@@ -1,4 +1,4 @@
-"""A user's file for pgbench, with its variables and commands: run by pgbench itself, for load."""
+"""The pgbench workload: pgbench runs a user's script, for load only."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from lab.history import Operation, Outcome
 from lab.workloads.script import Script
 
 _ROUND_S = 2
-"""A client of pgbench that lost its session makes no other. So pgbench is run again and again."""
+"""pgbench never reconnects a client, so it is restarted at this interval."""
 _TIMEOUT_S = 10.0
 _RETRY_S = 0.2
 _SCRIPT = "script.pgbench"
@@ -28,13 +28,13 @@ _SCRIPT = "script.pgbench"
 
 
 class Pgbench(Script):
-    """Its clients are `PgbenchClients`."""
+    """A script that `PgbenchClients` runs."""
 
     DESCRIPTION = "pgbench runs a file of its own kind, for load only."
 
 
 class PgbenchClients:
-    """As `Clients`. The history is made of pgbench's log of transactions."""
+    """The counterpart of `Clients` for pgbench. The history comes from its transaction log."""
 
     def __init__(
         self,
@@ -51,7 +51,7 @@ class PgbenchClients:
         isolation = workload.options["isolation"].replace(" ", "\\ ")
         self._environment = {
             **os.environ,
-            "PGPASSWORD": str(where.pop("password", "")),  # a command line is for all to see
+            "PGPASSWORD": str(where.pop("password", "")),  # not on the public command line
             "PGOPTIONS": f"-c default_transaction_isolation={isolation}",
         }
         self._command = [
@@ -68,11 +68,11 @@ class PgbenchClients:
         self.progress: Mapping[Outcome, int] = {}
 
     def start(self) -> None:
-        """Once."""
+        """Call once."""
         self._running = self._pool.submit(self._run)
 
     def stop(self) -> list[Operation]:
-        """End after the round under way; all that was asked, in the order in which it ended."""
+        """End after the current round, and return the history."""
         self._stopping.set()
         self._pool.shutdown()
         self._running.result()
@@ -93,7 +93,7 @@ class PgbenchClients:
                 return
 
     def _round(self, scratch: str, number: int) -> str:
-        """Run it once; what went wrong."""
+        """Run pgbench once, and return its error, if any."""
         Path(scratch, _SCRIPT).write_bytes(self._workload.statements)
         try:
             done = subprocess.run(
@@ -107,14 +107,14 @@ class PgbenchClients:
             )
         except subprocess.TimeoutExpired:
             return "no answer"
-        said = done.stderr.decode(errors="replace").partition("error: ")[2].partition("\n")[0]
-        return (said or "pgbench failed") if done.returncode else ""
+        error = done.stderr.decode(errors="replace").partition("error: ")[2].partition("\n")[0]
+        return (error or "pgbench failed") if done.returncode else ""
 
     def _logged(self, scratch: Path, first_client: int) -> Iterator[Operation]:
-        """A line is: client, number, µs or `failed`, script, its end in s and µs, µs overdue."""
+        """Parse the log: client, number, µs or `failed`, script, end in s and µs, schedule lag."""
         zero_s = time.time() - self._clock()
         for path in scratch.glob("pgbench_log.*"):
-            for line in path.read_text().split("\n")[:-1]:  # the last may be half a line
+            for line in path.read_text().split("\n")[:-1]:  # the last line may be incomplete
                 client, _, took, _, seconds, micros, *overdue = line.split()
                 ended_s = int(seconds) + int(micros) / 1e6 - zero_s
                 outcome = Outcome.OK if took.isdecimal() else Outcome.FAILED

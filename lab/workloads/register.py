@@ -1,4 +1,4 @@
-"""Rows that count how often they were written: a lower count is an older state."""
+"""The register workload: rows with a version counter, where a lower count is an older state."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ _READS = 0.5
 
 
 class Register(Workload):
-    """Steps: ("write", key, version), ("read", key, version). None: it did not end well."""
+    """Steps: ("write", key, version), ("read", key, version). None: the statement failed."""
 
     DESCRIPTION = "Transactions read or write a single row, which counts its versions."
     OPTIONS = MappingProxyType({"keys": 10})

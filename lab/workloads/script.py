@@ -1,4 +1,4 @@
-"""A user's own SQL, for load: nothing is concluded from what it does."""
+"""The script workload: a user's SQL file, for load only."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ class Script(Workload):
         self.statements = text.encode()
 
     def _create(self, session: Session) -> None:
-        """What the script needs is the user's to make."""
+        """The user creates whatever the script needs."""
 
     def _plan(self, _client: int, _random: Random) -> Sequence[Step]:
         return [("script", self.options["file"])]

@@ -1,4 +1,4 @@
-"""What every workload is: how one transaction goes, and what is known of it if it ends badly."""
+"""The base class of workloads: runs a transaction, and classifies its outcome."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ _LEVELS = MappingProxyType(
     }
 )
 _MAX_OPTION = 100_000
-_MAX_NAME_BYTES = 63  # PostgreSQL cuts what is longer
+_MAX_NAME_BYTES = 63  # PostgreSQL truncates longer identifiers
 _COMPLETION_UNKNOWN = "40003"  # PostgreSQL documentation, appendix A
 
 
@@ -40,24 +40,24 @@ class TransactionError(Exception):
         self.outcome = outcome
         self.error = error
         self.steps = steps
-        """What was attempted."""
+        """The steps that were attempted."""
 
 
 class Workload(ABC):
-    """Transactions on a table of its own. Several clients may run them at once.
+    """Transactions on the workload's own table, for any number of concurrent clients.
 
-    Sessions are as psycopg.connect gives them: not in autocommit mode.
+    Sessions must not be in autocommit mode.
     """
 
     DESCRIPTION: ClassVar[str]
     OPTIONS: ClassVar[Mapping[str, int | str]] = MappingProxyType({})
-    """Beside `isolation`, with what each is if it is not given."""
+    """The options besides `isolation`, with their defaults."""
 
     clock: Callable[[], float] = staticmethod(time.monotonic)
-    """Seconds since the experiment began; its clients set it."""
+    """The history's clock. The runner sets it before it creates the clients."""
 
     def __init__(self, *, name: str, options: Mapping[str, object], seed: int) -> None:
-        """`name` is the experiment's. BadUsage for an option that can't work."""
+        """`name` is its name in the experiment. BadUsage for an invalid option."""
         self.name = name
         self.seed = seed
         defaults = {_ISOLATION: "read committed", **self.OPTIONS}
@@ -71,10 +71,9 @@ class Workload(ABC):
         self._table = sql.Identifier(table)
         self.client_numbers = count(1)
         self._unique_numbers = count(1)
-        """Numbers that no other transaction has."""
 
     def prepare(self, session: Session) -> None:
-        """Make the table anew, whatever a former run has left."""
+        """Create the table, replacing that of an earlier run."""
         self.drop(session)
         self._create(session)
         session.commit()
@@ -85,12 +84,12 @@ class Workload(ABC):
         session.commit()
 
     def transaction(self, session: Session, client: int, random: Random) -> tuple[Step, ...]:
-        """Run one transaction; its steps, with what came of them. Unfinished: no such luck."""
+        """Run one transaction, and return its steps with results. TransactionError if it fails."""
         steps = list(self._plan(client, random))
         committing = False
         try:
             session.isolation_level = self._isolation
-            session.read_only = False  # a reader that was taken for the writer refuses that
+            session.read_only = False  # fails at once on a reader
             for at, step in enumerate(steps):
                 steps[at] = self._do(session, step)
             committing = True
@@ -101,10 +100,7 @@ class Workload(ABC):
         return tuple(steps)
 
     def read_state(self, session: Session) -> Operation:
-        """Read the state that the run has left, once its clients have stopped.
-
-        Its first step is ("end",), its client 0. psycopg.Error: try again.
-        """
+        """Read the whole table, as an operation of client 0 with the marker END. psycopg.Error."""
         asked_s = self.clock()
         steps = (END, *self._state(session))
         instance = instance_of(session)
@@ -128,14 +124,14 @@ class Workload(ABC):
 
     @abstractmethod
     def _do(self, session: Session, step: Step) -> Step:
-        """Carry one out; the step with what came of it."""
+        """Execute a step, and return it with its result."""
 
     @abstractmethod
     def _state(self, session: Session, /) -> Sequence[Step]:
-        """Read all that counts, in one statement."""
+        """Read the whole state in one statement."""
 
     def _run(self, session: Session, statement: LiteralString, *values: object) -> list[Any]:
-        """Run one, with the table's name for {}; its rows."""
+        """Execute a statement, with the table's name for {}, and return its rows."""
         answer = session.execute(sql.SQL(statement).format(self._table), values or None)
         return answer.fetchall() if answer.description else []
 
@@ -148,9 +144,9 @@ def instance_of(session: Session) -> str:
 
 
 def _refused(error: psycopg.Error) -> bool:
-    """Whether the server answered COMMIT with its word that nothing was committed.
+    """Whether the reply to COMMIT proves that nothing was committed.
 
-    Only an ERROR is that. A FATAL ends the session, and may come when the commit is in the log.
+    Only an ERROR does. A FATAL ends the session, possibly after the commit record was written.
     """
     return (
         error.diag.severity_nonlocalized == "ERROR" and error.diag.sqlstate != _COMPLETION_UNKNOWN

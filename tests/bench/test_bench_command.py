@@ -14,7 +14,7 @@ from typing import Any
 import psutil
 import pytest
 
-from bench.plan import BULK_SYSTEMS, Chore
+from bench.plan import BULK_SYSTEMS, BulkTask
 from boreal.errors import ProcessFailed
 from boreal.waiting import wait_until
 from compute_node.engines.postgres.server.configuration import shared_buffers_mib
@@ -120,7 +120,7 @@ def test_it_measures_boreal_whole_and_in_part(disk: Path, tmp_path: Path) -> Non
 def test_it_does_bulk_work(disk: Path, tmp_path: Path) -> None:
     written = run(disk, tmp_path, "--only=bulk", "--systems=stock-alone")
     assert written["outcomes"] == []
-    assert [done["chore"] for done in written["bulk"]] == list(Chore)
+    assert [done["chore"] for done in written["bulk"]] == list(BulkTask)
     for done in written["bulk"]:
         assert done["took_s"] > 0
         assert done["cost"]["wal_bytes"] > 0
@@ -130,7 +130,7 @@ def test_it_does_bulk_work(disk: Path, tmp_path: Path) -> None:
 def test_it_compares_bulk_work(disk: Path, tmp_path: Path) -> None:
     """In a second round, too, which finds what the first left."""
     bulk = run(disk, tmp_path, "--only=bulk", "--rounds=2")["bulk"]
-    assert len(bulk) == 2 * len(Chore) * len(BULK_SYSTEMS)
+    assert len(bulk) == 2 * len(BulkTask) * len(BULK_SYSTEMS)
     for done in bulk:
         assert done["speed_to_stock-quorum"] > 0
         assert done["speed_to_stock-alone"] > 0

@@ -11,13 +11,15 @@ from rich.console import Console
 
 from bench import bulk_report
 from bench.accounting import Kind
-from bench.plan import Chore, SystemName
-from bench.runner import BulkOutcome, Cost, Done, Undone
+from bench.plan import BulkTask, SystemName
+from bench.runner import BulkFailure, BulkMeasurement, BulkOutcome, Cost
 
 TITLES = {SystemName.BOREAL: "ours", SystemName.QUORUM: "the peer", SystemName.DIRECT: "a mode"}
 
 
-def done(system: SystemName, took_s: float, number: int = 1, chore: Chore = Chore.COPY) -> Done:
+def done(
+    system: SystemName, took_s: float, number: int = 1, chore: BulkTask = BulkTask.COPY
+) -> BulkMeasurement:
     cost = Cost(
         wal_bytes=7 << 20,
         shipped_bytes=None,
@@ -28,7 +30,7 @@ def done(system: SystemName, took_s: float, number: int = 1, chore: Chore = Chor
         storage=None,
         drain_s=1.25 if system is SystemName.BOREAL else None,
     )
-    return Done(round=number, chore=chore, system=system, took_s=took_s, cost=cost)
+    return BulkMeasurement(round=number, chore=chore, system=system, took_s=took_s, cost=cost)
 
 
 OUTCOMES: list[BulkOutcome] = [
@@ -36,8 +38,8 @@ OUTCOMES: list[BulkOutcome] = [
     done(SystemName.QUORUM, 3),
     done(SystemName.QUORUM, 8, number=2),
     done(SystemName.BOREAL, 4, number=2),
-    Undone(round=1, chore=Chore.VACUUM, system=SystemName.BOREAL, reason="it broke"),
-    done(SystemName.QUORUM, 1, chore=Chore.VACUUM),
+    BulkFailure(round=1, chore=BulkTask.VACUUM, system=SystemName.BOREAL, reason="it broke"),
+    done(SystemName.QUORUM, 1, chore=BulkTask.VACUUM),
 ]
 
 
@@ -54,7 +56,7 @@ def test_speeds_are_to_the_peer_in_the_same_round() -> None:
         assert figure in copied
 
 
-def test_what_failed_is_told_and_the_rest_shown() -> None:
+def test_a_failure_is_reported_with_the_rest() -> None:
     (vacuumed,) = (text for text in rendered(OUTCOMES) if "VACUUM" in text)
     assert "failed" in vacuumed
     assert "1.00" in vacuumed

@@ -1,7 +1,4 @@
-"""Goal: the lag of every commit counts once. Method: ids by hand; a follower of stock PostgreSQL.
-
-(The whole command: test_experiments.py.)
-"""
+"""Goal: each commit's lag counts once. Method: hand-written ids; polling a stock PostgreSQL."""
 
 from __future__ import annotations
 
@@ -9,7 +6,7 @@ import random
 
 import pytest
 
-from bench.lag import Follower, Lag, Unseen, Written, parse_written
+from bench.lag import Lag, NewRowFilter, PgbenchSummary, ReaderPoller, parse_written
 from boreal.errors import ProcessFailed
 from boreal.waiting import wait_until
 from tests.support.stock_postgres import stock_postgres
@@ -20,7 +17,7 @@ def test_every_row_is_new_once_whatever_the_order() -> None:
     ids = list(range(1, 3001))
     pace = random.Random(1)
     shown = sorted(ids, key=lambda row: row + pace.uniform(0, 20))
-    unseen = Unseen()
+    unseen = NewRowFilter()
     new: list[int] = []
     for at in range(0, len(shown), 7):
         visible = [row for row in shown[: at + 7] if row > unseen.below]
@@ -31,7 +28,7 @@ def test_every_row_is_new_once_whatever_the_order() -> None:
 
 
 def test_ids_that_were_never_used_do_not_stop_it() -> None:
-    unseen = Unseen()
+    unseen = NewRowFilter()
     assert unseen.take([1, 2]) == {1, 2}
     assert unseen.take(range(40, 600)) == set(range(40, 600))
     assert unseen.below == 599
@@ -50,27 +47,27 @@ def test_what_pgbench_says_at_a_rate() -> None:
         "rate limit schedule lag: avg 3.250 (max 61.600) ms\n"
         "tps = 998.5 (without initial connection time)\n"
     )
-    assert written == Written(commits=3000, tps=998.5, commit_ms=4.0, late_ms=3.25)
+    assert written == PgbenchSummary(commits=3000, tps=998.5, commit_ms=4.0, late_ms=3.25)
 
 
-def test_a_follower_sees_what_is_written() -> None:
+def test_a_poller_sees_what_is_written() -> None:
     with stock_postgres() as postgres:
         postgres.run("create table beats (id bigserial primary key, at timestamptz not null)")
         dsn = f"host={postgres.socket_directory} port=5432 user=postgres dbname=postgres"
-        with Follower(dsn, warm_up_s=0) as follower:
+        with ReaderPoller(dsn, warm_up_s=0) as poller:
             for _ in range(20):
                 postgres.run(
                     "insert into beats (at) select clock_timestamp() from (values (1), (2)) v"
                 )
             wait_until(
-                lambda: follower.seen == 40,
+                lambda: poller.seen == 40,
                 timeout_s=TIMEOUT_S,
-                otherwise=lambda: AssertionError(f"{follower.seen} of 40 seen"),
+                otherwise=lambda: AssertionError(f"{poller.seen} of 40 seen"),
             )
-        lag = follower.lag()
+        lag = poller.lag()
         assert lag.commits == 40
         assert 0 < lag.p50_ms <= lag.worst_ms
-    with Follower(dsn, warm_up_s=0) as nobody:
+    with ReaderPoller(dsn, warm_up_s=0) as nobody:
         pass
     with pytest.raises(ProcessFailed):
         nobody.lag()

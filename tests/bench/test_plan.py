@@ -7,7 +7,7 @@ from itertools import groupby
 
 import pytest
 
-from bench.plan import BULK_SYSTEMS, Chore, Plan, Script, SystemName
+from bench.plan import BULK_SYSTEMS, BulkTask, Plan, Script, SystemName
 
 
 @pytest.fixture
@@ -19,7 +19,7 @@ def plan() -> Plan:
         scale=20,
         seconds=20,
         rounds=2,
-        chores=tuple(Chore),
+        chores=tuple(BulkTask),
         rows=1000,
     )
 
@@ -40,11 +40,13 @@ def test_none_is_always_first(plan: Plan) -> None:
     assert {next(group).system for _, group in groups} == set(plan.systems)
 
 
-def test_chores_are_done_in_order_on_whole_systems_in_turn(plan: Plan) -> None:
-    errands = list(plan.errands())
-    assert len(set(errands)) == len(errands) == 2 * len(Chore) * len(BULK_SYSTEMS)
-    assert [chore for chore, _ in groupby(errands, key=lambda errand: errand.chore)] == 2 * [*Chore]
-    assert {errand.system for errand in errands[:: len(BULK_SYSTEMS)]} == set(BULK_SYSTEMS)
+def test_bulk_tasks_run_in_order_on_whole_systems_in_turn(plan: Plan) -> None:
+    bulk_turns = list(plan.bulk_turns())
+    assert len(set(bulk_turns)) == len(bulk_turns) == 2 * len(BulkTask) * len(BULK_SYSTEMS)
+    assert [chore for chore, _ in groupby(bulk_turns, key=lambda turn: turn.chore)] == 2 * [
+        *BulkTask
+    ]
+    assert {turn.system for turn in bulk_turns[:: len(BULK_SYSTEMS)]} == set(BULK_SYSTEMS)
 
 
 def test_the_estimate_covers_the_loads(plan: Plan) -> None:

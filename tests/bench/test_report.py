@@ -129,18 +129,18 @@ def test_it_says_where_the_time_goes() -> None:
         measurement(SystemName.PAGES_STOPPED, 1000, ack_p99_ms=3.25),
         measurement(SystemName.QUORUM, 800),
     ]
-    first, _, cost = report.where_time_goes(items, TITLES)
+    first, _, cost = report.cpu_breakdown(items, TITLES)
     assert "0.75 ms of CPU for each transaction: backends 67%, walsender 33%" in first
     assert "p50 of 4.00 ms the fourth storage node's ack is 1.25 ms" in first
     assert "cost 10% of the transactions" in cost
     assert "3.50 ms with them and 3.25 ms without" in cost
-    assert len(report.where_time_goes(items[:1], TITLES)) == 1
-    assert report.where_time_goes(items[2:], TITLES) == []
+    assert len(report.cpu_breakdown(items[:1], TITLES)) == 1
+    assert report.cpu_breakdown(items[2:], TITLES) == []
 
 
 def test_it_says_what_the_endpoint_costs() -> None:
     items = [measurement(SystemName.BOREAL, 990), measurement(SystemName.DIRECT, 1000)]
-    *_, cost = report.where_time_goes(items, TITLES)
+    *_, cost = report.cpu_breakdown(items, TITLES)
     assert "the writer endpoint costs 1.0% of the transactions" in cost
     assert "5.00 ms through it and 5.00 ms past it" in cost
 
@@ -152,7 +152,7 @@ def test_notes_tell_of_an_index_that_lags() -> None:
     assert "NOT DRAINED" in text
 
 
-def test_json_holds_facts_and_figures(tmp_path: Path) -> None:
+def test_json_holds_metadata_and_figures(tmp_path: Path) -> None:
     path = tmp_path / "new" / "result.json"
     report.write_json(report.as_json(outcomes(), {"machine": {"cores": 2}}), path)
     read = json.loads(path.read_text())

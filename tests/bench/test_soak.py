@@ -1,7 +1,7 @@
-"""Goal: a soak is judged right: what is flat, what grows, what failed.
+"""Goal: a soak's samples are evaluated correctly: flat, growing or failed.
 
-Method: samples made by hand, pgbench's own words, files and processes of this machine. (A soak of a
-real cluster is tests/cluster/test_soak.py.)
+Method: hand-written samples, pgbench output, real files and processes. tests/cluster/test_soak.py
+soaks a real cluster.
 """
 
 from __future__ import annotations
@@ -17,12 +17,12 @@ from bench.soak import (
     Sample,
     Throughput,
     disk_bytes,
+    downsample,
     judge,
     memory_bytes,
     parse_progress,
     slope,
     summary,
-    thinned,
 )
 
 MIB = 2**20
@@ -122,8 +122,8 @@ def test_memory_of_a_process() -> None:
 
 
 @pytest.mark.parametrize("count", [0, 1, 89, 90, 91, 362, 1000])
-def test_what_is_kept_ends_with_the_last(count: int) -> None:
-    kept = thinned(range(count), 90)
+def test_downsampling_keeps_the_last_sample(count: int) -> None:
+    kept = downsample(range(count), 90)
     assert len(kept) <= 90
     assert list(kept[-1:]) == list(range(count))[-1:]
     assert len({second - first for first, second in pairwise(kept)}) <= 1

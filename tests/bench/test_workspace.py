@@ -12,7 +12,7 @@ from bench.workspace import filesystem, make_workspace, require_disk
 from boreal.errors import BadUsage
 
 
-def test_what_still_works_in_it_is_ended_and_it_is_removed(tmp_path: Path) -> None:
+def test_leftover_processes_are_killed_and_the_directory_removed(tmp_path: Path) -> None:
     with make_workspace(tmp_path) as workspace:
         sleep = [sys.executable, "-c", "import time; time.sleep(600)"]
         inside = subprocess.Popen(sleep, cwd=workspace)

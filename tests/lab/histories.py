@@ -1,4 +1,4 @@
-"""Histories for tests of checkers: written by hand, or by a small database that keeps its word."""
+"""Histories for checker tests: hand-written, or from a small model of each isolation level."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A believable run by a seed: steady load, a writer killed, a zone lost, an anomaly found."""
+"""A realistic, seeded result: steady load, a writer killed, a zone lost, an anomaly."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Anomalies in list-append histories are found where they are forbidden, and only there.
+"""Goal: list-append anomalies are reported at exactly the isolation levels that forbid them.
 
-By hand: the smallest history of each anomaly, at each level. At random: what databases show that
-keep the promise of a level and no more, which must pass at that level and not always at the next.
+Method: the smallest history of each anomaly at each level, and random histories from a model of
+each level, which must pass at that level and sometimes fail at the next.
 """
 
 from __future__ import annotations
@@ -110,7 +110,7 @@ def test_a_value_of_a_failed_transaction_is_seen() -> None:
     assert not judge([operation(append, outcome=UNKNOWN), operation(read)]).evidence
 
 
-def test_each_anomaly_among_much_else() -> None:
+def test_each_anomaly_in_a_large_history() -> None:
     clean = simulated(1, "serializable", clients=1)
     for anomaly, (_, transactions) in PLANTED.items():
         moved = [
@@ -120,7 +120,7 @@ def test_each_anomaly_among_much_else() -> None:
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_what_keeps_its_promise_passes(seed: int) -> None:
+def test_a_correct_database_passes(seed: int) -> None:
     assert judge(simulated(seed, "serializable", clients=1)).holds is VerdictStatus.PASSED
     for level in LEVELS[:2]:
         kept = simulated(seed, level)
@@ -128,7 +128,7 @@ def test_what_keeps_its_promise_passes(seed: int) -> None:
         assert judge(list(from_lines(to_lines(kept)))) == judge(kept)
 
 
-def test_what_promised_less_is_found_out() -> None:
+def test_a_weaker_level_is_detected() -> None:
     """By its level's own anomalies."""
     seen = {level: set[str]() for level in LEVELS[:2]}
     for seed in range(20):
@@ -144,7 +144,7 @@ def test_what_promised_less_is_found_out() -> None:
 
 
 @given(some.lists(some.sets(some.integers(0, 7)), min_size=8, max_size=8))
-def test_cycles_are_where_nodes_lead_to_each_other(following: list[set[int]]) -> None:
+def test_components_are_strongly_connected(following: list[set[int]]) -> None:
     graph = [sorted(after - {node}) for node, after in enumerate(following)]
     distances = [_distances(graph, node) for node in range(8)]
     expected = {

@@ -1,6 +1,6 @@
-"""What contradicts an expectation is found, what only looks odd is not, and little proves nothing.
+"""Goal: checkers report violations, accept legal histories, and are void on too little data.
 
-Histories are written by hand. Lists of transactions have a module of their own.
+Method: hand-written histories. test_checker_consistent.py covers list-append.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ def in_turn(*steps: tuple[Any, ...], instance: str = "db-1") -> list[Operation]:
     ]
 
 
-def test_each_says_what_it_judges() -> None:
+def test_each_checker_declares_its_workloads() -> None:
     assert set(KINDS) == EVERY_KIND
     for name, expectation in EXPECTATIONS.items():
         assert name == expectation.NAME
@@ -51,7 +51,7 @@ def test_each_says_what_it_judges() -> None:
         ("consistent", 5),
     ],
 )
-def test_a_bound_that_cannot_be(name: str, bound: object) -> None:
+def test_an_invalid_bound_is_rejected(name: str, bound: object) -> None:
     with pytest.raises(BadUsage, match=name):
         judge(name, bound=bound)
 
@@ -139,7 +139,7 @@ def stall(*operations: tuple[float, float, Outcome]) -> str:
         for asked_s, ended_s, outcome in operations
     ]
     evidence = judge("longest-stall", *history, bound=0.2).evidence
-    return evidence[0].removeprefix("nobody was answered from ") if evidence else ""
+    return evidence[0].removeprefix("no acknowledgement from ") if evidence else ""
 
 
 def test_the_longest_stall() -> None:

@@ -1,6 +1,6 @@
-"""Goal: a file is understood as it was meant, or refused with its line and what would be right.
+"""Goal: experiment files parse as intended, or are rejected with a line and a remedy.
 
-Method: small files, each with one thing in it that matters; and all that come with Boreal.
+Method: small files with one feature or mistake each, and all built-in experiments.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ def _with_faults(faults: str, cluster: str = "{readers: 1}") -> Experiment:
 
 
 @pytest.mark.parametrize("name", builtin_experiments.names())
-def test_what_comes_with_boreal_is_good_and_short(name: str) -> None:
+def test_builtin_experiments_are_valid_and_short(name: str) -> None:
     experiment = builtin_experiments.read(name)
     assert experiment.description
     assert experiment.duration_s <= 60
@@ -47,7 +47,7 @@ def test_the_manuals_example_is_good() -> None:
     assert len(_parse(example).triggers) == 2
 
 
-def test_everything_that_can_be_said() -> None:
+def test_every_field_is_parsed() -> None:
     found = _parse("""\
         description: no
         cluster:
@@ -94,9 +94,9 @@ def test_everything_that_can_be_said() -> None:
         ("[{at: 5, kill: writer}]", 5, "10s"),
         ("[{at: 30s, kill: writer}]", 5, "too late"),
         ("[{at: 5s, for: 9d, kill: writer}]", 5, "3600s"),
-        ("[{at: 5s, at: 6s, kill: writer}]", 5, "say it once"),
+        ("[{at: 5s, at: 6s, kill: writer}]", 5, "appears twice"),
         ("[{at: 5s, for: 1s, failover: reader}]", 5, "leave out `for`"),
-        ("[{at: 5s, kill: writer, freeze: reader}]", 5, "say one of"),
+        ("[{at: 5s, kill: writer, freeze: reader}]", 5, "exactly one of"),
         ("[{at: 5s, full-disk: db-1}]", 5, "storage node"),
         ("kill", 5, "list"),
         ("\n  - at: 5s\n    kill: [writer, sn-9]", 7, "sn-"),
@@ -125,17 +125,17 @@ def test_a_reader_is_hit_only_where_there_is_one() -> None:
         ("a: &x [1]\nb: *x", "line 2: an alias"),
         ("[" * 5000, "levels deep"),
         ("#" * 200_000, "limit"),
-        ("\0", "is no YAML"),
+        ("\0", "is not valid YAML"),
         (f"{_BEGINNING}{_END}  - longest-stall", "longest-stall: 10s"),
         (f"{_BEGINNING}{_END}  - longest-stal: 1s", "`longest-stall`"),
         (f"{_BEGINNING}{_END}  - sums-are-conserved", "bank"),
         (f"{_BEGINNING}{_END}  - pages-agree: 1", "no bound"),
         (f"{_BEGINNING}{_END}  - nothing-lost", "once"),
         (f"{_BEGINNING.replace('2', '2000')}{_END}", "1 to 200"),
-        (f"{_BEGINNING.replace('ledger', 'mine')}{_END}", "which kind"),
+        (f"{_BEGINNING.replace('ledger', 'mine')}{_END}", "needs a `kind:`"),
     ],
 )
-def test_what_is_no_experiment_is_refused(text: str, told: str) -> None:
+def test_an_invalid_file_is_refused(text: str, told: str) -> None:
     with pytest.raises(BadUsage) as refusal:
         _parse(text)
     assert refusal.value.message.startswith("mine.yaml")
@@ -218,6 +218,6 @@ def test_a_script_that_cannot_run_is_refused(
         ("cluster: {readers: '1'}", "without quotes"),
     ],
 )
-def test_what_an_editor_hides_is_named(cluster: str, said: str) -> None:
+def test_invisible_characters_are_reported(cluster: str, said: str) -> None:
     with pytest.raises(BadUsage, match=said):
         _parse(f"{cluster}\n{_BEGINNING}{_END}")

@@ -1,7 +1,6 @@
-"""Goal: the seed decides who is hit and when, and what is to be undone outlives the runner.
+"""Goal: the seed determines targets and times, and the undo journal survives the runner.
 
-Method: the pure parts with standings made up for them; the journal with a directory.
-(test_runner.py hits real processes.)
+Method: the pure parts with made-up topologies; the journal in a real directory.
 """
 
 from __future__ import annotations
@@ -49,7 +48,7 @@ def test_a_plan_is_in_order_and_ends_before_the_load() -> None:
         (("control", "control"), set()),
     ],
 )
-def test_words_mean_processes(targets: tuple[str, ...], hit: set[str]) -> None:
+def test_targets_resolve_to_processes(targets: tuple[str, ...], hit: set[str]) -> None:
     for seed in range(5):
         assert set(choose(targets, _ALL, (), seed)) == hit
 
@@ -59,7 +58,7 @@ def test_a_zone_and_one_more_are_three_nodes() -> None:
         assert len(set(choose(("storage-node", "zone"), _ALL, (), seed))) == 3
 
 
-def test_who_is_hit_already_is_spared() -> None:
+def test_a_process_with_a_fault_is_excluded() -> None:
     excluded = {"sn-1", "sn-2", "sn-3", "sn-5"}
     chosen = {choose(("storage-node",), _ALL, excluded, seed) for seed in range(20)}
     assert chosen == {("sn-4",), ("sn-6",)}
@@ -67,7 +66,7 @@ def test_who_is_hit_already_is_spared() -> None:
     assert choose(("writer", "sn-1"), _ALL, excluded, 1) == ()
 
 
-def test_nobody_is_hit_where_nobody_is() -> None:
+def test_a_role_without_a_process_has_no_target() -> None:
     nobody = Topology(writer=None, readers=(), running=frozenset())
     for word in ("writer", "reader", "storage-node", "zone", "zone-a", "control"):
         assert choose((word,), nobody, (), 1) == ()
@@ -85,14 +84,14 @@ def test_the_journal_outlives_its_writer(tmp_path: Path) -> None:
     assert list((tmp_path / "run").iterdir()) == []
 
 
-def test_a_journal_that_is_none_is_refused(tmp_path: Path) -> None:
+def test_a_corrupt_journal_is_refused(tmp_path: Path) -> None:
     (tmp_path / "run").mkdir()
     (tmp_path / "run" / "experiment.journal").write_text("[]")
     with pytest.raises(BadUsage, match="boreal up"):
         Journal(tmp_path)
 
 
-def test_bits_are_flipped_back_in_log_that_is_shared_and_renamed(tmp_path: Path) -> None:
+def test_bits_are_flipped_back_in_wal_that_is_shared_and_renamed(tmp_path: Path) -> None:
     first, clone = (tmp_path / f"sn-1/volumes/{name}/log/{1:08}{1:016}" for name in "ab")
     for directory in (first.parent, clone.parent, tmp_path / "run"):
         directory.mkdir(parents=True)

@@ -1,7 +1,6 @@
-"""Goal: the proxy between processes does to each way what the weather says, and nothing else.
+"""Goal: the fault proxy applies the network rules to each direction, and nothing else.
 
-Method: the rules alone; then the proxy as it is, between a client and a server on sockets of their
-own. (test_runner.py has whole clusters meet by it.)
+Method: the rules alone, then the real proxy between a test client and server.
 """
 
 from __future__ import annotations
@@ -46,7 +45,7 @@ def test_a_group_is_cut_off_from_all_others_and_not_from_itself() -> None:
     assert _cut(FaultKind.SLOW_NETWORK) == set()
 
 
-def test_what_is_lost_comes_late_the_more_so_the_more_it_is() -> None:
+def test_packet_loss_delays_large_chunks_more() -> None:
     rule = Rule(senders=("a",), receivers=(), until=_LONG, loss=0.05)
     seed = random.Random(1)
 
@@ -63,7 +62,7 @@ def test_what_is_lost_comes_late_the_more_so_the_more_it_is() -> None:
     assert max(lags) <= 0.15
 
 
-def test_rules_end_by_themselves_and_with_whom_they_are_about(tmp_path: Path) -> None:
+def test_rules_expire_and_can_be_cleared(tmp_path: Path) -> None:
     (tmp_path / "run").mkdir()
     network_rules, read = NetworkRules(tmp_path), NetworkRules(tmp_path)
     assert not network_rules.exists
@@ -107,7 +106,7 @@ async def _connect(caller: str, port: int) -> tuple[asyncio.StreamReader, asynci
                 await asyncio.sleep(0.01)
 
 
-async def test_bytes_go_both_ways_and_so_does_the_end(echo: tuple[int, NetworkRules]) -> None:
+async def test_bytes_and_eof_are_forwarded_both_ways(echo: tuple[int, NetworkRules]) -> None:
     reader, writer = await _connect("db-1", echo[0])
     sent = random.Random(1).randbytes(5_000_000)
     writer.write(sent)
@@ -140,7 +139,7 @@ async def test_nothing_passes_a_cut_before_it_ends(
         each.close()
 
 
-async def test_a_port_where_nobody_listens_breaks_the_connection(tmp_path: Path) -> None:
+async def test_a_closed_port_breaks_the_connection(tmp_path: Path) -> None:
     (tmp_path / "run").mkdir()
     network_rules = NetworkRules(tmp_path)
     network_rules.begin()

@@ -1,4 +1,4 @@
-"""The page and the JSON of a result, read as a browser and a program read them."""
+"""The HTML and JSON reports, parsed as a browser and a program would."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ class Page(HTMLParser):
         self.texts.append(data.replace("\N{NO-BREAK SPACE}", " "))
 
 
-def test_everything_is_told() -> None:
+def test_the_page_shows_everything() -> None:
     result = example()
     texts = Page(render(result)).texts
     told = [result.name, result.description, result.command, "✕ failed", "bank stalled 2 s"]
@@ -113,7 +113,7 @@ def _filled_with(text: str) -> Result:
 def test_without_operations_the_page_says_so() -> None:
     result = replace(example(duration_s=20), operations=())
     page = Page(render(result))
-    assert "No client asked for anything: there are no operations." in page.texts
+    assert "The history has no operations." in page.texts
     assert "Latency" not in page.texts
     assert "lose zone b" in page.texts
 
@@ -126,7 +126,7 @@ def test_nothing_at_all() -> None:
     assert json.loads(as_json(result))["holds"] == "passed"
 
 
-def test_much_is_shown_in_little() -> None:
+def test_a_large_run_gives_a_small_page() -> None:
     result = example(duration_s=900, clients=8)
     operations = tuple(
         replace(each, workload=f"workload {each.client}", error=f"error {index}")

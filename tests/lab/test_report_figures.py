@@ -1,4 +1,4 @@
-"""What small histories come to."""
+"""Buckets, totals and stalls of small histories."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def steady(first: int, last: int, workload: str = "bank") -> list[Operation]:
     return [operation(tenth / 10, workload=workload) for tenth in range(first * 10, last * 10 + 1)]
 
 
-def test_buckets_tell_rates_and_latencies() -> None:
+def test_buckets_have_rates_and_latencies() -> None:
     took_s = [0.001 * each for each in range(1, 101)]
     found = of([*(operation(0.4, each) for each in took_s), operation(0.6, 9, Outcome.UNKNOWN)])
     first, second = found.buckets[:2]
@@ -58,7 +58,7 @@ def test_an_answer_after_the_end_makes_the_axis_longer() -> None:
     assert of([operation(12)]).extent_s == 12
 
 
-def test_a_stall_is_told_although_others_go_on() -> None:
+def test_a_stall_is_reported_although_others_go_on() -> None:
     found = of([*steady(0, 4), *steady(7, 10), *steady(0, 10, "lookups")])
     assert stalls(found) == [("bank", 4, 7)]
 
@@ -69,7 +69,7 @@ def test_a_stall_may_have_no_end_or_no_beginning() -> None:
     assert stalls(of([operation(3, 3, Outcome.UNKNOWN), failing])) == [("bank", 0, 9)]
 
 
-def test_nobody_waits_after_the_last_question() -> None:
+def test_no_stall_after_the_last_request() -> None:
     assert stalls(of(steady(2, 5), duration_s=60)) == []
 
 

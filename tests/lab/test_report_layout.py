@@ -1,4 +1,4 @@
-"""Labels that never meet, round marks on axes, and figures in words."""
+"""Label placement, axis ticks and number formatting."""
 
 from __future__ import annotations
 
@@ -8,12 +8,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from lab.report.layout import Frame, logarithmic, place, steps, text_width
-from lab.report.words import lasting, moment, number, shortened
+from lab.report.formatting import format_duration, format_time, number, truncate
+from lab.report.layout import TimeAxis, logarithmic, place, steps, text_width
 
 
 @given(st.lists(st.tuples(st.floats(0, 400), st.text(min_size=1, max_size=30)), max_size=30))
-def test_labels_do_not_meet(wanted: list[tuple[float, str]]) -> None:
+def test_labels_do_not_overlap(wanted: list[tuple[float, str]]) -> None:
     labels = place(((left, left, (text, "1")) for left, text in wanted), size=13, right=400, rows=4)
     placed = [each for each in labels if each]
     assert placed or not wanted
@@ -51,7 +51,7 @@ def test_a_label_keeps_off_what_lies_below_another() -> None:
     ],
 )
 def test_time_has_round_marks_in_one_unit(extent_s: float, first: str, last: str) -> None:
-    ticks = Frame(width=1000, left=50, right=990, extent_s=extent_s).ticks()
+    ticks = TimeAxis(width=1000, left=50, right=990, extent_s=extent_s).ticks()
     assert (ticks[0][1], ticks[-1][1]) == (first, last)
     assert len(ticks) <= 13
 
@@ -71,10 +71,10 @@ def test_logarithmic_marks_hold_all_values(lowest: float, times: float) -> None:
     assert len(marks) >= 2
 
 
-def test_figures_in_words() -> None:
+def test_number_formatting() -> None:
     seconds = (0, 0.0042, 0.24, 0.9999, 2.06, 59.97, 750, 3900)
-    told = [lasting(each).replace("\N{NO-BREAK SPACE}", " ") for each in seconds]
+    told = [format_duration(each).replace("\N{NO-BREAK SPACE}", " ") for each in seconds]
     assert told == ["0 ms", "4.2 ms", "240 ms", "1 s", "2.1 s", "1 min", "12 min 30 s", "1 h 5 min"]
-    assert [moment(each) for each in (750, 3750)] == ["12:30", "1:02:30"]
+    assert [format_time(each) for each in (750, 3750)] == ["12:30", "1:02:30"]
     assert [number(each) for each in (0, 0.033, 7, 1234.5)] == ["0", "0.033", "7", "1,234"]
-    assert shortened("a long text", 7) == "a long…"
+    assert truncate("a long text", 7) == "a long…"

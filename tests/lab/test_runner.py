@@ -1,6 +1,6 @@
-"""Goal: an experiment does what its file says, tells the truth, and leaves the cluster whole.
+"""Goal: an experiment injects its faults, reports them, and leaves the cluster healthy.
 
-Method: the `boreal experiment` command on a real cluster: run to its end, interrupted, and killed.
+Method: `boreal experiment` on a real cluster: completed, interrupted and killed.
 """
 
 from __future__ import annotations
@@ -116,7 +116,7 @@ def test_overlapping_faults_and_a_clone(cluster: LocalCluster, tmp_path: Path) -
     assert "lab-" not in cluster.boreal("clusters")
 
 
-def test_a_writer_is_cut_off_and_nothing_stays_between(
+def test_a_writer_is_cut_off_and_the_proxy_is_removed(
     cluster: LocalCluster, tmp_path: Path
 ) -> None:
     file, page = tmp_path / "cut.yaml", tmp_path / "cut.html"
@@ -146,7 +146,7 @@ def test_flipped_bits_are_real_and_are_flipped_back(cluster: LocalCluster, tmp_p
             running.kill()
     cluster.boreal("kill", "sn-1")
     assert "checksum" in cluster.boreal("verify", "--offline", "sn-1", check=False)
-    assert _outcome(_experiment("undo", place)) == (0, "sn-1 is at work again\n")
+    assert _outcome(_experiment("undo", place)) == (0, "sn-1 is restored\n")
     cluster.boreal("kill", "sn-1")
     cluster.boreal("verify", "--offline", "sn-1")
     cluster.boreal("restart", "sn-1")

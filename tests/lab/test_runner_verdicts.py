@@ -1,6 +1,6 @@
-"""Goal: what a run tells of the cluster is what the cluster said, and void where that is nothing.
+"""Goal: roles, health and verdicts follow from the cluster's status.
 
-Method: statuses as `boreal status --json` prints them, made up.
+Method: made-up output of `boreal status --json`.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ def _status(**changes: dict[str, Any]) -> dict[str, Any]:
     }
 
 
-def test_roles_are_what_clients_meet() -> None:
+def test_roles_are_as_clients_see_them() -> None:
     assert roles(_status()) == {"db_1": "writer", "db_2": "reader"}
     assert roles(_status(db_1={"epoch": 6}))["db_1"] == "away"  # it was deposed
     assert roles(_status(db_2={"takes_clients": False}))["db_2"] == "away"
@@ -40,7 +40,7 @@ def test_roles_are_what_clients_meet() -> None:
     assert topology_of(_status()).zones == {"sn_1": "a", "sn_2": "a"}
 
 
-def test_a_cluster_is_whole_when_nobody_is_missing() -> None:
+def test_a_cluster_is_healthy_when_no_process_is_missing() -> None:
     assert unhealthy(_status()) == ""
     assert unhealthy(_status(db_1={"role": None, "takes_clients": None})) == "a writer, db_1"
     assert unhealthy(_status(control={"process": "paused"})) == "control"
@@ -58,7 +58,7 @@ def test_roles_follow_each_other_without_a_gap() -> None:
     }
 
 
-def test_a_fault_that_hit_nobody_makes_a_run_void() -> None:
+def test_a_fault_without_a_target_makes_a_run_void() -> None:
     def fault(*hit: str) -> Fault:
         return Fault(title="kill writer", began_s=1, ended_s=2, hit=hit)
 

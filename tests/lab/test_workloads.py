@@ -1,6 +1,6 @@
-"""Each workload against a real PostgreSQL, whatever happens to it: all expectations hold.
+"""Goal: each workload passes its checkers on a correct server, through crashes and freezes.
 
-The server is stock, so it stands for a writer only: it is one from the beginning to the end.
+Method: a stock PostgreSQL, which stands in for a writer that never changes.
 """
 
 from __future__ import annotations
@@ -149,7 +149,7 @@ def test_a_server_that_freezes(postgres: StockPostgres) -> None:
         ("deferred", "perform pg_terminate_backend(pg_backend_pid())", Outcome.UNKNOWN),
     ],
 )
-def test_what_is_certain_of_a_transaction_that_ended_badly(
+def test_the_outcome_of_a_failed_transaction(
     postgres: StockPostgres, when: str, what: str, outcome: Outcome
 ) -> None:
     """By an error or by the session's end, before COMMIT or in it."""

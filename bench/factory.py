@@ -1,25 +1,25 @@
-"""The systems of a run, by their names."""
+"""Builds the systems of a run from their names."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 from pathlib import Path
 
-from bench.direct import PastTheEndpoint
+from bench.direct import DirectToWriter
 from bench.plan import SystemName
 from bench.systems import Boreal, StockAlone, StockQuorum, System
 from boreal.engines.postgres.binaries import PostgresBinaries
 
 _OPTIONS = ("--insecure",)
-"""As the others: their standbys are not shown certificates either."""
+"""No TLS between processes, as with the stock standbys."""
 
 
 def make_system(
     name: SystemName, engine: PostgresBinaries, directory: Path, made: Mapping[SystemName, System]
 ) -> System:
-    """The system of that name; its data go to `directory`, which must not exist yet.
+    """Build a system whose data go to `directory`, which must not exist yet.
 
-    `made` are those the run has already: what can be measured on one of them needs none of its own.
+    `made` are the systems built so far; `boreal-direct` shares the cluster of `boreal`.
     """
     match name:
         case SystemName.BOREAL:
@@ -30,7 +30,7 @@ def make_system(
             boreal = made.get(SystemName.BOREAL)
             if not isinstance(boreal, Boreal):
                 boreal = Boreal(directory, options=_OPTIONS)
-            return PastTheEndpoint(boreal)
+            return DirectToWriter(boreal)
         case SystemName.QUORUM:
             return StockQuorum(engine, directory)
         case SystemName.ALONE:

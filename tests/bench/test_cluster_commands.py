@@ -1,4 +1,4 @@
-"""Goal: the experiments with readers run, judge and clean up. Method: each command, very short."""
+"""Goal: failover, lag and readers run, check and clean up. Method: each command, very short."""
 
 from __future__ import annotations
 
