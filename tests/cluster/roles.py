@@ -1,4 +1,4 @@
-"""Waiting until a cluster's instances have found their roles, and readers what was written."""
+"""Waits for a cluster's roles to settle, and for readers to replay."""
 
 from __future__ import annotations
 
@@ -48,16 +48,16 @@ def await_replay(cluster: LocalCluster, *names: str) -> None:
 def await_answer(
     cluster: LocalCluster, question: str, expected: list[tuple[Any, ...]], dsn: str
 ) -> None:
-    """Ask until the answer is this."""
+    """Repeat the query until it returns `expected`."""
     what = f"{expected} to be the answer to {question!r}"
     until(lambda: cluster.query(question, dsn) == expected, TIMEOUT_S, what)
 
 
 def await_new_life(cluster: LocalCluster, name: str, former: str) -> None:
-    """Return once this instance takes clients, in a later life than that of `former`."""
+    """Wait until the instance accepts clients in an incarnation other than `former`."""
 
-    def lives_anew() -> bool:
+    def restarted() -> bool:
         row = next(row for row in cluster.status()["compute"] if row["name"] == name)
         return row["incarnation"] not in (None, former) and row["takes_clients"]
 
-    until(lives_anew, TIMEOUT_S, f"{name} to begin a new life")
+    until(restarted, TIMEOUT_S, f"{name} to restart")

@@ -1,7 +1,7 @@
-"""Goal: a cluster goes back to exactly the state of any time, and forward again, while in use.
+"""Goal: a cluster under load backtracks to the exact state of any time, and forward again.
 
-Method: clients commit row after row; one notes when it asked and when it was answered. A state of a
-time must have every row answered before, and none asked for after.
+Method: a client records when each commit was sent and acknowledged. The state at a time must have
+every row acknowledged before it, and none sent after it.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ def commits(cluster: LocalCluster, name: str, numbers: range) -> list[Commit]:
 
 
 def backtrack(cluster: LocalCluster, to: str) -> str:
-    """Go there; return what undoes it."""
+    """Backtrack, and return the target that undoes it."""
     told = cluster.boreal("backtrack", f"--to={to}", timeout_s=TIMEOUT_S)
     match = re.search(r"backtrack --to '([^']+)'", told)
     assert match is not None, told
@@ -67,7 +67,7 @@ def text(unix_s: float) -> str:
 
 @contextmanager
 def load(cluster: LocalCluster) -> Iterator[None]:
-    """Somebody else writes, and begins anew whenever his session ends."""
+    """Background writes that reconnect after each backtrack."""
     with LedgerRun(cluster.dsn):
         yield
 

@@ -1,6 +1,6 @@
-"""Goal: a clone begins as its original was, and from then on neither sees the other.
+"""Goal: a clone starts with its source's state, and is independent from then on.
 
-Method: clones are made while clients write, and used, cloned, killed and dropped.
+Method: clones are made under load, then used, cloned, killed and dropped.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
-"""Goal: what a client was told is committed stays committed, whatever dies.
+"""Goal: an acknowledged commit survives any crash.
 
-Method: clients that write down every acknowledged row, on a real cluster; processes are killed with
-SIGKILL in mid-write; afterwards every acknowledged row must be there, once, and no other than those
-somebody sent. See lab.workloads.ledger_run.
+Method: the lab's ledger on a real cluster whose processes get SIGKILL in mid-write. Afterwards each
+acknowledged row must be present once, and no row that was never sent.
 """
 
 from __future__ import annotations
@@ -48,7 +47,7 @@ def test_a_lost_zone_goes_unnoticed_and_a_third_node_only_delays(cluster: LocalC
 
         cluster.boreal("kill", "sn-3")
         acknowledged = len(client.commits)
-        # A commit under way when the third node fell may still have had its four; no other has.
+        # Only a commit in flight when the third node died can still have reached four.
         with cluster.connect(options="-c statement_timeout=2000") as connection:
             assert connection.execute("select count(*) from pgbench_branches").fetchone() == (1,)
         assert len(client.commits) <= acknowledged + 1
@@ -133,9 +132,8 @@ def test_verify_finds_nothing(cluster: LocalCluster) -> None:
     assert " 0  pages differ" in cluster.boreal("verify")
 
 
-def test_a_bundle_waits_for_the_log_it_stands_on(cluster: LocalCluster) -> None:
-    """Found by restarting the compute node in the middle of a large load: a bundle had been stored
-    whose log no quorum had, and nothing could be restored from it."""
+def test_a_bundle_waits_for_its_wal_to_be_durable(cluster: LocalCluster) -> None:
+    """Regression: a bundle was stored before its WAL had a quorum, and could not be restored."""
     before = cluster.status()
     with ThreadPoolExecutor() as threads, cluster.connect() as writer:
         for node in ("sn-1", "sn-3", "sn-5"):
@@ -153,8 +151,8 @@ def test_a_bundle_waits_for_the_log_it_stands_on(cluster: LocalCluster) -> None:
     assert parse_lsn(before["volume"]["vdl"]) < end <= parse_lsn(cluster.status()["volume"]["vdl"])
 
 
-def spoil_newest_bundle(cluster: LocalCluster) -> None:
-    """Take the control file out of it, on every node: it is whole, and nothing starts from it."""
+def break_newest_bundle(cluster: LocalCluster) -> None:
+    """Remove its control file on every node: the checksum holds, but PostgreSQL cannot start."""
     for directory in cluster.directory.glob("sn-*/volumes/vol-*/bundles/manifests"):
         newest = max(directory.iterdir(), default=None)
         if newest is None:
@@ -168,12 +166,12 @@ def spoil_newest_bundle(cluster: LocalCluster) -> None:
         newest.write_bytes(google_crc32c.value(body).to_bytes(4, "big") + body)
 
 
-def test_a_bundle_that_nothing_starts_from_is_not_the_end(cluster: LocalCluster) -> None:
+def test_an_unusable_bundle_falls_back_to_an_older_one(cluster: LocalCluster) -> None:
     cluster.query("create table kept (n int)")
     for number in range(3):
         cluster.query(f"insert into kept values ({number})")
         cluster.take_bundle()
     cluster.query("insert into kept values (3)")
-    spoil_newest_bundle(cluster)
+    break_newest_bundle(cluster)
     cluster.kill_cold()
     assert cluster.query("select sum(n) from kept") == [(6,)]

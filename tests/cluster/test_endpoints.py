@@ -1,7 +1,7 @@
-"""Goal: two addresses that never change lead to whoever has the role, and cost nothing on the way.
+"""Goal: the writer and reader endpoints follow the roles, and stay off the data path.
 
-Method: one cluster with two readers; clients that know only the endpoints' ports, while instances
-and the endpoints' own process come and go.
+Method: a cluster with two readers, and clients that know only the endpoints, while instances and
+the endpoints process fail and restart.
 """
 
 from __future__ import annotations
@@ -51,8 +51,8 @@ def test_the_command_knows_them(cluster: LocalCluster) -> None:
     assert sorted(endpoints["reader"]["instances"]) == sorted(cluster.reader_names())
 
 
-def test_nobody_is_in_between(cluster: LocalCluster) -> None:
-    """PostgreSQL has the client's own connection, and goes on with it when the endpoints die."""
+def test_no_proxy_is_in_between(cluster: LocalCluster) -> None:
+    """PostgreSQL gets the client's own socket, so the session survives the endpoints process."""
     question = "select host(client_addr), client_port from pg_stat_activity where pid = %s"
     for dsn in (cluster.dsn, cluster.reader_dsn):
         with cluster.connect(dsn) as session:
@@ -138,7 +138,7 @@ def await_readers(cluster: LocalCluster, *names: str) -> None:
         try:
             return {who(cluster.reader_dsn, 2) for _ in range(4)} == set(names)
         except psycopg.OperationalError:
-            return False  # a frozen instance that was not yet found to be so
+            return False  # a frozen instance that has not been detected yet
 
     until(leads, TIMEOUT_S, f"the reader endpoint to lead to {names}")
 
@@ -152,7 +152,7 @@ def test_they_lead_on_without_a_control_plane(cluster: LocalCluster) -> None:
     settled(cluster)
 
 
-def test_a_move_is_followed(cluster: LocalCluster) -> None:
+def test_a_switchover_is_followed(cluster: LocalCluster) -> None:
     before = settled(cluster)
     target = cluster.reader_names()[0]
     with LedgerRun(cluster.dsn) as client:

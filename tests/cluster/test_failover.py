@@ -1,10 +1,7 @@
-"""Goal: whatever becomes of the writer, another takes over, nothing acknowledged is lost, there is
-never a second one, and the old one comes back as a reader by itself.
+"""Goal: after any writer failure a reader is promoted, with no lost commit and no split brain.
 
-Method: one cluster of three instances, db-3 of the first tier. Clients commit row after row through
-the writer endpoint and note who acknowledged what; watchers look at each instance as long as it
-holds itself for the writer (lab.workloads.ledger_run). Three
-frozen storage nodes stop a failover half-way for as long as is needed.
+Method: three instances, db-3 in the first tier, under the lab's ledger and stale-read watchers. The
+old writer must rejoin as a reader. Three frozen storage nodes hold a failover half-way.
 """
 
 from __future__ import annotations
@@ -58,7 +55,7 @@ def observed(cluster: LocalCluster) -> Iterator[LedgerRun]:
 
 
 def failovers_since(cluster: LocalCluster, count: int) -> list[str]:
-    """What was told of failovers after the first `count` events."""
+    """The kinds of the failover events after the first `count` events."""
     kinds = [event["kind"] for event in cluster.events()[count:]]
     return [kind for kind in kinds if kind.startswith("failover")]
 
@@ -130,7 +127,7 @@ def test_a_writer_that_fails_is_replaced(cluster: LocalCluster, kind: FaultKind)
 
 
 @pytest.mark.long
-def test_the_first_tier_takes_over_and_it_is_told(cluster: LocalCluster) -> None:
+def test_the_first_tier_takes_over_and_events_report_it(cluster: LocalCluster) -> None:
     if settled(cluster).writer == _FIRST_TIER:
         cluster.boreal("failover", "--target=db-1")
     before = settled(cluster)
@@ -162,7 +159,7 @@ def test_a_session_of_a_deposed_writer_ends(cluster: LocalCluster) -> None:
 # --- planned --------------------------------------------------------------------------------------
 
 
-def test_a_writer_is_moved(cluster: LocalCluster) -> None:
+def test_a_switchover(cluster: LocalCluster) -> None:
     before = settled(cluster)
     target = next(name for name in cluster.instances if name != before.writer)
     count = len(cluster.events())
@@ -174,8 +171,8 @@ def test_a_writer_is_moved(cluster: LocalCluster) -> None:
     assert failovers_since(cluster, count) == ["failover_started", "failover_completed"]
 
 
-def test_transactions_may_end_before_a_writer_is_moved(cluster: LocalCluster) -> None:
-    """One that is at work ends by itself; one that does nothing is ended."""
+def test_transactions_may_end_before_a_switchover(cluster: LocalCluster) -> None:
+    """An active transaction may finish; an idle one is terminated."""
     settled(cluster)
     cluster.query("create table if not exists moved (n int)")
     with (
@@ -186,7 +183,7 @@ def test_transactions_may_end_before_a_writer_is_moved(cluster: LocalCluster) ->
     ):
         idle.execute("begin")
         idle.execute("insert into moved values (1)")
-        # The statement goes on once the session that holds this lock is ended, as the first one.
+        # The statement continues when the idle session that holds this lock is terminated.
         former.execute("select pg_advisory_lock(7)")
         work = threads.submit(
             working.execute, "insert into moved select 2 from pg_advisory_lock(7) returning n"
@@ -208,7 +205,7 @@ def _waits(cluster: LocalCluster) -> bool:
 
 
 @pytest.mark.parametrize("target", ["db-9", "sn-1"])
-def test_nobody_else_can_be_a_target(cluster: LocalCluster, target: str) -> None:
+def test_only_a_reader_can_be_a_target(cluster: LocalCluster, target: str) -> None:
     before = settled(cluster)
     assert "db-1" in cluster.boreal("failover", f"--target={target}", check=False)
     after = settled(cluster)
@@ -220,13 +217,13 @@ def test_nobody_else_can_be_a_target(cluster: LocalCluster, target: str) -> None
 
 @contextmanager
 def stopped_half_way(cluster: LocalCluster, writer: str) -> Iterator[str]:
-    """Kill the writer while too few storage nodes answer for another; who was appointed."""
+    """Kill the writer while storage has no write quorum; yields the instance being promoted."""
     processes = LocalProcesses(cluster.directory)
     for node in _NODES:
         processes.pause(node)
     try:
         inject(FaultKind.KILL_POSTGRES, cluster.directory, writer)
-        yield until(lambda: _promoting(cluster, writer), TIMEOUT_S, "a reader to be appointed")
+        yield until(lambda: _promoting(cluster, writer), TIMEOUT_S, "a reader to be promoted")
     finally:
         for node in _NODES:
             processes.resume(node)
@@ -242,27 +239,27 @@ def _promoting(cluster: LocalCluster, *but: str) -> str | None:
 def test_the_control_plane_dies_in_mid_failover(cluster: LocalCluster) -> None:
     before = settled(cluster)
     with observed(cluster):
-        with stopped_half_way(cluster, before.writer) as appointed:
+        with stopped_half_way(cluster, before.writer) as promoted:
             cluster.boreal("kill", "control")
             cluster.boreal("restart", "control")
         after = settled(cluster)
-        assert after.writer == appointed
+        assert after.writer == promoted
         assert after.volume.epoch == before.volume.epoch + 1
 
 
 def test_a_failover_ends_without_the_control_plane(cluster: LocalCluster) -> None:
     before = settled(cluster)
     with observed(cluster) as clients:
-        with stopped_half_way(cluster, before.writer) as appointed:
+        with stopped_half_way(cluster, before.writer) as promoted:
             cluster.boreal("kill", "control")
         until(
-            lambda: cluster.instance_status(appointed).state == compute_pb2.WRITER,
+            lambda: cluster.instance_status(promoted).state == compute_pb2.WRITER,
             TIMEOUT_S,
-            f"{appointed} to serve",
+            f"{promoted} to serve",
         )
-        cluster.query("create table if not exists by_itself ()", cluster.dsn_of(appointed))
+        cluster.query("create table if not exists by_itself ()", cluster.dsn_of(promoted))
         cluster.boreal("restart", "control")
-        clients.progress(by=appointed)
+        clients.progress(by=promoted)
 
 
 def test_nothing_is_decided_while_there_is_no_control_plane(cluster: LocalCluster) -> None:
@@ -279,12 +276,12 @@ def test_nothing_is_decided_while_there_is_no_control_plane(cluster: LocalCluste
         clients.progress()
 
 
-def test_the_appointed_one_dies_too(cluster: LocalCluster) -> None:
+def test_the_new_writer_dies_too(cluster: LocalCluster) -> None:
     before = settled(cluster)
     count = len(cluster.events())
     with observed(cluster):
-        with stopped_half_way(cluster, before.writer) as appointed:
-            LocalProcesses(cluster.directory).kill(appointed)
+        with stopped_half_way(cluster, before.writer) as promoted:
+            LocalProcesses(cluster.directory).kill(promoted)
         after = settled(cluster)
         assert after.volume.epoch >= before.volume.epoch + 2
     told = failovers_since(cluster, count)
@@ -293,7 +290,7 @@ def test_the_appointed_one_dies_too(cluster: LocalCluster) -> None:
 
 
 @pytest.mark.long
-def test_the_control_plane_dies_in_mid_move(cluster: LocalCluster) -> None:
+def test_the_control_plane_dies_in_mid_switchover(cluster: LocalCluster) -> None:
     before = settled(cluster)
     target = next(name for name in cluster.instances if name != before.writer)
     with observed(cluster), ThreadPoolExecutor() as threads:

@@ -1,6 +1,6 @@
-"""Goal: instances come, go and restart by the command, and each time it returns when that is done.
+"""Goal: the commands that add, remove and restart instances return only when that is done.
 
-Method: one cluster of real processes; what the command says is believed at once, without waiting.
+Method: a real cluster, checked right after each command, without waiting.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ pytestmark = pytest.mark.timeout(900)
 
 
 def number(cluster: LocalCluster, dsn: str, statement: str) -> int:
-    """One number, by a connection that nobody helps to come about."""
+    """Query one number, without retrying the connection."""
     with cluster.connect(dsn) as connection:
         row = connection.execute(statement.encode()).fetchone()
     assert row is not None
@@ -75,7 +75,7 @@ def test_a_restarted_reader_takes_clients(cluster: LocalCluster) -> None:
 
 
 def test_a_restarted_instance_has_soon_what_it_had_in_memory(cluster: LocalCluster) -> None:
-    """Though PGDATA was made anew, and nobody asks for it."""
+    """Prewarm works although PGDATA is rebuilt, and without any query."""
     cluster.query(
         "create table warm as select n, repeat('x', 200) t from generate_series(1, 9000) n"
     )

@@ -1,7 +1,7 @@
-"""Goal: whoever is killed while a clone is made or dropped, it is whole in the end, or gone.
+"""Goal: a clone ends up complete or absent, whichever process dies during clone or drop.
 
-Method: at a random moment of `boreal clone` and of `boreal drop`, one process is killed, or the
-command itself. Then the command is given again.
+Method: one process, or the command itself, is killed at a random time; the command is then
+repeated.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ LONGEST_S = 6.0
 
 
 def disturbed(cluster: LocalCluster, chance: random.Random, verb: str, *arguments: str) -> None:
-    """Run a command, and kill somebody meanwhile."""
+    """Run a command, and kill a process meanwhile."""
     victim, after_s = chance.choice(VICTIMS), chance.uniform(0, LONGEST_S)
     with subprocess.Popen(
         [BOREAL, verb, f"--data-dir={cluster.directory}", *arguments],

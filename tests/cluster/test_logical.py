@@ -1,10 +1,8 @@
-"""Goal: who takes a cluster's changes by logical replication goes on over a change of the writer
-and a stop of everything, with no change lost, and a subscriber with none twice.
+"""Goal: logical replication survives failovers and restarts, without lost or repeated changes.
 
-Method: a subscription on a stock PostgreSQL and a `pg_recvlogical`, both at the writer endpoint; a
-client commits row after row meanwhile. In the end the tables are equal; a row that came twice would
-have stopped the subscription at the table's key. And the other way round: a subscription of the
-cluster's own to the stock PostgreSQL.
+Method: a stock PostgreSQL's subscription and `pg_recvlogical` read from the writer endpoint under
+load. The tables must end up equal; a repeated row would stop the subscription at the primary key.
+Other tests reverse the direction.
 """
 
 from __future__ import annotations
@@ -87,7 +85,7 @@ def execute(server: StockPostgres, statement: str) -> None:
 
 
 def kill(cluster: LocalCluster, instance: str) -> str:
-    """Kill an instance, which begins anew; return the incarnation that it was."""
+    """Kill an instance, which then restarts; return its old incarnation."""
     former = cluster.instance_status(instance).incarnation
     cluster.boreal("kill", instance)
     return former
@@ -132,7 +130,7 @@ def await_equal(cluster: LocalCluster, stock: StockPostgres) -> list[tuple[str, 
     return [(str(client), int(n)) for client, n in rows]
 
 
-def test_subscribers_go_on_whoever_writes(cluster: LocalCluster, stock: StockPostgres) -> None:
+def test_subscribers_survive_failovers(cluster: LocalCluster, stock: StockPostgres) -> None:
     cluster.query("select pg_create_logical_replication_slot('stream', 'pgoutput')")
     execute(stock, f"create subscription follower connection '{cluster.dsn}' publication changes")
     with pg_recvlogical(cluster, "stream") as received:
@@ -159,7 +157,7 @@ def test_subscribers_go_on_whoever_writes(cluster: LocalCluster, stock: StockPos
 
 @pytest.mark.long  # in short: tests/compute_node/test_rights.py
 def test_a_subscription_here_misses_nothing(cluster: LocalCluster) -> None:
-    """Where it stands outlives the writer that confirmed changes to the publisher."""
+    """The subscription's position survives the writer that confirmed it to the publisher."""
     (port,) = free_ports(1)
     settings = {"wal_level": "logical", "listen_addresses": "127.0.0.1", "port": str(port)}
     with stock_postgres(settings) as publisher:
@@ -281,11 +279,11 @@ def order(publisher: StockPostgres, count: int) -> None:
 
 
 @pytest.mark.long
-def test_log_that_no_instance_has_comes_from_storage(cluster: LocalCluster) -> None:
+def test_wal_that_no_instance_has_comes_from_storage(cluster: LocalCluster) -> None:
     """A reader that began with a later bundle becomes the writer."""
     cluster.query("select pg_create_logical_replication_slot('old', 'pgoutput')")
     cluster.query("insert into ledger values ('old', 1)")
-    cluster.boreal("failover")  # the log goes on with another timeline, in the same segment
+    cluster.boreal("failover")  # the WAL continues on a new timeline, in the same segment
     cluster.query("insert into ledger values ('old', 2)")
     begin_segments(cluster, 2)
     cluster.take_bundle()
@@ -316,7 +314,7 @@ def test_a_physical_slot_holds_a_bounded_amount_of_wal(cluster: LocalCluster) ->
 
 
 def begin_segments(cluster: LocalCluster, count: int) -> None:
-    """Go on with the log in another segment file, so many times."""
+    """Switch to a new WAL segment `count` times."""
     for _ in range(count):
         administer(
             cluster, "select pg_logical_emit_message(true, '', '')", "select pg_switch_wal()"

@@ -1,7 +1,7 @@
-"""Goal: a storage node that lost its disk makes its copy again, under load, and is worth a copy.
+"""Goal: a storage node that lost its disk rebuilds a full copy under load.
 
-Method: its directory is deleted after a kill -9. It is worth a copy if its pages are those of the
-others, and if commits and a failover go on that have no quorum without it.
+Method: its directory is deleted after kill -9. Its pages must then match the others', and commits
+and a failover must succeed that have no quorum without it.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ def lose_disk(cluster: LocalCluster, *nodes: str) -> None:
 
 
 def failures(cluster: LocalCluster) -> dict[str, str]:
-    """Of the storage nodes, by name; of one that does not answer, too."""
+    """Each storage node's failure, by name, including nodes that do not report."""
     return {
         node["name"]: node["failure"] or ("" if node["scl"] else "nothing reported")
         for node in cluster.status()["storage"]
@@ -64,7 +64,7 @@ def test_two_lost_disks(cluster: LocalCluster) -> None:
         lose_disk(cluster, "sn-3", "sn-6")
         until(lambda: "lost" in str(failures(cluster)), TIMEOUT_S, "the loss to be noticed")
         client.progress(20)
-        # Killed half-way: it goes on, or begins anew.
+        # Killed during the rebuild: it resumes or starts over.
         cluster.boreal("kill", "sn-3")
         cluster.boreal("restart", "sn-3")
         whole(cluster)

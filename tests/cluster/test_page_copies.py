@@ -1,8 +1,6 @@
-"""Goal: three storage nodes that make pages are enough; the others hold log, and no more than is
-needed.
+"""Goal: three nodes that materialize pages suffice; the others keep only the WAL that is needed.
 
-Method: a cluster made so and told to keep little log; disks and processes are lost under a client
-that keeps a ledger.
+Method: such a cluster with short retention loses disks and processes under the lab's ledger.
 """
 
 from __future__ import annotations
@@ -33,7 +31,7 @@ def test_one_node_of_each_zone_makes_pages() -> None:
             there = {name for name, path in volumes.items() if any(path.glob("*/pages/index"))}
             assert there == {*KEEPERS}
 
-            # Nobody but the copy that was made again has pages for a PostgreSQL that starts.
+            # Only the rebuilt copy can serve pages to a starting instance.
             cluster.boreal("kill", "sn-3")
             cluster.boreal("kill", "sn-5")
             cluster.kill_cold()

@@ -1,7 +1,7 @@
-"""Goal: a reader shows what was committed, one moment at a time, and changes nothing.
+"""Goal: a reader shows consistent snapshots of committed data, and is read-only.
 
-Method: one cluster with two readers; SQL as the master user at each instance's own port, while the
-writer works. What both can be asked is asked of both: by sequential scan, by index.
+Method: a cluster with two readers, queried on their own ports while the writer works, by sequential
+scan and by index.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ def test_readers_see_what_is_written(cluster: LocalCluster) -> None:
 
 
 def test_each_commit_reaches_a_reader(cluster: LocalCluster) -> None:
-    """One after the other, without any other log behind it that could push it along."""
+    """One at a time, with no later WAL that could push a commit along."""
     cluster.query("create table steps (n int)")
     (name, _) = cluster.reader_names()
     await_replay(cluster)
@@ -107,7 +107,7 @@ def test_remote_apply_waits_for_every_reader(cluster: LocalCluster) -> None:
             assert seen == [(number,)] * len(readers)
 
 
-def test_a_reader_that_nobody_uses_holds_back_no_vacuum(cluster: LocalCluster) -> None:
+def test_a_reader_that_is_unused_holds_back_no_vacuum(cluster: LocalCluster) -> None:
     def all_visible_at_once() -> bool:
         """False also if a transaction on the writer, an autoanalyze perhaps, was in the way."""
         with cluster.connect() as writer:
@@ -123,7 +123,7 @@ def test_a_reader_that_nobody_uses_holds_back_no_vacuum(cluster: LocalCluster) -
 
 
 def test_what_a_query_on_a_reader_sees_is_not_vacuumed(cluster: LocalCluster) -> None:
-    """From its first moment on a reader that nobody used until then."""
+    """Also from the first query on a reader that was unused until then."""
     cluster.query("create table watched (n int) with (autovacuum_enabled = off)")
     cluster.query("insert into watched select generate_series(1, 1000)")
     await_replay(cluster)
@@ -291,7 +291,7 @@ def test_a_snapshot_on_a_reader_stays_what_it_is(cluster: LocalCluster, load_s: 
 
 
 def _look_at_one_moment(session: psycopg.Connection[Any]) -> int:
-    """Look several times in one transaction; the number of moves that it showed."""
+    """Query several times in one transaction; return the number of moves it saw."""
     looks: list[tuple[Any, ...]] = []
     with session.transaction():
         session.execute("set transaction isolation level repeatable read")
@@ -344,7 +344,7 @@ def test_storage_has_the_pages_that_everybody_sees(cluster: LocalCluster) -> Non
 # --- coming and going -----------------------------------------------------------------------------
 
 
-def test_readers_hold_nobody_up(cluster: LocalCluster) -> None:
+def test_frozen_readers_do_not_delay_commits(cluster: LocalCluster) -> None:
     readers = cluster.reader_names()
     with LedgerRun(cluster.dsn) as client:
         client.progress(10)
@@ -408,7 +408,7 @@ def test_a_reader_is_added_and_removed(cluster: LocalCluster) -> None:
     ((size, path),) = cluster.query(
         "select pg_relation_size('large'), pg_relation_filepath('large')"
     )
-    cluster.take_bundle()  # what is younger than the last one, a new reader replays, pages and all
+    cluster.take_bundle()  # a new reader replays the WAL since the last bundle, and reads its pages
     before = set(cluster.instances)
     cluster.boreal("add-reader", "--tier=7")
     (name,) = set(cluster.instances) - before

@@ -1,8 +1,7 @@
-"""Goal: under steady load a cluster keeps its size, and no transaction fails.
+"""Goal: under steady load a cluster's size stays flat, and no transaction fails.
 
-Method: the short form of `make soak`, with little log retained and bundles taken often, so that a
-while sees many rounds of what is collected. A node is so small then that one segment file of the
-log is a fifth of it: flat is what stays within 40 %. (That log is dropped: test_log_kept.)
+Method: a short `make soak` with short retention and frequent bundles, so that garbage collection
+runs many times. One WAL segment is then a fifth of a node's size, so 40 % of deviation is allowed.
 """
 
 from __future__ import annotations

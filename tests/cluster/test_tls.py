@@ -1,10 +1,7 @@
-"""Goal: who has no certificate of the cluster's gets no answer from any of its processes, and
-clients may have TLS, with the server's name checked.
+"""Goal: no process answers a peer without the cluster's certificate; clients can verify TLS.
 
-Method: one cluster, made with certificates as it is by default; intruders at every port of every
-kind of process, and a storage node that would join. (How clients are encrypted:
-tests/compute_node/test_shim_tls.py, tests/control_plane/test_endpoints_tls.py; that all else works
-with certificates, every other test here shows.)
+Method: a default cluster, with unauthorized peers at every kind of port, and a storage node that
+tries to join. Client TLS itself is tested with the shim and the endpoints.
 """
 
 from __future__ import annotations
@@ -68,7 +65,7 @@ def foreign() -> Iterator[Path]:
 
 
 class Intruder(Enum):
-    """Who comes without a certificate of the cluster's."""
+    """The kinds of peer without a valid certificate."""
 
     PLAIN = "unencrypted"
     NAMELESS = "TLS without a certificate"
@@ -170,7 +167,7 @@ async def test_ours_do_not_answer_to_an_impostor(cluster: LocalCluster, foreign:
     await server.stop(None)
 
 
-# --- the framed lanes ----------------------------------------------------------------------------
+# --- framed streams -------------------------------------------------------------------------------
 
 
 def context_of(cluster: LocalCluster, foreign: Path, who: Intruder | None) -> ssl.SSLContext:
@@ -183,7 +180,7 @@ def context_of(cluster: LocalCluster, foreign: Path, who: Intruder | None) -> ss
 
 
 def answer(port: int, request: bytes, context: ssl.SSLContext | None) -> bytes:
-    """What a lane says to a request, until it hangs up or has said one message."""
+    """A framed stream's reply to a request: one message, or whatever came before it closed."""
     frames, received = FrameReader("test"), b""
     with (
         suppress(ConnectionError, ssl.SSLError),
@@ -199,7 +196,7 @@ def answer(port: int, request: bytes, context: ssl.SSLContext | None) -> bytes:
     return received
 
 
-def test_no_lane_answers_an_intruder(cluster: LocalCluster, foreign: Path) -> None:
+def test_no_framed_stream_answers_an_intruder(cluster: LocalCluster, foreign: Path) -> None:
     node = cluster.config.storage[0]
     volume = volume_ref(VolumeId("vol-nobodys"), 1)
     append = storage_pb2.AppendRequest(volume=volume, data=b"log")
@@ -251,7 +248,7 @@ def test_a_process_without_a_certificate_is_not_taken_in(
 
 
 def test_commits_go_on_beside_them(cluster: LocalCluster, foreign: Path) -> None:
-    """Who knocks in vain holds nobody up."""
+    """Rejected peers do not delay commits."""
     frames = [node.frames_port for node in cluster.config.storage]
     with LedgerRun(cluster.dsn) as client:
         for port in frames * 5:

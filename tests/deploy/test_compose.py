@@ -1,12 +1,8 @@
-"""Goal: a cluster in containers keeps what it acknowledged, whatever is killed or cut off.
+"""Goal: a cluster in containers keeps every acknowledged commit through kills and partitions.
 
-Method: `make compose-up` builds the image and starts the cluster; clients that write down every
-acknowledged commit go on through the writer endpoint all the while (LedgerRun); containers are
-killed by `docker kill`, partitioned by `docker network disconnect`, and looked at by `boreal
---control`, from outside. At the end every acknowledged commit must be there, and the order of the
-acknowledgements must be that of the log. Afterwards nothing is left.
-
-The tests go on where the one before left the cluster: whole.
+Method: `make compose-up` starts the cluster, and the lab's ledger runs through the writer endpoint
+throughout. Faults are `docker kill` and `docker network disconnect`; `boreal --control` observes
+from outside. The tests run in order, and each leaves the cluster healthy.
 """
 
 from __future__ import annotations
@@ -44,7 +40,7 @@ _AWAY_S = TIMEOUT_S
 
 @dataclass(frozen=True)
 class Running:
-    """The cluster, and who writes to it all the while."""
+    """The cluster, and its ledger clients."""
 
     cluster: ComposedCluster
     ledger: LedgerRun
@@ -65,9 +61,9 @@ def running() -> Iterator[Running]:
 
 
 def whole(cluster: ComposedCluster) -> None:
-    """Wait until all nodes have all of the log, and there are a writer and two readers.
+    """Wait until all nodes have all WAL, and there are a writer and two readers.
 
-    One that was cut off says for a moment still that it is the writer.
+    A partitioned writer still reports that role for a moment.
     """
 
     def is_whole() -> bool:
@@ -212,8 +208,7 @@ def test_all_goes_on_without_the_control_plane(running: Running) -> None:
 
 
 def test_the_endpoints_may_be_restarted(running: Running) -> None:
-    """Their network ends with them, and with it every session; clients come back by the same door,
-    and what a session had locked is free again."""
+    """Their network namespace ends, and every session with it: its locks are released."""
     cluster = running.cluster
     cluster.query("create table held as select 1 as id")
     with psycopg.connect(cluster.dsn) as session:
@@ -241,7 +236,7 @@ def test_a_storage_node_that_is_cut_off_catches_up(running: Running) -> None:
 
 
 def test_a_writer_that_is_cut_off_is_replaced_and_comes_back_as_a_reader(running: Running) -> None:
-    """The endpoints still reach it, by the directory they share: nobody may be served by it."""
+    """The endpoints still reach it through their shared directory, but it must serve no client."""
     cluster = running.cluster
     former = cluster.writer()
     with psycopg.connect(cluster.dsn, autocommit=True) as session:
@@ -257,7 +252,7 @@ def test_a_writer_that_is_cut_off_is_replaced_and_comes_back_as_a_reader(running
 
 
 def test_a_writer_that_is_cut_off_from_storage_alone_is_replaced(running: Running) -> None:
-    """It reports, and clients reach it; but its log has no way out, nor had one of the readers'."""
+    """It still reports and has clients, but neither it nor one of the readers reaches storage."""
     cluster = running.cluster
     former = cluster.writer()
     unfit, fit = (name for name in INSTANCES if name != former)

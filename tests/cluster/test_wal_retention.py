@@ -1,7 +1,7 @@
-"""Goal: storage keeps the log that somebody may still need, and no more, whoever dies meanwhile.
+"""Goal: garbage collection keeps exactly the WAL that may still be needed, through crashes.
 
-Method: a cluster told to keep little, log written by the megabyte, bundles taken, and `boreal
-status` read for where each node's log begins.
+Method: a cluster with short retention, bulk WAL and frequent bundles; `boreal status` shows where
+each node's WAL starts.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from tests.support.waiting import TIMEOUT_S
 
 
 def write_log(cluster: LocalCluster, size_mib: int) -> None:
-    """Log that changes no page, and a commit behind it."""
+    """Write WAL that changes no page, then commit."""
     with cluster.connect() as connection:
         for _ in range(size_mib):
             connection.execute(
@@ -30,14 +30,14 @@ def write_log(cluster: LocalCluster, size_mib: int) -> None:
 
 
 def go_on(cluster: LocalCluster, bundles: int) -> None:
-    """So many bundles, a WAL segment's worth of log before each."""
+    """Take this many bundles, with a segment of WAL before each."""
     for _ in range(bundles):
         write_log(cluster, 16)
         cluster.take_bundle()
 
 
 def starts(cluster: LocalCluster) -> dict[str, int]:
-    """Where the log of each node that reported begins."""
+    """The start of each reporting node's WAL."""
     nodes = cluster.status()["storage"]
     return {node["name"]: parse_lsn(node["log_start"]) for node in nodes if node["log_start"]}
 
@@ -57,7 +57,7 @@ def scl(cluster: LocalCluster, name: str) -> int:
 
 @pytest.mark.long
 @pytest.mark.timeout(900)
-def test_log_is_dropped_once_nobody_needs_it_and_not_before() -> None:
+def test_wal_is_collected_once_it_is_unneeded_and_not_before() -> None:
     with local_cluster("--retain-log-mib=16", "--history-size=0") as cluster:
         cluster.query("create table filled (n int)")
         with LedgerRun(cluster.dsn) as client:
@@ -65,14 +65,14 @@ def test_log_is_dropped_once_nobody_needs_it_and_not_before() -> None:
             go_on(cluster, 6)
             dropped = moved_past(cluster, began)
 
-            # A compute node of its own, made from what is left; and a storage node that was killed.
+            # An instance starts from what is left, and a killed storage node returns.
             cluster.kill_cold()
             cluster.boreal("kill", "sn-2")
             cluster.boreal("restart", "sn-2")
             client.progress(20)
             assert all(start >= dropped[name] for name, start in starts(cluster).items())
 
-            # One that is away holds the log on all others, and finds there what it lacks.
+            # An absent node holds back garbage collection on the others, and catches up from them.
             cluster.boreal("kill", "sn-4")
             held = scl(cluster, "sn-4")
             go_on(cluster, 6)

@@ -1,9 +1,8 @@
-"""Goal: late is not dead. A cluster that hardly gets a processor keeps its writer and its readers.
+"""Goal: a CPU-starved cluster keeps its writer and readers, and still detects a real failure.
 
-Method: every process of a cluster is bound to one processor, at the lowest priority, beside loops
-that never rest: each gets a hundredth of what it wants. A client goes on committing; afterwards
-nobody was lost and no role has moved. Then the writer is killed under the same load: that is
-noticed, and another takes over.
+Method: all processes share one CPU with busy loops, at the lowest priority, and get about 1 % of
+what they need. Commits continue, and no role changes. Then the writer is killed under the same
+load, and a reader must take over.
 """
 
 from __future__ import annotations
@@ -67,7 +66,7 @@ def _trouble(cluster: LocalCluster, after: int) -> list[str]:
 
 
 @pytest.mark.long  # in short: tests/control_plane/test_control_presence.py
-def test_who_is_starved_keeps_his_role_and_who_is_killed_loses_it(cluster: LocalCluster) -> None:
+def test_a_starved_writer_keeps_its_role_and_a_killed_one_loses_it(cluster: LocalCluster) -> None:
     writer, before = cluster.writer_name(), len(cluster.events())
     with starved(cluster), LedgerRun(cluster.dsn) as client:
         client.progress(20)

@@ -1,6 +1,6 @@
-"""Goal: what a user meets first holds: start, stop, what a compute node keeps, who may do what.
+"""Goal: the basics hold: start, stop, an instance's local footprint, and privileges.
 
-Method: one cluster of real processes, the `boreal` command, and SQL as the master user.
+Method: a real cluster, the `boreal` command, and SQL as the master user.
 """
 
 from __future__ import annotations
@@ -114,8 +114,10 @@ def test_schema_work_survives_a_new_compute_node(cluster: LocalCluster) -> None:
 
 
 def test_many_subtransactions_at_bundle_time(cluster: LocalCluster) -> None:
-    """Found in review: a standby cannot be read while a snapshot with lost subtransactions is all
-    it knows, and after a crash that is all it will ever know. So the bundle tells of them."""
+    """A standby rejects queries while its only snapshot has overflowed subtransactions.
+
+    After a crash it would never get another, so the bundle lists them.
+    """
     cluster.query("create table nested (id int)")
     with cluster.connect() as connection, connection.transaction():
         for number in range(100):
@@ -147,7 +149,7 @@ def test_the_master_user_is_no_superuser(cluster: LocalCluster) -> None:
                 connection.execute(forbidden.encode())
 
 
-def test_the_internal_role_has_no_door(cluster: LocalCluster) -> None:
+def test_the_internal_role_cannot_log_in(cluster: LocalCluster) -> None:
     dsn = cluster.dsn.replace("://boreal:", "://boreal_admin:")
     with pytest.raises(psycopg.OperationalError, match=r"reject|authentication"):
         psycopg.connect(dsn, connect_timeout=30)
