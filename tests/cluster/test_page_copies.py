@@ -9,8 +9,8 @@ import pytest
 
 from lab.workloads.ledger_run import LedgerRun
 from tests.cluster.local import NODES, local_cluster
-from tests.cluster.test_log_kept import go_on, moved_past, starts
 from tests.cluster.test_lost_disk import lose_disk, whole
+from tests.cluster.test_wal_retention import go_on, moved_past, starts
 
 KEEPERS = ("sn-1", "sn-3", "sn-5")
 
