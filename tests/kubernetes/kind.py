@@ -13,11 +13,11 @@ import psycopg
 import pytest
 
 from boreal.names import HOST
-from tests.cluster.local import until
 from tests.deploy.docker_engine import docker, run
 from tests.deploy.manifests import DEPLOY, NAMESPACE
 from tests.support.aws_account import Account
 from tests.support.ports import free_ports
+from tests.support.waiting import until
 
 MACHINES = ("boreal-worker", "boreal-worker2", "boreal-worker3")
 _IMAGE = "boreal:dev"
@@ -82,7 +82,7 @@ def applied(name: str, spec: Mapping[str, Any]) -> Iterator[str]:
 
 @contextmanager
 def aws_account() -> Iterator[Account]:
-    """Somebody who has AWS's tools, and followed docs/kubernetes.md."""
+    """AWS's tools, set up as in docs/kubernetes.md."""
     exports = (_SECRETS / "aws.env").read_text()
     with _forwarded("service/boreal-aws", _AWS_PORT) as port:
         yield Account(exports.replace(f":{_AWS_PORT}", f":{port}"))
@@ -91,7 +91,7 @@ def aws_account() -> Iterator[Account]:
 @contextmanager
 def _forwarded(service: str, to: int = 5432) -> Iterator[int]:
     """A port of this machine that leads to a Service, from when it has a pod on."""
-    until(lambda: _leads_somewhere(service), _SOON_S, f"{service} to lead to a pod")
+    until(lambda: _leads_somewhere(service), f"{service} to lead to a pod")
     (port,) = free_ports(1)
     command = ["kubectl", "--context", _KIND, "--namespace", NAMESPACE]
     forwarding = subprocess.Popen([*command, "port-forward", service, f"{port}:{to}"])
@@ -124,12 +124,12 @@ def query(dsn: str, statement: str) -> list[tuple[Any, ...]]:
             return False
         return True
 
-    until(answered, _SOON_S, "an answer")
+    until(answered, "an answer")
     return found
 
 
-def whole() -> bool:
-    """Whether all storage nodes have the log, and all instances serve."""
+def is_healthy() -> bool:
+    """Whether all storage nodes have the WAL, and all instances serve."""
     try:
         status = json.loads(boreal("status", "--json"))
     except (AssertionError, ValueError):  # that control plane is among what is missing
