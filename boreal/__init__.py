@@ -1,1 +1,1 @@
-"""What the three services share: types, errors, the quorum core, PostgreSQL's formats, the CLI."""
+"""The shared library: types, errors, the quorum protocol, RPC, engines and the client."""

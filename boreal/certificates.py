@@ -1,20 +1,17 @@
 """A cluster's own certificate authority, and certificates for each of its processes.
 
-    DIR/ca.crt            whom everybody trusts; clients name it as `sslrootcert`
-    DIR/ca.key            signs; needed only when something is issued, so it may be kept elsewhere
+    DIR/ca.crt            the authority; clients name it as `sslrootcert`
+    DIR/ca.key            its key; needed only to issue, so it may be kept elsewhere
     DIR/NAME/ca.crt       the same as above, so that a process needs one directory
-    DIR/NAME/tls.crt      who it is to other processes: to listen with, and to call them with
-    DIR/NAME/tls.key      the key to it
-    DIR/NAME/server.crt   what PostgreSQL's clients are shown by it
-    DIR/NAME/server.key   the key to it
+    DIR/NAME/tls.crt      the process's certificate for mutual TLS with other processes
+    DIR/NAME/tls.key      its key
+    DIR/NAME/server.crt   the certificate that PostgreSQL's clients see
+    DIR/NAME/server.key   its key
 
-tls.crt and tls.key are named as in a Kubernetes TLS secret. The certificate carries the name
-`boreal`, which our processes expect of one another (boreal.rpc.identity), and no host's. server.crt
-carries the names by which clients know the hosts, and is for servers only: its key is in
-PostgreSQL's hands, and whoever gets hold of it there must neither call a process of ours nor answer
-for one. Keys are elliptic (P-256), made where they are kept, and never replaced by an
-equal one: what is fresh, signed by this authority and carries the names that were asked for stays
-as it is.
+tls.crt and tls.key are named as in a Kubernetes TLS secret. That certificate has only the name
+`boreal` (boreal.rpc.identity). server.crt has the hosts' names and is for servers only: PostgreSQL
+holds its key, which must not let an attacker call or impersonate a Boreal process. Keys are P-256
+and never leave their directory. A valid certificate with the requested names is left unchanged.
 """
 
 from __future__ import annotations
@@ -52,13 +49,14 @@ from boreal.rpc.identity import (
 )
 
 LOCAL_NAMES = ("localhost", "127.0.0.1", "::1")
-"""By which clients know this machine."""
+"""The names by which clients reach this machine."""
 RENEW_WITHIN = timedelta(days=30)
-"""What has less time left is issued anew."""
+"""A certificate with less time left is reissued."""
 AUTHORITY_LIFE = timedelta(days=3650)
 LIFE = timedelta(days=824)
-"""From its making. With _CLOCK_SKEW, the most that all clients' TLS libraries accept of a server
-(Apple's bound, 825 days)."""
+"""A certificate's lifetime. With _CLOCK_SKEW it is the most that all clients accept of a server
+(Apple's limit of 825 days).
+"""
 
 _CLOCK_SKEW = timedelta(days=1)
 """Clocks of other machines may be behind."""
@@ -72,7 +70,7 @@ _READABLE_BY_ALL = 0o644
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Authority:
-    """Who signs."""
+    """The certificate authority."""
 
     directory: Path
     certificate: x509.Certificate
@@ -92,13 +90,14 @@ def issue(
     soon_is_good: bool = False,
     clock: Callable[[], datetime] = lambda: datetime.now(UTC),
 ) -> tuple[str, ...]:
-    """See to it that each of `names` has valid certificates in `directory`; who got new ones.
+    """Ensure that each of `names` has valid certificates in `directory`; return those reissued.
 
-    Makes the authority if there is none; its key is needed only where something is to be made, and
-    then nothing is written before it was found. `server_names` are host names and IP addresses.
-    What ends within RENEW_WITHIN or carries other names is made anew; with `soon_is_good` only
-    where the key is there.
-    Raises BadUsage where the files cannot be read or written, or are none of ours.
+    Creates the authority if there is none. Its key is needed only to issue, and nothing is written
+    before it is found. `server_names` are host names and IP addresses. A certificate that expires
+    within RENEW_WITHIN or has other names is reissued; with `soon_is_good`, only if the key is
+    present.
+
+    BadUsage if the files cannot be read or written, or are not Boreal's.
     """
     now, hosts = clock(), tuple(server_names)
     if PEER_NAME in (host.rstrip(".").lower() for host in hosts):
@@ -110,7 +109,7 @@ def issue(
         homes = [directory / name for name in names]
         leaves = [leaf for home in homes for leaf in _leaves(home, hosts)]
         directory.mkdir(parents=True, exist_ok=True)
-        directory.chmod(0o755)  # clients read ca.crt; the keys are closed by themselves
+        directory.chmod(0o755)  # clients read ca.crt; the keys have their own modes
         with _alone(directory):
             will_do = soon_is_good and not (directory / _AUTHORITY_KEY_FILE).exists()
             good_until = now + (timedelta(0) if will_do else RENEW_WITHIN)
@@ -142,7 +141,7 @@ def issue(
 
 @contextmanager
 def _alone(directory: Path) -> Iterator[None]:
-    """Within it nobody else issues there: two that begin an authority would mix their files."""
+    """Lock the directory: two processes that both create an authority would mix their files."""
     descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX)
@@ -155,9 +154,9 @@ def _alone(directory: Path) -> Iterator[None]:
 
 
 def _authority(directory: Path, now: datetime, good_until: datetime) -> Authority:
-    """The authority of `directory`, made if there is none.
+    """The authority of `directory`, created if there is none.
 
-    One that ends soon goes on under the same key, so that what it signed before stays valid.
+    One that expires soon is renewed with the same key, so that its certificates stay valid.
     """
     certificate = _read_certificate(directory / AUTHORITY_FILE)
     key = _read_key(directory / _AUTHORITY_KEY_FILE)
@@ -201,7 +200,7 @@ def _sign_authority(key: ec.EllipticCurvePrivateKey, now: datetime) -> x509.Cert
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _Leaf:
-    """What one certificate of a process is to be, and where it is kept."""
+    """The required content of one certificate of a process, and its files."""
 
     name: str
     """The process's."""
@@ -249,7 +248,7 @@ def _extension(certificate: x509.Certificate, kind: type[x509.ExtensionType]) ->
 
 
 def _trust(authority: Authority, directory: Path) -> None:
-    """See to it that the process's directory is there, and knows the authority."""
+    """Create the process's directory, and put the authority's certificate into it."""
     if not directory.exists():
         directory.mkdir(mode=0o700)  # later its owner may open it to containers
     if _read_certificate(directory / AUTHORITY_FILE) != authority.certificate:
@@ -262,7 +261,8 @@ def _issue(
     """With the present `key` only one file changes, so no process can read a mismatched pair."""
     if key is None:
         key = ec.generate_private_key(ec.SECP256R1())
-        # The key first: interrupted in between, the two do not fit, and the next call makes both.
+        # The key first: after an interruption the two do not match, and the next call reissues
+        # both.
         _write_key(leaf.key, key)
     _write_certificate(leaf.certificate, _sign(authority, key, leaf, now))
 

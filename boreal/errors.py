@@ -14,8 +14,8 @@
     │   ├── MalformedRequest       not decodable, or out of the contract's range
     │   ├── NoBundle               no bundle at or below the asked LSN
     │   ├── NotWriter              asked of an instance that is not the writer
-    │   ├── Moved                  the cluster lives on another volume now
-    │   ├── NotNow                 the moment does not allow it; a later one will
+    │   ├── Moved                  the cluster has switched to another volume
+    │   ├── NotNow                 not possible at this moment; retry later
     │   ├── InvalidToken           a token that does not let a role log in
     │   └── BadUsage               a command was given something that can't work; says what would
     ├── Failed                   it was tried and did not happen
@@ -44,7 +44,7 @@ from typing import ClassVar
 
 
 class BorealError(Exception):
-    """Base of all: a message that says what happened and what to do, and facts for programs."""
+    """The base class: a message with cause and remedy, and numeric details for programs."""
 
     retryable: ClassVar[bool] = False
     status: ClassVar[str] = "INTERNAL"
@@ -133,17 +133,17 @@ class NotWriter(Refused):
 
 
 class Moved(Refused):
-    """Whoever serves the former volume begins anew with the present one."""
+    """The cluster has switched to another volume; an instance of the old one must restart."""
 
 
 class NotNow(Refused):
-    """What goes on at this moment does not allow it."""
+    """Not possible at this moment; retry later."""
 
     retryable = True
 
 
 class InvalidToken(Refused):
-    """The message says why, without anything secret; it is not for who brought the token."""
+    """The message has the reason and no secret. Do not send it to the client."""
 
     status = "UNAUTHENTICATED"
 
@@ -159,13 +159,13 @@ class Failed(BorealError):
 
 
 class CorruptData(Failed):
-    """A stored thing is not what was stored."""
+    """Stored data fails its checksum or structure check."""
 
     status = "DATA_LOSS"
 
 
 class DamagedIndex(CorruptData):
-    """The log tells what it told: a restart of the storage node makes it again."""
+    """The index can be rebuilt from the WAL: restart the storage node."""
 
 
 class CorruptWal(CorruptData):

@@ -1,6 +1,6 @@
-"""The framing of framed lanes: a 4-byte big-endian length, then one serialized message.
+"""The format of framed streams: a 4-byte big-endian length, then one serialized message. Pure.
 
-Which messages a lane carries each way is in proto/storage.proto. Pure: bytes in, bytes out.
+proto/storage.proto says which messages each stream carries.
 """
 
 from __future__ import annotations
@@ -12,8 +12,7 @@ from collections.abc import Iterator
 from boreal.errors import OversizeRequest
 
 MAX_FRAME_BYTES = 2 * 1024 * 1024
-"""An append carries at most 1 MiB of log, an answer at most 128 pages, 1 MiB too: whatever claims
-more is neither."""
+"""An append or a page answer carries at most 1 MiB, so a larger frame is invalid."""
 MAX_APPEND_BYTES = 1024 * 1024
 
 LENGTH = struct.Struct(">I")
@@ -27,22 +26,22 @@ def frame(body: bytes) -> bytes:
 class FrameReader:
     """Cuts a byte stream into messages. Holds at most one unfinished frame of `limit_bytes`."""
 
-    def __init__(self, lane: str, limit_bytes: int = MAX_FRAME_BYTES) -> None:
-        """`lane` names what is spoken here, for who speaks something else."""
-        self._lane = lane
+    def __init__(self, stream: str, limit_bytes: int = MAX_FRAME_BYTES) -> None:
+        """`stream` names the protocol in error messages."""
+        self._stream = stream
         self._limit_bytes = limit_bytes
         self._buffer = bytearray()
 
     @property
     def between(self) -> bool:
-        """Whether what comes next begins a message."""
+        """Whether the stream is at a message boundary."""
         return not self._buffer
 
     def feed(self, data: bytes) -> Iterator[bytes]:
         """Yield each message completed by `data`; OversizeRequest on a length we never send."""
         if not self._buffer and len(data) > LENGTH.size:
             (length,) = LENGTH.unpack_from(data)
-            if length == len(data) - LENGTH.size <= self._limit_bytes:  # as most come
+            if length == len(data) - LENGTH.size <= self._limit_bytes:  # the common case
                 yield data[LENGTH.size :]
                 return
         self._buffer += data
@@ -53,7 +52,7 @@ class FrameReader:
                 if length > self._limit_bytes:
                     raise OversizeRequest(
                         f"a frame of {length} bytes was announced; the limit is "
-                        f"{self._limit_bytes}. This port speaks Boreal's {self._lane} lane only",
+                        f"{self._limit_bytes}. This port serves only the {self._stream} stream",
                         limit_bytes=self._limit_bytes,
                     )
                 end = start + LENGTH.size + length
@@ -66,7 +65,7 @@ class FrameReader:
 
 
 class FrameBuffer:
-    """The same for large messages, which are received right into it and read where they lie."""
+    """A frame reader for large messages: they are received into its buffer and never copied."""
 
     def __init__(self) -> None:
         # Mapped: only what is used of it costs memory.
@@ -79,9 +78,9 @@ class FrameBuffer:
         return self._bytes[self._filled :]
 
     def received(self, size_bytes: int) -> Iterator[memoryview]:
-        """So many were put there: yield each message they complete, good until the next one.
+        """Yield each message that `size_bytes` new bytes complete; a view is valid until the next.
 
-        OversizeRequest on a length we never send.
+        OversizeRequest on an invalid length.
         """
         start, filled = 0, self._filled + size_bytes
         while filled - start >= LENGTH.size:

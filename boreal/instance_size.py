@@ -1,4 +1,4 @@
-"""How much of the machine an instance may use: a file in its directory, minded while it runs."""
+"""An instance's CPU and memory limits: a file in its directory, re-read while it runs."""
 
 from __future__ import annotations
 
@@ -16,19 +16,19 @@ _LEAST_CPUS, _MOST_CPUS, _LEAST_MIB = 0.05, 4096, 128
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Size:
-    """An upper bound. Nothing is set aside for it."""
+    """Upper limits, not reservations."""
 
     cpus: float
     memory_mib: int
 
     @property
     def buffers_mib(self) -> int:
-        """What shared buffers take of the memory at the most. The rest is for sessions."""
+        """The most memory that shared buffers may take. The rest is for sessions."""
         return self.memory_mib // 4
 
 
 def read_size(instance_dir: Path) -> Size | None:
-    """None: nothing bounds it. BadUsage if the file says no size."""
+    """None if the instance is unlimited. BadUsage if the file is invalid."""
     path = instance_dir / _FILE
     try:
         said = json.loads(path.read_text())
@@ -46,7 +46,7 @@ def read_size(instance_dir: Path) -> Size | None:
 
 
 def write_size(instance_dir: Path, size: Size) -> None:
-    """Bound the instance, which need not have started yet."""
+    """Limit the instance, which need not have started yet."""
     if not instance_dir.exists():
         instance_dir.mkdir()
         instance_dir.chmod(0o755)  # PostgreSQL's account must get in

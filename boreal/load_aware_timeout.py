@@ -1,8 +1,7 @@
-"""How late this machine is, and how long to wait for others on it.
+"""Timeouts that stretch when the machine is overloaded.
 
-A time limit is there for those who will never come. On a machine where everybody waits for a
-processor it would end what is alive and well, so a bound here is one on the time in which they
-could have come: time in which the machine held everybody up hardly counts.
+On a machine where every process waits for a CPU, a fixed timeout would fail healthy ones. So time
+in which the machine was stalled hardly counts.
 """
 
 from __future__ import annotations
@@ -14,20 +13,20 @@ from pathlib import Path
 
 _PRESSURE = tuple(Path("/proc/pressure") / resource for resource in ("cpu", "io"))
 _LEAST_COUNTED = 0.1
-"""What counts of the time on a machine that is held up entirely: a bound is a bound, tenfold."""
+"""The share of time that counts on a fully stalled machine: a timeout stretches tenfold at most."""
 _AT_WORK = 0.2
-"""Who used so much of the counted time works; it takes less to say that one is alive."""
+"""A process that used this share of the counted time is making progress, not just heartbeats."""
 
 
 def counted_s(span_s: float, held_up_s: float) -> float:
-    """How much of a span of waiting counts, if in so much of it somebody waited for the machine."""
+    """How much of `span_s` counts, if the machine was stalled for part of it."""
     return max(span_s - held_up_s, span_s * _LEAST_COUNTED)
 
 
 def held_up_s() -> float | None:
-    """For how long, since boot, somebody waited for a processor or a disk; None: nobody knows.
+    """The time since boot in which some task waited for CPU or disk; None if unknown.
 
-    (The kernel's pressure stall information: Documentation/accounting/psi.rst.)
+    It is the kernel's pressure stall information (Documentation/accounting/psi.rst).
     """
     try:
         totals = [path.read_text().split("\n", 1)[0].rpartition("total=")[2] for path in _PRESSURE]
@@ -37,13 +36,13 @@ def held_up_s() -> float | None:
 
 
 def _crowded_share() -> float:
-    """The share of those who want to run and cannot, for a kernel that does not tell."""
+    """The share of runnable tasks that have no CPU, for a kernel without that information."""
     load = os.getloadavg()[0]
     return max(0.0, 1 - (os.cpu_count() or 1) / load) if load else 0.0
 
 
 def stretched_s(bound_s: float) -> float:
-    """A deadline for one answer, on the machine as it was in the last ten seconds."""
+    """A timeout for one call, stretched by the machine's load in the last ten seconds."""
     try:
         words = [path.read_text().split() for path in _PRESSURE]
     except OSError:
@@ -54,10 +53,10 @@ def stretched_s(bound_s: float) -> float:
 
 
 class LoadAwareTimeout:
-    """The bound of one wait; ask `is_over` again and again meanwhile.
+    """The timeout of one wait; poll `is_over`.
 
-    With `worked_s`, the processor time that those who are waited for have used so far, the bound
-    begins anew as long as they work: it then is one on doing nothing.
+    `worked_s` returns the CPU time of the awaited processes. With it, the timeout restarts as long
+    as they make progress.
     """
 
     def __init__(
@@ -79,11 +78,11 @@ class LoadAwareTimeout:
 
     @property
     def elapsed_s(self) -> float:
-        """Since the wait began, by the clock."""
+        """The real time since the wait began."""
         return self._clock() - self._began
 
     def is_over(self) -> bool:
-        """Whether they had their time and did nothing with it."""
+        """Whether the timeout has expired without progress."""
         self._count()
         return self._counted_s >= self._bound_s and not self._work_goes_on()
 

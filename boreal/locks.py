@@ -1,6 +1,6 @@
-"""Locks between commands: files that one process holds, with its pid for those who find them held.
+"""File locks between commands. The file holds the owner's pid, for error messages.
 
-The kernel lets go of a lock when its holder ends, however that comes about.
+The kernel releases a lock when its holder ends for any reason.
 """
 
 from __future__ import annotations
@@ -26,11 +26,10 @@ def held(
     tell: Callable[[str], None] = lambda _: None,
     shared: bool = False,
 ) -> Iterator[int]:
-    """Hold the lock of that file, and yield its descriptor: who inherits that holds it, too.
+    """Hold the lock on a file and yield its descriptor; a child that inherits it holds it too.
 
-    Raises `otherwise(pid of the holder)` if it is not to be had in time; a wait that people would
-    notice is told of before, by `tell(pid of the holder)`. A `shared` lock can have several
-    holders at once.
+    Raises `otherwise(holder's pid)` on a timeout, and calls `tell(holder's pid)` before a
+    noticeable wait. A `shared` lock can have several holders.
     """
     mode = fcntl.LOCK_SH if shared else fcntl.LOCK_EX
     try:
@@ -80,5 +79,5 @@ def _holder(path: Path) -> str:
 
 def _tell_pid(descriptor: int) -> None:
     os.truncate(descriptor, 0)
-    with suppress(OSError):  # a full disk must not keep anybody from stopping the cluster
+    with suppress(OSError):  # a full disk must not prevent stopping the cluster
         os.write(descriptor, str(os.getpid()).encode())

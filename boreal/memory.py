@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final
 
 KEPT_BYTES: Final = 32 * 1024 * 1024
-"""So much freed memory a process keeps at most, at the end of its heap."""
+"""The most freed memory that a process keeps at the end of its heap."""
 _M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD = -1, -3
 _LIMIT_FILES: Final = {"cgroup": "memory.limit_in_bytes", "cgroup2": "memory.max"}
 """By the type of the file system."""
@@ -48,11 +48,11 @@ def _read(path: Path) -> str:
 
 
 def keep_freed() -> None:
-    """Have glibc keep freed memory for the next allocation; without glibc nothing happens.
+    """Make glibc keep freed memory for the next allocation; without glibc this does nothing.
 
-    A window of pages is some hundred KiB, allocated and freed several times on its way. Left alone,
-    glibc gives such memory back to the kernel each time, and the kernel clears it page by page when
-    it is asked for again: more than half of the CPU time that a message of pages took.
+    A batch of pages is some hundred KiB, allocated and freed several times. By default glibc
+    returns it to the kernel each time, and the kernel zeroes it again. That took over half the CPU
+    time of a page message.
     """
     mallopt = getattr(ctypes.CDLL(None), "mallopt", None)
     if mallopt is not None:

@@ -1,4 +1,4 @@
-"""Options of the connections we make ourselves, beside gRPC's (`boreal.rpc.edge`)."""
+"""TCP options for connections that are not gRPC's."""
 
 from __future__ import annotations
 
@@ -11,11 +11,10 @@ GIVE_UP_MS = 10_000
 
 
 def notice_silence(transport: BaseTransport) -> None:
-    """Have the kernel break a connection whose other end it has not heard for GIVE_UP_MS.
+    """Make the kernel close a connection whose peer has not answered for GIVE_UP_MS.
 
-    A peer behind a broken network hangs up on nobody, and what is sent to it is sent again for a
-    quarter of an hour, with longer and longer pauses: long after the network is mended the
-    connection would be of no use yet (tcp(7), TCP_USER_TIMEOUT).
+    By default it retransmits for 15 minutes with growing pauses, so the connection stays useless
+    long after the network is repaired (tcp(7), TCP_USER_TIMEOUT).
     """
     own: socket.socket = transport.get_extra_info("socket")
     own.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)

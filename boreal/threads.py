@@ -1,4 +1,4 @@
-"""Work that blocks, out of the event loop's way."""
+"""Runs blocking work outside the event loop."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ _T = TypeVar("_T")
 
 
 async def in_thread(function: Callable[_P, _T], *args: _P.args, **kwargs: _P.kwargs) -> _T:
-    """Run it in a thread, and when cancelled, only end with it."""
+    """Run a function in a thread. A cancellation waits until the function has returned."""
     task = asyncio.ensure_future(asyncio.to_thread(function, *args, **kwargs))
     try:
         return await asyncio.shield(task)

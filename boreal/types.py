@@ -1,4 +1,4 @@
-"""The domain's words as types. Plain values: no I/O, no clock."""
+"""Domain types. Plain values: no I/O, no clock."""
 
 from __future__ import annotations
 

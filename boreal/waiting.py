@@ -1,4 +1,4 @@
-"""Waiting: for a condition, always with a bound; for the end of a process."""
+"""Bounded waits for a condition or for the end of a process."""
 
 from __future__ import annotations
 
@@ -21,9 +21,9 @@ def wait_until(
     otherwise: Callable[[], Exception],
     poll_s: float = 0.02,
 ) -> _T:
-    """Return the first true value of `condition`; raise `otherwise()` once the bound has passed.
+    """Return the first true value of `condition`; raise `otherwise()` on a timeout.
 
-    A late machine gets up to ten times as long (boreal/load_aware_timeout.py).
+    An overloaded machine gets up to ten times as long (boreal/load_aware_timeout.py).
     """
     patience = LoadAwareTimeout(timeout_s)
     while not (value := condition()):
@@ -34,7 +34,7 @@ def wait_until(
 
 
 async def process_end(pid: int) -> None:
-    """Return once the process has ended; who started it still has to reap it (pidfd_open(2))."""
+    """Return once the process has ended; its parent still has to reap it (pidfd_open(2))."""
     try:
         descriptor = os.pidfd_open(pid)
     except ProcessLookupError:
@@ -63,9 +63,9 @@ def ends_within(pid: int, timeout_s: float) -> bool:
 
 
 def until_beat_s(every_s: float) -> float:
-    """How long it is until the monotonic clock's next multiple of `every_s`.
+    """The time until the monotonic clock's next multiple of `every_s`.
 
-    Chores that sleep so long share their wake-ups, which cost an idle process more than they do.
+    Periodic tasks that sleep this long share one wakeup, which is most of their cost when idle.
     """
-    early_s = min(0.005, every_s / 2)  # a timer may be: that was the beat, then
+    early_s = min(0.005, every_s / 2)  # a timer may fire early; that still counts as this period
     return every_s + early_s - (time.monotonic() + early_s) % every_s

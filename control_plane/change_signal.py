@@ -1,4 +1,4 @@
-"""Wakes whoever waits for something to change."""
+"""A broadcast signal for state changes."""
 
 from __future__ import annotations
 
@@ -6,20 +6,20 @@ import asyncio
 
 
 class ChangeSignal:
-    """Beats at each change. Look first, then wait: with no await between, no beat is missed."""
+    """Check the state, then wait: with no await in between, no change is missed."""
 
     def __init__(self, wider: ChangeSignal | None = None) -> None:
-        """`wider` beats with it: it is that of several."""
+        """Every change is also signalled on `wider`."""
         self._beat = asyncio.Event()
         self._wider = wider
 
     def beat(self) -> None:
-        """Wake everyone who waits now."""
+        """Wake all current waiters."""
         self._beat.set()
         self._beat = asyncio.Event()
         if self._wider is not None:
             self._wider.beat()
 
     async def wait(self) -> None:
-        """Return at the next beat."""
+        """Return at the next change."""
         await self._beat.wait()

@@ -1,4 +1,4 @@
-"""What all clusters together want of the volumes that storage nodes hold."""
+"""Which volumes the storage nodes must keep and which they may delete, over all clusters."""
 
 from __future__ import annotations
 
@@ -13,20 +13,20 @@ from control_plane.cluster.state import DurableState
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Claims:
-    """Follows from what is durable, and so changes only with it."""
+    """Derived from durable state only."""
 
     states: tuple[DurableState, ...]
-    """What it follows from."""
+    """The states that it was derived from."""
     wanted: tuple[VolumeId, ...]
-    """Every storage node is to have a copy of them."""
+    """Every storage node must have a copy of these."""
     given_up: frozenset[VolumeId]
-    """Nobody will ever ask for them."""
+    """These may be garbage-collected."""
     moving: bool
-    """A cluster is on its way to another volume."""
+    """A volume switch is in progress."""
 
     @classmethod
     def of(cls, living: Iterable[DurableState], dropped: Iterable[DurableState]) -> Self:
-        """Those of clusters that are there, and of those that left volumes behind."""
+        """Derive it from the existing clusters, and from dropped ones that left volumes behind."""
         present = tuple(living)
         states = (*present, *dropped)
         needed = {state.move.parent for state in present if state.move}
@@ -38,5 +38,5 @@ class Claims:
         )
 
     def follow_from(self, states: tuple[DurableState, ...]) -> bool:
-        """Whether nothing changed since."""
+        """Whether it was derived from exactly these states."""
         return len(states) == len(self.states) and all(map(is_, states, self.states))

@@ -1,4 +1,4 @@
-"""What storage nodes told, put together: a report leaves out what is as in the one before."""
+"""Reassembles storage heartbeats, which omit what is unchanged since the previous one."""
 
 from __future__ import annotations
 
@@ -8,13 +8,13 @@ from control_plane import wire
 
 
 class NodeReports:
-    """The last report of each storage node, made whole."""
+    """The last complete report of each storage node."""
 
     def __init__(self) -> None:
         self._last: dict[str, wire.StorageReport] = {}
 
     def take(self, request: control_pb2.StorageHeartbeatRequest) -> wire.StorageReport:
-        """Read a report. MalformedRequest: it lacks something that was not told before either."""
+        """Decode a heartbeat. MalformedRequest if it is a delta to an unknown report."""
         name = request.node.name
         if not request.rest_as_told:
             report = wire.storage_report(request)

@@ -1,11 +1,11 @@
-"""PostgreSQL's settings of the whole cluster: changed here, looked at by an instance first."""
+"""Changes a cluster's settings, after its instances have validated them."""
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping, Sequence
 
-from boreal.engines.postgres.settings import admit
+from boreal import engines
 from boreal.errors import BadUsage, BorealError, Refused
 from boreal.observability import logs
 from boreal.rpc.edge import calling, open_channel
@@ -26,11 +26,11 @@ async def change_settings(
     request: control_pb2.ChangeSettingsRequest,
     instances: Sequence[control_pb2.InstanceStatus],
 ) -> control_pb2.ChangeSettingsResponse:
-    """Carry out a request. BadUsage: an instance says that PostgreSQL does not take a value.
+    """Carry out a request. BadUsage if an instance rejects a value.
 
-    Where no instance answers a value is believed, and left out by whoever finds it wrong.
+    If no instance answers, the value is stored, and an instance that later rejects it ignores it.
     """
-    admit(request.set)
+    engines.lookup().settings.admit(request.set)
     settled = chosen.after(request.set, request.reset)
     changes = bool(request.set or request.reset)
     alive = {each.status.instance: each for each in instances if each.alive}
@@ -61,9 +61,9 @@ async def change_settings(
 async def _ask(
     instance: control_pb2.InstanceStatus, settled: Mapping[str, str], changes: bool
 ) -> _Settings | None:
-    """How things would stand there with exactly these; None if it gives no answer.
+    """The instance's verdict on exactly these settings; None if it does not answer.
 
-    It is told all values, for it may not have had the last change by a heartbeat yet.
+    It gets all values, because the last change may not have reached it by heartbeat yet.
     """
     request = compute_pb2.DescribeSettingsRequest(proposed=settled, names=sorted(settled))
     name = instance.status.instance
@@ -79,6 +79,6 @@ async def _ask(
                 return None
             raise
         except BorealError as error:
-            _log.info("an instance does not tell its settings", instance=name, why=error.message)
+            _log.info("an instance does not report its settings", instance=name, why=error.message)
             return None
     return list(answer.settings)

@@ -1,4 +1,4 @@
-"""Between the messages of control.proto and the control plane's own values."""
+"""Conversions between the messages of control.proto and the control plane's values."""
 
 from __future__ import annotations
 
@@ -73,7 +73,7 @@ def storage_member(node: control_pb2.StorageNode) -> StorageMember:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StorageReport:
-    """What a storage node told of itself. Read once, for every cluster."""
+    """A storage node's heartbeat, decoded once for all clusters."""
 
     member: StorageMember
     promised: tuple[tuple[VolumeId, Epoch], ...]
@@ -82,7 +82,7 @@ class StorageReport:
 
 
 def storage_report(request: control_pb2.StorageHeartbeatRequest) -> StorageReport:
-    """Read it; MalformedRequest if something is missing."""
+    """Decode a complete heartbeat; MalformedRequest if something is missing."""
     return StorageReport(
         member=storage_member(request.node),
         promised=_promised(request.segments),
@@ -92,7 +92,7 @@ def storage_report(request: control_pb2.StorageHeartbeatRequest) -> StorageRepor
 
 
 def next_report(last: StorageReport, request: control_pb2.StorageHeartbeatRequest) -> StorageReport:
-    """Read one that leaves out what is as in the last."""
+    """Decode a heartbeat that omits what is unchanged since `last`."""
     if not request.segments:
         return replace(last, points=_points(request))
     segments = {each.volume_id: each for each in last.told.segments}
@@ -160,7 +160,7 @@ def instance(
 
 
 def branch(moving: MoveView) -> control_pb2.Branch:
-    """What storage nodes are told of the volume a cluster is to move to."""
+    """The message that asks storage nodes for a volume switch's branch."""
     move = moving.move
     wire = control_pb2.Branch(volume_id=move.volume, parent_id=move.parent)
     if move.point is None:
@@ -184,7 +184,7 @@ def branch(moving: MoveView) -> control_pb2.Branch:
 
 
 def point_answer(wire: control_pb2.PointAnswer) -> PointAnswer:
-    """What a storage node says of a state."""
+    """Decode a storage node's answer about a branch point."""
     if not wire.HasField("point"):
         return PointAnswer(point=None, why=wire.error.message)
     point = Point(
@@ -210,13 +210,13 @@ def order(standing: Order) -> control_pb2.Order:
 
 
 def identity(durable: DurableState) -> control_pb2.ClusterIdentity:
-    """What tells the cluster from its parent and its clones."""
+    """What distinguishes the cluster from its parent and its clones."""
     first_volume = durable.reigns[0][0] if durable.reigns else ""
     return control_pb2.ClusterIdentity(id=first_volume, inherited=is_inherited(durable))
 
 
 def routing(routes: Iterable[Route], lost: Iterable[InstanceName]) -> control_pb2.Routing:
-    """The message form of who takes clients, and of whom nothing is heard."""
+    """The message form of the routes and the lost instances."""
     found = [_route(each) for each in routes]
     known = {each.instance for each in found}
     return control_pb2.Routing(routes=found, lost=sorted(set(lost) - known))

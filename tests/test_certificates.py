@@ -293,7 +293,7 @@ def test_an_identity_knows_when_the_first_of_its_certificates_ends(
     assert Identity.load(own).ends_at() == left.timestamp()
 
 
-def test_a_certificate_for_clients_that_is_none_is_told_at_the_start(tmp_path: Path) -> None:
+def test_an_invalid_server_certificate_is_reported_at_the_start(tmp_path: Path) -> None:
     made(tmp_path, "db-1", "sn-1")
     (tmp_path / "sn-1" / "server.key").unlink()
     Identity.load(tmp_path / "sn-1")  # shows it to nobody

@@ -57,18 +57,18 @@ def server(tmp_path: Path, processes: LocalProcesses) -> Iterator[psutil.Process
 
 
 @pytest.fixture
-def command(monkeypatch: pytest.MonkeyPatch) -> tuple[str, ...]:
+def command() -> tuple[str, ...]:
     """A program that runs until it is stopped."""
-    monkeypatch.setenv("MARK", "of who executes")
     writer, reader = free_ports(2)
     ports = (f"--writer-port={writer}", f"--reader-port={reader}", "--control=127.0.0.1:1")
     return (sys.executable, "-P", "-m", "control_plane.endpoints", "--insecure", *ports)
 
 
 def _was_executed(pid: int, command: Sequence[str]) -> bool:
-    """The kernel shows the variables that a process was executed with, not what became of them."""
-    _wait(lambda: psutil.Process(pid).cmdline() == [*command])
-    return b"MARK=of who executes" in Path(f"/proc/{pid}/environ").read_bytes()
+    """A fork has the same arguments, but its title shortens the interpreter's path."""
+    process = psutil.Process(pid)
+    _wait(lambda: [word for word in process.cmdline()[1:] if word] == [*command[1:]])
+    return process.cmdline()[0] == sys.executable
 
 
 def test_a_fork_is_as_if_executed(

@@ -1,7 +1,6 @@
-"""Goal: the framed lane gives the same messages however the network cuts the stream, and no peer
-makes it hold more than one frame.
+"""A framed stream yields the same messages however it is split, and buffers at most one frame.
 
-Method: property tests over messages and cuts; the limit from both sides.
+Method: property tests over messages and splits; the limit from both sides.
 """
 
 from __future__ import annotations

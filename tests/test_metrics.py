@@ -1,6 +1,6 @@
-"""Goal: metrics are served beside an event loop, without harm to it, and only while it is well.
+"""Metrics and probes are served beside an event loop, and only while that loop runs.
 
-Method: the real server on a real port; scrapes come from a thread, as Prometheus' do.
+Method: the real server on a real port; scrapes come from a thread.
 """
 
 from __future__ import annotations
@@ -91,7 +91,7 @@ async def test_probes_are_answered_as_the_process_is(port: int) -> None:
         assert await asyncio.to_thread(status, port, "/ready") == 200
 
 
-async def test_it_is_told_when_certificates_end(port: int, tmp_path: Path) -> None:
+async def test_certificate_expiry_is_exported(port: int, tmp_path: Path) -> None:
     issue(tmp_path, ["sn-1"])
     identity = Identity.load(tmp_path / "sn-1")
     name = "boreal_certificate_expiry_timestamp_seconds"

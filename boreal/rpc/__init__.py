@@ -1,7 +1,7 @@
-"""Generated stubs (`make proto`) and `edge`, where Boreal's types and errors meet gRPC's."""
+"""Communication between processes: gRPC (`edge`, `generated`), framed streams, and TLS."""
 
 import os
 
-# We start other programs but never fork a process that goes on with gRPC; its handlers for that
-# would only tell our logs of every start. Read when grpc is first imported, which is after this.
+# No forked child keeps using gRPC, and its fork handlers would log every subprocess. grpc reads
+# this at its first import, which comes after this module's.
 os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")

@@ -1,11 +1,11 @@
-"""What is said on a direct line, between a PostgreSQL process and a storage node.
+"""The protocol of a direct connection between a PostgreSQL backend and a storage node.
 
-The agent connects, and gives the connection to the process (`shim/line.c`).
+The agent connects, and passes the socket to the backend.
 
-- A *near* line is a Unix socket. The agent opens it with the volume and the epoch.
-- A *far* line is TCP, to the port of GetPages. The process speaks TLS there, for `PROTOCOL`, and
-  checks the node's certificate. It has none of its own, for PostgreSQL is to hold no key of the
-  cluster. It opens the line with a ticket that the agent got for it (GrantLine).
+- On one machine it is a Unix socket, which the agent opens with the volume and the epoch.
+- Between machines it is TCP to the GetPages port. The backend speaks TLS with ALPN `PROTOCOL` and
+  checks the node's certificate. PostgreSQL must hold no cluster key, so it has no certificate and
+  authenticates with a ticket that the agent got for it (GrantLine).
 
 Messages are C structs, little-endian:
 
@@ -15,10 +15,10 @@ Messages are C structs, little-endian:
     answer    SERVED and `count` pages, zeros where there is no such block; or DECLINED
 
 One request is under way at a time. A node declines what it cannot serve at once, and hangs up if it
-never will. The process then asks its agent, which waits, tries other nodes and tells what is wrong.
+never will. The process then asks its agent, which waits, tries other nodes and reports errors.
 
 A request of all zeros is the agent's notice that another node of the machine is being read from.
-Work that has time holds back for NOTICE_S then. The node hangs up.
+Background work then pauses for NOTICE_S. The node hangs up.
 """
 
 from __future__ import annotations
@@ -26,10 +26,10 @@ from __future__ import annotations
 import struct
 from typing import Final
 
-DOOR: Final = "/direct-1"
-"""Beside the lane of GetPages (`boreal.rpc.framed_streams`). Messages that change get another
-number.
-At a new kind of request an older node hangs up, which costs time only."""
+SOCKET_SUFFIX: Final = "/direct-1"
+"""Of the Unix socket beside GetPages' (`boreal.rpc.framed_streams`). A changed message needs a new
+number. A new kind of request does not: an older node hangs up, which only costs time."""
+DOOR: Final = SOCKET_SUFFIX  # TEMPORARY
 PROTOCOL: Final = "boreal-direct-1"
 """Its name in TLS (ALPN, RFC 7301)."""
 TICKET_BYTES: Final = 32

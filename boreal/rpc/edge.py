@@ -1,7 +1,7 @@
-"""Where Boreal's errors and types meet gRPC: the only mapping between the two, in both directions.
+"""gRPC servers and channels, and the only mapping between Boreal's errors and gRPC statuses.
 
-Servers are made by `make_server`: a handler raises a BorealError, the caller's stub call raises the
-same class again inside `calling(...)`. Nothing outside this module looks at a gRPC status.
+A handler of a `make_server` server raises a BorealError, and the stub call raises the same class
+inside `calling(...)`. No other module looks at a gRPC status.
 """
 
 from __future__ import annotations
@@ -38,13 +38,14 @@ MAX_MESSAGE_BYTES = 8 * 1024 * 1024
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Keepalive:
-    """With a peer that says nothing on a connection with a call under way."""
+    """HTTP/2 keepalive for a connection with a call in progress."""
 
     ask_after_ms: int = 10_000
-    """After so long a silence it is asked for a sign of life (an HTTP/2 ping)."""
+    """The idle time before a ping."""
     give_up_after_ms: int = 20_000
-    """So long an answer may take, then the connection counts as broken. On a busy machine a process
-    may be some seconds late, and so is everyone who would have to connect to it anew."""
+    """The timeout for the ping's answer. It is long because a busy machine delays processes by
+    seconds, and reconnecting would be as slow.
+    """
 
 
 DEFAULT_KEEPALIVE = Keepalive()
@@ -52,7 +53,7 @@ DEFAULT_KEEPALIVE = Keepalive()
 _log = logs.Log()
 _ERROR_KEY = "boreal-error-bin"
 _NEVER_CONNECTED = "failed to connect"
-"""What gRPC says when there was no connection to send by: it tells it by the words alone."""
+"""gRPC's text for a request that was never sent. It has no status code for that."""
 _MAX_TEXT = 4000
 _MAX_STATUS_TEXT = 200
 _OPTIONS = [
@@ -61,23 +62,23 @@ _OPTIONS = [
     ("grpc.so_reuseport", 0),
     # A peer that was killed and restarted must be found again within a moment, not in two minutes.
     ("grpc.initial_reconnect_backoff_ms", 100),
-    # So long an attempt may take: on a busy machine a server needs some time to greet.
+    # The connect timeout: a server on a busy machine is slow to accept.
     ("grpc.min_reconnect_backoff_ms", 1000),
     ("grpc.max_reconnect_backoff_ms", 500),
-    # One that comes back may have another address under its name (a container that was on no
-    # network for a while). gRPC would ask for it again after half a minute.
+    # A restarted container may have a new address. gRPC's default is to resolve every 30 s.
     ("grpc.dns_min_time_between_resolutions_ms", 500),
 ]
 
 _UNANSWERED_MS = 10_000
-"""So long the kernel tries to deliver something (TCP_USER_TIMEOUT). It answers for processes that
-are late: if nothing comes back, the network is broken."""
+"""TCP_USER_TIMEOUT. The peer's kernel acknowledges even for a slow process, so this only expires
+when the network is broken.
+"""
 
 # --- errors ------------------------------------------------------------------------------------
 
 
 def error_to_wire(error: BorealError) -> common_pb2.Error:
-    """The message form of an error, its text bounded: gRPC bounds metadata, where it travels."""
+    """The message form of an error. Its text is truncated to fit gRPC's metadata limit."""
     message = error.message[:_MAX_TEXT]
     return common_pb2.Error(code=error.code, message=message, details=error.details)
 
@@ -109,10 +110,10 @@ def _from_rpc_error(error: aio.AioRpcError, peer: str, what: str) -> BorealError
 
 @contextmanager
 def calling(peer: str, what: str) -> Iterator[None]:
-    """Wrap stub calls: an RPC that fails raises the BorealError it stands for.
+    """Wrap stub calls, so that a failed RPC raises the matching BorealError.
 
-    gRPC loses a cancellation that reaches a task while its stream is being set up and fails by
-    itself. A caller who cancels waits for the task's end, so it is made good here.
+    gRPC swallows a cancellation that arrives while a stream is being set up and fails. This raises
+    it again, because the canceller waits for the task to end.
     """
     task = asyncio.current_task()
     before = 0 if task is None else task.cancelling()
@@ -128,7 +129,7 @@ def calling(peer: str, what: str) -> Iterator[None]:
 
 
 def expected(error: BaseException) -> BorealError:
-    """What a handler's error is to the caller: itself, or Internal and a line in the log."""
+    """The error to send for a handler's exception: itself, or Internal after logging it."""
     if isinstance(error, BorealError):
         return error
     _log.error("unexpected error in a call's handler", exc_info=error)
@@ -208,37 +209,37 @@ class _ErrorInterceptor(_Interceptor):
         )
 
 
-def _options(patience: Keepalive) -> list[tuple[str, int | str]]:
-    """Of servers and channels. Each end asks for itself whether the other one is there.
+def _options(keepalive: Keepalive) -> list[tuple[str, int | str]]:
+    """Options of servers and channels. Both ends send keepalive pings.
 
-    A peer behind a broken network hangs up on nobody. The kernel goes on with such a connection for
-    a quarter of an hour, with longer and longer pauses, also once the network is mended.
+    A broken network closes no connection. The kernel would retransmit for 15 minutes with growing
+    pauses, even after the network is repaired.
     """
     return [
         *_OPTIONS,
-        ("grpc.keepalive_time_ms", patience.ask_after_ms),
+        ("grpc.keepalive_time_ms", keepalive.ask_after_ms),
         ("grpc.keepalive_timeout_ms", _UNANSWERED_MS),
-        # What ends a connection to a process that is frozen; a minute, unless told.
-        ("grpc.http2.ping_timeout_ms", patience.give_up_after_ms),
-        # Else two pings in a row are all that a silent connection gets, and then one a minute.
+        # Ends a connection to a frozen process; the default is a minute.
+        ("grpc.http2.ping_timeout_ms", keepalive.give_up_after_ms),
+        # By default a silent connection gets two pings, and then one a minute.
         ("grpc.http2.max_pings_without_data", 0),
-        # Whoever asks often is not taken for an attacker.
+        # Do not close connections that ping often.
         ("grpc.http2.max_ping_strikes", 0),
     ]
 
 
-def make_server(patience: Keepalive = DEFAULT_KEEPALIVE) -> aio.Server:
-    """A gRPC server with our limits, whose handlers may raise BorealError.
+def make_server(keepalive: Keepalive = DEFAULT_KEEPALIVE) -> aio.Server:
+    """A gRPC server with Boreal's limits, whose handlers may raise BorealError.
 
-    Every process of ours that moves much data has one: its memory is set up for that here.
+    Every process that moves much data has one, so this also tunes malloc (`keep_freed`).
     """
     keep_freed()
-    return aio.server(interceptors=[_ErrorInterceptor()], options=_options(patience))
+    return aio.server(interceptors=[_ErrorInterceptor()], options=_options(keepalive))
 
 
 @dataclass(slots=True)
 class _Process:
-    """The one thing that all connections of a process share. Set once, before the first."""
+    """The TLS identity of this process. Set once, before its first connection."""
 
     identity: Identity | None = None
 
@@ -247,29 +248,29 @@ _process = _Process()
 
 
 def use_identity(identity: Identity | None) -> None:
-    """Be `identity` in every connection of this process from now on; None: unencrypted."""
+    """Use `identity` for all further connections of this process; None: no TLS."""
     _process.identity = identity
 
 
 def own_identity() -> Identity | None:
-    """Who this process is; None: its connections are unencrypted."""
+    """The TLS identity of this process; None without TLS."""
     return _process.identity
 
 
 def identity_directory() -> Path | None:
-    """Where this process's identity was read from, for a process that is to be the same."""
+    """The directory of this process's identity, for a child that shares it."""
     return None if _process.identity is None else _process.identity.directory
 
 
 def certificates_end_at() -> float | None:
-    """When the first of this process's certificates ends, in Unix time; None: it has none."""
+    """The earliest expiry of this process's certificates, in Unix time; None without TLS."""
     return None if _process.identity is None else _process.identity.ends_at()
 
 
 def listen(server: aio.Server, address: str) -> int:
-    """Have `server` listen at HOST:PORT; the port. BadUsage if it cannot.
+    """Listen at HOST:PORT and return the port. BadUsage if that fails.
 
-    Whoever has no certificate of this cluster is refused.
+    With TLS, peers without a certificate of this cluster are refused.
     """
     identity = _process.identity
     try:
@@ -281,18 +282,16 @@ def listen(server: aio.Server, address: str) -> int:
 
 
 def open_channel(
-    address: str, identity: Identity | None = None, patience: Keepalive = DEFAULT_KEEPALIVE
+    address: str, identity: Identity | None = None, keepalive: Keepalive = DEFAULT_KEEPALIVE
 ) -> aio.Channel:
-    """A channel with our limits. It reconnects by itself; close it when done.
+    """A channel with Boreal's limits. It reconnects by itself; close it when done.
 
-    `address` is HOST:PORT. One name may lead to several, of which one answers. Without such a name
-    it is IP:PORT,IP:PORT ...
-
-    `identity` is for those who are not the same everywhere; without it, it is the process's.
+    `address` is HOST:PORT, where the name may resolve to several servers, or IP:PORT,IP:PORT ...
+    `identity` defaults to the process's.
     """
     identity = identity or _process.identity
     address = f"ipv4:{address}" if "," in address else address_for(address)
-    options = _options(patience)
+    options = _options(keepalive)
     if identity is None:
         return aio.insecure_channel(address, options=options)
     options.append(("grpc.ssl_target_name_override", PEER_NAME))
@@ -314,7 +313,7 @@ def lineage_to_wire(lineage: Lineage) -> list[common_pb2.EpochStart]:
 
 def lineage_from_wire(entries: Iterable[common_pb2.EpochStart]) -> Lineage:
     """Read a lineage; MalformedRequest if it is none."""
-    from boreal.quorum import Lineage  # who only calls needs nothing of it
+    from boreal.quorum import Lineage  # most clients never need it
 
     try:
         return Lineage.of((entry.epoch, entry.start_lsn) for entry in entries)

@@ -1,8 +1,8 @@
-"""How the connections of framed lanes (boreal.frames) are made, at both ends.
+"""Listening and connecting for framed streams (boreal.frames): appends and page reads.
 
-Between machines they are TCP with mutual TLS. Between two processes of one machine that is a detour
-on the path of every commit and every page: there a Unix socket leads to the same listener. The
-kernel says who is at its other end (SO_PEERCRED, unix(7)); only the same user is spoken with.
+Between machines they use TCP with mutual TLS. Within one machine a Unix socket leads to the same
+listener, which saves time on every commit and page read. There, only peers of the same user are
+accepted (SO_PEERCRED, unix(7)).
 """
 
 from __future__ import annotations
@@ -24,8 +24,8 @@ from boreal.rpc.via import host_for
 from boreal.sockets import notice_silence
 
 _HANDSHAKE_S: Final = 5.0
-_GOODBYE_S: Final = 1.0
-"""Of a lane that is closed in order: a peer that is gone does not answer."""
+_SHUTDOWN_S: Final = 1.0
+"""The timeout of the TLS shutdown: a dead peer never answers."""
 _BUFFER_BYTES: Final = 1024 * 1024
 """The most an append or an answer carries. The kernel may allow less (net.core.wmem_max)."""
 _CREDENTIALS = struct.Struct("3i")
@@ -35,7 +35,7 @@ _Protocol = TypeVar("_Protocol", bound=asyncio.BaseProtocol)
 
 
 class Listener:
-    """Where a lane's peers arrive."""
+    """The TCP and Unix listening sockets of one framed stream."""
 
     def __init__(self, servers: list[asyncio.Server]) -> None:
         """The first of `servers` is the one on TCP."""
@@ -43,36 +43,36 @@ class Listener:
         self.port = int(servers[0].sockets[0].getsockname()[1])
 
     def close(self) -> None:
-        """Take no more of them."""
+        """Stop accepting."""
         for server in self._servers:
             server.close()
 
     async def wait_closed(self) -> None:
-        """Return once those that came have gone."""
+        """Wait until all accepted connections have closed."""
         for server in self._servers:
             await server.wait_closed()
 
 
-class Guests(NamedTuple):
-    """Who may come to a lane's port by TLS without a certificate, and proves himself otherwise."""
+class TicketClients(NamedTuple):
+    """TLS clients without a certificate, which authenticate with a ticket instead."""
 
     speak: str
-    """What they must name in the handshake (ALPN)."""
+    """The ALPN name that they must negotiate."""
     protocol: Callable[[], asyncio.Protocol]
 
 
-class _Porter(asyncio.Protocol):
-    """Hands a connection on after its handshake: to the lane only if it showed a certificate."""
+class _TlsDispatcher(asyncio.Protocol):
+    """Chooses the protocol after the handshake: the framed stream only for a peer's certificate."""
 
-    def __init__(self, member: Callable[[], asyncio.Protocol], guests: Guests) -> None:
-        self._member = member
-        self._guests = guests
+    def __init__(self, peer: Callable[[], asyncio.Protocol], tickets: TicketClients) -> None:
+        self._peer = peer
+        self._tickets = tickets
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         if transport.get_extra_info("peercert"):
-            protocol = self._member()
-        elif transport.get_extra_info("ssl_object").selected_alpn_protocol() == self._guests.speak:
-            protocol = self._guests.protocol()
+            protocol = self._peer()
+        elif transport.get_extra_info("ssl_object").selected_alpn_protocol() == self._tickets.speak:
+            protocol = self._tickets.protocol()
         else:
             cast("asyncio.Transport", transport).abort()
             return
@@ -81,48 +81,53 @@ class _Porter(asyncio.Protocol):
 
 
 async def listen(
-    protocol: Callable[[], asyncio.Protocol], host: str, port: int, guests: Guests | None = None
+    protocol: Callable[[], asyncio.Protocol],
+    host: str,
+    port: int,
+    tickets: TicketClients | None = None,
 ) -> Listener:
-    """Listen, on any port if it is 0. OSError if that cannot be.
+    """Listen; port 0 means any. OSError if that fails.
 
-    A connection is made, as far as its protocol can tell, once the peer has shown its certificate.
-    It first asks `admit` about it. Without certificates there are no guests.
+    `connection_made` is called after the TLS handshake, and must call `admit` first. Without TLS
+    there are no ticket clients.
     """
     loop = asyncio.get_running_loop()
     identity = own_identity()
-    if identity is not None and guests is not None:
-        tls = _tls(identity.hosting_context(guests.speak))
-        far = await loop.create_server(partial(_Porter, protocol, guests), host, port, **tls)
+    if identity is not None and tickets is not None:
+        tls = _tls(identity.hosting_context(tickets.speak))
+        tcp = await loop.create_server(
+            partial(_TlsDispatcher, protocol, tickets), host, port, **tls
+        )
     else:
         tls = {} if identity is None else _tls(identity.server_context())
-        far = await loop.create_server(protocol, host, port, **tls)
-    near = await listen_near(protocol, host, far.sockets[0].getsockname()[1])
-    return Listener([far] if near is None else [far, near])
+        tcp = await loop.create_server(protocol, host, port, **tls)
+    unix = await listen_unix(protocol, host, tcp.sockets[0].getsockname()[1])
+    return Listener([tcp] if unix is None else [tcp, unix])
 
 
-async def listen_near(
-    protocol: Callable[[], asyncio.Protocol], host: str, port: int, door: str = ""
+async def listen_unix(
+    protocol: Callable[[], asyncio.Protocol], host: str, port: int, suffix: str = ""
 ) -> asyncio.Server | None:
-    """Listen for processes of this machine only; None if that cannot be. As `listen` else.
+    """Listen on the Unix socket of HOST:PORT only; None if that is not possible.
 
-    A lane may have further doors, at which something else is spoken.
+    A `suffix` names a further socket, for another protocol.
     """
-    if (name := _shortcut(host, port)) is not None:
-        # Taken: by whom it is not ours to judge, and everyone can come by TCP.
+    if (name := _unix_name(host, port)) is not None:
+        # If the name is taken, peers can still use TCP.
         with suppress(OSError):
             loop = asyncio.get_running_loop()
-            return await loop.create_unix_server(protocol, sock=_bound(name + door))
+            return await loop.create_unix_server(protocol, sock=_bound(name + suffix))
     return None
 
 
 async def connect(protocol: Callable[[], _Protocol], host: str, port: int) -> _Protocol:
-    """Connect to a listener, by the shortest way there is. OSError if there is none.
+    """Connect by the Unix socket if possible, else by TCP. OSError if both fail.
 
-    A peer that falls silent is given up by the kernel (boreal.sockets).
+    The kernel closes the connection if the peer stops answering (boreal.sockets).
     """
     loop = asyncio.get_running_loop()
-    if (near := reach(host, port)) is not None:
-        return (await loop.create_unix_connection(protocol, sock=near))[1]
+    if (unix := connect_unix(host, port)) is not None:
+        return (await loop.create_unix_connection(protocol, sock=unix))[1]
     identity = own_identity()
     tls = {} if identity is None else _tls(identity.client_context(), server_hostname=PEER_NAME)
     transport, connected = await loop.create_connection(protocol, host_for(host), port, **tls)
@@ -130,8 +135,8 @@ async def connect(protocol: Callable[[], _Protocol], host: str, port: int) -> _P
     return connected
 
 
-async def dial(host: str, port: int) -> socket.socket:
-    """A bare connection by TCP, for a guest to go on with. OSError if there is none."""
+async def connect_tcp(host: str, port: int) -> socket.socket:
+    """A plain TCP socket, to be passed to a ticket client. OSError if connecting fails."""
     loop = asyncio.get_running_loop()
     transport, _ = await loop.create_connection(asyncio.Protocol, host_for(host), port)
     try:
@@ -142,17 +147,17 @@ async def dial(host: str, port: int) -> socket.socket:
 
 
 def _tls(context: ssl.SSLContext, **further: str) -> dict[str, Any]:
-    """What the event loop is told of a connection with TLS."""
+    """The event loop's arguments for a TLS connection."""
     return {
         "ssl": context,
         "ssl_handshake_timeout": _HANDSHAKE_S,
-        "ssl_shutdown_timeout": _GOODBYE_S,
+        "ssl_shutdown_timeout": _SHUTDOWN_S,
         **further,
     }
 
 
 def admit(transport: asyncio.BaseTransport) -> bool:
-    """Make a connection that `listen` accepted ready; False if it is not to be spoken on."""
+    """Set up an accepted connection; False if it comes from another user."""
     own = cast("socket.socket", transport.get_extra_info("socket"))
     if own.family != socket.AF_UNIX:
         notice_silence(transport)
@@ -162,15 +167,15 @@ def admit(transport: asyncio.BaseTransport) -> bool:
 
 
 def _is_own_user(connection: socket.socket) -> bool:
-    told = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
-    return bool(_CREDENTIALS.unpack(told)[1] == os.geteuid())
+    credentials = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
+    return bool(_CREDENTIALS.unpack(credentials)[1] == os.geteuid())
 
 
-def _shortcut(host: str, port: int) -> str | None:
-    """The abstract name of the Unix socket that leads where HOST:PORT does; None: there is none.
+def _unix_name(host: str, port: int) -> str | None:
+    """The abstract name of the Unix socket for HOST:PORT; None unless that is on loopback.
 
-    A cluster's authority is part of it, so nobody ends up at another cluster's node that got the
-    port since. Abstract names are seen in one network namespace only, as loopback is.
+    It includes the certificate authority, so that a reused port never leads to another cluster.
+    Like loopback, abstract names are private to a network namespace.
     """
     try:
         if not ip_address(host).is_loopback:
@@ -192,17 +197,23 @@ def _bound(name: str) -> socket.socket:
     return listening
 
 
-def reach(host: str, port: int, door: str = "") -> socket.socket | None:
-    """A connection by the Unix socket; None if nobody of ours listens there."""
-    name = _shortcut(host, port)
+def connect_unix(host: str, port: int, suffix: str = "") -> socket.socket | None:
+    """Connect by the Unix socket; None unless a process of this user listens there."""
+    name = _unix_name(host, port)
     if name is None or host_for(host) != host:
         return None
-    with suppress(OSError), ExitStack() as unless_ours:  # also for want of descriptors
-        near = unless_ours.enter_context(socket.socket(socket.AF_UNIX, socket.SOCK_STREAM))
-        near.setblocking(False)
-        near.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, _BUFFER_BYTES)
-        near.connect(name + door)  # done at once, or not at all
-        if _is_own_user(near):
+    with suppress(OSError), ExitStack() as unless_ours:  # also when out of descriptors
+        unix = unless_ours.enter_context(socket.socket(socket.AF_UNIX, socket.SOCK_STREAM))
+        unix.setblocking(False)
+        unix.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, _BUFFER_BYTES)
+        unix.connect(name + suffix)  # done at once, or not at all
+        if _is_own_user(unix):
             unless_ours.pop_all()
-            return near
+            return unix
     return None
+
+
+Guests = TicketClients  # TEMPORARY
+listen_near = listen_unix  # TEMPORARY
+reach = connect_unix  # TEMPORARY
+dial = connect_tcp  # TEMPORARY

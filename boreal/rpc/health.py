@@ -1,10 +1,8 @@
-"""The standard health service of gRPC (grpc.health.v1), which every server of ours has.
+"""The standard gRPC health service (grpc.health.v1), which every Boreal server has.
 
-Two things can be asked. The process as a whole (no service named): whoever answers is alive, and a
-probe that would restart it should ask no more than that, for a node that catches up or restores
-does its work. And `READY`: whether it does now what it is there for.
-
-Only Check: Watch is answered UNIMPLEMENTED, which the protocol provides for.
+The empty service name checks liveness: any answer means alive, even while a node catches up or
+restores. `READY` checks readiness. Only Check is implemented; the protocol allows UNIMPLEMENTED for
+Watch.
 """
 
 from __future__ import annotations
@@ -21,11 +19,11 @@ from boreal.rpc.edge import calling, open_channel
 from boreal.rpc.identity import Identity
 
 READY = "ready"
-"""The name of the second thing, in HealthCheckRequest.service."""
+"""The service name of the readiness check."""
 
 
 class _HealthService(health_pb2_grpc.HealthServicer):  # type: ignore[misc]  # it has no types
-    """Answers from what the process knows; holds no state."""
+    """Stateless; it asks `ready`."""
 
     def __init__(self, ready: Callable[[], bool]) -> None:
         self._ready = ready
@@ -33,7 +31,7 @@ class _HealthService(health_pb2_grpc.HealthServicer):  # type: ignore[misc]  # i
     async def Check(  # noqa: N802 - gRPC names it
         self, request: health_pb2.HealthCheckRequest, context: aio.ServicerContext[Any, Any]
     ) -> health_pb2.HealthCheckResponse:
-        """Whether the process, or what was asked about, serves."""
+        """Report liveness, or readiness if that is asked for."""
         if request.service not in {"", READY}:
             await context.abort(
                 grpc.StatusCode.NOT_FOUND, f"ask about {READY!r}, or about nothing in particular"
@@ -44,15 +42,15 @@ class _HealthService(health_pb2_grpc.HealthServicer):  # type: ignore[misc]  # i
 
 
 def add_health(server: aio.Server, ready: Callable[[], bool] = lambda: True) -> None:
-    """Let `server` answer probes; `ready` tells at any time whether the process does its work."""
+    """Add the health service to `server`."""
     health_pb2_grpc.add_HealthServicer_to_server(_HealthService(ready), server)
 
 
 async def check(
     address: str, *, ready: bool, within_s: float, identity: Identity | None = None
 ) -> None:
-    """Ask the process at `address` (HOST:PORT). Returns if it serves; NotNow if it says that it
-    does not, Unreachable or UnknownOutcome if it says nothing. `identity` as for `open_channel`.
+    """Probe the process at HOST:PORT. NotNow if it is not serving; Unreachable or UnknownOutcome if
+    it does not answer. `identity` is as for `open_channel`.
     """
     request = health_pb2.HealthCheckRequest(service=READY if ready else "")
     async with open_channel(address, identity) as channel:

@@ -1,11 +1,10 @@
-"""Who a process is to the others of its cluster: a certificate, and the authority that signed it.
+"""A process's TLS identity: its certificate, its key, and the cluster's certificate authority.
 
-Both sides of every connection between our processes show one (mutual TLS). That the cluster's own
-authority signed it is what counts, not the host it comes from: processes move. So every such
-certificate carries the name PEER_NAME, and whoever calls expects that one.
+Boreal's processes use mutual TLS. They check the authority and not the host, because processes
+move, so every peer certificate has the name PEER_NAME.
 
-What PostgreSQL's clients are shown is another one: for servers only and without that name, so that
-its key, which PostgreSQL needs, is worth nothing among processes. (Both: boreal/certificates.py.)
+Database clients see a second certificate, for servers only and without that name. PostgreSQL holds
+its key, which is therefore useless between processes. boreal/certificates.py issues both.
 """
 
 from __future__ import annotations
@@ -28,14 +27,14 @@ PEER_NAME = "boreal"
 AUTHORITY_FILE, CERTIFICATE_FILE, KEY_FILE = "ca.crt", "tls.crt", "tls.key"
 """The last two named as in a Kubernetes TLS secret."""
 PUBLIC_CERTIFICATE_FILE, PUBLIC_KEY_FILE = "server.crt", "server.key"
-"""Of those whom PostgreSQL's clients reach: compute nodes and endpoints."""
+"""The certificate for database clients; only compute nodes and endpoints have it."""
 
 _REMEDY = "`boreal certificates` makes what is needed"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Identity:
-    """What a process shows and whom it trusts, as read from its directory once."""
+    """The certificates and keys of one process, read once from its directory."""
 
     directory: Path
     _authority: bytes = field(repr=False)
@@ -75,11 +74,11 @@ class Identity:
 
     @property
     def cluster(self) -> str:
-        """What tells this authority's processes from another one's. No secret."""
+        """A public identifier of the certificate authority."""
         return sha256(self._authority).hexdigest()[:32]
 
     def ends_at(self) -> float:
-        """When the first of its certificates ends, in Unix time. (The authority outlasts them.)"""
+        """The earliest expiry of its certificates, in Unix time. The authority outlasts them."""
         return _first_end(self._certificate + self._public_certificate)
 
     def server_credentials(self) -> grpc.ServerCredentials:
@@ -99,8 +98,10 @@ class Identity:
         return self._server
 
     def hosting_context(self, protocol: str) -> ssl.SSLContext:
-        """The same, but callers without any certificate get through the handshake, and may name
-        `protocol`. The server must tell them from the others. BadUsage as for `load`."""
+        """As `server_context`, but peers without a certificate complete the handshake and may
+        negotiate `protocol` (ALPN). The server must check which kind it has. BadUsage as for
+        `load`.
+        """
         with _readable(self.directory):
             context = _mutual(self.directory, ssl.PROTOCOL_TLS_SERVER)
         context.verify_mode = ssl.CERT_OPTIONAL
@@ -112,22 +113,22 @@ class Identity:
         return self._client
 
     def public_context(self) -> ssl.SSLContext:
-        """For a server that anybody may call: PostgreSQL's clients have no certificates.
+        """For a server that database clients call; they have no certificates.
 
-        Reads server.crt and server.key, which only some processes have; BadUsage as for `load`.
+        Reads server.crt and server.key, which only some processes have. BadUsage as for `load`.
         """
         certificate, key = (
             self.directory / name for name in (PUBLIC_CERTIFICATE_FILE, PUBLIC_KEY_FILE)
         )
         with _readable(self.directory):
             for path in (certificate, key):
-                path.open("rb").close()  # what is missing is told by its name
+                path.open("rb").close()  # so that the error names the missing file
             return _context(certificate, key, ssl.PROTOCOL_TLS_SERVER)
 
 
 @cache
 def _first_end(pem: bytes) -> float:
-    # Here, because every process would pay a tenth of a second and 10 MB for it at its start.
+    # Imported here: it would cost every process 0.1 s and 10 MB at its start.
     from cryptography import x509
 
     ends = (each.not_valid_after_utc for each in x509.load_pem_x509_certificates(pem))

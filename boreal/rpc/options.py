@@ -1,4 +1,4 @@
-"""How every process is told who it is: `--tls-dir DIR`, or in so many words `--insecure`."""
+"""The TLS options of every process: `--tls-dir DIR`, or an explicit `--insecure`."""
 
 from __future__ import annotations
 
@@ -13,10 +13,10 @@ from boreal.rpc.edge import use_identity
 from boreal.rpc.identity import Identity
 
 TLS_DIR_HELP = (
-    "Holds ca.crt, tls.crt and tls.key: who this process is, and whom it trusts; of compute nodes "
+    "Holds this process's ca.crt, tls.crt and tls.key; for compute nodes "
     "and endpoints also server.crt and server.key, for PostgreSQL's clients."
 )
-INSECURE_HELP = "Talk to the others unencrypted, and to anybody who comes."
+INSECURE_HELP = "Use no TLS and no authentication between processes."
 
 
 def identity_options(command: Callable[..., Any]) -> Callable[..., Any]:
@@ -29,17 +29,16 @@ def identity_options(command: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def identity_of(tls_dir: Path | None, *, insecure: bool) -> Identity | None:
-    """Who the options say; None: nobody. BadUsage unless they say one thing."""
+    """The identity that the options name; None for `--insecure`. BadUsage unless exactly one is
+    set.
+    """
     if (tls_dir is None) is not insecure:
-        raise BadUsage(
-            "say who this process is with --tls-dir DIR (`boreal certificates` makes one), or say "
-            "--insecure; one of the two"
-        )
+        raise BadUsage("pass either --tls-dir DIR (`boreal certificates` makes one) or --insecure")
     return None if tls_dir is None else Identity.load(tls_dir)
 
 
 def take_identity(tls_dir: Path | None, *, insecure: bool) -> Identity | None:
-    """Be from now on who the options say."""
+    """Use the identity that the options name for this process."""
     identity = identity_of(tls_dir, insecure=insecure)
     use_identity(identity)
     return identity

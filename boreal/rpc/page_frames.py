@@ -1,8 +1,8 @@
-"""Answers of the GetPages lane, written and read without copying their pages. Pure.
+"""Encodes and decodes GetPages answers on a framed stream without copying their pages. Pure.
 
-A message within another may come in pieces, which readers put together (protobuf.dev, "Encoding").
-Here the pages are the last piece. So any protobuf reader reads an answer, and ours can leave the
-pages where they are. As a field they would be copied three times at each end.
+Protobuf merges repeated occurrences of an embedded message (protobuf.dev, "Encoding"), so the pages
+are sent as its last occurrence. Any protobuf reader can decode that, and this one leaves the pages
+in place. An ordinary field would be copied three times at each end.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ _IMAGES, _PAGES = (
 
 
 def framed(answer: PageAnswer, pages: Sequence[bytearray] = ()) -> list[bytes | bytearray]:
-    """The answer with these pages as they lie, framed."""
+    """The frame of an answer, as buffers that include the pages uncopied."""
     size_bytes = sum(map(len, pages))
     head = answer.SerializeToString() + (_announcement(size_bytes) if pages else b"")
     return [LENGTH.pack(len(head) + size_bytes) + head, *pages]

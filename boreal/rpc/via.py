@@ -1,7 +1,7 @@
-"""Where this process finds the others of its cluster, if not at their own address.
+"""Redirects this process's connections through the lab's network proxy.
 
-An experiment gives each process a host of its own, `BOREAL_VIA`, at which a proxy listens on the
-ports of all the others: so it knows whose connection it is that it cuts or delays (docs/lab.md).
+An experiment gives each process its own host, `BOREAL_VIA`, where the proxy listens on the ports of
+all the others. So it knows whose connection it cuts or delays (docs/lab.md).
 """
 
 from __future__ import annotations

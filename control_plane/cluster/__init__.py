@@ -1,1 +1,1 @@
-"""What the control plane knows of the cluster, and what it decides about it."""
+"""Failover: failure detection, the choice of the writer, switchover, and volume switches."""

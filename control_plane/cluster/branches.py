@@ -1,6 +1,4 @@
-"""Volumes that begin as another one was, where the cluster lived when, and its way to the next one:
-their part of the control plane's store.
-"""
+"""The store's tables for branches, the cluster's volume history, and the current volume switch."""
 
 from __future__ import annotations
 
@@ -15,10 +13,9 @@ from boreal.types import Lsn, VolumeId
 from control_plane.cluster.view import Move, MoveStage, Point, Wanted
 
 LEFT_KEPT: Final = 3
-"""So many volumes that the cluster left are kept to go back to, besides those that the present one
-begins with."""
+"""How many former volumes are kept for backtracking, besides the present one's ancestors."""
 DEEPEST: Final = 8
-"""So many of those: the next one, the one it begins with, and so on."""
+"""How many ancestors of the present volume are kept."""
 
 SCHEMA = """
 -- Of each volume that did not begin with an initdb. Its point is settled once `lineage` is there.
@@ -50,7 +47,7 @@ CREATE TABLE move (
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Branch:
-    """A volume that begins as another one was, or is to."""
+    """A copy-on-write volume that starts from a state of its parent."""
 
     parent: VolumeId
     wanted: Wanted
@@ -58,7 +55,7 @@ class Branch:
 
 
 def insert(db: sqlite3.Connection, move: Move) -> None:
-    """Name the volume of a move, and begin the move."""
+    """Add the new volume and begin the switch to it."""
     db.execute(
         "INSERT INTO volume (id, status, instance, incarnation) VALUES (?, 'creating', '', '')",
         (move.volume,),
@@ -74,12 +71,12 @@ def insert(db: sqlite3.Connection, move: Move) -> None:
 
 
 def aim(db: sqlite3.Connection, volume: VolumeId, lsn: Lsn) -> None:
-    """The state that is wanted is the one of that LSN."""
+    """Set the branch's target LSN."""
     db.execute("UPDATE branch SET wanted_lsn = ? WHERE volume_id = ?", (lsn, volume))
 
 
 def settle(db: sqlite3.Connection, volume: VolumeId, point: Point) -> None:
-    """The volume begins here."""
+    """Record the branch point."""
     db.execute(
         "UPDATE branch SET lsn = ?, bundle_end = ?, lineage = ? WHERE volume_id = ?",
         (point.lsn, point.bundle_end, json.dumps(point.lineage.entries), volume),
@@ -91,24 +88,24 @@ def settle(db: sqlite3.Connection, volume: VolumeId, point: Point) -> None:
 
 
 def enter(db: sqlite3.Connection, volume: VolumeId, from_ms: int) -> None:
-    """From now on the cluster lives there."""
+    """Record that the cluster uses this volume from now on."""
     db.execute("INSERT INTO reign (from_ms, volume_id) VALUES (?, ?)", (from_ms, volume))
 
 
 def advance(db: sqlite3.Connection, stage: MoveStage) -> None:
-    """The move has come to that stage."""
+    """Set the stage of the volume switch."""
     db.execute("UPDATE move SET stage = ?", (stage.value,))
 
 
 def end_move(db: sqlite3.Connection) -> None:
-    """There is no move under way any more."""
+    """End the volume switch."""
     db.execute("DELETE FROM move")
 
 
 def forget_left(db: sqlite3.Connection) -> None:
-    """Give up volumes that the cluster left long ago.
+    """Abandon old volumes beyond the retention limit.
 
-    What others still need of them, the storage nodes keep, or copy.
+    The storage nodes keep or copy what other branches still need of them.
     """
     ready = [
         volume
@@ -125,7 +122,7 @@ def forget_left(db: sqlite3.Connection) -> None:
 
 
 def _beneath(volume: VolumeId, branches: Mapping[VolumeId, Branch]) -> set[VolumeId]:
-    """What the volume begins with, and what that does, as deep as is kept."""
+    """The volume's ancestors, up to the retained depth."""
     found: set[VolumeId] = set()
     while volume in branches and len(found) < DEEPEST:
         volume = branches[volume].parent
@@ -134,13 +131,13 @@ def _beneath(volume: VolumeId, branches: Mapping[VolumeId, Branch]) -> set[Volum
 
 
 def read_reigns(db: sqlite3.Connection) -> tuple[tuple[VolumeId, int], ...]:
-    """Where the cluster lived, from when (Unix ms) on; oldest first."""
+    """The cluster's volumes, each with the time (Unix ms) it switched to it; oldest first."""
     rows = db.execute("SELECT volume_id, from_ms FROM reign ORDER BY rowid")
     return tuple((VolumeId(volume), from_ms) for volume, from_ms in rows)
 
 
 def read_all(db: sqlite3.Connection) -> dict[VolumeId, Branch]:
-    """Every branch that was not given up."""
+    """Every branch that was not abandoned."""
     rows = db.execute(
         "SELECT volume_id, parent_id, wanted_lsn, wanted_us, lsn, bundle_end, lineage, "
         "system_identifier FROM branch JOIN volume ON id = volume_id WHERE status <> 'abandoned'"
@@ -163,7 +160,7 @@ def read_all(db: sqlite3.Connection) -> dict[VolumeId, Branch]:
 
 
 def read_move(db: sqlite3.Connection, branches: dict[VolumeId, Branch]) -> Move | None:
-    """The move that is under way."""
+    """The volume switch in progress."""
     row = db.execute("SELECT volume_id, stage, started_ms FROM move").fetchone()
     if row is None:
         return None

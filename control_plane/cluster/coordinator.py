@@ -1,4 +1,4 @@
-"""The shell around `decide`: who was heard when; decisions made durable before orders go out."""
+"""The stateful shell around `decide`: takes heartbeats, commits decisions, publishes orders."""
 
 from __future__ import annotations
 
@@ -56,11 +56,12 @@ from control_plane.cluster.writer_health import Lookout
 MAX_INSTANCES = 16
 """A writer and fifteen readers, as Aurora."""
 YIELD_S = 5.0
-"""How long a writer may take to make way, if it is not late with everything. Its agent bounds each
-step of that more tightly."""
+"""How long a writer may take to step down, times its slowdown. Its agent bounds each step more
+tightly.
+"""
 
 _MAX_DECISIONS = 8
-"""More in a row than any situation calls for."""
+"""More consecutive decisions than any situation needs."""
 _UNREGISTERED = Order(kind=OrderKind.WAIT, reason="this instance is not registered yet")
 
 _log = logs.Log()
@@ -68,37 +69,37 @@ _log = logs.Log()
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Outlook:
-    """What follows for others from all that is known; somebody waits for its changes.
+    """What the coordinator publishes to instances, endpoints and storage nodes.
 
-    Orders and routes rest on committed state alone.
+    Orders and routes depend only on committed state.
     """
 
     orders: Mapping[InstanceName, Order]
     routes: tuple[Route, ...]
     informed: bool
-    """Every instance was heard, or had the time to be: so `routes` is the whole truth."""
+    """Every instance has reported or timed out, so `routes` is complete."""
     lost: frozenset[InstanceName]
     making: tuple[Move, bool] | None
-    """What the storage nodes are asked for."""
+    """The branch that the storage nodes must resolve or create."""
     last_event: int
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Elsewhere:
-    """What other clusters have on the same storage nodes."""
+    """The volumes of other clusters on the same storage nodes."""
 
     known_volumes: frozenset[VolumeId] = frozenset()
     present_volumes: frozenset[VolumeId] = frozenset()
-    """Where they live."""
+    """The volumes that they use now."""
 
 
 class Coordinator:
-    """Owner of everything the control plane knows, durable or not.
+    """Owns all state of one cluster, durable or not.
 
-    `on_change` is called whenever `outlook` became another. Time alone changes it too: somebody has
-    to call `tick` several times a second. `unheard_ms` is how long instances have to report first.
+    `on_change` is called whenever `output` changes. Timeouts change it too, so call `tick` several
+    times a second. `unheard_ms` is the timeout for an instance's first heartbeat.
 
-    Invariant: an order that names a volume or an epoch rests on committed state alone.
+    Invariant: an order that names a volume or an epoch depends only on committed state.
     """
 
     def __init__(
@@ -127,7 +128,7 @@ class Coordinator:
         self._lookout = Lookout(clock)
         self._told_lost = still_lost(state.events_after(0))
         self._calm_until = 0.0
-        """Time alone changes nothing before."""
+        """No timeout can expire before this."""
         self._outlook = self._look_out(self.view())
 
     @property
@@ -137,20 +138,19 @@ class Coordinator:
 
     @property
     def outlook(self) -> Outlook:
-        """What follows from all that is known, as of the last report or tick."""
+        """The published state, as of the last report or tick."""
         return self._outlook
 
     def order(self, name: InstanceName) -> Order:
         """The instance's standing order."""
         return self._outlook.orders.get(name, _UNREGISTERED)
 
-    # --- what members tell -----------------------------------------------------------------------
+    # --- heartbeats ------------------------------------------------------------------------------
 
     def storage_reported(
         self, member: StorageMember, *, returned: bool, points: Answers = MappingProxyType({})
     ) -> None:
-        """A storage node told `nodes` that it lives; here, where it is, and where branches begin
-        that it was asked about. `returned`: it was lost before."""
+        """Take a storage node's addresses and branch points. `returned`: it was lost before."""
         known = self._state.current.storage
         if member.name not in known and len(known) >= SIX_WAY.copies:
             raise BadUsage(
@@ -166,9 +166,9 @@ class Coordinator:
             self.tick()
 
     def instance_reported(self, member: InstanceMember, report: InstanceReport) -> int:
-        """A compute node told of itself; return a number for this call of it.
+        """Take an instance's heartbeat; return a number for this call.
 
-        Refused if a later incarnation of it reported already: this one is gone, or should be.
+        Refused if a later incarnation of it has already reported.
         """
         self._roll.check(member.name, report)
         self._register(member)
@@ -180,26 +180,23 @@ class Coordinator:
         return call
 
     def instance_cut(self, name: InstanceName, call: int) -> None:
-        """The instance's call broke off before it was answered: if it doesn't call again it died.
-
-        Of a call that was followed by another it means nothing.
-        """
+        """Record that a heartbeat call broke off. Unless another call follows, the agent died."""
         self._roll.presence.cut(name, call)
         self._calm_until = 0.0
 
     def volume_created(self, volume: VolumeId, system_identifier: int, maker: InstanceName) -> None:
-        """The instance that was ordered to has made the volume. Idempotent."""
+        """Record that an instance has created the volume. Idempotent."""
         event = self._chronicle.volume_created(volume, maker)
         self._state.finish_creation(volume, system_identifier, event)
         _log.info("volume ready", volume=volume)
         self.tick()
 
-    # --- what people ask -------------------------------------------------------------------------
+    # --- requests --------------------------------------------------------------------------------
 
     def begin_failover(self, target: InstanceName | None) -> Event:
-        """Begin a planned failover, to the best reader if no target is named; return its event.
+        """Begin a switchover, to the best reader if no target is named; return its event.
 
-        It ends with the next event that says completed or failed. BadUsage, NotNow.
+        It ends with the next failover event that says completed or failed. BadUsage, NotNow.
         """
         writer, planned = switchover.plan(self.view(), target, self._chronicle.now_ms())
         self._state.begin_switchover(planned, self._chronicle.switchover_begins(writer, planned))
@@ -209,15 +206,15 @@ class Coordinator:
         return event
 
     def begin_move(self, wanted: Wanted) -> Move:
-        """Begin to bring the cluster to another state. BadUsage, NotNow.
+        """Begin a backtrack. BadUsage, NotNow.
 
-        It has ended once the state has no such move any more; `volume` tells how.
+        It has ended once the state has no such volume switch; `volume` then shows the result.
         """
         check_free(self.view())
         return self.begin_as(self._state.current, wanted)
 
     def begin_as(self, source: DurableState, wanted: Wanted) -> Move:
-        """Begin to bring the cluster to a state of `source`. BadUsage."""
+        """Begin a volume switch to a state of `source`. BadUsage."""
         now_ms = self._chronicle.now_ms()
         parent = parent_of(source, wanted, now_ms)
         move = Move(volume=self._name_volume(), parent=parent, wanted=wanted, started_ms=now_ms)
@@ -247,16 +244,16 @@ class Coordinator:
         return self._roll.stopping(name)
 
     def node_silence(self, name: NodeName) -> Silence:
-        """How long ago the storage node was heard."""
+        """The time since the storage node's last heartbeat."""
         return self._nodes.silence(name)
 
     def instance_silence(self, name: InstanceName) -> Silence:
-        """How long ago the instance was heard."""
+        """The time since the instance's last heartbeat."""
         return self._roll.presence.silence(name)
 
     @property
     def making(self) -> MoveView | None:
-        """The move whose volume the storage nodes are to find or to make."""
+        """The volume switch whose branch the storage nodes must resolve or create."""
         if self._state.current.move is None:
             return None
         move = self.view().move
@@ -264,8 +261,9 @@ class Coordinator:
 
     @property
     def rests(self) -> bool:
-        """Whether no instance is heard and nothing is under way: the next beat of `on_change` comes
-        before there is anything to decide."""
+        """Whether no instance is alive and nothing is in progress, so that no tick is needed until
+        `on_change` is called.
+        """
         return (
             self._outlook.informed
             and self._state.current.move is None
@@ -273,7 +271,7 @@ class Coordinator:
         )
 
     def view(self) -> ClusterView:
-        """All that decisions rest on, as of now."""
+        """All inputs of a decision, as of now."""
         durable = self._state.current
         move, known_volumes, parent_rests = durable.move, durable.known_volumes, False
         if move is not None or durable.volume is None:
@@ -310,7 +308,7 @@ class Coordinator:
         )
         return replace(view, stuck=self._lookout.stuck(view))
 
-    # --- inside ----------------------------------------------------------------------------------
+    # --- internals -------------------------------------------------------------------------------
 
     def _register(self, member: InstanceMember) -> None:
         members = self._state.current.instances
@@ -324,7 +322,7 @@ class Coordinator:
         _log.info("instance registered", instance=member.name, address=member.address)
 
     def _overdue(self, current: Switchover | None) -> bool:
-        """Whether the writer was told to yield long ago; as of when this process first told it."""
+        """Whether the step-down timeout has expired. It restarts with this process."""
         if current is None:
             self._yielding = None
             return False
@@ -335,7 +333,7 @@ class Coordinator:
         return self._clock() - self._yielding[1] > YIELD_S * lateness
 
     def tick(self) -> None:
-        """Decide and make durable until nothing is left to decide; then tell what follows."""
+        """Decide and commit until nothing is left to decide; then publish the result."""
         self._note_losses()
         for _ in range(_MAX_DECISIONS):
             view = self.view()
@@ -358,7 +356,7 @@ class Coordinator:
 
     @property
     def calm(self) -> bool:
-        """Whether all is well, and nobody can have been lost since the last tick."""
+        """Whether the cluster is healthy and no timeout can have expired since the last tick."""
         return self._clock() < self._calm_until
 
     def _calm_s(self, view: ClusterView) -> float:
@@ -384,7 +382,7 @@ class Coordinator:
         )
 
     def _note_losses(self) -> None:
-        """Tell of instances that are lost; not of those that were stopped on purpose."""
+        """Record an event for each newly lost instance that was not stopped on purpose."""
         if not self._roll.presence.anybody:
             return
         for name in sorted(self._state.current.instances.keys() - self._told_lost):

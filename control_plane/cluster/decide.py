@@ -1,35 +1,29 @@
-"""What the control plane decides, as pure functions of what it knows.
+"""The failover rules, as pure functions of a `ClusterView`.
 
-`decide` looks at a `ClusterView` and says what must change durably next: begin a creation, appoint
-a writer, note that it serves, give up a planned failover, go on with a move to another volume
-(moves.py). `order_for` derives each instance's
-standing order from what *is* durable. The shell between them (coordinator.py) makes decisions
-durable before any order that rests on them is given. So a control plane that dies between any two
-steps finds, when it is back, the same view, and goes on with the same next step.
-
-The rules:
-
-- A volume is created once, by one instance, when all its storage nodes are alive. A creation whose
-  instance is gone is given up, and the next one makes another volume.
-- **One writer for an epoch**: an epoch is given to one incarnation of one instance, and an
-  incarnation is given at most one epoch. An incarnation is one life of a PostgreSQL: what a dead or
-  superseded one left in its files must never be written on.
-- Epochs only grow: beyond every one ever allocated, and beyond every one a storage node promised
-  (which would be more only if this control plane's state had been put back to an older copy).
-- A writer is *gone* once its instance reports another incarnation, for an agent reports only after
-  it ended whatever it left behind. It is *lost* while nothing is heard of it: then it may still run
-  and only a reader that hears storage, and so can take over at once, is preferred to it. A writer
-  that is merely silent keeps its volume as long as nobody else could take it.
-- A writer that lives may be *stuck* (writer_health.py): cut off from the storage nodes, or it does
-  not come to serve. Only a reader is preferred to it that has caught up and hears storage: of whom
-  all that can be known says that he would do better.
-- Who takes over: readers that have caught up, then readers, then the writer's own next life, then
-  anyone, and last of all who is cut off from storage; among equals who was least often appointed in
-  vain since a writer last served, then the lowest tier, then the furthest in replay, then by name.
-- A planned failover tells the writer to yield and appoints the target once that writer is gone, or
-  lost, or takes too long about it: nothing acknowledged is lost even then, for the target fences
-  it. If the target stops being fit before that, the failover is given up, and whoever is best
-  follows if the writer had made way already. So it always ends.
+`decide` returns the next durable change: begin to create a volume, assign a writer, record that it
+serves, abort a switchover, or advance a volume switch. `order_for` derives each instance's standing
+order from what *is* durable. The coordinator commits a decision before it sends any order that
+depends on it, so a control plane that crashes between two steps restarts with the same view and
+takes the same next step.
+- One instance creates the volume, when all storage nodes are alive. If that instance is gone, the
+  creation is abandoned and the next one makes a new volume.
+- **One writer per epoch**: an epoch goes to one incarnation, and an incarnation gets at most one
+  epoch. An incarnation is one run of PostgreSQL: the files of a dead or superseded one must never
+  be written again.
+- A new epoch exceeds every epoch allocated, and every epoch that a storage node promised (which is
+  higher only if the control plane's state was restored from an older copy).
+- A writer is *gone* once its instance reports another incarnation, because an agent reports only
+  after it has killed the previous one's processes. It is *lost* while its heartbeats are missing. A
+  lost writer may still run, so it is replaced only by a reader that reaches storage.
+- A live writer may be *stuck* (writer_health.py). It is replaced only by a reader that has caught
+  up and reaches storage.
+- Candidates, best first: readers that have caught up, other readers, the writer's next incarnation,
+  any other instance, instances cut off from storage. Ties go to the fewest failed assignments since
+  a writer last served, then the lowest tier, the highest replay LSN, and the name.
+- A switchover (planned failover) orders the writer to step down, and assigns the target once the
+  writer is gone, lost or overdue. No acknowledged commit is lost even then, because the target
+  fences it. If the target becomes unfit first, the switchover is aborted, and the best candidate
+  takes over if the writer has already stepped down. So a switchover always ends.
 """
 
 from __future__ import annotations
@@ -58,7 +52,7 @@ from control_plane.cluster.view import (
 
 
 def decide(view: ClusterView) -> Decision | None:
-    """The next durable change, or None if everything stands as it should."""
+    """The next durable change; None if there is nothing to do."""
     if view.volume is None:
         return pursue_move(view) or _begin_creation(view)
     return (
@@ -79,13 +73,13 @@ def order_for(view: ClusterView, name: InstanceName) -> Order:
     writer = view.writer
     if writer and is_holder(instance, writer):
         return _order_to_writer(view, view.volume, writer)
-    # Whoever is at work already is not sent back to waiting.
+    # An instance that is already working is not sent back to waiting.
     if instance.state is InstanceState.WAITING and fate_of(view, writer) is not Fate.LIVES:
         reason = no_writer_reason(view) or ("" if writer else "a writer is being chosen")
         if reason:
             return Order(kind=OrderKind.WAIT, reason=reason)
-    # A writer that was superseded reads too, in its next life: also one that never came to write,
-    # for it could not be appointed any more.
+    # A superseded writer becomes a reader in a new incarnation, even if it never served: its
+    # present incarnation cannot get a second epoch.
     epoch = writer.epoch if writer else view.creation_epoch
     superseded = instance.appointed is not None
     return Order(kind=OrderKind.READ, volume=view.volume, epoch=epoch, start_over=superseded)
@@ -176,12 +170,12 @@ def _pursue_switchover(view: ClusterView, volume: VolumeId) -> Decision | None:
 
 
 def _replace(view: ClusterView, volume: VolumeId) -> AppointWriter | None:
-    """Appoint a writer if there is none, or the one there is should be replaced."""
+    """Assign a writer if there is none, or if the present one must be replaced."""
     fate = fate_of(view, view.writer)
     if view.switchover or (fate is Fate.LIVES and not view.stuck) or no_writer_reason(view):
         return None
     if view.writer is None and view.maker and fate_of(view, view.maker) is Fate.LIVES:
-        return None  # its next life comes in a moment
+        return None  # its next incarnation is about to report
     chosen = best(
         (
             each
@@ -195,13 +189,13 @@ def _replace(view: ClusterView, volume: VolumeId) -> AppointWriter | None:
         view.formers,
     )
     if chosen and not _ready(chosen) and any(each.expected for each in view.instances):
-        return None  # after a crash of both, the writer's next life may be heard before a reader
+        return None  # after both crashed, the writer may report before a reader does
     why = view.stuck if fate is Fate.LIVES else _why(view.writer, fate)
     return _appointment(view, volume, chosen, why)
 
 
 def _may_follow(instance: InstanceView, fate: Fate) -> bool:
-    """Whether it may be preferred to a writer of such a fate."""
+    """Whether the instance may replace a writer with this status."""
     match fate:
         case Fate.GONE:
             return True
@@ -246,9 +240,9 @@ def _why(writer: Appointment | None, fate: Fate) -> str:
 
 
 def no_writer_reason(view: ClusterView) -> str:
-    """Why no writer could do its work now; empty if one could.
+    """Why no writer could work now; empty if one could.
 
-    A writer could not recover without a write quorum, so there is no point in an epoch for it yet.
+    Recovery needs a write quorum, so without one no epoch is allocated.
     """
     alive = sum(node.alive and not node.lost for node in view.storage)
     if alive < view.rule.write:
@@ -273,7 +267,7 @@ def best(
     writer: Appointment | None = None,
     formers: Iterable[Appointment] = (),
 ) -> InstanceView | None:
-    """Whom the rules prefer, to follow `writer` if there was one, and `formers`; None of none."""
+    """The best candidate to follow `writer` and `formers`; None if there is no candidate."""
     in_vain = Counter(each.instance for each in formers if each.outcome is Outcome.FAILED)
 
     def rank(each: InstanceView) -> tuple[int, int, int, int, str]:
@@ -284,9 +278,9 @@ def best(
 
 
 def _readiness(instance: InstanceView, writer: Appointment | None) -> int:
-    """How soon it could serve; the role does not move for nothing."""
+    """A rank by how soon it could serve; lower is better."""
     if instance.cut_off:
-        return 4  # it would fence those few nodes it hears, and then wait for the others
+        return 4  # it would fence the few nodes it reaches, and then wait for the others
     if instance.state is InstanceState.READER:
         return 0 if _ready(instance) else 1
     return 2 if writer and writer.instance == instance.name else 3
@@ -299,9 +293,9 @@ def _ready(instance: InstanceView) -> bool:
 
 
 def unfit_reason(view: ClusterView, target: InstanceName) -> str:
-    """Why `target` cannot take over from a living writer; empty if it can, or may be able to.
+    """Why `target` cannot take over from a live writer; empty if it can.
 
-    (One not heard of since the control plane started gets time to report.)
+    An instance that has not reported since the control plane started gets time to do so.
     """
     instance = view.instance(target)
     if instance is None:

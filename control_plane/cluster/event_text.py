@@ -1,4 +1,4 @@
-"""Puts what happens into words: the events that go into the store with each change."""
+"""Builds the events that are stored with each change."""
 
 from __future__ import annotations
 
@@ -32,13 +32,13 @@ def unix_ms() -> int:
 
 
 class Chronicle:
-    """Writes events, as of now."""
+    """Creates events with their message and the current time."""
 
     def __init__(self, wall_ms: WallClock) -> None:
         self._wall_ms = wall_ms
 
     def now_ms(self) -> int:
-        """Wall time, for what will be told later."""
+        """The wall time."""
         return self._wall_ms()
 
     # --- instances -------------------------------------------------------------------------------
@@ -48,15 +48,15 @@ class Chronicle:
         return self._event(EventKind.INSTANCE_ADDED, name, f"{name} was added")
 
     def removed(self, name: InstanceName) -> Event:
-        """It was forgotten on request."""
+        """An instance was removed on request."""
         return self._event(EventKind.INSTANCE_REMOVED, name, f"{name} was removed")
 
     def lost(self, name: InstanceName, silence: Silence) -> Event:
-        """Nothing is heard of it."""
+        """An instance's heartbeats timed out."""
         return self._event(EventKind.INSTANCE_LOST, name, f"{name} is lost: {silence}")
 
     def back(self, name: InstanceName, *, started_over: bool) -> Event:
-        """A lost one reports again."""
+        """A lost instance reports again."""
         how = "it started over" if started_over else "it was only out of sight"
         return self._event(EventKind.INSTANCE_RESTARTED, name, f"{name} is back: {how}")
 
@@ -64,20 +64,20 @@ class Chronicle:
         """The volume is ready."""
         return self._event(EventKind.VOLUME_CREATED, maker, f"{maker} has made volume {volume}")
 
-    # --- moves -----------------------------------------------------------------------------------
+    # --- volume switches -------------------------------------------------------------------------
 
     def move_begins(self, move: Move) -> Event:
-        """The cluster is to go to another state."""
+        """A backtrack begins."""
         return self._event(EventKind.BACKTRACK_STARTED, _NOBODY, f"to {_state(move.wanted)}")
 
     def entered(self, move: Move, last: Appointment | None) -> Iterable[Event]:
-        """The cluster lives on the volume of the move; `last` was to write in the one it left."""
+        """The cluster uses the new volume; `last` is the old volume's last writer."""
         yield from self._cut_short(last, "the cluster went to another state")
         what = f"volume {move.volume} begins as {move.parent} was"
         yield self._event(EventKind.VOLUME_CREATED, _NOBODY, what)
 
     def move_given_up(self, move: Move, why: str) -> Event:
-        """It stays where it is."""
+        """A backtrack was aborted."""
         return self._event(
             EventKind.BACKTRACK_FAILED, _NOBODY, f"given up: {why}", started_ms=move.started_ms
         )
@@ -95,12 +95,12 @@ class Chronicle:
     # --- writers ---------------------------------------------------------------------------------
 
     def switchover_begins(self, writer: InstanceName, planned: Switchover) -> Event:
-        """A planned failover begins."""
+        """A switchover begins."""
         message = f"planned: {writer} yields to {planned.target}"
         return self._event(EventKind.FAILOVER_STARTED, planned.target, message)
 
     def switchover_given_up(self, planned: Switchover, why: str) -> Event:
-        """It will not come about."""
+        """A switchover was aborted."""
         return self._event(
             EventKind.FAILOVER_FAILED,
             planned.target,
@@ -111,7 +111,7 @@ class Chronicle:
     def appointed(
         self, decision: AppointWriter, last: Appointment | None, planned: Switchover | None
     ) -> Iterable[Event]:
-        """A writer is appointed after `last`: which may end a failover, and may begin one."""
+        """A writer is assigned after `last`, which may end one failover and begin another."""
         yield from self._cut_short(last, decision.why)
         if decision.cause is Cause.FAILOVER and planned is None:
             yield self._event(
@@ -122,7 +122,7 @@ class Chronicle:
             )
 
     def _cut_short(self, last: Appointment | None, why: str) -> Iterable[Event]:
-        """A failover that is under way ends, for somebody else will write."""
+        """The failover in progress, if any, has failed."""
         if last and last.outcome is Outcome.PENDING and last.cause is Cause.FAILOVER:
             yield self._event(
                 EventKind.FAILOVER_FAILED,
@@ -133,7 +133,7 @@ class Chronicle:
             )
 
     def serves(self, writer: Appointment) -> Iterable[Event]:
-        """The appointed writer serves. Nothing is told of a volume's first one."""
+        """The assigned writer serves. A volume's first writer causes no event."""
         kind = {
             Cause.FAILOVER: EventKind.FAILOVER_COMPLETED,
             Cause.RESTART: EventKind.INSTANCE_RESTARTED,
@@ -176,7 +176,7 @@ def _state(wanted: Wanted) -> str:
 
 
 def still_lost(told: Iterable[Event]) -> set[InstanceName]:
-    """The instances of which the last thing told is that they are lost."""
+    """The instances whose latest event says that they are lost."""
     lost: set[InstanceName] = set()
     for event in told:
         if event.kind is EventKind.INSTANCE_LOST:

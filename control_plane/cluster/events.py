@@ -1,4 +1,4 @@
-"""What happened, for people: kept in the control plane's store, the last thousand."""
+"""The event log of a cluster: the last thousand events, in the control plane's store."""
 
 from __future__ import annotations
 
@@ -42,17 +42,17 @@ class EventKind(Enum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Event:
-    """Something that happened."""
+    """One entry of the event log."""
 
     id: int = 0
-    """Its place in the log of events; 0 while it is not in there."""
+    """0 until it is stored."""
     unix_ms: int
     kind: EventKind
     instance: InstanceName
-    """Whom it is about: the new writer, for failovers."""
+    """The instance concerned; for a failover, the new writer."""
     message: str
     took_ms: int = 0
-    """Of what ended with this event."""
+    """The duration of the operation that this event ends."""
     epoch: Epoch | None = None
 
 

@@ -1,4 +1,4 @@
-"""What is known of whoever was given a task. Pure."""
+"""The status of the incarnation that was assigned a task: creating or writing the volume. Pure."""
 
 from __future__ import annotations
 
@@ -8,25 +8,25 @@ from control_plane.cluster.view import Appointment, ClusterView, Creation, Insta
 
 
 class Fate(Enum):
-    """What is known of an incarnation that was given a task."""
+    """Whether the incarnation that holds a task still runs."""
 
     LIVES = "lives"
-    """It reports; or it was not heard since the control plane started, and gets time to."""
+    """It sends heartbeats, or still has time to send its first since the control plane started."""
     LOST = "lost"
-    """Nothing is heard of it. It may run."""
+    """Its heartbeats stopped. It may still run."""
     GONE = "gone"
-    """Nothing of it runs any more."""
+    """None of its processes run any more."""
 
 
 def is_holder(instance: InstanceView, holder: Creation | Appointment) -> bool:
-    """Whether this very incarnation was given the task."""
+    """Whether this incarnation holds the task."""
     return (instance.name, instance.incarnation) == (holder.instance, holder.incarnation)
 
 
 def fate_of(view: ClusterView, holder: Creation | Appointment | None) -> Fate:
-    """What is known of whoever was given the task; GONE if nobody was.
+    """The status of the task's holder; GONE if there is none.
 
-    An instance that was removed while lost stays lost: nobody saw its end.
+    An instance that was removed while lost stays lost, because its end was never observed.
     """
     if holder is None:
         return Fate.GONE

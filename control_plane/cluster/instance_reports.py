@@ -1,4 +1,4 @@
-"""The instances as they last reported. Volatile: a control plane that starts knows nothing yet."""
+"""The instances' latest heartbeats. In memory only."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ from control_plane.cluster.view import MAX_TIER, InstanceState, InstanceView
 
 _KEPT_INCARNATIONS = 16
 _EXPECTED_MS = 500
-"""After a start, whoever lives reports within so long of the first one."""
+"""After a start, live instances report within this time of the first one."""
 
 _log = logs.Log()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class InstanceReport:
-    """What a compute node last said of itself."""
+    """The content of an instance's last heartbeat."""
 
     incarnation: str
     state: InstanceState
@@ -35,13 +35,13 @@ class InstanceReport:
     pid: int = 0
     """Of the agent."""
     volume: str = ""
-    """That it serves, or restores; empty: none."""
+    """The volume that it serves or restores; empty: none."""
 
 
 class Roll:
-    """Each instance's last report and when it came.
+    """Each instance's last report and its time.
 
-    Invariant: the incarnations of an instance follow one another; none comes back.
+    Invariant: an instance's incarnations follow one another, and none comes back.
     """
 
     def __init__(self, clock: Clock, witness: Witness, unheard_ms: int = UNHEARD_MS) -> None:
@@ -50,7 +50,7 @@ class Roll:
         self._former: dict[InstanceName, deque[str]] = {}
 
     def check(self, name: InstanceName, report: InstanceReport) -> None:
-        """Refused if a later incarnation reported already: this one is gone, or should be."""
+        """Refused if a later incarnation of the instance has already reported."""
         if not 0 <= report.tier <= MAX_TIER:
             raise MalformedRequest(f"tier {report.tier} does not exist; tiers are 0 to {MAX_TIER}")
         if report.incarnation in self._former.get(name, ()):
@@ -60,9 +60,9 @@ class Roll:
             )
 
     def note(self, name: InstanceName, report: InstanceReport) -> tuple[int, bool]:
-        """Take a checked report; return this call's number and whether the instance started over.
+        """Store a checked report; return the call's number and whether the instance restarted.
 
-        It has not if this is the first that is heard of it.
+        An instance's first report does not count as a restart.
         """
         before = self._reports.get(name)
         self._reports[name] = report
@@ -79,13 +79,13 @@ class Roll:
         return self.presence.heard(name, report.pid), started_over
 
     def forget(self, name: InstanceName) -> None:
-        """It is no member any more."""
+        """Remove an instance."""
         self.presence.forget(name)
         self._reports.pop(name, None)
         self._former.pop(name, None)
 
     def stopping(self, name: InstanceName) -> bool:
-        """Whether it said that it was stopping: its silence is no surprise."""
+        """Whether it reported that it was stopping, so that its silence is expected."""
         report = self._reports.get(name)
         return report is not None and report.state is InstanceState.STOPPING
 
@@ -95,7 +95,7 @@ class Roll:
         appointments: Mapping[tuple[InstanceName, str], Epoch],
         volume: VolumeId | None,
     ) -> InstanceView:
-        """The instance at this moment. The cluster lives on `volume`."""
+        """The instance at this moment. `volume` is the cluster's volume."""
         report = self._reports.get(name)
         silence = self.presence.silence(name)
         if report is None:
@@ -125,7 +125,7 @@ class Roll:
         )
 
     def places(self, members: Iterable[InstanceMember]) -> dict[InstanceName, Place]:
-        """Where those that were heard take connections."""
+        """The addresses of the instances that have reported."""
         return {
             member.name: Place(
                 host=member.address.rpartition(":")[0],

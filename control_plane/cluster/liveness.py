@@ -1,15 +1,13 @@
-"""Who was heard when. Volatile: a control plane that starts has heard nobody yet.
+"""Failure detection from heartbeats. In memory only: a restarted control plane has heard no member.
 
-Late is not dead. On a busy machine everybody takes longer, those who report and those who listen,
-and to replace somebody who is only late gives the same machine more to do. So a member counts as
-lost after a silence that is long *for it*:
+On a busy machine all heartbeats are late, and a needless failover only adds load. So timeouts
+adapt:
+- a member whose heartbeats have been slow gets a proportionally longer timeout (`slowdown`);
+- a member whose process is seen to run (`ProcessProbe`) gets the longest;
+- time during which this process itself did not run is not counted (`StallFreeClock`).
 
-- who reports more slowly than it should is given as many times longer (its `lateness`);
-- whose process is seen to run, by whoever can see it (`Witness`), is given longest;
-- what this process itself slept through counts for nobody (`AttentiveClock`).
-
-None of that slows down what matters on a quiet machine: a process that ended, or was frozen, has no
-witness, and was not late before.
+None of this delays detection on a quiet machine: a process that died or was frozen is not seen to
+run, and was not slow before.
 """
 
 from __future__ import annotations
@@ -21,33 +19,34 @@ Clock = Callable[[], float]
 """Monotonic seconds."""
 
 SILENT_MS = 2_000
-"""A member not heard for longer is not alive. Reports come at least once a second."""
+"""The heartbeat timeout. Members report at least once a second."""
 CUT_MS = 400
-"""So long an instance whose call broke off may take to call again: agents do so at once."""
+"""The timeout after an instance's call broke off. A live agent calls again at once."""
 UNHEARD_MS = 3_000
-"""So long members may take to report after this control plane heard the first of their kind."""
+"""The timeout for a first heartbeat, counted from the first of any member of that kind."""
 FOLLOWING_UNHEARD_MS = 1_200
-"""... if it follows one that led a moment ago: they look for it already."""
+"""The same after a leader election: members are already trying to connect."""
 MOST_LATENESS = 15.0
-"""Nobody is given longer than so many times as much: half a minute of silence."""
+"""The largest timeout factor: 30 s of silence."""
 INSTANCE_IN_TIME_S = 0.7
 NODE_IN_TIME_S = 1.1
-"""Between two reports of a member in time."""
+"""The normal interval between two heartbeats."""
 _PATIENCE_S = 0.5
-"""Whoever reports by so much later than in time is given as long again."""
+"""Each such delay beyond the normal interval adds one more timeout."""
 _SMOOTHING = 1 / 8
-"""Weight of the last pause in what is usual: one long one (somebody froze it, say) is soon over."""
+"""The weight of the latest interval in the moving average, so one long gap is soon forgotten."""
 
 Witness = Callable[[str], int | None]
-"""The pid of the member's process, if it is seen to run: neither ended nor frozen. None also where
-it cannot be seen. Asked only in doubt."""
+"""The pid of a member's process if it is seen to run, neither dead nor frozen; otherwise None.
+Called only after a timeout.
+"""
 
 
 class AttentiveClock:
-    """Monotonic seconds, of which a stretch in which nobody looked counts only a little.
+    """Monotonic seconds in which a gap between two readings counts for at most `longest_s`.
 
-    What was not heard while this process was stopped, or starved, is no sign of anybody's death.
-    It is looked at with every report and every tick, so in normal times it just runs.
+    Heartbeats missed while this process was stopped or starved say nothing about their senders.
+    Every report and tick reads the clock, so normally it just runs.
     """
 
     def __init__(self, clock: Clock, longest_s: float = 0.2) -> None:
@@ -57,7 +56,7 @@ class AttentiveClock:
         self._attended_s = 0.0
 
     def __call__(self) -> float:
-        """Seconds since it was made, as attended."""
+        """Seconds since its creation, without stalls."""
         now = self._clock()
         self._attended_s += min(now - self._last, self._longest_s)
         self._last = now
@@ -66,34 +65,35 @@ class AttentiveClock:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Silence:
-    """How long nothing was heard of a member."""
+    """The time since a member's last heartbeat."""
 
     ms: int
     heard: bool
-    """False: never since this control plane started, and `ms` counts from the first of its kind
-    that was."""
+    """False: it has not reported since this control plane started, and `ms` counts from the first
+    heartbeat of any member of its kind.
+    """
     cut_ms: int | None = None
     """How long ago its last call broke off, if it did."""
     lateness: float = 1.0
-    """How many times longer than usual it may take."""
+    """The factor by which its timeouts are extended."""
     unheard_ms: int = UNHEARD_MS
-    """So long it may take until it is heard."""
+    """The timeout for its first heartbeat."""
 
     @property
     def lost(self) -> bool:
-        """Whether others may be preferred to it."""
+        """Whether it has timed out."""
         if self.cut_ms is not None and self.cut_ms > CUT_MS * self.lateness:
             return True
         return self.ms > (SILENT_MS if self.heard else self.unheard_ms) * self.lateness
 
     @property
     def alive(self) -> bool:
-        """Whether it is known to be there."""
+        """Whether it has reported and not timed out."""
         return self.heard and not self.lost
 
     @property
     def calm_s(self) -> float:
-        """So long it stays alive, though nothing more be heard of it. 0: that is in doubt."""
+        """How long it stays alive without a further heartbeat; 0 if it is in doubt."""
         if not self.alive or self.cut_ms is not None:
             return 0.0
         return (SILENT_MS * self.lateness - self.ms) / 1000
@@ -112,7 +112,7 @@ class _Heard:
     call: int
     pid: int
     usual_s: float = 0.0
-    """Between two calls, smoothed."""
+    """The moving average of the interval between calls."""
     cut_at: float | None = None
 
     def lateness(self, in_time_s: float) -> float:
@@ -120,7 +120,7 @@ class _Heard:
 
 
 class Presence:
-    """When each member of one kind last called, and whether that call broke off."""
+    """The last heartbeat of each member of one kind, and whether that call broke off."""
 
     def __init__(
         self,
@@ -140,40 +140,40 @@ class Presence:
 
     @property
     def anybody(self) -> bool:
-        """Whether anybody was heard."""
+        """Whether any member has reported."""
         return self._calls > 0
 
     def heard(self, name: str, pid: int = 0) -> int:
-        """`name`, which is process `pid`, calls; return a number for this call."""
+        """Record a heartbeat of `name`, from process `pid`; return a number for this call."""
         now = self._clock()
         if not self.anybody:
             self._since = now
         self._calls += 1
         last = self._heard.get(name)
-        # One that was taken for lost and is back was late: next time it is given longer.
+        # A member that timed out and came back was slow: it gets a longer timeout next time.
         usual_s = last.usual_s + (now - last.at - last.usual_s) * _SMOOTHING if last else 0.0
         self._heard[name] = _Heard(at=now, call=self._calls, pid=pid, usual_s=usual_s)
         return self._calls
 
     def cut(self, name: str, call: int) -> None:
-        """The call broke off. It means something only if no other came meanwhile."""
+        """Record that a call broke off. Ignored if a later call has arrived."""
         last = self._heard.get(name)
         if last is not None and last.call == call:
             last.cut_at = self._clock()
 
     def forget(self, name: str) -> None:
-        """It is no member any more."""
+        """Remove a member."""
         self._heard.pop(name, None)
 
     def silence(self, name: str) -> Silence:
-        """How long nothing was heard of it."""
+        """The time since the member's last heartbeat."""
         silence = self._silence(name)
         if silence.lost and self._runs(name):
             return replace(silence, cut_ms=None, lateness=MOST_LATENESS)
         return silence
 
     def _runs(self, name: str) -> bool:
-        """Whether the process that called last is seen to run; its successor is another."""
+        """Whether the process that called last, and not a successor, is seen to run."""
         last, pid = self._heard.get(name), self._witness(name)
         return pid is not None and (last is None or last.pid == pid)
 

@@ -1,4 +1,4 @@
-"""What this process saw of a move (moves.py): the storage nodes' answers, and for how long."""
+"""The in-memory state of a volume switch: the storage nodes' answers, and the time in its stage."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ from control_plane.cluster.liveness import Clock
 from control_plane.cluster.view import Move, MoveStage, MoveView, PointAnswer
 
 Answers = Mapping[VolumeId, PointAnswer]
-"""Of one node, by the volume that is to begin there."""
+"""One node's answers, by the new volume."""
 
 
 class MoveWatch:
-    """Volatile: a control plane that starts gives each stage its whole time again."""
+    """Not durable: after a restart of the control plane each stage gets its full timeout again."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
@@ -22,13 +22,13 @@ class MoveWatch:
         self._since = 0.0
 
     def answered(self, node: NodeName, answers: Answers) -> None:
-        """A storage node reported; what it said before does not count any more."""
+        """Replace a storage node's answers."""
         self._answers[node] = answers
 
     def view(
         self, move: Move | None, alive: Iterable[NodeName], *, parent_rests: bool
     ) -> MoveView | None:
-        """The move at this moment."""
+        """The volume switch at this moment."""
         if move is None:
             self._stage = None
             return None

@@ -1,15 +1,12 @@
-"""How a cluster moves to another volume, one that begins as the present one, or a former one, was.
+"""Volume switch: moves a cluster to a new branch of its present or a former volume. Pure.
 
-That is all a backtrack is: the present volume stays as it is, so that one can go forward again. The
-new one is made while the cluster serves on; if it cannot be made, nothing has happened. A cluster
-that begins as another one was does the same, but has nothing to leave. Then the
-writer makes way, as in a planned failover, and once nothing of it runs the cluster lives on the new
-volume. Nobody ever writes to the old one again: no epoch of it is given any more.
+This is how backtrack works. The old volume stays unchanged, so a backtrack can be undone. The
+branch is created while the cluster keeps serving; if that fails, nothing has changed. Then the
+writer steps down, as in a switchover, and once it is gone the cluster uses the new volume. No
+further epoch of the old volume is ever assigned. A clone or a point-in-time restore starts the same
+way, without a volume to leave.
 
-A writer that is lost is replaced first, on the old volume. So whoever may still run of it is fenced
-before the cluster leaves.
-
-Pure: the functions decide, the coordinator makes it durable (control_plane.cluster.decide).
+A lost writer is first replaced on the old volume, so that it is fenced before the cluster leaves.
 """
 
 from __future__ import annotations
@@ -42,15 +39,15 @@ from control_plane.cluster.view import (
 )
 
 NOTHING_LATER_S: Final = 3.0
-"""So long the storage nodes may take to hear of what was committed last."""
+"""How long the storage nodes may take to learn of the latest commit."""
 FIND_S: Final = 60.0
 MAKE_S: Final = 120.0
 LEAVE_S: Final = 30.0
-"""A writer may have to be replaced meanwhile."""
+"""Long enough for a failover meanwhile."""
 
 
 def check_free(view: ClusterView) -> None:
-    """Raise NotNow if the cluster cannot begin to move at this moment."""
+    """Raise NotNow if a volume switch cannot begin now."""
     if view.volume is None:
         raise NotNow("there is no volume yet")
     if view.switchover is not None:
@@ -60,7 +57,7 @@ def check_free(view: ClusterView) -> None:
 
 
 def parent_of(durable: DurableState, wanted: Wanted, now_ms: int) -> VolumeId:
-    """The volume of which `wanted` is a state: where the cluster lived then. BadUsage."""
+    """The volume that the cluster used at the target. BadUsage if there is none."""
     if durable.volume is None:
         raise BadUsage("there is no volume yet")
     if wanted.unix_us > now_ms * 1000:
@@ -78,10 +75,10 @@ def parent_of(durable: DurableState, wanted: Wanted, now_ms: int) -> VolumeId:
 
 
 def is_inherited(durable: DurableState) -> bool:
-    """Whether the state that the appointed writer finds is still that of the cluster's parent.
+    """Whether the assigned writer finds a state that still belongs to the cluster's parent.
 
-    It is on a clone's first volume, and after a backtrack to before the clone was made, until a
-    writer has served there.
+    That is so on a clone's first volume, and after a backtrack to before the clone was made, until
+    a writer has served there.
     """
     if durable.volume is None or any(each.outcome is Outcome.SERVED for each in durable.formers):
         return False
@@ -99,7 +96,7 @@ def _begins_after(branch: Branch, lsn: Lsn) -> bool:
 
 
 def pursue_move(view: ClusterView) -> Decision | None:
-    """The next step of the move that is under way; None: there is none, or something is awaited."""
+    """The next step of the volume switch; None if there is none, or it has to wait."""
     moving = view.move
     if moving is None:
         return None
@@ -119,9 +116,9 @@ def pursue_move(view: ClusterView) -> Decision | None:
 
 
 def _nobody_writes(view: ClusterView) -> bool:
-    """Whether nothing runs any more that could acknowledge a commit on the present volume.
+    """Whether no process is left that could acknowledge a commit on the present volume.
 
-    A writer that served had fenced all before it. One that ended earlier may not have.
+    A writer that served had fenced all its predecessors. One that ended earlier may not have.
     """
     writer = view.writer
     if fate_of(view, writer) is not Fate.GONE:
@@ -131,12 +128,12 @@ def _nobody_writes(view: ClusterView) -> bool:
 
 
 def _find(view: ClusterView, moving: MoveView) -> Decision | None:
-    """Settle the point once a write quorum knows it: as many are to make the volume."""
+    """Fix the branch point once a write quorum knows it, since that many must create the branch."""
     wanted, answers = moving.move.wanted, tuple(moving.answers.values())
     found = [answer.point for answer in answers if answer.point is not None]
     if not (wanted.lsn or wanted.unix_us or moving.parent_rests):
-        # The present state. What was acknowledged is on some of so many nodes; that it is durable
-        # they are told in a moment.
+        # The present state: any write quorum includes a node with the last acknowledged commit, and
+        # learns in a moment that it is durable.
         ends = [point.lsn for point in found]
         return Aim(lsn=max(ends)) if len(ends) >= view.rule.write else None
     final = [
@@ -159,21 +156,21 @@ def _judge(
     answers: Sequence[PointAnswer],
     found: Sequence[Point],
 ) -> Decision | None:
-    """Every node has answered, and too few know the point for certain."""
+    """Decide when every node has answered, and too few know the point for certain."""
     if len(found) < view.rule.write:
         return GiveUpMove(why=_most_common([each for each in answers if each.point is None]))
     if moving.stage_s <= NOTHING_LATER_S:
         return None
-    if view.volume is None:  # nothing was changed since, and a new cluster may begin with that
+    if view.volume is None:  # nothing changed since the target, which is fine for a new cluster
         return SettlePoint(point=_settled(found, view.rule.write))
     return GiveUpMove(why="nothing follows that state, so there is nothing to undo")
 
 
 def _settled(points: Sequence[Point], write: int) -> Point:
-    """The point that they amount to, with the lineage of the volume that begins there.
+    """Combine the nodes' answers into one branch point, with the new volume's lineage.
 
-    Of a log that is at rest some may lack the end; whatever was acknowledged is among what so many
-    have. They get the rest from the others before they make the volume.
+    Some nodes may lack the end of a log that has no writer, but a write quorum together holds all
+    that was acknowledged. They catch up from their peers before they create the branch.
     """
     furthest = max(points, key=lambda point: (point.lineage.last.epoch, point.lsn))
     bundle_ends = sorted((point.bundle_end for point in points), reverse=True)

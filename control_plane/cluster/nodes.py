@@ -1,4 +1,4 @@
-"""What the storage nodes told last: one record for all the clusters that live on them."""
+"""The storage nodes' latest heartbeats, shared by all clusters."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from control_plane.cluster.liveness import NODE_IN_TIME_S, Clock, Presence, Sile
 
 
 class Nodes:
-    """Who was heard when, and what it holds. Volatile."""
+    """Each storage node's liveness and volumes. In memory only."""
 
     def __init__(self, clock: Clock, witness: Witness = lambda _: None) -> None:
         self._presence = Presence(clock, witness, in_time_s=NODE_IN_TIME_S)
@@ -17,8 +17,7 @@ class Nodes:
     def heard(
         self, name: NodeName, promised: tuple[tuple[VolumeId, Epoch], ...], pid: int = 0
     ) -> bool:
-        """The node tells that it lives, as process `pid`, and what it holds. Whether that is news,
-        because it was taken for lost or never heard of."""
+        """Record a heartbeat; return whether the node was lost or unknown before."""
         returned = not self.silence(name).alive
         self._presence.heard(name, pid)
         self._promised[name] = promised
@@ -26,13 +25,13 @@ class Nodes:
         return returned
 
     def forget(self, name: NodeName) -> None:
-        """It is none of ours."""
+        """Remove a node."""
         self._presence.forget(name)
         self._promised.pop(name, None)
         self._lost.pop(name, None)
 
     def silence(self, name: NodeName) -> Silence:
-        """How long ago it was heard."""
+        """The time since its last heartbeat."""
         return self._presence.silence(name)
 
     def promised(self, name: NodeName) -> tuple[tuple[VolumeId, Epoch], ...]:
@@ -40,5 +39,5 @@ class Nodes:
         return self._promised.get(name, ())
 
     def lost(self, name: NodeName, volume: VolumeId | None) -> bool:
-        """Whether it is to have a copy of the volume and makes it again."""
+        """Whether it is rebuilding its copy of the volume."""
         return volume in self._lost.get(name, ())

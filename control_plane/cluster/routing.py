@@ -1,4 +1,4 @@
-"""Who serves clients, as a pure function of the view: what the endpoints follow."""
+"""The routing that the endpoints follow, as a pure function of the cluster view."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ class Place:
     host: str
     postgres_port: int
     handover: str
-    """The unix socket, on that host, that takes accepted ones; empty: they are relayed to it."""
+    """The Unix socket on that host that takes accepted connections; empty: they are relayed."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -31,8 +31,8 @@ class Route:
 def routes(view: ClusterView, places: Mapping[InstanceName, Place]) -> tuple[Route, ...]:
     """Every instance that takes clients now, by name; at most one is the writer.
 
-    A writer that is merely silent keeps its route as long as it keeps its volume. A superseded one
-    has none: what it says of itself no longer counts. A reader nobody hears of has none either.
+    A lost writer keeps its route until it is replaced. A superseded writer and a lost reader have
+    none.
     """
     found = []
     for instance in sorted(view.instances, key=lambda each: each.name):

@@ -1,4 +1,4 @@
-"""Planned failovers: whether one can begin, and to whom."""
+"""Switchover (planned failover): whether one can begin, and its target."""
 
 from __future__ import annotations
 
@@ -11,9 +11,9 @@ from control_plane.cluster.view import ClusterView, InstanceState, Outcome, Swit
 def plan(
     view: ClusterView, target: InstanceName | None, now_ms: int
 ) -> tuple[InstanceName, Switchover]:
-    """The writer that is to yield, and the switchover to `target` or the reader that is best.
+    """The writer that must step down, and the switchover to `target` or to the best reader.
 
-    BadUsage if the target cannot take over; NotNow if the moment does not allow it.
+    BadUsage if the target cannot take over; NotNow if it is not possible at this moment.
     """
     writer = view.writer
     if view.volume is None or writer is None:
@@ -65,7 +65,7 @@ def _settle_target(view: ClusterView, target: InstanceName | None) -> InstanceNa
 
 
 def _obstacle(view: ClusterView, target: InstanceName) -> str:
-    """Why it cannot take over, even if it reads; empty if nothing is in the way."""
+    """Why the target cannot take over even once it has caught up; empty if it can."""
     if unfit := unfit_reason(view, target):
         return unfit
     instance = view.instance(target)

@@ -1,4 +1,4 @@
-"""What the control plane knows, what it can decide and what it orders: plain values."""
+"""The values that failover works with: the cluster view, decisions, and orders."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ MAX_TIER = 15
 
 
 class InstanceState(Enum):
-    """What an instance says it does: ComputeState of compute.proto."""
+    """An instance's reported state: ComputeState of compute.proto."""
 
     WAITING = "waiting"
     CREATING = "creating"
@@ -41,7 +41,7 @@ class StorageView:
     promised: tuple[tuple[VolumeId, Epoch], ...]
     """The volumes it holds, each with the highest epoch it promised."""
     lost: bool = False
-    """Its copy of the volume is: it refuses everybody until there is another."""
+    """Its copy of the volume is lost: it refuses all calls until it is rebuilt."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -50,28 +50,28 @@ class InstanceView:
 
     name: InstanceName
     incarnation: str | None
-    """None: not heard of since the control plane started."""
+    """None: it has not reported since the control plane started."""
     state: InstanceState
     lost: bool
-    """Silent or cut off for so long that others may be preferred. It may still run."""
+    """Its heartbeats have timed out. It may still run."""
     appointed: Epoch | None
-    """The epoch this incarnation was given, ever."""
+    """The epoch that this incarnation was assigned, if any."""
     tier: int
     replay: Lsn
     takes_clients: bool
-    """A reader: it has caught up."""
+    """For a reader: it has caught up."""
     cut_off: bool = False
-    """By its own account too few storage nodes answer it for a writer to do its work."""
+    """It reports that fewer than a write quorum of storage nodes answer it."""
     lateness: float = 1.0
-    """How many times longer than usual it takes (control_plane.cluster.liveness)."""
+    """The factor by which its timeouts are extended (liveness.py)."""
     elsewhere: bool = False
     """It still serves a volume that the cluster has left."""
     expected: bool = False
-    """Not heard of yet, but others were only a moment ago: it may be about to report."""
+    """It has not reported yet, but the first instance did so only a moment ago."""
 
     @property
     def available(self) -> bool:
-        """Whether it could be given something new to do."""
+        """Whether it can be assigned a task."""
         return (
             self.incarnation is not None
             and not self.lost
@@ -82,7 +82,7 @@ class InstanceView:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Creation:
-    """Who makes, or made, a volume. That incarnation does nothing else: it ends with it."""
+    """The incarnation that creates, or created, a volume. It exits afterwards."""
 
     volume: VolumeId
     instance: InstanceName
@@ -90,29 +90,29 @@ class Creation:
 
 
 class Cause(Enum):
-    """Why somebody was made the writer."""
+    """Why a writer was assigned."""
 
     FIRST = "first"
     """The volume had no writer before."""
     RESTART = "restart"
-    """The writer ended, and there was nobody but its own next incarnation."""
+    """The writer ended, and its own next incarnation took over."""
     FAILOVER = "failover"
-    """The role moved to another instance, or did not come to rest since it last moved."""
+    """The role moved to another instance, or the previous failover did not complete."""
 
 
 class Outcome(Enum):
-    """What became of an appointment."""
+    """The outcome of a writer assignment."""
 
     PENDING = "pending"
     SERVED = "served"
-    """It said that it was the writer, open for clients."""
+    """It reported that it is the writer and accepts clients."""
     FAILED = "failed"
-    """Another was appointed before it came to serve."""
+    """Another writer was assigned before it served."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Appointment:
-    """A writer. It may be gone by now."""
+    """The assignment of an epoch to one incarnation, which may be gone by now."""
 
     epoch: Epoch
     instance: InstanceName
@@ -125,10 +125,10 @@ class Appointment:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Switchover:
-    """A planned failover whose writer has not made way yet."""
+    """A planned failover whose writer has not stepped down yet."""
 
     epoch: Epoch
-    """Of the writer that is to yield."""
+    """Of the writer that must step down."""
     target: InstanceName
     started_ms: int = 0
     """Unix time; only for display."""
@@ -136,7 +136,7 @@ class Switchover:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Wanted:
-    """A state of a cluster: that of an LSN, or of a time (Unix µs); 0 both: the present one."""
+    """A point-in-time target: an LSN or a time (Unix µs). If both are 0, the present state."""
 
     lsn: Lsn
     unix_us: int
@@ -144,7 +144,7 @@ class Wanted:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Point:
-    """Where a volume begins that begins as another one was (Point of control.proto)."""
+    """Where a volume branches off its parent (Point of control.proto)."""
 
     lsn: Lsn
     bundle_end: Lsn
@@ -154,32 +154,32 @@ class Point:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PointAnswer:
-    """What a storage node says of a state that was asked for."""
+    """A storage node's resolution of a recovery target."""
 
     point: Point | None
-    """With the lineage of the volume it is a state of; None: this node knows of none."""
+    """With the parent's lineage; None if this node cannot resolve the target."""
     log_goes_on: bool = False
-    """Something follows that does not belong to that state."""
+    """The log continues after the target."""
     why: str = ""
-    """... there is no point."""
+    """Why there is no point."""
 
 
 class MoveStage(Enum):
-    """How far the cluster is on its way to another volume."""
+    """The stages of a volume switch. The values are stored."""
 
     FINDING = "finding"
-    """The storage nodes look for the point. The cluster serves on."""
+    """The storage nodes resolve the target. The cluster keeps serving."""
     MAKING = "making"
-    """They make the volume. The cluster serves on."""
+    """They create the branch. The cluster keeps serving."""
     LEAVING = "leaving"
-    """It is complete, and the writer of the old one is to make way."""
+    """The branch is complete, and the old volume's writer must step down."""
     ARRIVING = "arriving"
-    """The cluster lives on the new one, and no writer has served there yet."""
+    """The cluster uses the new volume, and no writer has served there yet."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Move:
-    """The cluster's way to a volume that begins as another one was."""
+    """A cluster's switch to a new branch: a backtrack, or the start of a clone."""
 
     volume: VolumeId
     parent: VolumeId
@@ -188,12 +188,12 @@ class Move:
     """Unix time; only for display."""
     stage: MoveStage = MoveStage.FINDING
     point: Point | None = None
-    """Once it is found."""
+    """Set once the target is resolved."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MoveView:
-    """A move at this moment."""
+    """A volume switch at this moment."""
 
     move: Move
     answers: Mapping[NodeName, PointAnswer]
@@ -201,42 +201,42 @@ class MoveView:
     stage_s: float
     """How long it has been in its stage, as far as this process knows."""
     parent_rests: bool
-    """Nobody writes to the parent any more."""
+    """The parent has no writer any more."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClusterView:
-    """Everything a decision may rest on."""
+    """All inputs of a decision."""
 
     storage: tuple[StorageView, ...]
     instances: tuple[InstanceView, ...]
     known_volumes: frozenset[VolumeId]
-    """Every volume this control plane ever named, given up ones included."""
+    """Every volume this control plane ever named, including abandoned ones."""
     creation: Creation | None
-    """The one that is under way."""
+    """The creation in progress."""
     volume: VolumeId | None
     """The cluster's volume, once it is ready."""
     writer: Appointment | None
-    """The one appointed last."""
+    """The latest assignment."""
     maker: Creation | None = None
     """The creation that made the volume."""
     formers: tuple[Appointment, ...] = ()
-    """The writers before it, from the last one that served on: whose lease may not have ended."""
+    """Earlier writers, back to the last one that served: their leases may not have expired."""
     switchover: Switchover | None = None
     switchover_overdue: bool = False
-    """The writer was told to yield long ago."""
+    """The writer has not stepped down in time."""
     begins_as_another: bool = False
-    """Its first volume is no new one: without it the cluster is of no use."""
+    """The cluster's first volume must be a branch, never a new one."""
     creation_epoch: Epoch = CREATION_EPOCH
-    """The volume's."""
+    """The epoch that created the volume."""
     move: MoveView | None = None
     stuck: str = ""
-    """Why the writer, though it lives, has been of no use for too long; empty: it has not."""
+    """Why the live writer should be replaced; empty if it is healthy."""
     rule: QuorumRule = SIX_WAY
 
     @property
     def yielding(self) -> bool:
-        """Whether the writer is to make way."""
+        """Whether the writer must step down."""
         leaving = self.move is not None and self.move.move.stage is MoveStage.LEAVING
         served = self.writer is not None and self.writer.outcome is Outcome.SERVED
         return self.switchover is not None or (leaving and served)
@@ -251,7 +251,7 @@ class ClusterView:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BeginCreation:
-    """Name a new volume, give up an unfinished one, and let this incarnation make it."""
+    """Name a new volume, abandon any unfinished one, and let this incarnation create it."""
 
     instance: InstanceName
     incarnation: str
@@ -261,8 +261,7 @@ class BeginCreation:
 class AppointWriter:
     """Allocate `epoch` to this incarnation.
 
-    In the same step an appointment that is still pending has failed, and a switchover has left the
-    stage in which its writer yields.
+    The same step marks a pending assignment as failed, and ends a switchover's step-down stage.
     """
 
     volume: VolumeId
@@ -275,45 +274,45 @@ class AppointWriter:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WriterServes:
-    """The appointed writer serves: note it."""
+    """Record that the assigned writer serves."""
 
     epoch: Epoch
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GiveUpSwitchover:
-    """The planned failover will not come about."""
+    """Abort the switchover."""
 
     why: str
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Aim:
-    """The present state is wanted, and that is the state of this LSN."""
+    """Fix a target of "the present state" to this LSN."""
 
     lsn: Lsn
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SettlePoint:
-    """This is where the volume of the move begins."""
+    """Record the branch point of the new volume."""
 
     point: Point
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LeaveVolume:
-    """The volume of the move is complete: the writer of the old one is to make way."""
+    """The new volume is complete: the old volume's writer must step down."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EnterVolume:
-    """From now on the cluster lives on the volume of the move."""
+    """The cluster uses the new volume from now on."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GiveUpMove:
-    """The cluster stays where it is."""
+    """Abort the volume switch; the cluster keeps its volume."""
 
     why: str
 
@@ -344,6 +343,6 @@ class Order:
     epoch: Epoch | None = None
     reason: str = ""
     former_gone: bool = False
-    """With WRITE: nothing of any writer runs whose lease would have to be waited for."""
+    """With WRITE: all former writers are gone, so there is no lease to wait for."""
     start_over: bool = False
-    """With READ: this incarnation had its epoch, and was superseded."""
+    """With READ: this incarnation had an epoch and was superseded, so it must restart."""

@@ -1,14 +1,13 @@
-"""Whether a writer that lives has been of no use for so long that another is to be preferred.
+"""Detects a writer that sends heartbeats but is stuck. Pure except for the clock.
 
-Pure but for the clock. Two troubles count, and only while the control plane itself hears a write
-quorum of storage nodes: when that is gone nobody can write, wherever he is.
+Two conditions count, and only while the control plane itself hears a write quorum of storage nodes,
+since without one no other writer could do better:
+- *Cut off*: the writer reports that fewer than a write quorum answered it within 1.5 s
+  (boreal.quorum.lease). It still holds the volume, so clients wait for it.
+- *Not serving*: it was assigned and reports, but does not become the writer.
 
-- *Cut off*: the writer reports that fewer than a write quorum of nodes answered it within 1.5 s
-  (boreal.quorum.lease). It still holds its volume, so clients wait for it.
-- *Not serving*: it was appointed, reports, and does not become the writer.
-
-A trouble counts from when this process first saw it, on the clock by which members are lost, and
-anew after every moment in which it was not there. Who is late with everything is given longer.
+A condition is timed from when this process first saw it without interruption. The timeout grows
+with the instance's `slowdown`.
 """
 
 from __future__ import annotations
@@ -21,15 +20,16 @@ from control_plane.cluster.liveness import Clock
 from control_plane.cluster.view import Appointment, ClusterView, InstanceState, Outcome
 
 CUT_OFF_S = 3.0
-"""So long a writer may be cut off: twice what a broken link needs to be there again (0.5 s until
-the next attempt, which may take 1 s). If all six nodes start over at once, the writer says so after
-1.5 s and the control plane misses them after 2 s. Back before that, they have until 4.5 s to be
-linked again; back later, all is counted anew from then on."""
+"""How long a writer may be cut off: twice the time to reconnect (0.5 s of backoff and a 1 s
+attempt). If all six nodes restart at once, the writer reports it after 1.5 s and the control plane
+misses them after 2 s. If they are back before that, they have until 4.5 s to reconnect; if later,
+the timer restarts.
+"""
 PATIENCE_S = 25.0
-"""So long an appointed reader may take to serve: ten times what it takes on a busy machine."""
+"""How long an assigned reader may take to serve: ten times what it takes on a busy machine."""
 _MOST_DOUBLINGS = 4
-"""Of either, one for each time in a row that it came to that. Or the role would go round and round
-where all need long, or where every writer is cut off though readers are not (by a firewall, say).
+"""Both timeouts double each time they expire in a row. Otherwise the role would rotate forever
+where all instances are slow, or where a firewall cuts off only writers.
 """
 _BEFORE_SERVICE = {
     InstanceState.WAITING,
@@ -45,18 +45,18 @@ class _Trouble(Enum):
 
 
 class Lookout:
-    """Keeps since when the present writer is in which trouble."""
+    """Tracks how long the present writer has been unhealthy."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
         self._seen: tuple[Epoch, _Trouble] | None = None
         self._since = clock()
-        """When that began; or when all was well again."""
+        """When the condition began, or when it ended."""
         self._within_s = self._cut_off_s = CUT_OFF_S
-        """What the present trouble may take, and the next of a writer that is cut off."""
+        """The present condition's timeout, and the next timeout for being cut off."""
 
     def stuck(self, view: ClusterView) -> str:
-        """Why the writer of `view` is stuck; empty if it is not. To be asked at every change."""
+        """Why the writer of `view` is stuck; empty if it is not. Call it after every change."""
         writer = view.writer
         trouble = None if writer is None else _trouble(view, writer)
         now, cut_off = self._clock(), trouble is _Trouble.CUT_OFF
@@ -78,11 +78,7 @@ class Lookout:
 
 
 def patience_s(formers: tuple[Appointment, ...]) -> float:
-    """How long an appointment may be pending.
-
-    Twice as long for each that failed since a writer last served: or two instances that both need
-    long would take turns for ever.
-    """
+    """How long an assignment may be pending: doubled per failure since a writer last served."""
     failed = sum(each.outcome is Outcome.FAILED for each in formers)
     return PATIENCE_S * float(2 ** min(failed, _MOST_DOUBLINGS))
 

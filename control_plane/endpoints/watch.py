@@ -44,7 +44,7 @@ def routing_from_wire(routing: control_pb2.Routing) -> Routing:
 
 def to_control_plane(control: str) -> aio.Channel:
     """One for all clusters: each connection asks every second whether the other side lives."""
-    return open_channel(control, patience=_PATIENCE)
+    return open_channel(control, keepalive=_PATIENCE)
 
 
 async def watch(

@@ -1,1 +1,1 @@
-"""Several control planes of one fleet: who leads, and what all must agree on, is kept by etcd."""
+"""High availability of the control plane: leader election and shared state in etcd."""

@@ -1,4 +1,4 @@
-"""The way back from a shared state: one control plane takes all of it, and is alone again."""
+"""Moves the state from etcd back to the disk of a single control plane."""
 
 from __future__ import annotations
 
@@ -17,16 +17,15 @@ from control_plane.ha.etcd_backend import STORE, SharedShelf
 from control_plane.ha.leader_election import Leadership, attempt
 
 _FETCHED: Final = "fetched"
-"""Has all of it, durably: from then on nobody else's copy is needed."""
+"""A directory with a complete, durable copy. Once it exists, etcd's copy may be deleted."""
 
 _log = logs.Log()
 
 
 def bring_back(address: EtcdAddress, identity: Identity | None, data_dir: Path) -> None:
-    """Make what is shared the state in `data_dir`, and leave nothing of it for others.
+    """Move the state from etcd into `data_dir`, and delete it in etcd.
 
-    What was interrupted can be repeated; what was done is not done again. BadUsage if a control
-    plane leads, or there is no state.
+    Safe to repeat after an interruption. BadUsage if a control plane leads, or there is no state.
     """
     if (data_dir / STORE).exists():
         return
@@ -52,9 +51,9 @@ def bring_back(address: EtcdAddress, identity: Identity | None, data_dir: Path) 
         led.resign()
         etcd.close()
     shutil.rmtree(scratch, ignore_errors=True)
-    # The store last: with it there is a state.
+    # The store goes last: its presence marks the move as complete.
     for path in sorted(fetched.iterdir(), key=lambda path: path.name == STORE):
-        if path.is_dir():  # from before it was shared
+        if path.is_dir():  # left from before the state went to etcd
             shutil.rmtree(data_dir / path.name, ignore_errors=True)
         path.rename(data_dir / path.name)
         sync_directory(data_dir)

@@ -1,6 +1,6 @@
-"""A client of etcd: transactions and leases, at whichever of its members answers.
+"""An etcd client for transactions and leases that fails over between members.
 
-Synchronous, as the control plane's store is: nothing may be told before it is durable.
+It is synchronous, like the control plane's store: nothing is published before it is durable.
 """
 
 from __future__ import annotations
@@ -24,19 +24,19 @@ STATE_HELP: Final = (
     "and one of them leads. etcds:// with this process's certificate. Else the state is a file."
 )
 _CALL_S: Final = 1.0
-_PATIENCE_S: Final = 3.0
-"""etcd itself may need a second to find another leader."""
+_RETRY_FOR_S: Final = 3.0
+"""etcd may need a second to elect its own leader."""
 _PAUSE_S: Final = 0.05
 _MAINTENANCE_S: Final = 30.0
 _RECLAIM_AGAIN_S: Final = 60.0
-"""After an attempt that freed too little: a member serves nobody while it is defragmented."""
+"""The pause after an attempt that freed too little: defragmenting blocks a member."""
 _REPLY_BYTES: Final = 32 << 20
 _NO_SPACE: Final = "database space exceeded"
 _COMPACTED: Final = "required revision has been compacted"
 _PAGE_KEYS: Final = 8
-"""Of up to 1.5 MiB each."""
+"""Keys per page of a range read; a value has up to 1.5 MiB."""
 _READ_ATTEMPTS: Final = 5
-_PASSING: Final = (
+_TRANSIENT: Final = (
     grpc.StatusCode.UNAVAILABLE,
     grpc.StatusCode.DEADLINE_EXCEEDED,
     grpc.StatusCode.CANCELLED,
@@ -50,12 +50,12 @@ _log = logs.Log()
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EtcdAddress:
-    """Where the state is."""
+    """The location of the shared state."""
 
     members: tuple[str, ...]
     """HOST:PORT of each."""
     prefix: str
-    """Of all keys."""
+    """The prefix of all keys."""
     encrypted: bool
 
     @classmethod
@@ -103,21 +103,23 @@ class _Member:
 
 
 class Etcd:
-    """Calls block for a few seconds at most, then they raise Unreachable: what was asked for may
-    have been done, or may yet be. A write that finds etcd full takes longer, as it first frees
-    space. For one thread at a time."""
+    """A client for one thread at a time.
+
+    A call blocks for a few seconds at most and then raises Unreachable; the request may still take
+    effect. A write that finds etcd full takes longer, because it first frees space.
+    """
 
     def __init__(self, address: EtcdAddress, identity: Identity | None) -> None:
         """BadUsage: TLS is asked for, and there is no certificate."""
         if address.encrypted and identity is None:
-            raise BadUsage("etcds:// wants a certificate: say --tls-dir DIR")
+            raise BadUsage("etcds:// needs a certificate: pass --tls-dir DIR")
         credentials = identity.channel_credentials() if address.encrypted and identity else None
         self._members = [_Member(each, credentials) for each in address.members]
         self._at = 0
         self._reclaim_from = 0.0
 
     def transact(self, request: etcd_pb2.TxnRequest) -> etcd_pb2.TxnResponse:
-        """Do it, maybe more than once: its comparisons must make that harmless."""
+        """Run a transaction, possibly more than once: its comparisons must make that harmless."""
         return self._write(lambda member: member.kv.Txn(request, timeout=_CALL_S))
 
     def read_range(self, first: bytes, end: bytes) -> tuple[list[etcd_pb2.KeyValue], int]:
@@ -145,7 +147,7 @@ class Etcd:
         request = etcd_pb2.CompactionRequest(revision=revision, physical=physical)
         timeout_s = _MAINTENANCE_S if physical else _CALL_S
         with suppress(_Compacted):
-            self._ask(lambda member: member.kv.Compact(request, timeout=timeout_s))
+            self._call(lambda member: member.kv.Compact(request, timeout=timeout_s))
 
     def grant(self, ttl_s: int) -> int:
         """A new lease."""
@@ -153,35 +155,35 @@ class Etcd:
         return self._write(lambda member: member.lease.LeaseGrant(request, timeout=_CALL_S)).ID
 
     def renew(self, lease: int) -> bool:
-        """Have it last as long again; False: it has ended."""
+        """Extend a lease by its TTL; False if it has expired."""
         request = etcd_pb2.LeaseKeepAliveRequest(ID=lease)
 
         def call(member: _Member) -> etcd_pb2.LeaseKeepAliveResponse:
             answers = member.lease.LeaseKeepAlive(iter([request]), timeout=_CALL_S)
             return next(iter(answers))
 
-        return self._ask(call).TTL > 0
+        return self._call(call).TTL > 0
 
     def revoke(self, lease: int) -> None:
-        """End it, and what hangs on it."""
+        """Revoke a lease, which deletes its keys."""
         request = etcd_pb2.LeaseRevokeRequest(ID=lease)
-        self._ask(lambda member: member.lease.LeaseRevoke(request, timeout=_CALL_S))
+        self._call(lambda member: member.lease.LeaseRevoke(request, timeout=_CALL_S))
 
     def members(self) -> tuple[etcd_pb2.Member, ...]:
-        """As whoever answers knows them."""
+        """The member list, as the answering member knows it."""
         request = etcd_pb2.MemberListRequest()
-        found = self._ask(lambda member: member.cluster.MemberList(request, timeout=_CALL_S))
+        found = self._call(lambda member: member.cluster.MemberList(request, timeout=_CALL_S))
         return tuple(found.members)
 
     def remove_member(self, number: int) -> None:
-        """Have one member less."""
+        """Remove a member by its id."""
         request = etcd_pb2.MemberRemoveRequest(ID=number)
-        self._ask(lambda member: member.cluster.MemberRemove(request, timeout=_CALL_S))
+        self._call(lambda member: member.cluster.MemberRemove(request, timeout=_CALL_S))
 
     def add_member(self, peer_url: str) -> None:
-        """Expect another member, which reaches the others from there."""
+        """Add a member with this peer URL."""
         request = etcd_pb2.MemberAddRequest(peerURLs=[peer_url])
-        self._ask(lambda member: member.cluster.MemberAdd(request, timeout=_CALL_S))
+        self._call(lambda member: member.cluster.MemberAdd(request, timeout=_CALL_S))
 
     def close(self) -> None:
         """Close the connections."""
@@ -189,9 +191,9 @@ class Etcd:
             member.close()
 
     def _write(self, call: Callable[[_Member], _Answer]) -> _Answer:
-        """`_ask`; if etcd is full, once more after freeing space."""
+        """`_call`; if etcd is full, once more after freeing space."""
         try:
-            return self._ask(call)
+            return self._call(call)
         except _Full:
             if time.monotonic() < self._reclaim_from:
                 raise
@@ -200,14 +202,14 @@ class Etcd:
                 self._reclaim()
             except BorealError as error:
                 _log.warning("cannot free space in etcd", why=error.message)
-        answer = self._ask(call)
+        answer = self._call(call)
         self._reclaim_from = 0.0
         return answer
 
     def _reclaim(self) -> None:
         """Compact, defragment, and disarm NOSPACE. A member that is still full raises it again."""
         _log.warning("etcd is full: compacting and defragmenting it")
-        now = self._ask(lambda member: member.kv.Txn(etcd_pb2.TxnRequest(), timeout=_CALL_S))
+        now = self._call(lambda member: member.kv.Txn(etcd_pb2.TxnRequest(), timeout=_CALL_S))
         self.compact(now.header.revision, physical=True)
         for each in self._members:
             try:
@@ -224,10 +226,10 @@ class Etcd:
                 )
 
     def _alarm(self, request: etcd_pb2.AlarmRequest) -> etcd_pb2.AlarmResponse:
-        return self._ask(lambda member: member.maintenance.Alarm(request, timeout=_CALL_S))
+        return self._call(lambda member: member.maintenance.Alarm(request, timeout=_CALL_S))
 
-    def _ask(self, call: Callable[[_Member], _Answer]) -> _Answer:
-        deadline = time.monotonic() + _PATIENCE_S
+    def _call(self, call: Callable[[_Member], _Answer]) -> _Answer:
+        deadline = time.monotonic() + _RETRY_FOR_S
         while True:
             member = self._members[self._at % len(self._members)]
             try:
@@ -235,7 +237,7 @@ class Etcd:
             except grpc.RpcError as error:
                 code = error.code() if isinstance(error, grpc.Call) else None
                 why = error.details() if isinstance(error, grpc.Call) else str(error)
-                if code not in _PASSING:
+                if code not in _TRANSIENT:
                     raise _refusal(member.address, why or "") from error
                 self._at += 1
                 if time.monotonic() >= deadline:

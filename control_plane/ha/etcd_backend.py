@@ -1,4 +1,4 @@
-"""The control plane's files in etcd, where the next leader finds them."""
+"""The `StateBackend` that keeps the control plane's files in etcd, for the next leader."""
 
 from __future__ import annotations
 
@@ -17,15 +17,15 @@ from boreal.settings_store import FILE as SETTINGS
 from control_plane.ha.etcd import Etcd
 
 MOST_BYTES: Final = 1_400_000
-"""etcd takes requests of 1.5 MiB, with its own defaults."""
-_AT_ONCE: Final = 50
-"""Changes in a transaction; etcd takes 128, with its own defaults."""
+"""etcd's default request limit is 1.5 MiB."""
+_MAX_CHANGES: Final = 50
+"""Changes per transaction; etcd's default limit is 128."""
 _COMPACT_AFTER_BYTES: Final = 2 << 20
-_LEAST_CHANGE_BYTES: Final = 16 << 10
-"""What a change counts for at least: there is a compaction after 128 changes at the latest."""
+_MIN_CHANGE_BYTES: Final = 16 << 10
+"""The minimum size that a change counts for, so that compaction runs every 128 changes at least."""
 _FILES: Final = "files/"  # the next key in order begins with "files0"
 STORE: Final = "control.db"
-_QUICK: Final = 1
+_ZLIB_LEVEL: Final = 1
 """zlib's level: a store of a thousand events becomes an eighth in a millisecond."""
 
 _log = logs.Log()
@@ -39,10 +39,10 @@ def has_state(etcd: Etcd, prefix: str) -> bool:
 
 
 class SharedShelf:
-    """Implements `Shelf` for the leader.
+    """The leader's `StateBackend`.
 
-    Invariant: each change names what the changed keys were before and who leads. So one that was
-    sent twice, or arrives late, does nothing.
+    Invariant: each change is conditional on the leader key and on the previous revision of every
+    key it changes. So a duplicate or late request does nothing.
     """
 
     def __init__(
@@ -52,12 +52,14 @@ class SharedShelf:
         guard: etcd_pb2.Compare,
         on_lost: Callable[[str], None],
     ) -> None:
-        """`on_lost` is called when it is not known any more what is kept: start anew then."""
+        """`on_lost` is called when etcd's content is no longer known; the process must then
+        restart.
+        """
         self._etcd = etcd
         self._prefix = f"{prefix}{_FILES}"
         self._guard = guard
         self._on_lost = on_lost
-        self._kept: dict[str, tuple[int, bytes]] = {}
+        self._files: dict[str, tuple[int, bytes]] = {}
         """Revision and content of each file."""
         self._compact_to = 0
         """The revision at the last compaction: the next one leaves what came after it."""
@@ -65,72 +67,73 @@ class SharedShelf:
         """Since then."""
 
     def fill(self, directory: Path, former: Path) -> None:
-        """Make the directory what is kept. If nothing is yet, begin with the files that a control
-        plane had by itself in `former`, if there are any."""
+        """Fill the directory from etcd. If etcd has no state yet, import the files in `former`."""
         shutil.rmtree(directory, ignore_errors=True)
         directory.mkdir(parents=True)
         first = self._prefix.encode()
         files, self._compact_to = self._etcd.read_range(first, first[:-1] + b"0")
         for found in files:
             name = found.key.decode().removeprefix(self._prefix)
-            self._kept[name] = found.mod_revision, found.value
-        if STORE not in self._kept:
-            self._adopt(former)
-        for name, (_, packed) in self._kept.items():
+            self._files[name] = found.mod_revision, found.value
+        if STORE not in self._files:
+            self._import(former)
+        for name, (_, packed) in self._files.items():
             path = directory / name
             path.parent.mkdir(parents=True, exist_ok=True)
             path.write_bytes(zlib.decompress(packed))
 
-    def _adopt(self, former: Path) -> None:
+    def _import(self, former: Path) -> None:
         for path in sorted((former / "clusters").rglob("*")):
             if path.is_file() and not path.name.startswith(f"{STORE}-"):
                 self.put(path.relative_to(former), _content(path))
         if (former / SETTINGS).exists():
             self.put(Path(SETTINGS), _content(former / SETTINGS))
-        # The first cluster's store last: if this is interrupted, it begins anew.
+        # The first cluster's store goes last, so an interrupted import is repeated.
         store = former / STORE
         if store.exists():
             self.put(Path(STORE), _content(store))
-            store.rename(store.with_name(f"{STORE}.moved"))  # nobody is to go on with it by mistake
+            store.rename(
+                store.with_name(f"{STORE}.moved")
+            )  # so that no control plane uses the stale copy
             _log.info("the state of this control plane is shared now", former=str(former))
 
     def put(self, path: Path, content: bytes) -> None:
-        """See `Shelf`."""
-        packed = zlib.compress(content, _QUICK)
+        """See `StateBackend`."""
+        packed = zlib.compress(content, _ZLIB_LEVEL)
         if len(packed) > MOST_BYTES:
             raise OversizeRequest(
                 f"{path} takes {len(packed)} bytes, and etcd takes {MOST_BYTES}",
                 limit_bytes=MOST_BYTES,
             )
-        kept = self._kept.get(str(path))
+        kept = self._files.get(str(path))
         if kept is None or kept[1] != packed:
             self._change({str(path): packed})
 
     def move(self, source: Path, target: Path) -> None:
-        """See `Shelf`."""
+        """See `StateBackend`."""
         # The store last: where this takes several transactions, the cluster moves with it.
         names = sorted(self._below(source), key=lambda name: Path(name).name == STORE)
         self._change_in_batches(
-            {name: None, str(target / Path(name).relative_to(source)): self._kept[name][1]}
+            {name: None, str(target / Path(name).relative_to(source)): self._files[name][1]}
             for name in names
         )
 
     def remove(self, directory: Path) -> None:
-        """See `Shelf`."""
+        """See `StateBackend`."""
         self._change_in_batches({name: None} for name in self._below(directory))
 
     def clear(self) -> None:
-        """Keep nothing any more. If it is interrupted, some of it may be left."""
-        self._change_in_batches({name: None} for name in list(self._kept))
+        """Delete all files. If it is interrupted, some may remain."""
+        self._change_in_batches({name: None} for name in list(self._files))
 
     def _below(self, directory: Path) -> list[str]:
-        return [name for name in self._kept if Path(name).is_relative_to(directory)]
+        return [name for name in self._files if Path(name).is_relative_to(directory)]
 
     def _change_in_batches(self, steps: Iterable[Mapping[str, bytes | None]]) -> None:
         """In one transaction if etcd takes it, else in several. Each step is atomic."""
         batch: dict[str, bytes | None] = {}
         for step in steps:
-            if batch and (len(batch) >= _AT_ONCE or _size(batch) + _size(step) > MOST_BYTES):
+            if batch and (len(batch) >= _MAX_CHANGES or _size(batch) + _size(step) > MOST_BYTES):
                 self._change(batch)
                 batch = {}
             batch |= step
@@ -158,10 +161,10 @@ class SharedShelf:
             }
         for name, value in changes.items():
             if value is None:
-                del self._kept[name]
+                del self._files[name]
             else:
-                self._kept[name] = revisions[name], value
-        self._written_bytes += max(_size(changes), _LEAST_CHANGE_BYTES)
+                self._files[name] = revisions[name], value
+        self._written_bytes += max(_size(changes), _MIN_CHANGE_BYTES)
         if self._written_bytes >= _COMPACT_AFTER_BYTES:
             self._compact(answer.header.revision)
 
@@ -178,7 +181,7 @@ class SharedShelf:
         request.failure.add().request_range.key = self._guard.key
         for name, value in changes.items():
             key = f"{self._prefix}{name}".encode()
-            before, _ = self._kept.get(name, (0, b""))
+            before, _ = self._files.get(name, (0, b""))
             request.compare.add(target=etcd_pb2.Compare.MOD, key=key, mod_revision=before)
             request.failure.add().request_range.key = key
             if value is None:
@@ -195,7 +198,7 @@ def _size(changes: Mapping[str, bytes | None]) -> int:
 
 
 def _content(path: Path) -> bytes:
-    """Of a store, as of its last commit, wherever SQLite has that."""
+    """A file's content; for a SQLite store, as of its last commit, including its WAL."""
     if path.name != STORE:
         return path.read_bytes()
     with closing(sqlite3.connect(path)) as connection:

@@ -1,8 +1,8 @@
-"""Which control plane leads: the one whose lease holds a key of etcd.
+"""Leader election: the control plane whose lease holds the leader key in etcd leads.
 
-A leader that was superseded may not know it yet, because it slept, or was cut off. It cannot
-decide anything then: every change of the state is conditional on that key (`shared_shelf`). What it
-still tells is what was decided before, under epochs that the storage nodes know to be over.
+A deposed leader that was frozen or cut off may not know it yet. It cannot decide anything, because
+every change of the state is conditional on that key (`etcd_backend`). It can only repeat earlier
+decisions, whose epochs the storage nodes reject once they are superseded.
 """
 
 from __future__ import annotations
@@ -19,19 +19,19 @@ from control_plane.ha.etcd import Etcd, EtcdAddress
 from control_plane.ha.etcd_backend import has_state
 
 TTL_S: Final = 2
-"""etcd grants no shorter lease with its own defaults. So long nobody leads after a leader died."""
+"""etcd's default minimum. After a leader dies there is none for this long."""
 _RENEW_S: Final = 0.5
 
 _log = logs.Log()
 
 
 def leader_key(prefix: str) -> bytes:
-    """It has the name of the control plane that leads, for as long as one does."""
+    """The key that holds the leader's name."""
     return f"{prefix}leader".encode()
 
 
 class Leadership:
-    """Being the leader. Ends with `resign`, or by itself: then `on_lost` is called, in a thread."""
+    """The leader's lease. It ends with `resign`, or is lost: then a thread calls `on_lost`."""
 
     def __init__(
         self, address: EtcdAddress, connect: Callable[[], Etcd], lease: int, revision: int
@@ -45,7 +45,7 @@ class Leadership:
             key=leader_key(address.prefix),
             create_revision=revision,
         )
-        """True as long as nobody else has led since."""
+        """A comparison that holds until another control plane leads."""
 
     def keep(self, on_lost: Callable[[str], None]) -> None:
         """Renew the lease in a thread of its own: the event loop may be busy."""
@@ -55,7 +55,7 @@ class Leadership:
         self._thread.start()
 
     def resign(self) -> None:
-        """Let another one lead at once."""
+        """Revoke the lease, so that another control plane can lead at once."""
         self._ended.set()
         if self._thread is not None:
             self._thread.join()
@@ -78,8 +78,8 @@ class Leadership:
                         return
                     renewed_at = time.monotonic()
                 except BorealError as error:
-                    # Without etcd nobody else can lead either; but nothing can be decided.
-                    _log.warning("etcd is away", why=error.message)
+                    # Without etcd no other control plane can lead, but this one cannot commit.
+                    _log.warning("etcd is unreachable", why=error.message)
                     if time.monotonic() - renewed_at > TTL_S:
                         on_lost(error.message)
                         return
@@ -92,20 +92,20 @@ class StandBy(NamedTuple):
 
     why: str
     led_at: int = 0
-    """Another one did as of this revision of etcd's state; 0: nobody does."""
+    """The etcd revision at which another one led; 0 if there is no leader."""
 
 
 def attempt(
     address: EtcdAddress, connect: Callable[[], Etcd], etcd: Etcd, name: str, founder: str
 ) -> Leadership | StandBy:
-    """Become the leader if there is none; else why not.
+    """Become the leader if there is none; otherwise say why not.
 
-    Where nothing is kept yet only the `founder` may lead, if one is named.
+    While etcd has no state, only the `founder` may lead, if one is named.
     """
     key = leader_key(address.prefix)
     look = etcd_pb2.RequestOp(request_range=etcd_pb2.RangeRequest(key=key))
     free = etcd_pb2.Compare(target=etcd_pb2.Compare.CREATE, key=key, create_revision=0)
-    # Asked again and again by all who stand by: that is not to keep etcd's members busy.
+    # Standbys repeat this read, so it is serializable: that needs no consensus round.
     glance = etcd_pb2.RequestOp(request_range=etcd_pb2.RangeRequest(key=key, serializable=True))
     found = etcd.transact(etcd_pb2.TxnRequest(compare=[free], failure=[glance]))
     if not found.succeeded:

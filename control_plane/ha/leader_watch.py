@@ -1,4 +1,4 @@
-"""Waiting for the leader's end without asking again and again."""
+"""Waits for a change of the leader key with an etcd watch."""
 
 from __future__ import annotations
 
@@ -12,23 +12,24 @@ from boreal.rpc.generated import etcd_pb2, etcd_pb2_grpc
 from boreal.rpc.identity import PEER_NAME, Identity
 from control_plane.ha.etcd import EtcdAddress
 
-_AGAIN_S: Final = 0.3
-_ALIVE: Final[list[tuple[str, Any]]] = [
+_RETRY_S: Final = 0.3
+_KEEPALIVE: Final[list[tuple[str, Any]]] = [
     ("grpc.keepalive_time_ms", 10_000),
     ("grpc.keepalive_timeout_ms", 3_000),
 ]
-"""A connection that is no more is noticed though nothing is sent."""
+"""Detects a dead connection while the watch is idle."""
 
 
-async def change(address: EtcdAddress, identity: Identity | None, key: bytes, after: int) -> None:
+async def wait_for_change(
+    address: EtcdAddress, identity: Identity | None, key: bytes, after: int
+) -> None:
     """Return once `key` has changed since revision `after`.
 
-    Every member of etcd is asked to tell: whichever of them hangs, another one does. Where none of
-    them answers, it returns after a moment.
+    It watches at every etcd member, in case one hangs. If none answers, it returns after a moment.
     """
     async with asyncio.TaskGroup() as group:
         watching = {
-            group.create_task(_told(address, member, identity, key, after))
+            group.create_task(_watch_member(address, member, identity, key, after))
             for member in address.members
         }
         pending = watching
@@ -37,21 +38,21 @@ async def change(address: EtcdAddress, identity: Identity | None, key: bytes, af
             if any(task.result() for task in done):
                 break
         else:
-            await asyncio.sleep(_AGAIN_S)
+            await asyncio.sleep(_RETRY_S)
         for task in pending:
             task.cancel()
 
 
-async def _told(
+async def _watch_member(
     address: EtcdAddress, member: str, identity: Identity | None, key: bytes, after: int
 ) -> bool:
-    """Whether the member told of a change; False: it is away."""
+    """Whether the member reported a change; False if it is unreachable."""
     if address.encrypted and identity is not None:
-        options = [*_ALIVE, ("grpc.ssl_target_name_override", PEER_NAME)]
+        options = [*_KEEPALIVE, ("grpc.ssl_target_name_override", PEER_NAME)]
         credentials = identity.channel_credentials()
         channel = grpc.aio.secure_channel(member, credentials, options)
     else:
-        channel = grpc.aio.insecure_channel(member, _ALIVE)
+        channel = grpc.aio.insecure_channel(member, _KEEPALIVE)
     wanted = etcd_pb2.WatchCreateRequest(key=key, start_revision=after + 1)
     async with channel:
         with suppress(grpc.RpcError):

@@ -1,7 +1,7 @@
-"""`python -m control_plane.ha.member`: what a member of etcd does before it starts.
+"""`python -m control_plane.ha.member`: prepares the start of an etcd member.
 
-A member that lost its disk has forgotten for whom it voted. Started again under its old number it
-could vote twice, so etcd refuses it. Here it has itself removed and added as another one.
+A member that lost its disk has forgotten its votes and could vote twice, so etcd refuses it under
+its old id. This removes it from the cluster and adds it as a new member.
 """
 
 from __future__ import annotations
@@ -23,38 +23,38 @@ from boreal.rpc.options import identity_of, identity_options
 from control_plane.ha.etcd import STATE_HELP, Etcd, EtcdAddress
 
 _WITHIN_S: Final = 60.0
-"""Members take no other one before they have known each other for five seconds."""
+"""etcd accepts a new member only after the others have been connected for five seconds."""
 
 _JOINS: Final = "--initial-cluster-state=existing"
 _STARTS: Final = "--log-level=info"
-"""Its default: there is to be an option in any case."""
+"""etcd's default; JOIN must always hold some option."""
 
 _log = logs.Log()
 
 
-class Standing(Enum):
-    """What the others take a member for that has nothing on its disk."""
+class MemberStatus(Enum):
+    """What the member list says about a member whose disk is empty."""
 
-    FIRST = "it starts for the first time, as they did"
-    LOST = "it was there, and has lost its disk"
-    REMOVED = "it is none of them"
-    EXPECTED = "it was added, and has not started yet"
+    FIRST = "first start of a new cluster"
+    LOST = "a member that lost its disk"
+    REMOVED = "not a member"
+    EXPECTED = "added, not started yet"
 
 
-def standing(members: Iterable[etcd_pb2.Member], peer_url: str) -> Standing:
-    """Read it from their list. Pure."""
+def member_status(members: Iterable[etcd_pb2.Member], peer_url: str) -> MemberStatus:
+    """Derive the status from the member list. Pure."""
     own = next((each for each in members if peer_url in each.peerURLs), None)
     if own is None:
-        return Standing.REMOVED
+        return MemberStatus.REMOVED
     if not own.name:
-        return Standing.EXPECTED
-    return Standing.LOST if own.clientURLs else Standing.FIRST
+        return MemberStatus.EXPECTED
+    return MemberStatus.LOST if own.clientURLs else MemberStatus.FIRST
 
 
 def join(etcd: Etcd, peer_url: str) -> bool:
-    """Have the others expect a member with an empty disk; False: there are none yet.
+    """Register a member with an empty disk; False if the etcd cluster is only being formed.
 
-    They may need some seconds to agree. Unreachable: too few of them are there.
+    Unreachable if the other members have no quorum.
     """
     deadline = time.monotonic() + _WITHIN_S
     while True:
@@ -70,14 +70,14 @@ def join(etcd: Etcd, peer_url: str) -> bool:
 
 
 def _join(etcd: Etcd, members: Sequence[etcd_pb2.Member], peer_url: str) -> bool:
-    """Can be repeated after every step."""
-    found = standing(members, peer_url)
-    _log.info("the other members answer", standing=found.value)
-    if found is Standing.LOST:
+    """Safe to repeat after any step."""
+    found = member_status(members, peer_url)
+    _log.info("the other members answer", member_status=found.value)
+    if found is MemberStatus.LOST:
         etcd.remove_member(next(each.ID for each in members if peer_url in each.peerURLs))
-    if found in {Standing.LOST, Standing.REMOVED}:
+    if found in {MemberStatus.LOST, MemberStatus.REMOVED}:
         etcd.add_member(peer_url)
-    return found is not Standing.FIRST
+    return found is not MemberStatus.FIRST
 
 
 @click.command(context_settings={"auto_envvar_prefix": ENVIRONMENT_PREFIX})
@@ -87,15 +87,16 @@ def _join(etcd: Etcd, members: Sequence[etcd_pb2.Member], peer_url: str) -> bool
     "--data-dir",
     required=True,
     type=click.Path(path_type=Path, file_okay=False),
-    help="Where it keeps everything.",
+    help="The member's data directory.",
 )
 @click.argument("file", type=click.Path(path_type=Path, dir_okay=False))
 @identity_options
 def main(
     address: str, peer_url: str, data_dir: Path, file: Path, tls_dir: Path | None, insecure: bool
 ) -> None:
-    """Have the other members expect this one, and write to FILE a variable, JOIN: the option with
-    which etcd is to start besides its others."""
+    """Register this etcd member with the others, and write to FILE the variable JOIN: one more
+    option for etcd's command line.
+    """
     logs.configure("etcd")
     try:
         joins = False

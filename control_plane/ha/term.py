@@ -1,4 +1,4 @@
-"""A control plane's time as the leader, from its election to its end."""
+"""A control plane's term as the leader, and the wait for it."""
 
 from __future__ import annotations
 
@@ -16,25 +16,27 @@ from boreal.rpc.identity import Identity
 from control_plane.ha.etcd import Etcd, EtcdAddress
 from control_plane.ha.etcd_backend import SharedShelf
 from control_plane.ha.leader_election import Leadership, StandBy, attempt, leader_key
-from control_plane.ha.leader_watch import change
+from control_plane.ha.leader_watch import wait_for_change
 
-_LOOK_S: Final = 0.3
-"""How soon it is tried again where nobody leads, or where etcd is away."""
-_LATELY_S: Final = 15.0
-"""etcd may have been away for a while with the last leader."""
+_RETRY_S: Final = 0.3
+"""The retry interval while there is no leader, or etcd is unreachable."""
+_RECENT_S: Final = 15.0
+"""A former leader counts as recent for this long, since etcd may have been down with it."""
 
 _log = logs.Log()
 
 
 class Term:
-    """Within it, this control plane leads. Raises Unreachable at its end if it was lost meanwhile:
-    what was read at its beginning may be out of date then, so nothing but a new start will do."""
+    """A context in which this control plane leads.
+
+    Its exit raises Unreachable if the leadership was lost: the loaded state may be stale then, so
+    the process must restart.
+    """
 
     def __init__(
         self, leadership: Leadership, etcd: Etcd, prefix: str, data_dir: Path, end: asyncio.Event
     ) -> None:
-        """`data_dir` may hold what this control plane had by itself; `end` is set when the
-        leadership is lost."""
+        """`data_dir` may hold earlier, unshared state. `end` is set when the leadership is lost."""
         self._leadership = leadership
         self._etcd = etcd
         self._end = end
@@ -44,11 +46,11 @@ class Term:
         self.follows = False
         """Another control plane led a moment ago."""
         self.directory = data_dir / "shared"
-        """Holds what is kept."""
+        """The local copy of the shared state."""
         self.shelf = SharedShelf(etcd, prefix, leadership.guard, self._lose)
 
     def __enter__(self) -> Self:
-        """Begin: read what is kept."""
+        """Start renewing the lease, and load the state."""
         self._leadership.keep(self._lose)
         self.shelf.fill(self.directory, self._data_dir)
         return self
@@ -59,7 +61,7 @@ class Term:
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        """Let another one lead."""
+        """Resign."""
         self._leadership.resign()
         self._etcd.close()
         if self._lost and error is None:
@@ -77,9 +79,9 @@ async def stand(
     end: asyncio.Event,
     founder: str = "",
 ) -> Term | None:
-    """Wait until this control plane leads; None: `end` was set before. See `attempt`."""
+    """Wait until this control plane leads; None if `end` is set first. See `attempt`."""
     etcd, name = Etcd(address, identity), socket.gethostname()
-    told, led_at = StandBy(""), float("-inf")
+    logged, led_at = StandBy(""), float("-inf")
     while not end.is_set():
         try:
             found = await asyncio.to_thread(
@@ -90,23 +92,23 @@ async def stand(
         if isinstance(found, Leadership):
             _log.info("this control plane leads", name=name)
             term = Term(found, etcd, address.prefix, data_dir, end)
-            term.follows = time.monotonic() - led_at < _LATELY_S
+            term.follows = time.monotonic() - led_at < _RECENT_S
             return term
-        if found.why != told.why:
-            told = found
+        if found.why != logged.why:
+            logged = found
             _log.info("this control plane stands by", why=found.why)
         if found.led_at:
             key = leader_key(address.prefix)
-            await _first_of(end.wait(), change(address, identity, key, found.led_at))
+            await _first_of(end.wait(), wait_for_change(address, identity, key, found.led_at))
             led_at = time.monotonic()
         else:
-            await _first_of(end.wait(), asyncio.sleep(_LOOK_S))
+            await _first_of(end.wait(), asyncio.sleep(_RETRY_S))
     etcd.close()
     return None
 
 
 async def _first_of(*waits: Coroutine[Any, Any, object]) -> None:
-    """Return with the first of them, or raise what it does, and end the others."""
+    """Wait for the first to finish, propagate its exception, and cancel the others."""
     tasks = [asyncio.ensure_future(wait) for wait in waits]
     try:
         done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)

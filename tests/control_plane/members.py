@@ -1,4 +1,4 @@
-"""Storage nodes and compute nodes as the control plane sees them: by what they report."""
+"""Simulated storage nodes and instances that send heartbeats to a control plane."""
 
 from __future__ import annotations
 

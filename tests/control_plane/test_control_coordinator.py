@@ -1,4 +1,4 @@
-"""What the coordinator decides and tells, case by case, in a simulated cluster (simulated.py)."""
+"""The coordinator's decisions and events, case by case, in a simulated cluster (simulated.py)."""
 
 from __future__ import annotations
 
@@ -72,7 +72,7 @@ def test_a_cut_call_counts_soon_unless_another_follows(cluster: SimulatedCluster
     assert cluster.coordinator.order(second.name).former_gone
 
 
-def test_a_planned_failover_is_told_of_from_begin_to_end(cluster: SimulatedCluster) -> None:
+def test_a_switchover_has_a_start_and_an_end_event(cluster: SimulatedCluster) -> None:
     for name, tier in zip(NAMES, (0, 5, 3), strict=True):
         cluster.add(name, tier)
     cluster.recover()
@@ -177,7 +177,7 @@ def test_a_writer_that_is_cut_off_now_and_then_stays(cluster: SimulatedCluster) 
     assert failovers(cluster) == []
 
 
-def test_nobody_is_stuck_while_the_quorum_is_gone(cluster: SimulatedCluster) -> None:
+def test_no_writer_is_stuck_while_the_quorum_is_gone(cluster: SimulatedCluster) -> None:
     """All storage nodes start over at once: the writer hears of them later than we do."""
     for name in NAMES:
         cluster.add(name)
@@ -220,7 +220,7 @@ def test_where_all_are_cut_off_the_writer_stays(cluster: SimulatedCluster) -> No
     assert failovers(cluster) == [("started", "db-3"), ("completed", "db-3")]
 
 
-def test_an_appointment_that_comes_to_nothing_is_followed_by_another(
+def test_a_failed_assignment_is_followed_by_another(
     cluster: SimulatedCluster,
 ) -> None:
     """Each time more patiently: two that only need long do not take turns for ever."""
@@ -257,7 +257,7 @@ def epoch(cluster: SimulatedCluster) -> Epoch:
     return writer.epoch
 
 
-def test_where_every_writer_is_cut_off_the_role_moves_ever_less_often(
+def test_failovers_back_off_when_every_writer_is_cut_off(
     cluster: SimulatedCluster,
 ) -> None:
     """By what lets readers' questions through: nobody can know it before he writes."""
@@ -285,7 +285,7 @@ def test_where_every_writer_is_cut_off_the_role_moves_ever_less_often(
     assert cluster.now - began == pytest.approx(3, abs=1)
 
 
-def test_one_that_was_superseded_before_it_wrote_can_be_appointed_later(
+def test_a_writer_superseded_before_it_wrote_can_be_assigned_later(
     cluster: SimulatedCluster,
 ) -> None:
     first, second = (cluster.add(name) for name in NAMES[:2])
@@ -328,7 +328,7 @@ def test_a_removed_instance_is_forgotten(cluster: SimulatedCluster) -> None:
     assert cluster.settled()
 
 
-def test_a_loss_is_told_once_even_by_the_next_control_plane(cluster: SimulatedCluster) -> None:
+def test_a_loss_is_recorded_once_across_restarts(cluster: SimulatedCluster) -> None:
     for name in NAMES[:2]:
         cluster.add(name)
     cluster.recover()
@@ -394,7 +394,7 @@ def test_an_instance_whose_creation_was_given_up_reads_what_another_made(
     assert cluster.state.current.volume == VolumeId("vol-1")
 
 
-def test_time_in_which_nobody_looked_hardly_counts() -> None:
+def test_a_stall_of_the_control_plane_hardly_counts() -> None:
     now = [100.0]
     clock = AttentiveClock(lambda: now[0], longest_s=0.2)
     for step, expected in ((0.1, 0.1), (0.15, 0.25), (30.0, 0.45), (0.05, 0.5)):

@@ -183,7 +183,7 @@ def alive(view: ClusterView) -> int:
 
 
 @given(views)
-def test_an_appointed_writer_is_fresh_and_its_epoch_the_highest_ever(view: ClusterView) -> None:
+def test_an_assigned_writer_is_fresh_and_its_epoch_the_highest_ever(view: ClusterView) -> None:
     decision = decide(view)
     if not isinstance(decision, AppointWriter):
         return
@@ -261,7 +261,7 @@ def test_orders_rest_on_what_is_durable(view: ClusterView) -> None:
 
 
 @given(views)
-def test_once_appointed_nothing_more_is_decided(view: ClusterView) -> None:
+def test_nothing_more_is_decided_after_an_assignment(view: ClusterView) -> None:
     if isinstance(decide(view), AppointWriter):
         after = appointed(view)
         assert after.writer is not None
@@ -315,7 +315,7 @@ def test_a_switchover_ends_with_its_target_or_is_given_up(view: ClusterView) -> 
 
 
 @given(views)
-def test_a_lease_is_only_passed_over_if_nobody_can_hold_it(view: ClusterView) -> None:
+def test_the_lease_wait_is_skipped_only_if_all_former_writers_are_gone(view: ClusterView) -> None:
     for each in view.instances:
         if order_for(view, each.name).former_gone:
             for former in view.formers:
@@ -324,7 +324,7 @@ def test_a_lease_is_only_passed_over_if_nobody_can_hold_it(view: ClusterView) ->
                 assert now.incarnation not in {None, former.incarnation}
 
 
-def test_the_next_life_of_a_writer_gives_readers_a_moment_to_report() -> None:
+def test_a_restarted_writer_gives_readers_a_moment_to_report() -> None:
     """The control plane ended with the writer, and hears that one first."""
     unheard = replace(
         instance("db-2"), incarnation=None, state=InstanceState.WAITING, expected=True
@@ -339,7 +339,7 @@ def test_the_next_life_of_a_writer_gives_readers_a_moment_to_report() -> None:
     assert chosen.instance == "db-1"
 
 
-def test_who_takes_over() -> None:
+def test_the_ranking_of_candidates() -> None:
     """Readiness, then the tier, then replay, then the name; the writer itself before it moves."""
     view = with_writer(serving(), incarnation="y", appointed=None, tier=9)
     own = replace(view.instances[0], state=InstanceState.WAITING)
@@ -444,7 +444,7 @@ def test_a_writer_that_dies_or_dawdles_while_it_yields_is_followed_by_the_target
         assert decision.instance == "db-3"
 
 
-def test_in_a_switchover_nobody_but_the_target_follows_while_it_may_yet_report() -> None:
+def test_a_switchover_waits_for_a_target_that_may_yet_report() -> None:
     view = switching(serving(reader("db-2"), reader("db-3")), "db-3")
     restarted = replace(
         view,
@@ -482,7 +482,7 @@ def test_the_instance_that_made_the_volume_gets_its_moment() -> None:
         assert (decision.instance, decision.cause) == (chosen, Cause.FIRST)
 
 
-def test_whoever_had_an_epoch_or_made_the_volume_is_not_appointed_any_more() -> None:
+def test_an_incarnation_gets_at_most_one_epoch() -> None:
     view = with_writer(serving(reader("db-2")), incarnation="y", appointed=None, lost=True)
     for spent in (
         replace(
@@ -523,7 +523,7 @@ def test_a_stuck_writer_is_replaced_by_a_reader_that_is_ready_and_waited_out() -
     assert (order.kind, order.epoch) == (OrderKind.READ, 3)
 
 
-def test_a_stuck_writer_keeps_its_volume_while_nobody_would_do_better() -> None:
+def test_a_stuck_writer_stays_without_a_better_candidate() -> None:
     for rival in (
         instance("db-2", "w"),
         reader("db-2", caught_up=False),

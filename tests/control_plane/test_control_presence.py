@@ -1,6 +1,6 @@
-"""Goal: who ended or was frozen is missed as soon as ever, who is only late is not.
+"""Failure detection: a dead or frozen member times out, a slow one does not.
 
-Method: a clock that is moved by hand, and members that report at the pace of a busy machine.
+Method: a manual clock, and members that report at the pace of a busy machine.
 """
 
 from __future__ import annotations
@@ -41,13 +41,13 @@ def lost_after_s(presence: Presence, clock: Clock) -> float:
     return clock.now - began
 
 
-def test_who_reports_in_time_is_missed_after_two_seconds(clock: Clock) -> None:
+def test_a_punctual_member_times_out_after_two_seconds(clock: Clock) -> None:
     presence = Presence(clock)
     report(presence, clock, every_s=0.3, times=50)
     assert lost_after_s(presence, clock) == pytest.approx(SILENT_MS / 1000, abs=0.2)
 
 
-def test_who_always_reports_late_is_given_as_many_times_longer(clock: Clock) -> None:
+def test_a_slow_member_gets_a_longer_timeout(clock: Clock) -> None:
     presence = Presence(clock)
     report(presence, clock, every_s=1.9, times=50)
     assert lost_after_s(presence, clock) > 3 * 1.9
@@ -55,7 +55,7 @@ def test_who_always_reports_late_is_given_as_many_times_longer(clock: Clock) -> 
     assert lost_after_s(presence, clock) <= MOST_LATENESS * SILENT_MS / 1000 + 0.2
 
 
-def test_who_was_late_and_is_no_more_is_missed_as_soon_as_others(clock: Clock) -> None:
+def test_the_timeout_shrinks_when_a_member_recovers(clock: Clock) -> None:
     presence = Presence(clock)
     report(presence, clock, every_s=1.9, times=50)
     report(presence, clock, every_s=0.3, times=30)
@@ -90,7 +90,7 @@ def test_the_successor_of_a_process_that_ended_is_no_sign_of_its_life(clock: Clo
     assert presence.silence(NAME).lost
 
 
-def test_nobody_is_waited_for_without_end(clock: Clock) -> None:
+def test_the_timeout_is_bounded(clock: Clock) -> None:
     presence = Presence(clock, {NAME: PID}.get)
     report(presence, clock, every_s=0.3, times=50)
     limit_s = MOST_LATENESS * SILENT_MS / 1000

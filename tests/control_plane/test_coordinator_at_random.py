@@ -1,6 +1,6 @@
-"""The coordinator with its store: whatever happens and wherever it is cut off, promises hold.
+"""The coordinator and its store keep their invariants under random faults and crashes.
 
-Method: a simulated cluster (simulated.py) played at random by hypothesis.
+Method: hypothesis drives a simulated cluster (simulated.py).
 """
 
 from __future__ import annotations

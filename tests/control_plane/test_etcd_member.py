@@ -1,4 +1,4 @@
-"""Goal: a member of etcd that lost its disk joins the others again, as another one.
+"""An etcd member that lost its disk rejoins as a new member.
 
 Method: three real members, started as a pod's containers are.
 """
@@ -19,12 +19,13 @@ import pytest
 from boreal.errors import Unreachable
 from boreal.rpc.generated import etcd_pb2
 from control_plane.ha.etcd import Etcd, EtcdAddress
-from control_plane.ha.member import Standing, standing
+from control_plane.ha.member import MemberStatus, member_status
 from tests.control_plane.members import until
 from tests.support.ports import free_ports
+from tests.support.services import needs
 from tests.support.waiting import TIMEOUT_S
 
-needs_etcd = pytest.mark.skipif(not shutil.which("etcd"), reason="there is no etcd here")
+needs_etcd = needs("etcd")
 
 _Answer = TypeVar("_Answer")
 
@@ -115,13 +116,15 @@ async def test_a_member_without_its_disk_joins_again(trio: Trio) -> None:
 @pytest.mark.parametrize(
     ("name", "client_urls", "expected"),
     [
-        ("etcd-1", ["http://c"], Standing.LOST),
-        ("etcd-1", [], Standing.FIRST),
-        ("", [], Standing.EXPECTED),
+        ("etcd-1", ["http://c"], MemberStatus.LOST),
+        ("etcd-1", [], MemberStatus.FIRST),
+        ("", [], MemberStatus.EXPECTED),
     ],
 )
-def test_what_the_others_take_it_for(name: str, client_urls: list[str], expected: Standing) -> None:
+def test_what_the_others_take_it_for(
+    name: str, client_urls: list[str], expected: MemberStatus
+) -> None:
     other = etcd_pb2.Member(ID=1, name="etcd-0", peerURLs=["http://a"], clientURLs=["http://d"])
     own = etcd_pb2.Member(ID=2, name=name, peerURLs=["http://b"], clientURLs=client_urls)
-    assert standing([other, own], "http://b") is expected
-    assert standing([other], "http://b") is Standing.REMOVED
+    assert member_status([other, own], "http://b") is expected
+    assert member_status([other], "http://b") is MemberStatus.REMOVED

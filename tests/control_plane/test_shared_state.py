@@ -1,14 +1,13 @@
-"""Goal: of several control planes one leads; what it decided, the next one knows.
+"""Leader election: one control plane leads, and its successor knows all it decided.
 
 Method: real control planes on a real etcd. Leaders are killed, frozen and woken, and etcd is
-killed; the cluster's members are played.
+killed. The test simulates the cluster's members.
 """
 
 from __future__ import annotations
 
 import asyncio
 import os
-import shutil
 import signal
 import sqlite3
 import sys
@@ -32,11 +31,12 @@ from control_plane.ha.leader_election import Leadership, attempt
 from tests.control_plane.members import Members, ordered, until
 from tests.control_plane.test_control_process import answers, control_process
 from tests.support.ports import free_ports
+from tests.support.services import needs
 from tests.support.waiting import TIMEOUT_S
 
 Process = asyncio.subprocess.Process
 
-needs_etcd = pytest.mark.skipif(not shutil.which("etcd"), reason="there is no etcd here")
+needs_etcd = needs("etcd")
 
 
 @dataclass
@@ -185,7 +185,7 @@ async def test_a_leader_that_slept_decides_nothing_and_ends(tmp_path: Path, etcd
 
 
 @needs_etcd
-async def test_without_etcd_nobody_leads_and_nothing_is_forgotten(
+async def test_without_etcd_there_is_no_leader_and_no_state_is_lost(
     tmp_path: Path, etcd: Etcd
 ) -> None:
     ports = free_ports(1)

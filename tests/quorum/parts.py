@@ -1,5 +1,4 @@
-"""What the simulator moves about: bytes that tell who wrote them, messages, segments, writers, and
-the rules all of them obey."""
+"""The simulator's parts: self-identifying log bytes, messages, segments, writers and rules."""
 
 from __future__ import annotations
 

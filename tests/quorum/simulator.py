@@ -592,7 +592,7 @@ def _some_nodes(choose: Choose, *, at_least: int) -> tuple[NodeName, ...]:
 
 
 def run_seed(seed: int, rules: Rules | None = None, *, actions: int = 600) -> Simulation:
-    """One run, decided by `seed` alone. Each seed has its own kind of weather."""
+    """One run, decided by `seed` alone. Each seed has its own fault rates."""
     rng = random.Random(seed)
     simulation = Simulation(rules, late_segments=rng.choice((0, 0, 1, 2)))
     trouble = rng.choice((0.1, 0.3, 1.0, 2.0))

@@ -1,6 +1,6 @@
 """Goal: no acknowledged record is ever lost or contradicted, whatever happens in whatever order.
 
-Method: the simulator, driven twice. Seeds give long runs, each with its own weather, that end with
+Method: the simulator, driven twice. Seeds give long runs, each with its own faults, that end with
 everything restarted and one writer bringing all segments together. A failure names its seed N:
 `BOREAL_QUORUM_FIRST_SEED=N BOREAL_QUORUM_SEEDS=1 pytest tests/quorum -k seed` repeats it, and
 BOREAL_QUORUM_SEEDS=20000 looks further. Hypothesis gives short runs and, on a failure, the shortest
@@ -39,7 +39,7 @@ def test_a_seed_decides_the_whole_run() -> None:
     assert [s.log for s in first.segments.values()] == [s.log for s in second.segments.values()]
 
 
-def test_the_weather_lets_writers_get_somewhere() -> None:
+def test_the_fault_rates_let_writers_make_progress() -> None:
     """Runs in which nothing was ever acknowledged would prove nothing."""
     runs = [run_seed(seed) for seed in range(40)]
     assert sum(len(run.acknowledged) >= 3 for run in runs) >= 20

@@ -20,7 +20,7 @@ def state(lineage: Lineage, scl: int, promised: int = 0) -> SegmentState:
     return SegmentState(promised=epoch, lineage=lineage, start=Lsn(0), scl=Lsn(scl), vdl=Lsn(0))
 
 
-def test_three_others_must_tell() -> None:
+def test_three_other_segments_must_answer() -> None:
     others = [state(TWO, 60)] * 2
     with pytest.raises(QuorumUnavailable, match="2 other"):
         RejoinBarrier.of(SIX_WAY, others)

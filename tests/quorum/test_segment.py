@@ -96,7 +96,7 @@ def test_an_epoch_has_one_lineage() -> None:
         segment((1, 0), (2, 100), scl=130).adopt(Epoch(2), Lineage.of([(1, 0), (2, 90)]))
 
 
-def test_a_lineage_of_somebody_else_is_refused() -> None:
+def test_a_lineage_of_another_epoch_is_refused() -> None:
     with pytest.raises(Internal):
         segment((1, 0), scl=50).adopt(Epoch(3), Lineage.of([(1, 0), (2, 50)]))
     with pytest.raises(Internal, match="before this log starts"):

@@ -314,7 +314,7 @@ async def test_a_deadline_that_passes_is_an_unknown_outcome(name: str) -> None:
 
 
 @every_call
-async def test_a_peer_nobody_listens_at_is_unreachable(name: str) -> None:
+async def test_a_closed_port_is_unreachable(name: str) -> None:
     with socket.socket() as bound:  # held, so that no one else takes the port
         bound.bind(("127.0.0.1", 0))
         async with calls_to(f"127.0.0.1:{bound.getsockname()[1]}") as caller:

@@ -1,8 +1,7 @@
-"""Goal: with what PostgreSQL's account can read, nobody speaks to our processes, nor for one.
+"""The key that PostgreSQL's account can read lets no attacker call or impersonate a process.
 
-Method: both kinds of connections that processes have (gRPC, and TLS by Python's ssl as the framed
-lanes use it), real on both ends; one end shows the certificate that is meant for PostgreSQL's
-clients. (At every service of a real cluster: tests/cluster/test_tls.py.)
+Method: real gRPC and framed stream connections, in which one end shows the client-facing
+certificate. tests/cluster/test_tls.py checks every service of a real cluster.
 """
 
 from __future__ import annotations
@@ -32,7 +31,7 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Identity:
 
 
 @pytest.fixture(scope="module")
-def thief(node: Identity, tmp_path_factory: pytest.TempPathFactory) -> Identity:
+def attacker(node: Identity, tmp_path_factory: pytest.TempPathFactory) -> Identity:
     """Who has read all that PostgreSQL's account can, and takes it for an identity."""
     loot = tmp_path_factory.mktemp("loot")
     for name, taken in (
@@ -62,7 +61,7 @@ async def _by_grpc(client: Identity, server: Identity) -> str:
     return "answered"
 
 
-async def _by_lane(client: Identity, server: Identity) -> str:
+async def _by_stream(client: Identity, server: Identity) -> str:
     """How a connection ends on which the client waits for a greeting."""
 
     async def greet(_reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -85,10 +84,10 @@ async def _by_lane(client: Identity, server: Identity) -> str:
     return said.decode() or "refused"
 
 
-@pytest.mark.parametrize("connect", [_by_grpc, _by_lane])
-async def test_who_broke_into_postgresql_is_nobody_among_processes(
-    node: Identity, thief: Identity, connect: Callable[[Identity, Identity], Awaitable[str]]
+@pytest.mark.parametrize("connect", [_by_grpc, _by_stream])
+async def test_the_client_facing_certificate_is_refused_between_processes(
+    node: Identity, attacker: Identity, connect: Callable[[Identity, Identity], Awaitable[str]]
 ) -> None:
     assert await connect(node, node) == "answered"
-    assert await connect(thief, node) == "refused"
-    assert await connect(node, thief) == "refused"
+    assert await connect(attacker, node) == "refused"
+    assert await connect(node, attacker) == "refused"

@@ -1,6 +1,6 @@
-"""A process says who it is, or that it is nobody; one that says neither does not start.
+"""Every process needs either --tls-dir or --insecure to start.
 
-Method: the real processes of all kinds, with the options there are.
+Method: the real processes of all kinds.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ KINDS = ("control_plane", "control_plane.endpoints", "storage_node", "compute_no
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_who_says_neither_does_not_start(kind: str, tmp_path: Path) -> None:
+def test_a_process_needs_a_tls_option(kind: str, tmp_path: Path) -> None:
     done = run(kind, tmp_path)
     assert done.returncode == 1
     assert "--tls-dir" in done.stderr
@@ -66,7 +66,7 @@ def test_who_says_neither_does_not_start(kind: str, tmp_path: Path) -> None:
         ("compute_node", "empty"),
     ],
 )
-def test_who_says_it_wrongly_does_not_start(kind: str, wrong: str, tmp_path: Path) -> None:
+def test_wrong_tls_options_are_refused(kind: str, wrong: str, tmp_path: Path) -> None:
     own = tmp_path / "tls" / "own"
     if wrong == "both":
         issue(own.parent, [own.name])
@@ -75,11 +75,11 @@ def test_who_says_it_wrongly_does_not_start(kind: str, wrong: str, tmp_path: Pat
     options = [f"--tls-dir={own}", *(["--insecure"] if wrong == "both" else [])]
     done = run(kind, tmp_path, *options)
     assert done.returncode == 1
-    assert ("one of the two" if wrong == "both" else "cannot read") in done.stderr
+    assert ("pass either" if wrong == "both" else "cannot read") in done.stderr
 
 
 @pytest.mark.parametrize("kind", ["control_plane.endpoints", "compute_node"])
-def test_who_has_nothing_to_show_to_clients_does_not_start(kind: str, tmp_path: Path) -> None:
+def test_a_missing_server_certificate_is_refused(kind: str, tmp_path: Path) -> None:
     own = tmp_path / "tls" / "own"
     issue(own.parent, [own.name])
     (own / "server.crt").unlink()

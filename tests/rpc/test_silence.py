@@ -122,7 +122,7 @@ async def way_to(address: str) -> AsyncIterator[tuple[str, Way]]:
 
 async def given_up(address: str, silence: Callable[[], None]) -> None:
     """Call, have the peer fall silent, and wait until the call has ended."""
-    async with open_channel(address, patience=_SHORT) as channel:
+    async with open_channel(address, keepalive=_SHORT) as channel:
         stub = control_pb2_grpc.ControlStub(channel)
         answers = aiter(stub.WatchRouting(control_pb2.WatchRoutingRequest()))
         await anext(answers)

@@ -1,6 +1,6 @@
-"""A bound on waiting counts the time in which something could have happened.
+"""A load-aware timeout hardly counts the time in which the machine was stalled.
 
-Method: a clock and a machine that are set by hand.
+Method: a manual clock and stall counter.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from boreal.load_aware_timeout import LoadAwareTimeout, counted_s, held_up_s, st
 
 
 @dataclass
-class Moment:
+class FakeMachine:
     """Where the clocks stand."""
 
     now_s: float = 100.0
@@ -35,7 +35,7 @@ class Moment:
 
 
 def test_on_a_quiet_machine_a_bound_is_what_it_says() -> None:
-    moment = Moment()
+    moment = FakeMachine()
     patience = moment.patience(30)
     moment.passes(29.9)
     assert not patience.is_over()
@@ -44,8 +44,8 @@ def test_on_a_quiet_machine_a_bound_is_what_it_says() -> None:
     assert patience.elapsed_s == pytest.approx(30)
 
 
-def test_a_late_machine_gets_longer_but_not_for_ever() -> None:
-    moment = Moment()
+def test_an_overloaded_machine_gets_a_longer_but_bounded_timeout() -> None:
+    moment = FakeMachine()
     patience = moment.patience(30)
     for _ in range(299):
         moment.passes(1, held_up_s=1)
@@ -56,8 +56,8 @@ def test_a_late_machine_gets_longer_but_not_for_ever() -> None:
     assert counted_s(10, 25) == 1  # processors and disks were both waited for
 
 
-def test_who_works_is_waited_for() -> None:
-    moment = Moment()
+def test_progress_restarts_the_timeout() -> None:
+    moment = FakeMachine()
     patience = moment.patience(30)
     for _ in range(1000):
         moment.passes(10, worked_s=3)
@@ -66,8 +66,8 @@ def test_who_works_is_waited_for() -> None:
     assert patience.is_over()
 
 
-def test_on_a_late_machine_a_little_is_work() -> None:
-    moment = Moment()
+def test_little_cpu_time_counts_as_progress_under_load() -> None:
+    moment = FakeMachine()
     patience = moment.patience(30)
     for _ in range(1000):
         moment.passes(30, held_up_s=29.9, worked_s=0.9)  # one of a hundred on two processors
@@ -75,14 +75,14 @@ def test_on_a_late_machine_a_little_is_work() -> None:
 
 
 def test_a_process_in_the_place_of_another_begins_at_nothing() -> None:
-    moment = Moment(worked_s=500)
+    moment = FakeMachine(worked_s=500)
     patience = moment.patience(30)
     moment.worked_s = 0
     moment.passes(30, worked_s=20)
     assert not patience.is_over()
 
 
-def test_this_machine_tells() -> None:
+def test_the_real_stall_time_can_be_read() -> None:
     first, second = held_up_s(), held_up_s()
     assert (first is None) == (second is None)
     assert first is None or second is None or 0 < first <= second

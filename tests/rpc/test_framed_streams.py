@@ -1,7 +1,6 @@
-"""Goal: a lane between two processes of one machine is a Unix socket, and lets in no more than TCP
-with certificates would.
+"""A framed stream within one machine is a Unix socket, and admits no more than mutual TLS would.
 
-Method: real listeners and connections; a stranger is a process of another user that knows the name.
+Method: real listeners and connections, and a process of another user that knows the socket's name.
 """
 
 from __future__ import annotations
@@ -53,7 +52,7 @@ class Client(asyncio.Protocol):
             self.answer.set_exception(exc or EOFError())
 
 
-async def family_of_a_lane(port: int) -> socket.AddressFamily:
+async def family_of_a_stream(port: int) -> socket.AddressFamily:
     client = await framed_streams.connect(Client, HOST, port)
     client.transport.write(b"hello")
     assert await client.answer == b"hello"
@@ -80,17 +79,17 @@ async def test_a_peer_on_this_machine_comes_by_a_unix_socket(
 ) -> None:
     use_identity(identity(tmp_path) if encrypted else None)
     listener = await framed_streams.listen(Echo, HOST, 0)
-    assert await family_of_a_lane(listener.port) is socket.AF_UNIX
+    assert await family_of_a_stream(listener.port) is socket.AF_UNIX
     listener.close()
     await listener.wait_closed()
     with pytest.raises(ConnectionRefusedError):
         await framed_streams.connect(Client, HOST, listener.port)
 
 
-async def test_whoever_cannot_come_by_it_comes_by_tcp() -> None:
+async def test_tcp_is_the_fallback_for_the_unix_socket() -> None:
     """As through a proxy, whose port no Unix socket belongs to."""
     server = await asyncio.get_running_loop().create_server(Echo, HOST, 0)
-    assert await family_of_a_lane(server.sockets[0].getsockname()[1]) is socket.AF_INET
+    assert await family_of_a_stream(server.sockets[0].getsockname()[1]) is socket.AF_INET
     server.close()
 
 
@@ -101,7 +100,7 @@ async def test_a_process_of_another_cluster_gets_no_further_than_its_certificate
     listener = await framed_streams.listen(Echo, HOST, 0)
     use_identity(identity(tmp_path / "theirs"))
     with pytest.raises((ssl.SSLError, ConnectionError)):
-        await family_of_a_lane(listener.port)
+        await family_of_a_stream(listener.port)
     listener.close()
 
 
