@@ -1,4 +1,4 @@
-"""Goal: what the master user may create cannot be turned against the superuser who runs its script.
+"""Goal: a trusted extension cannot be turned against the superuser that runs its script.
 
 Method: the real scripts of all extensions that we call trusted, read statement by statement.
 """
@@ -14,11 +14,11 @@ from boreal.engines.postgres.extensions import POLICIES, control_file, script
 from boreal.engines.postgres.installation import bundled, from_pypi
 
 _HARMLESS = ("ALTER", "COMMENT", "CREATE", "DROP", "GRANT", "REVOKE")
-"""What defines things and calls none of them; but see CREATE TABLE AS."""
+"""Statements that define objects and call nothing, except CREATE TABLE AS."""
 
 
 def scripts() -> dict[str, list[Path]]:
-    """Those of our trusted extensions, as far as they are installed."""
+    """The installed scripts of the extensions that Boreal marks trusted."""
     found: dict[str, list[Path]] = {}
     for home, share in {(each.home, each.share) for each in (bundled(), from_pypi())}:
         for path in sorted((home / share / "extension").glob("*.sql")):
@@ -29,13 +29,13 @@ def scripts() -> dict[str, list[Path]]:
 
 
 def statements(text: str) -> list[str]:
-    """An SQL script's, without comments and what is quoted."""
+    """The statements of an SQL script, without comments and quoted text."""
     for quoted in (r"^\\echo.*$", r"/\*.*?\*/", r"--.*?$", r"\$(\w*)\$.*?\$\1\$", r"'[^']*'"):
         text = re.sub(quoted, " ", text, flags=re.MULTILINE | re.DOTALL)
     return [" ".join(each.split()) for each in text.split(";") if each.strip()]
 
 
-def test_trusted_scripts_execute_nothing_that_others_may_have_put_in_their_way() -> None:
+def test_trusted_scripts_execute_nothing_that_a_user_could_plant() -> None:
     found = scripts()
     assert "vector" in found
     others = {

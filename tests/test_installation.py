@@ -1,6 +1,6 @@
-"""Goal: any PostgreSQL 16 runs, wherever its packagers put its parts; nothing else is taken for it.
+"""Goal: any PostgreSQL 16 runs, wherever its packagers put its parts; other versions are refused.
 
-Method: the wheel's PostgreSQL as Debian packages it (`tests.support.packaged`) is run; for the rest
+Method: the PyPI package's server as Debian packages it (`tests.support.packaged`) is run; for the rest
 directories in miniature, whose `postgres` is a shell script.
 """
 
@@ -30,7 +30,7 @@ from tests.support.stock_postgres import stock_postgres
 
 @pytest.fixture
 def open_directory() -> Iterator[Path]:
-    """One that every account can reach, which pytest's own is not."""
+    """A directory that every account can reach, unlike pytest's own."""
     path = Path(tempfile.mkdtemp(prefix="boreal-installation-", dir="/var/tmp"))
     path.chmod(0o755)
     yield path
@@ -57,7 +57,7 @@ def test_debians_package_runs(open_directory: Path) -> None:
         assert all(str(server.engine.home.parents[2]) in path for (path,) in config)
 
 
-def test_condas_runs_from_another_place(open_directory: Path) -> None:
+def test_a_conda_installation_is_relocated(open_directory: Path) -> None:
     installed = open_directory / "closed" / "installed"
     installed.parent.mkdir(mode=0o700)
     shutil.copytree(bundled().home, installed, symlinks=True)
@@ -70,7 +70,7 @@ def test_condas_runs_from_another_place(open_directory: Path) -> None:
         assert f"share_path={server.engine.home}/" in shown
         server.run("set timezone = 'Europe/Berlin'")
         server.run("create role anna login", "create database hers owner anna")
-        # Its script may execute functions: none of hers may be found by it.
+        # Its script may execute functions: the schema must hold none of the user's.
         server.run("set role anna", "create schema crowded", database="hers")
         server.run(
             "set role anna", "create function crowded.f() returns int return 1", database="hers"

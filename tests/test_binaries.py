@@ -1,8 +1,7 @@
-"""Goal: PostgreSQL is run from where the account that runs it can get at it, or a user is told what
-to do.
+"""Goal: PostgreSQL runs from a directory that its account can reach, or the error says what to do.
 
-Method: installations in miniature, whose `postgres` is a shell script, in directories that are open
-or closed to that account. What needs another account needs root.
+Method: miniature installations whose `postgres` is a shell script, in directories that are open or
+closed to that account. Tests with a second account need root.
 """
 
 from __future__ import annotations
@@ -25,7 +24,7 @@ needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can run it 
 
 @pytest.fixture
 def open_directory() -> Iterator[Path]:
-    """One that every account can reach, which pytest's own is not."""
+    """A directory that every account can reach, unlike pytest's own."""
     path = Path(tempfile.mkdtemp(prefix="boreal-engine-", dir="/var/tmp"))
     path.chmod(0o755)
     yield path
@@ -67,7 +66,7 @@ def test_it_is_run_through_links_where_the_account_can_follow_them(open_director
     assert (found.version, found.extensions) == ("16.99", ("vector",))
     assert found.home.is_relative_to(open_directory / "ours")
     assert (found.home / "lib" / "libpq.so.5").readlink() == home / "lib" / "libpq.so.5"
-    # It finds the rest from where it lies, be it called by a link.
+    # postgres finds its files relative to its real path, so it must be a copy.
     assert not found.tool("postgres").is_symlink()
     control = found.home / "share" / "postgresql" / "extension" / "vector.control"
     assert control.read_text() == "comment = 'x'\ntrusted = true\n"
@@ -93,7 +92,7 @@ def test_it_is_copied_where_the_account_cannot_reach_it(
     }
 
 
-def test_it_is_made_once_and_anew_for_another(open_directory: Path) -> None:
+def test_it_is_made_once_and_again_when_the_installation_changes(open_directory: Path) -> None:
     home = put_postgres(open_directory / "installed")
     first = find_binaries(open_directory / "ours", str(home))
     (first.home / "mark").touch()
@@ -123,7 +122,7 @@ def test_of_two_that_make_it_at_once_the_first_wins(open_directory: Path) -> Non
     assert not list(directory.rglob("rest"))
 
 
-def test_the_one_that_comes_with_boreal(open_directory: Path) -> None:
+def test_the_bundled_installation_runs(open_directory: Path) -> None:
     found = find_binaries(open_directory / "ours")
     assert found.run("postgres", "--version") == f"postgres (PostgreSQL) {found.version}\n"
     assert {"plpgsql", "vector"} <= {*found.extensions}
@@ -178,7 +177,7 @@ def test_programs_see_nothing_of_the_callers_settings(
     assert tool.run("tool", env={"EXTRA": "more"}) == "/C.UTF-8/UTC/more\n/\n"
 
 
-def test_a_program_that_fails_tells_how_it_ended_and_what_it_said(open_directory: Path) -> None:
+def test_a_program_that_fails_reports_its_status_and_output(open_directory: Path) -> None:
     tool = scripted(open_directory, 'echo "no room: $1" >&2; exit 3')
     with pytest.raises(ProcessFailed, match=r"tool exited with 3: no room: here"):
         tool.run("tool", "here")
