@@ -1,4 +1,4 @@
-"""Compute nodes as real processes, on real storage nodes, under a control plane of the test's."""
+"""Compute nodes as real processes, on real storage nodes, under a scripted control plane."""
 
 # ruff: noqa: N802 - the methods are named as the calls are
 
@@ -11,10 +11,10 @@ import signal
 import subprocess
 import sys
 import tempfile
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import grpc
 import psutil
@@ -26,22 +26,11 @@ from boreal.rpc.generated import compute_pb2, control_pb2
 from boreal.types import VolumeId
 from tests.storage_node.node_process import NodeProcess
 from tests.support.ports import free_ports
-from tests.support.waiting import TIMEOUT_S
+from tests.support.waiting import TIMEOUT_S, until_async
 
 VOLUME = VolumeId("agent-test")
 PASSWORD = "secret"
-_T = TypeVar("_T")
 Connection = psycopg.AsyncConnection[tuple[Any, ...]]
-
-
-async def until(condition: Callable[[], _T], what: str, limit_s: float = TIMEOUT_S) -> _T:
-    """Wait for a condition; the value that made it true."""
-    clock = asyncio.get_running_loop().time
-    deadline = clock() + limit_s
-    while not (value := condition()):
-        assert clock() < deadline, f"waited {limit_s:g} s in vain for {what}"
-        await asyncio.sleep(0.005)
-    return value
 
 
 _MESSAGES: dict[str, tuple[Any, Any]] = {
@@ -233,35 +222,37 @@ class Cluster:
     async def state(self, name: str, state: str, limit_s: float = TIMEOUT_S) -> None:
         """Wait until it reports that it is in that state."""
         wanted = compute_pb2.ComputeState.Value(state)
-        await until(
+        await until_async(
             lambda: self.control.status(name).state == wanted, f"{name} to be {state}", limit_s
         )
 
     async def serves(self, name: str, limit_s: float = TIMEOUT_S) -> None:
         """Wait until it says that it takes clients."""
-        await until(
+        await until_async(
             lambda: self.control.status(name).takes_clients, f"{name} to take clients", limit_s
         )
 
-    async def reborn(self, name: str, lives: int, limit_s: float = TIMEOUT_S) -> None:
-        """Wait until it has reported so many lives."""
-        await until(
-            lambda: len(self.control.incarnations.get(name, [])) >= lives,
-            f"life {lives} of {name}",
+    async def incarnation_started(
+        self, name: str, incarnations: int, limit_s: float = TIMEOUT_S
+    ) -> None:
+        """Wait until it has reported this many incarnations."""
+        await until_async(
+            lambda: len(self.control.incarnations.get(name, [])) >= incarnations,
+            f"incarnation {incarnations} of {name}",
             limit_s,
         )
 
-    def lives(self, name: str) -> int:
+    def incarnations(self, name: str) -> int:
         """How many it has reported."""
         return len(self.control.incarnations[name])
 
     async def begin(self, writer: str, *options: str) -> AgentProcess:
         """Make the volume; the maker is its first writer, under epoch 2."""
         agent = self.add(writer, *options)
-        await self.reborn(writer, 1)
+        await self.incarnation_started(writer, 1)
         self.tell(writer, "CREATE_VOLUME", 1)
-        await until(lambda: self.control.created is not None, "the volume")
-        await self.reborn(writer, 2)
+        await until_async(lambda: self.control.created is not None, "the volume")
+        await self.incarnation_started(writer, 2)
         self.tell(writer, "WRITE", 2, former_gone=True)
         await self.serves(writer)
         return agent
@@ -269,7 +260,7 @@ class Cluster:
     async def join(self, reader: str, epoch: int, *options: str) -> AgentProcess:
         """Add a reader, and wait until it serves."""
         agent = self.add(reader, *options)
-        await self.reborn(reader, 1)
+        await self.incarnation_started(reader, 1)
         self.tell(reader, "READ", epoch)
         await self.serves(reader)
         return agent
@@ -291,7 +282,7 @@ async def cluster() -> AsyncIterator[Cluster]:
         for node in made.nodes:
             stack.callback(node.stop)
             await asyncio.to_thread(node.start)
-        await until(lambda: control.storage_count == 6, "six storage nodes")
+        await until_async(lambda: control.storage_count == 6, "six storage nodes")
         try:
             yield made
         except BaseException:

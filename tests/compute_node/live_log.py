@@ -1,15 +1,11 @@
-"""Writers that are followed, and readers that follow them: both over real gRPC, in this process.
-
-A writer here is what the agent has of one: the shipper's window and a publisher. Storage nodes are
-FleetNodes that hold its log.
-"""
+"""In-process writers (WAL buffer and publisher) and their followers, over real gRPC."""
 
 # ruff: noqa: N802 - the methods are named as the calls are
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from typing import Any, NoReturn
@@ -24,19 +20,12 @@ from compute_node.engines.postgres.walsender.log_source import LogSource, view_l
 from compute_node.engines.postgres.walsender.publisher import Publisher
 from compute_node.shipping.wal_buffer import WalBuffer
 from compute_node.storage.volume_client import VolumeClient
-from tests.compute_node.fleet_node import LOG_START, FleetNode, positions_of_all, running
+from tests.support.fake_storage import LOG_START, FakeStorageNode, positions_of_all, running
 from tests.support.waiting import TIMEOUT_S
 from tests.support.wal_builder import WalBuilder, body
 
 VOLUME = VolumeId("v")
 BUFFER_BYTES = 32 * 1024 * 1024
-
-
-async def until(condition: Callable[[], bool]) -> None:
-    """Wait for a condition."""
-    async with asyncio.timeout(TIMEOUT_S):
-        while not condition():
-            await asyncio.sleep(0.002)
 
 
 class WrittenLog:
@@ -146,7 +135,7 @@ class Storage:
 
     def __init__(self, log: WrittenLog) -> None:
         self.log = log
-        self.nodes = [FleetNode(f"sn-{number}") for number in range(1, 4)]
+        self.nodes = [FakeStorageNode(f"sn-{number}") for number in range(1, 4)]
 
     def hold(self, upto: Lsn, *, vdl: Lsn | None = None) -> None:
         """They have the log up to there, and were told that `vdl` (else all of it) is durable."""
@@ -167,11 +156,11 @@ class Storage:
 class LiveReader:
     """A reader: its source and its follower, with `poll` and `run` under way."""
 
-    def __init__(self, source: LogSource, fleet: VolumeClient, silence_s: float) -> None:
+    def __init__(self, source: LogSource, client: VolumeClient, silence_s: float) -> None:
         self._tasks: list[asyncio.Task[NoReturn]] = []
         self.source = source
-        self.fleet = fleet
-        self.progress = Progress(replay=LOG_START, floor=LOG_START, oldest_xmin=0, lag_us=0)
+        self.client = client
+        self.progress = Progress(replay=LOG_START, gc_horizon=LOG_START, oldest_xmin=0, lag_us=0)
         self.follower = Follower(
             InstanceName("db-2"), VOLUME, source, lambda: self.progress, silence_s=silence_s
         )
@@ -198,7 +187,7 @@ class LiveReader:
         self._tasks.clear()
 
     async def log(self, start: Lsn = LOG_START, *, step: int = 128 * 1024) -> bytes:
-        """All that may be read, as the feed reads it."""
+        """All that may be read, as the walsender reads it."""
         log = bytearray()
         while start + len(log) < self.source.durable:
             at = Lsn(start + len(log))
@@ -209,17 +198,17 @@ class LiveReader:
 @asynccontextmanager
 async def reading(storage: Storage, *, silence_s: float = 3.0) -> AsyncIterator[LiveReader]:
     """A reader of a volume, restored from a bundle at its beginning."""
-    fleet = VolumeClient(VOLUME, Epoch(1))
+    client = VolumeClient(VOLUME, Epoch(1))
     try:
         async with asyncio.timeout(TIMEOUT_S), running(*storage.nodes) as members:
-            await fleet.set_members(members)
-            view = view_log(await positions_of_all(fleet))
-            source = LogSource(fleet, view, durable=LOG_START)
-            reader = LiveReader(source, fleet, silence_s)
+            await client.set_members(members)
+            view = view_log(await positions_of_all(client))
+            source = LogSource(client, view, durable=LOG_START)
+            reader = LiveReader(source, client, silence_s)
             reader.begin()
             try:
                 yield reader
             finally:
                 await reader.end()
     finally:
-        await fleet.close()
+        await client.close()

@@ -10,7 +10,7 @@ from collections.abc import AsyncIterator
 
 from boreal.rpc.generated import storage_pb2
 from boreal.types import PAGE_BYTES
-from tests.compute_node.fake_lane import FakeLane
+from tests.support.fake_page_server import FakePageServer
 
 
 async def every_page(
@@ -27,9 +27,9 @@ async def every_page(
 
 async def main() -> None:
     """Serve until killed."""
-    lane = FakeLane(every_page)
-    await lane.start()
-    print(lane.port, flush=True)
+    stream = FakePageServer(every_page)
+    await stream.start()
+    print(stream.port, flush=True)
     await asyncio.Event().wait()
 
 

@@ -16,7 +16,7 @@ FEED_PORT = 6000  # only names the socket file
 
 
 class StockStandby(StockPostgres):
-    """Ready as soon as it answers queries. Its feed's socket belongs into `socket_directory`."""
+    """Ready as soon as it answers queries. The walsender's socket goes in `socket_directory`."""
 
     def _accepts_writes(self) -> bool:
         try:

@@ -1,9 +1,7 @@
-"""Goal: an instance changes its role as ordered, without help and without loss: reader to writer,
-writer to reader once superseded, a writer that makes way; and what a former life left behind
-neither serves nor writes.
+"""Role changes lose no commit, and an old incarnation neither serves nor writes.
 
-Method: agents as real processes on six real storage nodes, under a control plane that gives the
-orders of the test (`agent_kit`); clients are real sessions.
+Covers promotion, demotion after a newer epoch, and stepping down. Agents are real processes on six
+real storage nodes, under a scripted control plane (`agent_kit`).
 """
 
 from __future__ import annotations
@@ -18,8 +16,8 @@ import psycopg
 import pytest
 
 from boreal.local.process_tree import exists
-from tests.compute_node.agent_kit import AgentProcess, Cluster, Connection, cluster, until
-from tests.support.waiting import TIMEOUT_S
+from tests.compute_node.agent_kit import AgentProcess, Cluster, Connection, cluster
+from tests.support.waiting import until_async
 
 
 async def rows(connection: Connection) -> list[int]:
@@ -51,7 +49,7 @@ async def test_the_roles_change_without_help_and_without_loss() -> None:
     async with cluster() as made:
         first, second = await two_instances(made)
         await a_superseded_writer_comes_back_by_itself(made, first, second)
-        await a_writer_makes_way(made, second, first)
+        await a_writer_steps_down(made, second, first)
         await one_that_was_superseded_before_it_wrote_starts_over(made, second)
 
 
@@ -67,7 +65,7 @@ async def a_superseded_writer_comes_back_by_itself(
         await session.execute("insert into t values (2)")  # the session lived through it
         with pytest.raises(psycopg.OperationalError):
             await lost.execute("select 1")
-    await made.reborn(former.name, 3)
+    await made.incarnation_started(former.name, 3)
     made.tell(former.name, "READ", 3)
     await made.serves(former.name)
     async with await former.connect() as session:
@@ -77,8 +75,8 @@ async def a_superseded_writer_comes_back_by_itself(
     assert not status.links
 
 
-async def a_writer_makes_way(made: Cluster, writer: AgentProcess, target: AgentProcess) -> None:
-    lives = made.lives(writer.name)
+async def a_writer_steps_down(made: Cluster, writer: AgentProcess, target: AgentProcess) -> None:
+    incarnations = made.incarnations(writer.name)
     async with await writer.connect() as busy, await writer.connect() as idle:
         await busy.set_autocommit(False)
         await busy.execute("insert into t values (3)")
@@ -88,7 +86,7 @@ async def a_writer_makes_way(made: Cluster, writer: AgentProcess, target: AgentP
         await busy.commit()
         await ended(busy)
         await ended(idle)
-    await made.reborn(writer.name, lives + 1)
+    await made.incarnation_started(writer.name, incarnations + 1)
     made.tell(target.name, "WRITE", 4, former_gone=True)
     await made.state(target.name, "WRITER")
     async with await target.connect() as session:
@@ -100,11 +98,11 @@ async def one_that_was_superseded_before_it_wrote_starts_over(
 ) -> None:
     made.tell(reader.name, "READ", 4)
     await made.serves(reader.name)
-    lives = made.lives(reader.name)
+    incarnations = made.incarnations(reader.name)
     made.tell(reader.name, "READ", 4, start_over=True)
-    await made.reborn(reader.name, lives + 1)
+    await made.incarnation_started(reader.name, incarnations + 1)
     made.tell(reader.name, "READ", 4, start_over=True)
-    await made.reborn(reader.name, lives + 2)  # it had not begun to restore
+    await made.incarnation_started(reader.name, incarnations + 2)  # it had not begun to restore
 
 
 @pytest.mark.long
@@ -135,24 +133,24 @@ async def a_frozen_writer_serves_nobody_once_another_acknowledges(
         former.send(signal.SIGCONT)
         with pytest.raises(psycopg.OperationalError):
             await stale
-    await made.reborn(former.name, 3)
+    await made.incarnation_started(former.name, 3)
 
 
 async def a_new_incarnation_proves_that_nothing_of_the_former_runs(
     made: Cluster, writer: AgentProcess
 ) -> None:
-    lives = made.lives(writer.name)
+    incarnations = made.incarnations(writer.name)
     async with await writer.connect() as session:
         backend = psutil.Process(session.info.backend_pid)
         # It does not mind that its postmaster is gone before it next waits for something.
         working = asyncio.create_task(
             session.execute("select count(*) from generate_series(1, 1000000000)")
         )
-        await until(lambda: backend.cpu_times().user > 0.05, "the query to be at work")
+        await until_async(lambda: backend.cpu_times().user > 0.05, "the query to be at work")
         writer.postmaster.kill()
-        await made.reborn(writer.name, lives + 1)
+        await made.incarnation_started(writer.name, incarnations + 1)
         # Killed it is; the kernel may be about to take it down.
-        await until(lambda: not exists(backend), "the backend to be gone", TIMEOUT_S)
+        await until_async(lambda: not exists(backend), "the backend to be gone")
         with pytest.raises(psycopg.OperationalError):
             await working
     made.tell(writer.name, "WRITE", 4, former_gone=True)
@@ -160,14 +158,14 @@ async def a_new_incarnation_proves_that_nothing_of_the_former_runs(
     postmaster = writer.postmaster
     writer.stop()
     writer.start()
-    await made.reborn(writer.name, lives + 2)
-    await until(lambda: not exists(postmaster), "the postmaster to be gone", TIMEOUT_S)
+    await made.incarnation_started(writer.name, incarnations + 2)
+    await until_async(lambda: not exists(postmaster), "the postmaster to be gone")
     made.tell(writer.name, "WRITE", 5, former_gone=True)
     await made.state(writer.name, "WRITER")
 
 
 async def a_frozen_postgres_is_no_secret(made: Cluster, writer: AgentProcess) -> None:
-    lives = made.lives(writer.name)
+    incarnations = made.incarnations(writer.name)
     for process in (writer.postmaster, *writer.postmaster.children()):
         process.suspend()
-    await made.reborn(writer.name, lives + 1)
+    await made.incarnation_started(writer.name, incarnations + 1)

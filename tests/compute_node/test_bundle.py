@@ -1,8 +1,6 @@
-"""Goal: a data directory goes into a bundle and comes out the same, with sparse relation files of
-the right length beside it; and a bundle can write nowhere else.
+"""A data directory survives a round trip through a bundle, with sparse relation files.
 
-Method: small data directories, stored on and restored from storage nodes in this process, behind
-real gRPC. (That PostgreSQL starts from one is shown in tests/cluster.)
+Uses small directories and fake storage nodes. tests/cluster starts PostgreSQL from a bundle.
 """
 
 from __future__ import annotations
@@ -32,7 +30,7 @@ from compute_node.engines.postgres.bundles.files import PIECE_BYTES, collect_fil
 from compute_node.storage.client import BundleFile, BundleManifest
 from compute_node.storage.read_path import ReadTimeouts
 from compute_node.storage.volume_client import DEFAULT_LIMITS, VolumeClient, VolumeClientLimits
-from tests.compute_node.fleet_node import LOG_START, FleetNode, running
+from tests.support.fake_storage import LOG_START, FakeStorageNode, running
 
 LIMITS = replace(DEFAULT_LIMITS, bulk=ReadTimeouts(attempt_s=2.0, total_s=0.5))
 ENGINE = PostgresBinaries(home=Path("/nowhere"), account=Account.current())
@@ -95,29 +93,29 @@ def target(tmp_path: Path) -> Path:
 @asynccontextmanager
 async def six(
     limits: VolumeClientLimits = LIMITS,
-) -> AsyncIterator[tuple[VolumeClient, list[FleetNode]]]:
-    nodes = [FleetNode(f"sn-{number}") for number in range(1, 7)]
-    fleet = VolumeClient(VolumeId("v"), Epoch(1), limits=limits)
+) -> AsyncIterator[tuple[VolumeClient, list[FakeStorageNode]]]:
+    nodes = [FakeStorageNode(f"sn-{number}") for number in range(1, 7)]
+    client = VolumeClient(VolumeId("v"), Epoch(1), limits=limits)
     try:
         async with running(*nodes) as members:
-            await fleet.set_members(members)
-            yield fleet, nodes
+            await client.set_members(members)
+            yield client, nodes
     finally:
-        await fleet.close()
+        await client.close()
 
 
 # --- there and back -----------------------------------------------------------------------------
 
 
 async def test_a_directory_comes_back_as_it_was(source: Path, target: Path) -> None:
-    async with six() as (fleet, _nodes):
-        await bundle_of(source).store(fleet)
-        manifest = await fleet.latest_bundle()
-        restored = await restore(manifest, fleet, target, ENGINE)
+    async with six() as (client, _nodes):
+        await bundle_of(source).store(client)
+        manifest = await client.latest_bundle()
+        restored = await restore(manifest, client, target, ENGINE)
     assert read_back(target) == {**FILES, "standby.signal": b""}
     assert restored.bytes_written == sum(map(len, FILES.values()))
     assert (manifest.redo, manifest.end, manifest.timeline) == (REDO, END, 2)
-    assert manifest.epoch == fleet.epoch
+    assert manifest.epoch == client.epoch
 
 
 async def test_modes_and_empty_directories_come_back(source: Path, target: Path) -> None:
@@ -125,9 +123,9 @@ async def test_modes_and_empty_directories_come_back(source: Path, target: Path)
     (source / "pg_wal" / "000000010000000000000001").write_bytes(b"log")
     (source / "pg_wal").chmod(0o700)
     (source / "PG_VERSION").chmod(0o640)
-    async with six() as (fleet, _nodes):
-        await bundle_of(source).store(fleet)
-        await restore(await fleet.latest_bundle(), fleet, target, ENGINE)
+    async with six() as (client, _nodes):
+        await bundle_of(source).store(client)
+        await restore(await client.latest_bundle(), client, target, ENGINE)
     assert list((target / "pg_wal").iterdir()) == []
     modes = {p: (target / p).stat().st_mode & 0o777 for p in ("PG_VERSION", "base/5", "pg_wal")}
     assert modes == {"PG_VERSION": 0o640, "base/5": 0o700, "pg_wal": 0o700}
@@ -135,12 +133,12 @@ async def test_modes_and_empty_directories_come_back(source: Path, target: Path)
 
 async def test_equal_contents_are_sent_once_and_known_ones_not_again(source: Path) -> None:
     distinct = set(FILES.values())
-    async with six() as (fleet, _nodes):
-        put = await bundle_of(source).store(fleet)
+    async with six() as (client, _nodes):
+        put = await bundle_of(source).store(client)
         assert put.files_sent == len(distinct) * len(put.nodes)
         assert put.bytes_sent == sum(map(len, distinct)) * len(put.nodes)
         (source / "pg_xact" / "0000").write_bytes(b"changed")
-        again = await bundle_of(source).store(fleet)
+        again = await bundle_of(source).store(client)
         # A node the first one did not wait for may still have been at it.
         assert again.bytes_sent >= len(b"changed") * len(again.nodes)
         assert again.files_sent < put.files_sent
@@ -153,13 +151,13 @@ async def test_a_large_file_comes_back_whole_and_only_what_changed_is_sent_again
     content = b"".join(block.to_bytes(4, "big") * 2048 for block in range(blocks))
     lay_out(source, {"base/5/16384_fsm": content, "pg_twophase/0000000000000001": content})
     first = bundle_of(source)
-    async with six(DEFAULT_LIMITS) as (fleet, _nodes):
-        await first.store(fleet)
+    async with six(DEFAULT_LIMITS) as (client, _nodes):
+        await first.store(client)
         content = content[:PIECE_BYTES] + b"changed." + content[PIECE_BYTES + 8 :]
         lay_out(source, {"base/5/16384_fsm": content, "pg_twophase/0000000000000001": content})
         second = replace(bundle_of(source), end=Lsn(END + 8))
-        await second.store(fleet)
-        await restore(await fleet.latest_bundle(), fleet, target, ENGINE)
+        await second.store(client)
+        await restore(await client.latest_bundle(), client, target, ENGINE)
     for name in ("base/5/16384_fsm", "pg_twophase/0000000000000001"):
         assert (target / name).read_bytes() == content
     sent, named = ({piece.sha256 for piece in taken.files} for taken in (first, second))
@@ -205,11 +203,11 @@ async def test_relation_files_are_sparse_and_of_the_right_length(
         HEAP._replace(relation=16390): 0,
         RelationFork(1664, 0, 1262, Fork.MAIN): 1,
     }
-    async with six() as (fleet, nodes):
-        await bundle_of(source).store(fleet)
+    async with six() as (client, nodes):
+        await bundle_of(source).store(client)
         for node in nodes:
             node.pages = {fork: [PAGE] * count for fork, count in relations.items()}
-        await restore(await fleet.latest_bundle(), fleet, target, ENGINE)
+        await restore(await client.latest_bundle(), client, target, ENGINE)
     lengths = {
         "base/5/16384": RELATION_SEGMENT_BLOCKS * PAGE_BYTES,
         "base/5/16384.1": 7 * PAGE_BYTES,
@@ -224,22 +222,22 @@ async def test_relation_files_are_sparse_and_of_the_right_length(
 
 
 async def test_a_free_space_map_is_the_bundles_not_storages(source: Path, target: Path) -> None:
-    async with six() as (fleet, nodes):
-        await bundle_of(source).store(fleet)
+    async with six() as (client, nodes):
+        await bundle_of(source).store(client)
         for node in nodes:
             node.pages = {HEAP._replace(fork=Fork.FSM): [PAGE] * 9}
-        await restore(await fleet.latest_bundle(), fleet, target, ENGINE)
+        await restore(await client.latest_bundle(), client, target, ENGINE)
     assert (target / "base/5/16384_fsm").read_bytes() == FILES["base/5/16384_fsm"]
 
 
 async def test_relations_of_a_database_that_is_gone_are_left_out(
     source: Path, target: Path
 ) -> None:
-    async with six() as (fleet, nodes):
-        await bundle_of(source).store(fleet)
+    async with six() as (client, nodes):
+        await bundle_of(source).store(client)
         for node in nodes:
             node.pages = {HEAP._replace(database=99): [PAGE]}
-        await restore(await fleet.latest_bundle(), fleet, target, ENGINE)
+        await restore(await client.latest_bundle(), client, target, ENGINE)
     assert not (target / "base" / "99").exists()
 
 
@@ -263,11 +261,11 @@ async def test_nothing_is_written_outside_of_pgdata(
         size_bytes=0 if is_directory else len(content),
         mode=0o700,
     )
-    async with six() as (fleet, nodes):
+    async with six() as (client, nodes):
         for node in nodes:
             node.contents[hashlib.sha256(content).digest()] = content
         with pytest.raises(CorruptData, match="outside PGDATA"):
-            await restore(manifest_of(file), fleet, target, ENGINE)
+            await restore(manifest_of(file), client, target, ENGINE)
     assert all_below(tmp_path) == before
 
 
@@ -277,13 +275,13 @@ async def test_a_content_that_one_node_lost_comes_from_another(target: Path) -> 
         BundleFile(path=name, sha256=hashlib.sha256(content).digest(), size_bytes=4, mode=0o600)
         for name, content in (("held", held), ("lost", lost))
     ]
-    async with six() as (fleet, nodes):
+    async with six() as (client, nodes):
         for node in nodes:
             node.contents[files[0].sha256] = held
             node.contents[files[1].sha256] = lost
         nodes[0].contents[files[1].sha256] = b"rot "
         del nodes[1].contents[files[1].sha256]
-        await restore(manifest_of(*files), fleet, target, ENGINE)
+        await restore(manifest_of(*files), client, target, ENGINE)
     assert read_back(target) == {"held": held, "lost": lost, "standby.signal": b""}
 
 
@@ -292,12 +290,12 @@ async def test_nothing_is_laid_out_unless_every_content_came(target: Path) -> No
         BundleFile(path=name, sha256=hashlib.sha256(content).digest(), size_bytes=4, mode=0o600)
         for name, content in (("held", b"held"), ("lost", b"lost"))
     ]
-    async with six() as (fleet, nodes):
+    async with six() as (client, nodes):
         for node in nodes:
             node.contents[files[0].sha256] = b"held"
         # A task group gives its own kind of error; the instance takes the first out of it.
         with pytest.raises(ExceptionGroup) as raised:
-            await restore(manifest_of(*files), fleet, target, ENGINE)
+            await restore(manifest_of(*files), client, target, ENGINE)
     assert raised.group_contains(QuorumUnavailable)
     assert read_back(target) == {}
 

@@ -1,7 +1,4 @@
-"""Goal: a bundle that no life gets past keeps nobody from starting, and a good one is not left.
-
-Method: the rule on values, against a storage with three bundles.
-"""
+"""An unusable bundle does not block startup, and a good one is not abandoned."""
 
 from boreal.types import Lsn
 from compute_node.storage.bundle_choice import BundleChoice
@@ -10,7 +7,7 @@ BUNDLES = (Lsn(300), Lsn(200), Lsn(100))
 
 
 def chosen(choice: BundleChoice) -> Lsn:
-    """What a life gets: Fleet.latest_bundle, and what Instance does without one."""
+    """The bundle that an incarnation gets, as in `bundles.restore`."""
     found = [end for end in BUNDLES if not choice.max_end or end <= choice.max_end]
     if not found:
         choice.begin_again()
@@ -18,8 +15,8 @@ def chosen(choice: BundleChoice) -> Lsn:
     return found[0]
 
 
-def lives(choice: BundleChoice, count: int) -> list[Lsn]:
-    """As many lives that come to nothing, and where each began."""
+def incarnations(choice: BundleChoice, count: int) -> list[Lsn]:
+    """Fail this many incarnations; return the bundle that each started from."""
     ends = []
     for _ in range(count):
         ends.append(chosen(choice))
@@ -28,28 +25,28 @@ def lives(choice: BundleChoice, count: int) -> list[Lsn]:
 
 
 def test_every_bundle_is_tried_twice_from_the_newest_on_and_then_again() -> None:
-    assert lives(BundleChoice(), 8) == [300, 300, 200, 200, 100, 100, 300, 300]
+    assert incarnations(BundleChoice(), 8) == [300, 300, 200, 200, 100, 100, 300, 300]
 
 
 def test_one_failure_changes_nothing() -> None:
     choice = BundleChoice()
-    lives(choice, 1)
+    incarnations(choice, 1)
     choice.ended(chosen(choice), served=True)
-    assert lives(choice, 2) == [300, 300]
+    assert incarnations(choice, 2) == [300, 300]
     assert chosen(choice) == 200
 
 
-def test_after_a_life_that_served_the_newest_is_right_again() -> None:
+def test_after_a_incarnation_that_served_the_newest_is_right_again() -> None:
     choice = BundleChoice()
-    lives(choice, 3)
+    incarnations(choice, 3)
     assert chosen(choice) == 200
     choice.ended(Lsn(200), served=True)
     assert chosen(choice) == 300
 
 
-def test_a_life_that_got_no_bundle_says_nothing_about_any() -> None:
+def test_a_incarnation_that_got_no_bundle_says_nothing_about_any() -> None:
     choice = BundleChoice()
-    lives(choice, 1)
+    incarnations(choice, 1)
     for _ in range(3):
         choice.ended(Lsn(0), served=False)
-    assert lives(choice, 2) == [300, 200]
+    assert incarnations(choice, 2) == [300, 200]

@@ -1,7 +1,4 @@
-"""Goal: no file is too large for a bundle, and none makes the agent hold more than its bounds.
-
-Method: sparse files as large as a huge database has them, read as the writer's agent does.
-"""
+"""Bundles hold files of any size in bounded memory. Uses huge sparse files."""
 
 from __future__ import annotations
 

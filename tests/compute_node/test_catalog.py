@@ -1,8 +1,4 @@
-"""Goal: a volume of an earlier release gets what a new one has; none loses what makes it safe.
-
-Method: the choice from values; what a writer does, on a PostgreSQL whose catalogs are as that
-release left them.
-"""
+"""Catalog versions, and the migration of an earlier release's catalogs on a real PostgreSQL."""
 
 from __future__ import annotations
 
@@ -18,7 +14,7 @@ from compute_node.engines.postgres.server.catalog import (
     stored_version,
     volume_sql,
 )
-from tests.support.own_sessions import own_sessions
+from tests.support.admin_sessions import admin_sessions
 from tests.support.prepared_postgres import prepared_postgres
 from tests.support.stock_postgres import StockPostgres, stock_postgres
 
@@ -90,7 +86,7 @@ async def test_a_volume_of_an_earlier_release_gets_what_a_new_one_has() -> None:
         with postgres.connect() as session:
             session.execute(EARLIER.encode())
             session.execute("create database theirs owner boreal")
-        async with own_sessions(postgres) as server:
+        async with admin_sessions(postgres) as server:
             leave_half_done(postgres)
             assert await stored_version(server) != NOW
             for _ in range(2):

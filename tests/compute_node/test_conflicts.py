@@ -1,8 +1,7 @@
-"""Goal: what holds up the replay of a standby ends at once, and nothing else.
+"""Recovery conflicts are resolved at once, and other sessions are left alone.
 
-Method: a stock primary and its hot standby, whose queries may hold up replay for ever. On the
-standby some sessions are in the way of what the primary does next, others are not; that the standby
-replays it all is the proof. (Promotions of whole instances are in tests/cluster/test_failover.py.)
+Uses a stock primary and a hot standby whose queries may block replay forever, so finished replay
+proves the cancellation. tests/cluster/test_failover.py has whole promotions.
 """
 
 from __future__ import annotations
@@ -133,7 +132,7 @@ _CASES = {
 
 
 @pytest.mark.parametrize("case", _CASES.values(), ids=_CASES)
-async def test_who_is_in_the_way_ends(
+async def test_conflicting_sessions_are_cancelled(
     servers: tuple[StockPostgres, StockStandby], case: Case
 ) -> None:
     pair = Pair(*servers)

@@ -1,8 +1,6 @@
-"""Goal: the control file put into a bundle is one that PostgreSQL itself takes for a standby's.
+"""PostgreSQL accepts a bundle's control file as a standby's, and damage is detected.
 
-Method: a real control file from `initdb`, changed, and read back by the engine's own
-`pg_controldata`, which also checks the checksum; then the same file damaged in each way that must
-be noticed.
+Edits a control file from `initdb` and reads it back with `pg_controldata`.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
-"""Goal: a reader has each durable byte, and none that may be cut, whatever becomes of its writer.
+"""A reader gets all durable WAL and none that may be truncated, whatever its writer does.
 
-Method: writers behind real gRPC that come, go, fall silent and are superseded; storage nodes behind
-real gRPC; what the reader may hand to PostgreSQL is compared with the log.
+Writers start, stop, go silent and are superseded, behind real gRPC.
 """
 
 from __future__ import annotations
@@ -21,15 +20,15 @@ from boreal.rpc.generated import compute_pb2
 from boreal.types import Epoch, Lsn
 from compute_node.engines.postgres.walsender.follower import Progress
 from compute_node.engines.postgres.walsender.log_source import LIVE_BYTES
-from tests.compute_node.fleet_node import LOG_START
-from tests.compute_node.live_log import LiveReader, LiveWriter, Storage, WrittenLog, reading, until
-from tests.support.waiting import TIMEOUT_S
+from tests.compute_node.live_log import LiveReader, LiveWriter, Storage, WrittenLog, reading
+from tests.support.fake_storage import LOG_START
+from tests.support.waiting import TIMEOUT_S, until_async
 
 _MIB = 1024 * 1024
 
 
 async def caught_up(reader: LiveReader, log: WrittenLog) -> None:
-    await until(lambda: reader.source.durable >= log.end)
+    await until_async(lambda: reader.source.durable >= log.end)
     assert reader.source.durable == log.end
 
 
@@ -81,20 +80,20 @@ async def test_where_the_reader_stands_gets_to_the_writer() -> None:
     log = WrittenLog()
     storage, writer = Storage(log), LiveWriter(log)
     async with writer.serving(), reading(storage) as reader:
-        reader.progress = Progress(replay=Lsn(5), floor=Lsn(4), oldest_xmin=3, lag_us=2)
+        reader.progress = Progress(replay=Lsn(5), gc_horizon=Lsn(4), oldest_xmin=3, lag_us=2)
         reader.follower.writer_at(writer.address)
-        await until(lambda: len(writer.publisher.followers) == 1)
+        await until_async(lambda: len(writer.publisher.followers) == 1)
         assert writer.publisher.followers[0].replay_lsn == 5
-        reader.progress = Progress(replay=Lsn(15), floor=Lsn(14), oldest_xmin=13, lag_us=12)
-        await until(lambda: writer.publisher.followers[0].replay_lsn == 15)
+        reader.progress = Progress(replay=Lsn(15), gc_horizon=Lsn(14), oldest_xmin=13, lag_us=12)
+        await until_async(lambda: writer.publisher.followers[0].replay_lsn == 15)
         (status,) = writer.publisher.followers
         assert (status.floor_lsn, status.oldest_xmin, status.lag_us) == (14, 13, 12)
         writer.reports = 0
         for number in range(1, 51):  # each at once, not with the next that is due
             reader.follower.report_now()
-            await until(lambda number=number: writer.reports >= number)  # type: ignore[misc]
+            await until_async(lambda number=number: writer.reports >= number)
         reader.follower.writer_at(None)
-        await until(lambda: writer.publisher.followers == ())
+        await until_async(lambda: writer.publisher.followers == ())
 
 
 # --- without one ---------------------------------------------------------------------------------
@@ -111,7 +110,7 @@ async def test_without_a_writer_storage_tells_how_far_the_log_goes() -> None:
             end = log.write(*lengths)
             storage.hold(Lsn(end - 8))
             await asyncio.sleep(0)
-            await until(lambda end=end: storage.nodes[0].state.scl == end - 8)  # type: ignore[misc]
+            await until_async(lambda end=end: storage.nodes[0].state.scl == end - 8)
             assert before <= reader.source.durable < end
             storage.hold(end)
             await caught_up(reader, log)
@@ -134,7 +133,7 @@ async def test_a_log_that_no_writer_told_of_is_durable_only_on_four_nodes() -> N
     storage.hold(end, vdl=LOG_START)
     async with reading(storage) as reader:
         asked = storage.asked("GetPosition")
-        await until(lambda: storage.asked("GetPosition") > asked + 3)
+        await until_async(lambda: storage.asked("GetPosition") > asked + 3)
         assert reader.source.durable == LOG_START
 
 
@@ -151,7 +150,7 @@ async def test_a_writer_that_goes_in_the_middle_of_a_piece() -> None:
             await caught_up(reader, log)
             writer.commit(7 * _MIB)
             storage.hold(log.end)
-            await until(lambda: reader.source.live_end > log.ends[-2] + _MIB)
+            await until_async(lambda: reader.source.live_end > log.ends[-2] + _MIB)
         # What came of the record is of no use by itself; storage has the rest.
         await caught_up(reader, log)
         assert await reader.log() == log.data
@@ -209,14 +208,14 @@ async def test_a_new_writer_cuts_above_what_was_fed_and_goes_on() -> None:
         second = LiveWriter(log, epoch=2, start=cut)
         async with second.serving():
             reader.follower.writer_at(second.address)
-            await until(lambda: reader.source.durable == cut)
+            await until_async(lambda: reader.source.durable == cut)
             assert [timeline for timeline, _ in reader.source.timelines()] == [1]
             second.commit(700)
             storage.hold(log.end, vdl=fed)
             await caught_up(reader, log)
             assert reader.source.timelines() == list(timelines_of(lineage))
             assert await reader.log() == log.data
-            assert reader.source.epoch == reader.fleet.epoch == 2
+            assert reader.source.epoch == reader.client.epoch == 2
             # The former writer has nothing to say any more.
             reader.follower.writer_at(first.address)
             first.publisher.durable(first.push())
@@ -224,7 +223,7 @@ async def test_a_new_writer_cuts_above_what_was_fed_and_goes_on() -> None:
             assert first.publisher.followers == ()
 
 
-async def test_the_feed_is_woken_by_a_new_lineage() -> None:
+async def test_the_walsender_is_woken_by_a_new_lineage() -> None:
     log = WrittenLog()
     storage = Storage(log)
     storage.hold(log.write(100))
@@ -259,7 +258,7 @@ async def test_other_bytes_than_before_are_refused() -> None:
             reader.source.live(log.ends[-2], b"other bytes", log.end)
 
 
-async def test_who_is_no_reader_any_more_takes_no_epoch_from_storage() -> None:
+async def test_a_promoted_instance_takes_no_epoch_from_storage() -> None:
     """A promotion acts under its own epoch: a newer one is another's."""
     log = WrittenLog()
     storage = Storage(log)
@@ -268,7 +267,7 @@ async def test_who_is_no_reader_any_more_takes_no_epoch_from_storage() -> None:
         await caught_up(reader, log)
         for node in storage.nodes:
             node.state = node.state.fence(Epoch(2))
-        await until(lambda: reader.fleet.epoch == 2)
+        await until_async(lambda: reader.client.epoch == 2)
         await reader.end()
         for node in storage.nodes:
             node.state = node.state.fence(Epoch(3))
@@ -276,7 +275,7 @@ async def test_who_is_no_reader_any_more_takes_no_epoch_from_storage() -> None:
             await reader.source.extend(log.end)
         with pytest.raises(StaleEpoch):
             await reader.source.read(LOG_START, Lsn(LOG_START + 1))
-        assert reader.fleet.epoch == 2
+        assert reader.client.epoch == 2
 
 
 # --- everything at once --------------------------------------------------------------------------

@@ -1,4 +1,4 @@
-"""Where an instance takes connections accepted elsewhere: within, in a shared place, nowhere."""
+"""The location of the handover socket: in the run directory, a shared one, or none."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ def test_instances_share_a_place_and_touch_only_their_own(tmp_path: Path) -> Non
     shared = tmp_path / "shared"
     (shared / "db-2").mkdir(parents=True)
     (shared / "db-1").mkdir()
-    (shared / "db-1" / ".s.PGSQL.5432.lock").write_text("of a former life")
+    (shared / "db-1" / ".s.PGSQL.5432.lock").write_text("of a former incarnation")
     told = config(tmp_path / "home", shared)
     assert f"{shared}/db-1" in prepared(told)
     assert list((shared / "db-1").iterdir()) == []

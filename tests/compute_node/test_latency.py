@@ -1,4 +1,4 @@
-"""Goal: percentiles of the last seconds, right to a few percent, in memory that does not grow."""
+"""Recent latency percentiles are accurate to a few percent, in bounded memory."""
 
 import random
 

@@ -1,7 +1,4 @@
-"""Goal: the word that PostgreSQL's processes look at tells the lease, and holds back without one.
-
-Method: the agent's side of the file, read as the shim does; a second mapping sees every change.
-"""
+"""The lease file as the shim reads it, through a second mapping."""
 
 from __future__ import annotations
 

@@ -1,9 +1,7 @@
-"""Goal: a hot standby behind the live log has every commit, keeps what its queries see, and goes
-over to a new writer's timeline without a restart.
+"""A hot standby on live WAL sees every commit, holds back vacuum, and switches timelines.
 
-Method: stock PostgreSQL at both ends. A primary's WAL goes, as the writer's does, through WalStream
-into a window and to a publisher; the reader's follower, source and feed hand it to a standby. Then
-another standby is promoted and takes the first one's place.
+Stock PostgreSQL at both ends: a primary's WAL passes through WalStream, a publisher, a follower and
+the walsender. Then another standby is promoted to replace the primary.
 """
 
 # ruff: noqa: N802 - the methods are named as the calls are
@@ -11,7 +9,7 @@ another standby is promoted and takes the first one's place.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Any
 
@@ -24,20 +22,13 @@ from compute_node.engines.postgres.walsender.follower import Follower, Progress
 from compute_node.engines.postgres.walsender.log_source import LogSource, view_log
 from compute_node.engines.postgres.walsender.server import WalSender
 from compute_node.storage.volume_client import VolumeClient
-from tests.compute_node.fleet_node import LOG_START, FleetNode, running
 from tests.compute_node.live_log import VOLUME, LiveWriter, WrittenLog
 from tests.compute_node.stock_standby import FEED_PORT, StockStandby, stock_standby
+from tests.support.fake_storage import LOG_START, FakeStorageNode, running
 from tests.support.stock_postgres import StockPostgres, stock_postgres
-from tests.support.waiting import TIMEOUT_S
+from tests.support.waiting import TIMEOUT_S, until_async
 
 SLOT = "boreal"
-
-
-async def until(condition: Callable[[], bool]) -> None:
-    """Wait for a condition that may block."""
-    async with asyncio.timeout(TIMEOUT_S):
-        while not await asyncio.to_thread(condition):
-            await asyncio.sleep(0.01)
 
 
 def lsn_of(server: StockPostgres, function: str) -> Lsn:
@@ -49,7 +40,7 @@ def rows(server: StockPostgres) -> int:
     return int(server.run("SELECT count(*) FROM t")[0][0])
 
 
-class RealNode(FleetNode):
+class RealNode(FakeStorageNode):
     """Holds the log of a real PostgreSQL."""
 
     def __init__(self, name: str, system_identifier: int) -> None:
@@ -121,34 +112,36 @@ class RealWriter(LiveWriter):
 
 
 class StandbyReader:
-    """A standby, its feed, source and follower."""
+    """A standby, its walsender, source and follower."""
 
     def __init__(
-        self, standby: StockStandby, fleet: VolumeClient, source: LogSource, feed: WalSender
+        self, standby: StockStandby, client: VolumeClient, source: LogSource, walsender: WalSender
     ) -> None:
-        self.standby, self.fleet, self.source, self.feed = standby, fleet, source, feed
+        self.standby, self.client, self.source, self.walsender = standby, client, source, walsender
         self.follower = Follower(
             InstanceName(standby.socket_directory.name), VOLUME, source, self.progress
         )
 
     @property
     def replayed(self) -> Lsn:
-        return max((s.applied for s in self.feed.standbys), default=Lsn(0))
+        return max((s.applied for s in self.walsender.standbys), default=Lsn(0))
 
     def progress(self) -> Progress:
-        xmin = max((s.oldest_xmin or 0 for s in self.feed.standbys), default=0)
-        return Progress(replay=self.replayed, floor=self.replayed, oldest_xmin=xmin, lag_us=0)
+        xmin = max((s.oldest_xmin or 0 for s in self.walsender.standbys), default=0)
+        return Progress(replay=self.replayed, gc_horizon=self.replayed, oldest_xmin=xmin, lag_us=0)
 
 
 @asynccontextmanager
 async def standing_by(
     standby: StockStandby, members: list[Any], durable: Lsn
 ) -> AsyncIterator[StandbyReader]:
-    fleet = VolumeClient(VOLUME, Epoch(1))
-    await fleet.set_members(members)
-    source = LogSource(fleet, view_log(await fleet.positions(within_s=TIMEOUT_S)), durable=durable)
-    feed = await WalSender.start(source, socket_dir=standby.socket_directory, port=FEED_PORT)
-    reader = StandbyReader(standby, fleet, source, feed)
+    client = VolumeClient(VOLUME, Epoch(1))
+    await client.set_members(members)
+    source = LogSource(
+        client, view_log(await client.positions(within_s=TIMEOUT_S)), durable=durable
+    )
+    walsender = await WalSender.start(source, socket_dir=standby.socket_directory, port=FEED_PORT)
+    reader = StandbyReader(standby, client, source, walsender)
     tasks = [asyncio.create_task(source.poll()), asyncio.create_task(reader.follower.run())]
     try:
         await asyncio.to_thread(standby.start, {"hot_standby_feedback": "on"})
@@ -157,9 +150,9 @@ async def standing_by(
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
-        await feed.close()
+        await walsender.close()
         await asyncio.to_thread(standby.stop)
-        await fleet.close()
+        await client.close()
 
 
 async def test_a_standby_follows_the_live_log_and_a_new_writer() -> None:
@@ -188,7 +181,7 @@ async def test_a_standby_follows_the_live_log_and_a_new_writer() -> None:
                         each.follower.writer_at(writer.address)
                     await check_commits(primary, reader)
                     await check_feedback(primary, reader, writer, stream)
-                    await until(lambda: successor.replayed >= writer.window.end)
+                    await until_async(lambda: successor.replayed >= writer.window.end)
                     switch = writer.window.end
                 primary.stop()
                 await check_the_new_writer(
@@ -201,9 +194,9 @@ async def check_commits(primary: StockPostgres, reader: StandbyReader) -> None:
         before = rows(primary)
         await asyncio.to_thread(primary.run, f"INSERT INTO t SELECT generate_series(1, {count})")
         end = await asyncio.to_thread(lsn_of, primary, "pg_current_wal_flush_lsn")
-        await until(lambda end=end: reader.source.durable >= end)  # type: ignore[misc]
+        await until_async(lambda end=end: reader.source.durable >= end)
         # It says so by itself as soon as it has replayed, not with its next status.
-        await until(lambda: reader.replayed >= reader.source.durable)
+        await until_async(lambda: reader.replayed >= reader.source.durable)
         assert await asyncio.to_thread(rows, reader.standby) == before + count
 
 
@@ -222,9 +215,9 @@ async def check_feedback(
         assert row is not None
         for _ in range(3):
             await asyncio.to_thread(primary.run, "INSERT INTO t VALUES (0)")
-        await until(lambda: writer.publisher.oldest_xmin() == int(row[0]))
+        await until_async(lambda: writer.publisher.oldest_xmin() == int(row[0]))
         stream.send_feedback(writer.publisher.oldest_xmin())
-        await until(lambda: kept() == row[0])
+        await until_async(lambda: kept() == row[0])
 
 
 async def check_the_new_writer(
@@ -244,7 +237,7 @@ async def check_the_new_writer(
     former = asyncio.create_task(
         stream.stream(slot=SLOT, start=switch, timeline=Timeline(1), on_wal=None)
     )
-    await until(lambda: successor.replayed == switch)
+    await until_async(lambda: successor.replayed == switch)
     await asyncio.to_thread(chosen.run, "SELECT pg_promote()")
     ended = await asyncio.wait_for(former, TIMEOUT_S)
     assert ended == TimelineEnd(next_timeline=Timeline(2), switch=switch)
@@ -254,7 +247,7 @@ async def check_the_new_writer(
         reader.follower.writer_at(writer.address)
         async with writer.shipping(chosen):
             await asyncio.to_thread(chosen.run, "INSERT INTO t SELECT generate_series(1, 700)")
-            await until(lambda: reader.replayed >= lsn_of(chosen, "pg_current_wal_flush_lsn"))
+            await until_async(lambda: reader.replayed >= lsn_of(chosen, "pg_current_wal_flush_lsn"))
             assert rows(reader.standby) == before + 700
             assert reader.standby.pid == pid
             assert [timeline for timeline, _ in reader.source.timelines()] == [1, 2]

@@ -1,13 +1,12 @@
-"""Goal: the feed is told of durable bytes of the newest history only, and of each byte for good.
+"""LogSource serves only durable WAL of the newest lineage, and never takes any back.
 
-Method: positions as values for the view; for the source, storage nodes in this process behind real
-gRPC, with a log that tells its bytes apart.
+The view is tested on values, the source on fake storage nodes.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import replace
 
@@ -20,14 +19,14 @@ from boreal.types import Epoch, Lsn, NodeName, Timeline, VolumeId
 from compute_node.engines.postgres.walsender.log_source import Held, LogSource, view_log
 from compute_node.storage.client import SegmentPosition
 from compute_node.storage.volume_client import VolumeClient
-from tests.compute_node.fleet_node import (
+from tests.support.fake_storage import (
     LOG_START,
     SYSTEM_IDENTIFIER,
-    FleetNode,
+    FakeStorageNode,
     positions_of_all,
     running,
 )
-from tests.support.waiting import TIMEOUT_S
+from tests.support.waiting import TIMEOUT_S, until_async
 
 LOG = bytes(range(251)) * 20
 END = Lsn(LOG_START + len(LOG))
@@ -79,7 +78,9 @@ def test_a_newer_history_wins_over_a_longer_log_and_the_old_one_is_not_read_from
     }
 
 
-def test_who_adopted_but_lacks_bytes_below_the_newest_start_speaks_for_the_older_epoch() -> None:
+def test_a_node_that_adopted_but_lacks_bytes_below_the_newest_start_speaks_for_the_older_epoch() -> (
+    None
+):
     # Position is (log epoch, SCL): sn-3 has not reached epoch 2's start, so sn-1 is ahead of it.
     view = view_log(positions(state(ONE, 900), state(ONE, 900), state(TWO, 800)))
     assert view.lineage == ONE
@@ -98,25 +99,19 @@ def test_a_fenced_node_still_tells_its_history() -> None:
 @asynccontextmanager
 async def source_of(
     lineage: Lineage = ONE, *, durable: int = 500, epoch: int | None = None
-) -> AsyncIterator[tuple[LogSource, list[FleetNode]]]:
+) -> AsyncIterator[tuple[LogSource, list[FakeStorageNode]]]:
     """Three nodes, a read quorum, that hold LOG; `durable` bytes of it are known to be."""
-    nodes = [FleetNode(f"sn-{number}") for number in range(1, 4)]
+    nodes = [FakeStorageNode(f"sn-{number}") for number in range(1, 4)]
     for node in nodes:
         node.log, node.state = LOG, state(lineage, len(LOG))
-    fleet = VolumeClient(VolumeId("v"), Epoch(epoch or lineage.last.epoch))
+    client = VolumeClient(VolumeId("v"), Epoch(epoch or lineage.last.epoch))
     try:
         async with asyncio.timeout(TIMEOUT_S), running(*nodes) as members:
-            await fleet.set_members(members)
-            view = view_log(await positions_of_all(fleet))
-            yield LogSource(fleet, view, durable=Lsn(LOG_START + durable)), nodes
+            await client.set_members(members)
+            view = view_log(await positions_of_all(client))
+            yield LogSource(client, view, durable=Lsn(LOG_START + durable)), nodes
     finally:
-        await fleet.close()
-
-
-async def until(condition: Callable[[], bool]) -> None:
-    """Bounded by the limit of `source_of`."""
-    while not condition():
-        await asyncio.sleep(0.005)
+        await client.close()
 
 
 async def test_durable_grows_and_never_shrinks() -> None:
@@ -144,7 +139,7 @@ async def test_what_cannot_be_looked_up_is_not_told_as_durable() -> None:
     async with source_of() as (source, nodes):
         nodes[0].failure = Unreachable("away")
         extending = asyncio.create_task(source.extend(Lsn(LOG_START + 900)))
-        await until(lambda: nodes[1].calls.count("GetPosition") > 2)
+        await until_async(lambda: nodes[1].calls.count("GetPosition") > 2)
         assert source.durable == LOG_START + 500
         nodes[0].failure = None
         await extending
@@ -259,7 +254,7 @@ async def test_it_waits_for_a_node_to_have_the_bytes() -> None:
         await source.extend(source.durable)
         asked = nodes[0].calls.count("GetPosition")
         reading = asyncio.create_task(source.read(LOG_START, Lsn(LOG_START + 500)))
-        await until(lambda: nodes[0].calls.count("GetPosition") > asked)
+        await until_async(lambda: nodes[0].calls.count("GetPosition") > asked)
         assert not reading.done()
         nodes[1].state = state(ONE, 500)
         assert await reading == LOG[:500]

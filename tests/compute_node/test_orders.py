@@ -1,7 +1,4 @@
-"""Goal: whoever waits for orders sees the newest, never an old one twice, and none is forgotten.
-
-Method: the messages there and back; orders given before, while and after somebody waits.
-"""
+"""Orders survive encoding, and a waiter sees the newest order exactly once."""
 
 from __future__ import annotations
 
@@ -40,7 +37,7 @@ async def test_an_order_given_before_is_there_at_once() -> None:
     assert await orders.other_than(None) == READ
 
 
-async def test_whoever_waits_sees_the_newest_and_none_twice() -> None:
+async def test_a_waiter_sees_the_newest_and_none_twice() -> None:
     orders = Orders()
     first, second = (asyncio.create_task(orders.other_than(None)) for _ in range(2))
     await asyncio.sleep(0)

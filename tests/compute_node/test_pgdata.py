@@ -1,8 +1,4 @@
-"""Goal: each file of a data directory is taken for what it is: a relation's, a bundle's, neither.
-
-Method: paths by their values; the mapping of paths to forks and back by property; data directories
-of empty files, laid out as PostgreSQL lays them out.
-"""
+"""The classification of PGDATA's files: relation files, bundle files, and the rest."""
 
 from __future__ import annotations
 

@@ -1,7 +1,6 @@
-"""Goal: followers get each durable byte once, told as durable only up to a record's end, and cost
-the writer nothing while there are none.
+"""Followers get each durable byte once, up to a record end, and cost nothing while absent.
 
-Method: a publisher over a window of a built log, behind real gRPC; followers are bare stubs.
+Uses a publisher over constructed WAL behind real gRPC; the followers are bare stubs.
 """
 
 from __future__ import annotations
@@ -26,9 +25,9 @@ from compute_node.engines.postgres.walsender.publisher import (
     Publisher,
 )
 from compute_node.engines.postgres.walsender.remote_apply import SILENT_S
-from tests.compute_node.fleet_node import LOG_START
-from tests.compute_node.live_log import VOLUME, LiveWriter, WrittenLog, report, until
-from tests.support.waiting import TIMEOUT_S
+from tests.compute_node.live_log import VOLUME, LiveWriter, WrittenLog, report
+from tests.support.fake_storage import LOG_START
+from tests.support.waiting import TIMEOUT_S, until_async
 
 _MIB = 1024 * 1024
 
@@ -158,7 +157,7 @@ async def test_any_log_and_any_vdls(lengths: list[int], data: st.DataObject) -> 
         assert {durable for _, _, durable in follower.pieces} <= set(writer.log.ends)
 
 
-async def test_who_joins_late_is_told_at_once() -> None:
+async def test_a_reader_that_joins_late_is_told_at_once() -> None:
     writer = LiveWriter(WrittenLog())
     end = writer.commit(*[60] * 1000)
     async with writer.serving(), following(writer, report(start=end)) as follower:
@@ -231,7 +230,7 @@ async def test_nothing_is_done_while_nobody_follows() -> None:
     assert publisher.followers == ()
 
 
-async def test_an_idle_writer_gives_signs_of_life() -> None:
+async def test_an_idle_writer_gives_keepalives() -> None:
     writer = LiveWriter(WrittenLog())
     async with writer.serving(), following(writer) as follower:
         end = writer.commit(10)
@@ -243,7 +242,7 @@ async def test_an_idle_writer_gives_signs_of_life() -> None:
 # --- who may follow ------------------------------------------------------------------------------
 
 
-async def test_who_knows_an_older_writer_is_told_of_the_newer() -> None:
+async def test_a_reader_that_knows_an_older_writer_is_told_of_the_newer() -> None:
     writer = LiveWriter(WrittenLog(), epoch=5)
     async with writer.serving():
         error = await refusal(writer, report(epoch=4))
@@ -251,7 +250,7 @@ async def test_who_knows_an_older_writer_is_told_of_the_newer() -> None:
     assert error.details == {"promised_epoch": 5}
 
 
-async def test_who_knows_a_newer_writer_is_not_served() -> None:
+async def test_a_reader_that_knows_a_newer_writer_is_not_served() -> None:
     writer = LiveWriter(WrittenLog(), epoch=5)
     async with writer.serving():
         assert isinstance(await refusal(writer, report(epoch=6)), NotWriter)
@@ -278,7 +277,7 @@ async def test_a_closed_writer_ends_every_stream() -> None:
         writer.publisher.close()
         with pytest.raises(NotWriter):
             await follower.take()
-        await until(lambda: writer.publisher.followers == ())
+        await until_async(lambda: writer.publisher.followers == ())
         assert isinstance(await refusal(writer, report()), NotWriter)
 
 
@@ -300,7 +299,7 @@ async def test_a_follower_that_leaves_is_forgotten_as_one() -> None:
         async with following(writer) as follower:
             await follower.told(writer.commit(10))
             assert [each.instance for each in writer.publisher.followers] == ["db-2"]
-        await until(lambda: writer.publisher.followers == ())
+        await until_async(lambda: writer.publisher.followers == ())
         writer.commit(10)
 
 
@@ -315,7 +314,9 @@ class Clock:
         return self.now
 
 
-async def test_floors_and_transactions_of_readers_count_until_they_are_silent_for_long() -> None:
+async def test_gc_horizons_and_transactions_of_readers_count_until_they_are_silent_for_long() -> (
+    None
+):
     clock = Clock()
     writer = LiveWriter(WrittenLog(), clock=clock)
     publisher = writer.publisher
@@ -328,15 +329,15 @@ async def test_floors_and_transactions_of_readers_count_until_they_are_silent_fo
             following(writer, first),
             following(writer, report(instance="db-3", floor_lsn=900)) as other,
         ):
-            await until(lambda: len(publisher.followers) == 2)
+            await until_async(lambda: len(publisher.followers) == 2)
             assert (publisher.gc_horizon(), publisher.oldest_xmin()) == (700, (1 << 32) + 5)
             clock.now += REPORT_TTL_S - 1
             await other.call.write(report(instance="db-3", floor_lsn=950, oldest_xmin=7))
-            await until(lambda: publisher.oldest_xmin() == 7)
+            await until_async(lambda: publisher.oldest_xmin() == 7)
             assert publisher.gc_horizon() == 700
             clock.now += 2
             assert (publisher.gc_horizon(), publisher.oldest_xmin()) == (950, 7)
-        await until(lambda: publisher.followers == ())
+        await until_async(lambda: publisher.followers == ())
         assert publisher.gc_horizon() == 950, "its PostgreSQL may still be there"
         clock.now += REPORT_TTL_S
         assert (publisher.gc_horizon(), publisher.oldest_xmin()) == (None, 0)
@@ -346,10 +347,10 @@ async def test_readers_of_the_former_writer_hold_back_vacuum_until_all_have_repo
     writer = LiveWriter(WrittenLog())
     writer.publisher.await_readers(["db-2", "db-3"], 3)
     async with writer.serving(), following(writer, report(oldest_xmin=900)):
-        await until(lambda: writer.reports == 1)
+        await until_async(lambda: writer.reports == 1)
         assert writer.publisher.oldest_xmin() == 3
         async with following(writer, report(instance="db-3")):
-            await until(lambda: writer.reports == 2)
+            await until_async(lambda: writer.reports == 2)
             assert writer.publisher.oldest_xmin() == 900
 
 
@@ -364,7 +365,7 @@ def test_a_reader_that_never_returns_holds_back_vacuum_for_a_bounded_time() -> N
 
 
 async def test_what_readers_have_applied() -> None:
-    """What a commit with remote_apply waits for; whoever waits is woken by each report."""
+    """What a commit with remote_apply waits for; waiters are woken by each report."""
     clock = Clock()
     writer = LiveWriter(WrittenLog(), clock=clock)
     publisher = writer.publisher
@@ -372,14 +373,14 @@ async def test_what_readers_have_applied() -> None:
         joined = writer.commit(10)
         assert publisher.applied(joined) == joined
         async with following(writer, report(replay_lsn=LOG_START)) as follower:
-            await until(lambda: writer.reports == 1)
+            await until_async(lambda: writer.reports == 1)
             last = writer.commit(10)
             assert publisher.applied(last) == last, "it does not serve yet"
             await follower.call.write(report(replay_lsn=joined))
-            await until(lambda: writer.reports == 2)
+            await until_async(lambda: writer.reports == 2)
             assert publisher.applied(last) == joined
             await follower.call.write(report(replay_lsn=last))
-            await until(lambda: writer.reports == 3)
+            await until_async(lambda: writer.reports == 3)
             assert publisher.applied(last) == last
             later = writer.commit(10)
             assert publisher.applied(later) == last
@@ -396,4 +397,4 @@ async def test_status_of_followers() -> None:
         assert (status.sent_lsn, status.replay_lsn, status.floor_lsn) == (writer.log.end, 1, 2)
         assert (status.oldest_xmin, status.lag_us) == (3, 4)
         await follower.call.write(report(replay_lsn=11, floor_lsn=12, lag_us=14))
-        await until(lambda: writer.publisher.followers[0].replay_lsn == 11)
+        await until_async(lambda: writer.publisher.followers[0].replay_lsn == 11)

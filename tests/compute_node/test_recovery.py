@@ -1,15 +1,13 @@
-"""Goal: taking a volume over ends with one log, durable on four nodes, that holds every complete
-record of the newest history; and it goes on for as long as it takes to get there.
+"""Volume recovery leaves every complete record of the newest lineage on four nodes.
 
-Method: storage nodes in this process behind real gRPC, with the real segment rules; a log built
-record by record. Catching up from peers, which nodes do by themselves, is done here by a task or
-by hand. (The choice and the cut, being pure, have their tests in tests/quorum.)
+Uses fake storage nodes with the real segment rules; the tests drive their catch-up. tests/quorum
+covers the pure choice of source and end.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 from typing import Any
@@ -32,15 +30,15 @@ from boreal.types import PAGE_BYTES, Epoch, Lsn, NodeName, VolumeId
 from compute_node.storage.client import Deadlines
 from compute_node.storage.recovery import find_log_end, recover
 from compute_node.storage.volume_client import DEFAULT_LIMITS, VolumeClient
-from tests.compute_node.fleet_node import LOG_START, FleetNode, running
-from tests.support.waiting import TIMEOUT_S
+from tests.support.fake_storage import LOG_START, FakeStorageNode, running
+from tests.support.waiting import TIMEOUT_S, until_async
 from tests.support.wal_builder import WalBuilder, body
 
 LIMITS = replace(DEFAULT_LIMITS, changes=Deadlines(call_s=1.0))
 FIRST = Lineage.of([(1, LOG_START)])
 
 
-class LogNode(FleetNode):
+class LogNode(FakeStorageNode):
     """Its log may be told to fail by itself, as often as it is told to."""
 
     def __init__(self, name: str) -> None:
@@ -92,13 +90,13 @@ class LogNode(FleetNode):
 @asynccontextmanager
 async def six(epoch: int = 2) -> AsyncIterator[tuple[VolumeClient, list[LogNode]]]:
     nodes = [LogNode(f"sn-{number}") for number in range(1, 7)]
-    fleet = VolumeClient(VolumeId("v"), Epoch(epoch), limits=LIMITS)
+    client = VolumeClient(VolumeId("v"), Epoch(epoch), limits=LIMITS)
     try:
         async with asyncio.timeout(TIMEOUT_S), running(*nodes) as members:
-            await fleet.set_members(members)
-            yield fleet, nodes
+            await client.set_members(members)
+            yield client, nodes
     finally:
-        await fleet.close()
+        await client.close()
 
 
 @asynccontextmanager
@@ -123,16 +121,10 @@ async def catching_up(nodes: Sequence[LogNode], epoch: int) -> AsyncIterator[Non
             await task
 
 
-async def until(condition: Callable[[], bool]) -> None:
-    """Bounded by the limit of `six`."""
-    while not condition():
-        await asyncio.sleep(0.005)
-
-
 async def until_called(node: LogNode, call: str, *, times: int) -> None:
     """So many times from now on."""
     before = node.calls.count(call)
-    await until(lambda: node.calls.count(call) >= before + times)
+    await until_async(lambda: node.calls.count(call) >= before + times)
 
 
 def away(nodes: Sequence[LogNode]) -> None:
@@ -157,10 +149,10 @@ def wal(records: int, size: int = 100) -> WalBuilder:
 
 async def test_all_that_was_written_is_taken_over() -> None:
     log = wal(5)
-    async with six() as (fleet, nodes):
+    async with six() as (client, nodes):
         for node in nodes:
             node.holds(log.data)
-        plan = await recover(fleet, Epoch(2))
+        plan = await recover(client, Epoch(2))
         assert plan.end == log.end
         assert plan.lineage == Lineage.of([(1, LOG_START), (2, log.end)])
         assert plan.carried_out(SIX_WAY, {NodeName(node.name): node.state for node in nodes})
@@ -171,14 +163,14 @@ async def test_a_newer_writers_log_wins_over_a_longer_one() -> None:
     shared, lost, won = wal(1), wal(9), wal(1)
     won.add(21, 0, body(b"the newer writer's" * 3))
     second = Lineage.of([(1, LOG_START), (2, shared.end)])
-    async with six(3) as (fleet, nodes):
+    async with six(3) as (client, nodes):
         nodes[0].holds(lost.data)
         nodes[1].holds(won.data, second)
         nodes[2].holds(shared.data, second)
         nodes[3].holds(shared.data[:500], second)  # adopted, not yet caught up
         away(nodes[4:])
         async with catching_up(nodes, 3):
-            plan = await recover(fleet, Epoch(3))
+            plan = await recover(client, Epoch(3))
         assert (plan.source, plan.end) == ("sn-2", won.end)
         assert plan.lineage == Lineage.of([(1, LOG_START), (2, shared.end), (3, won.end)])
         assert all(node.log == won.data for node in nodes[:4])
@@ -186,12 +178,12 @@ async def test_a_newer_writers_log_wins_over_a_longer_one() -> None:
 
 async def test_among_logs_of_one_writer_the_longest_wins() -> None:
     log = wal(20)
-    async with six() as (fleet, nodes):
+    async with six() as (client, nodes):
         for number, node in enumerate(nodes[:4]):
             node.holds(log.data[: len(log.data) - 96 * (number != 2)])
         away(nodes[4:])
         async with catching_up(nodes, 2):
-            plan = await recover(fleet, Epoch(2))
+            plan = await recover(client, Epoch(2))
         assert (plan.source, plan.end) == ("sn-3", log.end)
 
 
@@ -201,21 +193,21 @@ async def test_an_unfinished_record_is_cut_off(torn_bytes: int) -> None:
     end = log.end
     whole = bytes(log.data)
     log.add(21, 0, body(bytes(200)))
-    async with six() as (fleet, nodes):
+    async with six() as (client, nodes):
         for node in nodes:
             node.holds(log.data[: len(whole) + torn_bytes])
-        plan = await recover(fleet, Epoch(2))
+        plan = await recover(client, Epoch(2))
         assert plan.end == end
-        await until(lambda: all(node.state.lineage == plan.lineage for node in nodes))
+        await until_async(lambda: all(node.state.lineage == plan.lineage for node in nodes))
         assert {node.state.scl for node in nodes} == {end}
 
 
 async def test_a_first_record_that_is_unfinished_leaves_the_log_empty() -> None:
     log = wal(1, size=5000)
-    async with six() as (fleet, nodes):
+    async with six() as (client, nodes):
         for node in nodes:
             node.holds(log.data[:3000])
-        plan = await recover(fleet, Epoch(2))
+        plan = await recover(client, Epoch(2))
         assert plan.end == LOG_START
         assert plan.lineage == Lineage.of([(1, LOG_START), (2, LOG_START)])
 
@@ -225,15 +217,15 @@ async def test_nodes_may_keep_the_log_from_different_places_on(tail: int) -> Non
     log = wal(800)
     end, whole = log.end, len(log.data)
     log.add(21, 0, body(bytes(200)))
-    async with six() as (fleet, nodes):
+    async with six() as (client, nodes):
         for node, pages in zip(nodes, (0, 3, 9, 10, 10, 1), strict=True):
             node.holds(log.data[: whole + tail * (pages == 10)])
             node.drops(pages)
         nodes[0].holds(log.data[: 10 * PAGE_BYTES + 5])  # what it lacks is kept by the others
         async with catching_up(nodes, 2):
-            plan = await recover(fleet, Epoch(2))
+            plan = await recover(client, Epoch(2))
             assert plan.end == end
-            await until(lambda: all(node.state.scl == end for node in nodes))
+            await until_async(lambda: all(node.state.scl == end for node in nodes))
         assert sorted(node.state.start - LOG_START for node in nodes) == [
             *(0, 1 * PAGE_BYTES, 3 * PAGE_BYTES, 9 * PAGE_BYTES, 10 * PAGE_BYTES, 10 * PAGE_BYTES)
         ]
@@ -244,12 +236,12 @@ async def test_nodes_may_keep_the_log_from_different_places_on(tail: int) -> Non
 
 async def test_it_waits_for_four_nodes() -> None:
     log = wal(3)
-    async with six() as (fleet, nodes):
+    async with six() as (client, nodes):
         for node in nodes:
             node.holds(log.data)
         away(nodes[3:])
-        recovering = asyncio.create_task(recover(fleet, Epoch(2)))
-        await until(lambda: nodes[0].calls.count("Fence") >= 2)
+        recovering = asyncio.create_task(recover(client, Epoch(2)))
+        await until_async(lambda: nodes[0].calls.count("Fence") >= 2)
         assert not recovering.done()
         assert not nodes[0].calls.count("Adopt")
         back(nodes[3:4])
@@ -258,14 +250,14 @@ async def test_it_waits_for_four_nodes() -> None:
 
 async def test_it_waits_for_four_nodes_to_adopt() -> None:
     log = wal(3)
-    async with six() as (fleet, nodes):
+    async with six() as (client, nodes):
         for node in nodes:
             node.holds(log.data)
         away(nodes[4:])
         nodes[3].holds(log.data + bytes(8))  # the source
         nodes[3].leaves_with = Unreachable("away")
-        recovering = asyncio.create_task(recover(fleet, Epoch(2)))
-        await until(lambda: nodes[0].calls.count("Adopt") >= 2)
+        recovering = asyncio.create_task(recover(client, Epoch(2)))
+        await until_async(lambda: nodes[0].calls.count("Adopt") >= 2)
         assert not recovering.done()
         back(nodes[3:])
         assert (await recovering).source == "sn-4"
@@ -274,10 +266,10 @@ async def test_it_waits_for_four_nodes_to_adopt() -> None:
 
 async def test_the_log_must_be_on_four_nodes_not_the_history_alone() -> None:
     log = wal(3)
-    async with six() as (fleet, nodes):
+    async with six() as (client, nodes):
         nodes[0].holds(log.data)
         away(nodes[4:])
-        recovering = asyncio.create_task(recover(fleet, Epoch(2)))
+        recovering = asyncio.create_task(recover(client, Epoch(2)))
         for behind in (1, 2, 3):
             await until_called(nodes[0], "GetPosition", times=2)
             assert not recovering.done()
@@ -287,12 +279,12 @@ async def test_the_log_must_be_on_four_nodes_not_the_history_alone() -> None:
 
 async def test_a_node_that_comes_back_while_the_plan_is_carried_out_counts() -> None:
     log = wal(3)
-    async with six() as (fleet, nodes):
+    async with six() as (client, nodes):
         for node in (*nodes[:3], nodes[5]):
             node.holds(log.data)
         away(nodes[4:])
-        recovering = asyncio.create_task(recover(fleet, Epoch(2)))
-        await until(lambda: nodes[0].calls.count("GetPosition") >= 2)
+        recovering = asyncio.create_task(recover(client, Epoch(2)))
+        await until_async(lambda: nodes[0].calls.count("GetPosition") >= 2)
         assert not recovering.done()
         back(nodes[5:])  # it heard neither the fence nor the history
         plan = await recovering
@@ -307,12 +299,12 @@ async def test_a_node_that_comes_back_while_the_plan_is_carried_out_counts() -> 
 )
 async def test_a_source_that_recovers_is_asked_again(failure: BorealError) -> None:
     log = wal(3)
-    async with six() as (fleet, nodes):
+    async with six() as (client, nodes):
         nodes[0].holds(log.data)
         nodes[0].log_failures = [failure]
         away(nodes[4:])  # without the source there is no write quorum
         async with catching_up(nodes, 2):
-            plan = await recover(fleet, Epoch(2))
+            plan = await recover(client, Epoch(2))
         assert (plan.source, plan.end) == ("sn-1", log.end)
         assert nodes[0].calls.count("GetLog") == 2
 
@@ -320,14 +312,14 @@ async def test_a_source_that_recovers_is_asked_again(failure: BorealError) -> No
 async def test_a_source_that_stays_away_is_decided_without() -> None:
     log = wal(4)
     short = wal(3)
-    async with six() as (fleet, nodes):
+    async with six() as (client, nodes):
         nodes[0].holds(log.data)
         nodes[0].dies_of = CorruptData("the disk is gone")
         for node in nodes[1:5]:
             node.holds(short.data)
         away(nodes[4:])
-        recovering = asyncio.create_task(recover(fleet, Epoch(2)))
-        await until(lambda: nodes[0].failure is not None)
+        recovering = asyncio.create_task(recover(client, Epoch(2)))
+        await until_async(lambda: nodes[0].failure is not None)
         assert not any(node.calls.count("Adopt") for node in nodes)
         back(nodes[4:5])
         plan = await recovering
@@ -337,14 +329,14 @@ async def test_a_source_that_stays_away_is_decided_without() -> None:
 
 async def test_a_log_that_came_short_is_not_taken_over() -> None:
     log = wal(3)
-    async with six() as (fleet, nodes):
+    async with six() as (client, nodes):
         for node in nodes:
             node.holds(log.data)
         nodes[5].state = replace(nodes[5].state, scl=Lsn(log.end + 8))  # it says so
         away(nodes[:1])
         nodes[4].hanging = True
-        recovering = asyncio.create_task(recover(fleet, Epoch(2)))
-        await until(lambda: nodes[5].calls.count("GetLog") >= 1)
+        recovering = asyncio.create_task(recover(client, Epoch(2)))
+        await until_async(lambda: nodes[5].calls.count("GetLog") >= 1)
         nodes[4].hanging = False
         back(nodes[:1])
         away(nodes[5:])
@@ -356,25 +348,25 @@ async def test_a_log_that_came_short_is_not_taken_over() -> None:
 
 async def test_it_is_told_when_the_fenced_ones_lease_is_over() -> None:
     log = wal(3)
-    async with six() as (fleet, nodes):
+    async with six() as (client, nodes):
         for node, silent_ms in zip(nodes, (900, 700, 800, 750, 1000, 1100), strict=True):
             node.holds(log.data)
             node.writer_silent_ms = silent_ms
         away(nodes[4:])
         told: list[float] = []
-        await recover(fleet, Epoch(2), on_fenced=told.append, clock=lambda: 1000.0)
+        await recover(client, Epoch(2), on_fenced=told.append, clock=lambda: 1000.0)
         assert told == [pytest.approx(1000.0 + LEASE_S - 0.7)]
 
 
 async def test_it_is_told_once_a_write_quorum_refuses_the_former_and_no_sooner() -> None:
     log = wal(3)
-    async with six() as (fleet, nodes):
+    async with six() as (client, nodes):
         for node in nodes:
             node.holds(log.data)
         away(nodes[3:])
         told: list[float] = []
-        recovering = asyncio.create_task(recover(fleet, Epoch(2), on_fenced=told.append))
-        await until(lambda: nodes[0].calls.count("Fence") >= 2)
+        recovering = asyncio.create_task(recover(client, Epoch(2), on_fenced=told.append))
+        await until_async(lambda: nodes[0].calls.count("Fence") >= 2)
         assert not told
         back(nodes[3:])
         await recovering
@@ -386,64 +378,64 @@ async def test_it_is_told_once_a_write_quorum_refuses_the_former_and_no_sooner()
 
 async def test_a_second_recovery_goes_on_from_the_first() -> None:
     log = wal(3)
-    async with six() as (fleet, nodes):
+    async with six() as (client, nodes):
         for node in nodes:
             node.holds(log.data)
-        first = await recover(fleet, Epoch(2))
-        await until(lambda: all(node.state.lineage == first.lineage for node in nodes))
-        assert (await recover(fleet, Epoch(3))).lineage == Lineage.of(
+        first = await recover(client, Epoch(2))
+        await until_async(lambda: all(node.state.lineage == first.lineage for node in nodes))
+        assert (await recover(client, Epoch(3))).lineage == Lineage.of(
             [(1, LOG_START), (2, log.end), (3, log.end)]
         )
-        assert fleet.epoch == 3
+        assert client.epoch == 3
 
 
 async def test_what_the_second_writer_wrote_is_in_the_thirds_log() -> None:
     log = wal(3)
-    async with six() as (fleet, nodes):
+    async with six() as (client, nodes):
         for node in nodes:
             node.holds(log.data)
-        first = await recover(fleet, Epoch(2))
+        first = await recover(client, Epoch(2))
         log.add(21, 0, body(b"written under epoch 2"))
         for node in nodes[:2]:
             node.holds(log.data, first.lineage)
         away(nodes[:1])
         away(nodes[4:5])
         async with catching_up(nodes, 3):
-            second = await recover(fleet, Epoch(3))
+            second = await recover(client, Epoch(3))
         assert (second.source, second.end) == ("sn-2", log.end)
 
 
 async def test_an_interrupted_recovery_needs_another_epoch_and_then_ends_well() -> None:
     log = wal(3)
-    async with six() as (fleet, nodes):
+    async with six() as (client, nodes):
         nodes[0].holds(log.data)
         away(nodes[4:])
-        recovering = asyncio.create_task(recover(fleet, Epoch(2)))
-        await until(lambda: nodes[0].calls.count("GetPosition") >= 1)
+        recovering = asyncio.create_task(recover(client, Epoch(2)))
+        await until_async(lambda: nodes[0].calls.count("GetPosition") >= 1)
         recovering.cancel()
         with pytest.raises(asyncio.CancelledError):
             await recovering
         with pytest.raises(Internal, match="needs a new epoch"):
-            await recover(fleet, Epoch(2))
+            await recover(client, Epoch(2))
         async with catching_up(nodes, 3):
-            plan = await recover(fleet, Epoch(3))
+            plan = await recover(client, Epoch(3))
         assert plan.lineage == Lineage.of([(1, LOG_START), (2, log.end), (3, log.end)])
 
 
 async def test_a_stale_epoch_is_raised_at_once() -> None:
-    async with six() as (fleet, nodes):
+    async with six() as (client, nodes):
         nodes[4].state = nodes[4].state.fence(Epoch(9))
         away(nodes[:4])
         with pytest.raises(StaleEpoch) as raised:
-            await recover(fleet, Epoch(2))
+            await recover(client, Epoch(2))
         assert raised.value.details["promised_epoch"] == 9
 
 
 async def test_one_overtaken_while_it_carries_out_its_plan_is_told() -> None:
-    async with six() as (fleet, nodes):
+    async with six() as (client, nodes):
         nodes[0].holds(wal(3).data)
-        recovering = asyncio.create_task(recover(fleet, Epoch(2)))
-        await until(lambda: nodes[0].calls.count("GetPosition") >= 1)
+        recovering = asyncio.create_task(recover(client, Epoch(2)))
+        await until_async(lambda: nodes[0].calls.count("GetPosition") >= 1)
         for node in nodes:
             node.state = node.state.fence(Epoch(3))
         with pytest.raises(StaleEpoch):
@@ -455,9 +447,9 @@ async def test_one_overtaken_while_it_carries_out_its_plan_is_told() -> None:
 
 async def end_of(log: bytes | bytearray) -> tuple[Lsn, int]:
     """The end found, and how many reads it took."""
-    async with six(1) as (fleet, nodes):
+    async with six(1) as (client, nodes):
         nodes[0].holds(log)
-        end = await find_log_end(fleet, NodeName("sn-1"), nodes[0].state)
+        end = await find_log_end(client, NodeName("sn-1"), nodes[0].state)
         return end, nodes[0].calls.count("GetLog")
 
 

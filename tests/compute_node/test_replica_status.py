@@ -1,7 +1,6 @@
-"""Goal: drivers learn the topology by SQL, anybody in any database, and nothing else that way.
+"""aurora_replica_status() shows the topology to any role in any database, and nothing more.
 
-Method: the rows from statuses made by hand; the functions in a PostgreSQL that create_volume
-prepared, run without anything else of Boreal, with the file that the agent's code writes.
+The rows are built from constructed statuses, and queried in a bootstrapped PostgreSQL.
 """
 
 from __future__ import annotations

@@ -1,9 +1,7 @@
-"""Goal: the VDL is exactly what a write quorum holds; no node, dead, slow or behind, holds up the
-others or lets memory grow; a newer writer stops this one.
+"""The VDL is exactly what a write quorum holds, in bounded memory, until the writer is fenced.
 
-Method: the shipper over real sockets against six nodes in miniature (`storage_fake`: real segment
-rules, log in memory) that are killed, paused, restarted and fenced; the pure part (window, batches,
-VDL) under hypothesis against a plain model.
+The shipper runs against six fake storage nodes that are killed, paused, restarted and fenced. The
+WAL buffer, group commit and outbox are tested against a model.
 """
 
 from __future__ import annotations
@@ -29,8 +27,8 @@ from compute_node.shipping.group_commit import FULL_MESSAGE_BYTES, GroupCommit
 from compute_node.shipping.outbox import SLACK_BYTES, Outbox
 from compute_node.shipping.shipper import LinkState, LinkTiming, Shipper
 from compute_node.shipping.wal_buffer import WalBuffer
-from tests.compute_node.storage_fake import FakeNode
-from tests.support.waiting import TIMEOUT_S
+from tests.support.fake_storage import FakeStorageNode
+from tests.support.waiting import TIMEOUT_S, until_async
 
 START = Lsn(WAL_SEGMENT_BYTES)
 FORMER = Lineage.of([(1, START)])
@@ -38,20 +36,10 @@ LINEAGE = FORMER.extended(Epoch(2), START)
 MIB = 1024 * 1024
 
 
-async def until(condition: Callable[[], bool], limit_s: float = TIMEOUT_S) -> float:
-    """Wait for a condition; how long it took."""
-    clock = asyncio.get_running_loop().time
-    start = clock()
-    while not condition():
-        assert clock() - start < limit_s, "the condition did not come true in time"
-        await asyncio.sleep(0.005)
-    return clock() - start
-
-
 @dataclass
-class Fleet:
+class Shipping:
     shipper: Shipper
-    nodes: list[FakeNode]
+    nodes: list[FakeStorageNode]
     vdls: list[Lsn]
     task: asyncio.Task[None]
     sent: bytearray
@@ -60,25 +48,25 @@ class Fleet:
         self.shipper.push(self.shipper.end, data)
         self.sent += data
 
-    def state_of(self, node: FakeNode) -> LinkState:
+    def state_of(self, node: FakeStorageNode) -> LinkState:
         return next(x.state for x in self.shipper.links if x.node == node.address.name)
 
-    async def durable(self, limit_s: float = TIMEOUT_S) -> float:
+    async def durable(self) -> None:
         """Wait until all that was pushed is durable."""
-        return await until(lambda: self.shipper.vdl == self.shipper.end, limit_s)
+        await until_async(lambda: self.shipper.vdl == self.shipper.end)
 
     async def everywhere(self) -> None:
         """Wait until every node has everything, and check that it is what was pushed."""
-        await until(lambda: all(n.state.scl == self.shipper.end for n in self.nodes), TIMEOUT_S)
+        await until_async(lambda: all(n.state.scl == self.shipper.end for n in self.nodes))
         assert all(n.log == self.sent for n in self.nodes)
 
 
 @asynccontextmanager
-async def fleet(
+async def shipping_to_six(
     *, buffer_bytes: int = 64 * MIB, down: int = 0, ack_timeout_s: float = 5.0
-) -> AsyncIterator[Fleet]:
+) -> AsyncIterator[Shipping]:
     """A shipper and six nodes; the last `down` of them are not started."""
-    nodes = [FakeNode(f"sn-{n}", FORMER, START) for n in range(1, 7)]
+    nodes = [FakeStorageNode(f"sn-{n}") for n in range(1, 7)]
     vdls: list[Lsn] = []
     shipper = Shipper(
         volume=VolumeId("v"),
@@ -91,11 +79,11 @@ async def fleet(
         timing=LinkTiming(ack_timeout_s=ack_timeout_s),
     )
     task = asyncio.create_task(shipper.run())
-    made = Fleet(shipper, nodes, vdls, task, bytearray())
+    made = Shipping(shipper, nodes, vdls, task, bytearray())
     try:
         for node in nodes[: 6 - down]:
             await node.start()
-        await until(lambda: streaming(shipper) == 6 - down)
+        await until_async(lambda: streaming(shipper) == 6 - down)
         yield made
         assert vdls == sorted(set(vdls)), "the VDL only grows"
     finally:
@@ -113,7 +101,7 @@ def streaming(shipper: Shipper) -> int:
 
 
 async def test_every_node_gets_every_byte_and_the_vdl_follows() -> None:
-    async with fleet() as f:
+    async with shipping_to_six() as f:
         seeded = random.Random(1)
         for _ in range(300):
             f.push(seeded.randbytes(seeded.randrange(1, 5000)))
@@ -130,13 +118,13 @@ async def test_every_node_gets_every_byte_and_the_vdl_follows() -> None:
 
 
 async def test_a_node_that_is_away_holds_what_is_held_everywhere() -> None:
-    async with fleet(down=1) as f:
+    async with shipping_to_six(down=1) as f:
         f.push(b"a" * 1000)
         await f.durable()
         assert f.shipper.held_everywhere is None
         await f.nodes[5].start()
         await f.everywhere()
-        await until(lambda: f.shipper.held_everywhere == f.shipper.end)
+        await until_async(lambda: f.shipper.held_everywhere == f.shipper.end)
         held = f.shipper.end
         await f.nodes[0].kill()
         f.push(b"b" * 1000)
@@ -145,17 +133,17 @@ async def test_a_node_that_is_away_holds_what_is_held_everywhere() -> None:
 
 
 async def test_an_idle_writer_still_tells_the_last_vdl() -> None:
-    async with fleet() as f:
-        await until(lambda: len(f.shipper.contacts) == 6)
+    async with shipping_to_six() as f:
+        await until_async(lambda: len(f.shipper.contacts) == 6)
         before = [len(n.appends) for n in f.nodes]
         f.push(b"x" * 100)
-        await until(lambda: all(n.state.vdl == f.shipper.end for n in f.nodes), TIMEOUT_S)
+        await until_async(lambda: all(n.state.vdl == f.shipper.end for n in f.nodes))
         new = [n.appends[at:] for n, at in zip(f.nodes, before, strict=True)]
         assert [size for _, size, _ in new[0]][:2] == [100, 0]  # the bytes, then the VDL
 
 
 async def test_what_piles_up_during_a_batch_goes_in_the_next_one() -> None:
-    async with fleet() as f:
+    async with shipping_to_six() as f:
         for _ in range(1000):
             f.push(b"y" * 10)
         await f.everywhere()
@@ -164,7 +152,7 @@ async def test_what_piles_up_during_a_batch_goes_in_the_next_one() -> None:
 
 
 async def test_a_batch_is_never_larger_than_an_append_may_be() -> None:
-    async with fleet() as f:
+    async with shipping_to_six() as f:
         for _ in range(5):
             f.push(b"z" * MIB)
         await f.everywhere()
@@ -172,7 +160,7 @@ async def test_a_batch_is_never_larger_than_an_append_may_be() -> None:
 
 
 async def test_pgmrpl_travels_with_the_appends() -> None:
-    async with fleet() as f:
+    async with shipping_to_six() as f:
         f.shipper.set_pgmrpl(Lsn(START + 7))
         f.push(b"x")
         batch = f.shipper._outbox.batch(START)
@@ -184,7 +172,7 @@ async def test_pgmrpl_travels_with_the_appends() -> None:
 
 
 async def test_two_dead_nodes_hold_up_nobody() -> None:
-    async with fleet() as f:
+    async with shipping_to_six() as f:
         await f.nodes[0].kill()
         await f.nodes[1].kill()
         f.push(b"a" * 3000)
@@ -192,12 +180,12 @@ async def test_two_dead_nodes_hold_up_nobody() -> None:
 
 
 async def test_with_three_dead_commits_wait_and_go_on_soon_after_one_is_back() -> None:
-    async with fleet() as f:
+    async with shipping_to_six() as f:
         for node in f.nodes[:3]:
             await node.kill()
         before = f.shipper.vdl
         f.push(b"b" * 3000)
-        await until(lambda: all(n.state.scl == f.shipper.end for n in f.nodes[3:]))
+        await until_async(lambda: all(n.state.scl == f.shipper.end for n in f.nodes[3:]))
         await asyncio.sleep(1.0)  # long enough for the backoff to reach its cap
         assert f.shipper.vdl == before
         await f.nodes[0].start()
@@ -208,7 +196,7 @@ async def test_with_three_dead_commits_wait_and_go_on_soon_after_one_is_back() -
 
 
 async def test_a_paused_node_gets_one_batch_and_the_rest_when_it_wakes() -> None:
-    async with fleet() as f:
+    async with shipping_to_six() as f:
         slow = f.nodes[2]
         slow.pause()
         for _ in range(200):
@@ -221,49 +209,49 @@ async def test_a_paused_node_gets_one_batch_and_the_rest_when_it_wakes() -> None
         await f.everywhere()
 
 
-async def test_a_node_behind_the_window_catches_up_from_its_peers_first() -> None:
-    async with fleet(buffer_bytes=2 * MIB) as f:
+async def test_a_node_behind_the_buffer_catches_up_from_its_peers_first() -> None:
+    async with shipping_to_six(buffer_bytes=2 * MIB) as f:
         late = f.nodes[5]
         await late.kill()
         for _ in range(20):
             f.push(b"d" * (MIB // 2))
             await f.durable()
         await late.start()
-        await until(lambda: f.state_of(late) is LinkState.CATCHING_UP)
+        await until_async(lambda: f.state_of(late) is LinkState.CATCHING_UP)
         f.push(b"e" * 100)
         assert await f.durable() < 0.5  # nobody waits for it
         late.pull_from(f.nodes[0])
-        await until(lambda: f.state_of(late) is LinkState.STREAMING)
+        await until_async(lambda: f.state_of(late) is LinkState.STREAMING)
         f.push(b"f" * 100)
         await f.everywhere()
 
 
-async def test_a_paused_node_that_falls_out_of_the_window_is_left_to_its_peers() -> None:
-    async with fleet(buffer_bytes=2 * MIB) as f:
+async def test_a_paused_node_that_falls_out_of_the_buffer_is_left_to_its_peers() -> None:
+    async with shipping_to_six(buffer_bytes=2 * MIB) as f:
         slow = f.nodes[0]
         slow.pause()
         for _ in range(20):
             f.push(b"g" * (MIB // 2))
             await f.durable()
         slow.resume()
-        await until(lambda: f.state_of(slow) is LinkState.CATCHING_UP)
+        await until_async(lambda: f.state_of(slow) is LinkState.CATCHING_UP)
         slow.pull_from(f.nodes[1])
         await f.everywhere()
 
 
 async def test_a_silent_node_is_given_up_and_found_again() -> None:
-    async with fleet(ack_timeout_s=0.2) as f:
+    async with shipping_to_six(ack_timeout_s=0.2) as f:
         silent = f.nodes[4]
         silent.pause()
         f.push(b"h" * 100)
-        await until(lambda: f.state_of(silent) is not LinkState.STREAMING, TIMEOUT_S)
+        await until_async(lambda: f.state_of(silent) is not LinkState.STREAMING)
         silent.resume()
         await f.everywhere()
 
 
 async def test_a_node_that_moved_is_found_at_its_new_address() -> None:
-    async with fleet(down=1) as f:
-        moved = FakeNode("sn-6", FORMER, START)
+    async with shipping_to_six(down=1) as f:
+        moved = FakeStorageNode("sn-6")
         await moved.start()
         f.nodes[5] = moved
         f.shipper.set_members([moved.address])
@@ -273,10 +261,10 @@ async def test_a_node_that_moved_is_found_at_its_new_address() -> None:
 
 @pytest.mark.parametrize("garbage", [b"\0\0\0\3abc", b"HTTP/1.1 400 Bad Request", b"\0\0\0\0"])
 async def test_a_node_that_talks_nonsense_is_dropped_and_tried_again(garbage: bytes) -> None:
-    async with fleet() as f:
-        for lane in f.nodes[0]._lanes:
-            lane.transport.write(garbage)
-        await until(lambda: f.state_of(f.nodes[0]) is not LinkState.STREAMING)
+    async with shipping_to_six() as f:
+        for stream in f.nodes[0].append_streams:
+            stream.transport.write(garbage)
+        await until_async(lambda: f.state_of(f.nodes[0]) is not LinkState.STREAMING)
         f.push(b"o" * 100)
         await f.everywhere()
 
@@ -284,8 +272,8 @@ async def test_a_node_that_talks_nonsense_is_dropped_and_tried_again(garbage: by
 # --- bounds ------------------------------------------------------------------------------------
 
 
-async def test_without_a_quorum_the_window_fills_and_pushes_are_refused() -> None:
-    async with fleet(buffer_bytes=2 * MIB, down=3) as f:
+async def test_without_a_quorum_the_buffer_fills_and_pushes_are_refused() -> None:
+    async with shipping_to_six(buffer_bytes=2 * MIB, down=3) as f:
         while not f.shipper.full:
             f.push(b"j" * 100_000)
         assert 2 * MIB <= len(f.sent) < 2 * MIB + 100_000
@@ -304,7 +292,7 @@ async def test_without_a_quorum_the_window_fills_and_pushes_are_refused() -> Non
 
 
 async def test_pushes_overlap_or_leave_gaps() -> None:
-    async with fleet() as f:
+    async with shipping_to_six() as f:
         f.push(b"0123456789")
         f.shipper.push(Lsn(START + 5), b"56789abc")
         f.sent += b"abc"
@@ -320,7 +308,7 @@ async def test_pushes_overlap_or_leave_gaps() -> None:
 
 
 async def test_one_stale_epoch_answer_stops_everything() -> None:
-    async with fleet() as f:
+    async with shipping_to_six() as f:
         f.nodes[3].fence(3)
         f.push(b"m" * 100)
         with pytest.raises(StaleEpoch) as caught:
@@ -335,7 +323,7 @@ async def test_one_stale_epoch_answer_stops_everything() -> None:
 
 
 async def test_a_writer_that_was_superseded_before_it_connects_ships_nothing() -> None:
-    async with fleet(down=6) as f:
+    async with shipping_to_six(down=6) as f:
         f.nodes[0].fence(3)
         await f.nodes[0].start()
         with pytest.raises(StaleEpoch):
@@ -344,10 +332,10 @@ async def test_a_writer_that_was_superseded_before_it_connects_ships_nothing() -
 
 
 async def test_a_cancelled_shipper_leaves_no_connection() -> None:
-    async with fleet() as f:
+    async with shipping_to_six() as f:
         f.task.cancel()
         await asyncio.gather(f.task, return_exceptions=True)
-        await until(lambda: not any(node._lanes for node in f.nodes))
+        await until_async(lambda: not any(node.append_streams for node in f.nodes))
         assert all(link.state is LinkState.STOPPED for link in f.shipper.links)
 
 
@@ -360,34 +348,34 @@ async def test_a_cancelled_shipper_leaves_no_connection() -> None:
         st.tuples(st.integers(0, 40), st.integers(0, 64), st.integers(0, 5)), max_size=40
     ),
 )
-def test_the_window_holds_the_newest_bytes_and_never_drops_what_is_above_its_floor(
+def test_the_buffer_holds_the_newest_bytes_and_never_drops_unreleased_wal(
     capacity: int, steps: list[tuple[int, int, int]]
 ) -> None:
-    window, model, floor = WalBuffer(START, capacity), bytearray(), START
+    buffer, model, released = WalBuffer(START, capacity), bytearray(), START
     for size, settled, wanted in steps:
         data = bytes((len(model) + n) % 251 for n in range(size))
         overlap = min(wanted, len(model))
         pushed = bytes(model[len(model) - overlap :]) + data
-        if window.end + size - floor > capacity:
+        if buffer.end + size - released > capacity:
             with pytest.raises(Internal):
-                window.push(Lsn(window.end - overlap), pushed)
+                buffer.push(Lsn(buffer.end - overlap), pushed)
         else:
-            window.push(Lsn(window.end - overlap), pushed)
+            buffer.push(Lsn(buffer.end - overlap), pushed)
             model += data
-        floor = max(floor, Lsn(min(START + settled, window.end)))
-        window.release(floor)
-        assert window.end == START + len(model)
-        assert window.start <= floor <= window.end
-        assert window.end - window.start == min(len(model), capacity)
-        for at in range(window.start, window.end + 1):
-            assert window.read(Lsn(at), window.end) == model[at - START :]
-        if window.start > START:
+        released = max(released, Lsn(min(START + settled, buffer.end)))
+        buffer.release(released)
+        assert buffer.end == START + len(model)
+        assert buffer.start <= released <= buffer.end
+        assert buffer.end - buffer.start == min(len(model), capacity)
+        for at in range(buffer.start, buffer.end + 1):
+            assert buffer.read(Lsn(at), buffer.end) == model[at - START :]
+        if buffer.start > START:
             with pytest.raises(BelowLogStart):
-                window.read(Lsn(window.start - 1), window.end)
+                buffer.read(Lsn(buffer.start - 1), buffer.end)
 
 
 class ManualTimers:
-    """Waves' timers: time passes when the test says so."""
+    """Group commit's timers: time passes when the test says so."""
 
     def __init__(self) -> None:
         self.waiting: list[Callable[[], None]] = []
@@ -472,7 +460,7 @@ def test_nodes_at_the_same_place_are_sent_the_same_object() -> None:
     assert outbox.batch(START) is first
 
 
-def test_the_log_leaves_in_waves() -> None:
+def test_wal_is_sent_in_groups() -> None:
     timeout = ManualTimers()
     outbox = small_outbox(timeout=timeout)
     names = [NodeName(f"sn-{n}") for n in range(1, 5)]
@@ -494,7 +482,7 @@ def test_the_log_leaves_in_waves() -> None:
     assert all_left(), "a first commit leaves at once"
     push()
     push()
-    assert not all_left(), "nothing passes a wave under way"
+    assert not all_left(), "nothing passes a group in flight"
     assert not timeout.waiting
     all_acknowledge()
     assert all_left()
@@ -531,55 +519,55 @@ def test_a_fenced_outbox_takes_nothing_and_its_vdl_stays() -> None:
 
 
 async def test_an_idle_writer_keeps_in_contact_with_every_node() -> None:
-    async with fleet() as f:
-        await until(lambda: len(f.shipper.contacts) == 6)
+    async with shipping_to_six() as f:
+        await until_async(lambda: len(f.shipper.contacts) == 6)
         began = monotonic()
-        await until(lambda: min(f.shipper.contacts) > began)
+        await until_async(lambda: min(f.shipper.contacts) > began)
         assert {size for node in f.nodes for _, size, _ in node.appends} == {0}
 
 
 async def test_contact_is_when_what_was_answered_was_sent() -> None:
-    async with fleet() as f:
-        await until(lambda: len(f.shipper.contacts) == 6)
+    async with shipping_to_six() as f:
+        await until_async(lambda: len(f.shipper.contacts) == 6)
         f.nodes[0].pause()
         paused = monotonic()
         f.push(b"x" * 100)  # this one takes it, and does not say so
         await f.durable()
-        await until(lambda: sorted(f.shipper.contacts)[1] > paused)
+        await until_async(lambda: sorted(f.shipper.contacts)[1] > paused)
         assert min(f.shipper.contacts) <= paused
         f.nodes[0].resume()
-        await until(lambda: min(f.shipper.contacts) > paused)
+        await until_async(lambda: min(f.shipper.contacts) > paused)
 
 
 async def test_a_writer_is_cut_off_while_fewer_than_four_nodes_answer() -> None:
     """Whether it is told so or, as with packets that are dropped, hears nothing at all."""
-    async with fleet(buffer_bytes=2 * MIB) as f:
-        await until(lambda: not f.shipper.cut_off)
+    async with shipping_to_six(buffer_bytes=2 * MIB) as f:
+        await until_async(lambda: not f.shipper.cut_off)
         f.nodes[0].pause()
         f.nodes[1].pause()
         await f.nodes[2].kill()
-        await until(lambda: f.shipper.cut_off)
+        await until_async(lambda: f.shipper.cut_off)
         assert f.state_of(f.nodes[0]) is LinkState.STREAMING  # for seconds still
         f.nodes[0].resume()
-        await until(lambda: not f.shipper.cut_off)
+        await until_async(lambda: not f.shipper.cut_off)
         for _ in range(20):
             f.push(b"i" * (MIB // 2))
             await f.durable()
         await f.nodes[3].kill()
         await f.nodes[2].start()
-        await until(lambda: f.state_of(f.nodes[2]) is LinkState.CATCHING_UP)
+        await until_async(lambda: f.state_of(f.nodes[2]) is LinkState.CATCHING_UP)
         began = monotonic()
-        await until(lambda: sorted(f.shipper.contacts)[3] > began + 1.5 * LEASE_S)
+        await until_async(lambda: sorted(f.shipper.contacts)[3] > began + 1.5 * LEASE_S)
         assert not f.shipper.cut_off  # one that catches up answers too
 
 
 async def test_a_fenced_writer_loses_contact_and_learns_of_it_though_idle() -> None:
-    async with fleet() as f:
-        await until(lambda: len(f.shipper.contacts) == 6)
+    async with shipping_to_six() as f:
+        await until_async(lambda: len(f.shipper.contacts) == 6)
         for node in f.nodes[:4]:
             node.fence(9)
         fenced = monotonic()
-        await until(f.task.done)
+        await until_async(f.task.done)
         with pytest.raises(StaleEpoch):
             await f.task
         assert sorted(f.shipper.contacts)[3] <= fenced

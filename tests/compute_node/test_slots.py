@@ -1,8 +1,6 @@
-"""Goal: what PostgreSQL saves of its logical slots is read rightly, survives its way through
-storage, and a damaged one is refused, since PostgreSQL would panic over it.
+"""Logical slot files are parsed correctly, survive storage, and are refused if damaged.
 
-Method: a stock PostgreSQL makes slots of every kind and one moves on; its own view of them is the
-measure, and it restarts from a state that was changed here.
+A stock PostgreSQL creates the slots, and restarts from a state file changed here.
 """
 
 from __future__ import annotations

@@ -1,22 +1,21 @@
-"""Goal: subscriptions inherited from another cluster never reach their publisher; own ones run.
+"""Subscriptions inherited from another cluster never reach their publisher; own ones run.
 
-Method: a PostgreSQL with our module subscribes to a second one. It is restarted with the launcher
+A PostgreSQL with the extension subscribes to a second one. It is restarted with the launcher
 held, as in a promotion, and then released under one identity or another.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 
 import pytest
 
-from boreal.waiting import wait_until
 from compute_node.engines.postgres.server import subscriptions
 from compute_node.orders import ClusterIdentity
-from tests.support.own_sessions import own_sessions
+from tests.support.admin_sessions import admin_sessions
 from tests.support.prepared_postgres import PreparedPostgres, prepared_postgres
 from tests.support.stock_postgres import StockPostgres, stock_postgres
-from tests.support.waiting import TIMEOUT_S
+from tests.support.waiting import until
 
 PARENT = ClusterIdentity(id="vol-parent")
 CLONE = ClusterIdentity(id="vol-clone", inherited=True)
@@ -27,10 +26,6 @@ ATTACHED, DETACHED = [(True, "taken")], [(False, None)]
 LAUNCHER = "select wait_event from pg_stat_activity where backend_type like '%replication launcher'"
 HELD, RUNNING = [("Extension",)], [("LogicalLauncherMain",)]
 SLOTS = "select slot_name::text from pg_replication_slots order by 1"
-
-
-def until(condition: Callable[[], bool]) -> None:
-    wait_until(condition, timeout_s=TIMEOUT_S, otherwise=lambda: AssertionError("timed out"))
 
 
 @pytest.fixture(name="publisher", scope="module")
@@ -73,7 +68,7 @@ async def start_as(server: PreparedPostgres, cluster: ClusterIdentity) -> None:
     subscriptions.hold(server.data, server.engine.account)
     server.start()
     until(lambda: server.run(LAUNCHER) == HELD)
-    async with own_sessions(server) as sessions:
+    async with admin_sessions(server) as sessions:
         await subscriptions.release(sessions, server.data, cluster)
 
 

@@ -1,8 +1,6 @@
-"""Goal: what was packed of unlogged relations after a clean stop is all there for whoever is
-promoted next, and nothing is packed without need.
+"""Unlogged relations packed after a clean stop are complete after the next promotion.
 
-Method: stock PostgreSQL at both ends, without storage: a primary that stops, and standbys made from
-its files, one of them with what was packed staged for it. (Whole instances: test_keeping.py.)
+Uses stock PostgreSQL at both ends, without storage. test_switchover.py has whole instances.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
-"""Goal: whichever node holds whatever wrongly, it is named, and nobody else is.
+"""`boreal verify` names exactly the nodes whose pages are wrong.
 
-Method: six storage nodes in this process over real sockets, their pages made by hand; PostgreSQL's
-files in a directory. (Whole clusters are verified in tests/cluster.)
+Uses six fake storage nodes with constructed pages. tests/cluster verifies whole clusters.
 """
 
 from __future__ import annotations
@@ -42,9 +41,8 @@ from compute_node.engines.postgres.verify.targets import (
     with_storage,
 )
 from compute_node.storage.volume_client import VolumeClient
-from tests.compute_node.digest_node import DigestNode
-from tests.compute_node.fleet_node import running
 from tests.compute_node.heap_pages import heap_page
+from tests.support.fake_storage import FakeStorageNode, running
 from tests.support.stock_postgres import stock_postgres
 from tests.support.waiting import TIMEOUT_S
 
@@ -66,7 +64,7 @@ class World:
 
     def __init__(self, path: Path) -> None:
         self.path = path
-        self.nodes = [DigestNode(name) for name in NAMES]
+        self.nodes = [FakeStorageNode(name) for name in NAMES]
         self.checkpoints = 0
         self.retry_s = 0.0
         self.unknown: set[tuple[str, str]] = set()
@@ -88,11 +86,11 @@ class World:
     async def comparing(self, *names: NodeName) -> AsyncIterator[Verification]:
         async with AsyncExitStack() as stack:
             members = await stack.enter_async_context(running(*self.nodes))
-            fleet = VolumeClient(VolumeId("vol-1"), Epoch(1))
-            stack.push_async_callback(fleet.close)
-            await fleet.set_members(members)
+            client = VolumeClient(VolumeId("vol-1"), Epoch(1))
+            stack.push_async_callback(client.close)
+            await client.set_members(members)
             yield await stack.enter_async_context(
-                comparison(self.path, self.checkpoint, fleet, names, self.retry_s)
+                comparison(self.path, self.checkpoint, client, names, self.retry_s)
             )
 
     async def compare(self) -> list[tuple[str, str, int]]:

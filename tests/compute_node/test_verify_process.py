@@ -1,7 +1,6 @@
-"""Goal: the comparison runs to its end in a process of its own, whatever is dropped meanwhile.
+"""The verify worker finishes even if databases are dropped meanwhile.
 
-Method: the real process, on a stock PostgreSQL and six storage nodes in this process that have its
-pages as they lie in its files.
+Runs the real process on a stock PostgreSQL and six fake storage nodes that hold its pages.
 """
 
 from __future__ import annotations
@@ -22,8 +21,7 @@ from compute_node.engines.postgres.server.server import Connection
 from compute_node.engines.postgres.verify.process import VerifyJob
 from compute_node.engines.postgres.verify.run import run_worker
 from compute_node.engines.postgres.verify.targets import catalog_targets
-from tests.compute_node.digest_node import DigestNode
-from tests.compute_node.fleet_node import running
+from tests.support.fake_storage import FakeStorageNode, running
 from tests.support.stock_postgres import StockPostgres, stock_postgres
 
 
@@ -63,7 +61,7 @@ def wanted(
 
 
 async def test_everything_is_compared_in_another_process(postgres: StockPostgres) -> None:
-    nodes = [DigestNode(f"sn-{number}") for number in range(1, 7)]
+    nodes = [FakeStorageNode(f"sn-{number}") for number in range(1, 7)]
     pages = pages_of(postgres.data)
     (path,) = postgres.run("select pg_relation_filepath('t')")[0]
     fork = RelationFork(1663, int(path.split("/")[1]), int(path.split("/")[2]), Fork.MAIN)

@@ -9,7 +9,7 @@ from prometheus_client import Metric
 
 from boreal.engines import POSTGRES
 from boreal.engines.postgres.binaries import find_binaries
-from boreal.engines.postgres.installation import settle
+from boreal.engines.postgres.installation import resolve
 from boreal.engines.postgres.settings import parse
 from boreal.rpc.generated import compute_pb2
 from compute_node.cluster_view import ClusterView
@@ -34,7 +34,7 @@ class PostgresEngine(Engine):
     def __init__(self, config: ComputeConfig) -> None:
         super().__init__(config)
         config.engine_dir.mkdir(parents=True, exist_ok=True)
-        binaries = self._binaries = find_binaries(config.engine_dir, settle(config.postgres))
+        binaries = self._binaries = find_binaries(config.engine_dir, resolve(config.postgres))
         extension_library(config.engine_dir)  # fails now if it is missing
         self._shim = shim.install(config.engine_dir)
         self._settings = UserSettings(self.config, binaries)

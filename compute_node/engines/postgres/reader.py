@@ -165,10 +165,10 @@ class Reader:
         replayed = self._lag.replayed
         asked = self._context.pages.reads.oldest_read
         # Before its first report, PostgreSQL is at or past the redo point.
-        floor = max(replayed, self._context.restored_redo)
+        gc_horizon = max(replayed, self._context.restored_redo)
         return Progress(
             replay=replayed,
-            floor=floor if asked is None else min(floor, asked),
+            gc_horizon=gc_horizon if asked is None else min(gc_horizon, asked),
             oldest_xmin=self._oldest_xmin if self._clients.in_use else 0,
             lag_us=self.lag_us,
         )

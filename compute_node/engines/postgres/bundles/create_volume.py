@@ -14,7 +14,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from boreal.engines.postgres.binaries import HANGS_S, PostgresBinaries
+from boreal.engines.postgres.binaries import TOOL_TIMEOUT_S, PostgresBinaries
 from boreal.engines.postgres.wal import last_record_end
 from boreal.errors import CorruptWal, ProcessFailed, QuorumUnavailable
 from boreal.frames import MAX_APPEND_BYTES
@@ -111,7 +111,7 @@ def _run_single_user(
         capture_output=True,
         text=True,
         cwd=path,
-        timeout=HANGS_S,
+        timeout=TOOL_TIMEOUT_S,
         check=False,
         **binaries.account.popen_arguments(),
     )

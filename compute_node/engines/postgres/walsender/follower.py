@@ -32,7 +32,7 @@ class Progress:
     """A reader's progress, as reported to the writer."""
 
     replay: Lsn
-    floor: Lsn
+    gc_horizon: Lsn
     """The reader's GC horizon: it requests no page at an older LSN."""
     oldest_xmin: int
     """The oldest xmin of its snapshots, as a 64-bit id; 0: none."""
@@ -164,7 +164,7 @@ class Follower:
         return compute_pb2.FollowerReport(
             instance=self._instance,
             replay_lsn=progress.replay,
-            floor_lsn=progress.floor,
+            floor_lsn=progress.gc_horizon,
             oldest_xmin=progress.oldest_xmin,
             lag_us=progress.lag_us,
         )

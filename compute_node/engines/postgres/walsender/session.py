@@ -309,15 +309,15 @@ class WalSenderSession:
             if following is not None and position >= following.start:
                 self._writer.write(protocol.message(protocol.COPY_DONE))
                 return following
-            ceiling = source.durable
+            limit = source.durable
             if following is not None:
-                ceiling = min(ceiling, following.start)
-            if position >= ceiling:
+                limit = min(limit, following.start)
+            if position >= limit:
                 await self._wait_beyond(position, backoff)
                 continue
-            data = await source.read(position, _message_end(position, ceiling))
+            data = await source.read(position, _message_end(position, limit))
             data = label_first_page(data, position, streamed)
-            self._writer.write(protocol.xlog_data(position, ceiling, _now_us(), data))
+            self._writer.write(protocol.xlog_data(position, limit, _now_us(), data))
             position = Lsn(position + len(data))
             backoff.begin()
             if self.progress is not None:
@@ -376,14 +376,14 @@ class WalSenderSession:
             self._on_remote_apply()
 
 
-def _message_end(position: Lsn, ceiling: Lsn) -> Lsn:
-    """The end of a message that begins at `position`: `ceiling`, or a page boundary.
+def _message_end(position: Lsn, limit: Lsn) -> Lsn:
+    """The end of a message that begins at `position`: `limit`, or a page boundary.
 
     A standby decodes each message at once and assumes that none splits a record within a page
     (XLogSendPhysical, walsender.c; XLogDecodeNextRecord, xlogreader.c).
     """
     end = position + MAX_DATA_BYTES
-    return ceiling if end >= ceiling else Lsn(end - end % PAGE_BYTES)
+    return limit if end >= limit else Lsn(end - end % PAGE_BYTES)
 
 
 async def _end(task: asyncio.Future[Any]) -> None:

@@ -1,7 +1,6 @@
-"""Goal: the master user may do what Aurora's may, and grant it on.
+"""The master user has the privileges of Aurora's, and can grant them.
 
-Method: as he does it, in a PostgreSQL as create_volume leaves it, our module loaded. What he must
-never be able to do is in `test_ways_up`.
+Uses a bootstrapped PostgreSQL with the extension. `test_privilege_escalation` has the limits.
 """
 
 from __future__ import annotations
@@ -56,7 +55,7 @@ def attribute(session: Session, role: str, name: str = "rolreplication") -> bool
 # --- roles ----------------------------------------------------------------------------------------
 
 
-def test_he_is_no_superuser_and_holds_the_roles(master: Session) -> None:
+def test_the_master_is_no_superuser_and_holds_the_roles(master: Session) -> None:
     assert not attribute(master, MASTER, "rolsuper")
     for role in ("rds_superuser", "rds_replication", "pg_monitor", "pg_signal_backend"):
         assert one(master, f"select pg_has_role('{role}', 'usage')"), role
@@ -66,7 +65,7 @@ def test_he_is_no_superuser_and_holds_the_roles(master: Session) -> None:
     "role", ["pg_monitor", "pg_signal_backend", "pg_checkpoint", "pg_read_all_stats",
              "pg_create_subscription", "rds_superuser", "rds_replication", "rds_iam"]
 )  # fmt: skip
-def test_he_grants_on_and_takes_back(
+def test_the_master_grants_on_and_takes_back(
     master: Session, postgres: PreparedPostgres, other: str, role: str
 ) -> None:
     master.execute(f"grant {role} to {other}".encode())
@@ -76,7 +75,7 @@ def test_he_grants_on_and_takes_back(
     assert not one(master, f"select pg_has_role('{other}', '{role}', 'member')")
 
 
-def test_who_he_is_remains_when_a_superuser_grants_for_him(master: Session) -> None:
+def test_the_current_user_is_kept_when_a_superuser_grants_for_it(master: Session) -> None:
     members = (
         "select array_agg(member::regrole::text) from pg_auth_members"
         " where roleid = 'rds_iam'::regrole"
@@ -89,7 +88,7 @@ def test_who_he_is_remains_when_a_superuser_grants_for_him(master: Session) -> N
         assert one(master, members) is None
 
 
-def test_he_ends_the_sessions_of_others(
+def test_the_master_ends_the_sessions_of_others(
     master: Session, postgres: PreparedPostgres, other: str
 ) -> None:
     with postgres.connect(user=other) as session:
@@ -101,7 +100,7 @@ def test_he_ends_the_sessions_of_others(
 # --- settings and functions -----------------------------------------------------------------------
 
 
-def test_he_sets_what_aurora_lets_him(master: Session) -> None:
+def test_the_master_sets_what_aurora_lets_it(master: Session) -> None:
     master.execute("set session_replication_role = replica")
     master.execute("set log_min_duration_statement = '1s'")
     master.execute("alter role boreal set log_statement = 'ddl'")
@@ -109,7 +108,9 @@ def test_he_sets_what_aurora_lets_him(master: Session) -> None:
     assert one(master, "show session_replication_role") == "replica"
 
 
-def test_he_resets_statistics_in_any_database(master: Session, postgres: PreparedPostgres) -> None:
+def test_the_master_resets_statistics_in_any_database(
+    master: Session, postgres: PreparedPostgres
+) -> None:
     master.execute("create database counted template template0")
     for database in ("postgres", "counted"):
         with postgres.connect(database, user=MASTER) as session:
@@ -126,7 +127,7 @@ def test_drivers_find_what_they_know_aurora_by(master: Session) -> None:
 # --- publications and event triggers --------------------------------------------------------------
 
 
-def test_he_publishes_all_tables_and_schemas(master: Session, other: str) -> None:
+def test_the_master_publishes_all_tables_and_schemas(master: Session, other: str) -> None:
     master.execute("create schema published")
     master.execute("create publication everything for all tables")
     master.execute("create publication one for tables in schema published")
@@ -138,10 +139,10 @@ def test_he_publishes_all_tables_and_schemas(master: Session, other: str) -> Non
     master.execute("drop publication everything, one")
 
 
-def test_his_event_triggers_fire_for_all_users(
+def test_the_masters_event_triggers_fire_for_all_users(
     master: Session, postgres: PreparedPostgres, other: str
 ) -> None:
-    master.execute("create schema boreal")  # "$user" in his search_path
+    master.execute("create schema boreal")  # "$user" in its search_path
     master.execute("create table public.seen (who text, what text)")
     master.execute("grant insert on public.seen to public")
     master.execute("grant create on schema public to public")
@@ -343,9 +344,11 @@ def test_replication_ends_despite_a_concurrent_change(
     assert not attribute(master, role)
 
 
-def test_he_makes_slots_and_subscriptions(master: Session, postgres: PreparedPostgres) -> None:
-    master.execute("select pg_create_logical_replication_slot('his', 'pgoutput')")
-    master.execute("select pg_drop_replication_slot('his')")
+def test_the_master_makes_slots_and_subscriptions(
+    master: Session, postgres: PreparedPostgres
+) -> None:
+    master.execute("select pg_create_logical_replication_slot('own', 'pgoutput')")
+    master.execute("select pg_drop_replication_slot('own')")
     master.execute(
         f"create subscription quiet connection 'host={postgres.socket_directory} password=x'"
         " publication p with (connect = false)".encode()
@@ -356,7 +359,7 @@ def test_he_makes_slots_and_subscriptions(master: Session, postgres: PreparedPos
     master.execute("drop subscription quiet")
 
 
-def test_changes_reach_his_subscription(master: Session, postgres: PreparedPostgres) -> None:
+def test_changes_reach_its_subscription(master: Session, postgres: PreparedPostgres) -> None:
     """Published by one master user, sent to a member of rds_replication, taken by another."""
     with (
         prepared_postgres({"wal_level": "logical"}) as publisher,

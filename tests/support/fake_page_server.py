@@ -1,4 +1,4 @@
-"""The storage end of the lane of GetPages, over any GetPages of a test's."""
+"""The storage side of the framed page stream, over a GetPages function from the test."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from boreal.rpc.generated import storage_pb2
 GetPages = Callable[[storage_pb2.GetPagesRequest], AsyncIterator[storage_pb2.PageImages]]
 
 
-class FakeLane:
+class FakePageServer:
     """Serves `get_pages`. Keeps what a test wants to see, or to break."""
 
     def __init__(self, get_pages: GetPages) -> None:
@@ -74,7 +74,7 @@ class Peer(asyncio.Protocol):
                 continue
             task = asyncio.get_running_loop().create_task(self._serve(call))
             self.tasks[number] = task
-            task.add_done_callback(lambda _task, number=number: self.tasks.pop(number))  # type: ignore[misc]
+            task.add_done_callback(lambda _task, number=number: self.tasks.pop(number))
 
     async def _serve(self, call: storage_pb2.PageCall) -> None:
         left = call.get.count

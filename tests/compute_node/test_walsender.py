@@ -1,15 +1,14 @@
-"""Goal: a stock standby follows the feed to the ceiling and not beyond, across a promotion.
+"""A stock standby follows the agent's walsender up to the durable LSN, across a promotion.
 
-Method: a stock primary's WAL goes through WalStream into a log in memory; the feed hands it to
-stock standbys, whose replay position and rows are compared. One of them is promoted, and its WAL is
-taken from its cascading walsender, as a new writer's is.
+A stock primary's WAL is streamed into memory and served to stock standbys. One is promoted, and its
+WAL is taken from its cascading walsender, as a new writer's is.
 """
 
 from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import asynccontextmanager
 from functools import partial
 from pathlib import Path
@@ -30,7 +29,7 @@ from compute_node.engines.postgres.walsender.session import (
 )
 from tests.compute_node.stock_standby import FEED_PORT, StockStandby, stock_standby
 from tests.support.stock_postgres import StockPostgres, stock_postgres
-from tests.support.waiting import TIMEOUT_S
+from tests.support.waiting import TIMEOUT_S, until_async
 
 SLOT = "boreal"
 
@@ -77,13 +76,6 @@ class LogInMemory:
             )
 
 
-async def until(condition: Callable[[], bool], limit_s: float = TIMEOUT_S) -> None:
-    """Wait for a condition that may block."""
-    async with asyncio.timeout(limit_s):
-        while not await asyncio.to_thread(condition):
-            await asyncio.sleep(0.02)
-
-
 def lsn_of(server: StockPostgres, function: str) -> Lsn:
     with server.connect() as connection:
         row = connection.execute(f"SELECT {function}()".encode()).fetchone()
@@ -95,8 +87,8 @@ def replayed(standby: StockPostgres) -> Lsn:
     return lsn_of(standby, "pg_last_wal_replay_lsn")
 
 
-def flushed_to(feed: WalSender, lsn: Lsn) -> bool:
-    return [standby.flushed for standby in feed.standbys] == [lsn]
+def flushed_to(walsender: WalSender, lsn: Lsn) -> bool:
+    return [standby.flushed for standby in walsender.standbys] == [lsn]
 
 
 def rows(server: StockPostgres) -> int:
@@ -123,13 +115,13 @@ async def tailing(
 
 @asynccontextmanager
 async def fed(standby: StockStandby, log: LogInMemory) -> AsyncIterator[WalSender]:
-    """A running standby behind a feed."""
-    feed = await WalSender.start(log, socket_dir=standby.socket_directory, port=FEED_PORT)
+    """A running standby behind a walsender."""
+    walsender = await WalSender.start(log, socket_dir=standby.socket_directory, port=FEED_PORT)
     try:
         await asyncio.to_thread(standby.start, {"wal_receiver_status_interval": "1h"})
-        yield feed
+        yield walsender
     finally:
-        await feed.close()
+        await walsender.close()
         await asyncio.to_thread(standby.stop)
 
 
@@ -149,67 +141,69 @@ async def log_of(primary: StockPostgres) -> LogInMemory:
 async def grown(primary: StockPostgres, log: LogInMemory) -> Lsn:
     """The end of the primary's WAL, once the log has it."""
     end = await asyncio.to_thread(lsn_of, primary, "pg_current_wal_flush_lsn")
-    await until(lambda: log.end >= end)
+    await until_async(lambda: log.end >= end)
     return end
 
 
-async def test_standbys_replay_to_the_ceiling_and_follow_a_promotion(
+async def test_standbys_replay_to_the_durable_lsn_and_follow_a_promotion(
     primary: StockPostgres,
 ) -> None:
     primary.stop()
     with stock_standby(primary) as chosen, stock_standby(primary) as other:
         primary.start()
         log = await log_of(primary)
-        async with fed(chosen, log) as chosen_feed, fed(other, log) as other_feed:
+        async with fed(chosen, log) as chosen_walsender, fed(other, log) as other_feed:
             async with tailing(primary, log):
                 await log.set(durable=await grown(primary, log))
-                await until(lambda: replayed(chosen) == replayed(other) == log.durable)
-                await check_the_ceiling(primary, log, chosen, chosen_feed)
+                await until_async(lambda: replayed(chosen) == replayed(other) == log.durable)
+                await check_the_durable_limit(primary, log, chosen, chosen_walsender)
                 switch = log.durable
                 await asyncio.to_thread(primary.run, "INSERT INTO t SELECT generate_series(1, 9)")
                 await grown(primary, log)
             # The VDL of the former writer lay inside of a record, which is to be cut.
             await log.set(durable=Lsn(switch + 30))
-            for feed in (chosen_feed, other_feed):
-                await until(partial(flushed_to, feed, Lsn(switch + 30)))
+            for walsender in (chosen_walsender, other_feed):
+                await until_async(partial(flushed_to, walsender, Lsn(switch + 30)))
             del log.data[switch - log.start :]
             await check_the_promotion(log, switch, chosen, other)
 
 
-async def check_the_ceiling(
-    primary: StockPostgres, log: LogInMemory, standby: StockStandby, feed: WalSender
+async def check_the_durable_limit(
+    primary: StockPostgres, log: LogInMemory, standby: StockStandby, walsender: WalSender
 ) -> None:
-    ceiling, before = log.durable, rows(standby)
+    limit, before = log.durable, rows(standby)
     await asyncio.to_thread(primary.run, "INSERT INTO t SELECT generate_series(1, 5000)")
     end = await grown(primary, log)
-    middle = Lsn((ceiling + end) // 2)  # most likely inside of a record
+    middle = Lsn((limit + end) // 2)  # most likely inside of a record
     await log.set(durable=middle)
-    await until(lambda: feed.standbys[0].flushed == middle)
+    await until_async(lambda: walsender.standbys[0].flushed == middle)
     await asyncio.sleep(0.2)
-    assert ceiling <= replayed(standby) <= middle
+    assert limit <= replayed(standby) <= middle
     assert lsn_of(standby, "pg_last_wal_receive_lsn") == middle
     assert rows(standby) == before
     await log.set(durable=end)
-    await until(lambda: replayed(standby) == end)
+    await until_async(lambda: replayed(standby) == end)
     assert rows(standby) == before + 5000
-    await until(lambda: feed.standbys[0].applied == end)
-    assert feed.standbys[0].application_name == "sb"
-    await check_what_is_awaited(primary, log, feed)
+    await until_async(lambda: walsender.standbys[0].applied == end)
+    assert walsender.standbys[0].application_name == "sb"
+    await check_remote_apply(primary, log, walsender)
 
 
-async def check_what_is_awaited(primary: StockPostgres, log: LogInMemory, feed: WalSender) -> None:
+async def check_remote_apply(
+    primary: StockPostgres, log: LogInMemory, walsender: WalSender
+) -> None:
     """A commit with remote_apply makes the standby say by itself that it has replayed it.
 
-    Once in a while that is also its answer to a question, and the feed cannot tell.
+    Once in a while that is also its answer to a question, and the walsender cannot tell.
     """
     remote_apply = "SELECT set_config('synchronous_commit', 'remote_apply', false)"
     deadline = time.monotonic() + TIMEOUT_S
-    feed.awaited.clear()
-    while not feed.awaited.is_set():
+    walsender.remote_apply_replayed.clear()
+    while not walsender.remote_apply_replayed.is_set():
         assert time.monotonic() < deadline
         await asyncio.to_thread(primary.run, remote_apply, "INSERT INTO t VALUES (0)")
         await log.set(durable=await grown(primary, log))
-        await until(lambda: feed.standbys[0].applied == log.durable)
+        await until_async(lambda: walsender.standbys[0].applied == log.durable)
 
 
 async def check_the_promotion(
@@ -224,7 +218,9 @@ async def check_the_promotion(
             slot=SLOT, start=switch, timeline=Timeline(1), on_wal=lambda _, data: void.extend(data)
         )
     )
-    await until(lambda: len(void) == 30)  # a standby passes on what it has, the void bytes too
+    await until_async(
+        lambda: len(void) == 30
+    )  # a standby passes on what it has, the void bytes too
     await asyncio.to_thread(chosen.run, "SELECT pg_promote()")
     ended = await asyncio.wait_for(former, TIMEOUT_S)
     assert ended == TimelineEnd(next_timeline=Timeline(2), switch=switch)
@@ -234,14 +230,14 @@ async def check_the_promotion(
     commit = asyncio.create_task(
         asyncio.to_thread(chosen.run, "INSERT INTO t SELECT generate_series(1, 700)")
     )
-    await until(lambda: log.end > switch)
+    await until_async(lambda: log.end > switch)
     assert not (await asyncio.wait({commit}, timeout=0.2))[0], "acknowledged without a quorum"
     while not commit.done():
         stream.send_status(log.end, log.end)
         await asyncio.wait({commit}, timeout=0.02)
     end = await grown(chosen, log)
     await log.set(durable=end, lineage=Lineage.of([(1, log.start), (2, switch)]))
-    await until(lambda: replayed(other) >= end)
+    await until_async(lambda: replayed(other) >= end)
     assert rows(other) == before + 700
     history = other.run("SELECT pg_read_file('pg_wal/00000002.history')")[0][0]
     assert history == timeline_history(log.timelines(), Timeline(2))
@@ -255,13 +251,13 @@ async def check_the_promotion(
 
 @asynccontextmanager
 async def asking(log: LogInMemory, directory: Path) -> AsyncIterator[tuple[WalStream, WalSender]]:
-    feed = await WalSender.start(log, socket_dir=directory, port=1)
+    walsender = await WalSender.start(log, socket_dir=directory, port=1)
     stream = await WalStream.connect(socket_dir=directory, port=1, user="anyone")
     try:
-        yield stream, feed
+        yield stream, walsender
     finally:
         await stream.close()
-        await feed.close()
+        await walsender.close()
     with pytest.raises(Unreachable):
         await WalStream.connect(socket_dir=directory, port=1, user="anyone")
 
@@ -282,7 +278,7 @@ async def test_it_says_who_it_is(tmp_path: Path) -> None:
 
 async def test_a_timeline_is_streamed_to_its_end_then_the_next(tmp_path: Path) -> None:
     log, got = small_log(), bytearray()
-    async with asking(log, tmp_path) as (stream, feed):
+    async with asking(log, tmp_path) as (stream, walsender):
         ended = await stream.stream(
             slot=SLOT,
             start=Lsn(1040),
@@ -306,15 +302,15 @@ async def test_a_timeline_is_streamed_to_its_end_then_the_next(tmp_path: Path) -
                 on_wal=lambda _, data: got.extend(data),
             )
         )
-        await until(lambda: got == log.data[40:150])
-        assert [standby.sent for standby in feed.standbys] == [1150]
+        await until_async(lambda: got == log.data[40:150])
+        assert [standby.sent for standby in walsender.standbys] == [1150]
         await log.set(durable=log.end)
-        await until(lambda: got == log.data[40:])
+        await until_async(lambda: got == log.data[40:])
         # A promotion elsewhere ends a timeline at the very byte that was sent last.
         await log.set(durable=log.end, lineage=log.lineage.extended(Epoch(3), log.end))
         ended = await asyncio.wait_for(rest, TIMEOUT_S)
         assert ended == TimelineEnd(next_timeline=Timeline(3), switch=log.end)
-        assert feed.standbys == ()
+        assert walsender.standbys == ()
 
 
 async def test_no_message_cuts_a_record_within_a_page(tmp_path: Path) -> None:
@@ -333,7 +329,7 @@ async def test_no_message_cuts_a_record_within_a_page(tmp_path: Path) -> None:
         streaming = asyncio.create_task(
             stream.stream(slot=SLOT, start=Lsn(1040), timeline=Timeline(1), on_wal=None)
         )
-        await until(lambda: ends[-1:] == [log.end])
+        await until_async(lambda: ends[-1:] == [log.end])
         streaming.cancel()
         await asyncio.wait([streaming])
     assert len(ends) > 4
@@ -359,7 +355,7 @@ async def test_what_it_cannot_stream_it_refuses(
 
 async def test_an_unknown_command_is_an_error_and_the_connection_lives(tmp_path: Path) -> None:
     async with asking(small_log(), tmp_path) as (stream, _):
-        with pytest.raises(EngineError, match="does not know the command"):
+        with pytest.raises(EngineError, match="unsupported replication command"):
             await stream.ensure_slot("x")
         await stream.identify_system()
 
@@ -379,7 +375,7 @@ async def test_garbage_hurts_nobody_else(tmp_path: Path, garbage: bytes) -> None
 
 async def test_a_standby_is_asked_until_it_has_replayed_all(tmp_path: Path) -> None:
     log = small_log()
-    feed = await WalSender.start(log, socket_dir=tmp_path, port=1)
+    walsender = await WalSender.start(log, socket_dir=tmp_path, port=1)
     reader, writer = await asyncio.open_unix_connection(str(tmp_path / ".s.PGSQL.1"))
     messages = protocol.MessageReader()
     try:
@@ -388,19 +384,19 @@ async def test_a_standby_is_asked_until_it_has_replayed_all(tmp_path: Path) -> N
         asked = 0
         async with asyncio.timeout(TIMEOUT_S):
             while asked < 3:
-                for kind, body in messages.feed(await reader.read(65536)):
+                for kind, body in messages.walsender(await reader.read(65536)):
                     if kind == protocol.COPY_DATA and body[0] == protocol.KEEPALIVE:
                         assert protocol.read_keepalive(body) == (1150, True)
                         asked += 1
         writer.write(protocol.standby_status(Lsn(1150), Lsn(1150), 0))
-        await until(lambda: [standby.applied for standby in feed.standbys] == [1150])
-        assert not feed.awaited.is_set(), "it was asked"
+        await until_async(lambda: [standby.applied for standby in walsender.standbys] == [1150])
+        assert not walsender.remote_apply_replayed.is_set(), "it was asked"
         for _ in range(2):  # the answer to what it was asked, and one more
             writer.write(protocol.standby_status(Lsn(1150), Lsn(1150), 0))
-        await asyncio.wait_for(feed.awaited.wait(), TIMEOUT_S)
+        await asyncio.wait_for(walsender.remote_apply_replayed.wait(), TIMEOUT_S)
     finally:
         writer.close()
-        await feed.close()
+        await walsender.close()
 
 
 # --- pure --------------------------------------------------------------------------------------

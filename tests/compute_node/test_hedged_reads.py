@@ -1,8 +1,6 @@
-"""Reads when a node is slow, hangs, or fails.
+"""Hedged reads: one bad node does not show in tail latency, and hedging is rate limited.
 
-Goal: one bad node does not show in the tail of page reads; a node that recovers is used again; when
-all nodes are slow, hedges do not multiply the load. Method: real node processes, one of them
-stopped in mid-service; the budget and the health of a node, being pure, by their values.
+Uses real node processes, one of them stopped mid-service, and the pure budget and node health.
 """
 
 from __future__ import annotations
@@ -21,7 +19,7 @@ from boreal.rpc.generated import control_pb2
 from boreal.types import PAGE_BYTES, BlockNumber, Epoch, Fork, Lsn, NodeName, RelationFork, VolumeId
 from compute_node.storage.read_path import HedgeBudget, Hedging, NodeHealth, ReadTimeouts
 from compute_node.storage.volume_client import DEFAULT_LIMITS, VolumeClient
-from tests.compute_node.fleet_node import FleetNode, running
+from tests.support.fake_storage import FakeStorageNode, running
 from tests.support.waiting import TIMEOUT_S
 
 HEAP = RelationFork(1663, 5, 16384, Fork.MAIN)
@@ -57,81 +55,81 @@ async def three() -> AsyncIterator[tuple[VolumeClient, dict[NodeName, subprocess
     endless = ReadTimeouts(
         attempt_s=2 * TIMEOUT_S, total_s=2 * TIMEOUT_S, hedging=replace(HEDGING, burst=1024)
     )
-    fleet = VolumeClient(
+    client = VolumeClient(
         VolumeId("v"), Epoch(1), limits=replace(LIMITS, pages=endless, ranges=endless)
     )
     with ExitStack() as stack:
         nodes = [stack.enter_context(node_process()) for _ in range(3)]
         try:
-            await fleet.set_members([member for _process, member in nodes])
-            yield fleet, {NodeName(member.name): process for process, member in nodes}
+            await client.set_members([member for _process, member in nodes])
+            yield client, {NodeName(member.name): process for process, member in nodes}
         finally:
-            await fleet.close()
+            await client.close()
 
 
-async def read(fleet: VolumeClient, block: int, count: int = 1) -> None:
+async def read(client: VolumeClient, block: int, count: int = 1) -> None:
     async with asyncio.timeout(TIMEOUT_S):
-        pages = await fleet.get_pages(HEAP, BlockNumber(block), count, LSN)
+        pages = await client.get_pages(HEAP, BlockNumber(block), count, LSN)
     numbers = range(block, block + count)
     assert pages == [bytes([number % 255 + 1]) * PAGE_BYTES for number in numbers]
 
 
 @pytest.mark.parametrize("count", [1, 16])
 async def test_a_stopped_node_does_not_show_in_the_tail(count: int) -> None:
-    async with three() as (fleet, processes):
+    async with three() as (client, processes):
         for block in range(60):
-            await read(fleet, block, count)
-        path = fleet.page_reads if count == 1 else fleet.range_reads
-        fastest = path.order(fleet.members)[0]
+            await read(client, block, count)
+        path = client.page_reads if count == 1 else client.range_reads
+        fastest = path.order(client.members)[0]
         processes[fastest].send_signal(signal.SIGSTOP)
         for block in range(300):
-            await read(fleet, block, count)
+            await read(client, block, count)
         known = path.health(fastest)
         assert known.latency_s >= HEDGING.min_s
 
         processes[fastest].send_signal(signal.SIGCONT)
         async with asyncio.timeout(TIMEOUT_S):
             while path.health(fastest).latency_s == known.latency_s:
-                await read(fleet, 1, count)  # a probe finds it well again
+                await read(client, 1, count)  # a probe finds it well again
 
 
-async def test_reads_under_way_on_a_node_that_stops_all_get_away() -> None:
-    async with three() as (fleet, processes):
+async def test_reads_in_flight_on_a_node_that_stops_all_get_away() -> None:
+    async with three() as (client, processes):
         for block in range(60):
-            await read(fleet, block)
+            await read(client, block)
         for process in list(processes.values())[:2]:  # two of three: a zone, say
             process.send_signal(signal.SIGSTOP)
-        await asyncio.gather(*(read(fleet, block) for block in range(40)))
-        assert [fleet.page_reads.health(name).under_way for name in processes] == [0, 0, 0]
+        await asyncio.gather(*(read(client, block) for block in range(40)))
+        assert [client.page_reads.health(name).in_flight for name in processes] == [0, 0, 0]
 
 
-async def test_windows_under_way_together_go_to_several_nodes() -> None:
-    nodes = [FleetNode(f"sn-{number}") for number in range(1, 4)]
-    fleet = VolumeClient(VolumeId("v"), Epoch(1), limits=LIMITS)
+async def test_range_reads_in_flight_together_go_to_several_nodes() -> None:
+    nodes = [FakeStorageNode(f"sn-{number}") for number in range(1, 4)]
+    client = VolumeClient(VolumeId("v"), Epoch(1), limits=LIMITS)
     try:
         async with running(*nodes) as members:
-            await fleet.set_members(members)
+            await client.set_members(members)
             for _ in range(10):
                 await asyncio.gather(
-                    *(fleet.get_pages(HEAP, BlockNumber(n * 8), 8, LSN) for n in range(6))
+                    *(client.get_pages(HEAP, BlockNumber(n * 8), 8, LSN) for n in range(6))
                 )
             assert all(node.calls.count("GetPages") >= 6 for node in nodes)
     finally:
-        await fleet.close()
+        await client.close()
 
 
 async def test_a_slow_node_goes_on_beside_the_next() -> None:
-    """On a busy machine all are slow: whoever is cut short has worked for nothing."""
-    nodes = [FleetNode(f"sn-{number}") for number in range(1, 3)]
+    """On a busy machine all are slow: cancelling an attempt wastes its work."""
+    nodes = [FakeStorageNode(f"sn-{number}") for number in range(1, 3)]
     never = Hedging(first_s=0.1, share=0.0, burst=0)
     limits = replace(LIMITS, pages=ReadTimeouts(attempt_s=2.0, total_s=30.0, hedging=never))
-    fleet = VolumeClient(VolumeId("v"), Epoch(1), limits=limits)
+    client = VolumeClient(VolumeId("v"), Epoch(1), limits=limits)
     try:
         async with running(*nodes) as members:
-            await fleet.set_members(members)
+            await client.set_members(members)
             for node in nodes:
                 node.hanging = True
-            reading = asyncio.ensure_future(fleet.get_pages(HEAP, BlockNumber(0), 1, LSN))
+            reading = asyncio.ensure_future(client.get_pages(HEAP, BlockNumber(0), 1, LSN))
             async with asyncio.timeout(TIMEOUT_S):
                 while not nodes[0].calls:
                     await asyncio.sleep(0.005)
@@ -143,24 +141,24 @@ async def test_a_slow_node_goes_on_beside_the_next() -> None:
             assert [node.calls for node in nodes] == [["GetPages"], ["GetPages"]]
             nodes[1].hanging = False
     finally:
-        await fleet.close()
+        await client.close()
 
 
 async def test_an_answer_that_lost_is_cancelled() -> None:
-    nodes = [FleetNode(f"sn-{number}") for number in range(1, 4)]
-    fleet = VolumeClient(VolumeId("v"), Epoch(1), limits=LIMITS)
+    nodes = [FakeStorageNode(f"sn-{number}") for number in range(1, 4)]
+    client = VolumeClient(VolumeId("v"), Epoch(1), limits=LIMITS)
     try:
         async with running(*nodes) as members:
-            await fleet.set_members(members)
+            await client.set_members(members)
             for node in nodes[:2]:
                 node.hanging = True
-            assert await fleet.get_pages(HEAP, BlockNumber(0), 1, LSN) == [None]
+            assert await client.get_pages(HEAP, BlockNumber(0), 1, LSN) == [None]
             names = [NodeName(node.name) for node in nodes]
-            assert [fleet.page_reads.health(name).under_way for name in names] == [0, 0, 0]
+            assert [client.page_reads.health(name).in_flight for name in names] == [0, 0, 0]
             for node in nodes:
                 node.hanging = False
     finally:
-        await fleet.close()
+        await client.close()
 
 
 # --- values -------------------------------------------------------------------------------------

@@ -1,8 +1,4 @@
-"""Goal: a compute node goes through its states as the table says and in no other way.
-
-Method: every pair of states is tried, from a life led up to the first of them; the table is written
-out here a second time, on purpose.
-"""
+"""An incarnation makes exactly the allowed transitions. The table is repeated here on purpose."""
 
 from __future__ import annotations
 
@@ -38,12 +34,12 @@ WAY_TO: dict[IncarnationState, tuple[IncarnationState, ...]] = {
 }
 
 
-def life_at(state: IncarnationState) -> Incarnation:
-    life = Incarnation()
+def incarnation_at(state: IncarnationState) -> Incarnation:
+    incarnation = Incarnation()
     for step in WAY_TO[state]:
-        life.become(step, "on the way")
-    assert life.state is state
-    return life
+        incarnation.become(step, "on the way")
+    assert incarnation.state is state
+    return incarnation
 
 
 @pytest.mark.parametrize(
@@ -52,23 +48,23 @@ def life_at(state: IncarnationState) -> Incarnation:
     ids=lambda state: state.value,
 )
 def test_every_pair_of_states(old: IncarnationState, new: IncarnationState) -> None:
-    life = life_at(old)
+    incarnation = incarnation_at(old)
     if (old, new) in ALLOWED:
-        life.become(new, "allowed")
-        assert life.state is new
+        incarnation.become(new, "allowed")
+        assert incarnation.state is new
     else:
         with pytest.raises(Internal, match=f"{old.value} compute node cannot become {new.value}"):
-            life.become(new, "not allowed")
-        assert life.state is old
+            incarnation.become(new, "not allowed")
+        assert incarnation.state is old
 
 
 def test_a_volume_may_be_made_in_several_attempts() -> None:
-    life = Incarnation()
+    incarnation = Incarnation()
     for _ in range(3):
-        life.become(C, "first in the cluster")
-        life.become(W, "a storage node is missing")
-    life.become(R, "another made it")
-    assert life.state is R
+        incarnation.become(C, "first in the cluster")
+        incarnation.become(W, "a storage node is missing")
+    incarnation.become(R, "another made it")
+    assert incarnation.state is R
 
 
 def test_a_writer_never_becomes_a_reader_again() -> None:
@@ -79,18 +75,18 @@ def test_a_writer_never_becomes_a_reader_again() -> None:
     assert reached == {WRITER, Y, S}
 
 
-def test_no_two_lives_share_an_identity_and_none_changes_its_own() -> None:
-    lives = [Incarnation() for _ in range(100)]
-    identities = [life.identity for life in lives]
+def test_no_two_incarnations_share_an_identity_and_none_changes_its_own() -> None:
+    incarnations = [Incarnation() for _ in range(100)]
+    identities = [incarnation.identity for incarnation in incarnations]
     assert len(set(identities)) == 100
-    for life in lives:
-        life.become(S, "over")
-    assert [life.identity for life in lives] == identities
+    for incarnation in incarnations:
+        incarnation.become(S, "over")
+    assert [incarnation.identity for incarnation in incarnations] == identities
 
 
 def test_each_change_is_told_once_it_is_made() -> None:
     seen: list[IncarnationState] = []
-    life = Incarnation(lambda: seen.append(life.state))
+    incarnation = Incarnation(lambda: seen.append(incarnation.state))
     for step in (R, READER, P, WRITER, Y, S):
-        life.become(step, "on the way")
+        incarnation.become(step, "on the way")
     assert seen == [R, READER, P, WRITER, Y, S]

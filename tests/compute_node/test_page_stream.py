@@ -1,7 +1,6 @@
-"""Goal: a call to a node's lane ends once, in time, with its pages or with the error that tells
-what happened; nothing is left by callers who go, or by a node that goes, hangs or talks nonsense.
+"""A page stream call ends once and in time, with its pages or the right error.
 
-Method: real sockets; a node in this process that answers as the test says.
+Nothing leaks when callers cancel, or when the node dies, hangs or sends garbage. Real sockets.
 """
 
 from __future__ import annotations
@@ -27,8 +26,8 @@ from boreal.rpc.edge import error_to_wire
 from boreal.rpc.generated import common_pb2, storage_pb2
 from boreal.types import PAGE_BYTES, NodeName
 from compute_node.storage.page_stream import MAX_CALLS, PageStream
-from tests.compute_node.fake_lane import FakeLane
-from tests.support.waiting import TIMEOUT_S
+from tests.support.fake_page_server import FakePageServer
+from tests.support.waiting import TIMEOUT_S, until_async
 
 
 def page(block: int) -> bytes:
@@ -41,7 +40,7 @@ class Node:
     HELD = 1000
 
     def __init__(self) -> None:
-        self.lane = FakeLane(self.get_pages)
+        self.page_server = FakePageServer(self.get_pages)
         self.released = asyncio.Event()
         self.waiting = 0
         self.failure: BorealError | None = None
@@ -69,13 +68,13 @@ class Node:
 @asynccontextmanager
 async def serving() -> AsyncIterator[tuple[Node, PageStream]]:
     node = Node()
-    await node.lane.start()
-    lane = PageStream(NodeName("sn-1"), f"127.0.0.1:{node.lane.port}")
+    await node.page_server.start()
+    stream = PageStream(NodeName("sn-1"), f"127.0.0.1:{node.page_server.port}")
     try:
-        yield node, lane
+        yield node, stream
     finally:
-        await lane.close()
-        await node.lane.stop()
+        await stream.close()
+        await node.page_server.stop()
 
 
 def ask(first: int, count: int = 1) -> storage_pb2.GetPagesRequest:
@@ -88,14 +87,8 @@ def expected(first: int, count: int = 1) -> list[bytes | None]:
     return [page(b) if b % 3 else None for b in range(first, first + count)]
 
 
-async def until(condition: object) -> None:
-    async with asyncio.timeout(TIMEOUT_S):
-        while not condition():  # type: ignore[operator]
-            await asyncio.sleep(0.005)
-
-
-def under_way(lane: PageStream) -> int:
-    return 0 if lane._connection is None else len(lane._connection._calls)
+def in_flight(stream: PageStream) -> int:
+    return 0 if stream._connection is None else len(stream._connection._calls)
 
 
 # --- answers ------------------------------------------------------------------------------------
@@ -103,33 +96,33 @@ def under_way(lane: PageStream) -> int:
 
 @pytest.mark.parametrize("count", [1, 2, 128, 1024])
 async def test_pages_come_as_they_are(count: int) -> None:
-    async with serving() as (_node, lane):
+    async with serving() as (_node, stream):
         for first in (0, 1):
-            assert await lane.get_pages(ask(first, count), TIMEOUT_S) == expected(first, count)
-        assert not under_way(lane)
+            assert await stream.get_pages(ask(first, count), TIMEOUT_S) == expected(first, count)
+        assert not in_flight(stream)
 
 
 async def test_many_calls_share_a_connection_and_end_in_any_order() -> None:
-    async with serving() as (node, lane):
-        held = asyncio.ensure_future(lane.get_pages(ask(node.HELD), TIMEOUT_S))
+    async with serving() as (node, stream):
+        held = asyncio.ensure_future(stream.get_pages(ask(node.HELD), TIMEOUT_S))
         numbers = range(200)
-        found = await asyncio.gather(*(lane.get_pages(ask(n, 3), TIMEOUT_S) for n in numbers))
+        found = await asyncio.gather(*(stream.get_pages(ask(n, 3), TIMEOUT_S) for n in numbers))
         assert found == [expected(n, 3) for n in numbers]
         assert not held.done()
         node.released.set()
         assert await held == expected(node.HELD)
-        assert len(node.lane.peers) == 1
-        assert not under_way(lane)
+        assert len(node.page_server.peers) == 1
+        assert not in_flight(stream)
 
 
 async def test_the_nodes_error_is_raised() -> None:
-    async with serving() as (node, lane):
+    async with serving() as (node, stream):
         node.failure = StaleEpoch("old", promised_epoch=7)
         with pytest.raises(StaleEpoch) as raised:
-            await lane.get_pages(ask(1), TIMEOUT_S)
+            await stream.get_pages(ask(1), TIMEOUT_S)
         assert raised.value.details == {"promised_epoch": 7}
         node.failure = None
-        assert await lane.get_pages(ask(1), TIMEOUT_S) == expected(1)
+        assert await stream.get_pages(ask(1), TIMEOUT_S) == expected(1)
 
 
 _WRONG = {
@@ -147,24 +140,24 @@ async def test_pages_that_were_not_asked_for_are_corrupt(images: dict[str, objec
     ) -> AsyncIterator[storage_pb2.PageImages]:
         yield storage_pb2.PageImages(**images)  # type: ignore[arg-type]
 
-    async with serving() as (node, lane):
-        right, node.lane._get_pages = node.lane._get_pages, wrong
+    async with serving() as (node, stream):
+        right, node.page_server._get_pages = node.page_server._get_pages, wrong
         with pytest.raises(CorruptData):
-            await lane.get_pages(ask(1), TIMEOUT_S)
-        assert not under_way(lane)
-        node.lane.peers[0]._get_pages = right
-        assert await lane.get_pages(ask(1), TIMEOUT_S) == expected(1)
+            await stream.get_pages(ask(1), TIMEOUT_S)
+        assert not in_flight(stream)
+        node.page_server.peers[0]._get_pages = right
+        assert await stream.get_pages(ask(1), TIMEOUT_S) == expected(1)
 
 
 async def test_too_few_pages_are_corrupt() -> None:
-    async with serving() as (node, lane):
-        calling = asyncio.ensure_future(lane.get_pages(ask(node.HELD, 5), TIMEOUT_S))
-        await until(lambda: node.waiting)
+    async with serving() as (node, stream):
+        calling = asyncio.ensure_future(stream.get_pages(ask(node.HELD, 5), TIMEOUT_S))
+        await until_async(lambda: node.waiting)
         short = storage_pb2.PageAnswer(call=1, last=True)
         short.images.first_block = node.HELD
         short.images.pages = page(1)
         short.images.exists.append(True)
-        node.lane.peers[0].send(short)
+        node.page_server.peers[0].send(short)
         with pytest.raises(CorruptData):
             await calling
 
@@ -173,99 +166,99 @@ async def test_too_few_pages_are_corrupt() -> None:
 
 
 async def test_a_deadline_passes_and_the_node_is_told() -> None:
-    async with serving() as (node, lane):
-        assert await lane.get_pages(ask(1), TIMEOUT_S) == expected(1)  # it is connected
+    async with serving() as (node, stream):
+        assert await stream.get_pages(ask(1), TIMEOUT_S) == expected(1)  # it is connected
         with pytest.raises(UnknownOutcome):
-            await lane.get_pages(ask(node.HELD), 0.05)
-        assert not under_way(lane)
-        await until(lambda: node.lane.peers[0].cancelled == [2])
-        await until(lambda: not node.waiting)
-        assert await lane.get_pages(ask(1), TIMEOUT_S) == expected(1)
-        assert len(node.lane.peers) == 1  # over the same connection
+            await stream.get_pages(ask(node.HELD), 0.05)
+        assert not in_flight(stream)
+        await until_async(lambda: node.page_server.peers[0].cancelled == [2])
+        await until_async(lambda: not node.waiting)
+        assert await stream.get_pages(ask(1), TIMEOUT_S) == expected(1)
+        assert len(node.page_server.peers) == 1  # over the same connection
 
 
 async def test_a_caller_that_is_cancelled_leaves_nothing() -> None:
-    async with serving() as (node, lane):
+    async with serving() as (node, stream):
         calling = [
-            asyncio.ensure_future(lane.get_pages(ask(node.HELD + n), TIMEOUT_S)) for n in range(5)
+            asyncio.ensure_future(stream.get_pages(ask(node.HELD + n), TIMEOUT_S)) for n in range(5)
         ]
-        await until(lambda: node.waiting == 5)
+        await until_async(lambda: node.waiting == 5)
         for task in calling[1:]:
             task.cancel()
         ended = await asyncio.gather(*calling[1:], return_exceptions=True)
         assert all(isinstance(each, asyncio.CancelledError) for each in ended)
-        assert under_way(lane) == 1
-        await until(lambda: node.waiting == 1)
+        assert in_flight(stream) == 1
+        await until_async(lambda: node.waiting == 1)
         node.released.set()
         assert await calling[0] == expected(node.HELD)
-        assert not under_way(lane)
+        assert not in_flight(stream)
 
 
 async def test_an_answer_that_nobody_waits_for_is_dropped() -> None:
-    async with serving() as (node, lane):
-        assert await lane.get_pages(ask(1), TIMEOUT_S) == expected(1)  # it is connected
+    async with serving() as (node, stream):
+        assert await stream.get_pages(ask(1), TIMEOUT_S) == expected(1)  # it is connected
         with pytest.raises(UnknownOutcome):
-            await lane.get_pages(ask(node.HELD), 0.01)
+            await stream.get_pages(ask(node.HELD), 0.01)
         late = storage_pb2.PageAnswer(call=2, last=True)
         late.images.exists.append(False)
-        node.lane.peers[0].send(late)
-        assert await lane.get_pages(ask(1), TIMEOUT_S) == expected(1)
+        node.page_server.peers[0].send(late)
+        assert await stream.get_pages(ask(1), TIMEOUT_S) == expected(1)
 
 
 async def test_a_caller_cancelled_while_it_connects_spoils_nothing() -> None:
-    async with serving() as (_node, lane):
-        first = asyncio.ensure_future(lane.get_pages(ask(1), TIMEOUT_S))
-        second = asyncio.ensure_future(lane.get_pages(ask(2), TIMEOUT_S))
+    async with serving() as (_node, stream):
+        first = asyncio.ensure_future(stream.get_pages(ask(1), TIMEOUT_S))
+        second = asyncio.ensure_future(stream.get_pages(ask(2), TIMEOUT_S))
         await asyncio.sleep(0)
         first.cancel()
         assert await second == expected(2)
 
 
 async def test_more_calls_than_the_limit_are_refused() -> None:
-    async with serving() as (node, lane):
+    async with serving() as (node, stream):
         held = [
-            asyncio.ensure_future(lane.get_pages(ask(node.HELD), TIMEOUT_S))
+            asyncio.ensure_future(stream.get_pages(ask(node.HELD), TIMEOUT_S))
             for _ in range(MAX_CALLS)
         ]
-        await until(lambda: node.waiting == MAX_CALLS)
+        await until_async(lambda: node.waiting == MAX_CALLS)
         with pytest.raises(NotNow):
-            await lane.get_pages(ask(1), TIMEOUT_S)
+            await stream.get_pages(ask(1), TIMEOUT_S)
         node.released.set()
         await asyncio.gather(*held)
-        assert await lane.get_pages(ask(1), TIMEOUT_S) == expected(1)
+        assert await stream.get_pages(ask(1), TIMEOUT_S) == expected(1)
 
 
 # --- nodes that go ------------------------------------------------------------------------------
 
 
 async def test_a_node_that_is_killed_and_comes_back_is_found_again() -> None:
-    async with serving() as (node, lane):
-        assert await lane.get_pages(ask(1), TIMEOUT_S) == expected(1)
+    async with serving() as (node, stream):
+        assert await stream.get_pages(ask(1), TIMEOUT_S) == expected(1)
         calling = [
-            asyncio.ensure_future(lane.get_pages(ask(node.HELD), TIMEOUT_S)) for _ in range(3)
+            asyncio.ensure_future(stream.get_pages(ask(node.HELD), TIMEOUT_S)) for _ in range(3)
         ]
-        await until(lambda: node.waiting == 3)
-        port = node.lane.port
-        await node.lane.stop()
+        await until_async(lambda: node.waiting == 3)
+        port = node.page_server.port
+        await node.page_server.stop()
         for each in await asyncio.gather(*calling, return_exceptions=True):
             assert isinstance(each, UnknownOutcome)
         with pytest.raises(Unreachable):
-            await lane.get_pages(ask(1), TIMEOUT_S)
-        await node.lane.start(port)
-        assert await lane.get_pages(ask(1), TIMEOUT_S) == expected(1)
-        assert not under_way(lane)
+            await stream.get_pages(ask(1), TIMEOUT_S)
+        await node.page_server.start(port)
+        assert await stream.get_pages(ask(1), TIMEOUT_S) == expected(1)
+        assert not in_flight(stream)
 
 
 @pytest.mark.parametrize(
     "address", ["127.0.0.1:1", "", "nonsense", "127.0.0.1:x", "127.0.0.1:99999"]
 )
 async def test_an_address_where_nobody_is(address: str) -> None:
-    lane = PageStream(NodeName("sn-1"), address)
+    stream = PageStream(NodeName("sn-1"), address)
     found = await asyncio.gather(
-        *(lane.get_pages(ask(1), TIMEOUT_S) for _ in range(3)), return_exceptions=True
+        *(stream.get_pages(ask(1), TIMEOUT_S) for _ in range(3)), return_exceptions=True
     )
     assert all(isinstance(each, Unreachable) for each in found)
-    await lane.close()
+    await stream.close()
 
 
 async def test_a_node_that_takes_no_connection_is_given_up_in_time() -> None:
@@ -277,11 +270,11 @@ async def test_a_node_that_takes_no_connection_is_given_up_in_time() -> None:
         for each in fillers:
             each.setblocking(False)
             each.connect_ex(address)
-        lane = PageStream(NodeName("sn-1"), f"127.0.0.1:{address[1]}")
+        stream = PageStream(NodeName("sn-1"), f"127.0.0.1:{address[1]}")
         with pytest.raises(Unreachable):
-            await lane.get_pages(ask(1), 0.1)
-        await lane.close()
-        assert lane._connecting is None
+            await stream.get_pages(ask(1), 0.1)
+        await stream.close()
+        assert stream._connecting is None
         for each in fillers:
             each.close()
 
@@ -297,69 +290,69 @@ _NONSENSE = {
 async def test_nonsense_ends_the_connection_and_the_next_call_makes_another(
     data: bytes, error: type[BorealError]
 ) -> None:
-    async with serving() as (node, lane):
+    async with serving() as (node, stream):
         calling = [
-            asyncio.ensure_future(lane.get_pages(ask(node.HELD), TIMEOUT_S)) for _ in range(2)
+            asyncio.ensure_future(stream.get_pages(ask(node.HELD), TIMEOUT_S)) for _ in range(2)
         ]
-        await until(lambda: node.waiting == 2)
-        node.lane.peers[0].transport.write(data)
+        await until_async(lambda: node.waiting == 2)
+        node.page_server.peers[0].transport.write(data)
         for each in await asyncio.gather(*calling, return_exceptions=True):
             assert isinstance(each, error)
-        assert await lane.get_pages(ask(1), TIMEOUT_S) == expected(1)
-        assert len(node.lane.peers) == 2
+        assert await stream.get_pages(ask(1), TIMEOUT_S) == expected(1)
+        assert len(node.page_server.peers) == 2
 
 
 async def test_a_node_that_does_not_follow_says_why() -> None:
-    async with serving() as (node, lane):
-        calling = asyncio.ensure_future(lane.get_pages(ask(node.HELD), TIMEOUT_S))
-        await until(lambda: node.waiting)
+    async with serving() as (node, stream):
+        calling = asyncio.ensure_future(stream.get_pages(ask(node.HELD), TIMEOUT_S))
+        await until_async(lambda: node.waiting)
         wire = error_to_wire(NotNow("not in the mood"))
-        node.lane.peers[0].send(storage_pb2.PageAnswer(call=0, error=wire, last=True))
+        node.page_server.peers[0].send(storage_pb2.PageAnswer(call=0, error=wire, last=True))
         with pytest.raises(Internal, match="not in the mood"):
             await calling
 
 
 async def test_a_node_that_reads_nothing_is_not_written_to_without_end() -> None:
-    async with serving() as (node, lane):
-        await lane.get_pages(ask(1), TIMEOUT_S)
-        peer = node.lane.peers[0]
+    async with serving() as (node, stream):
+        await stream.get_pages(ask(1), TIMEOUT_S)
+        peer = node.page_server.peers[0]
         peer.transport.pause_reading()
-        connection = lane._connection
+        connection = stream._connection
         assert connection is not None
         large = ask(1)
         large.volume.volume_id = "v" * 200_000
         async with asyncio.timeout(TIMEOUT_S):
             while not connection._stuck:
                 with pytest.raises(UnknownOutcome):
-                    await lane.get_pages(large, 0.0)
+                    await stream.get_pages(large, 0.0)
         with pytest.raises(NotNow):
-            await lane.get_pages(ask(1), TIMEOUT_S)
-        assert not under_way(lane)
+            await stream.get_pages(ask(1), TIMEOUT_S)
+        assert not in_flight(stream)
         peer.transport.resume_reading()
-        await until(lambda: not connection._stuck)
-        assert await lane.get_pages(ask(1), TIMEOUT_S) == expected(1)
+        await until_async(lambda: not connection._stuck)
+        assert await stream.get_pages(ask(1), TIMEOUT_S) == expected(1)
 
 
 async def test_closing_gives_calls_their_grace() -> None:
-    async with serving() as (node, lane):
+    async with serving() as (node, stream):
         calling = [
-            asyncio.ensure_future(lane.get_pages(ask(node.HELD), TIMEOUT_S)) for _ in range(2)
+            asyncio.ensure_future(stream.get_pages(ask(node.HELD), TIMEOUT_S)) for _ in range(2)
         ]
-        await until(lambda: node.waiting == 2)
-        closing = asyncio.create_task(lane.close(grace_s=TIMEOUT_S))
+        await until_async(lambda: node.waiting == 2)
+        closing = asyncio.create_task(stream.close(grace_s=TIMEOUT_S))
         await asyncio.sleep(0)
         with pytest.raises(Unreachable):
-            await lane.get_pages(ask(1), TIMEOUT_S)
+            await stream.get_pages(ask(1), TIMEOUT_S)
         node.released.set()
         await closing
         assert await asyncio.gather(*calling) == [expected(node.HELD)] * 2
 
 
 async def test_closing_without_grace_ends_calls() -> None:
-    async with serving() as (node, lane):
-        calling = asyncio.ensure_future(lane.get_pages(ask(node.HELD), TIMEOUT_S))
-        await until(lambda: node.waiting)
-        await lane.close()
+    async with serving() as (node, stream):
+        calling = asyncio.ensure_future(stream.get_pages(ask(node.HELD), TIMEOUT_S))
+        await until_async(lambda: node.waiting)
+        await stream.close()
         with pytest.raises(UnknownOutcome):
             await calling
-        await until(lambda: not node.waiting)
+        await until_async(lambda: not node.waiting)

@@ -1,7 +1,4 @@
-"""Goal: a PostgreSQL that is frozen is given up, one that is only late is waited for.
-
-Method: a real process, stopped or not, and an answer that comes when the test says so.
-"""
+"""A frozen PostgreSQL fails the health check; a slow one is waited for. Uses a real process."""
 
 from __future__ import annotations
 

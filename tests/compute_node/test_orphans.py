@@ -1,8 +1,4 @@
-"""Goal: nothing of a former PostgreSQL is left in a data directory, and nobody else is hurt.
-
-Method: processes that the kernel tells as PostgreSQL's (its name, its working directory), and
-others that are almost like it.
-"""
+"""Orphaned PostgreSQL processes of a data directory are killed, and similar ones are not."""
 
 from __future__ import annotations
 

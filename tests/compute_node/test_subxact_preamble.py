@@ -1,8 +1,7 @@
-"""Goal: a standby that begins while subtransactions are open beyond count can be read at once, and
-reads what is right.
+"""A standby that starts amid overflowed subtransactions is readable at once, and correct.
 
-Method: a stock PostgreSQL with such transactions, a bundle of it, and a stock standby made from
-that, which follows it. The foreword's framing is judged by the decoder that reads every log.
+A stock standby is made from a bundle of a stock PostgreSQL with such transactions. The WAL decoder
+checks the preamble's framing.
 """
 
 from __future__ import annotations

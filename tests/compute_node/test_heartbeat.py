@@ -1,7 +1,6 @@
-"""Goal: an order takes no longer than a message to arrive, news none to be told, and a control
-plane that is away or makes no sense is tried again.
+"""Heartbeats deliver orders and status changes at once, and retry after failures.
 
-Method: the agent's side over real gRPC, against a control plane that answers when told to.
+Uses real gRPC and a control plane that answers when the test says so.
 """
 
 # ruff: noqa: N802 - the methods are named as the calls are
@@ -17,8 +16,9 @@ from boreal.errors import MalformedRequest, NotNow
 from boreal.rpc.edge import make_server
 from boreal.rpc.generated import control_pb2
 from compute_node.heartbeat import Heartbeats
-from tests.compute_node.agent_kit import add_control, until
+from tests.compute_node.agent_kit import add_control
 from tests.support.ports import free_ports
+from tests.support.waiting import until_async
 
 
 class Control:
@@ -84,14 +84,14 @@ async def reporting(port: int, *, every_s: float) -> AsyncIterator[tuple[Node, H
         await asyncio.gather(task, return_exceptions=True)
 
 
-async def test_an_answer_that_leaves_none_under_way_is_followed_by_another_call() -> None:
+async def test_an_answer_that_leaves_none_in_flight_is_followed_by_another_call() -> None:
     control, (port,) = Control(), free_ports(1)
     async with serving(control, port), reporting(port, every_s=60) as (node, _):
         for number in range(3):
-            await until(lambda n=number: len(control.calls) == n + 1, "a call")  # type: ignore[misc]
+            await until_async(lambda n=number: len(control.calls) == n + 1, "a call")
             control.answers.put_nowait(str(number))
-        await until(lambda: node.heard == ["0", "1", "2"], "three answers")
-        await until(lambda: len(control.calls) == 4, "the next call")
+        await until_async(lambda: node.heard == ["0", "1", "2"], "three answers")
+        await until_async(lambda: len(control.calls) == 4, "the next call")
         assert [call.wait_ms for call in control.calls] == [20_000] * 4
         assert control.cut == 0
 
@@ -99,7 +99,7 @@ async def test_an_answer_that_leaves_none_under_way_is_followed_by_another_call(
 async def test_calls_overlap_and_are_bounded() -> None:
     control, (port,) = Control(), free_ports(1)
     async with serving(control, port), reporting(port, every_s=0.01) as (node, _):
-        await until(lambda: control.cut >= 3, "the oldest calls to be given up")
+        await until_async(lambda: control.cut >= 3, "the oldest calls to be given up")
         assert len(control.calls) - control.cut <= 6
 
         def heard() -> bool:
@@ -107,19 +107,19 @@ async def test_calls_overlap_and_are_bounded() -> None:
             control.answers.put_nowait("heard")
             return "heard" in node.heard
 
-        await until(heard, "the answer to one of them")
+        await until_async(heard, "the answer to one of them")
 
 
-async def test_news_do_not_wait_and_what_waits_goes_on_waiting() -> None:
+async def test_report_now_sends_at_once_and_keeps_the_long_poll() -> None:
     control, (port,) = Control(), free_ports(1)
     async with serving(control, port), reporting(port, every_s=60) as (node, line):
-        await until(lambda: len(control.calls) == 1, "a call")
+        await until_async(lambda: len(control.calls) == 1, "a call")
         line.report_now()
-        await until(lambda: len(control.calls) == 2, "the call that tells the news")
+        await until_async(lambda: len(control.calls) == 2, "the call that tells the news")
         assert control.cut == 0
         control.answers.put_nowait("first")
         control.answers.put_nowait("second")
-        await until(lambda: node.heard == ["first", "second"], "both answers")
+        await until_async(lambda: node.heard == ["first", "second"], "both answers")
 
 
 async def test_failures_and_nonsense_are_followed_by_another_try() -> None:
@@ -127,7 +127,7 @@ async def test_failures_and_nonsense_are_followed_by_another_try() -> None:
     for answer in (NotNow("busy"), "nonsense", "good"):
         control.answers.put_nowait(answer)
     async with serving(control, port), reporting(port, every_s=0.05) as (node, _):
-        await until(lambda: node.heard == ["nonsense", "good"], "both answers")
+        await until_async(lambda: node.heard == ["nonsense", "good"], "both answers")
 
 
 async def test_a_control_plane_that_was_away_is_found_again() -> None:
@@ -136,4 +136,4 @@ async def test_a_control_plane_that_was_away_is_found_again() -> None:
         await asyncio.sleep(0.2)  # a few attempts that reach nobody
         async with serving(control, port):
             control.answers.put_nowait("there")
-            await until(lambda: node.heard == ["there"], "the answer")
+            await until_async(lambda: node.heard == ["there"], "the answer")

@@ -1,7 +1,4 @@
-"""Goal: a commit with remote_apply waits for each reader that serves, and for no other.
-
-Method: the rule on values, then hypothesis against the reports themselves.
-"""
+"""A remote_apply commit waits for exactly the readers that serve. Examples and properties."""
 
 from __future__ import annotations
 

@@ -1,8 +1,6 @@
-"""Goal: what was kept of a clean stop is for the next writer alone, and only if nobody wrote since;
-whoever does not know of it is not disturbed.
+"""Saved unlogged relations go only to the next writer, and only if nothing was written since.
 
-Method: the rules, on bundles and recovery plans of the test's making, and a storage node's own
-store of bundles.
+Tests the rules on constructed bundles and recovery plans, and on a storage node's bundle store.
 """
 
 from __future__ import annotations
@@ -61,7 +59,7 @@ def test_readers_restore_the_bundle_as_it_was() -> None:
     assert without_appendix(_KEPT) == replace(_KEPT, files=(_CONTROL,))
 
 
-def test_who_lays_it_out_unknowingly_has_no_use_for_it(tmp_path: Path) -> None:
+def test_an_older_agent_restores_it_harmlessly(tmp_path: Path) -> None:
     """As agents did before there were appendices; their next bundles are without it."""
     for path in ("PG_VERSION", *(piece.path for piece in _PIECES)):
         (tmp_path / path).parent.mkdir(exist_ok=True)

@@ -1,8 +1,7 @@
-"""Goal: no user becomes a superuser, reaches files or the operating system, or acts in our name.
+"""No user can become a superuser, reach the operating system, or impersonate Boreal.
 
-Method: as the master user of a cluster of one's own would try it, in a PostgreSQL as create_volume
-leaves it, our module loaded: commands that must be refused; traps laid for Boreal's own sessions
-and for a superuser's functions, which then do their work; replication by its protocol.
+The master user of a bootstrapped PostgreSQL tries forbidden commands, traps for Boreal's own
+sessions and superuser functions, and the replication protocol.
 """
 
 from __future__ import annotations
@@ -20,7 +19,7 @@ from compute_node.engines.postgres.names import DATABASE, SHIPPER_NAME, SLOT
 from compute_node.engines.postgres.server import catalog
 from compute_node.engines.postgres.server.replication_client import WalStream
 from compute_node.engines.postgres.server.server import make_durable
-from tests.support.own_sessions import own_sessions
+from tests.support.admin_sessions import admin_sessions
 from tests.support.prepared_postgres import PreparedPostgres, prepared_postgres
 
 Session = psycopg.Connection[tuple[Any, ...]]
@@ -36,7 +35,7 @@ def postgres() -> Iterator[PreparedPostgres]:
             session.execute("create role plain login createrole")
         secret = server.socket_directory / "secret"
         secret.write_text("1\n")
-        secret.chmod(0o644)  # nothing but his rights keeps him from it
+        secret.chmod(0o644)  # only SQL privileges protect it
         (server.socket_directory / "space").mkdir(mode=0o777)
         yield server
 
@@ -145,9 +144,7 @@ def test_refused(postgres: PreparedPostgres, statement: str) -> None:
         "alter event trigger trap owner to plain",
     ],
 )
-def test_who_is_no_member_may_not_what_members_may(
-    postgres: PreparedPostgres, statement: str
-) -> None:
+def test_non_members_lack_the_privileges(postgres: PreparedPostgres, statement: str) -> None:
     with (
         trap(postgres),
         postgres.connect(user="plain") as session,
@@ -207,7 +204,7 @@ def test_event_triggers_never_run_for_a_superuser(postgres: PreparedPostgres, ki
         )
     with trap(postgres, kind) as session:
         with pytest.raises(psycopg.errors.InsufficientPrivilege):
-            session.execute("create table mine ()")  # it does fire, as him
+            session.execute("create table mine ()")  # it does fire, as that user
         session.execute("select by_superuser()")  # as who creates a trusted extension has it run
         with postgres.connect() as ours:
             ours.execute("create table public.ours ()")
@@ -239,7 +236,7 @@ async def test_nothing_of_a_users_is_run_by_our_own_work(postgres: PreparedPostg
             shadowed.execute("select * from pg_catalog.aurora_replica_status()")
         with postgres.connect() as ours:
             ours.execute(f"comment on role {ADMIN} is null".encode())
-        async with own_sessions(postgres) as server:
+        async with admin_sessions(postgres) as server:
             kept = await server.session()
             await catalog.migrate(server)
             assert await catalog.stored_version(server) == catalog.CatalogVersion()
@@ -339,7 +336,7 @@ def test_users_leave_us_replication_connections(postgres: PreparedPostgres) -> N
             pass
 
 
-async def test_a_users_slot_makes_way_for_that_of_storage(postgres: PreparedPostgres) -> None:
+async def test_a_users_slot_is_replaced_by_that_of_storage(postgres: PreparedPostgres) -> None:
     kind = "select slot_type from pg_replication_slots where slot_name = %s"
     with postgres.connect(user=MASTER) as session:
         session.execute("select pg_create_logical_replication_slot(%s, 'pgoutput')", [SLOT])

@@ -1,8 +1,7 @@
-"""Goal: a planned change of writers waits for no query, and loses no row of an unlogged table; an
-unplanned one leaves those tables empty, as a crash does.
+"""A switchover waits for no query and keeps unlogged tables; a crash empties them.
 
-Method: two compute nodes as real processes on six real storage nodes (`agent_kit`). The reader's
-queries may hold up replay for ever, so that it comes to write is the proof that they were ended.
+Two real compute nodes on six real storage nodes (`agent_kit`). The reader's queries may block
+replay forever, so its promotion proves that they were cancelled.
 """
 
 from __future__ import annotations
@@ -99,9 +98,9 @@ async def no_query_holds_up_a_planned_failover(
                 await asyncio.sleep(0.01)
         for table in ("first", "second"):
             await run(writer, f"alter table {table} add column j int")
-        lives = made.lives(writer.name)
+        incarnations = made.incarnations(writer.name)
         made.tell(writer.name, "YIELD", 2)
-        await made.reborn(writer.name, lives + 1)
+        await made.incarnation_started(writer.name, incarnations + 1)
         made.tell(target.name, "WRITE", 3, former_gone=True)
         await made.state(target.name, "WRITER")
         for session, asked in reports[:2]:
@@ -117,16 +116,16 @@ async def no_query_holds_up_a_planned_failover(
 
 async def a_clean_stop_and_start(made: Cluster, writer: AgentProcess) -> None:
     await asyncio.to_thread(writer.stop, signal.SIGTERM)
-    lives = made.lives(writer.name)  # it may have told of another before it went
+    incarnations = made.incarnations(writer.name)  # it may have told of another before it went
     writer.start()
-    await made.reborn(writer.name, lives + 1)
+    await made.incarnation_started(writer.name, incarnations + 1)
     made.tell(writer.name, "WRITE", 4, former_gone=True)
     await made.state(writer.name, "WRITER")
 
 
 async def an_unplanned_end(made: Cluster, writer: AgentProcess) -> None:
-    lives = made.lives(writer.name)
+    incarnations = made.incarnations(writer.name)
     writer.postmaster.kill()
-    await made.reborn(writer.name, lives + 1)
+    await made.incarnation_started(writer.name, incarnations + 1)
     made.tell(writer.name, "WRITE", 5, former_gone=True)
     await made.state(writer.name, "WRITER")

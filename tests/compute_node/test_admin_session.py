@@ -1,8 +1,7 @@
-"""Goal: Boreal's own sessions work, and mean the same, whatever a user sets, closes or uses up.
+"""Boreal's admin sessions work whatever a user sets, closes or exhausts.
 
-Method: a PostgreSQL as create_volume leaves it. Its master user, who owns the database that Boreal
-works in, sets for it whatever PostgreSQL lets him, each to what it usually is not; then a session
-is opened as the agent opens it.
+The master user changes every setting that it can for the database that Boreal works in; then a
+session is opened as the agent does.
 """
 
 from __future__ import annotations
@@ -68,7 +67,7 @@ VALUES = ("on", "off", "1", "1000", "SQL, DMY", "Asia/Kathmandu", "LATIN1", MAST
 
 
 def spoil(postgres: PreparedPostgres) -> set[str]:
-    """Have the master user set all he may for the database; return the names of what he did."""
+    """Have the master user change every setting it can for the database; return their names."""
     done = set()
     with postgres.connect(user=MASTER) as session:
         known = session.execute(
@@ -119,16 +118,16 @@ async def test_no_setting_of_the_cluster_ends_what_ships_the_log() -> None:
 
 
 async def test_a_closed_database_is_opened_again(postgres: PreparedPostgres) -> None:
-    with postgres.connect("template1") as session:  # no user can, while our module is loaded
+    with postgres.connect("template1") as session:  # no user can, while the extension is loaded
         session.execute(f"alter database {DATABASE} allow_connections false".encode())
-    async with own(postgres) as own_session:
-        assert await one(own_session, "select current_database()") == DATABASE
+    async with own(postgres) as admin_session:
+        assert await one(admin_session, "select current_database()") == DATABASE
     with postgres.connect(user=MASTER) as session:
         assert session.execute("select 1").fetchone() == (1,)
 
 
 async def test_a_reader_does_without_a_closed_database(postgres: PreparedPostgres) -> None:
-    with postgres.connect("template1") as session:  # no user can, while our module is loaded
+    with postgres.connect("template1") as session:  # no user can, while the extension is loaded
         session.execute(f"alter database {DATABASE} allow_connections false".encode())
         session.execute(
             f"alter database {DATABASE} set default_transaction_isolation = serializable".encode()

@@ -1,8 +1,7 @@
-"""Goal: whoever is asked for a token gets in by one or not at all, also where nobody can check it.
+"""Members of rds_iam log in with a valid token or not at all.
 
-Method: the agent's part by its socket, with questions that PostgreSQL's would not be; PostgreSQL's
-part by the very pg_hba.conf that an instance has, with our module and without. (Both together:
-tests/cluster/test_iam.py.)
+The agent's side is tested through its socket, PostgreSQL's side with an instance's pg_hba.conf.
+tests/cluster/test_iam.py has both together.
 """
 
 from __future__ import annotations
@@ -86,7 +85,7 @@ async def test_a_good_token_is_told_from_others(place: Path) -> None:
     assert b"UTF-8" in await answer(place, b"\xff\0" + token + b"\0")
 
 
-async def test_what_is_no_question_gets_no_yes(place: Path) -> None:
+async def test_malformed_requests_are_refused(place: Path) -> None:
     token = made().encode()
     assert await answer(place, b"x" * 10_000) == b""
     assert await answer(place, ROLE.encode() + b"\0" + token + b"\0more\0") != YES

@@ -1,9 +1,7 @@
-"""The fleet: any one node serves a read, a quorum holds what must last.
+"""The volume client: any one node can serve a read, and writes need a quorum.
 
-Goal: a read succeeds while one node can serve it, whatever the others do, and fails with each
-node's reason otherwise; a quorum call succeeds exactly with enough nodes, without waiting for a
-hung one; a newer epoch is never retried away. Method: real servers with small state, told to
-fail or hang; the choice of a node, being pure, by its values.
+A read fails only if no node can serve it, a quorum call does not wait for a hung node, and
+StaleEpoch is never retried. Uses fake storage nodes that fail or hang.
 """
 
 from __future__ import annotations
@@ -52,7 +50,7 @@ from compute_node.storage.read_path import (
     order_nodes,
 )
 from compute_node.storage.volume_client import DEFAULT_LIMITS, MAX_READ_LOG_BYTES, VolumeClient
-from tests.compute_node.fleet_node import LOG_START, SYSTEM_IDENTIFIER, FleetNode, running
+from tests.support.fake_storage import LOG_START, SYSTEM_IDENTIFIER, FakeStorageNode, running
 from tests.support.waiting import TIMEOUT_S
 
 HEAP = RelationFork(1663, 5, 16384, Fork.MAIN)
@@ -71,26 +69,26 @@ def page_of(number: int) -> bytes:
 
 
 @asynccontextmanager
-async def six(epoch: int = 1) -> AsyncIterator[tuple[VolumeClient, list[FleetNode]]]:
-    """A fleet of six nodes that hold five pages of HEAP."""
-    nodes = [FleetNode(f"sn-{number}") for number in range(1, 7)]
+async def six(epoch: int = 1) -> AsyncIterator[tuple[VolumeClient, list[FakeStorageNode]]]:
+    """A client of six nodes that hold five pages of HEAP."""
+    nodes = [FakeStorageNode(f"sn-{number}") for number in range(1, 7)]
     for node in nodes:
         node.pages[HEAP] = [page_of(number) for number in range(1, 6)]
-    fleet = VolumeClient(VolumeId("v"), Epoch(epoch), limits=LIMITS)
+    client = VolumeClient(VolumeId("v"), Epoch(epoch), limits=LIMITS)
     try:
         async with running(*nodes) as members:
-            await fleet.set_members(members)
-            yield fleet, nodes
+            await client.set_members(members)
+            yield client, nodes
     finally:
-        await fleet.close()
+        await client.close()
 
 
-async def page_at(fleet: VolumeClient, block: int) -> bytes | None:
-    (page,) = await fleet.get_pages(HEAP, BlockNumber(block), 1, LSN)
+async def page_at(client: VolumeClient, block: int) -> bytes | None:
+    (page,) = await client.get_pages(HEAP, BlockNumber(block), 1, LSN)
     return page
 
 
-def calls(nodes: list[FleetNode], call: str) -> list[int]:
+def calls(nodes: list[FakeStorageNode], call: str) -> list[int]:
     return [node.calls.count(call) for node in nodes]
 
 
@@ -98,31 +96,31 @@ def calls(nodes: list[FleetNode], call: str) -> list[int]:
 
 
 async def test_one_node_is_asked_for_a_page() -> None:
-    async with six() as (fleet, nodes):
-        page = await page_at(fleet, 2)
-        beyond = await page_at(fleet, 5)
+    async with six() as (client, nodes):
+        page = await page_at(client, 2)
+        beyond = await page_at(client, 5)
         assert (page, beyond) == (page_of(3), None)
         assert sum(calls(nodes, "GetPages")) == 2
 
 
 async def test_pages_come_in_order_with_gaps_told() -> None:
-    async with six() as (fleet, _nodes):
-        pages = await fleet.get_pages(HEAP, BlockNumber(1), 6, LSN)
+    async with six() as (client, _nodes):
+        pages = await client.get_pages(HEAP, BlockNumber(1), 6, LSN)
         assert pages == [page_of(2), page_of(3), page_of(4), page_of(5), None, None]
 
 
 async def test_the_other_reads_come_from_any_node() -> None:
-    async with six() as (fleet, nodes):
+    async with six() as (client, nodes):
         for node in nodes[:5]:
             node.failure = UnknownVolume("not here")
         nodes[5].log = bytes(range(250)) * 100
         nodes[5].contents[hashlib.sha256(b"x").digest()] = b"x"
-        assert await fleet.list_relations(LSN) == {HEAP: 5}
+        assert await client.list_relations(LSN) == {HEAP: 5}
         assert (
-            await fleet.read_log(Lsn(LOG_START + 3), Lsn(LOG_START + 20003))
+            await client.read_log(Lsn(LOG_START + 3), Lsn(LOG_START + 20003))
             == (nodes[5].log[3:20003])
         )
-        assert await fleet.get_content(hashlib.sha256(b"x").digest()) == b"x"
+        assert await client.get_content(hashlib.sha256(b"x").digest()) == b"x"
 
 
 @pytest.mark.parametrize(
@@ -137,39 +135,39 @@ async def test_the_other_reads_come_from_any_node() -> None:
     ids=lambda failure: failure.code,
 )
 async def test_the_next_node_is_asked_when_one_cannot_serve(failure: BorealError) -> None:
-    async with six() as (fleet, nodes):
+    async with six() as (client, nodes):
         for node in nodes[:5]:
             node.failure = failure
         for _ in range(20):
-            assert await page_at(fleet, 0) == page_of(1)
+            assert await page_at(client, 0) == page_of(1)
         # Found once, the good node is asked first; the others are left alone for a while.
         assert calls(nodes, "GetPages") == [1, 1, 1, 1, 1, 20]
 
 
 async def test_hung_and_dead_nodes_are_passed_over() -> None:
-    async with six() as (fleet, nodes):
+    async with six() as (client, nodes):
         nodes[0].hanging = nodes[1].hanging = True
-        nodes[2].lane.port = 1  # nobody listens there
-        await fleet.set_members([node.member for node in nodes])
-        assert await page_at(fleet, 0) == page_of(1)
+        nodes[2].page_server.port = 1  # nobody listens there
+        await client.set_members([node.member for node in nodes])
+        assert await page_at(client, 0) == page_of(1)
         nodes[0].hanging = nodes[1].hanging = False
 
 
 async def test_a_read_that_nobody_serves_fails_with_every_reason() -> None:
-    async with six() as (fleet, nodes):
+    async with six() as (client, nodes):
         for node in nodes:
             node.failure = CorruptData(f"checksum on {node.name}")
         with pytest.raises(QuorumUnavailable) as raised:
-            await page_at(fleet, 0)
+            await page_at(client, 0)
         assert all(f"checksum on {node.name}" in raised.value.message for node in nodes)
         assert "1663/5/16384:0" in raised.value.message
 
 
 async def test_a_node_that_comes_back_is_found_within_the_time() -> None:
-    async with six() as (fleet, nodes):
+    async with six() as (client, nodes):
         for node in nodes:
             node.failure = NotIndexedYet("behind", indexed_lsn=5)
-        reading = asyncio.create_task(page_at(fleet, 0))
+        reading = asyncio.create_task(page_at(client, 0))
         while sum(calls(nodes, "GetPages")) < 6:
             await asyncio.sleep(0.005)
         nodes[3].failure = None
@@ -177,11 +175,11 @@ async def test_a_node_that_comes_back_is_found_within_the_time() -> None:
 
 
 async def test_nodes_that_live_are_waited_for() -> None:
-    async with six() as (fleet, nodes):
+    async with six() as (client, nodes):
         for node in nodes:
             node.hanging = True
-        reading = asyncio.create_task(page_at(fleet, 0))
-        listing = asyncio.create_task(fleet.list_relations(LSN))
+        reading = asyncio.create_task(page_at(client, 0))
+        listing = asyncio.create_task(client.list_relations(LSN))
         # Each has been asked for longer than dead ones are.
         late = await asyncio.wait({reading, listing}, timeout=2 * LIMITS.pages.total_s)
         assert late == (set(), {reading, listing})
@@ -191,86 +189,86 @@ async def test_nodes_that_live_are_waited_for() -> None:
         assert await listing == {HEAP: 5}
 
 
-async def test_dead_nodes_are_waited_for_only_by_who_cannot_do_without() -> None:
-    async with six() as (fleet, nodes):
-        ports = [node.lane.port for node in nodes]
+async def test_dead_nodes_are_waited_for_only_by_vital_reads() -> None:
+    async with six() as (client, nodes):
+        ports = [node.page_server.port for node in nodes]
         for node in nodes:
-            node.lane.port = 1  # nobody listens there
-        await fleet.set_members([node.member for node in nodes])
-        replaying = asyncio.create_task(fleet.get_pages(HEAP, BlockNumber(0), 1, LSN, vital=True))
+            node.page_server.port = 1  # nobody listens there
+        await client.set_members([node.member for node in nodes])
+        replaying = asyncio.create_task(client.get_pages(HEAP, BlockNumber(0), 1, LSN, vital=True))
         with pytest.raises(QuorumUnavailable) as raised:
-            await page_at(fleet, 0)
+            await page_at(client, 0)
         assert raised.value.details["answered"] == 0
         assert not replaying.done()
-        nodes[4].lane.port = ports[4]
-        await fleet.set_members([node.member for node in nodes])
+        nodes[4].page_server.port = ports[4]
+        await client.set_members([node.member for node in nodes])
         assert await replaying == [page_of(1)]
 
 
 async def test_what_no_other_node_would_mend_is_raised_at_once() -> None:
-    async with six() as (fleet, nodes):
+    async with six() as (client, nodes):
         for node in nodes:
             node.failure = NotMaterializable("no redo for it")
         with pytest.raises(NotMaterializable):
-            await page_at(fleet, 0)
+            await page_at(client, 0)
         assert sum(calls(nodes, "GetPages")) == 1
 
 
 async def test_a_newer_epoch_is_raised_and_can_be_taken_over() -> None:
-    async with six() as (fleet, nodes):
+    async with six() as (client, nodes):
         for node in nodes:
             node.state = node.state.fence(Epoch(4))
         with pytest.raises(StaleEpoch) as raised:
-            await page_at(fleet, 0)
-        fleet.raise_epoch(Epoch(raised.value.details["promised_epoch"]))
-        fleet.raise_epoch(Epoch(2))  # never back
-        assert fleet.epoch == 4
-        assert await page_at(fleet, 0) == page_of(1)
+            await page_at(client, 0)
+        client.raise_epoch(Epoch(raised.value.details["promised_epoch"]))
+        client.raise_epoch(Epoch(2))  # never back
+        assert client.epoch == 4
+        assert await page_at(client, 0) == page_of(1)
 
 
 async def test_a_named_node_is_asked_alone_and_its_error_is_told() -> None:
-    async with six() as (fleet, nodes):
+    async with six() as (client, nodes):
         nodes[3].failure = CorruptData("checksum")
         with pytest.raises(CorruptData):
-            await fleet.get_pages(HEAP, BlockNumber(0), 1, LSN, node=NodeName("sn-4"))
+            await client.get_pages(HEAP, BlockNumber(0), 1, LSN, node=NodeName("sn-4"))
         with pytest.raises(Unreachable, match="sn-9 is not one of the storage nodes"):
-            await fleet.get_pages(HEAP, BlockNumber(0), 1, LSN, node=NodeName("sn-9"))
+            await client.get_pages(HEAP, BlockNumber(0), 1, LSN, node=NodeName("sn-9"))
         assert sum(calls(nodes, "GetPages")) == 1
 
 
 async def test_a_short_log_is_corrupt() -> None:
-    async with six() as (fleet, nodes):
+    async with six() as (client, nodes):
         nodes[0].log = b"short"
         with pytest.raises(CorruptData, match="sent 5 bytes"):
-            await fleet.read_log(LOG_START, Lsn(LOG_START + 6), node=NodeName("sn-1"))
+            await client.read_log(LOG_START, Lsn(LOG_START + 6), node=NodeName("sn-1"))
 
 
 async def test_requests_out_of_range_are_refused() -> None:
-    fleet = VolumeClient(VolumeId("v"), Epoch(1), limits=LIMITS)
+    client = VolumeClient(VolumeId("v"), Epoch(1), limits=LIMITS)
     with pytest.raises(MalformedRequest):
-        await fleet.get_pages(HEAP, BlockNumber(0), 0, LSN)
+        await client.get_pages(HEAP, BlockNumber(0), 0, LSN)
     with pytest.raises(OversizeRequest):
-        await fleet.read_log(Lsn(0), Lsn(MAX_READ_LOG_BYTES + 1))
+        await client.read_log(Lsn(0), Lsn(MAX_READ_LOG_BYTES + 1))
     with pytest.raises(MalformedRequest):
         PageRun(relation=HEAP, first=BlockNumber(0), pages=b"half")
     with pytest.raises(QuorumUnavailable):
-        await fleet.fence(Epoch(2))
+        await client.fence(Epoch(2))
 
 
 # --- quorum calls -------------------------------------------------------------------------------
 
 
 async def test_fence_and_adopt_take_four_and_wait_for_no_hung_node() -> None:
-    async with six() as (fleet, nodes):
+    async with six() as (client, nodes):
         nodes[0].hanging = nodes[5].hanging = True
-        fenced = await asyncio.wait_for(fleet.fence(Epoch(2)), TIMEOUT_S)
+        fenced = await asyncio.wait_for(client.fence(Epoch(2)), TIMEOUT_S)
         assert set(fenced) == {"sn-2", "sn-3", "sn-4", "sn-5"}
         assert all(position.state.promised == 2 for position in fenced.values())
-        assert fleet.epoch == 2
+        assert client.epoch == 2
 
         lineage = Lineage.of([(1, LOG_START), (2, LOG_START)])
         nodes[0].hanging = nodes[5].hanging = False
-        adopted = await fleet.adopt(lineage)
+        adopted = await client.adopt(lineage)
         assert len(adopted) >= 4
         assert all(position.state.lineage == lineage for position in adopted.values())
         # Those that were not waited for take it too.
@@ -279,70 +277,70 @@ async def test_fence_and_adopt_take_four_and_wait_for_no_hung_node() -> None:
                 await asyncio.sleep(0.005)
 
 
-async def test_nobody_recovers_under_an_epoch_of_another_that_he_heard_of() -> None:
+async def test_recovery_refuses_another_writers_epoch() -> None:
     """A reader takes over newer epochs; what it does as a writer must not be done under one."""
-    async with six() as (fleet, nodes):
-        await fleet.fence(Epoch(4))
-        fleet.raise_epoch(Epoch(5))  # a page was refused, while recovery is under way
+    async with six() as (client, nodes):
+        await client.fence(Epoch(4))
+        client.raise_epoch(Epoch(5))  # a page was refused, while recovery is under way
         with pytest.raises(StaleEpoch):
-            await fleet.fence(Epoch(4))
+            await client.fence(Epoch(4))
         with pytest.raises(StaleEpoch):
-            await fleet.adopt(Lineage.of([(1, LOG_START), (4, LOG_START)]))
+            await client.adopt(Lineage.of([(1, LOG_START), (4, LOG_START)]))
         assert all(node.state.promised == 4 for node in nodes if node.state.promised != 1)
 
 
 async def test_three_are_not_enough() -> None:
-    async with six() as (fleet, nodes):
+    async with six() as (client, nodes):
         for node in nodes[:3]:
             node.failure = Internal(f"trouble on {node.name}")
         nodes[3].hanging = True
         with pytest.raises(QuorumUnavailable) as raised:
-            await asyncio.wait_for(fleet.fence(Epoch(2)), TIMEOUT_S)
+            await asyncio.wait_for(client.fence(Epoch(2)), TIMEOUT_S)
         assert raised.value.details["needed"] == 4
         assert "trouble on sn-1" in raised.value.message
         nodes[3].hanging = False
 
 
 async def test_a_superseded_writer_is_told_at_once() -> None:
-    async with six(epoch=3) as (fleet, nodes):
+    async with six(epoch=3) as (client, nodes):
         nodes[2].state = nodes[2].state.fence(Epoch(9))
         for node in (*nodes[:2], *nodes[3:]):
             node.hanging = True
         with pytest.raises(StaleEpoch) as raised:
-            await asyncio.wait_for(fleet.fence(Epoch(4)), TIMEOUT_S)
+            await asyncio.wait_for(client.fence(Epoch(4)), TIMEOUT_S)
         assert raised.value.details["promised_epoch"] == 9
         for node in nodes:
             node.hanging = False
 
 
-async def test_positions_are_those_of_whoever_answers() -> None:
-    async with six() as (fleet, nodes):
+async def test_positions_are_those_of_the_nodes_that_answer() -> None:
+    async with six() as (client, nodes):
         nodes[0].hanging = True
         nodes[1].failure = UnknownVolume("not here")
-        positions = await fleet.positions(within_s=2)
+        positions = await client.positions(within_s=2)
         assert set(positions) == {"sn-3", "sn-4", "sn-5", "sn-6"}
         assert positions[NodeName("sn-3")].state == nodes[2].state
         assert positions[NodeName("sn-3")].system_identifier == SYSTEM_IDENTIFIER
         for node in nodes[1:4]:
             node.failure = UnknownVolume("not here")
-        asking = asyncio.create_task(fleet.positions(within_s=0.01))
+        asking = asyncio.create_task(client.positions(within_s=0.01))
         while nodes[5].calls.count("GetPosition") < 2:
             await asyncio.sleep(0.005)
         nodes[0].hanging = False  # late, but a read quorum needs it
         assert set(await asking) == {"sn-1", "sn-5", "sn-6"}
         nodes[2].failure = nodes[3].failure = None
-        assert set(await fleet.index_states()) == {node.name for node in nodes} - {"sn-2"}
+        assert set(await client.index_states()) == {node.name for node in nodes} - {"sn-2"}
 
 
 async def test_a_volume_is_made_and_filled_on_every_node_that_can() -> None:
-    async with six() as (fleet, nodes):
+    async with six() as (client, nodes):
         for node in nodes:
             node.pages.clear()
         nodes[4].failure = Internal("no")
-        await fleet.create_volume(system_identifier=SYSTEM_IDENTIFIER, start=LOG_START)
+        await client.create_volume(system_identifier=SYSTEM_IDENTIFIER, start=LOG_START)
         pages = {HEAP: [page_of(number % 251) for number in range(300)]}  # more than a message has
         pages |= {HEAP._replace(relation=1000 + n): [page_of(n)] * (n % 3) for n in range(200)}
-        taken = await fleet.import_pages(
+        taken = await client.import_pages(
             LSN,
             lambda: (
                 PageRun(relation=fork, first=BlockNumber(0), pages=b"".join(content))
@@ -353,15 +351,15 @@ async def test_a_volume_is_made_and_filled_on_every_node_that_can() -> None:
         assert taken == {node.name: sum(map(len, pages.values())) for node in good}
         assert all(node.pages == pages for node in good)
         assert all(node.created and node.created.start_lsn == LOG_START for node in good)
-        await fleet.drop_volume()
+        await client.drop_volume()
 
 
 async def test_members_come_and_go() -> None:
-    async with six() as (fleet, nodes):
-        assert list(fleet.members) == [node.name for node in nodes]
-        await fleet.set_members([nodes[1].member])
-        assert [node.name for node in fleet.nodes] == ["sn-2"]
-        assert await page_at(fleet, 0) == page_of(1)
+    async with six() as (client, nodes):
+        assert list(client.members) == [node.name for node in nodes]
+        await client.set_members([nodes[1].member])
+        assert [node.name for node in client.nodes] == ["sn-2"]
+        assert await page_at(client, 0) == page_of(1)
         assert calls(nodes, "GetPages") == [0, 1, 0, 0, 0, 0]
 
 
@@ -387,78 +385,78 @@ def bundle(end: int, *contents: bytes) -> tuple[BundleManifest, dict[bytes, byte
 
 
 async def test_a_bundle_comes_back_and_unchanged_files_are_not_sent_again() -> None:
-    async with six() as (fleet, nodes):
+    async with six() as (client, nodes):
         big = bytes(range(256)) * 5000  # more than one chunk
         manifest, contents = bundle(1000, b"control", b"", big)
-        put = await fleet.put_bundle(manifest, contents.__getitem__)
+        put = await client.put_bundle(manifest, contents.__getitem__)
         assert len(put.nodes) >= 4
         assert put.files_sent == 3 * len(put.nodes)
-        assert await fleet.latest_bundle() == manifest
-        assert await fleet.get_content(hashlib.sha256(big).digest()) == big
+        assert await client.latest_bundle() == manifest
+        assert await client.get_content(hashlib.sha256(big).digest()) == big
         async with asyncio.timeout(TIMEOUT_S):  # those not waited for
             while not all(node.manifests for node in nodes):
                 await asyncio.sleep(0.005)
 
         newer, contents = bundle(2000, b"control", b"", big, b"changed")
-        put = await fleet.put_bundle(newer, contents.__getitem__)
+        put = await client.put_bundle(newer, contents.__getitem__)
         assert put.files_sent == len(put.nodes)
         assert put.bytes_sent == len(b"changed") * len(put.nodes)
-        assert await fleet.latest_bundle() == newer
-        assert await fleet.latest_bundle(Lsn(1999)) == manifest
+        assert await client.latest_bundle() == newer
+        assert await client.latest_bundle(Lsn(1999)) == manifest
 
 
 async def test_the_newest_bundle_is_found_through_any_three_nodes() -> None:
-    async with six() as (fleet, nodes):
+    async with six() as (client, nodes):
         old, _ = bundle(1000)
         new, _ = bundle(2000)
-        await fleet.put_bundle(old, dict[bytes, bytes]().__getitem__)
+        await client.put_bundle(old, dict[bytes, bytes]().__getitem__)
         nodes[0].failure = nodes[1].failure = Internal("away")
-        await fleet.put_bundle(new, dict[bytes, bytes]().__getitem__)
+        await client.put_bundle(new, dict[bytes, bytes]().__getitem__)
         nodes[0].failure = nodes[1].failure = None
         for node in nodes[3:]:  # of the four that have it, one is left
             node.failure = Internal("away")
-        assert await fleet.latest_bundle() == new
+        assert await client.latest_bundle() == new
         nodes[2].failure = Internal("away")
         with pytest.raises(QuorumUnavailable):
-            await fleet.latest_bundle()
+            await client.latest_bundle()
 
 
 async def test_the_newest_slots_are_found_through_any_three_nodes() -> None:
-    async with six() as (fleet, nodes):
-        assert await fleet.latest_slots() == b""
-        await fleet.put_slots(1, b"old")
+    async with six() as (client, nodes):
+        assert await client.latest_slots() == b""
+        await client.put_slots(1, b"old")
         nodes[0].failure = nodes[1].failure = Internal("away")
-        await fleet.put_slots(2, b"new")
+        await client.put_slots(2, b"new")
         nodes[0].failure = nodes[1].failure = None
         for node in nodes[3:]:
             node.failure = Internal("away")
-        assert await fleet.latest_slots() == b"new"
+        assert await client.latest_slots() == b"new"
 
 
 async def test_a_node_from_before_there_were_slots_has_none() -> None:
-    async with six() as (fleet, nodes):
+    async with six() as (client, nodes):
         for node in nodes[1:]:
             node.older = True
-        assert await fleet.latest_slots() == b""
+        assert await client.latest_slots() == b""
 
 
 async def test_no_bundle_is_told_only_by_a_read_quorum() -> None:
-    async with six() as (fleet, nodes):
+    async with six() as (client, nodes):
         with pytest.raises(NoBundle):
-            await fleet.latest_bundle()
+            await client.latest_bundle()
         for node in nodes[:4]:
             node.failure = Internal("away")
         with pytest.raises(QuorumUnavailable):
-            await fleet.latest_bundle()
+            await client.latest_bundle()
 
 
 async def test_a_content_that_is_not_what_it_should_be_is_taken_from_another_node() -> None:
-    async with six() as (fleet, nodes):
+    async with six() as (client, nodes):
         sha256 = hashlib.sha256(b"right").digest()
         for node in nodes:
             node.contents[sha256] = b"wrong"
         nodes[4].contents[sha256] = b"right"
-        assert await fleet.get_content(sha256) == b"right"
+        assert await client.get_content(sha256) == b"right"
 
 
 # --- choosing a node ----------------------------------------------------------------------------

@@ -1,7 +1,6 @@
-"""Goal: `differences` tells of each page PostgreSQL would read otherwise, and of no other.
+"""`differences` reports exactly the pages that differ after masking.
 
-Method: heap pages made byte by byte, compared as values; then over the real process's pipes. (Whole
-clusters are verified in tests/cluster, the masks in tests/pages.)
+Uses constructed heap pages, directly and through a real worker process.
 """
 
 from __future__ import annotations

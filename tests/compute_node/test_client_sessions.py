@@ -1,13 +1,9 @@
-"""Goal: a reader counts as used exactly while a client is connected, or may be.
-
-Method: the rule on sets of processes; then a stock PostgreSQL, to which clients and the agent
-connect.
-"""
+"""A reader counts as in use exactly while a client is or may be connected."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Any
 
@@ -18,7 +14,7 @@ from compute_node.config import ADMIN
 from compute_node.engines.postgres.server import client_sessions
 from compute_node.engines.postgres.server.client_sessions import ClientMonitor, Sessions
 from tests.support.stock_postgres import StockPostgres, stock_postgres
-from tests.support.waiting import TIMEOUT_S
+from tests.support.waiting import until_async
 
 
 def test_a_process_counts_until_it_is_known_to_serve_nobody() -> None:
@@ -59,12 +55,6 @@ async def connect(stock: StockPostgres, user: str) -> psycopg.AsyncConnection[An
     )
 
 
-async def until(condition: Callable[[], bool]) -> None:
-    async with asyncio.timeout(TIMEOUT_S):
-        while not condition():
-            await asyncio.sleep(0.01)
-
-
 @asynccontextmanager
 async def watched(stock: StockPostgres) -> AsyncIterator[tuple[ClientMonitor, list[None]]]:
     """Its usage, and an entry for each time that it came into use."""
@@ -81,14 +71,14 @@ async def watched(stock: StockPostgres) -> AsyncIterator[tuple[ClientMonitor, li
 
 async def test_clients_count_and_the_agent_does_not(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(client_sessions, "_LINGER_S", 0.3)
-    monkeypatch.setattr(client_sessions, "_ASK_S", 0.05)
+    monkeypatch.setattr(client_sessions, "_QUERY_S", 0.05)
     with stock_postgres() as stock:
         stock.run(f"CREATE ROLE {ADMIN} SUPERUSER LOGIN", "CREATE ROLE visitor LOGIN")
         async with watched(stock) as (usage, uses):
             assert usage.in_use, "nobody knows yet"
-            await until(lambda: not usage.in_use)  # though the agent is connected
+            await until_async(lambda: not usage.in_use)  # though the agent is connected
             assert uses == []
             async with await connect(stock, "visitor"):
-                await until(lambda: usage.in_use)
+                await until_async(lambda: usage.in_use)
                 assert uses == [None]
-            await until(lambda: not usage.in_use)
+            await until_async(lambda: not usage.in_use)

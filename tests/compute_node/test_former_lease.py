@@ -1,8 +1,4 @@
-"""Goal: a new writer serves as soon as its predecessor cannot any more, and no sooner.
-
-Method: the wait for the former lease, on orders and a clock of the test's. (Promotions of real
-instances are in test_agent.py.)
-"""
+"""A new writer waits exactly until the former writer's lease has ended. Uses a fake clock."""
 
 from __future__ import annotations
 

@@ -1,9 +1,4 @@
-"""When a read that no node served is given up.
-
-Goal: nodes that live are waited for, those that are gone or refuse are not; a read without which a
-PostgreSQL ends waits for both, but not for what nobody keeps any more. Method: the rule is pure;
-its values.
-"""
+"""When a failing read gives up: slow nodes are waited for, dead ones only by vital reads."""
 
 from __future__ import annotations
 
@@ -27,11 +22,11 @@ ONE, TWO = NodeName("sn-1"), NodeName("sn-2")
 
 def stalled_for_s(*errors: BorealError, vital: bool = False) -> float:
     """After a minute in which both nodes failed so, one error a second."""
-    outlook = RetryState(vital=vital, now=0.0)
+    state = RetryState(vital=vital, now=0.0)
     for second in range(1, 61):
         for name in (ONE, TWO):
-            outlook.failed(name, errors[second % len(errors)], float(second))
-    return outlook.stalled_for_s(60.0)
+            state.failed(name, errors[second % len(errors)], float(second))
+    return state.stalled_for_s(60.0)
 
 
 @pytest.mark.parametrize(
@@ -48,19 +43,19 @@ def stalled_for_s(*errors: BorealError, vital: bool = False) -> float:
     ],
     ids=lambda value: value.code if isinstance(value, BorealError) else "",
 )
-def test_late_is_not_dead(error: BorealError, query_s: float, vital_s: float) -> None:
+def test_a_slow_node_is_waited_for(error: BorealError, query_s: float, vital_s: float) -> None:
     assert stalled_for_s(error) == query_s
     assert stalled_for_s(error, vital=True) == vital_s
 
 
 def test_an_index_that_comes_nearer_is_waited_for() -> None:
-    outlook = RetryState(vital=False, now=0.0)
+    state = RetryState(vital=False, now=0.0)
     for second in range(1, 61):
-        outlook.failed(ONE, Unreachable("gone"), float(second))
-        outlook.failed(TWO, NotIndexedYet("behind", indexed_lsn=second), float(second))
-        assert outlook.stalled_for_s(float(second)) == 0
-    outlook.failed(TWO, NotIndexedYet("made anew", indexed_lsn=3), 70.0)
-    assert outlook.stalled_for_s(70.0) == 10
+        state.failed(ONE, Unreachable("gone"), float(second))
+        state.failed(TWO, NotIndexedYet("behind", indexed_lsn=second), float(second))
+        assert state.stalled_for_s(float(second)) == 0
+    state.failed(TWO, NotIndexedYet("made anew", indexed_lsn=3), 70.0)
+    assert state.stalled_for_s(70.0) == 10
 
 
 def test_what_one_node_dropped_is_not_waited_for_on_the_others() -> None:

@@ -1,7 +1,4 @@
-"""Goal: the lag is how long the oldest log that was given waits; the memory for it is bounded.
-
-Method: the measure on values; at random against a plain list of everything that was given.
-"""
+"""Replay lag is the age of the oldest unreplayed WAL, in bounded memory."""
 
 from __future__ import annotations
 

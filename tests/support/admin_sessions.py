@@ -1,4 +1,4 @@
-"""`server.server.Postgres`, as far as the agent opens sessions of its own."""
+"""An `AdminSessions` implementation for a stock PostgreSQL."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ from compute_node.engines.postgres.server.admin_session import Connection, open_
 from tests.support.stock_postgres import StockPostgres
 
 
-class OwnSessions:
-    """Made by `own_sessions`."""
+class AdminSessionFactory:
+    """Made by `admin_sessions`."""
 
     def __init__(self, postgres: StockPostgres) -> None:
         self._postgres = postgres
@@ -38,9 +38,9 @@ class OwnSessions:
 
 
 @asynccontextmanager
-async def own_sessions(postgres: StockPostgres) -> AsyncIterator[OwnSessions]:
+async def admin_sessions(postgres: StockPostgres) -> AsyncIterator[AdminSessionFactory]:
     """Sessions as the agent opens them; the kept one ends with the context."""
-    sessions = OwnSessions(postgres)
+    sessions = AdminSessionFactory(postgres)
     try:
         yield sessions
     finally:
