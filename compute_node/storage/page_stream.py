@@ -194,7 +194,7 @@ class _Connection(asyncio.BufferedProtocol):
         """True once the connection is closed."""
 
     def call(self, request: storage_pb2.GetPagesRequest, within_s: float) -> Pages:
-        """As PageLane.get_pages."""
+        """As PageStream.get_pages."""
         loop = asyncio.get_running_loop()
         self._last_number = number = self._last_number + 1
         timer = loop.call_later(within_s, self._give_up, number)
@@ -285,6 +285,3 @@ class _Connection(asyncio.BufferedProtocol):
     def resume_writing(self) -> None:
         """The node reads again."""
         self._stuck = False
-
-
-PageLane = PageStream  # TEMPORARY

@@ -78,9 +78,7 @@ def test_a_newer_history_wins_over_a_longer_log_and_the_old_one_is_not_read_from
     }
 
 
-def test_a_node_that_adopted_but_lacks_bytes_below_the_newest_start_speaks_for_the_older_epoch() -> (
-    None
-):
+def test_a_node_that_adopted_but_lags_counts_for_the_older_epoch() -> None:
     # Position is (log epoch, SCL): sn-3 has not reached epoch 2's start, so sn-1 is ahead of it.
     view = view_log(positions(state(ONE, 900), state(ONE, 900), state(TWO, 800)))
     assert view.lineage == ONE

@@ -152,7 +152,7 @@ async def test_pages_that_were_not_asked_for_are_corrupt(images: dict[str, objec
 async def test_too_few_pages_are_corrupt() -> None:
     async with serving() as (node, stream):
         calling = asyncio.ensure_future(stream.get_pages(ask(node.HELD, 5), TIMEOUT_S))
-        await until_async(lambda: node.waiting)
+        await until_async(lambda: bool(node.waiting))
         short = storage_pb2.PageAnswer(call=1, last=True)
         short.images.first_block = node.HELD
         short.images.pages = page(1)
@@ -305,7 +305,7 @@ async def test_nonsense_ends_the_connection_and_the_next_call_makes_another(
 async def test_a_node_that_does_not_follow_says_why() -> None:
     async with serving() as (node, stream):
         calling = asyncio.ensure_future(stream.get_pages(ask(node.HELD), TIMEOUT_S))
-        await until_async(lambda: node.waiting)
+        await until_async(lambda: bool(node.waiting))
         wire = error_to_wire(NotNow("not in the mood"))
         node.page_server.peers[0].send(storage_pb2.PageAnswer(call=0, error=wire, last=True))
         with pytest.raises(Internal, match="not in the mood"):
@@ -351,7 +351,7 @@ async def test_closing_gives_calls_their_grace() -> None:
 async def test_closing_without_grace_ends_calls() -> None:
     async with serving() as (node, stream):
         calling = asyncio.ensure_future(stream.get_pages(ask(node.HELD), TIMEOUT_S))
-        await until_async(lambda: node.waiting)
+        await until_async(lambda: bool(node.waiting))
         await stream.close()
         with pytest.raises(UnknownOutcome):
             await calling

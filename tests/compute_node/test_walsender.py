@@ -384,7 +384,7 @@ async def test_a_standby_is_asked_until_it_has_replayed_all(tmp_path: Path) -> N
         asked = 0
         async with asyncio.timeout(TIMEOUT_S):
             while asked < 3:
-                for kind, body in messages.walsender(await reader.read(65536)):
+                for kind, body in messages.feed(await reader.read(65536)):
                     if kind == protocol.COPY_DATA and body[0] == protocol.KEEPALIVE:
                         assert protocol.read_keepalive(body) == (1150, True)
                         asked += 1

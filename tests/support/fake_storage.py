@@ -32,7 +32,6 @@ from compute_node.shipping.shipper import storage_addresses
 from compute_node.storage.client import SegmentPosition
 from compute_node.storage.volume_client import VolumeClient
 from tests.support.fake_page_server import FakePageServer
-from tests.support.ports import free_ports
 
 SYSTEM_IDENTIFIER = 7
 LOG_START = Lsn(16 * 1024 * 1024)
@@ -45,9 +44,10 @@ class FakeStorageNode(
 ):
     """Answers truthfully, unless told to fail or to hang."""
 
-    def __init__(self, name: str) -> None:
+    def __init__(self, name: str, ports=(0, 0)) -> None:
+        """`ports` for gRPC and appends are needed only to know the address before `start`."""
         self.name = name
-        self.port, self.frames_port = free_ports(2)
+        self.port, self.frames_port = ports
         self.page_server = FakePageServer(self.get_pages)
         self.state = SegmentState(
             promised=Epoch(1),
@@ -80,7 +80,7 @@ class FakeStorageNode(
         storage_pb2_grpc.add_StorageLogServicer_to_server(self, server)
         storage_pb2_grpc.add_StoragePagesServicer_to_server(self, server)
         storage_pb2_grpc.add_BundlesServicer_to_server(self, server)
-        server.add_insecure_port(f"127.0.0.1:{self.port}")
+        self.port = server.add_insecure_port(f"127.0.0.1:{self.port}")
         await server.start()
         self._running.push_async_callback(server.stop, None)
         await self.page_server.start()
@@ -88,6 +88,7 @@ class FakeStorageNode(
         frames = await asyncio.get_running_loop().create_server(
             lambda: _AppendStream(self), "127.0.0.1", self.frames_port
         )
+        self.frames_port = frames.sockets[0].getsockname()[1]
         self._running.callback(frames.close)
 
     async def kill(self):
