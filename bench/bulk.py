@@ -3,25 +3,20 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager
-from typing import Any
 
-import psycopg
 from psycopg import sql
 
 from bench.load import Target
 from bench.plan import BulkTask
-from boreal.errors import ProcessFailed
+from bench.postgres import connected
+from lab.workloads.workload import Session
 
-_DEADLINE_MS = 30 * 60 * 1000
+_TIMEOUT_S = 30 * 60
 _LINES_PER_CHUNK = 5000
 _TABLES = 200
 _ROWS_PER_DOCUMENT = 50
 """A row costs about fifty times as much with GIN as with COPY."""
 _DOCUMENTS_AT_ONCE = 100
-
-_Connection = psycopg.Connection[tuple[Any, ...]]
 
 
 def prepare(target: Target, chore: BulkTask) -> None:
@@ -44,7 +39,7 @@ def prepare(target: Target, chore: BulkTask) -> None:
             statements = ["DROP SCHEMA IF EXISTS many CASCADE", "CREATE SCHEMA many"]
         case _:
             statements = []
-    with _connected(target) as connection:
+    with connected(target, _TIMEOUT_S) as connection:
         for statement in statements:
             connection.execute(statement)
 
@@ -65,12 +60,12 @@ class Worker:
 
     def do(self, target: Target, chore: BulkTask) -> float:
         """Run the task, and return its duration in seconds. ProcessFailed."""
-        with _connected(target) as connection:
+        with connected(target, _TIMEOUT_S) as connection:
             began = time.monotonic()
             self._do(connection, chore)
             return time.monotonic() - began
 
-    def _do(self, connection: _Connection, chore: BulkTask) -> None:
+    def _do(self, connection: Session, chore: BulkTask) -> None:
         match chore:
             case BulkTask.COPY:
                 with connection.cursor().copy("COPY bulk FROM STDIN") as copy:
@@ -92,7 +87,7 @@ class Worker:
                     connection.execute(create.format(sql.Identifier(f"small_{number}")))
 
 
-def _insert_documents(connection: _Connection, count: int) -> None:
+def _insert_documents(connection: Session, count: int) -> None:
     for first in range(0, count, _DOCUMENTS_AT_ONCE):
         connection.execute(
             "INSERT INTO documents SELECT jsonb_build_object('id', i, 'name', md5(i::text), "
@@ -100,15 +95,3 @@ def _insert_documents(connection: _Connection, count: int) -> None:
             "FROM generate_series(%s::int, %s::int) i",
             (first, first + _DOCUMENTS_AT_ONCE - 1),
         )
-
-
-@contextmanager
-def _connected(target: Target) -> Iterator[_Connection]:
-    options = f"-c statement_timeout={_DEADLINE_MS}"
-    try:
-        with psycopg.connect(
-            target.dsn, autocommit=True, connect_timeout=30, options=options
-        ) as connection:
-            yield connection
-    except psycopg.Error as error:
-        raise ProcessFailed(f"PostgreSQL refused it: {error}") from error

@@ -9,7 +9,7 @@ from dataclasses import asdict
 from rich.table import Table
 
 from bench.plan import BULK_SYSTEMS, BulkTask, SystemName
-from bench.report import anomalies, noise
+from bench.report import anomalies, noise, spread
 from bench.runner import BulkFailure, BulkMeasurement, BulkOutcome
 
 _PEERS = (SystemName.QUORUM, SystemName.ALONE)
@@ -40,7 +40,7 @@ def bulk_table(outcomes: Sequence[BulkOutcome], rows: int) -> Table:
         cells = [_median_text([one.took_s for one in done[name]]) or "failed" for name in systems]
         for peer in peers:
             ratios = [speed(outcomes, one, peer) for one in done[SystemName.BOREAL]]
-            cells.append(_spread([ratio for ratio in ratios if ratio is not None]))
+            cells.append(spread(ratios))
         cells += [
             _median_text([one.cost.wal_bytes / 2**20 for one in done[name]]) for name in systems
         ]
@@ -95,8 +95,3 @@ def _done(
 
 def _median_text(figures: Sequence[float]) -> str:
     return f"{statistics.median(figures):.2f}" if figures else ""
-
-
-def _spread(ratios: Sequence[float]) -> str:
-    text = _median_text(ratios)
-    return f"{text} ({min(ratios):.2f} - {max(ratios):.2f})" if len(ratios) > 1 else text

@@ -24,7 +24,6 @@ from statistics import median
 
 import click
 import psutil
-import psycopg
 
 from bench import load
 from bench.harness import (
@@ -36,12 +35,14 @@ from bench.harness import (
     results_option,
     write_result,
 )
-from bench.load import Target, percentile
+from bench.load import percentile
 from bench.plan import Cell, Script
+from bench.postgres import connected
 from bench.systems import Boreal
 from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.errors import ProcessFailed
 from boreal.types import PAGE_BYTES
+from lab.workloads.workload import Session
 
 _SCALE_BYTES = 12.8 * 2**20
 """The size of pgbench_accounts per unit of scale."""
@@ -52,11 +53,10 @@ _RECORDS_PER_UPDATE = 2
 _MAX_COLD_SHARE = 0.05
 """The largest fraction of the table that a cold instance may have locally."""
 _SEED = 1
+_TIMEOUT_S = 30 * 60
 _LOOKUPS_S = 3
 _OPTIONS = ("--setting", "pg_prewarm.autoprewarm=off")
 """Otherwise a restarted instance prewarms its predecessor's pages."""
-
-Connection = psycopg.Connection[tuple[object, ...]]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -155,7 +155,7 @@ def measure(
     drain(boreal)
     _restart(boreal)
     psutil.cpu_times_percent()  # the next call counts from here
-    with _connect(boreal.target) as connection:
+    with connected(boreal.target, _TIMEOUT_S) as connection:
         index = _timed(connection, "select 1 from pgbench_accounts where aid > %s and aid < %s",
                        [(aid, aid + 1) for aid in aids])  # fmt: skip
         log(f"index misses: {index}")
@@ -198,7 +198,9 @@ def _fresh(engine: PostgresBinaries, boreal: Boreal, *, by_tcp: bool = False) ->
 
 def _round(engine: PostgresBinaries, boreal: Boreal) -> Round:
     fresh = _fresh(engine, boreal)
-    with _connect(boreal.target) as connection:  # the scan cached the table; cache the index too
+    with connected(
+        boreal.target, _TIMEOUT_S
+    ) as connection:  # the scan cached the table; cache the index too
         connection.execute("set enable_seqscan = off")
         _number(connection, "select count(aid) from pgbench_accounts")
     warm = _look_up(engine, boreal, 8)
@@ -210,11 +212,7 @@ def _round(engine: PostgresBinaries, boreal: Boreal) -> Round:
     )
 
 
-def _connect(target: Target) -> Connection:
-    return psycopg.connect(target.dsn, autocommit=True, connect_timeout=10)
-
-
-def _number(connection: Connection, query: str) -> int:
+def _number(connection: Session, query: str) -> int:
     row = connection.execute(query.encode()).fetchone()
     if row is None:
         raise ProcessFailed(f"{query!r} gave no row")
@@ -227,7 +225,7 @@ def _restart(boreal: Boreal, *, by_tcp: bool = False) -> None:
         boreal.restart_by_tcp("db-1")
     else:
         boreal.command("restart", "--cold", "db-1")
-    with _connect(boreal.target) as connection:
+    with connected(boreal.target, _TIMEOUT_S) as connection:
         table = _number(connection, "select pg_relation_size('pgbench_accounts')")
         path = connection.execute("select pg_relation_filepath('pgbench_accounts')").fetchone()
     if path is None:
@@ -239,7 +237,7 @@ def _restart(boreal: Boreal, *, by_tcp: bool = False) -> None:
 
 
 def _scan(boreal: Boreal) -> Scan:
-    with _connect(boreal.target) as connection:
+    with connected(boreal.target, _TIMEOUT_S) as connection:
         for path in ("indexscan", "indexonlyscan", "bitmapscan"):
             connection.execute(f"set enable_{path} = off".encode())
         table_bytes = _number(connection, "select pg_relation_size('pgbench_accounts')")
@@ -256,7 +254,7 @@ def _make_chains(boreal: Boreal, lookups: int, chain: int) -> tuple[list[int], i
     order, equally many per page. A row on a full page is locked before it moves (heap_update,
     heapam.c), so an update is two records.
     """
-    with _connect(boreal.target) as connection:
+    with connected(boreal.target, _TIMEOUT_S) as connection:
         connection.execute("alter table pgbench_accounts set (autovacuum_enabled = off)")
         rows = _number(connection, "select count(*) from pgbench_accounts where ctid < '(1,0)'")
         pages = _number(connection, "select max(aid) from pgbench_accounts") // rows
@@ -276,7 +274,7 @@ def _make_chains(boreal: Boreal, lookups: int, chain: int) -> tuple[list[int], i
 
 
 def _timed(
-    connection: Connection,
+    connection: Session,
     statement: str,
     arguments: Sequence[tuple[int, ...]],
     clock: Callable[[], float] = time.perf_counter,

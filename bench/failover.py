@@ -36,6 +36,7 @@ from lab.deployments.local import LocalDeployment
 from lab.experiment import Action, FaultKind
 from lab.faults.journal import UndoAction
 from lab.faults.schedule import ScheduledFault
+from lab.history import Outcome
 from lab.roles import topology_of
 from lab.workloads.ledger_run import LedgerRun
 from lab.workloads.pgbench import Pgbench, PgbenchClients
@@ -159,6 +160,8 @@ def _measure(directory: Path, tpcb: Pgbench, plan: dict[str, Any]) -> dict[str, 
             violations = [error.message]
         finally:
             pgbench.stop()
+    if rounds and not pgbench.progress.get(Outcome.OK):
+        violations.append("pgbench committed nothing, so the cluster was not under load")
     violations += [
         f"round {r.number} did not raise the epoch" for r in rounds if r.new_epoch <= r.old_epoch
     ]

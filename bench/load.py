@@ -4,11 +4,15 @@ from __future__ import annotations
 
 import re
 import resource
+import signal
 import subprocess
 import tempfile
+import time
 from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
+from subprocess import DEVNULL, PIPE
 
 from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
@@ -179,33 +183,37 @@ def pgbench(
     on_tick: Callable[[], None] = lambda: None,
 ) -> str:
     """Run pgbench and return its standard output. ProcessFailed if it fails or is late."""
+    done = execute(engine, target, arguments, deadline_s, on_tick)
+    if done.returncode == -signal.SIGKILL:
+        raise ProcessFailed(f"pgbench did not end within {deadline_s:.0f} s")
+    if done.returncode != 0:
+        raise ProcessFailed(f"pgbench failed: {_first_error(done.stderr)}")
+    return done.stdout
+
+
+def execute(
+    engine: PostgresBinaries,
+    target: Target,
+    arguments: Sequence[str],
+    deadline_s: float,
+    on_tick: Callable[[], None],
+) -> subprocess.CompletedProcess[str]:
+    """Run pgbench, calling `on_tick` five times a second. It is killed at the deadline."""
     command = (str(engine.tool("pgbench")), *arguments)
     environment = engine.environment(target.environment())
-    tick_s = 0.2
-    with (
-        tempfile.TemporaryFile("w+") as stdout,
-        tempfile.TemporaryFile("w+") as stderr,
-        subprocess.Popen(
-            command, env=environment, stdin=subprocess.DEVNULL, stdout=stdout, stderr=stderr
-        ) as process,
-    ):
+    deadline = time.monotonic() + deadline_s
+    with subprocess.Popen(
+        command, env=environment, stdin=DEVNULL, stdout=PIPE, stderr=PIPE, text=True
+    ) as process:
         try:
-            for _ in range(int(deadline_s / tick_s)):
-                try:
-                    process.wait(timeout=tick_s)
-                except subprocess.TimeoutExpired:
-                    on_tick()
-                else:
-                    break
-            else:
-                raise ProcessFailed(f"pgbench did not end within {deadline_s:.0f} s")
+            while process.poll() is None and time.monotonic() < deadline:
+                on_tick()
+                with suppress(subprocess.TimeoutExpired):
+                    process.communicate(timeout=0.2)
         finally:
             process.kill()  # does nothing to a process that has ended
-        stderr.seek(0)
-        if process.wait() != 0:
-            raise ProcessFailed(f"pgbench failed: {_first_error(stderr.read())}")
-        stdout.seek(0)
-        return stdout.read()
+        stdout, stderr = process.communicate()
+    return subprocess.CompletedProcess(command, process.returncode, stdout, stderr)
 
 
 def _first_error(stderr: str) -> str:

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import signal
 import subprocess
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, LiteralString
 
@@ -18,6 +19,7 @@ from boreal.errors import ProcessFailed
 from boreal.rpc.identity import PUBLIC_CERTIFICATE_FILE, PUBLIC_KEY_FILE
 from boreal.waiting import wait_until
 from compute_node.engines.postgres.server.configuration import shared_buffers_mib
+from lab.workloads.workload import Session
 
 SETTINGS: Mapping[str, str] = {
     # These two match Boreal's, so that only the storage differs.
@@ -40,7 +42,6 @@ SETTINGS: Mapping[str, str] = {
 
 START_S = 60.0
 """How long a server may take until it serves, on a loaded machine."""
-_STATEMENT_MS = 60_000
 
 
 class PostgresServer:
@@ -168,23 +169,21 @@ def _end(log: Path) -> str:
     return log.read_text(errors="replace")[-800:].strip()
 
 
-def query(target: Target, sql: LiteralString) -> list[tuple[Any, ...]]:
-    """Run one statement, outside a transaction, on a connection of its own."""
-    options = f"-c statement_timeout={_STATEMENT_MS}"
+@contextmanager
+def connected(target: Target, timeout_s: int = 60) -> Iterator[Session]:
+    """An autocommit session with a statement timeout. Its errors become ProcessFailed."""
+    options = f"-c statement_timeout={timeout_s}s"
     try:
         with psycopg.connect(
-            target.dsn, autocommit=True, connect_timeout=5, options=options
-        ) as connection:
-            cursor = connection.execute(sql)
-            return cursor.fetchall() if cursor.description else []
+            target.dsn, autocommit=True, connect_timeout=30, options=options
+        ) as session:
+            yield session
     except psycopg.Error as error:
-        raise ProcessFailed(f"{sql!r} failed: {error}") from error
+        raise ProcessFailed(f"PostgreSQL reported an error: {error}") from error
 
 
-def is_encrypted(target: Target) -> bool:
-    """Whether clients use TLS. Boreal's `pg_stat_ssl` would not show it."""
-    try:
-        with psycopg.connect(target.dsn, connect_timeout=int(START_S)) as connection:
-            return connection.pgconn.ssl_in_use
-    except psycopg.Error as error:
-        raise ProcessFailed(f"cannot connect: {error}") from error
+def query(target: Target, sql: LiteralString) -> list[tuple[Any, ...]]:
+    """Run one statement, outside a transaction, on a connection of its own."""
+    with connected(target) as session:
+        cursor = session.execute(sql)
+        return cursor.fetchall() if cursor.description else []

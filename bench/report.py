@@ -54,13 +54,15 @@ def _ratio_text(outcomes: Sequence[Outcome], cell: Cell, system: SystemName) -> 
         for one in outcomes
         if isinstance(one, Measurement) and (one.cell, one.system) == (cell, system)
     ]
-    found = [each for each in rounds if each is not None]
-    if not found:
+    return spread(rounds)
+
+
+def spread(ratios: Iterable[float | None]) -> str:
+    """The median of the ratios that exist, with their range if they differ."""
+    if not (found := [each for each in ratios if each is not None]):
         return ""
     text = f"{statistics.median(found):.2f}"
-    if min(found) == max(found):
-        return text
-    return f"{text} ({min(found):.2f} - {max(found):.2f})"
+    return text if min(found) == max(found) else f"{text} ({min(found):.2f} - {max(found):.2f})"
 
 
 def load_table(outcomes: Sequence[Outcome], titles: Mapping[SystemName, str]) -> Table:

@@ -12,7 +12,7 @@ from bench import accounting, bulk, load
 from bench.accounting import Kind, Usages
 from bench.load import Load
 from bench.plan import BulkTask, BulkTurn, Cell, Plan, SystemName, Turn
-from bench.postgres import is_encrypted, query
+from bench.postgres import connected, query
 from bench.systems import StorageState, System, await_indexed
 from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.errors import BorealError
@@ -146,7 +146,8 @@ class Runner:
         self._report(f"{name}: waiting for deferred work", 0)
         settle_s = system.settle()
         settings = dict(query(system.target, _SETTINGS))
-        settings["client_tls"] = "on" if is_encrypted(system.target) else "off"
+        with connected(system.target) as session:  # Boreal's pg_stat_ssl would not show it
+            settings["client_tls"] = "on" if session.pgconn.ssl_in_use else "off"
         system.pause()
         return Prepared(fill_s=took_s, settle_s=settle_s, settings=settings)
 

@@ -13,12 +13,12 @@ from __future__ import annotations
 
 import re
 import stat
-import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass
 from pathlib import Path
+from statistics import linear_regression
 from typing import TypeVar
 
 import click
@@ -192,11 +192,9 @@ def _flatness(sizes: Sequence[int], allowed: float) -> Flatness:
 
 def slope(points: Sequence[tuple[float, float]]) -> float:
     """The least-squares slope; 0 if it is undefined."""
-    count = len(points)
-    mean_x = sum(x for x, _ in points) / max(1, count)
-    mean_y = sum(y for _, y in points) / max(1, count)
-    spread = sum((x - mean_x) ** 2 for x, _ in points)
-    return sum((x - mean_x) * (y - mean_y) for x, y in points) / spread if spread else 0.0
+    if len({x for x, _ in points}) < 2:
+        return 0.0
+    return linear_regression([x for x, _ in points], [y for _, y in points]).slope
 
 
 def parse_progress(lines: Iterable[str], began_epoch_s: float) -> list[Throughput]:
@@ -368,35 +366,12 @@ def _pgbench(
     engine: PostgresBinaries, boreal: Boreal, plan: Plan, seconds: int, on_tick: Callable[[], None]
 ) -> tuple[int, list[str]]:
     """Run TPC-B once, and return its exit code and output."""
-    command = [
-        str(engine.tool("pgbench")),
-        "--builtin=tpcb-like",
-        f"--client={plan.clients}",
-        "--jobs=2",
-        f"--time={seconds}",
-        f"--progress={max(1, round(plan.sample_s))}",
-        "--progress-timestamp",
-    ]
-    output = boreal.directory / "pgbench.log"
-    environment = engine.environment(boreal.target.environment())
-    deadline = time.monotonic() + seconds + _GRACE_S
-    with (
-        output.open("wb") as file,
-        subprocess.Popen(
-            command, env=environment, stdin=subprocess.DEVNULL, stdout=file, stderr=file
-        ) as process,
-    ):
-        try:
-            while process.poll() is None and time.monotonic() < deadline:
-                on_tick()
-                try:
-                    process.wait(timeout=0.2)
-                except subprocess.TimeoutExpired:
-                    continue
-        finally:
-            process.kill()  # does nothing to a process that has ended
-        code = process.wait()
-    return code, output.read_text().splitlines()
+    arguments = (
+        *("--builtin=tpcb-like", f"--client={plan.clients}", "--jobs=2", f"--time={seconds}"),
+        *(f"--progress={max(1, round(plan.sample_s))}", "--progress-timestamp"),
+    )
+    done = load.execute(engine, boreal.target, arguments, seconds + _GRACE_S, on_tick)
+    return done.returncode, done.stderr.splitlines()
 
 
 @click.command(context_settings={"show_default": True})

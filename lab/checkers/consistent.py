@@ -58,7 +58,6 @@ class Consistent(Expectation):
     """Checks the isolation level that the workload used."""
 
     NAME = "consistent"
-    DESCRIPTION = "Transactions are isolated from each other as their level promises."
     WORKLOADS = frozenset({"append"})
 
     def _find(self, operations: Sequence[Operation], _bound: float) -> Findings:

@@ -8,7 +8,6 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import ClassVar
 
-from boreal.errors import BadUsage
 from lab.history import WATCH, Operation, Outcome
 from lab.result import Verdict, VerdictStatus
 
@@ -35,7 +34,6 @@ class Expectation(ABC):
 
     NAME: ClassVar[str]
     """The name in experiment files."""
-    DESCRIPTION: ClassVar[str]
     WORKLOADS: ClassVar[frozenset[str]]
     """The kinds of workload it checks; an experiment needs at least one."""
     BOUND: ClassVar[str] = ""
@@ -43,9 +41,9 @@ class Expectation(ABC):
     DEFAULT_BOUND: ClassVar[float | None] = None
     """None: the experiment must give a bound."""
 
-    def judge(self, operations: Sequence[Operation], bound: object | None = None) -> Verdict:
-        """Check a whole history. BadUsage for an invalid bound."""
-        found = self._find(operations, self._checked(bound))
+    def judge(self, operations: Sequence[Operation], bound: float | None = None) -> Verdict:
+        """Check a whole history. The experiment parser has validated the bound."""
+        found = self._find(operations, bound or self.DEFAULT_BOUND or 0.0)
         holds = VerdictStatus.PASSED if found.judged >= found.minimum else VerdictStatus.VOID
         return Verdict(
             expectation=self.NAME,
@@ -53,16 +51,6 @@ class Expectation(ABC):
             summary=found.summary,
             evidence=tuple(found.violations[:_SHOWN]),
         )
-
-    def _checked(self, bound: object | None) -> float:
-        if not self.BOUND:
-            if bound is not None:
-                raise BadUsage(f"{self.NAME} takes no bound; it was given {bound!r}")
-            return 0.0
-        bound = self.DEFAULT_BOUND if bound is None else bound
-        if isinstance(bound, bool) or not isinstance(bound, int | float) or not bound > 0:
-            raise BadUsage(f"{self.NAME} needs a number of {self.BOUND}; it was given {bound!r}")
-        return float(bound)
 
     @abstractmethod
     def _find(self, operations: Sequence[Operation], bound: float, /) -> Findings:

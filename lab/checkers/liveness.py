@@ -17,7 +17,6 @@ class LongestStall(Expectation):
     """A stall ends with the next acknowledgement to any client."""
 
     NAME = "longest-stall"
-    DESCRIPTION = "Under load, no gap between acknowledgements exceeds the bound."
     WORKLOADS = EVERY_KIND
     BOUND = "seconds"
 
@@ -40,7 +39,6 @@ class EnoughHappened(Expectation):
     """Void, not failed, if too few operations were acknowledged to prove anything."""
 
     NAME = "enough-happened"
-    DESCRIPTION = "At least this many operations were acknowledged; fewer prove nothing."
     WORKLOADS = EVERY_KIND
     BOUND = "operations"
     DEFAULT_BOUND = 100

@@ -16,7 +16,6 @@ class NothingLost(Expectation):
     """Checks every final read and every read of a clone. Unknown outcomes may go either way."""
 
     NAME = "nothing-lost"
-    DESCRIPTION = "Every acknowledged write is present at the end, and no rejected one."
     WORKLOADS = frozenset({"append", "ledger", "set"})
 
     def _find(self, operations: Sequence[Operation], _bound: float) -> Findings:

@@ -28,7 +28,6 @@ class NoReadGoesBack(Expectation):
     """Finds stale reads, and writes that were based on a stale state."""
 
     NAME = "no-read-goes-back"
-    DESCRIPTION = "No read returns a state older than one acknowledged before it began."
     WORKLOADS = frozenset({"ledger", "register"})
 
     def _find(self, operations: Sequence[Operation], _bound: float) -> Findings:
@@ -62,7 +61,6 @@ class OneWriter(Expectation):
     """
 
     NAME = "one-writer"
-    DESCRIPTION = "No two instances acknowledge writes at the same time."
     WORKLOADS = frozenset({"ledger"})
 
     def _find(self, operations: Sequence[Operation], _bound: float) -> Findings:

@@ -12,7 +12,6 @@ class SumsAreConserved(Expectation):
     """A wrong total means that half of a transfer was visible, or was lost."""
 
     NAME = "sums-are-conserved"
-    DESCRIPTION = "The sum of all accounts is constant."
     WORKLOADS = frozenset({"bank"})
 
     def _find(self, operations: Sequence[Operation], _bound: float) -> Findings:

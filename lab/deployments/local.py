@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import shutil
-import threading
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 
@@ -34,7 +33,6 @@ class LocalDeployment:
         self._config = config
         self._processes = LocalProcesses(config.data_dir)
         self._control = ControlConnection(config)
-        self._rules_lock = threading.Lock()
 
     def connected(self) -> ControlConnection:
         """Can be entered only once."""
@@ -111,8 +109,7 @@ class LocalDeployment:
                     bits.flip_back(self.state_dir, name)
                     self._start(name)
                 case UndoAction.REACH:
-                    with self._rules_lock:
-                        NetworkRules(self.state_dir).clear((name,))
+                    NetworkRules(self.state_dir).clear((name,))
                 case UndoAction.DROP:
                     clone.drop(self.state_dir, name)
                 case UndoAction.RESUME:
@@ -142,8 +139,7 @@ class LocalDeployment:
             towards = choose(action.towards, topology_of(self.status()), names, scheduled.seed)
             if not towards:
                 return ()
-        with self._rules_lock:
-            NetworkRules(self.state_dir).add(*network.rules(action, names, towards))
+        NetworkRules(self.state_dir).add(*network.rules(action, names, towards))
         return tuple(names)
 
 

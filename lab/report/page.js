@@ -16,12 +16,12 @@ copy.addEventListener("click", async () => {
 const names = [...document.querySelectorAll("#figures th")].map((cell) => cell.textContent);
 const rows = document.querySelectorAll("#figures tbody tr");
 const drawings = document.querySelectorAll("figure svg");
-const told = document.getElementById("told");
+const tooltip = document.getElementById("tooltip");
 const moment = document.getElementById("moment");
 
 function tell(index) {
   const values = [...rows[index].cells].map((cell) => cell.textContent);
-  told.replaceChildren(...values.map((value, column) => {
+  tooltip.replaceChildren(...values.map((value, column) => {
     const line = document.createElement("div");
     const name = document.createElement("span");
     const figure = document.createElement("b");
@@ -32,7 +32,7 @@ function tell(index) {
   }));
   moment.value = index;
   moment.setAttribute("aria-valuetext", values.map((value, i) => `${names[i]} ${value}`).join("; "));
-  told.hidden = false;
+  tooltip.hidden = false;
   for (const svg of drawings) {
     const { left, right, buckets } = svg.dataset;
     const x = +left + (right - left) * Math.min((index + 0.5) / buckets, 1);
@@ -43,14 +43,14 @@ function tell(index) {
     const box = svg.getBoundingClientRect();
     if (box.width) {
       const at = x / svg.viewBox.baseVal.width * box.width;
-      const beside = at + 14 + told.offsetWidth > box.width ? at - 14 - told.offsetWidth : at + 14;
-      told.style.left = `${Math.max(beside, 0)}px`;
+      const beside = at + 14 + tooltip.offsetWidth > box.width ? at - 14 - tooltip.offsetWidth : at + 14;
+      tooltip.style.left = `${Math.max(beside, 0)}px`;
     }
   }
 }
 
 function hush() {
-  told.hidden = true;
+  tooltip.hidden = true;
   for (const svg of drawings) svg.querySelector(".cursor").setAttribute("visibility", "hidden");
 }
 

@@ -142,7 +142,7 @@ def _drawings(result: Result, found: Figures) -> Markup:
                 element("div", draw(result, found, width), class_=name)
                 for name, width in _WIDTHS.items()
             ),
-            element("div", id="told", hidden=True),
+            element("div", id="tooltip", hidden=True),
             element("input", id="moment", type="range", min="0", aria_label="Moment", hidden=True),
         ),
     )

@@ -21,7 +21,6 @@ class Append(Workload):
     Values are unique. None: the list does not exist yet, or the transaction failed.
     """
 
-    DESCRIPTION = "Transactions read lists and append to them, which shows every anomaly."
     OPTIONS = MappingProxyType({"keys": 10})
 
     def _create(self, session: Session) -> None:

@@ -15,7 +15,6 @@ _READS = 0.25
 class Bank(Workload):
     """Steps: ("transfer", from, to, amount), ("total", found or None, expected)."""
 
-    DESCRIPTION = "Transactions move money between accounts, and others add all accounts up."
     OPTIONS = MappingProxyType({"accounts": 10})
 
     def _create(self, session: Session) -> None:

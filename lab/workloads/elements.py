@@ -11,8 +11,6 @@ from lab.workloads.workload import Session, Step, Workload
 class Elements(Workload):
     """Steps: ("add", element); at the end ("elements", [element, ...])."""
 
-    DESCRIPTION = "Transactions insert one unique element each; all are read at the end."
-
     def _create(self, session: Session) -> None:
         self._run(session, "create table {} (element int primary key)")
 

@@ -23,7 +23,6 @@ class Ledger(Workload):
     timeline (an invariant in ARCHITECTURE.md).
     """
 
-    DESCRIPTION = "Each client inserts consecutive numbers, and looks for the newest of others."
     OPTIONS = MappingProxyType({WATCH_OPTION: False})
 
     def __init__(self, *, name: str, options: Mapping[str, object], seed: int) -> None:

@@ -30,8 +30,6 @@ _SCRIPT = "script.pgbench"
 class Pgbench(Script):
     """A script that `PgbenchClients` runs."""
 
-    DESCRIPTION = "pgbench runs a file of its own kind, for load only."
-
 
 class PgbenchClients:
     """The counterpart of `Clients` for pgbench. The history comes from its transaction log."""

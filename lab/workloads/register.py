@@ -14,7 +14,6 @@ _READS = 0.5
 class Register(Workload):
     """Steps: ("write", key, version), ("read", key, version). None: the statement failed."""
 
-    DESCRIPTION = "Transactions read or write a single row, which counts its versions."
     OPTIONS = MappingProxyType({"keys": 10})
 
     def _create(self, session: Session) -> None:

@@ -19,7 +19,6 @@ _NO_STATEMENT = re.compile(r"(?:[\s;]++|--[^\r\n]*+|/\*.*?\*/)*+", re.DOTALL)
 class Script(Workload):
     """Steps: ("script", file)."""
 
-    DESCRIPTION = "Each transaction runs all statements of an SQL file, for load only."
     OPTIONS = MappingProxyType({"file": ""})
 
     def __init__(self, *, name: str, options: Mapping[str, object], seed: int) -> None:

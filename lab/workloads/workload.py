@@ -49,7 +49,6 @@ class Workload(ABC):
     Sessions must not be in autocommit mode.
     """
 
-    DESCRIPTION: ClassVar[str]
     OPTIONS: ClassVar[Mapping[str, int | str]] = MappingProxyType({})
     """The options besides `isolation`, with their defaults."""
 

@@ -9,7 +9,6 @@ from typing import Any
 
 import pytest
 
-from boreal.errors import BadUsage
 from lab.checkers import EXPECTATIONS
 from lab.checkers.expectation import EVERY_KIND
 from lab.history import Operation, Outcome
@@ -35,25 +34,8 @@ def test_each_checker_declares_its_workloads() -> None:
     assert set(KINDS) == EVERY_KIND
     for name, expectation in EXPECTATIONS.items():
         assert name == expectation.NAME
-        assert expectation.DESCRIPTION
         assert expectation.WORKLOADS <= EVERY_KIND
         assert judge(name, bound=1 if expectation.BOUND else None).holds is VerdictStatus.VOID
-
-
-@pytest.mark.parametrize(
-    ("name", "bound"),
-    [
-        ("longest-stall", None),
-        ("longest-stall", "5 s"),
-        ("longest-stall", True),
-        ("longest-stall", 0),
-        ("enough-happened", float("nan")),
-        ("consistent", 5),
-    ],
-)
-def test_an_invalid_bound_is_rejected(name: str, bound: object) -> None:
-    with pytest.raises(BadUsage, match=name):
-        judge(name, bound=bound)
 
 
 @pytest.mark.parametrize(

@@ -63,7 +63,8 @@ def test_the_page_shows_everything() -> None:
 
 def test_nothing_is_fetched_and_only_its_own_script_runs() -> None:
     page = render(example())
-    assert not re.search(r"https?:|//[a-z]|\bsrc=|\bhref=|url\(|@import", page)
+    without_hash = re.sub(r"sha256-[\w+/=]+", "", page)  # base64 may contain `//`
+    assert not re.search(r"https?:|//[a-z]|\bsrc=|\bhref=|url\(|@import", without_hash)
     script = page.partition("<script>")[2].partition("</script>")[0]
     digest = b64encode(sha256(script.encode()).digest()).decode()
     assert f"default-src 'none'; style-src 'unsafe-inline'; script-src 'sha256-{digest}'" in (
