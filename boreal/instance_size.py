@@ -11,7 +11,7 @@ from boreal.errors import BadUsage
 from boreal.files import write_atomic
 
 _FILE: Final = "size.json"
-_LEAST_CPUS, _MOST_CPUS, _LEAST_MIB = 0.05, 4096, 128
+_MIN_CPUS, _MAX_CPUS, _MIN_MIB = 0.05, 4096, 128
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -26,22 +26,28 @@ class Size:
         """The most memory that shared buffers may take. The rest is for sessions."""
         return self.memory_mib // 4
 
+    def check(self) -> None:
+        """Raise BadUsage if no instance can run with this size."""
+        if not _MIN_CPUS <= self.cpus <= _MAX_CPUS or self.memory_mib < _MIN_MIB:
+            raise BadUsage(
+                f"an instance has {_MIN_CPUS} to {_MAX_CPUS} CPUs and at least {_MIN_MIB} MiB"
+            )
+
 
 def read_size(instance_dir: Path) -> Size | None:
-    """None if the instance is unlimited. BadUsage if the file is invalid."""
+    """The instance's limits; None if it has none. BadUsage if the file is invalid."""
     path = instance_dir / _FILE
     try:
-        said = json.loads(path.read_text())
-        size = Size(cpus=float(said["cpus"]), memory_mib=int(said["memory_mib"]))
+        content = json.loads(path.read_text())
+        size = Size(cpus=float(content["cpus"]), memory_mib=int(content["memory_mib"]))
+        size.check()
     except FileNotFoundError:
         return None
-    except (ValueError, LookupError, TypeError, OverflowError):
-        size = None
-    if size is None or not _LEAST_CPUS <= size.cpus <= _MOST_CPUS or size.memory_mib < _LEAST_MIB:
+    except (ValueError, LookupError, TypeError, OverflowError, BadUsage):
         raise BadUsage(
-            f'{path} is no size such as {{"cpus": {_LEAST_CPUS}, "memory_mib": {_LEAST_MIB}}}, '
-            "which is the least; mend it or delete it"
-        )
+            f'{path} is no size such as {{"cpus": {_MIN_CPUS}, "memory_mib": {_MIN_MIB}}}, '
+            "which is the least; correct it or delete it"
+        ) from None
     return size
 
 

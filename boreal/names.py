@@ -25,6 +25,8 @@ COMMAND: Final = "boreal"
 ZONES: Final = {"sn-1": "a", "sn-2": "a", "sn-3": "b", "sn-4": "b", "sn-5": "c", "sn-6": "c"}
 """The availability zone of each storage node."""
 
+MAX_CLUSTERS: Final = 100
+"""Each volume costs every storage node open files and address space."""
 MAX_INSTANCES: Final = 16
 """A writer and fifteen readers, as on Aurora."""
 INSTANCE_NAMES: Final = tuple(InstanceName(f"db-{n}") for n in range(1, MAX_INSTANCES + 1))

@@ -10,6 +10,7 @@ tests of a process. What to clone is said by `pytest --boreal-data-dir` and `--b
 
 from __future__ import annotations
 
+import asyncio
 import os
 import secrets
 from collections.abc import Iterator
@@ -20,7 +21,7 @@ import pytest
 
 from boreal.client.recovery_target import RecoveryTarget
 from boreal.local import cluster
-from boreal_cli.clusters import clone, drop
+from boreal_cli.clusters import create, drop, new_spec
 from boreal_cli.reporter import Silent
 
 
@@ -33,13 +34,11 @@ def cloned(data_dir: Path | None = None, source: str = "") -> Iterator[str]:
     told = os.environ.get("BOREAL_DATA_DIR")
     first = cluster.load(data_dir or (Path(told) if told else cluster.default_data_dir()))
     name = f"test-{secrets.token_hex(6)}"
-    made = clone(
-        first, name, source, RecoveryTarget(), port=None, pause_after_s=0, reporter=Silent()
-    )
+    dsn = create(first, new_spec(name, source, RecoveryTarget()), None, 0, Silent())
     try:
-        yield made.dsn
+        yield dsn
     finally:
-        drop(first, name, Silent())
+        asyncio.run(drop(first, name, Silent()))
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:

@@ -8,13 +8,12 @@ from datetime import UTC, datetime
 from boreal.client.control import Place, connect, of_control_plane
 from boreal.client.recovery_target import parse
 from boreal.types import format_lsn
-from boreal_cli.pausing import resumed
 
 
 async def run(place: Place, moment: str) -> Sequence[str]:
     """Bring the cluster there; what to tell of it."""
     wanted = parse(moment, datetime.now(UTC).astimezone())
-    async with resumed(place), connect(place) as remote:
+    async with connect(place) as remote:
         done = await of_control_plane(remote.backtrack(wanted), place)
     left = datetime.fromtimestamp(done.left_unix_us // 1_000_000, UTC).astimezone()
     left = left.replace(microsecond=done.left_unix_us % 1_000_000)

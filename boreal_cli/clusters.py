@@ -4,33 +4,26 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Awaitable, Callable, Sequence
-from contextlib import AbstractContextManager
-from dataclasses import replace
+from collections.abc import Sequence
 from datetime import UTC, datetime
 from pathlib import Path
 
-from boreal import locks
-from boreal.client.control import ControlClient, Place, connect, of_control_plane
+from boreal.client.control import Place, connect, of_control_plane
 from boreal.client.recovery_target import RecoveryTarget
-from boreal.errors import BadUsage, Refused
-from boreal.load_aware_timeout import LoadAwareTimeout
+from boreal.errors import BadUsage
 from boreal.local import cluster
-from boreal.local import data_dir as premises
 from boreal.local.cluster import ClusterConfig
 from boreal.local.command_lines import control_plane_runs
-from boreal.local.master_key import ensure_master_key
+from boreal.local.data_dir import demolish
 from boreal.local.processes import LocalProcesses
-from boreal.names import FIRST
+from boreal.names import DATABASE, DEFAULT_TIER, FIRST, MASTER_USER, check_name
 from boreal.rpc.generated import control_pb2
+from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec, ClusterState, Origin
 from boreal.types import format_lsn
-from boreal_cli.reporter import Reporter, Silent
+from boreal_cli.reporter import Reporter
 from boreal_cli.starting import Start
 from boreal_cli.table import Cell, Column, Line, table
 
-_SETTLED_BOUND_S = 30.0
-_STOPPED_BOUND_S = 10.0
-"""How long the control plane may take to notice that instances we stopped are gone."""
 _SECONDS = len("2026-12-20 14:05:07")
 _COLUMNS = (
     Column("cluster"),
@@ -42,181 +35,88 @@ _COLUMNS = (
 )
 
 
-def clone(
-    first: ClusterConfig,
-    name: str,
-    source: str,
-    moment: RecoveryTarget,
-    port: int | None,
-    pause_after_s: int,
-    reporter: Reporter,
-) -> ClusterConfig:
-    """Make a cluster that begins as `source` was; return when it serves SQL. BadUsage."""
-
-    async def make(remote: ControlClient) -> str:
-        point = await remote.create_cluster(name, source, moment)
-        return f"{name} begins as {source or FIRST} at {format_lsn(point.lsn)}"
-
-    # A time or an LSN may be refused, and the control plane cannot then forget a cluster whose
-    # instance already reports.
-    start_early = not (moment.lsn or moment.unix_us)
-    return _make(first, name, make, port, pause_after_s, reporter, start_early=start_early)
+def new_spec(name: str, source: str, target: RecoveryTarget | None) -> ClusterSpec:
+    """A cluster without instances: of `source` at `target`, or without a target an empty one."""
+    check_name(name)
+    if target is None:
+        return ClusterSpec(name=name)
+    origin = Origin(source=source, lsn=target.lsn or 0, unix_us=target.unix_us)
+    return ClusterSpec(name=name, origin=origin)
 
 
 def create(
-    first: ClusterConfig,
-    name: str,
-    port: int | None,
-    pause_after_s: int,
-    reporter: Reporter,
-    *,
-    encrypt: bool = False,
-) -> ClusterConfig:
-    """Make a cluster with a new database; return when it serves SQL. BadUsage."""
-
-    async def make(remote: ControlClient) -> str:
-        await remote.create_empty_cluster(name)
-        return f"{name} is known"
-
-    return _make(first, name, make, port, pause_after_s, reporter, encrypt=encrypt)
-
-
-def found(
-    first: ClusterConfig,
-    name: str,
-    source: str,
-    moment: RecoveryTarget,
-    port: int | None,
-    *,
-    encrypt: bool = False,
-) -> ClusterConfig:
-    """Make a cluster without instances, which begins as `source` was; with none named, its first
-    instance makes a new database. BadUsage.
-    """
-
-    async def make(remote: ControlClient) -> str:
-        if source:
-            await remote.create_cluster(name, source, moment)
-        else:
-            await remote.create_empty_cluster(name)
-        return f"{name} is known"
-
-    return _make(first, name, make, port, 0, Silent(), served=False, encrypt=encrypt and not source)
-
-
-def _make(
-    first: ClusterConfig,
-    name: str,
-    make: Callable[[ControlClient], Awaitable[str]],
-    port: int | None,
-    pause_after_s: int,
-    reporter: Reporter,
-    *,
-    served: bool = True,
-    start_early: bool = True,
-    encrypt: bool = False,
-) -> ClusterConfig:
-    """`make` has the control plane know of it, and says what to tell."""
-    if not control_plane_runs(first):
-        raise BadUsage(f"the cluster in {first.data_dir} is down; `boreal up` starts it")
-    home = cluster.directory_of(first.data_dir, name)
-    cluster.prepare_directory(home)
-    processes = LocalProcesses(home, reporter.notice)
-    with processes.one_command_at_a_time(patient=True):
-        if (home / "cluster.json").exists():
-            raise BadUsage(f"there is a cluster {name} already; `boreal drop {name}` deletes it")
-        try:
-            with _settling(first):
-                if encrypt:
-                    ensure_master_key(first.master_key_file, first.fleet)
-                config = cluster.another(
-                    first, name, port, pause_after_s, served=served, encrypt=encrypt
-                )
-                if served and config.network:  # its user would look for it at localhost
-                    raise BadUsage(f"port {port} is taken; choose another --port, or leave it out")
-                config.save()
-            begins = Start(config, processes, reporter)
-            if served and start_early:
-                begins.begin()  # its instance takes as long to start as its volume to be made
-            began = time.monotonic()
-            told = asyncio.run(_ask(config, make))
-        except BaseException:
-            processes.stop(*processes.names())
-            premises.demolish(home)
-            raise
-        reporter.phase(told, time.monotonic() - began)
-        if served:
-            if not start_early:
-                begins.begin()
-            begins.await_served()
-    return config
-
-
-def _settling(first: ClusterConfig) -> AbstractContextManager[int]:
-    """Two clones that are made at once must not choose the same ports."""
-    return locks.held(
-        first.data_dir / "run" / "clones.lock",
-        within_s=_SETTLED_BOUND_S,
-        otherwise=lambda holder: BadUsage(f"pid {holder} is still making a clone; try again"),
-    )
-
-
-async def _ask(config: ClusterConfig, make: Callable[[ControlClient], Awaitable[str]]) -> str:
-    async with connect(config) as remote:
-        return await of_control_plane(make(remote), config)
-
-
-def start(config: ClusterConfig, reporter: Reporter) -> None:
-    """Start what is missing of a cluster other than the first; return when it serves SQL."""
-    processes = LocalProcesses(config.data_dir, reporter.notice)
-    with processes.one_command_at_a_time(patient=True):
-        if config.stopped:
-            config = replace(config, stopped=False)
-            config.save()
-        Start(config, processes, reporter).run()
-
-
-def drop(place: Place, name: str, reporter: Reporter) -> None:
-    """Stop a cluster other than the first and delete it; or a snapshot. What was interrupted can be
-    repeated. Instances that run elsewhere must have ended."""
-    home = cluster.directory_of(place.data_dir, name) if isinstance(place, ClusterConfig) else None
-    if home is None or not home.exists():
-        asyncio.run(_drop(place, name))
-        return
-    config = cluster.load(home)
-    processes = LocalProcesses(config.data_dir, reporter.notice)
-    began = time.monotonic()
-    with processes.one_command_at_a_time(patient=True):
-        processes.stop(*processes.names())
-        asyncio.run(_drop(config, name))
-        premises.demolish(config.data_dir)
-    reporter.phase(f"dropped {name}", time.monotonic() - began)
-
-
-async def _drop(config: Place, name: str) -> None:
-    async with connect(config) as remote:
-        patience = LoadAwareTimeout(_STOPPED_BOUND_S)
-        while True:
-            known = await of_control_plane(remote.clusters(), config)
-            if config.name and all(each.name != name for each in known):
-                return None  # it was interrupted after this step
-            try:
-                return await of_control_plane(remote.drop_cluster(name), config)
-            except Refused:
-                if not config.name or patience.is_over():
-                    raise
-
-
-async def branch(
-    place: Place, name: str, source: str, moment: RecoveryTarget, *, snapshot: bool
+    place: Place, spec: ClusterSpec, port: int | None, pause_after_s: int, reporter: Reporter
 ) -> str:
-    """Keep a state of a cluster, as a snapshot or for instances to come; what to tell of it.
-    BadUsage.
-    """
-    async with connect(place) as remote:
-        made = remote.create_cluster(name, source, moment, snapshot=snapshot)
-        point = await of_control_plane(made, place)
-    return f"{name} is {source or FIRST} as it was at {format_lsn(point.lsn)}"
+    """Add a cluster with one instance; when it serves SQL, return how to connect. BadUsage."""
+    if isinstance(place, ClusterConfig) and not control_plane_runs(place):
+        raise BadUsage(f"the cluster in {place.data_dir} is down; `boreal up` starts it")
+
+    async def add() -> CatalogEntry:
+        async with connect(place) as control:
+            runtime = (await of_control_plane(control.catalog.listing(FIRST), place)).runtime
+            if runtime:
+                spec.instances.add(tier=DEFAULT_TIER)
+                spec.port, spec.port_at_localhost = port or 0, True
+            if runtime == "local":
+                spec.pause_after_s = pause_after_s
+            began = time.monotonic()
+            entry = await of_control_plane(control.catalog.create(spec), place)
+            reporter.phase(_origin(entry, "begins as {} at {}"), time.monotonic() - began)
+            if runtime and not isinstance(place, ClusterConfig):
+                entry = await control.catalog.wait(entry.spec, _is_available, "SQL to be served")
+            return entry
+
+    entry = asyncio.run(add())
+    if isinstance(place, ClusterConfig):
+        return start(cluster.load(cluster.directory_of(place.fleet, spec.name)), reporter).dsn
+    if not entry.spec.instances:
+        return f"it wants an instance: a compute node with --cluster={spec.name}"
+    placement = entry.state.placement
+    return f"postgresql://{MASTER_USER}@{placement.writer_host}:{placement.port}/{DATABASE}"
+
+
+def _is_available(entry: CatalogEntry) -> bool:
+    return entry.state.phase == ClusterState.AVAILABLE
+
+
+def _origin(entry: CatalogEntry, phrase: str) -> str:
+    spec = entry.spec
+    if not spec.HasField("origin"):
+        return f"{spec.name} is in the catalog"
+    return f"{spec.name} {phrase.format(spec.origin.source, format_lsn(entry.state.origin_lsn))}"
+
+
+def start(config: ClusterConfig, reporter: Reporter) -> ClusterConfig:
+    """Start a cluster other than the first; return its configuration when it serves SQL."""
+    Start(config, LocalProcesses(config.data_dir, reporter.notice), reporter).run()
+    return cluster.load(config.data_dir)
+
+
+async def snapshot(place: Place, spec: ClusterSpec) -> str:
+    """Keep the origin of `spec` as a snapshot; return what to tell the user. BadUsage."""
+    spec.snapshot = True
+    async with connect(place) as control:
+        entry = await of_control_plane(control.catalog.create(spec), place)
+    return _origin(entry, "is {} as it was at {}")
+
+
+async def drop(place: Place, name: str, reporter: Reporter) -> None:
+    """Delete a snapshot, or a cluster other than the first."""
+    check_name(name)
+    began = time.monotonic()
+    async with connect(place) as control:
+        known = await of_control_plane(control.catalog.find(name), place)
+        home = cluster.directory_of(place.fleet, name) if isinstance(place, ClusterConfig) else None
+        if known is None and home and home.exists():
+            # Left by a command of an earlier release that was interrupted.
+            processes = LocalProcesses(home)
+            processes.stop(*processes.names())
+            demolish(home)
+        else:
+            spec = (known or await control.catalog.get(name)).spec
+            await of_control_plane(control.catalog.delete(name, uid=spec.uid), place)
+            await control.catalog.wait_deleted(spec)
+    reporter.phase(f"dropped {name}", time.monotonic() - began)
 
 
 async def listed(place: Place) -> Sequence[control_pb2.ClusterSummary]:

@@ -48,7 +48,8 @@ def bring_up(options: UpOptions, reporter: Reporter | None = None) -> ClusterCon
             if options.settings:
                 postgres = postgres_of(options, former(options.data_dir))
                 look_at(options.data_dir, postgres, options.settings)
-            config = settle_config(options, processes, reporter)
+            with cluster.locked(options.data_dir):
+                config = settle_config(options, processes, reporter)
             untold = choose(config, processes, options.settings)
         finally:
             premises.clear_beginnings(options.data_dir)
@@ -101,15 +102,14 @@ def _stop_all(data_dir: Path, processes: LocalProcesses, reporter: Reporter) -> 
     where = where_option(data_dir)
     again = f"interrupted: some processes may still run; `boreal down{where}` goes on stopping them"
     with telling(lambda: again):
-        present = processes.names()
-        # The endpoints first: they would wake the clones that are stopped then.
-        leading = [name for name in (CONTROL, ENDPOINTS, AWS) if name in present]
+        # The control plane first, or its reconciler could start an instance that is not listed.
+        leading = [name for name in (CONTROL, ENDPOINTS, AWS) if name in processes.names()]
         _stop_in_order(processes, leading, reporter)
         for clone in cluster.others(data_dir):
             its = LocalProcesses(clone, reporter.notice)
             with its.one_command_at_a_time(patient=True):
                 _stop_in_order(its, its.names(), reporter, of=f" of {clone.name}")
-        _stop_in_order(processes, [name for name in present if name not in leading], reporter)
+        _stop_in_order(processes, processes.names(), reporter)
         _end_strays(processes, reporter)
 
 

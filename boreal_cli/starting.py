@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import socket
 import time
 from collections import defaultdict
@@ -11,16 +10,17 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import TypeVar
 
 from boreal.client.control import ControlClient, connect, if_reachable
-from boreal.errors import ProcessFailed
+from boreal.errors import BadUsage, ProcessFailed
 from boreal.load_aware_timeout import LoadAwareTimeout, stretched_s
 from boreal.local import fork_server
-from boreal.local.cluster import ClusterConfig, where_option
+from boreal.local.cluster import ClusterConfig, load, where_option
 from boreal.local.command_lines import command_line, is_instance, listed, ports_of, storage_names
-from boreal.local.process_record import look
+from boreal.local.process_record import look, read
 from boreal.local.processes import LocalProcesses, ProcessState
 from boreal.names import CONTROL, ENDPOINTS, HOST
 from boreal.quorum import SIX_WAY
 from boreal.rpc.generated import compute_pb2, control_pb2
+from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec
 from boreal_cli.reporter import Reporter
 
 _T = TypeVar("_T")
@@ -34,7 +34,6 @@ VOLUME_BOUND_S = 180.0
 SERVED_BOUND_S = 180.0
 SQL_BOUND_S = 30.0
 LISTENS_BOUND_S = 20.0
-_FORKS_BOUND_S = 5.0
 _POLL_S = 0.05
 _CONNECT_S = 5.0
 _PINNED = (
@@ -49,8 +48,6 @@ _SHUT_OUT = (
 """What PostgreSQL says when it serves, but users changed what the master user may."""
 _FIRST_TOLD_S = 10.0
 """After so long a wait is told of; then after three times as long, and so on."""
-_AT_ONCE = max(2, os.cpu_count() or 2)
-"""How many readers start at the same time: each costs CPU seconds, and clients are served."""
 _TOLERATED_DEATHS = 3
 """How often what is brought back may die while it starts before that is the failure to report."""
 _TOLERATED_LIVES = 6
@@ -59,11 +56,7 @@ _SILENT = "does not report to the control plane"
 
 
 class Start:
-    """One start.
-
-    The first instance to run is the one that wrote last: with another one first, a stop and a start
-    would be a failover. The others follow once SQL is served, few at a time.
-    """
+    """Starts the fleet's own processes, and follows the reconciler as it starts the instances."""
 
     def __init__(
         self, config: ClusterConfig, processes: LocalProcesses, reporter: Reporter
@@ -78,28 +71,25 @@ class Start:
 
     def run(self) -> None:
         """Start what is missing and wait for SQL."""
-        self.begin()
-        self.await_served()
-
-    def begin(self) -> None:
-        """Start what is missing, but for instances that are to follow the first."""
         began = time.monotonic()
-        self._resume_paused()
-        alone = len(self._config.compute) == 1
-        first = [name for name in self._config.names if alone or not is_instance(name)]
-        started = self._start_missing(first)
-        if started or not self._missing(self._config.names):
-            text = f"started {listed(started)}" if started else "everything runs already"
+        self._continue_frozen()
+        missing = [name for name in self._config.names if not self._processes.status(name).alive]
+        self.started += missing
+        self._processes.release(*self._config.instance_names)
+        own = [name for name in missing if not is_instance(name)]
+        for name in own:
+            self._processes.start(name, command_line(self._config, name))
+            if name == CONTROL and len(own) > 1:
+                fork_server.await_ready(self._config.fleet)
+        if own or not missing:
+            text = f"started {listed(own)}" if own else "everything runs already"
             self._reporter.phase(text, time.monotonic() - began)
-
-    def await_served(self) -> None:
-        """Wait for SQL, then start the others."""
         asyncio.run(self._await_all())
 
     async def _await_all(self) -> None:
         async with connect(self._config) as remote:
-            status = await self._phase(self._control_answers(remote), "the control plane answers")
-            leader = self._lead(status.writer)
+            await self._phase(self._control_answers(remote), "the control plane answers")
+            leader = await self._power_on(remote)
             if self._config.fleet_dir is None:
                 await self._await_volume(remote, leader)
             writer = await self._phase(
@@ -137,45 +127,38 @@ class Start:
                 if writes:
                     await self._writes_served(name)
 
-    async def start_instance(self, name: str) -> None:
-        """Start a reader and return when it takes clients."""
+    async def await_instance(self, name: str) -> None:
+        """Return when an instance that was added to the catalog takes clients."""
         async with connect(self._config) as remote:
-            await self._start_and_await(remote, name)
+            await self._takes_clients(remote, name)
 
-    # --- starting --------------------------------------------------------------------------------
-
-    def _resume_paused(self) -> None:
+    def _continue_frozen(self) -> None:
         for name in self._config.names:
             if self._processes.status(name).state is ProcessState.PAUSED:
                 self._processes.resume(name)
                 self._reporter.notice(f"{name} was paused; resumed it")
 
-    def _missing(self, names: Sequence[str]) -> list[str]:
-        return [name for name in names if not self._processes.status(name).alive]
+    async def _power_on(self, remote: ControlClient) -> str:
+        """Have the reconciler start the instances; return the one that it has started first."""
 
-    def _start_missing(self, names: Sequence[str]) -> list[str]:
-        missing = self._missing(names)
-        for name in missing:
-            self.started.append(name)
-            self._processes.start(name, command_line(self._config, name))
-            if name == CONTROL and len(missing) > 1:
-                self._await_fork_server()
-        return missing
+        def run(spec: ClusterSpec) -> None:
+            spec.power = ClusterSpec.RUNNING
 
-    def _await_fork_server(self) -> None:
-        """It starts the others in a fraction of the time; they can do without."""
-        home, patience = self._config.fleet, LoadAwareTimeout(_FORKS_BOUND_S)
-        while look(home, CONTROL).alive and not (fork_server.is_there(home) or patience.is_over()):
-            time.sleep(_POLL_S)
+        def leader(entry: CatalogEntry) -> str:
+            placed = entry.state.placement.instances
+            started = [name for name in sorted(placed) if placed[name].started]
+            return entry.state.writer if entry.state.writer in started else next(iter(started), "")
 
-    def _lead(self, last_writer: str) -> str:
-        """The instance to look at while there is no writer; started if none runs."""
-        names = self._config.instance_names
-        running = [name for name in names if self._processes.status(name).alive]
-        candidates = running or names
-        leader = last_writer if last_writer in candidates else candidates[0]
-        self._start_missing([leader])
-        return leader
+        if not self._config.compute:
+            raise BadUsage(f"{self._config.name} has no instance; `boreal add-reader` adds one")
+        entry = await remote.catalog.update(self._config.name, run)
+        entry = await remote.catalog.wait(
+            entry.spec, lambda entry: leader(entry) or entry.state.error, "an instance to start"
+        )
+        self._config = load(self._config.data_dir)  # taken ports have been replaced
+        if not leader(entry):
+            raise ProcessFailed(f"the control plane cannot start an instance: {entry.state.error}")
+        return leader(entry)
 
     async def _phase(self, waiting: Awaitable[_T], text: str | Callable[[_T], str]) -> _T:
         began = time.monotonic()
@@ -249,20 +232,11 @@ class Start:
         return await self._answers(self._config.dsn, query, [name, ENDPOINTS], culprit)
 
     async def _all_take_clients(self, remote: ControlClient, names: Sequence[str]) -> None:
-        gate = asyncio.Semaphore(_AT_ONCE)
-
-        async def one(name: str) -> None:
-            async with gate:
-                await self._start_and_await(remote, name)
-
-        # Everyone comes to an end, each within its bound; then the first failure is told.
-        for outcome in await asyncio.gather(*map(one, names), return_exceptions=True):
+        # Every wait ends within its bound; then the first failure is reported.
+        waits = (self._takes_clients(remote, name) for name in names)
+        for outcome in await asyncio.gather(*waits, return_exceptions=True):
             if isinstance(outcome, BaseException):
                 raise outcome
-
-    async def _start_and_await(self, remote: ControlClient, name: str) -> None:
-        await asyncio.to_thread(self._start_missing, [name])
-        await self._takes_clients(remote, name)
 
     async def _takes_clients(self, remote: ControlClient, name: str) -> None:
         async def takes() -> bool | None:
@@ -273,7 +247,9 @@ class Start:
             self._check_lives(status)
             return status.takes_clients or None
 
-        await self._until(takes, "does not take clients", [name], SERVED_BOUND_S)
+        # It may have to wait for its turn, while other instances start.
+        involved = [name, *self._config.instance_names]
+        await self._until(takes, "does not take clients", involved, SERVED_BOUND_S)
         await self._answers(self._config.instance_dsn(name), "select true", [name])
 
     async def _answers(
@@ -344,9 +320,9 @@ class Start:
     def _check_revived(self, name: str) -> None:
         """The control plane's launcher brings it back, but not without end."""
         self._check_alive(CONTROL)
-        status = self._processes.status(name)
-        if status.pid is not None:
-            self._pids[name].add(status.pid)
+        record = read(self._config.home_of(name), name)
+        if record and record.pid:
+            self._pids[name].add(record.pid)
         if len(self._pids[name]) > _TOLERATED_DEATHS:
             raise self._failure(name, f"ended {_TOLERATED_DEATHS} times")
 

@@ -7,49 +7,45 @@ import secrets
 import signal
 import sys
 import time
-from collections.abc import Callable, Coroutine, Iterator
+from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager, closing
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import Any
 
 import click
 import uvloop
+from grpc import aio
 
 from boreal.engines.postgres.settings import FILE as SETTINGS
 from boreal.engines.postgres.settings import Chosen
 from boreal.errors import BadUsage, BorealError
-from boreal.local import fork_server
-from boreal.local.cluster import directory_of
-from boreal.local.processes import LocalProcesses, ProcessState
-from boreal.names import CONTROL, ENVIRONMENT_PREFIX
+from boreal.names import CONTROL, ENVIRONMENT_PREFIX, FIRST
 from boreal.observability import logs
 from boreal.observability.metrics import served
 from boreal.rpc.edge import listen, make_server
-from boreal.rpc.generated import control_pb2_grpc
+from boreal.rpc.generated import catalog_pb2_grpc, control_pb2_grpc
 from boreal.rpc.health import add_health
 from boreal.rpc.identity import Identity
 from boreal.rpc.options import identity_options, take_identity
-from boreal.rpc.via import detoured
 from boreal.types import VolumeId
+from control_plane.catalog.service import CatalogService
+from control_plane.catalog.store import STORE, Catalog
 from control_plane.change_signal import ChangeSignal
 from control_plane.cluster.coordinator import Coordinator, Elsewhere
 from control_plane.cluster.liveness import (
     FOLLOWING_UNHEARD_MS,
     UNHEARD_MS,
     AttentiveClock,
-    Witness,
 )
 from control_plane.cluster.nodes import Nodes
 from control_plane.cluster.state import ControlState
 from control_plane.cluster_service import ClusterService
-from control_plane.clusters import Clusters
 from control_plane.ha.bring_back import bring_back
 from control_plane.ha.etcd import STATE_HELP, EtcdAddress
 from control_plane.ha.term import stand
-from control_plane.launcher import ClusterNames, Launcher, launch_others, rotate_logs
 from control_plane.metrics import ClusterMetrics
+from control_plane.runtime import Runtime
 from control_plane.service import ControlService
 from control_plane.state_backend import LocalBackend, StateBackend
 
@@ -65,8 +61,7 @@ class ControlConfig:
     data_dir: Path
     host: str
     port: int
-    launch: Path | None
-    """The local cluster whose dead processes are brought back; None: nobody's."""
+    runtime: Runtime
     metrics_port: int | None = None
     """HTTP: metrics; None: they are not served."""
     state: EtcdAddress | None = None
@@ -113,7 +108,8 @@ async def _serve(
 ) -> None:
     clock = AttentiveClock(time.monotonic)
     fleet = ChangeSignal()
-    nodes = Nodes(clock, _witness(config.launch, None))
+    runtime = config.runtime
+    nodes = Nodes(clock, partial(runtime.pid_of, FIRST))
 
     def open_cluster(store: Path, elsewhere: Callable[[], Elsewhere]) -> ClusterService:
         pulse = ChangeSignal(fleet)
@@ -122,75 +118,60 @@ async def _serve(
             return partial(shelf.put, (store / name).relative_to(directory))
 
         coordinator = Coordinator(
-            ControlState.open(store / "control.db", kept("control.db")),
+            ControlState.open(store / STORE, kept(STORE)),
             clock,
             new_volume_id,
             nodes,
             on_change=pulse.beat,
-            witness=_witness(config.launch, None if store == directory else store.name),
+            witness=partial(runtime.pid_of, FIRST if store == directory else store.name),
             elsewhere=elsewhere,
             unheard_ms=unheard_ms,
         )
         return ClusterService(coordinator, pulse, Chosen(store, kept(SETTINGS)))
 
     async with asyncio.TaskGroup() as tasks:
-        opened = Clusters(directory, open_cluster, tasks.create_task, shelf)
-        with closing(opened) as clusters:
+        with closing(Catalog(directory, open_cluster, tasks.create_task, shelf)) as catalog:
+
+            def reconcile_soon(name: str) -> None:
+                if entry := catalog.find(name):
+                    entry.service.changed.beat()
+
             server = make_server()
-            service = ControlService(clusters, nodes, fleet)
-            control_pb2_grpc.add_ControlServicer_to_server(service, server)
-            add_health(server)
+            add_services(server, catalog, runtime, nodes, fleet)
             address = f"{config.host}:{config.port}"
             listen(server, address)
             await server.start()
-            _log.info("control plane serves", address=address)
-            launcher = _launcher(config.launch)
-            collected = ClusterMetrics(clusters.first.status, clusters.first.state, launcher)
-            metrics = served(
-                config.host,
-                config.metrics_port,
-                collected.collect,
-                about={"component": "control", "name": CONTROL},
-            )
-            async with service.hearing_near(config.host, config.port), metrics:
-                launching = [tasks.create_task(work) for work in _launch(config, launcher)]
+            _log.info("control plane serves", address=address, runtime=runtime.name)
+            restarts = runtime.restarts if runtime.name == "local" else None
+            collected = ClusterMetrics(catalog.first.status, catalog.first.state, restarts)
+            about = {"component": "control", "name": CONTROL}
+            async with served(config.host, config.metrics_port, collected.collect, about=about):
+                supervising = tasks.create_task(runtime.supervise(reconcile_soon))
                 await stopping.wait()
-                for task in launching:
-                    task.cancel()
+                supervising.cancel()
                 await server.stop(_GRACE_S)
     _log.info("control plane stopped")
 
 
-def _launcher(cluster_dir: Path | None) -> Launcher | None:
-    if cluster_dir is None:
-        return None
-    return Launcher(LocalProcesses(cluster_dir), ClusterNames(cluster_dir), time.monotonic)
+def add_services(
+    server: aio.Server, catalog: Catalog, runtime: Runtime, nodes: Nodes, changed: ChangeSignal
+) -> None:
+    """Serve Catalog, Control and health checks, and begin to reconcile."""
+    service = CatalogService(catalog, runtime, changed)
+    catalog_pb2_grpc.add_CatalogServicer_to_server(service, server)
+    control_pb2_grpc.add_ControlServicer_to_server(ControlService(service, nodes, changed), server)
+    add_health(server)
 
 
-def _witness(launch: Path | None, other: str | None) -> Witness:
-    """Who sees the processes of the first cluster, or of another: of a local one, the kernel.
+def _runtime(name: str | None, launch: Path | None) -> Runtime:
+    """Imported on demand, since each one has dependencies that the others lack."""
+    if launch is not None:
+        if name:
+            raise BadUsage("--launch runs instances as local processes; leave out --runtime")
+        from control_plane.runtime.local import LocalRuntime
 
-    Not where an experiment has a network between them: who is cut off from it is as good as dead.
-    A cluster that was dropped has none (`control_plane.clusters`).
-    """
-    if launch is None or detoured() or (other or "").startswith("."):
-        return lambda _: None
-    processes = LocalProcesses(directory_of(launch, other) if other else launch)
-
-    def running(name: str) -> int | None:
-        found = processes.status(name)
-        return found.pid if found.state is ProcessState.RUNNING else None
-
-    return running
-
-
-def _launch(
-    config: ControlConfig, launcher: Launcher | None
-) -> Iterator[Coroutine[Any, Any, None]]:
-    if config.launch is not None and launcher is not None:
-        yield launcher.run()
-        yield launch_others(config.launch, time.monotonic)
-        yield rotate_logs(config.launch)
+        return LocalRuntime(launch)
+    return Runtime()
 
 
 @click.command(context_settings={"auto_envvar_prefix": ENVIRONMENT_PREFIX})
@@ -207,7 +188,12 @@ def _launch(
     "--launch",
     type=click.Path(path_type=Path, file_okay=False),
     metavar="CLUSTER_DIR",
-    help="Start dead compute nodes and endpoints of this local cluster again.",
+    help="Run instances as processes of the local fleet in this directory.",
+)
+@click.option(
+    "--runtime",
+    type=click.Choice(["docker", "kubernetes"]),
+    help="Run instances as containers or as pods.  [default: they are started from outside]",
 )
 @click.option("--state", metavar="URL", help=STATE_HELP)
 @click.option(
@@ -230,23 +216,23 @@ def main(
     port: int,
     metrics_port: int | None,
     launch: Path | None,
+    runtime: str | None,
     state: str | None,
     founder: str,
     state_from: str | None,
     tls_dir: Path | None,
     insecure: bool,
 ) -> None:
-    """Run a cluster's control plane."""
-    if launch is not None:
-        fork_server.begin(launch)
-    logs.configure("control")
+    """Run the control plane."""
     try:
+        chosen = _runtime(runtime, launch)  # first: the local runtime forks
+        logs.configure("control")
         identity = take_identity(tls_dir, insecure=insecure)
         config = ControlConfig(
             data_dir=data_dir,
             host=host,
             port=port,
-            launch=launch,
+            runtime=chosen,
             metrics_port=metrics_port,
             state=EtcdAddress.parse(state) if state else None,
             founder=founder,

@@ -12,9 +12,12 @@ class ChangeSignal:
         """Every change is also signalled on `wider`."""
         self._beat = asyncio.Event()
         self._wider = wider
+        self.count = 0
+        """How often it was signalled: tells of a change during an await."""
 
     def beat(self) -> None:
         """Wake all current waiters."""
+        self.count += 1
         self._beat.set()
         self._beat = asyncio.Event()
         if self._wider is not None:

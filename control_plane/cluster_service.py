@@ -8,16 +8,18 @@ from __future__ import annotations
 import asyncio
 import os
 import socket
-from collections.abc import AsyncIterator, Collection, Mapping
+from collections.abc import AsyncIterator, Collection, Container, Mapping
 from contextlib import suppress
 from typing import NoReturn
 
 from boreal.engines.postgres.settings import Chosen
 from boreal.errors import BadUsage, BorealError, Failed, MalformedRequest, Refused, UnknownOutcome
 from boreal.load_aware_timeout import LoadAwareTimeout, stretched_s
+from boreal.names import DEFAULT_TIER
 from boreal.observability import logs
 from boreal.rpc.edge import calling, open_channel, volume_ref
 from boreal.rpc.generated import compute_pb2, compute_pb2_grpc, control_pb2
+from boreal.rpc.generated.catalog_pb2 import Origin
 from boreal.types import InstanceName, Lsn, VolumeId, format_lsn, record_end_before
 from control_plane import wire
 from control_plane.change_signal import ChangeSignal
@@ -25,7 +27,7 @@ from control_plane.cluster.coordinator import Coordinator
 from control_plane.cluster.events import Event, EventKind
 from control_plane.cluster.moves import NOTHING_LATER_S
 from control_plane.cluster.state import ControlState, InstanceMember, StorageMember
-from control_plane.cluster.view import MoveView, Point, Wanted
+from control_plane.cluster.view import MoveView, Wanted
 from control_plane.settings import change_settings
 
 TICK_S = 0.1
@@ -59,7 +61,7 @@ class ClusterService:
     def __init__(self, coordinator: Coordinator, pulse: ChangeSignal, chosen: Chosen) -> None:
         self._coordinator = coordinator
         self._chosen = chosen
-        self._pulse = pulse
+        self.changed = pulse
         self._storage: dict[str, control_pb2.StorageHeartbeatRequest] = {}
         self._compute: dict[str, control_pb2.ComputeHeartbeatRequest] = {}
 
@@ -82,7 +84,7 @@ class ClusterService:
                 continue
             with suppress(TimeoutError):
                 async with asyncio.timeout(_RESTING_S):
-                    await self._pulse.wait()
+                    await self.changed.wait()
 
     # --- members ---------------------------------------------------------------------------------
 
@@ -129,7 +131,7 @@ class ClusterService:
         with suppress(TimeoutError):
             async with asyncio.timeout(min(request.wait_ms / 1000, _LONGEST_POLL_S)):
                 while request.wait_ms and self._order(name, incarnation) == known:
-                    await self._pulse.wait()
+                    await self.changed.wait()
         return self._order(name, incarnation)
 
     def _order(self, name: InstanceName, incarnation: str) -> control_pb2.Order:
@@ -166,7 +168,7 @@ class ClusterService:
                 told = routing
                 yield routing
             else:
-                await self._pulse.wait()
+                await self.changed.wait()
 
     # --- people ----------------------------------------------------------------------------------
 
@@ -209,7 +211,7 @@ class ClusterService:
             for event in self._coordinator.state.events_after(event_id):
                 if event.kind in ends:
                     return event
-            await self._pulse.wait()
+            await self.changed.wait()
 
     async def Backtrack(
         self, request: control_pb2.BacktrackRequest
@@ -240,24 +242,66 @@ class ClusterService:
             took_ms=end.took_ms,
         )
 
-    async def begin_as(self, source: ClusterService, wanted: Wanted) -> Point:
-        """Have this cluster, which is new, begin as another one was; return once it has its volume.
+    # --- the catalog -----------------------------------------------------------------------------
 
-        BadUsage: it cannot; this cluster is of no use then.
-        """
-        # Its settings, too: a PostgreSQL replays no log of one that allowed more connections.
+    async def prepare_branch(self, origin: Origin) -> None:
+        """Prepare for a clone or a snapshot of this cluster. BadUsage if it has no such state."""
+        if origin.lsn or origin.unix_us:
+            await self._check_within_wal(Lsn(origin.lsn))
+        else:
+            await self._take_bundle()
+
+    def begin_as(self, source: ClusterService, origin: Origin) -> None:
+        """Have the storage nodes make this new cluster's volume from `source`. BadUsage."""
+        # Its settings, too: PostgreSQL replays no WAL of a server that allowed more connections.
         self._chosen.change(source._chosen.settings)
-        move = self._coordinator.begin_as(source.state.current, wanted)
-        # Only now: an instance of a cluster without a move would create an empty volume meanwhile.
-        await source._check_within_wal(wanted.lsn)
-        async with asyncio.timeout(_BACKTRACK_S):
-            while self.state.current.volume is None and self.state.current.move is not None:
-                await self._pulse.wait()
-        branch = self.state.current.branches.get(move.volume)
-        if branch is None or branch.point is None:
-            *_, last = self.state.events_after(0)
-            raise BadUsage(f"no cluster was made: {last.message.removeprefix('given up: ')}")
-        return branch.point
+        wanted = Wanted(lsn=Lsn(origin.lsn), unix_us=origin.unix_us)
+        self._coordinator.begin_as(source.state.current, wanted)
+
+    def branch_failure(self) -> BadUsage:
+        """Why the volume that `begin_as` asked for was not made."""
+        events = self.state.events_after(0)
+        why = next((e.message for e in events if e.kind is EventKind.BACKTRACK_FAILED), "")
+        return BadUsage(f"no cluster was made: {why.removeprefix('given up: ')}")
+
+    def begin_switchover(self, target: InstanceName) -> None:
+        """Begin a planned failover. BadUsage, NotNow."""
+        self._coordinator.begin_failover(target)
+
+    def serving(self) -> frozenset[str]:
+        """The instances that take clients."""
+        return frozenset(route.instance for route in self._coordinator.outlook.routes)
+
+    def is_alive(self, name: InstanceName) -> bool:
+        """Whether the instance's heartbeats arrive."""
+        return self._coordinator.instance_silence(name).alive
+
+    def tier_of(self, name: InstanceName) -> int:
+        """The failover priority that the instance reported."""
+        return self._compute[name].status.tier if name in self._compute else DEFAULT_TIER
+
+    def maybe_alive(self) -> list[InstanceName]:
+        """The instances that do not count as lost."""
+        instances = self.state.current.instances
+        return [name for name in instances if not self._coordinator.instance_silence(name).lost]
+
+    async def check_stopped(self, names: Container[str]) -> None:
+        """Raise BadUsage if one of these may be alive. One that just stopped is waited for."""
+        timeout = LoadAwareTimeout(_LAST_WORDS_S)
+        while alive := [name for name in self.maybe_alive() if name in names]:
+            if timeout.is_over():
+                raise BadUsage(f"{', '.join(alive)} may be alive; stop it first")
+            await asyncio.sleep(TICK_S)
+
+    def forget_if_lost(self, name: InstanceName) -> bool:
+        """Whether the instance has ended. It is forgotten then, unless it is the last writer."""
+        durable = self.state.current
+        if name in self.maybe_alive():
+            return False
+        if name in durable.instances and not (durable.writer and durable.writer.instance == name):
+            self._coordinator.remove_instance(name)
+            self._compute.pop(name, None)
+        return True
 
     async def _check_within_wal(self, lsn: Lsn) -> None:
         """Raise BadUsage for an LSN past the end of this cluster's WAL.
@@ -280,7 +324,7 @@ class ClusterService:
         copies = (copy for report in self._storage.values() for copy in report.segments)
         return Lsn(max((copy.scl for copy in copies if copy.volume_id == volume), default=0))
 
-    async def take_bundle(self) -> None:
+    async def _take_bundle(self) -> None:
         """Have the writer take a bundle. Whoever begins as the cluster is now replays the log since
         the last one, which under load takes seconds. Does without if it does not come soon.
         """
@@ -296,22 +340,6 @@ class ClusterService:
                     await stub.TakeBundle(request, timeout=stretched_s(_BUNDLE_S))
         except BorealError as error:
             _log.info("a cluster begins with an older bundle", why=error.message)
-
-    async def fall_silent(self) -> None:
-        """Return once no instance looks alive: one that was stopped just now may for a moment."""
-        with suppress(TimeoutError):
-            async with asyncio.timeout(_LAST_WORDS_S):
-                while self._alive():
-                    await asyncio.sleep(TICK_S)
-
-    def check_unused(self) -> None:
-        """Raise BadUsage if an instance of the cluster may be alive."""
-        if alive := self._alive():
-            raise BadUsage(f"{', '.join(alive)} may be alive; stop it first")
-
-    def _alive(self) -> list[InstanceName]:
-        instances = self.state.current.instances
-        return [name for name in instances if not self._coordinator.instance_silence(name).lost]
 
     def summary(self, name: str, homes: Mapping[VolumeId, str]) -> control_pb2.ClusterSummary:
         """The cluster in a line. `homes` has the cluster of each volume."""
@@ -340,7 +368,7 @@ class ClusterService:
         with suppress(TimeoutError):
             async with asyncio.timeout(_LAST_WORDS_S):
                 while self._falls_silent(name):
-                    await self._pulse.wait()
+                    await self.changed.wait()
         self._coordinator.remove_instance(name)
         self._compute.pop(name, None)
         return control_pb2.RemoveInstanceResponse()

@@ -8,7 +8,7 @@ scrape it was.)
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 
 from prometheus_client import Metric
 
@@ -17,7 +17,6 @@ from boreal.observability.metrics import counters, gauge, gauges, histogram
 from boreal.rpc.generated import compute_pb2, control_pb2
 from control_plane.cluster.events import EventKind
 from control_plane.cluster.state import ControlState
-from control_plane.launcher import Launcher
 
 _ROLES = {
     "writer": {compute_pb2.WRITER, compute_pb2.YIELDING},
@@ -37,11 +36,11 @@ class ClusterMetrics:
         self,
         status: Callable[[], control_pb2.ClusterStatus],
         state: ControlState,
-        launcher: Launcher | None,
+        restarts: Callable[[], Mapping[str, int]] | None,
     ) -> None:
         self._status = status
         self._state = state
-        self._launcher = launcher
+        self._restarts = restarts
         self._last_event = state.current.last_event
         self._events: Counter[EventKind] = Counter()
         self._failovers = Durations(first=14, last=26)
@@ -78,12 +77,12 @@ class ClusterMetrics:
             "How long failovers took until the new writer served, planned ones too.",
             self._failovers,
         )
-        if self._launcher is not None:
+        if self._restarts is not None:
             yield counters(
                 "boreal_launcher_starts_total",
                 "How often the control plane started a process again that had died.",
                 ("process",),
-                (((name,), count) for name, count in sorted(self._launcher.starts.items())),
+                (((name,), count) for name, count in sorted(self._restarts().items())),
             )
 
 

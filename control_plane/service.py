@@ -5,22 +5,22 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, suppress
+from contextlib import suppress
 from typing import Any, Final
 
 from grpc import aio
 
 from boreal.errors import BadUsage
+from boreal.names import FIRST
 from boreal.rpc.generated import control_pb2, control_pb2_grpc
-from boreal.rpc.near_calls import answering
-from boreal.types import Lsn, VolumeId
+from boreal.rpc.generated.catalog_pb2 import ClusterSpec, DeleteEntryRequest, Origin
+from boreal.types import VolumeId
 from control_plane import wire
+from control_plane.catalog.service import CatalogService
 from control_plane.change_signal import ChangeSignal
 from control_plane.claims import Claims
 from control_plane.cluster.nodes import Nodes
-from control_plane.cluster.view import Wanted
 from control_plane.cluster_service import ClusterService
-from control_plane.clusters import Clusters
 from control_plane.node_reports import NodeReports
 
 _LONGEST_POLL_S: Final = 1.0
@@ -32,9 +32,10 @@ _Context = aio.ServicerContext[Any, Any]
 class ControlService(control_pb2_grpc.ControlServicer):
     """Control of control.proto."""
 
-    def __init__(self, clusters: Clusters, nodes: Nodes, pulse: ChangeSignal) -> None:
+    def __init__(self, catalog: CatalogService, nodes: Nodes, pulse: ChangeSignal) -> None:
         """`nodes` is what the clusters know of storage nodes; `pulse` beats with that of each."""
-        self._clusters = clusters
+        self._catalog_service = catalog
+        self._catalog = catalog.catalog
         self._nodes = nodes
         self._pulse = pulse
         self._reports = NodeReports()
@@ -43,21 +44,10 @@ class ControlService(control_pb2_grpc.ControlServicer):
         self._passed_on: dict[str, tuple[control_pb2.StorageHeartbeatRequest, Claims]] = {}
         """The last report of each node that every cluster heard, and what they wanted then."""
 
-    @asynccontextmanager
-    async def hearing_near(self, host: str, port: int) -> AsyncIterator[None]:
-        """Take the heartbeats of this machine's processes past gRPC, which serves at HOST:PORT."""
-        of_nodes = control_pb2.StorageHeartbeatRequest, self.StorageHeartbeat
-        of_agents = control_pb2.ComputeHeartbeatRequest, self.ComputeHeartbeat
-        async with (
-            answering(host, port, "StorageHeartbeat", *of_nodes),
-            answering(host, port, "ComputeHeartbeat", *of_agents),
-        ):
-            yield
-
     # --- all clusters ----------------------------------------------------------------------------
 
     async def StorageHeartbeat(
-        self, request: control_pb2.StorageHeartbeatRequest, context: _Context | None = None
+        self, request: control_pb2.StorageHeartbeatRequest, context: _Context
     ) -> control_pb2.StorageHeartbeatResponse:
         """A storage node reports: every cluster hears it, and says what it wants of it."""
         report = self._reports.take(request)
@@ -69,27 +59,27 @@ class ControlService(control_pb2_grpc.ControlServicer):
             async with asyncio.timeout(min(request.wait_ms / 1000, _until_turn_s())):
                 while request.wait_ms and self._branches() == list(request.known.branches):
                     await self._pulse.wait()
-        claims = self._clusters.claims
+        claims = self._catalog.claims
         answer = control_pb2.StorageHeartbeatResponse(
             branches=self._branches(), volume_ids=claims.wanted, remembers=True
         )
-        answer.members.extend(self._clusters.first.members())
+        answer.members.extend(self._catalog.first.members())
         told = (VolumeId(branch.volume_id) for branch in answer.branches)
         self._held[report.member.name] |= frozenset(told)
         answer.given_up.extend(sorted(held & claims.given_up))
         if len(self._held) == len(answer.members):
-            self._clusters.forget_dropped(self._held)
+            self._catalog.forget_dropped(self._held)
         return answer
 
     def _pass_on(self, report: wire.StorageReport, *, returned: bool) -> None:
         """Have every cluster hear it, unless each would hear the same again."""
-        name, claims = report.member.name, self._clusters.claims
+        name, claims = report.member.name, self._catalog.claims
         told, wanted = self._passed_on.get(name, (None, None))
         if told is report.told and wanted is claims and not (returned or claims.moving):
             return
         try:
-            for _, service in self._clusters:
-                service.storage_heartbeat(report, returned=returned)
+            for entry in self._catalog:
+                entry.service.storage_heartbeat(report, returned=returned)
         except BadUsage:  # one too many
             self._nodes.forget(name)
             raise
@@ -97,68 +87,55 @@ class ControlService(control_pb2_grpc.ControlServicer):
 
     def _branches(self) -> list[control_pb2.Branch]:
         """Those that storage nodes are to make, or to find a beginning for."""
-        if not self._clusters.claims.moving:
+        if not self._catalog.claims.moving:
             return []
-        return [wire.branch(made) for _, each in self._clusters if (made := each.making)]
+        return [wire.branch(made) for each in self._catalog if (made := each.service.making)]
 
     async def CreateCluster(
         self, request: control_pb2.CreateClusterRequest, context: _Context
     ) -> control_pb2.CreateClusterResponse:
-        """Make a cluster that begins as another one is, or was; or empty."""
-        if request.empty:
-            if request.source or request.lsn or request.unix_us or request.snapshot:
-                raise BadUsage("an empty cluster begins as no other one")
-            self._clusters.add(request.name, owner=request.owner)
-            return control_pb2.CreateClusterResponse()
-        if request.lsn and request.unix_us:
-            raise BadUsage("a state is that of a time or of an LSN, not of both")
-        source = self._clusters.of(request.source)
-        wanted = Wanted(lsn=Lsn(request.lsn), unix_us=request.unix_us)
-        if not (wanted.lsn or wanted.unix_us):
-            await source.take_bundle()
-        # Nothing is waited for between the two: its instance may be there, and would make a volume.
-        made = self._clusters.add(request.name, snapshot=request.snapshot, owner=request.owner)
-        try:
-            point = await made.begin_as(source, wanted)
-        except BadUsage:
-            self._clusters.drop(request.name)
-            raise
-        return control_pb2.CreateClusterResponse(
-            volume_id=made.state.current.volume or "", lsn=point.lsn
-        )
+        """Catalog.Create of a cluster without instances."""
+        spec = ClusterSpec(name=request.name, snapshot=request.snapshot, owner=request.owner)
+        if not request.empty:
+            origin = Origin(source=request.source, lsn=request.lsn, unix_us=request.unix_us)
+            spec.origin.CopyFrom(origin)
+        elif request.source or request.lsn or request.unix_us or request.snapshot:
+            raise BadUsage("an empty cluster begins as no other one")
+        state = (await self._catalog_service.Create(spec)).state
+        return control_pb2.CreateClusterResponse(volume_id=state.volume_id, lsn=state.origin_lsn)
 
     async def DropCluster(
         self, request: control_pb2.DropClusterRequest, context: _Context
     ) -> control_pb2.DropClusterResponse:
-        """Forget a cluster."""
-        await self._of(request.name).fall_silent()
-        self._clusters.drop(request.name)
+        """Catalog.Delete of a cluster whose instances are stopped."""
+        entry = self._catalog.get(request.name)
+        if entry.spec.name != FIRST:
+            await entry.service.check_stopped(entry.service.state.current.instances.keys())
+        await self._catalog_service.Delete(
+            DeleteEntryRequest(name=request.name, uid=entry.spec.uid)
+        )
+        await self._catalog_service.await_dropped(entry)
         return control_pb2.DropClusterResponse()
 
     async def ListClusters(
         self, request: control_pb2.ListClustersRequest, context: _Context
     ) -> control_pb2.ListClustersResponse:
-        """All there are."""
-        homes = {
-            volume: name
-            for name, service in self._clusters
-            for volume in service.state.current.known_volumes
-        }
+        """A summary of every entry of the catalog."""
+        owners = self._catalog.volume_owners()
         summaries = []
-        for name, service in self._clusters:
-            summary = service.summary(name, homes)
-            summary.snapshot = self._clusters.is_snapshot(name)
-            summary.owner = self._clusters.owner(name)
+        for entry in self._catalog:
+            summary = entry.service.summary(entry.spec.name, owners)
+            summary.snapshot, summary.owner = entry.spec.snapshot, entry.spec.owner
             summaries.append(summary)
         return control_pb2.ListClustersResponse(clusters=summaries)
 
     # --- one cluster -----------------------------------------------------------------------------
 
     def _of(self, name: str) -> ClusterService:
-        return self._clusters.of(name)
+        return self._catalog.get(name).service
 
     async def ComputeHeartbeat(
-        self, request: control_pb2.ComputeHeartbeatRequest, context: _Context | None = None
+        self, request: control_pb2.ComputeHeartbeatRequest, context: _Context
     ) -> control_pb2.ComputeHeartbeatResponse:
         """See ClusterService, as for all that follow."""
         return await self._of(request.cluster).ComputeHeartbeat(request)
@@ -186,13 +163,15 @@ class ControlService(control_pb2_grpc.ControlServicer):
         self, request: control_pb2.FailoverRequest, context: _Context
     ) -> control_pb2.FailoverResponse:
         """Make another instance the writer."""
-        return await self._of(request.cluster).Failover(request)
+        async with self._catalog_service.held(request.cluster) as entry:
+            return await entry.service.Failover(request)
 
     async def Backtrack(
         self, request: control_pb2.BacktrackRequest, context: _Context
     ) -> control_pb2.BacktrackResponse:
         """Bring the cluster to another state."""
-        return await self._of(request.cluster).Backtrack(request)
+        async with self._catalog_service.held(request.cluster) as entry:
+            return await entry.service.Backtrack(request)
 
     async def RemoveInstance(
         self, request: control_pb2.RemoveInstanceRequest, context: _Context
@@ -210,7 +189,10 @@ class ControlService(control_pb2_grpc.ControlServicer):
         self, request: control_pb2.ChangeSettingsRequest, context: _Context
     ) -> control_pb2.ChangeSettingsResponse:
         """Change PostgreSQL's settings, or list them."""
-        return await self._of(request.cluster).ChangeSettings(request)
+        if not request.set and not request.reset:
+            return await self._of(request.cluster).ChangeSettings(request)
+        async with self._catalog_service.held(request.cluster) as entry:
+            return await entry.service.ChangeSettings(request)
 
 
 def _until_turn_s() -> float:

@@ -18,7 +18,7 @@ from pathlib import Path
 import pytest
 
 from boreal.errors import BadUsage
-from boreal.local import cluster, ports
+from boreal.local import cluster, ports, prometheus
 from boreal.names import HOST, ZONES
 
 as_root = pytest.mark.skipif(os.geteuid() != 0, reason="about what root may not do")
@@ -223,14 +223,14 @@ def test_an_impossible_directory_is_refused(tmp_path: Path) -> None:
 
 def test_prometheus_looks_at_a_clone_while_it_runs(config: cluster.ClusterConfig) -> None:
     config.save()
-    dev = cluster.another(config, "dev")
+    dev = cluster.with_instance(cluster.another(config, "dev"))
     dev.data_dir.mkdir(parents=True)
     dev.save()
     assert list(config.data_dir.glob("clusters/*.json")) == []
-    cluster.observe_others(dev, {"db-1"})
+    prometheus.write_targets(dev, {"db-1"})
     (path,) = config.data_dir.glob("clusters/*.json")
     (target,) = json.loads(path.read_text())
     assert target["targets"] == [f"127.0.0.1:{dev.compute[0].metrics_port}"]
     assert target["labels"] == {"instance": "dev/db-1", "component": "compute", "cluster": "dev"}
-    cluster.observe_others(dev, {})
+    prometheus.write_targets(dev, {})
     assert not path.exists()

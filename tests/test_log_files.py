@@ -5,14 +5,12 @@ Method: real files, written through a descriptor that stays open, as PostgreSQL'
 
 from __future__ import annotations
 
-import asyncio
 from pathlib import Path
 
 from boreal.local import cluster
 from boreal.local.processes import LocalProcesses
 from boreal.observability import log_files
-from control_plane.launcher import rotate_logs
-from tests.support.waiting import TIMEOUT_S
+from control_plane.runtime.local import rotate_logs
 
 
 def test_a_reader_follows_across_rotations_and_old_files_go(tmp_path: Path) -> None:
@@ -50,7 +48,7 @@ def test_a_log_that_was_emptied_by_hand_is_read_from_its_start(tmp_path: Path) -
     assert log_files.read(path, 5000) == (b"new\n", 4)
 
 
-async def test_the_control_plane_rotates_the_logs_of_every_cluster(tmp_path: Path) -> None:
+def test_the_control_plane_rotates_the_logs_of_every_cluster(tmp_path: Path) -> None:
     clone = cluster.directory_of(tmp_path, "dev")
     everyone = [LocalProcesses(directory) for directory in (tmp_path, clone)]
     paths = [processes.log_path("db-1") for processes in everyone]
@@ -58,12 +56,6 @@ async def test_the_control_plane_rotates_the_logs_of_every_cluster(tmp_path: Pat
         path.parent.mkdir(parents=True)
         path.write_bytes(bytes(log_files.ROTATE_AT_BYTES) + b"\nlast words\n")
     (clone / "cluster.json").touch()
-    rotating = asyncio.create_task(rotate_logs(tmp_path))
-    try:
-        async with asyncio.timeout(TIMEOUT_S):
-            while not all(len(log_files.oldest_first(path)) == 2 for path in paths):
-                await asyncio.sleep(0.01)
-    finally:
-        rotating.cancel()
+    rotate_logs(tmp_path)
     assert [path.stat().st_size for path in paths] == [0, 0]
     assert [each.last_lines("db-1", 1) for each in everyone] == [["last words"]] * 2

@@ -8,14 +8,17 @@ import re
 import secrets
 import shlex
 import zlib
-from collections.abc import Collection, Container
+from collections.abc import Collection, Iterator
+from contextlib import AbstractContextManager, contextmanager
 from dataclasses import asdict, dataclass, fields, replace
 from pathlib import Path
 from typing import Any, TypeVar
 
+from boreal import locks
 from boreal.engines.postgres.installation import BUNDLED
-from boreal.errors import BadUsage
+from boreal.errors import BadUsage, NotNow
 from boreal.files import write_atomic
+from boreal.local import prometheus
 from boreal.local.ports import HIGHEST_PORT, free_ports, is_free
 from boreal.loopback import OWN_NETWORKS, Hosts
 from boreal.names import (
@@ -24,7 +27,6 @@ from boreal.names import (
     DATABASE,
     DEFAULT_TIER,
     ENDPOINTS,
-    FIRST,
     HOST,
     INSTANCE_NAMES,
     MASTER_USER,
@@ -44,6 +46,7 @@ ENGINE = "engine"
 _FIRST_OF_ZONE = frozenset({"sn-1", "sn-3", "sn-5"})
 CLUSTERS = "clusters"
 """Where the others are that the storage nodes of a cluster serve, a directory for each."""
+_LOCK_S = 30.0
 _OWN = (
     "name",
     "postgres_port",
@@ -93,6 +96,8 @@ class InstanceEntry:
     postgres_port: int
     """Where this very instance serves SQL, whatever its role."""
     metrics_port: int
+    restarts: int = 0
+    """`InstanceSpec.restarts` as of its last start."""
 
     @property
     def ports(self) -> tuple[int, ...]:
@@ -137,10 +142,8 @@ class ClusterConfig:
     name: str = ""
     """By which the control plane knows it; empty: it is the first cluster of its storage nodes."""
     pause_after_s: int = 0
-    """Its instance rests once nobody has been connected for so long, until somebody comes; 0: it
-    never does."""
     stopped: bool = False
-    """Nobody who connects is to wake its instances: only who starts them."""
+    """These two are from releases without a catalog, which imports them once."""
     fleet_dir: Path | None = None
     """Of another than the first: the first one's directory. It has the control plane, the storage
     nodes and all that is said of them."""
@@ -268,7 +271,7 @@ class ClusterConfig:
             content = {name: content[name] for name in _OWN}
         write_atomic(self.password_file, self.master_password + "\n")
         if not self.fleet_dir:
-            _tell_prometheus(self, prometheus_targets(self))
+            prometheus.write_targets(self)
         # The last: with it there is a cluster.
         write_atomic(self.data_dir / "cluster.json", json.dumps(content, indent=2) + "\n")
 
@@ -303,6 +306,22 @@ def load(data_dir: Path) -> ClusterConfig:
         ) from None
     except (ValueError, KeyError, TypeError, AttributeError) as error:
         raise BadUsage(f"{path} is not a cluster file: {error}") from error
+
+
+@contextmanager
+def editing(data_dir: Path) -> Iterator[ClusterConfig]:
+    """Load a configuration under the fleet's lock, so that it can be changed and saved."""
+    with locked(data_dir):
+        yield load(data_dir)
+
+
+def locked(data_dir: Path) -> AbstractContextManager[int]:
+    """One lock for a whole fleet: two clusters must not choose the same ports."""
+    return locks.held(
+        fleet_of(data_dir) / "run" / "config.lock",
+        within_s=_LOCK_S,
+        otherwise=lambda holder: NotNow(f"pid {holder} is still changing cluster.json; try again"),
+    )
 
 
 def create(
@@ -392,13 +411,10 @@ def another(
     first: ClusterConfig,
     name: str,
     postgres_port: int | None = None,
-    pause_after_s: int = 0,
     *,
-    served: bool = True,
     encrypt: bool = False,
 ) -> ClusterConfig:
-    """Settle ports for a cluster of one instance on the same storage nodes, or without any: then it
-    is not `served`. Writes nothing."""
+    """Settle ports for another cluster of the fleet, without instances. Writes nothing."""
     taken = _ports_here(first)
     if postgres_port is None:
         candidates = range(first.postgres_port + 2, HIGHEST_PORT, 2)
@@ -408,7 +424,7 @@ def another(
             if not taken & {port, port + 1} and is_free(port) and is_free(port + 1)
         )
     network = network_for(first, postgres_port)
-    config = replace(
+    return replace(
         first,
         data_dir=directory_of(first.data_dir, name),
         fleet_dir=first.data_dir,
@@ -417,19 +433,21 @@ def another(
         reader_port=reader_port_for(postgres_port, avoid=taken),
         network=network,
         encrypt=encrypt,
-        pause_after_s=pause_after_s,
+        pause_after_s=0,
         stopped=False,
         compute=(),
     )
-    return with_instance(config) if served else config
 
 
 # --- instances -----------------------------------------------------------------------------------
 
 
-def with_instance(config: ClusterConfig, tier: int = DEFAULT_TIER) -> ClusterConfig:
-    """Add an instance: the first free name, free ports. BadUsage if there are sixteen."""
-    free = [name for name in INSTANCE_NAMES if name not in config.instance_names]
+def with_instance(config: ClusterConfig, tier: int = DEFAULT_TIER, name: str = "") -> ClusterConfig:
+    """Add an instance with free ports, by default under the first free name. BadUsage."""
+    if name in config.instance_names:
+        return with_changed(config, name, tier=tier)
+    taken = config.instance_names
+    free = [each for each in INSTANCE_NAMES if each not in taken and name in {"", each}]
     if not free:
         raise BadUsage(
             f"a cluster has at most {MAX_INSTANCES} instances, a writer and "
@@ -444,6 +462,12 @@ def with_instance(config: ClusterConfig, tier: int = DEFAULT_TIER) -> ClusterCon
         metrics_port=metrics_port,
     )
     compute = sorted((*config.compute, entry), key=lambda each: INSTANCE_NAMES.index(each.name))
+    return replace(config, compute=tuple(compute))
+
+
+def with_changed(config: ClusterConfig, name: str, **changes: Any) -> ClusterConfig:
+    """Change fields of one instance."""
+    compute = (replace(each, **changes) if each.name == name else each for each in config.compute)
     return replace(config, compute=tuple(compute))
 
 
@@ -522,68 +546,6 @@ def with_free_ports(config: ClusterConfig) -> tuple[ClusterConfig, dict[int, int
         compute=tuple(map(settled, config.compute)),
     )
     return config, moved
-
-
-# --- metrics -------------------------------------------------------------------------------------
-
-
-def prometheus_targets(config: ClusterConfig) -> list[dict[str, Any]]:
-    """Where every process serves its metrics, as Prometheus reads it (file_sd_config).
-
-    `instance` is the process's name: a better one than its address, which may change. The page
-    process of a storage node is a component of its own, under the node's name.
-    """
-
-    def target(port: int, instance: str, component: str, **labels: str) -> dict[str, Any]:
-        known = {"instance": instance, "component": component, **labels}
-        return {"targets": [f"{HOST}:{port}"], "labels": known}
-
-    groups = [
-        target(config.control_metrics_port, CONTROL, "control"),
-        target(config.endpoints_metrics_port, ENDPOINTS, "endpoints"),
-    ]
-    for node in config.storage:
-        groups.append(target(node.metrics_port, node.name, "storage", zone=node.zone))
-        if node.keeps_pages:
-            groups.append(target(node.pages_metrics_port, node.name, "pages", zone=node.zone))
-    return groups + [
-        target(entry.metrics_port, entry.name, "compute", cluster=FIRST) for entry in config.compute
-    ]
-
-
-def observe_others(config: ClusterConfig, instances: Container[str]) -> None:
-    """Have Prometheus look at those instances of another cluster than the first, and at no others:
-    one at rest is not missing.
-    """
-    targets = [
-        {
-            "targets": [f"{HOST}:{entry.metrics_port}"],
-            "labels": {
-                # Each cluster has a db-1, and most queries are by instance.
-                "instance": f"{config.name}/{entry.name}",
-                "component": "compute",
-                "cluster": config.name,
-            },
-        }
-        for entry in config.compute
-        if entry.name in instances
-    ]
-    if targets:
-        _tell_prometheus(config, targets)
-    else:
-        _targets_file(config).unlink(missing_ok=True)
-
-
-def _targets_file(config: ClusterConfig) -> Path:
-    if not config.fleet_dir:
-        return config.data_dir / "prometheus-targets.json"
-    # All in one directory: file_sd_config takes a pattern for a file's name only.
-    return config.fleet / CLUSTERS / f"{config.name}.json"
-
-
-def _tell_prometheus(config: ClusterConfig, targets: list[dict[str, Any]]) -> None:
-    # No secret, and Prometheus is another user.
-    write_atomic(_targets_file(config), json.dumps(targets, indent=2) + "\n", mode=0o644)
 
 
 # --- the directory -------------------------------------------------------------------------------

@@ -11,17 +11,18 @@ from boreal.errors import BadUsage
 from boreal.local import cluster
 from boreal.local.aws import NAME as AWS
 from boreal.local.cluster import ENGINE, MASTER_KEY
-from boreal.local.custom_endpoints import FILE as CUSTOM_ENDPOINTS
 from boreal.names import CONTROL, INSTANCE_NAMES, ZONES
 
 _CLUSTER_FILE = "cluster.json"
+_CUSTOM_ENDPOINTS = "custom-endpoints.json"
+"""Of releases without a catalog."""
 _LOCKS = "run"
 _BEGINNINGS = frozenset(
     {_LOCKS, ENGINE, "logs", "tls", "master-password", MASTER_KEY, "prometheus-targets.json"}
 )
 """What an `up` writes before there is a cluster. With it alone, a directory is as good as empty."""
 _DATA = frozenset(
-    {CONTROL, "endpoints", AWS, CUSTOM_ENDPOINTS, cluster.CLUSTERS, *ZONES, *INSTANCE_NAMES}
+    {CONTROL, "endpoints", AWS, _CUSTOM_ENDPOINTS, cluster.CLUSTERS, *ZONES, *INSTANCE_NAMES}
 )
 _OF_FILE_SYSTEMS = frozenset({"lost+found"})
 _SHOWN = 3

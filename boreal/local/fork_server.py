@@ -25,9 +25,11 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final, NoReturn
 
-from boreal.load_aware_timeout import stretched_s
+from boreal.load_aware_timeout import LoadAwareTimeout, stretched_s
 from boreal.local import detach
 from boreal.local.cluster import fleet_of
+from boreal.local.process_record import look
+from boreal.names import CONTROL
 from boreal.observability.process_title import retitle
 
 PROGRAMS: Final = ("storage_node", "compute_node", "control_plane.endpoints")
@@ -38,6 +40,7 @@ _GREETING = b"+"
 _REFUSAL = b"-"
 _GREETED_S = 0.5
 """A server that does not greet so soon is paused, or late: an execution is quicker."""
+_READY_S = 5.0
 _ANSWERED_S = 30.0
 _MAX_REQUEST = 1 << 20
 _OF_THE_INTERPRETER = ("PYTHON", "LD_", "MALLOC_", "GLIBC_")
@@ -58,6 +61,13 @@ def is_there(directory: Path) -> bool:
     except OSError:
         return False
     return True
+
+
+def await_ready(fleet: Path) -> None:
+    """Wait a moment for the fleet's fork server, if its control plane runs."""
+    timeout = LoadAwareTimeout(_READY_S)
+    while look(fleet, CONTROL).alive and not (is_there(fleet) or timeout.is_over()):
+        time.sleep(0.02)
 
 
 def start(

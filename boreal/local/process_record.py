@@ -6,7 +6,6 @@ Here are only looks. Starting and signalling are in processes.py, which needs mu
 from __future__ import annotations
 
 import json
-import os
 from dataclasses import asdict, dataclass
 from enum import Enum
 from functools import cache
@@ -89,15 +88,6 @@ def read(directory: Path, name: str) -> Record | None:
         return Record.from_json(record_path(directory, name).read_text())
     except FileNotFoundError:
         return None
-
-
-def any_record(directory: Path) -> bool:
-    """Whether a process of the cluster in `directory` was started and not stopped. Cheap."""
-    try:
-        with os.scandir(directory / "run") as found:
-            return any(entry.name.endswith(".json") for entry in found)
-    except FileNotFoundError:
-        return False
 
 
 def look(directory: Path, name: str) -> ProcessStatus:

@@ -34,8 +34,9 @@ from boreal.files import write_atomic
 from boreal.load_aware_timeout import LoadAwareTimeout, stretched_s
 from boreal.local import fork_server, process_record, process_tree
 from boreal.local.cluster import where_option
+from boreal.local.ports import PORTS_VARIABLE
 from boreal.local.process_record import ProcessState, ProcessStatus, Record
-from boreal.names import ENVIRONMENT_PREFIX
+from boreal.names import ENVIRONMENT_PREFIX, INSTANCE_NAMES
 from boreal.observability import log_files
 
 __all__ = ["LocalProcesses", "ProcessState", "ProcessStatus"]
@@ -69,14 +70,6 @@ class LocalProcesses:
         """Where the process writes."""
         return self._logs / f"{name}.log"
 
-    @property
-    def version(self) -> int:
-        """Another one after a process was started or stopped, if not in the same instant."""
-        try:
-            return self._run.stat().st_mtime_ns
-        except FileNotFoundError:
-            return 0
-
     def names(self) -> list[str]:
         """Every process that was started and not stopped, alive or not."""
         return sorted(path.stem for path in self._run.glob("*.json"))
@@ -85,11 +78,23 @@ class LocalProcesses:
         """Look at the process."""
         return process_record.look(self._directory, name)
 
-    def start(self, name: str, command: Sequence[str]) -> int:
-        """Start `command` detached under `name` and return its pid; that of a live one if any."""
+    def is_suspended(self, name: str) -> bool:
+        """Whether it was stopped by hand, so that the reconciler must not start it."""
+        return self._marker(name).exists()
+
+    def release(self, *names: str) -> None:
+        """Let the reconciler start these processes again."""
+        for name in names:
+            self._marker(name).unlink(missing_ok=True)
+
+    def start(self, name: str, command: Sequence[str], *, unless_suspended: bool = False) -> int:
+        """Start `command` detached under `name`, unless that runs; its pid, or 0 if suspended."""
         with self._changing(name) as lock:
-            process = _find(self._record(name))
-            return process.pid if process else self._launch(name, command, lock)
+            if process := _find(self._record(name)):
+                return process.pid
+            if unless_suspended and self.is_suspended(name):
+                return 0
+            return self._launch(name, command, lock)
 
     def revive(self, name: str) -> int | None:
         """Start again what died, by the same command; None if it is alive or not wanted."""
@@ -105,15 +110,22 @@ class LocalProcesses:
             self._terminate([name], STOP_TIMEOUT_S)
             return self._launch(name, command, lock)
 
-    def stop(self, *names: str, timeout_s: float = STOP_TIMEOUT_S) -> list[str]:
+    def stop(
+        self, *names: str, timeout_s: float = STOP_TIMEOUT_S, suspend: bool = True
+    ) -> list[str]:
         """Stop cleanly, all at once: SIGTERM, a bounded wait, SIGKILL for what remains.
 
         Afterwards neither they nor their children exist. Returns the names that had to be killed.
-        Stopping what does not run is no error.
+        Stopping what does not run is no error. With `suspend` an instance stays stopped whatever
+        the catalog says, until it is started or released.
         """
         with ExitStack() as locks:
             for name in sorted(names):
                 locks.enter_context(self._changing(name))
+            for name in names:
+                if suspend and name in INSTANCE_NAMES and self._record(name):
+                    with suppress(OSError):  # a full disk must not keep anything running
+                        self._marker(name).touch()
             return self._terminate(names, timeout_s)
 
     def kill(self, name: str) -> int:
@@ -210,6 +222,9 @@ class LocalProcesses:
         ) as descriptor:
             yield descriptor
 
+    def _marker(self, name: str) -> Path:
+        return self._run / f"{name}.suspended"
+
     def _record(self, name: str) -> Record | None:
         return process_record.read(self._directory, name)
 
@@ -224,6 +239,7 @@ class LocalProcesses:
         try:
             self._logs.mkdir(parents=True, exist_ok=True)
             self._save(name, Record(command=tuple(command), wanted=True))
+            self.release(name)
         except OSError as error:
             raise ProcessFailed(f"cannot start {name}: {error.strerror}: {self._run}") from error
         pid = self._detach(name, command, lock)
@@ -239,7 +255,7 @@ class LocalProcesses:
         environment = {
             key: value
             for key, value in os.environ.items()
-            if not key.startswith(f"{ENVIRONMENT_PREFIX}_")
+            if key == PORTS_VARIABLE or not key.startswith(f"{ENVIRONMENT_PREFIX}_")
         }
         record = str(process_record.record_path(self._directory, name))
         rest = f'"command": {json.dumps(command)}, "wanted": true'

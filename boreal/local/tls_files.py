@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from boreal.local.cluster import ClusterConfig, load, others
 from boreal.loopback import Hosts
 from boreal.names import COMMAND
 
 
-def certify(config: ClusterConfig) -> None:
+def certify(config: ClusterConfig, more: Sequence[str] = ()) -> None:
     """See to it that every process has a certificate with some time left, and the command too.
 
     Those that run go on with the one they started with. Without ca.key what is valid will do: it is
@@ -21,4 +23,5 @@ def certify(config: ClusterConfig) -> None:
     networks = {0, config.network, *(load(path).network for path in others(config.fleet))}
     addresses = [host for network in sorted(networks) for host in Hosts(network).every]
     hosts = tuple(dict.fromkeys((*LOCAL_NAMES, *addresses)))
-    issue(config.tls_dir, (COMMAND, *config.names), server_names=hosts, soon_is_good=True)
+    names = tuple(dict.fromkeys((COMMAND, *config.names, *more)))
+    issue(config.tls_dir, names, server_names=hosts, soon_is_good=True)

@@ -9,7 +9,6 @@ import click
 from boreal.client.durations import Duration
 from boreal.client.recovery_target import FORMS, RecoveryTarget, When
 from boreal.errors import BadUsage
-from boreal.local import cluster
 from boreal_cli.common import agrees, cluster_option, data_dir_option, not_empty, place_of
 
 _PAUSE_S = 300
@@ -86,11 +85,12 @@ def create(data_dir: Path, name: str, port: int | None, pause_after: int, encryp
     Prints its connection string; every verb about a cluster takes --cluster NAME.
     """
     from boreal_cli.clusters import create as run
+    from boreal_cli.clusters import new_spec
     from boreal_cli.summary import Terminal
 
-    click.echo(
-        run(cluster.load(data_dir), name, port, pause_after, Terminal(), encrypt=encrypt).dsn
-    )
+    spec = new_spec(name, "", None)
+    spec.encrypted = encrypt
+    click.echo(run(place_of(data_dir), spec, port, pause_after, Terminal()))
 
 
 @click.command()
@@ -113,19 +113,12 @@ def clone(
     It shares all pages with its original until either changes them. Prints its connection string;
     every verb about a cluster takes --cluster NAME.
     """
-    import asyncio
-
-    from boreal_cli.clusters import branch
-    from boreal_cli.clusters import clone as run
+    from boreal_cli.clusters import create as run
+    from boreal_cli.clusters import new_spec
     from boreal_cli.summary import Terminal
 
-    wanted = moment or RecoveryTarget()
-    place = place_of(data_dir)
-    if isinstance(place, cluster.ClusterConfig):
-        click.echo(run(place, name, source, wanted, port, pause_after, Terminal()).dsn)
-        return
-    click.echo(asyncio.run(branch(place, name, source, wanted, snapshot=False)))
-    click.echo(f"it wants an instance: a compute node with --cluster={name}")
+    spec = new_spec(name, source, moment or RecoveryTarget())
+    click.echo(run(place_of(data_dir), spec, port, pause_after, Terminal()))
 
 
 @click.command()
@@ -171,10 +164,11 @@ def snapshot(data_dir: Path, name: str, source: str, moment: RecoveryTarget | No
     """
     import asyncio
 
-    from boreal_cli.clusters import branch
+    from boreal_cli.clusters import new_spec
+    from boreal_cli.clusters import snapshot as run
 
-    wanted = moment or RecoveryTarget()
-    click.echo(asyncio.run(branch(place_of(data_dir), name, source, wanted, snapshot=True)))
+    spec = new_spec(name, source, moment or RecoveryTarget())
+    click.echo(asyncio.run(run(place_of(data_dir), spec)))
 
 
 @click.command()
@@ -201,10 +195,12 @@ def clusters(data_dir: Path, as_json: bool) -> None:
 @click.argument("name")
 @click.option("--yes", is_flag=True, help="Do not ask; for scripts.")
 def drop(data_dir: Path, name: str, yes: bool) -> None:
-    """Stop a cluster that `boreal clone` made, and delete it; or a snapshot. Asks first.
+    """Stop and delete a cluster other than the first, or delete a snapshot. Asks first.
 
     Its original, and what was cloned from it, stay whole.
     """
+    import asyncio
+
     from boreal.names import FIRST
     from boreal_cli.clusters import drop as run
     from boreal_cli.summary import Terminal
@@ -214,4 +210,4 @@ def drop(data_dir: Path, name: str, yes: bool) -> None:
         raise BadUsage("that is the first cluster; `boreal delete` deletes it and all others")
     if not yes and not agrees(f"Delete {name} with all its data?"):
         raise BadUsage("nothing was deleted; answer y, or say --yes in a script")
-    run(place, name, Terminal())
+    asyncio.run(run(place, name, Terminal()))

@@ -159,8 +159,7 @@ def _start_other(data_dir: Path, name: str) -> None:
     from boreal_cli.summary import Terminal
 
     config = cluster.load(directory(data_dir, name))
-    start(config, Terminal())
-    click.echo(config.dsn)
+    click.echo(start(config, Terminal()).dsn)
 
 
 @click.command()

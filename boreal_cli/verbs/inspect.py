@@ -128,7 +128,7 @@ def verify(
     from rich.console import Console
 
     from boreal.local.command_lines import storage_names
-    from boreal_cli.pausing import kept_running
+    from boreal_cli.pausing import resumed
     from boreal_cli.verify import verify as run
     from boreal_cli.verify import verify_offline
 
@@ -138,6 +138,10 @@ def verify(
     for node in nodes:
         if node not in storage_names():
             raise BadUsage(f"{node} is no storage node; they are {', '.join(storage_names())}")
-    with kept_running(config):
-        if asyncio.run(run(cluster.load(data_dir), nodes, Console())):
-            sys.exit(1)
+
+    async def differs() -> bool:
+        async with resumed(config):
+            return bool(await run(cluster.load(data_dir), nodes, Console()))
+
+    if asyncio.run(differs()):
+        sys.exit(1)

@@ -25,8 +25,7 @@ def add_reader(data_dir: Path, tier: int) -> None:
     from boreal_cli.instances import add_reader as run
     from boreal_cli.summary import Terminal
 
-    config, entry = run(data_dir, tier, Terminal())
-    click.echo(config.instance_dsn(entry.name))
+    click.echo(run(place_of(data_dir), tier, Terminal()))
 
 
 @click.command()
@@ -34,10 +33,12 @@ def add_reader(data_dir: Path, tier: int) -> None:
 @click.argument("name")
 def remove_reader(data_dir: Path, name: str) -> None:
     """Stop an instance that is not the writer, for good."""
+    import asyncio
+
     from boreal_cli.instances import remove_reader as run
     from boreal_cli.summary import Terminal
 
-    run(data_dir, name, Terminal())
+    asyncio.run(run(place_of(data_dir), name, Terminal()))
 
 
 @click.command()

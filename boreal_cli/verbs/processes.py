@@ -120,18 +120,17 @@ def restart(data_dir: Path, name: str, cold: bool) -> None:
     An instance does when it takes clients. The writer comes back as a reader if another instance
     took over meanwhile; clients notice less if `boreal failover` moved its role before.
     """
-    from contextlib import nullcontext
-
     from boreal.local.command_lines import check_name, is_instance
     from boreal_cli.lifecycle import restart as run
-    from boreal_cli.pausing import kept_running
+    from boreal_cli.pausing import resume as resume_cluster
     from boreal_cli.summary import Terminal
 
     config = cluster.load(data_dir)
     name = check_name(config, name)
     # A reader of a paused cluster that started alone would become the writer.
-    with kept_running(config) if is_instance(name) else nullcontext():
-        run(cluster.load(data_dir), name, Terminal(), cold=cold)
+    if is_instance(name):
+        resume_cluster(config)
+    run(cluster.load(data_dir), name, Terminal(), cold=cold)
 
 
 @click.command()

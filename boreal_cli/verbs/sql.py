@@ -29,11 +29,11 @@ def _target(config: ClusterConfig, reader: bool, instance: str | None) -> tuple[
         raise BadUsage("--reader and --instance name two targets; use one of them")
     if instance:
         if config.fleet_dir:  # only a connection to an endpoint resumes a paused cluster
-            from boreal_cli.pausing import kept_running
+            from boreal_cli.pausing import resume
 
             config.instance(instance)
-            with kept_running(config):
-                config = cluster.load(config.data_dir)
+            resume(config)
+            config = cluster.load(config.data_dir)
         return config.instance(instance).postgres_port, config.instance_dsn(instance)
     if reader:
         return config.reader_port, config.reader_dsn

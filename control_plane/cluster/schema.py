@@ -69,6 +69,8 @@ _STEPS: Final = (
     "CREATE UNIQUE INDEX one_in_creation ON volume ((1)) WHERE status = 'creating';"
     + branches.SCHEMA
     + "INSERT INTO reign (from_ms, volume_id) SELECT 0, id FROM volume WHERE status = 'ready';",
+    # The cluster's entry in the catalog: a ClusterSpec of catalog.proto, as JSON.
+    "CREATE TABLE spec (one INTEGER PRIMARY KEY CHECK (one = 1), json TEXT NOT NULL) STRICT;",
 )
 """From each version to the next. A new store takes them too, so an old one is the same as a new."""
 _VERSION = _FIRST_VERSION + len(_STEPS)

@@ -123,6 +123,16 @@ class ControlState:
         """What is durable."""
         return self._current
 
+    def spec(self) -> str:
+        """The cluster's entry in the catalog; empty in a store that had none yet."""
+        row = self._connection.execute("SELECT json FROM spec").fetchone()
+        return str(row[0]) if row else ""
+
+    def save_spec(self, json: str) -> None:
+        """Replace the cluster's entry in the catalog."""
+        with self._transaction() as db:
+            db.execute("INSERT OR REPLACE INTO spec VALUES (1, ?)", (json,))
+
     def register_storage(self, member: StorageMember) -> None:
         """Remember a storage node, or where it is now."""
         with self._transaction() as db:

@@ -1,27 +1,16 @@
-"""The writer endpoint and the reader endpoint: two ports that stay, whoever serves behind them.
+"""The cluster endpoints: fixed addresses that lead to the current writer or to a reader.
 
-An endpoint accepts a client's connection, chooses an instance by its role, and hands the instance's
-PostgreSQL *the connection itself*: the descriptor, over a unix socket (`handover`,
-`shim/connections.c`). From then on no byte passes through this process; it may even
-die. So a query costs nothing here, and client addresses, pg_hba.conf and timeouts are PostgreSQL's.
-An unused copy of the connection is kept, by which the sessions of a writer that was deposed are
-ended (`sessions`). Where the two share no directory the connection is relayed (`relay`).
+An endpoint accepts a connection, chooses an instance by role, and passes the *descriptor* to that
+instance's server over a Unix socket (`handover`). After that no byte passes through this process,
+and it may even die. Client addresses, authentication and timeouts remain the server's. Where the
+two share no directory, the connection is proxied instead (`relay`). While no suitable instance
+exists, as during a failover, new connections wait for a bounded time.
 
-Before it chooses, it looks at the client's first message without taking it (`greeting`):
-
-- A request to cancel goes to every instance, for only the one that gave out its key can tell whose
-  it is, and the client sends it to the endpoint.
-- Requests for TLS or GSS encryption are declined here, in PostgreSQL's words. The PostgreSQL we run
-  is built without either and would decline them itself; but then the cancel requests of current
-  drivers, which ask for encryption first, would reach one instance only.
-
-While nobody can take a client of the writer's, or of the readers', endpoint, its connection waits,
-within bounds, for the routing to change (`server`).
-
-On one machine the same two ports lead to one instance each at addresses of their own
-(`boreal.loopback`), for drivers that know instances by host and have one port
-for all. Nobody waits there for an instance that is away.
-
-`choice` and `greeting` are pure; `directory` keeps what is known of the instances, `watch` learns
-it from the control plane, `handover` and `cancel` talk to PostgreSQL, `server` to clients.
+    router            from accept to handover; `pending_connection` is one client meanwhile
+    protocols/        all that depends on the database's wire protocol
+    load_balancing    the choice of an instance (pure), over the state in `route_table`
+    sessions          ends the sessions of a deposed writer or a lost reader
+    routing_watch     follows the control plane's routing
+    clone_endpoints   follows the catalog: the other clusters, and custom endpoints (`listeners`)
+    auto_pause        pauses an idle cluster and resumes it on the next connection
 """

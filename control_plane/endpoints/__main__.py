@@ -1,111 +1,89 @@
-"""`python -m control_plane.endpoints`: the process of the writer's and the readers' endpoint."""
+"""`python -m control_plane.endpoints`: the process that serves the cluster endpoints."""
 
 from __future__ import annotations
 
 import asyncio
 import signal
-import socket
 import sys
 from collections.abc import AsyncIterator
-from contextlib import ExitStack, asynccontextmanager
+from contextlib import asynccontextmanager
 from pathlib import Path
 
 import click
 import uvloop
 
-from boreal.errors import BadUsage, BorealError
+from boreal.errors import BorealError
 from boreal.files import allow_open_files
-from boreal.loopback import Hosts
-from boreal.names import ENDPOINTS, ENVIRONMENT_PREFIX, HOST
+from boreal.names import ENDPOINTS, ENVIRONMENT_PREFIX, FIRST
 from boreal.observability import logs
 from boreal.observability.metrics import served
-from boreal.rpc.edge import listen as listen_grpc
-from boreal.rpc.edge import make_server
+from boreal.rpc.edge import listen, make_server
 from boreal.rpc.health import add_health
-from boreal.rpc.identity import Identity
 from boreal.rpc.options import identity_options, take_identity
-from control_plane.endpoints.addresses import by_address
-from control_plane.endpoints.choice import Endpoint
-from control_plane.endpoints.clone_endpoints import serve_others
+from control_plane.endpoints.clone_endpoints import CatalogWatcher, ClusterEndpoints
+from control_plane.endpoints.listeners import Addresses, open_listeners
 from control_plane.endpoints.metrics import endpoint_metrics
-from control_plane.endpoints.server import Endpoints, Entrance, Limits, listen
-from control_plane.endpoints.watch import to_control_plane, watch
+from control_plane.endpoints.protocols import WireProtocol
+from control_plane.endpoints.protocols.postgres import PostgresProtocol
+from control_plane.endpoints.router import Limits, Router
+from control_plane.endpoints.routing_watch import open_control_channel
 
 _DESCRIPTORS = 20_000
-"""What the bounds of `Limits` may come to: a connection and a carrier, each."""
+"""Enough for `Limits`, at two descriptors per connection."""
 
 _log = logs.Log()
 
 
 async def serve(
     control: str,
-    host: str,
-    ports: dict[Endpoint, int],
+    at: Addresses,
     limits: Limits,
-    identity: Identity | None,
+    protocol: WireProtocol,
     *,
-    cluster: str = "",
-    others: Path | None = None,
-    health_port: int | None = None,
-    metrics_port: int | None = None,
+    name: str,
+    others: bool,
+    health_port: int | None,
+    metrics_port: int | None,
 ) -> None:
     """Serve until SIGTERM or SIGINT."""
-    loop = asyncio.get_running_loop()
-    with ExitStack() as opened:
-        entrances = [
-            Entrance(listener=opened.enter_context(_listen(host, port)), endpoint=endpoint)
-            for endpoint, port in ports.items()
-        ]
-        if host == HOST:
-            entrances += by_address(Hosts(), ports[Endpoint.WRITER], ports.values(), others, opened)
-        endpoints = Endpoints(limits, identity.public_context() if identity else None)
-        for number in (signal.SIGTERM, signal.SIGINT):
-            loop.add_signal_handler(number, endpoints.stop)
-        metrics = served(
-            host,
-            metrics_port,
-            lambda: endpoint_metrics(endpoints),
-            about={"component": "endpoints", "name": ENDPOINTS},
-            ready=lambda: endpoints.routed,
+    router = Router(limits, protocol)
+    for number in (signal.SIGTERM, signal.SIGINT):
+        asyncio.get_running_loop().add_signal_handler(number, router.stop)
+    metrics = served(
+        at.host,
+        metrics_port,
+        lambda: endpoint_metrics(router),
+        about={"component": "endpoints", "name": ENDPOINTS},
+        ready=lambda: router.routed,
+    )
+    async with open_control_channel(control) as channel:
+        cluster = ClusterEndpoints(name, channel, router)
+        catalog = CatalogWatcher(
+            channel, cluster, at.host, lambda: Router(limits, protocol), others=others
         )
-        channel = to_control_plane(control)
-        async with metrics, channel, asyncio.TaskGroup() as tasks:
-            watching = [
-                tasks.create_task(
-                    watch(channel, cluster, endpoints.take_over, endpoints.left_alone)
-                )
-            ]
-            if others is not None:
-                watching.append(tasks.create_task(serve_others(others, channel, limits, identity)))
-            async with _health(host, health_port, endpoints):
-                _log.info("endpoints serve", host=host, **{r.value: ports[r] for r in ports})
-                await endpoints.run(entrances)
-            for task in watching:
-                task.cancel()
+        with open_listeners(at, cluster.custom_endpoint, instances_at_both_ports=True) as listeners:
+            async with metrics, _health(at.host, health_port, router), asyncio.TaskGroup() as tasks:
+                watching = tasks.create_task(catalog.run())
+                _log.info("endpoints serve", host=at.host, writer=at.port, reader=at.reader_port)
+                await cluster.run(listeners)
+                watching.cancel()
     _log.info("endpoints stopped")
 
 
 @asynccontextmanager
-async def _health(host: str, port: int | None, endpoints: Endpoints) -> AsyncIterator[None]:
-    """Answer probes on that port meanwhile, if there is one."""
+async def _health(host: str, port: int | None, router: Router) -> AsyncIterator[None]:
+    """Serve the gRPC health service, if there is a port."""
     if port is None:
         yield
         return
     server = make_server()
-    add_health(server, lambda: endpoints.routed)
-    listen_grpc(server, f"{host}:{port}")
+    add_health(server, lambda: router.routed)
+    listen(server, f"{host}:{port}")
     await server.start()
     try:
         yield
     finally:
         await server.stop(None)
-
-
-def _listen(host: str, port: int) -> socket.socket:
-    try:
-        return listen(host, port)
-    except OSError as error:
-        raise BadUsage(f"cannot listen on {host}:{port}: {error.strerror or error}") from error
 
 
 _PORT = click.IntRange(1, 65535)
@@ -116,22 +94,22 @@ _PORT = click.IntRange(1, 65535)
 @click.option("--host", default="127.0.0.1", show_default=True, help="Where to listen.")
 @click.option("--writer-port", required=True, type=_PORT, help="Leads to the writer.")
 @click.option("--reader-port", required=True, type=_PORT, help="Leads to each reader in turn.")
-@click.option("--cluster", default="", help="Which one's they are.  [default: the first one's]")
+@click.option("--cluster", default="", help="The cluster to serve.  [default: the first]")
 @click.option(
     "--others",
     type=click.Path(path_type=Path, file_okay=False),
     metavar="CLUSTER_DIR",
-    help="Serve the other clusters on the storage nodes of this local one, too.",
+    help="Also serve all other clusters of the catalog. The directory is not read.",
 )
 @click.option("--health-port", type=_PORT, help="Of the gRPC health service.  [default: none]")
 @click.option("--metrics-port", type=_PORT, help="HTTP: Prometheus metrics.")
 @click.option(
     "--patience",
-    default=Limits().patience_s,
+    default=Limits().wait_s,
     show_default=True,
     type=click.FloatRange(0),
     metavar="SECONDS",
-    help="A connection waits so long for an instance.",
+    help="How long a connection waits for an instance.",
 )
 @click.option(
     "--max-waiting",
@@ -155,21 +133,20 @@ def main(
     tls_dir: Path | None,
     insecure: bool,
 ) -> None:
-    """Run a cluster's endpoints: two ports that lead to whoever writes and reads."""
+    """Run a cluster's endpoints: one port for the writer and one for the readers."""
     logs.configure("endpoints")
     allow_open_files(_DESCRIPTORS)
-    ports = {Endpoint.WRITER: writer_port, Endpoint.READER: reader_port}
-    limits = Limits(patience_s=patience, connections=max_waiting)
+    at = Addresses(host=host, port=writer_port, reader_port=reader_port)
+    limits = Limits(wait_s=patience, connections=max_waiting)
     try:
         identity = take_identity(tls_dir, insecure=insecure)
         serving = serve(
             control,
-            host,
-            ports,
+            at,
             limits,
-            identity,
-            cluster=cluster,
-            others=others,
+            PostgresProtocol(identity.public_context() if identity else None),
+            name=cluster or FIRST,
+            others=others is not None,
             health_port=health_port,
             metrics_port=metrics_port,
         )

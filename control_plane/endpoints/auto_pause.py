@@ -1,7 +1,8 @@
-"""Auto-pause: stops the instances of an idle cluster, and starts them for the next connection.
+"""Auto-pause: pauses an idle cluster, and resumes it for the next connection.
 
-Whether a cluster is idle is for its instances to say: the endpoints know neither the sessions at an
-instance's own port, nor those from before their own start.
+Both only set the cluster's `power` in the catalog; the reconciler stops and starts the instances.
+The instances decide whether they are idle, because the endpoints see neither the sessions at an
+instance's own port nor those from before their own start.
 """
 
 from __future__ import annotations
@@ -9,29 +10,24 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Iterator, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager, contextmanager, suppress
-from subprocess import SubprocessError
 from typing import Final, NoReturn
 
+from boreal.client.catalog import CatalogClient
 from boreal.errors import BorealError, NotNow
 from boreal.load_aware_timeout import stretched_s
-from boreal.local import cluster
-from boreal.local.cluster import ClusterConfig
-from boreal.local.processes import LocalProcesses
 from boreal.observability import logs
 from boreal.rpc.edge import calling, open_channel
 from boreal.rpc.generated import compute_pb2, compute_pb2_grpc
-from boreal_cli.pausing import is_paused, pause_lock, resume
-from control_plane.endpoints.choice import Routing
-from control_plane.endpoints.server import Endpoints
+from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec, ClusterState
+from control_plane.endpoints.router import Router
 
-_SHORTEST_S: Final = 0.5
-_LONGEST_S: Final = 300.0
-"""Between two looks at a cluster that may pause."""
-_CHANGED_S: Final = 5.0
-"""How soon it is seen that a cluster is to pause from now on."""
-_ASK_S: Final = 5.0
-_PREPARED_S: Final = 120.0
-"""An instance admits clients again after so long, should this process hang."""
+_MIN_INTERVAL_S: Final = 0.5
+_MAX_INTERVAL_S: Final = 300.0
+"""Bounds on the time between two idle checks, which is a tenth of `pause_after_s`."""
+_ACTIVITY_TIMEOUT_S: Final = 5.0
+_PREPARE_TIMEOUT_S: Final = 120.0
+"""An instance admits clients again after this long, in case this process hangs."""
+_STOP_TIMEOUT_S: Final = 100.0
 
 _log = logs.Log()
 
@@ -39,140 +35,172 @@ _log = logs.Log()
 class AutoPause:
     """Pauses and resumes one cluster.
 
-    Invariant: instances are stopped only while all of them reject clients and have no session.
+    Invariant: it sets PAUSED only while all instances reject clients and have no session. If the
+    instances are not seen to stop, they admit clients again, so it sets RUNNING again too.
     """
 
-    def __init__(self, config: ClusterConfig, endpoints: Endpoints) -> None:
-        self._config = config
-        self._endpoints = endpoints
-        self._processes = LocalProcesses(config.data_dir)
-        self._routing: Routing | None = None
-        self._came = 0
+    def __init__(self, catalog: CatalogClient, router: Router) -> None:
+        self._catalog = catalog
+        self._router = router
+        self._entry = CatalogEntry()
+        self._served = 0
         self._activity: Mapping[str, compute_pb2.Activity] = {}
-        """Of the instances that ran at the last look."""
-        self._failure = ""
-        self._news = asyncio.Event()
-        endpoints.on_waiting = self._news.set
-        endpoints.resumes = is_paused(config)
+        """Of each running instance, at the last check."""
+        self._pause_unfinished = False
+        self._last_failure = ""
+        self._wakeup = asyncio.Event()
+        router.on_waiting = self._wakeup.set
 
-    def routed(self, routing: Routing) -> None:
-        """Take the routing. An instance that somebody started by hand pauses like any other."""
-        self._routing = routing
-        self._news.set()
+    def update(self, entry: CatalogEntry) -> None:
+        """Apply the cluster's current catalog entry."""
+        self._entry = entry
+        self._wakeup.set()
 
-    async def keep(self) -> NoReturn:
-        """Work until cancelled."""
+    async def run(self) -> NoReturn:
+        """Run until cancelled."""
         clock = asyncio.get_running_loop().time
         used_at = clock()
         while True:
-            with suppress(BorealError):  # its directory may be gone in a moment
-                self._config = cluster.load(self._config.data_dir)
-            pause_s = self._config.pause_after_s
-            next_s = min(max(pause_s / 10, _SHORTEST_S), _LONGEST_S)
-            if self._waits():
-                with self._logged("the cluster does not resume"):
+            self._wakeup.clear()
+            self._update_resumes()
+            spec = self._entry.spec
+            interval_s = min(max(spec.pause_after_s / 10, _MIN_INTERVAL_S), _MAX_INTERVAL_S)
+            if self._pause_unfinished or (spec.power == ClusterSpec.PAUSED and self._has_waiting()):
+                with self._logged("cannot resume the cluster"):
                     await self._resume()
-                used_at, next_s = clock(), _SHORTEST_S
-            elif not pause_s or not self._running():
-                self._endpoints.resumes = is_paused(self._config)
-                used_at, next_s = clock(), _LONGEST_S if pause_s else _CHANGED_S
+                used_at, interval_s = clock(), _MIN_INTERVAL_S
+            elif not self._may_pause():
+                self._activity, interval_s = {}, _MAX_INTERVAL_S
             elif await self._was_used():
                 used_at = clock()
-            elif clock() - used_at >= pause_s:
-                with self._logged("the cluster does not pause"):
-                    await self._pause()
-                used_at = clock()
-            await self._next_look(next_s)
+            elif clock() - used_at >= spec.pause_after_s:
+                with self._logged("cannot pause the cluster"):
+                    await self._pause(spec)
+                used_at, interval_s = clock(), _MIN_INTERVAL_S
+            with suppress(TimeoutError):
+                async with asyncio.timeout(interval_s):
+                    await self._wakeup.wait()
 
-    def _waits(self) -> bool:
-        return any(self._endpoints.waiting.values())
+    def _update_resumes(self) -> None:
+        """From a pause until all instances serve again, instance endpoints hold connections too."""
+        spec, router = self._entry.spec, self._router
+        if spec.power != ClusterSpec.RUNNING:
+            router.resumes = spec.power == ClusterSpec.PAUSED
+        elif len(router.routes) >= len(spec.instances) and not self._pause_unfinished:
+            router.resumes = False
 
-    def _running(self) -> list[str]:
-        return [name for name in self._config.instance_names if self._processes.status(name).alive]
+    def _has_waiting(self) -> bool:
+        return any(self._router.waiting.values())
 
-    async def _next_look(self, within_s: float) -> None:
-        """Return when a connection begins to wait or the routing changes, or after so long."""
-        with suppress(TimeoutError):
-            async with asyncio.timeout(within_s):
-                await self._news.wait()
-        self._news.clear()
+    def _may_pause(self) -> bool:
+        spec = self._entry.spec
+        return (
+            spec.power == ClusterSpec.RUNNING
+            and spec.pause_after_s > 0
+            and not self._entry.state.held
+            and not any(instance.external for instance in spec.instances)  # cannot be stopped
+            and bool(self._agents())
+        )
+
+    def _agents(self) -> dict[str, str]:
+        """The agent's address of each instance that runs or is starting."""
+        state = self._entry.state
+        placed = state.placement.instances
+        started = {name for name, each in placed.items() if each.started and not each.suspended}
+        return {
+            each.name: each.agent_address
+            for each in state.instances
+            if each.alive or each.name in started
+        }
 
     @contextmanager
-    def _logged(self, what: str) -> Iterator[None]:
-        """Log a failure, unless it is the last one again. The next look tries anew."""
+    def _logged(self, event: str) -> Iterator[None]:
+        """Log a failure unless it repeats the last one. The next check retries."""
         try:
             yield
-        except (BorealError, OSError, SubprocessError) as error:
-            if self._failure != str(error):
-                _log.warning(what, cluster=self._config.name, why=str(error))
-            self._failure = str(error)
+        except (BorealError, TimeoutError) as error:
+            why = str(error) or "the instances did not stop in time"
+            if self._last_failure != why:
+                _log.warning(event, cluster=self._entry.spec.name, why=why)
+            self._last_failure = why
         else:
-            self._failure = ""
-
-    async def _resume(self) -> None:
-        if is_paused(self._config):
-            await asyncio.to_thread(resume, self._config, wait=False)
-            _log.info("resumed for a connection", cluster=self._config.name)
+            self._last_failure = ""
 
     async def _was_used(self) -> bool:
-        """Whether a client was connected since the last look, or may have been."""
-        self._endpoints.resumes = self._endpoints.resumes and not self._all_serve()
-        came, self._came = self._came, self._endpoints.came
+        """Whether a client was, or may have been, connected since the last check."""
+        served, self._served = self._served, self._router.served
         before, self._activity = self._activity, {}
-        if self._endpoints.sessions or came != self._came:
+        agents = self._agents()
+        if self._router.sessions or self._has_waiting() or served != self._served:
+            return True
+        if not all(agents.values()):  # one has not reported yet
             return True
         try:
-            addresses = self._config.agent_addresses
-            self._activity = {name: await _ask(name, addresses[name]) for name in self._running()}
+            self._activity = {name: await _get_activity(name, at) for name, at in agents.items()}
         except BorealError as error:
-            _log.debug("an instance does not tell its activity", why=str(error))
+            _log.debug("an instance does not report its activity", why=str(error))
             return True
         return self._activity != before or any(each.busy for each in self._activity.values())
 
-    def _all_serve(self) -> bool:
-        return self._routing is not None and len(self._routing.routes) >= len(self._config.compute)
+    async def _resume(self) -> None:
+        def set_running(spec: ClusterSpec) -> None:
+            if spec.power == ClusterSpec.PAUSED:  # never from STOPPED
+                spec.power = ClusterSpec.RUNNING
 
-    async def _pause(self) -> None:
-        """Stop the instances. BorealError, and they go on, if somebody needs them after all."""
-        config = self._config
-        routes = self._routing.routes if self._routing else ()
-        writers = [route.instance for route in routes if route.writer]
+        spec = self._entry.spec
+        await self._catalog.update(spec.name, set_running, uid=spec.uid)
+        self._pause_unfinished = False
+        _log.info("resumed", cluster=spec.name)
+
+    async def _pause(self, checked: ClusterSpec) -> None:
+        """Pause the cluster, idle as of `checked`. BorealError if it is needed after all."""
+
+        def set_paused(spec: ClusterSpec) -> None:
+            self._pause_unfinished = spec.generation == checked.generation
+            if not self._pause_unfinished:
+                raise NotNow("the cluster was changed meanwhile")
+            spec.power = ClusterSpec.PAUSED
+
+        def is_over(entry: CatalogEntry) -> bool:
+            return entry.state.phase == ClusterState.PAUSED or entry.spec.power != paused.spec.power
+
+        agents = self._agents()
+        if agents.keys() != self._activity.keys():
+            return
         async with AsyncExitStack() as stack:
-            stack.enter_context(pause_lock(config, pausing=True))
-            stack.enter_context(self._processes.one_command_at_a_time())
-            self._endpoints.resumes = True
-            stack.enter_context(self._endpoints.holding())
+            self._router.resumes = True
+            stack.enter_context(self._router.holding())
             for name, seen in self._activity.items():
-                await stack.enter_async_context(_prepared(name, config.agent_addresses[name], seen))
-            if self._waits():
+                await stack.enter_async_context(_prepared(name, agents[name], seen))
+            if self._has_waiting():
                 return
-            # The writer last: a reader that outlived it would be promoted.
-            readers = [name for name in self._activity if name not in writers]
-            await asyncio.to_thread(self._processes.stop, *readers)
-            await asyncio.to_thread(self._processes.stop, *writers)
-        _log.info("paused", cluster=config.name, instances=list(self._activity))
+            async with asyncio.timeout(stretched_s(_STOP_TIMEOUT_S)):
+                paused = await self._catalog.update(checked.name, set_paused, uid=checked.uid)
+                await self._catalog.wait(paused.spec, is_over, "the instances to stop")
+            self._pause_unfinished = False
+        _log.info("paused", cluster=checked.name, instances=list(agents))
 
 
-async def _ask(name: str, address: str) -> compute_pb2.Activity:
+async def _get_activity(name: str, address: str) -> compute_pb2.Activity:
     async with open_channel(address) as channel:
         stub: compute_pb2_grpc.ComputeAsyncStub = compute_pb2_grpc.ComputeStub(channel)
         with calling(name, "GetActivity"):
             request = compute_pb2.GetActivityRequest()
-            return await stub.GetActivity(request, timeout=stretched_s(_ASK_S))
+            return await stub.GetActivity(request, timeout=stretched_s(_ACTIVITY_TIMEOUT_S))
 
 
 @asynccontextmanager
 async def _prepared(name: str, address: str, seen: compute_pb2.Activity) -> AsyncIterator[None]:
-    """Within it the instance is ready to be stopped; unless it is, it admits clients after."""
+    """Within it the instance rejects clients and can be stopped. NotNow if it was used since."""
     over = asyncio.Event()
 
-    async def sent() -> AsyncIterator[compute_pb2.Activity]:
+    async def requests() -> AsyncIterator[compute_pb2.Activity]:
         yield seen
         await over.wait()
 
     async with open_channel(address) as channel:
         stub: compute_pb2_grpc.ComputeAsyncStub = compute_pb2_grpc.ComputeStub(channel)
-        responses = aiter(stub.PreparePause(sent(), timeout=stretched_s(_PREPARED_S)))
+        responses = aiter(stub.PreparePause(requests(), timeout=stretched_s(_PREPARE_TIMEOUT_S)))
         try:
             with calling(name, "PreparePause"):
                 if await anext(responses, None) is None:

@@ -1,159 +1,149 @@
-"""The endpoints of the other clusters on the storage nodes of a local one, all in this process.
+"""Follows the catalog, and serves the endpoints of every cluster in it from this one process.
 
-An instance of theirs is started when somebody connects, and stopped when nobody has been connected
-for as long as its cluster says. So a cluster at rest costs no more than its disk and two ports.
+A paused cluster therefore costs only its listening sockets. While the control plane is down, the
+last listing stays in force.
 """
 
 from __future__ import annotations
 
 import asyncio
-import os
-import time
-from collections.abc import Container, Iterator
-from contextlib import ExitStack, contextmanager, suppress
-from pathlib import Path
+from collections.abc import Callable, Sequence
+from contextlib import aclosing
+from dataclasses import dataclass
 from typing import Final, NoReturn
 
 from grpc import aio
 
+from boreal.client.catalog import CatalogClient
 from boreal.errors import BorealError
-from boreal.local import cluster
-from boreal.local.cluster import ClusterConfig
 from boreal.observability import logs
-from boreal.rpc.identity import Identity
-from control_plane.endpoints.addresses import by_address
+from boreal.rpc.generated.catalog_pb2 import CatalogEntry, CustomEndpoint
 from control_plane.endpoints.auto_pause import AutoPause
-from control_plane.endpoints.choice import Endpoint, Routing
-from control_plane.endpoints.server import Endpoints, Entrance, Limits, listen
-from control_plane.endpoints.watch import watch
+from control_plane.endpoints.listeners import Addresses, Listener, open_listeners
+from control_plane.endpoints.load_balancing import Selection
+from control_plane.endpoints.router import Router
+from control_plane.endpoints.routing_watch import watch_routing
 
-LOOK_S: Final = 0.5
-"""How soon a cluster is met that has just been made."""
-
-_SETTLED_S: Final = 20.0
-"""So long after a directory was made it is looked at each time whether it has a configuration."""
+_RETRY_S: Final = 0.2
 
 _log = logs.Log()
 
 
-async def serve_others(
-    data_dir: Path, channel: aio.Channel, limits: Limits, identity: Identity | None
-) -> NoReturn:
-    """Serve them as they come and go, until cancelled."""
-    async with asyncio.TaskGroup() as tasks:
-        served: dict[Path, tuple[Home, asyncio.Task[None]]] = {}
-        looked_at = 0.0
-        while True:
-            if _settled(data_dir) and time.monotonic() - looked_at < _SETTLED_S:
-                await asyncio.sleep(LOOK_S)
-                continue
-            looked_at = time.monotonic()
-            there = set(cluster.others(data_dir))
-            same = {each for each, (home, _) in served.items() if home.is_there()}
-            for gone in served.keys() - (there & same):
-                home, task = served.pop(gone)
+class ClusterEndpoints:
+    """The router of one cluster, with its routing watch and auto-pause."""
+
+    def __init__(self, name: str, channel: aio.Channel, router: Router) -> None:
+        self.name = name
+        self._channel = channel
+        self._router = router
+        self._entry = CatalogEntry()
+        self._auto_pause = AutoPause(CatalogClient(channel), router)
+
+    def update(self, entry: CatalogEntry) -> None:
+        """Apply the cluster's current catalog entry."""
+        if entry != self._entry:
+            self._entry = entry
+            self._auto_pause.update(entry)
+
+    def custom_endpoint(self, host: str) -> Selection:
+        """The members of the custom endpoint at `host`; none if there is no such endpoint."""
+        spec = self._entry.spec
+        for endpoint in spec.endpoints.values():
+            if endpoint.host == host:
+                names = endpoint.members or [instance.name for instance in spec.instances]
+                return Selection(
+                    instances=tuple(name for name in names if name not in endpoint.excluded),
+                    as_writer=endpoint.role != CustomEndpoint.READER,
+                    as_reader=endpoint.role != CustomEndpoint.WRITER,
+                )
+        return Selection()
+
+    async def run(self, listeners: Sequence[Listener]) -> None:
+        """Serve until the router is stopped."""
+        router = self._router
+        routing = watch_routing(self._channel, self.name, router.set_routing, router.routing_stale)
+        async with asyncio.TaskGroup() as tasks:
+            helpers = [tasks.create_task(routing), tasks.create_task(self._auto_pause.run())]
+            await router.run(listeners)
+            for task in helpers:
                 task.cancel()
-                home.leave()
-            for directory in there - served.keys():
-                with suppress(FileNotFoundError):  # it has just gone
-                    home = Home(directory)
-                    work = _serve(directory, channel, limits, identity)
-                    task = tasks.create_task(work, name=f"endpoints {directory.name}")
-                    served[directory] = home, task
-            await asyncio.sleep(LOOK_S)
 
 
-class Home:
-    """A cluster's directory, told from that of a later cluster with the same name.
+@dataclass(frozen=True, slots=True)
+class _Key:
+    """A cluster gets new listeners when any of this changes, as when its name is reused."""
 
-    It is held open: until then no other one gets its inode.
-    """
-
-    def __init__(self, directory: Path) -> None:
-        """FileNotFoundError if it is not there."""
-        self._directory = directory
-        self._held = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
-
-    def is_there(self) -> bool:
-        """Whether the cluster is still the one it was."""
-        try:
-            now = self._directory.stat()
-        except FileNotFoundError:
-            return False
-        return os.path.samestat(os.fstat(self._held), now)
-
-    def leave(self) -> None:
-        """Forget it."""
-        os.close(self._held)
+    uid: str
+    addresses: Addresses
 
 
-def _settled(data_dir: Path) -> bool:
-    """Whether no cluster came or went lately: then none is looked for, which fifty would cost."""
-    try:
-        return time.time() - (data_dir / cluster.CLUSTERS).stat().st_mtime > _SETTLED_S
-    except FileNotFoundError:
-        return True  # there never was one
+class CatalogWatcher:
+    """Keeps the main cluster's entry current and, with `others`, serves all other clusters."""
+
+    def __init__(
+        self,
+        channel: aio.Channel,
+        main: ClusterEndpoints,
+        host: str,
+        new_router: Callable[[], Router],
+        *,
+        others: bool,
+    ) -> None:
+        self._channel = channel
+        self._main = main
+        self._host = host
+        self._new_router = new_router
+        self._query = "" if others else main.name
+        self._served: dict[_Key, tuple[ClusterEndpoints, asyncio.Task[None]]] = {}
+
+    async def run(self) -> NoReturn:
+        """Follow the catalog until cancelled."""
+        catalog = CatalogClient(self._channel)
+        async with asyncio.TaskGroup() as tasks:
+            while True:
+                try:
+                    async with aclosing(catalog.watch(self._query)) as listings:
+                        async for listing in listings:
+                            await self._apply(listing.entries, tasks)
+                except BorealError as error:  # `watch_routing` logs the outage
+                    _log.debug("cannot watch the catalog", why=error.message)
+                await asyncio.sleep(_RETRY_S)
+
+    async def _apply(self, entries: Sequence[CatalogEntry], tasks: asyncio.TaskGroup) -> None:
+        wanted = {}
+        for entry in entries:
+            spec, placement = entry.spec, entry.state.placement
+            if spec.name == self._main.name:
+                self._main.update(entry)
+            elif placement.port and not spec.snapshot and not spec.deleting:
+                addresses = Addresses(
+                    host=self._host,
+                    port=placement.port,
+                    reader_port=placement.reader_port,
+                    loopback_network=placement.loopback_network,
+                )
+                wanted[_Key(spec.uid, addresses)] = entry
+        # First free the ports of the clusters that are gone: a new one may need them.
+        if gone := [self._served.pop(key)[1] for key in self._served.keys() - wanted.keys()]:
+            for task in gone:
+                task.cancel()
+            await asyncio.wait(gone)
+        for key, entry in wanted.items():
+            if key not in self._served:
+                cluster = ClusterEndpoints(entry.spec.name, self._channel, self._new_router())
+                self._served[key] = cluster, tasks.create_task(_serve(cluster, key.addresses))
+            self._served[key][0].update(entry)
 
 
-async def _serve(
-    directory: Path, channel: aio.Channel, limits: Limits, identity: Identity | None
-) -> NoReturn:
-    """Serve one until cancelled. What ails it is no matter to the others."""
-    told = ""
+async def _serve(cluster: ClusterEndpoints, addresses: Addresses) -> None:
+    """Serve one cluster until cancelled, retrying while its port is taken."""
+    logged = ""
     while True:
         try:
-            config = cluster.load(directory)
-            endpoints = Endpoints(limits, identity.public_context() if identity else None)
-            pause = AutoPause(config, endpoints)
-
-            def take_over(
-                routing: Routing, endpoints: Endpoints = endpoints, pause: AutoPause = pause
-            ) -> None:
-                endpoints.take_over(routing)
-                pause.routed(routing)
-                _observe(directory, {route.instance for route in routing.routes})
-
-            with _entrances(config) as entrances, _observed(config):
-                async with asyncio.TaskGroup() as tasks:
-                    tasks.create_task(watch(channel, config.name, take_over, endpoints.left_alone))
-                    tasks.create_task(pause.keep())
-                    await endpoints.run(entrances)
-        except (BorealError, OSError) as error:
-            if told != str(error):
-                _log.error("a cluster has no endpoints", cluster=directory.name, why=str(error))
-            told = str(error)
-        await asyncio.sleep(LOOK_S)
-
-
-def _observe(directory: Path, instances: Container[str]) -> None:
-    try:
-        cluster.observe_others(cluster.load(directory), instances)  # their ports may be others now
-    except (BorealError, OSError) as error:
-        _log.warning("Prometheus is not told", cluster=directory.name, why=str(error))
-
-
-@contextmanager
-def _observed(config: ClusterConfig) -> Iterator[None]:
-    """Until its endpoints end: then it is down, or gone."""
-    try:
-        yield
-    finally:
-        cluster.observe_others(config, ())
-
-
-@contextmanager
-def _entrances(config: ClusterConfig) -> Iterator[list[Entrance]]:
-    ports = {Endpoint.WRITER: config.postgres_port, Endpoint.READER: config.reader_port}
-    with ExitStack() as opened:
-        yield [
-            *(
-                Entrance(
-                    listener=opened.enter_context(listen(config.hosts.writer, port)),
-                    endpoint=endpoint,
-                )
-                for endpoint, port in ports.items()
-            ),
-            *by_address(
-                config.hosts, config.postgres_port, [config.postgres_port], config.data_dir, opened
-            ),
-        ]
+            with open_listeners(addresses, cluster.custom_endpoint) as listeners:
+                return await cluster.run(listeners)
+        except BorealError as error:
+            if logged != error.message:
+                _log.error("a cluster has no endpoints", cluster=cluster.name, why=error.message)
+            logged = error.message
+        await asyncio.sleep(_RETRY_S)

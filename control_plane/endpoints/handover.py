@@ -1,6 +1,7 @@
-"""Handing a client's connection to an instance's PostgreSQL; the page shim takes it there.
+"""Passes a client connection's descriptor to an instance over a Unix socket (SCM_RIGHTS).
 
-The protocol, and why a client never is with two, is told in `shim/connections.c`.
+`shim/handover.c` is the receiver. It describes the protocol, and why no two instances can get
+the same client.
 """
 
 from __future__ import annotations
@@ -17,19 +18,19 @@ class Outcome(Enum):
     """How an offer ended."""
 
     TAKEN = "taken"
-    """PostgreSQL has the connection: what becomes of it is not our business any more."""
+    """The instance owns the connection now."""
     REFUSED = "refused"
-    """Nobody listens there, or it ended before it answered."""
+    """The instance does not listen, or ended before it answered."""
     BUSY = "busy"
-    """So many wait there already that the offer could not be made."""
+    """The instance's backlog is full."""
     WITHDRAWN = "withdrawn"
-    """It was not answered; we have the connection, and nobody else has."""
+    """It was not answered, and the instance cannot get the connection any more."""
 
 
 class Offer:
-    """A connection offered to one instance. A context manager; none of its calls waits.
+    """A connection offered to one instance. A context manager; no method blocks.
 
-    Leaving it before it was answered withdraws it too, but then nobody learns whether it was taken.
+    Leaving it unanswered withdraws it too, but then it is unknown whether it was taken.
     """
 
     def __init__(self, client: socket.socket, handover: str) -> None:
@@ -46,7 +47,7 @@ class Offer:
         self.carrier.close()
 
     def make(self) -> Outcome | None:
-        """Make the offer; None if it stands."""
+        """Make the offer; None if it awaits an answer."""
         try:
             self.carrier.connect(self._path)
             socket.send_fds(self.carrier, [_MESSAGE], [self._client.fileno()])

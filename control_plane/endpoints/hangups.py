@@ -1,4 +1,4 @@
-"""Noticing that the other end of a socket is gone, while what it sent still waits to be read."""
+"""Detects that a socket's peer hung up, even while its data is still unread."""
 
 from __future__ import annotations
 
@@ -7,50 +7,54 @@ import select
 import socket
 from collections.abc import Callable
 
-_AT_ONCE = 256
+_MAX_EVENTS = 256
 
 
 class Hangups:
-    """Tells of sockets whose other end was closed, or at least shut down for sending.
+    """Reports sockets whose peer closed, or shut down its sending side.
 
-    A socket with unread data is always readable, so the event loop cannot tell; and of one it does
-    not read it is told nothing. This is a second epoll that asks for nothing else, and is itself
-    watched by the loop.
+    The event loop cannot see that: a socket with unread data is always readable, and one that it
+    does not read reports nothing. So this is a second epoll, for hangups only, nested in the loop.
     """
 
     def __init__(self) -> None:
+        self._callbacks: dict[int, Callable[[], None]] = {}
+
+    def open(self) -> None:
+        """Start watching. To be called before `watch`."""
         self._epoll = select.epoll()
-        self._told: dict[int, Callable[[], None]] = {}
-        asyncio.get_running_loop().add_reader(self._epoll.fileno(), self._look)
+        asyncio.get_running_loop().add_reader(self._epoll.fileno(), self._poll)
 
     def close(self) -> None:
-        """Watch nothing any more."""
+        """Stop watching."""
         asyncio.get_running_loop().remove_reader(self._epoll.fileno())
         self._epoll.close()
 
     def watch(
-        self, watched: socket.socket, tell: Callable[[], None], *, may_listen: bool = False
+        self,
+        watched: socket.socket,
+        callback: Callable[[], None],
+        *,
+        allow_half_close: bool = False,
     ) -> None:
-        """Call `tell`, once, when the other end is gone.
+        """Call `callback` once when the peer hangs up.
 
-        `may_listen`: one that will only send no more is not gone. Then what tells is a connection
-        that broke (a reset, a probe without an answer), or one that both sides have shut down.
+        With `allow_half_close`, only a reset, a keepalive timeout or a full shutdown counts.
         """
-        asked = 0 if may_listen else select.EPOLLRDHUP  # EPOLLERR and EPOLLHUP come unasked
+        events = (
+            0 if allow_half_close else select.EPOLLRDHUP
+        )  # EPOLLERR and EPOLLHUP are always reported
         descriptor = watched.fileno()
-        self._epoll.register(descriptor, asked | select.EPOLLONESHOT)
-        self._told[descriptor] = tell
+        self._epoll.register(descriptor, events | select.EPOLLONESHOT)
+        self._callbacks[descriptor] = callback
 
     def forget(self, watched: socket.socket) -> None:
-        """Watch it no more. To be called before it is closed.
-
-        (Where somebody else holds the same connection, the kernel would go on watching it.)
-        """
+        """Unregister a socket before it is closed: epoll keeps it while any duplicate is open."""
         descriptor = watched.fileno()
-        del self._told[descriptor]
+        del self._callbacks[descriptor]
         self._epoll.unregister(descriptor)
 
-    def _look(self) -> None:
-        for descriptor, _events in self._epoll.poll(0, _AT_ONCE):
-            if (tell := self._told.get(descriptor)) is not None:
-                tell()
+    def _poll(self) -> None:
+        for descriptor, _events in self._epoll.poll(0, _MAX_EVENTS):
+            if (callback := self._callbacks.get(descriptor)) is not None:
+                callback()

@@ -1,15 +1,12 @@
-"""Relaying a connection to an instance that cannot be handed the connection itself.
+"""A TCP proxy for an instance that cannot be passed a descriptor, such as one on another machine.
 
-Handing over a descriptor takes a directory that both sides see. Where there is none (the instance
-runs on another machine) every byte goes through here, both ways and unread; that costs some CPU for
-each message, and PostgreSQL takes this process for the client. And unlike a handover it cannot be
-withdrawn: what the kernel of a frozen instance accepts waits there until the writer is another.
+It costs CPU for each message, and the server sees this process as the client. Unlike a handover it
+cannot be withdrawn: what the kernel of a frozen instance accepts waits there until a failover.
 
-Bounded: while a side does not take what it is sent, the other is not read. How one side ends
-reaches the other in order, after all that came before it; for that much time is given, not more,
-once it was noticed that PostgreSQL hung up or the client is gone. A client that only has no more to
-say has a session still: whether it lives is found out by probes, also while it is not read. What is
-noticed late, by the kernel's measure and in minutes, is an end behind data that nobody takes.
+Buffers are bounded: while one side does not read, the other is not read either. An EOF reaches the
+other side after all earlier data, and once the server closed or the client is gone the relay ends
+within _LINGER_S. A half-closed client keeps its session, checked by TCP keepalive. Only an EOF
+behind data that is never read is noticed late, by the kernel's timeouts of some minutes.
 """
 
 from __future__ import annotations
@@ -24,13 +21,12 @@ from control_plane.endpoints.hangups import Hangups
 
 _BUFFER_BYTES = 64 * 1024
 _LINGER_S = 30.0
-"""For one side to take what it is still sent and hang up, after the other did. An abrupt end could
-take PostgreSQL's last words from a client, which say why, or a client's from PostgreSQL. But a
-client that has nothing to send might never notice, and an instance that is frozen never will."""
+"""How long one side may take to drain and close after the other did. An abrupt close could lose a
+final error message, but an idle client or a frozen instance might never close."""
 
 _PROBE_S = 5
 _PROBES = 2
-"""A side that is idle is asked after so long, again as often; then it counts as gone."""
+"""TCP keepalive: the idle time and interval, and the number of probes."""
 
 
 class Relay:
@@ -52,7 +48,7 @@ class Relay:
         self._ending = False
 
     async def connect(self, host: str, port: int) -> None:
-        """Connect to the instance, which waits for a first word. OSError if it is not there."""
+        """Connect to the instance. OSError if it is not there."""
         loop = asyncio.get_running_loop()
         await loop.create_connection(lambda: self._server, host_for(host), port)
 
@@ -63,38 +59,38 @@ class Relay:
         if self._ending or not self._server.open:  # meanwhile
             self.end()
         elif self._client.open:
-            self._hangups.watch(own, self._limit, may_listen=True)
+            self._hangups.watch(own, self._start_linger, allow_half_close=True)
             self._watched = own
 
     def end(self) -> None:
-        """Hang up on both, at once."""
+        """Abort both connections."""
         self._ending = True
         self._unwatch()
         self._client.abort()
         self._server.abort()
-        self._look()
+        self._check_ended()
 
-    def finished(self, side: _Side) -> None:
-        """A side has said all it had to say, or is gone."""
-        side.other.finish()
-        if self._client.silent and self._server.silent:
+    def on_eof(self, side: _Side) -> None:
+        """Handle EOF from one side."""
+        side.other.write_eof()
+        if self._client.at_eof and self._server.at_eof:
             self._client.close()
             self._server.close()
-        if self._server.silent:
-            self._limit()
+        if self._server.at_eof:
+            self._start_linger()
 
-    def lost(self, side: _Side) -> None:
-        """A side is gone."""
+    def on_lost(self, side: _Side) -> None:
+        """Handle the loss of one side."""
         if side is self._client:
             self._unwatch()
-            self._server.close()  # PostgreSQL notices, as if its client had gone
-            self._limit()
+            self._server.close()  # the server sees its client go
+            self._start_linger()
         else:
-            self.finished(side)
-        self._look()
+            self.on_eof(side)
+        self._check_ended()
 
-    def _limit(self) -> None:
-        """One side is gone, or will say no more: it ends some time, whatever the other does."""
+    def _start_linger(self) -> None:
+        """Start the timer that ends the relay, whatever the other side does."""
         if self._linger is None:
             self._linger = asyncio.get_running_loop().call_later(self._linger_s, self.end)
 
@@ -104,8 +100,8 @@ class Relay:
             self._hangups.forget(self._watched)
             self._watched = None
 
-    def _look(self) -> None:
-        """Notice that neither is left."""
+    def _check_ended(self) -> None:
+        """Call `on_end` once both sides are closed."""
         if not self._client.open and not self._server.open:
             if self._linger is not None:
                 self._linger.cancel()
@@ -114,7 +110,7 @@ class Relay:
 
 
 def _nothing() -> None:
-    """What is left to do when all is done."""
+    """Replaces `on_end` after its one call."""
 
 
 class _Side(asyncio.Protocol):
@@ -125,8 +121,10 @@ class _Side(asyncio.Protocol):
     def __init__(self, relay: Relay) -> None:
         self._relay = relay
         self._transport: asyncio.Transport | None = None
-        self.silent = False
-        """It will say no more."""
+        self.at_eof = False
+        """Whether it sent EOF or is gone."""
+        self.early = b""
+        """What a server that speaks first sent before the client was attached."""
 
     @property
     def open(self) -> bool:
@@ -138,25 +136,31 @@ class _Side(asyncio.Protocol):
         self._transport.set_write_buffer_limits(high=_BUFFER_BYTES)
         own = self._transport.get_extra_info("socket")
         own.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        # The client's own keepalive ends here: whether the machine behind is gone, only we can ask.
+        # The peers' own keepalives end here, so only the relay can detect a dead machine.
         own.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
         own.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, _PROBE_S)
         own.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, _PROBE_S)
         own.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPCNT, _PROBES)
+        if self.other.early:
+            self.resume_writing()
+            self._transport.write(self.other.early)
 
     def data_received(self, data: bytes) -> None:
         if (there := self.other.alive) is not None:
             there.write(data)
+        elif not self.other.open and not self.other.at_eof:  # not attached yet
+            self.early += data
+            self.other.pause_writing()
 
     def eof_received(self) -> bool:
-        self.silent = True
-        self._relay.finished(self)
+        self.at_eof = True
+        self._relay.on_eof(self)
         return True  # the other direction goes on
 
-    def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 - ended is ended
+    def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002
         self._transport = None
-        self.silent = True
-        self._relay.lost(self)
+        self.at_eof = True
+        self._relay.on_lost(self)
 
     def pause_writing(self) -> None:
         if (there := self.other.alive) is not None:
@@ -168,21 +172,21 @@ class _Side(asyncio.Protocol):
 
     @property
     def alive(self) -> asyncio.Transport | None:
-        """Its transport, while that is of use."""
+        """Its transport, unless that is closing."""
         transport = self._transport
         return None if transport is None or transport.is_closing() else transport
 
-    def finish(self) -> None:
-        """Tell it, after all that it has still to be sent, that no more will come."""
+    def write_eof(self) -> None:
+        """Send EOF after the buffered data."""
         if (here := self.alive) is not None:
             here.write_eof()
 
     def close(self) -> None:
-        """Hang up once it was sent all."""
+        """Close after the buffered data."""
         if (here := self.alive) is not None:
             here.close()
 
     def abort(self) -> None:
-        """Hang up."""
+        """Close at once."""
         if self._transport is not None:
             self._transport.abort()

@@ -1,13 +1,11 @@
-"""The sessions that were handed over or are relayed, as far as this process has to do with them.
+"""Tracks handed-over and relayed sessions, to end those of a deposed writer or a lost reader.
 
-What was handed over PostgreSQL serves alone. But a writer that was frozen (its machine, its
-process) and deposed meanwhile cannot tell its clients so, and they would wait for it as long as
-they live; and of a reader whose machine is gone nobody would tell them. So a copy of each
-connection is kept, unused, beside the carrier it was handed over with, and closed when the carrier
-ends, for then PostgreSQL's process has ended. When another instance becomes the writer, or nothing
-is heard of a reader for long, its sessions are ended by that copy, or by their relay.
+A frozen writer cannot tell its clients that it was deposed, nor can a reader whose machine is gone,
+so they would wait forever. This process therefore keeps an unused duplicate of each connection,
+together with the Unix socket it was handed over on (the carrier). It closes both when the carrier
+closes, which means that the backend has exited. To end a session it shuts the duplicate down.
 
-What this process does not know of, because it was started since, only PostgreSQL can end.
+Sessions from before this process started are not tracked.
 """
 
 from __future__ import annotations
@@ -20,23 +18,22 @@ from dataclasses import dataclass
 
 from boreal.observability import logs
 from boreal.types import InstanceName
-from control_plane.endpoints.choice import Route
 from control_plane.endpoints.hangups import Hangups
+from control_plane.endpoints.load_balancing import Route
 from control_plane.endpoints.relay import Relay
 
 _LOST_S = 25.0
-"""Much longer than the control plane takes to count an instance as lost (2 s): a reader it misses
-may serve well, and whom to lead new connections to is a smaller question than which ones to end.
-And longer than it takes to notice that the control plane itself is silent (`watch`):
-then what it said last counts no more."""
-_NEWS_S = 0.5
+"""How long a reader must stay lost before its sessions are ended. The control plane reports a loss
+after 2 s, but such a reader may still serve well. It also exceeds the time that `routing_watch`
+needs to notice a silent control plane, which cancels these timers."""
+_GRACE_S = 0.5
 
 _log = logs.Log()
 
 
 @dataclass(slots=True, eq=False)
 class _Session:
-    """One of them."""
+    """A tracked session."""
 
     instance: InstanceName
     of_writer: bool
@@ -44,18 +41,18 @@ class _Session:
     end: Callable[[], None]
     """Hangs up on the client."""
     release: Callable[[], None]
-    """Lets go of what this process has of it."""
+    """Closes this process's descriptors for it."""
 
 
 class Sessions:
-    """Those whose end has not been seen yet; `most` of them at most."""
+    """The open sessions, up to `limit`."""
 
-    def __init__(self, hangups: Hangups, most: int, *, lost_s: float = _LOST_S) -> None:
+    def __init__(self, hangups: Hangups, limit: int, *, lost_s: float = _LOST_S) -> None:
         self._hangups = hangups
-        self._most = most
+        self._limit = limit
         self._lost_s = lost_s
         self._lost: dict[InstanceName, asyncio.TimerHandle] = {}
-        """For each what ends its sessions, or has."""
+        """For each lost instance, the timer that ends its sessions."""
         self._sessions: set[_Session] = set()
 
     def __len__(self) -> int:
@@ -63,29 +60,27 @@ class Sessions:
 
     @property
     def full(self) -> bool:
-        """Whether there are as many as may be. What is handed over then is not kept; what would be
-        relayed must be refused.
-        """
-        return len(self._sessions) >= self._most
+        """At the limit, handed-over sessions go untracked and relays must be refused."""
+        return len(self._sessions) >= self._limit
 
-    def keep(self, client: socket.socket, carrier: socket.socket, route: Route) -> None:
-        """A connection was taken by the instance of `route`. Copies both sockets."""
+    def track(self, client: socket.socket, carrier: socket.socket, route: Route) -> None:
+        """Track a connection that an instance took. Duplicates both sockets."""
         if self.full:
             return
-        copy, line = client.dup(), carrier.dup()
+        copy, carrier_copy = client.dup(), carrier.dup()
 
         def end() -> None:
             with suppress(OSError):  # the client was first
                 copy.shutdown(socket.SHUT_RDWR)
 
         def release() -> None:
-            self._hangups.forget(line)
-            line.close()
+            self._hangups.forget(carrier_copy)
+            carrier_copy.close()
             copy.close()
 
         session = _Session(route.instance, route.writer, end, release)
         self._sessions.add(session)
-        self._hangups.watch(line, lambda: self._drop(session))
+        self._hangups.watch(carrier_copy, lambda: self._drop(session))
 
     def relayed(self, route: Route) -> Relay:
         """A new relay to the instance of `route`, kept until it ends."""
@@ -94,7 +89,7 @@ class Sessions:
         self._sessions.add(session)
         return relay
 
-    def writer_is(self, writer: InstanceName) -> None:
+    def set_writer(self, writer: InstanceName) -> None:
         """End the sessions of every former writer."""
         deposed = []
         for session in self._sessions:
@@ -104,34 +99,33 @@ class Sessions:
                 deposed.append(session)
         self._end(deposed, f"{writer} is the writer now")
 
-    def lost_are(self, lost: frozenset[InstanceName]) -> None:
-        """End the sessions of those that stay among the lost."""
+    def set_lost(self, lost: frozenset[InstanceName]) -> None:
+        """Start a timer for each newly lost instance, and cancel those of the others."""
         for instance in self._lost.keys() - lost:
             self._lost.pop(instance).cancel()
         loop = asyncio.get_running_loop()
         for instance in lost - self._lost.keys():
-            self._lost[instance] = loop.call_later(self._lost_s, self._look_again, instance)
+            self._lost[instance] = loop.call_later(self._lost_s, self._start_grace, instance)
 
     def close(self) -> None:
-        """Keep none any more. What was handed over goes on; what is relayed ends here."""
+        """Stop tracking. Handed-over sessions continue; relayed ones end."""
         for timer in self._lost.values():
             timer.cancel()
         for session in tuple(self._sessions):
             self._drop(session)
 
-    def _look_again(self, lost: InstanceName) -> None:
-        """The time is over, but it may have passed while this process was stopped: then there is
-        news to be read first."""
-        self._lost[lost] = asyncio.get_running_loop().call_later(_NEWS_S, self._give_up, lost)
+    def _start_grace(self, lost: InstanceName) -> None:
+        """This process may have been frozen while the timer ran: let a new routing arrive first."""
+        self._lost[lost] = asyncio.get_running_loop().call_later(_GRACE_S, self._give_up, lost)
 
     def _give_up(self, lost: InstanceName) -> None:
-        # A writer's sessions go on until there is another one: it may serve though nobody hears it.
+        # A writer's sessions go on until there is another one: it may serve without heartbeats.
         theirs = [
             session
             for session in self._sessions
             if session.instance == lost and not session.of_writer
         ]
-        self._end(theirs, f"nothing is heard of {lost}")
+        self._end(theirs, f"{lost} sends no heartbeats")
 
     def _end(self, sessions: list[_Session], why: str) -> None:
         for session in sessions:

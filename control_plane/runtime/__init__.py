@@ -7,7 +7,7 @@ the control plane may be killed at any point and then repeats it.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 
 from boreal.errors import BadUsage
 from boreal.names import INSTANCE_NAMES
@@ -38,6 +38,14 @@ class Runtime:
         if spec.encrypted and before is None:
             raise BadUsage(f"start its first instance with --encrypt instead: {_NO_RUNTIME}")
 
+    def pid_of(self, cluster: str, process: str) -> int | None:  # noqa: ARG002
+        """The pid of a process that is known to run, so that silence means a busy machine."""
+        return None
+
+    def restarts(self) -> Mapping[str, int]:
+        """How often the control plane itself restarted a process that died, for the metrics."""
+        return {}
+
     async def adopt(self, spec: ClusterSpec) -> None:
         """Change `spec` in place to include what was changed outside of the catalog.
 
@@ -48,8 +56,9 @@ class Runtime:
     async def apply(self, spec: ClusterSpec, run: Collection[str] | None) -> Placement:  # noqa: ARG002
         """Provide the cluster's endpoints, and have exactly the instances in `run` started.
 
-        An instance that is not in `run` is stopped cleanly, and removed with all its files if it is
-        `deleting`. One whose `restarts` has changed is restarted. With `run` None nothing is
+        The writer comes first in `run`. An instance that is not in `run` is stopped cleanly, and
+        removed with all its files if it is `deleting`.
+        One whose `restarts` has changed is restarted. With `run` None nothing is
         started or stopped. The call may return before a start or a stop is complete: the result
         tells what exists now. It is repeated every few seconds, so it must be cheap when there is
         nothing to do.

@@ -97,11 +97,8 @@ class Asked:
     """What a control plane was asked to do."""
 
     failovers: list[str] = field(default_factory=list)
-    removals: list[str] = field(default_factory=list)
     backtracks: list[tuple[int, int]] = field(default_factory=list)
     """(LSN, Unix µs)"""
-    creations: list[control_pb2.CreateClusterRequest] = field(default_factory=list)
-    drops: list[str] = field(default_factory=list)
 
 
 class Control(control_pb2_grpc.ControlServicer):
@@ -137,13 +134,6 @@ class Control(control_pb2_grpc.ControlServicer):
             volume_id="vol-2", lsn=0x3A5F2C8, left_unix_us=1_766_232_000_123_999, took_ms=2470
         )
 
-    async def RemoveInstance(  # noqa: N802
-        self, request: control_pb2.RemoveInstanceRequest, context: _Context
-    ) -> control_pb2.RemoveInstanceResponse:
-        self.asked.removals.append(request.instance)
-        self._refuse()
-        return control_pb2.RemoveInstanceResponse()
-
     async def ListClusters(  # noqa: N802
         self, request: control_pb2.ListClustersRequest, context: _Context
     ) -> control_pb2.ListClustersResponse:
@@ -162,42 +152,6 @@ class Control(control_pb2_grpc.ControlServicer):
     async def ChangeSettings(  # noqa: N802
         self, request: control_pb2.ChangeSettingsRequest, context: _Context
     ) -> control_pb2.ChangeSettingsResponse:
-        raise NotImplementedError
-
-    async def CreateCluster(  # noqa: N802
-        self, request: control_pb2.CreateClusterRequest, context: _Context
-    ) -> control_pb2.CreateClusterResponse:
-        self.asked.creations.append(request)
-        self._refuse()
-        return control_pb2.CreateClusterResponse(volume_id="vol-2", lsn=0x3A5F2C8)
-
-    async def DropCluster(  # noqa: N802
-        self, request: control_pb2.DropClusterRequest, context: _Context
-    ) -> control_pb2.DropClusterResponse:
-        self.asked.drops.append(request.name)
-        self._refuse()
-        return control_pb2.DropClusterResponse()
-
-    # --- not asked by the command ----------------------------------------------------------------
-
-    async def StorageHeartbeat(  # noqa: N802
-        self, request: control_pb2.StorageHeartbeatRequest, context: _Context
-    ) -> control_pb2.StorageHeartbeatResponse:
-        raise NotImplementedError
-
-    async def ComputeHeartbeat(  # noqa: N802
-        self, request: control_pb2.ComputeHeartbeatRequest, context: _Context
-    ) -> control_pb2.ComputeHeartbeatResponse:
-        raise NotImplementedError
-
-    async def VolumeCreated(  # noqa: N802
-        self, request: control_pb2.VolumeCreatedRequest, context: _Context
-    ) -> control_pb2.VolumeCreatedResponse:
-        raise NotImplementedError
-
-    def WatchRouting(  # noqa: N802
-        self, request: control_pb2.WatchRoutingRequest, context: _Context
-    ) -> AsyncIterator[control_pb2.Routing]:
         raise NotImplementedError
 
 

@@ -14,7 +14,6 @@ from typing import Any
 
 import pytest
 
-from boreal.errors import BadUsage
 from boreal.local import cluster
 from boreal.local.cluster import ClusterConfig
 from boreal.local.processes import LocalProcesses
@@ -33,7 +32,7 @@ async def control(config: ClusterConfig) -> AsyncIterator[Control]:
 def another(config: ClusterConfig, name: str) -> ClusterConfig:
     directory = cluster.directory_of(config.data_dir, name)
     cluster.prepare_directory(directory)
-    made = cluster.another(config, name, pause_after_s=60)
+    made = cluster.with_instance(cluster.another(config, name))
     made.save()
     return made
 
@@ -41,7 +40,7 @@ def another(config: ClusterConfig, name: str) -> ClusterConfig:
 def test_the_file_of_a_clone_says_only_what_is_its_own(config: ClusterConfig) -> None:
     dev = another(config, "dev")
     assert cluster.load(dev.data_dir) == dev
-    assert (dev.name, dev.pause_after_s, dev.fleet) == ("dev", 60, config.data_dir)
+    assert (dev.name, dev.fleet) == ("dev", config.data_dir)
     assert dev.storage == config.storage
     assert dev.names == ("db-1",)
     own, first = json.loads((dev.data_dir / "cluster.json").read_text()), config.control_port
@@ -77,27 +76,6 @@ async def test_the_list_has_clusters_and_snapshots(config: ClusterConfig, contro
     assert told["main"]["source"] is None
     assert (told["dev"]["lsn"], told["dev"]["writer"]) == ("0/3A5F2C8", None)
     assert (told["kept"]["snapshot"], told["kept"]["postgres_port"]) == (True, None)
-
-
-async def test_a_snapshot_is_taken_and_dropped(config: ClusterConfig, control: Control) -> None:
-    result = await boreal_meanwhile(config.data_dir, "snapshot", "kept", "--at", "0/3A5F2C8")
-    assert result.output == "kept is main as it was at 0/3A5F2C8\n"
-    (asked,) = control.asked.creations
-    assert (asked.name, asked.snapshot, asked.lsn) == ("kept", True, 0x3A5F2C8)
-    result = await boreal_meanwhile(config.data_dir, "drop", "kept", "--yes")
-    assert (result.exit_code, control.asked.drops) == (0, ["kept"])
-
-
-async def test_a_clone_that_is_refused_leaves_nothing(
-    config: ClusterConfig, control: Control
-) -> None:
-    LocalProcesses(config.data_dir).start(CONTROL, SLEEPER)
-    control.refusals.append(BadUsage("nobody can say what was then"))
-    result = await boreal_meanwhile(config.data_dir, "clone", "dev", "--at", "1 hour ago")
-    assert result.exit_code == 2
-    assert "nobody can say what was then" in result.output
-    assert cluster.others(config.data_dir) == []
-    assert not cluster.directory_of(config.data_dir, "dev").exists()
 
 
 @pytest.mark.parametrize(

@@ -12,10 +12,10 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from boreal.errors import BadUsage, NotNow
+from boreal.errors import NotNow
 from boreal.local import cluster
 from boreal.local.cluster import ClusterConfig
-from boreal.local.processes import LocalProcesses, ProcessState
+from boreal.local.processes import LocalProcesses
 from boreal.rpc.generated import compute_pb2, control_pb2
 from boreal_cli import status
 from tests.cli.kit import SLEEPER, Agent, Control, boreal, boreal_meanwhile, serving
@@ -68,67 +68,6 @@ def test_a_reader_of_a_cluster_that_is_down_is_added_only(config: ClusterConfig)
 def test_a_tier_is_from_0_to_15(config: ClusterConfig) -> None:
     assert boreal(config.data_dir, "add-reader", "--tier", "16").exit_code == 2
     assert cluster.load(config.data_dir) == config
-
-
-async def test_a_reader_is_removed_with_its_files(
-    config: ClusterConfig, processes: LocalProcesses, control: Control
-) -> None:
-    (config.data_dir / "db-2" / "pgdata").mkdir(parents=True)
-    control.refusals = [BadUsage("db-2 is alive")]  # it has not noticed yet
-    result = await boreal_meanwhile(config.data_dir, "remove-reader", "db-2")
-    assert result.exit_code == 0, result.output
-    assert control.asked.removals == ["db-2", "db-2"]
-    assert cluster.load(config.data_dir).instance_names == ("db-1", "db-3")
-    assert "db-2" not in processes.names()
-    assert not (config.data_dir / "db-2").exists()
-    again = await boreal_meanwhile(config.data_dir, "remove-reader", "db-2")
-    assert again.exit_code == 2
-    assert "instances are db-1, db-3" in again.output
-
-
-async def test_one_that_the_control_plane_never_met_is_removed(
-    config: ClusterConfig, control: Control
-) -> None:
-    del control.status.instances[1]
-    result = await boreal_meanwhile(config.data_dir, "remove-reader", "db-2")
-    assert result.exit_code == 0, result.output
-    assert control.asked.removals == []
-    assert cluster.load(config.data_dir).instance_names == ("db-1", "db-3")
-
-
-async def test_the_writer_is_not_removed(
-    config: ClusterConfig, processes: LocalProcesses, control: Control
-) -> None:
-    result = await boreal_meanwhile(config.data_dir, "remove-reader", "db-1")
-    assert result.exit_code == 2
-    assert "boreal failover" in result.output
-    assert control.asked.removals == []
-    assert processes.status("db-1").alive
-
-
-async def test_one_that_becomes_the_writer_meanwhile_is_started_again(
-    config: ClusterConfig,
-    processes: LocalProcesses,
-    control: Control,
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    monkeypatch.setattr("boreal_cli.instances._FORGOTTEN_BOUND_S", 0.2)
-    control.refusals = [BadUsage("db-2 is the writer")] * 100
-    before = processes.status("db-2").pid
-    result = await boreal_meanwhile(config.data_dir, "remove-reader", "db-2")
-    assert result.exit_code == 2
-    assert "db-2 is the writer" in result.output
-    assert processes.status("db-2").state in {ProcessState.RUNNING, ProcessState.DEAD}
-    assert processes.status("db-2").pid != before
-    assert "db-2" in cluster.load(config.data_dir).instance_names
-
-
-def test_the_only_instance_stays(config: ClusterConfig) -> None:
-    alone = cluster.without_instance(cluster.without_instance(config, "db-2"), "db-3")
-    alone.save()
-    result = boreal(config.data_dir, "remove-reader", "db-1")
-    assert result.exit_code == 2
-    assert "only instance" in result.output
 
 
 @pytest.mark.parametrize(

@@ -8,13 +8,11 @@ import shutil
 import subprocess
 import sys
 import tempfile
-import threading
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
-from dataclasses import dataclass, field
+from contextlib import AsyncExitStack, contextmanager
 from pathlib import Path
-from typing import Any, Self, TypeVar
+from typing import Any, TypeVar
 
 import psutil
 import psycopg
@@ -27,6 +25,7 @@ from boreal.local.processes import LocalProcesses
 from boreal.names import CACHE_RECORD
 from boreal.rpc.generated import compute_pb2
 from boreal_cli import status
+from boreal_cli.pausing import resumed
 from tests.support.waiting import TIMEOUT_S
 
 BOREAL = str(Path(sys.executable).with_name("boreal"))
@@ -138,6 +137,30 @@ class LocalCluster:
 
         return asyncio.run(ask())
 
+    def catalog(self, call):
+        """The result of `call`, a coroutine function that takes the catalog's client."""
+
+        async def ask():
+            async with connect(self.config) as control:
+                return await call(control.catalog)
+
+        return asyncio.run(ask())
+
+    def entry(self):
+        """This cluster's spec and state."""
+        return self.catalog(lambda catalog: catalog.get(self.config.name))
+
+    @contextmanager
+    def held(self):
+        """Within it the cluster runs and does not pause."""
+        with asyncio.Runner() as runner:
+            stack = AsyncExitStack()
+            runner.run(stack.enter_async_context(resumed(self.config)))
+            try:
+                yield
+            finally:
+                runner.run(stack.aclose())
+
     def agent_address(self) -> str:
         """Of the present writer's agent."""
         return self.config.instance(self.writer_name()).agent_address
@@ -231,77 +254,3 @@ def until(condition: Callable[[], _T | None], timeout_s: float, what: str) -> _T
         if asked_at > deadline:
             raise AssertionError(f"waited {timeout_s:g} s in vain for {what}")
         time.sleep(min(max(0.05, 4 * (time.monotonic() - asked_at)), 1.0))
-
-
-@dataclass
-class Ledger:
-    """What one client was told: a row is acknowledged, or its outcome is unknown."""
-
-    acknowledged: set[int] = field(default_factory=set)
-    unknown: set[int] = field(default_factory=set)
-
-
-class RecordingClient:
-    """Commits one row after the other and writes down which were acknowledged.
-
-    Reconnects for ever. A commit that ends in an error has an unknown outcome: both are right.
-    Without a pause after each commit it keeps the processors busy that a test waits for.
-    """
-
-    def __init__(self, cluster: LocalCluster, name: str, pause_s: float = 0.05) -> None:
-        self._dsn = cluster.dsn
-        self._pause_s = pause_s
-        self.name = name
-        self.ledger = Ledger()
-        self.errors: list[str] = []
-        self._stop = threading.Event()
-        self._thread = threading.Thread(target=self._run, name=f"client {name}")
-
-    def __enter__(self) -> Self:
-        self._thread.start()
-        return self
-
-    def __exit__(self, *exc: object) -> None:
-        self.stop()
-
-    def stop(self) -> None:
-        """End after the commit under way."""
-        self._stop.set()
-        self._thread.join(timeout=TIMEOUT_S)
-        assert not self._thread.is_alive(), "a commit still waits"
-
-    def progress(self, rows: int, timeout_s: float = TIMEOUT_S) -> None:
-        """Wait until so many more rows were acknowledged."""
-        goal = len(self.ledger.acknowledged) + rows
-        until(lambda: len(self.ledger.acknowledged) >= goal, timeout_s, f"{rows} more commits")
-
-    def _run(self) -> None:
-        number = 0
-        while not self._stop.is_set():
-            try:
-                with psycopg.connect(self._dsn, autocommit=True, connect_timeout=30) as connection:
-                    while not self._stop.is_set():
-                        number += 1
-                        self.ledger.unknown.add(number)
-                        connection.execute(
-                            "insert into ledger values (%s, %s)", (self.name, number)
-                        )
-                        self.ledger.unknown.discard(number)
-                        self.ledger.acknowledged.add(number)
-                        self._stop.wait(self._pause_s)
-            except psycopg.Error as error:
-                self.errors.append(str(error))
-                self._stop.wait(0.05)
-
-
-def check_ledgers(cluster: LocalCluster, *clients: RecordingClient) -> None:
-    """Every acknowledged row is there once, and none that no client ever sent."""
-    for client in clients:
-        name = client.name
-        rows = cluster.query(f"select n from ledger where client = '{name}'")
-        found = [int(row[0]) for row in rows]
-        assert len(found) == len(set(found)), "a row came twice"
-        lost = client.ledger.acknowledged - set(found)
-        assert not lost, f"{len(lost)} acknowledged rows are lost, the first {min(lost)}"
-        stray = set(found) - client.ledger.acknowledged - client.ledger.unknown
-        assert not stray, f"rows nobody sent: {sorted(stray)[:5]}"

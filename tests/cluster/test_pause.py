@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import pytest
 
-from boreal_cli.pausing import is_paused, kept_running
+from boreal.rpc.generated.catalog_pb2 import ClusterState
 from tests.cluster.clones import clone, writers
 from tests.cluster.local import LocalCluster, until
 from tests.support.waiting import TIMEOUT_S
@@ -17,14 +17,18 @@ OUTLAST_THE_TIMEOUT = "select pg_sleep(3)"
 STARTED = "select pg_postmaster_start_time()"
 
 
+def is_paused(dev):
+    return dev.entry().state.phase == ClusterState.PAUSED
+
+
 def await_pause(dev: LocalCluster) -> None:
-    until(lambda: is_paused(dev.config), TIMEOUT_S, "the clone to pause")
+    until(lambda: is_paused(dev), TIMEOUT_S, "the clone to pause")
 
 
 def test_a_pause_cuts_no_session_and_keeps_what_a_restart_keeps(cluster: LocalCluster) -> None:
     with clone(cluster, "dev", "--pause-after=1") as dev:
         observed = cluster.directory / "clusters" / "dev.json"
-        with kept_running(dev.config):
+        with dev.held():
             until(observed.exists, TIMEOUT_S, "Prometheus to be told")
             direct = dev.connect(dev.config.instance_dsn("db-1"))
         with direct:
@@ -72,7 +76,7 @@ def test_what_the_endpoints_do_not_see_prevents_a_pause(cluster: LocalCluster) -
 def test_replication_prevents_a_pause(cluster: LocalCluster) -> None:
     cluster.query("create publication all_rows for table ledger")
     with clone(cluster, "dev", "--pause-after=1") as dev:
-        with kept_running(dev.config):
+        with dev.held():
             started = dev.query(STARTED)
             walsender = dev.connect(dev.config.instance_dsn("db-1"), replication="database")
         with walsender:
@@ -102,7 +106,7 @@ def test_every_verb_works_on_a_paused_cluster(cluster: LocalCluster) -> None:
             with clone(cluster, "copy", f"--from={source}") as copy:
                 assert copy.query("select n from kept") == [(1,)]
         cluster.boreal("drop", "kept", "--yes")
-        assert is_paused(dev.config)
+        assert is_paused(dev)
         assert "db-1 is the writer" in when_paused("wait")
         assert "in force" in when_paused("settings", "work_mem=7MB")
         assert "0  pages differ" in when_paused("verify")

@@ -25,14 +25,14 @@ from boreal.rpc.generated import (
     control_pb2,
     control_pb2_grpc,
 )
-from control_plane.__main__ import new_volume_id
+from control_plane.__main__ import add_services, new_volume_id
+from control_plane.catalog.store import Catalog
 from control_plane.change_signal import ChangeSignal
 from control_plane.cluster.coordinator import Coordinator, Elsewhere
 from control_plane.cluster.nodes import Nodes
 from control_plane.cluster.state import ControlState
 from control_plane.cluster_service import ClusterService
-from control_plane.clusters import Clusters
-from control_plane.service import ControlService
+from control_plane.runtime import Runtime
 from tests.cli.kit import Agent
 from tests.control_plane.members import Instance, Members
 from tests.support.waiting import TIMEOUT_S
@@ -164,11 +164,9 @@ async def control_plane(data_dir: Path) -> AsyncIterator[control_pb2_grpc.Contro
         )
         return ClusterService(coordinator, pulse, Chosen(directory))
 
-    with closing(Clusters(data_dir, open_cluster, asyncio.create_task)) as clusters:
+    with closing(Catalog(data_dir, open_cluster, asyncio.create_task)) as clusters:
         server = make_server()
-        control_pb2_grpc.add_ControlServicer_to_server(
-            ControlService(clusters, nodes, fleet), server
-        )
+        add_services(server, clusters, Runtime(), nodes, fleet)
         port = server.add_insecure_port("127.0.0.1:0")
         await server.start()
         async with open_channel(f"127.0.0.1:{port}") as channel:
@@ -306,8 +304,8 @@ async def test_what_cannot_be_made_leaves_nothing(fleet: Fleet) -> None:
 async def test_snapshots_and_clusters_are_counted_apart(
     fleet: Fleet, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("control_plane.clusters.MOST", 2)
-    monkeypatch.setattr("control_plane.clusters.MOST_SNAPSHOTS", 3)
+    monkeypatch.setattr("control_plane.catalog.validation.MAX_CLUSTERS", 2)
+    monkeypatch.setattr("control_plane.catalog.validation.MAX_SNAPSHOTS", 3)
     for name in ("monday", "tuesday", "wednesday"):
         await fleet.create(name, snapshot=True)
     await fleet.create("dev")

@@ -25,13 +25,14 @@ from boreal.rpc.edge import calling, make_server, open_channel
 from boreal.rpc.generated import compute_pb2, control_pb2, control_pb2_grpc
 from boreal.types import VolumeId
 from control_plane import cluster_service as service_module
+from control_plane.__main__ import add_services
+from control_plane.catalog.store import Catalog
 from control_plane.change_signal import ChangeSignal
 from control_plane.cluster.coordinator import Coordinator
 from control_plane.cluster.nodes import Nodes
 from control_plane.cluster.state import ControlState
 from control_plane.cluster_service import ClusterService
-from control_plane.clusters import Clusters
-from control_plane.service import ControlService
+from control_plane.runtime import Runtime
 from tests.control_plane.members import Instance, Members, ordered, until
 from tests.support.waiting import TIMEOUT_S
 
@@ -84,9 +85,9 @@ async def address(
     coordinator: Coordinator, nodes: Nodes, pulse: ChangeSignal, tmp_path: Path
 ) -> AsyncIterator[str]:
     service = ClusterService(coordinator, pulse, Chosen(tmp_path))
-    clusters = Clusters(tmp_path, lambda _, __: service, asyncio.create_task)
+    clusters = Catalog(tmp_path, lambda _, __: service, asyncio.create_task)
     server = make_server()
-    control_pb2_grpc.add_ControlServicer_to_server(ControlService(clusters, nodes, pulse), server)
+    add_services(server, clusters, Runtime(), nodes, pulse)
     port = server.add_insecure_port("127.0.0.1:0")
     await server.start()
     yield f"127.0.0.1:{port}"

@@ -26,12 +26,17 @@ from boreal.names import HOST
 from boreal.rpc.generated import control_pb2
 from boreal.rpc.health import check
 from boreal.types import InstanceName
-from control_plane.endpoints.choice import Endpoint, Route, Routing
-from control_plane.endpoints.server import Endpoints, Entrance, Limits, listen
+from control_plane.endpoints.listeners import Listener, listen
+from control_plane.endpoints.load_balancing import Endpoint, Route, Routing
+from control_plane.endpoints.protocols import Request
+from control_plane.endpoints.protocols.postgres import PostgresProtocol
+from control_plane.endpoints.relay import Relay
+from control_plane.endpoints.router import Limits, Router
+from control_plane.endpoints.routing_watch import routing_from_wire
 from tests.support.endpoints_process import EndpointsProcess, endpoints
 from tests.support.handed_over import HandedOver, handed_over
 from tests.support.ports import free_ports
-from tests.support.waiting import TIMEOUT_S
+from tests.support.waiting import TIMEOUT_S, until_async
 
 _PARAMETERS = b"user\0postgres\0database\0postgres\0\0"
 _STARTUP = struct.pack("!II", 8 + len(_PARAMETERS), 3 << 16) + _PARAMETERS
@@ -63,7 +68,7 @@ async def process(
 
 
 @contextmanager
-def played(serve: Callable[[socket.socket], None]) -> Iterator[control_pb2.Route]:
+def fake_instance(serve: Callable[[socket.socket], None]) -> Iterator[control_pb2.Route]:
     """An instance that is not PostgreSQL: every connection to it is `serve`d in a thread."""
     with socket.create_server((HOST, 0)) as listener:
 
@@ -87,12 +92,12 @@ def played(serve: Callable[[socket.socket], None]) -> Iterator[control_pb2.Route
 async def in_front_of(
     folder: Path, serve: Callable[[socket.socket], None]
 ) -> AsyncIterator[EndpointsProcess]:
-    with played(serve) as far:
+    with fake_instance(serve) as far:
         async with endpoints(folder, far) as (running, _routings):
             yield running
 
 
-def visit(process: EndpointsProcess) -> socket.socket:
+def connect_raw(process: EndpointsProcess) -> socket.socket:
     client = socket.create_connection((HOST, process.writer_port), timeout=TIMEOUT_S)
     client.sendall(_STARTUP)
     return client
@@ -131,7 +136,7 @@ async def test_a_query_is_cancelled(process: EndpointsProcess) -> None:
             await asked
 
 
-async def test_postgresqls_last_words_arrive(process: EndpointsProcess) -> None:
+async def test_a_final_error_message_arrives(process: EndpointsProcess) -> None:
     session, other = await process.connect(), await process.connect()
     async with session, other:
         await other.execute("SELECT pg_terminate_backend(%s)", (session.info.backend_pid,))
@@ -169,7 +174,7 @@ async def test_a_dead_instance_is_passed_over(
         await process.logged("an instance took no connection")
 
 
-async def test_half_a_connection_goes_on(tmp_path: Path) -> None:
+async def test_a_half_closed_connection_continues(tmp_path: Path) -> None:
     """A client that has said all it had to say still gets the whole answer."""
 
     def echo_once_all_is_said(connection: socket.socket) -> None:
@@ -179,7 +184,7 @@ async def test_half_a_connection_goes_on(tmp_path: Path) -> None:
     async with in_front_of(tmp_path, echo_once_all_is_said) as process:
 
         def talk() -> bytes:
-            with visit(process) as client:
+            with connect_raw(process) as client:
                 client.sendall(_CHUNK * 100)
                 client.shutdown(socket.SHUT_WR)
                 return read_all(client)
@@ -187,7 +192,7 @@ async def test_half_a_connection_goes_on(tmp_path: Path) -> None:
         assert await asyncio.to_thread(talk) == _STARTUP + _CHUNK * 100
 
 
-async def test_what_nobody_takes_waits_where_it_is(tmp_path: Path) -> None:
+async def test_backpressure_bounds_the_buffers(tmp_path: Path) -> None:
     """A client that does not read holds up PostgreSQL, not our memory; then it gets all."""
     sent = [0]
 
@@ -200,7 +205,7 @@ async def test_what_nobody_takes_waits_where_it_is(tmp_path: Path) -> None:
 
     async with in_front_of(tmp_path, flood) as process:
         before = process.observed.memory_info().rss
-        with visit(process) as client:
+        with connect_raw(process) as client:
             stalled, last = 0, -1
             async with asyncio.timeout(TIMEOUT_S):
                 while stalled < 10:  # looks in a row at which nothing had moved
@@ -223,7 +228,7 @@ async def test_a_client_that_vanishes_is_gone_for_postgresql_too(tmp_path: Path)
         ended.set()
 
     async with in_front_of(tmp_path, until_the_end) as process:
-        client = visit(process)
+        client = connect_raw(process)
         assert await asyncio.to_thread(begun.wait, 20)  # one that is gone sooner is led nowhere
         client.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
         client.close()  # with a reset
@@ -240,22 +245,21 @@ async def test_no_descriptor_is_left_behind(process: EndpointsProcess) -> None:
         if number % 2:
             await process.instance(reader=bool(number % 4 == 1))
         else:
-            visit(process).close()
+            connect_raw(process).close()
     async with asyncio.timeout(TIMEOUT_S):
         while open_files() > before:
             await asyncio.sleep(0.05)
 
 
-async def test_so_many_are_relayed_and_no_more(instances: tuple[HandedOver, HandedOver]) -> None:
+async def test_relayed_sessions_are_limited(instances: tuple[HandedOver, HandedOver]) -> None:
     one = instances[0]
     far = Route(instance=InstanceName("db-1"), writer=True, host=HOST, port=one.port, handover="")
     (port,) = free_ports(1)
     where: dict[str, Any] = {"host": HOST, "port": port, "user": "postgres", "dbname": "postgres"}
-    serving = Endpoints(Limits(sessions=2), None)
-    serving.take_over(Routing(routes=(far,)))
-    with listen(HOST, port) as listener:
-        entrance = Entrance(listener=listener, endpoint=Endpoint.WRITER)
-        running = asyncio.create_task(serving.run([entrance]))
+    serving = Router(Limits(sessions=2), PostgresProtocol(None))
+    serving.set_routing(Routing(routes=(far,)))
+    with listen(HOST, port) as sock:
+        running = asyncio.create_task(serving.run([Listener(sock, Endpoint.WRITER)]))
         first = [await psycopg.AsyncConnection.connect(**where) for _ in range(2)]
         with pytest.raises(psycopg.OperationalError, match="too many"):
             await psycopg.AsyncConnection.connect(**where)
@@ -272,6 +276,35 @@ async def test_so_many_are_relayed_and_no_more(instances: tuple[HandedOver, Hand
         with pytest.raises(psycopg.OperationalError):
             await again.execute("SELECT 1")
         await first[1].close()
+
+
+class ServerFirstProtocol:
+    async def negotiate(self, connection, deadline):
+        return Request.SESSION
+
+
+async def test_a_server_that_speaks_first_is_relayed(monkeypatch: pytest.MonkeyPatch) -> None:
+    def greet_and_echo(connection: socket.socket) -> None:
+        with connection:
+            connection.sendall(b"hello ")
+            connection.sendall(connection.recv(100))
+
+    async def begin_after_the_first_bytes(relay: Relay, client: socket.socket) -> None:
+        await until_async(lambda: bool(relay._server.early))
+        await begin(relay, client)
+
+    begin = Relay.begin
+    monkeypatch.setattr(Relay, "begin", begin_after_the_first_bytes)
+    router = Router(Limits(), ServerFirstProtocol())
+    with fake_instance(greet_and_echo) as far, listen(HOST, 0) as sock:
+        router.set_routing(routing_from_wire(control_pb2.Routing(routes=[far])))
+        running = asyncio.create_task(router.run([Listener(sock, Endpoint.WRITER)]))
+        with socket.create_connection(sock.getsockname(), TIMEOUT_S) as client:
+            assert await asyncio.to_thread(client.recv, 100) == b"hello "
+            client.sendall(b"again")
+            assert await asyncio.to_thread(read_all, client) == b"again"
+        router.stop()
+        await running
 
 
 async def test_probes_are_answered(tmp_path: Path) -> None:

@@ -1,7 +1,7 @@
-"""A relay ends soon after one of the two it was between is gone, whatever the other does.
+"""A relay ends soon after either side is gone, whatever the other does.
 
-Method: one relay in this process between two sockets of the test. A frozen instance is one that is
-never read: to the relay there is no difference.
+Method: one relay in this process, between two sockets of the test. A frozen instance is one that
+never reads.
 """
 
 from __future__ import annotations
@@ -17,8 +17,8 @@ import pytest
 
 from boreal.names import HOST
 from boreal.types import InstanceName
-from control_plane.endpoints.choice import Route
 from control_plane.endpoints.hangups import Hangups
+from control_plane.endpoints.load_balancing import Route
 from control_plane.endpoints.relay import Relay
 from control_plane.endpoints.sessions import Sessions
 from tests.support.waiting import TIMEOUT_S
@@ -63,12 +63,12 @@ async def relayed(
     """A relay that has begun."""
     loop, ended = asyncio.get_running_loop(), asyncio.Event()
     with ExitStack() as opened:
-        door, desk = (opened.enter_context(socket.create_server((HOST, 0))) for _ in range(2))
-        for listener in (door, desk):
+        door, backend = (opened.enter_context(socket.create_server((HOST, 0))) for _ in range(2))
+        for listener in (door, backend):
             listener.setblocking(False)
         relay = relay or Relay(hangups, ended.set, linger_s=linger_s)
-        await relay.connect(HOST, desk.getsockname()[1])
-        instance = opened.enter_context((await loop.sock_accept(desk))[0])
+        await relay.connect(HOST, backend.getsockname()[1])
+        instance = opened.enter_context((await loop.sock_accept(backend))[0])
         client = opened.enter_context(socket.socket())
         client.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, _SMALL_BYTES)
         client.setblocking(False)
@@ -84,6 +84,7 @@ async def relayed(
 @pytest.fixture
 async def hangups() -> AsyncIterator[Hangups]:
     watching = Hangups()
+    watching.open()
     yield watching
     watching.close()
 
@@ -147,24 +148,24 @@ async def test_a_client_that_takes_nothing_after_both_said_all(hangups: Hangups)
 
 
 async def test_sessions_with_a_writer_go_on_until_there_is_another(hangups: Hangups) -> None:
-    sessions = Sessions(hangups, most=4, lost_s=_LINGER_S)
+    sessions = Sessions(hangups, limit=4, lost_s=_LINGER_S)
     writer = Route(instance=InstanceName("db-1"), writer=True, host=HOST, port=1, handover="")
     reader = Route(instance=InstanceName("db-1"), writer=False, host=HOST, port=1, handover="")
     async with AsyncExitStack() as opened:
         kept = await opened.enter_async_context(relayed(hangups, relay=sessions.relayed(writer)))
         lost = await opened.enter_async_context(relayed(hangups, relay=sessions.relayed(reader)))
-        sessions.lost_are(frozenset({writer.instance}))
+        sessions.set_lost(frozenset({writer.instance}))
         assert await received(lost.client) == b""
         await asyncio.get_running_loop().sock_sendall(kept.client, b"word")
         assert await asyncio.get_running_loop().sock_recv(kept.instance, 4) == b"word"
-        sessions.writer_is(InstanceName("db-2"))
+        sessions.set_writer(InstanceName("db-2"))
         assert await received(kept.client) == b""
         sessions.close()
 
 
 async def test_sessions_with_a_reader_end_when_it_stays_lost(hangups: Hangups) -> None:
     """By relay: nobody else tells their clients, for a machine that is gone resets nothing."""
-    sessions = Sessions(hangups, most=4, lost_s=_LINGER_S)
+    sessions = Sessions(hangups, limit=4, lost_s=_LINGER_S)
     one, two = (
         Route(instance=InstanceName(name), writer=False, host=HOST, port=1, handover="")
         for name in ("db-1", "db-2")
@@ -173,8 +174,8 @@ async def test_sessions_with_a_reader_end_when_it_stays_lost(hangups: Hangups) -
         begin = opened.enter_async_context
         kept = await begin(relayed(hangups, relay=sessions.relayed(one)))
         lost = await begin(relayed(hangups, relay=sessions.relayed(two)))
-        sessions.lost_are(frozenset({one.instance}))
-        sessions.lost_are(frozenset({two.instance}))
+        sessions.set_lost(frozenset({one.instance}))
+        sessions.set_lost(frozenset({two.instance}))
         assert await received(lost.client) == b""
         await asyncio.get_running_loop().sock_sendall(kept.client, b"word")
         assert await asyncio.get_running_loop().sock_recv(kept.instance, 4) == b"word"

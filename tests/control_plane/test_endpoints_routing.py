@@ -1,8 +1,7 @@
-"""Whom the endpoints' connections go to as roles change, instances die, and the control plane does.
+"""Connection routing while roles change, instances die, and the control plane is down.
 
-Method: the real endpoints' process in front of stock PostgreSQL with the shim; the control plane's
-routing is told by a real gRPC server in the test, which can be stopped. Dead and frozen instances
-are real ones.
+Method: the real endpoints process in front of stock PostgreSQL with the shim. A gRPC server in the
+test sends the routing. Instances are really killed and frozen.
 """
 
 from __future__ import annotations
@@ -63,7 +62,7 @@ def nobody(name: str, *, writer: bool = False) -> control_pb2.Route:
     )
 
 
-def visit(process: EndpointsProcess, *, reader: bool = False) -> socket.socket:
+def connect_raw(process: EndpointsProcess, *, reader: bool = False) -> socket.socket:
     """A client that has asked for a session."""
     port = process.reader_port if reader else process.writer_port
     client = socket.create_connection((HOST, port), timeout=TIMEOUT_S)
@@ -92,7 +91,7 @@ async def test_connections_wait_for_a_writer(instances: Instances, tmp_path: Pat
         assert not any(task.done() for task in waiting)
         routings.become(one.route(), two.route(writer=True))
         assert set(await asyncio.gather(*waiting)) == {"db-2"}
-        await process.logged("connections wait no more")
+        await process.logged("no connections wait")
         assert await process.instance() == "db-2"
         assert await process.instance(reader=True) == "db-1"
 
@@ -116,10 +115,10 @@ async def test_the_readers_endpoint_spreads_and_falls_back(
         at_once = await asyncio.gather(*(process.instance(reader=True) for _ in range(20)))
         assert set(at_once) == {"db-2", "db-3"}
         routings.become(writer, three.route())
-        await process.logged("routing changes", 2)
+        await process.logged("routing changed", 2)
         assert {await process.instance(reader=True) for _ in range(4)} == {"db-3"}
         routings.become(writer)
-        await process.logged("routing changes", 3)
+        await process.logged("routing changed", 3)
         assert {await process.instance(reader=True) for _ in range(4)} == {"db-1"}
 
 
@@ -146,7 +145,7 @@ async def test_the_endpoints_serve_without_those_addresses(
     with socket.create_server((Hosts().instances[InstanceName("db-1")], port)):
         route = instances[0].route(writer=True)
         async with endpoints(tmp_path, route, arguments=(argument,)) as (process, _routings):
-            await process.logged("not every instance has its address")
+            await process.logged("some loopback addresses are not served")
             assert await process.instance(port=port) == "db-1"
 
 
@@ -157,7 +156,7 @@ async def test_a_dead_instance_is_passed_over(instances: Instances, tmp_path: Pa
         assert {await process.instance(reader=True) for _ in range(30)} == {"db-2"}
         await process.logged("an instance took no connection")
         routings.become(one.route(writer=True), nobody("db-7"), nobody("db-8"))
-        await process.logged("routing changes", 2)
+        await process.logged("routing changed", 2)
         assert {await process.instance(reader=True) for _ in range(30)} == {"db-1"}
 
 
@@ -196,7 +195,7 @@ async def test_a_frozen_instance_gets_no_connection_that_went_elsewhere(
             assert await name_of(session) == "db-2"
             await session.close()
         routings.become(one.route(writer=True))
-        await process.logged("routing changes", 3)
+        await process.logged("routing changed", 3)
         assert await process.instance() == "db-1"
 
 
@@ -231,7 +230,7 @@ async def test_sessions_of_a_deposed_writer_end_though_it_is_frozen(
                 stack.callback(os.kill, session.info.backend_pid, signal.SIGCONT)
             asked = [asyncio.create_task(ended(session)) for session in of_writer]
             routings.become(two.route(), three.route())
-            await process.logged("routing changes", 2)
+            await process.logged("routing changed", 2)
             assert await asyncio.wait(asked, timeout=0.3) == (set(), set(asked))
             routings.become(two.route(writer=True), three.route())
             await asyncio.gather(*asked)
@@ -257,9 +256,9 @@ async def test_sessions_of_a_writer_that_comes_back_as_such_go_on(
     async with endpoints(tmp_path, one.route(writer=True), two.route()) as (process, routings):
         session = await process.connect()
         routings.become(two.route())
-        await process.logged("routing changes", 2)
+        await process.logged("routing changed", 2)
         routings.become(one.route(writer=True), two.route())
-        await process.logged("routing changes", 3)
+        await process.logged("routing changed", 3)
         assert await name_of(session) == "db-1"
         await session.close()
 
@@ -271,7 +270,7 @@ async def test_sessions_that_a_former_writer_takes_as_a_reader_go_on(
     async with endpoints(tmp_path, one.route(writer=True)) as (process, routings):
         before = await process.connect()
         routings.become(one.route())  # it is a reader already, and has no successor yet
-        await process.logged("routing changes", 2)
+        await process.logged("routing changed", 2)
         after = await process.connect(reader=True)
         routings.become(one.route(), two.route(writer=True))
         await process.logged("sessions were ended")
@@ -286,9 +285,9 @@ async def name_of(session: psycopg.AsyncConnection[Any]) -> str:
     return str(row[0])
 
 
-async def test_patience_ends_with_postgresqls_own_message(tmp_path: Path) -> None:
+async def test_a_wait_times_out_with_a_postgresql_error(tmp_path: Path) -> None:
     async with endpoints(tmp_path, arguments=("--patience", "0.2")) as (process, _routings):
-        with visit(process) as client:
+        with connect_raw(process) as client:
             answer = await said(client)
         assert b"FATAL" in answer
         assert b"C57P03\0" in answer
@@ -298,14 +297,14 @@ async def test_patience_ends_with_postgresqls_own_message(tmp_path: Path) -> Non
             await process.connect(reader=True)
 
 
-async def test_so_many_wait_and_no_more(instances: Instances, tmp_path: Path) -> None:
+async def test_waiting_connections_are_limited(instances: Instances, tmp_path: Path) -> None:
     async with endpoints(tmp_path, arguments=("--max-waiting", "3")) as (process, routings):
         waiting = [asyncio.create_task(process.instance()) for _ in range(3)]
         with ExitStack() as stack:
             await process.logged("connections wait")
             refused: list[bytes] = []
             while not refused:  # until all three are there
-                client = stack.enter_context(visit(process))
+                client = stack.enter_context(connect_raw(process))
                 client.settimeout(0.2)
                 try:
                     refused.append(await said(client))
@@ -317,12 +316,12 @@ async def test_so_many_wait_and_no_more(instances: Instances, tmp_path: Path) ->
         assert await process.instance() == "db-1"
 
 
-async def test_who_gives_up_waiting_makes_room(instances: Instances, tmp_path: Path) -> None:
+async def test_a_client_that_hangs_up_frees_its_slot(instances: Instances, tmp_path: Path) -> None:
     async with endpoints(tmp_path, arguments=("--max-waiting", "1")) as (process, routings):
         for count in range(1, 6):
-            with visit(process):
+            with connect_raw(process):
                 await process.logged("connections wait", count)
-            await process.logged("connections wait no more", count)
+            await process.logged("no connections wait", count)
         waiting = asyncio.create_task(process.instance())
         await process.logged("connections wait", 6)
         routings.become(instances[0].route(writer=True))
@@ -338,37 +337,35 @@ async def test_the_last_routing_stands_without_a_control_plane(
     async with control_plane(routings) as (address, server):
         process = EndpointsProcess(tmp_path / "log", address)
         try:
-            await process.logged("routing changes")
+            await process.logged("routing changed")
             assert await process.instance() == "db-1"
             await server.stop(None)
-            await process.logged("the control plane is away; its last routing stands")
+            await process.logged("the control plane is down; keeping its last routing")
             assert await process.instance() == "db-1"
             routings.become(two.route(writer=True))
             async with control_plane(routings, int(address.rpartition(":")[2])):
-                await process.logged("routing changes", 2)
+                await process.logged("routing changed", 2)
                 assert await process.instance() == "db-2"
         finally:
             await process.end(signal.SIGKILL)
 
 
-async def test_a_routing_that_cannot_be_changes_nothing(
-    instances: Instances, tmp_path: Path
-) -> None:
+async def test_an_invalid_routing_is_ignored(instances: Instances, tmp_path: Path) -> None:
     one, two, _three = instances
     async with endpoints(tmp_path, one.route(writer=True)) as (process, routings):
         routings.become(nobody("db-7", writer=True), nobody("db-8", writer=True))
-        await process.logged("the control plane is away; its last routing stands")
+        await process.logged("the control plane is down; keeping its last routing")
         assert await process.instance() == "db-1"
         routings.become(two.route(writer=True))
-        await process.logged("routing changes", 2)
+        await process.logged("routing changed", 2)
         assert await process.instance() == "db-2"
 
 
-async def test_it_ends_cleanly_and_tells_who_waits(instances: Instances, tmp_path: Path) -> None:
+async def test_a_shutdown_refuses_waiting_connections(instances: Instances, tmp_path: Path) -> None:
     async with endpoints(tmp_path, instances[1].route()) as (process, _routings):
         session = await process.connect(reader=True)
         with (
-            visit(process) as waiting,
+            connect_raw(process) as waiting,
             socket.create_connection((HOST, process.writer_port), timeout=TIMEOUT_S) as silent,
         ):
             await process.logged("connections wait")
@@ -378,10 +375,10 @@ async def test_it_ends_cleanly_and_tells_who_waits(instances: Instances, tmp_pat
         assert await name_of(session) == "db-2"
         await session.close()
         with pytest.raises(ConnectionRefusedError):
-            visit(process)
+            connect_raw(process)
 
 
-async def test_a_port_that_is_taken_is_told(tmp_path: Path) -> None:
+async def test_a_taken_port_is_reported(tmp_path: Path) -> None:
     async with endpoints(tmp_path) as (process, _routings):
         second = EndpointsProcess(
             tmp_path / "second", "127.0.0.1:1", "--writer-port", str(process.writer_port)

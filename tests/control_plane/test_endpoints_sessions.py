@@ -1,8 +1,7 @@
-"""Sessions through an endpoint are sessions with PostgreSQL, and nothing of them is left behind.
+"""A session through an endpoint is a plain PostgreSQL session, and leaks nothing.
 
-Method: the real endpoints' process in front of stock PostgreSQL with the shim; the control plane's
-routing is told by a real gRPC server in the test. (Whom a connection goes to, and what happens
-while there is nobody: test_endpoints_routing.py.)
+Method: the real endpoints process in front of stock PostgreSQL with the shim. A gRPC server in the
+test sends the routing.
 """
 
 from __future__ import annotations
@@ -132,12 +131,12 @@ async def test_encryption_is_declined_as_postgresql_does(
     await asyncio.to_thread(talk)
 
 
-async def test_a_client_that_insists_on_tls_is_told(process: EndpointsProcess) -> None:
+async def test_a_client_that_requires_tls_gets_an_error(process: EndpointsProcess) -> None:
     with pytest.raises(psycopg.OperationalError, match="SSL"):
         await process.connect(sslmode="require")
 
 
-async def test_a_first_message_may_come_in_pieces(process: EndpointsProcess) -> None:
+async def test_a_startup_packet_may_come_in_pieces(process: EndpointsProcess) -> None:
     def talk() -> None:
         with raw(process) as client:
             client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)

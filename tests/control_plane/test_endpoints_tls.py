@@ -1,7 +1,6 @@
-"""TLS of clients through the endpoints: PostgreSQL answers it, or who refuses in its place does.
+"""Client TLS through the endpoints: PostgreSQL does the handshake, or the endpoint that refuses.
 
-Method: the real endpoints' process in front of stock PostgreSQL with the shim, all with
-certificates of one authority; clients are libpq's.
+Method: the real endpoints process, stock PostgreSQL with the shim, one authority, and libpq.
 """
 
 from __future__ import annotations
@@ -74,7 +73,7 @@ async def test_gssapi_is_declined_and_tls_may_follow(
         assert await asyncio.to_thread(ask) == (b"N", b"S")
 
 
-async def test_who_waits_for_a_writer_gets_its_tls(
+async def test_a_waiting_connection_still_gets_tls(
     identity: Identity, instance: HandedOver, tmp_path: Path
 ) -> None:
     async with endpoints(tmp_path, identity=identity) as (process, routings):
@@ -84,7 +83,7 @@ async def test_who_waits_for_a_writer_gets_its_tls(
         assert await waiting == "db-1"
 
 
-async def test_a_refusal_is_heard_by_clients_that_insist(
+async def test_a_refusal_reaches_clients_that_require_tls(
     identity: Identity, tmp_path: Path
 ) -> None:
     patience = ("--patience", "0.2")
@@ -95,7 +94,7 @@ async def test_a_refusal_is_heard_by_clients_that_insist(
             assert "SSL" not in str(refused.value)
 
 
-async def test_a_client_that_breaks_off_while_it_is_refused_harms_nobody(
+async def test_a_broken_handshake_during_a_refusal_is_harmless(
     identity: Identity, instance: HandedOver, tmp_path: Path
 ) -> None:
     patience = ("--patience", "0.2")
@@ -111,6 +110,6 @@ async def test_a_client_that_breaks_off_while_it_is_refused_harms_nobody(
                 return answer
 
         assert await asyncio.to_thread(break_off) == b"S"
-        await process.logged("a client was not told why it gets no session")
+        await process.logged("cannot send a refusal over TLS")
         routings.become(instance.route(writer=True))
         assert await process.instance(**verified(identity)) == "db-1"

@@ -1,8 +1,7 @@
-"""Goal: a peer that says nothing any more is given up soon, whichever end is left waiting.
+"""Both ends of a gRPC call give up on a silent peer well before gRPC's default of a minute.
 
-Method: a call that has nothing to say for long, to a server in a process of its own that is frozen,
-or over a way that goes silent without breaking. gRPC's own limits would let it wait for over a
-minute. The same for a server whose client is silent, and for the endpoints' watch of the routing.
+Method: an idle call to a server process that is frozen, or through a proxy that stops forwarding.
+The same for a silent client, and for the endpoints' routing watch.
 """
 
 from __future__ import annotations
@@ -20,8 +19,8 @@ import pytest
 from boreal.errors import UnknownOutcome
 from boreal.rpc.edge import Keepalive, calling, make_server, open_channel
 from boreal.rpc.generated import control_pb2, control_pb2_grpc
-from control_plane.endpoints import watch
-from control_plane.endpoints.choice import Routing
+from control_plane.endpoints.load_balancing import Routing
+from control_plane.endpoints.routing_watch import open_control_channel, watch_routing
 from tests.support.endpoints_process import Routings, control_plane
 
 _SHORT = Keepalive(ask_after_ms=200, give_up_after_ms=2000)
@@ -65,7 +64,7 @@ def server_process() -> Iterator[tuple[str, subprocess.Popen[str]]]:
             process.kill()
 
 
-class Way:
+class Proxy:
     """Leads to `address`. Connections made before `fall_silent` stay open, and carry nothing."""
 
     def __init__(self, address: str) -> None:
@@ -100,20 +99,20 @@ class Way:
 
 
 @asynccontextmanager
-async def way_to(address: str) -> AsyncIterator[tuple[str, Way]]:
-    way = Way(address)
+async def proxy_to(address: str) -> AsyncIterator[tuple[str, Proxy]]:
+    proxy = Proxy(address)
     async with asyncio.TaskGroup() as connections:
         under_way: set[asyncio.Task[None]] = set()
 
         def accept(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-            connection = connections.create_task(way.connected(reader, writer))
+            connection = connections.create_task(proxy.connected(reader, writer))
             # Here as well as there: it may be cancelled before it begins.
             connection.add_done_callback(lambda _: writer.transport.abort())
             under_way.add(connection)
 
         server = await asyncio.start_server(accept, "127.0.0.1", 0)
         try:
-            yield f"127.0.0.1:{server.sockets[0].getsockname()[1]}", way
+            yield f"127.0.0.1:{server.sockets[0].getsockname()[1]}", proxy
         finally:
             server.close()
             for connection in under_way:
@@ -136,13 +135,13 @@ async def test_a_frozen_peer() -> None:
         await given_up(address, lambda: process.send_signal(signal.SIGSTOP))
 
 
-async def test_a_silent_way_and_both_its_ends() -> None:
+async def test_both_ends_notice_a_silent_network() -> None:
     server, quiet = make_server(_SHORT), _Quiet()  # type: ignore[abstract]
     control_pb2_grpc.add_ControlServicer_to_server(quiet, server)
     port = server.add_insecure_port("127.0.0.1:0")
     await server.start()
-    async with way_to(f"127.0.0.1:{port}") as (address, way):
-        await given_up(address, way.fall_silent)
+    async with proxy_to(f"127.0.0.1:{port}") as (address, proxy):
+        await given_up(address, proxy.fall_silent)
         async with asyncio.timeout(_GIVEN_UP_WITHIN_S):
             await quiet.left.wait()
     await server.stop(None)
@@ -153,20 +152,20 @@ async def test_the_routing_is_asked_for_anew_where_the_control_plane_is_now() ->
     first.become(control_pb2.Route(instance="db-1", writer=True))
     second.become(control_pb2.Route(instance="db-2", writer=True))
     told: asyncio.Queue[Routing] = asyncio.Queue()
-    left_alone = asyncio.Event()
+    stale = asyncio.Event()
     async with (
         control_plane(first) as (before, _),
         control_plane(second) as (after, _),
-        way_to(before) as (address, way),
-        watch.to_control_plane(address) as channel,
+        proxy_to(before) as (address, proxy),
+        open_control_channel(address) as channel,
     ):
-        watching = asyncio.create_task(watch.watch(channel, "", told.put_nowait, left_alone.set))
+        watching = asyncio.create_task(watch_routing(channel, "", told.put_nowait, stale.set))
         async with asyncio.timeout(_GIVEN_UP_WITHIN_S):
             assert (await told.get()).routes[0].instance == "db-1"
-            way.address = after
-            way.fall_silent()
+            proxy.address = after
+            proxy.fall_silent()
             assert (await told.get()).routes[0].instance == "db-2"
-        assert left_alone.is_set()
+        assert stale.is_set()
         watching.cancel()
         with pytest.raises(asyncio.CancelledError):
             await watching

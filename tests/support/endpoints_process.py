@@ -158,7 +158,7 @@ async def endpoints(
         try:
             await process.logged("endpoints serve")
             if routes:
-                await process.logged("routing changes")
+                await process.logged("routing changed")
             yield process, routings
         finally:
             await process.end(signal.SIGKILL)

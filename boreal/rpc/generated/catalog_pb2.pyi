@@ -418,7 +418,7 @@ class InstanceSpec(_message.Message):
     """set by the control plane"""
     @_builtins.property
     def size(self) -> Global___InstanceSize:
-        """unset: unlimited"""
+        """unset: unlimited; once set, it can only be changed"""
 
     @_builtins.property
     def tags(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]: ...

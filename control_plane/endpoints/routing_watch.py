@@ -1,4 +1,4 @@
-"""Learning from the control plane who serves. While it is away, what it said last stands."""
+"""Follows the control plane's routing. While it is down, the last routing stays in force."""
 
 from __future__ import annotations
 
@@ -13,18 +13,18 @@ from boreal.observability import logs
 from boreal.rpc.edge import Keepalive, calling, open_channel
 from boreal.rpc.generated import control_pb2, control_pb2_grpc
 from boreal.types import InstanceName
-from control_plane.endpoints.choice import Route, Routing
+from control_plane.endpoints.load_balancing import Route, Routing
 
 _RETRY_S = 0.1
-_PATIENCE = Keepalive(ask_after_ms=1000, give_up_after_ms=4000)
-"""The control plane has nothing to say for days, and may be back elsewhere when its machine is
-lost. To ask it anew costs one call, also if it was only late."""
+_KEEPALIVE = Keepalive(ask_after_ms=1000, give_up_after_ms=4000)
+"""Short, because the stream can be silent for days and the control plane may restart on another
+machine. A false alarm costs only one call."""
 
 _log = logs.Log()
 
 
 def routing_from_wire(routing: control_pb2.Routing) -> Routing:
-    """Read a routing; MalformedRequest if it is none."""
+    """Decode a routing; MalformedRequest if it is invalid."""
     routes = tuple(
         Route(
             instance=InstanceName(route.instance),
@@ -36,28 +36,25 @@ def routing_from_wire(routing: control_pb2.Routing) -> Routing:
         for route in routing.routes
     )
     if len({route.instance for route in routes}) < len(routes):
-        raise MalformedRequest("a routing names no instance twice")
+        raise MalformedRequest("the routing names an instance twice")
     if sum(route.writer for route in routes) > 1:
-        raise MalformedRequest("a routing has one writer at most")
+        raise MalformedRequest("the routing has more than one writer")
     return Routing(routes=routes, lost=frozenset(map(InstanceName, routing.lost)))
 
 
-def to_control_plane(control: str) -> aio.Channel:
-    """One for all clusters: each connection asks every second whether the other side lives."""
-    return open_channel(control, keepalive=_PATIENCE)
+def open_control_channel(control: str) -> aio.Channel:
+    """A channel for all clusters to share, since each channel pings every second."""
+    return open_channel(control, keepalive=_KEEPALIVE)
 
 
-async def watch(
+async def watch_routing(
     channel: aio.Channel,
     cluster: str,
-    take_over: Callable[[Routing], None],
-    left_alone: Callable[[], None],
+    on_routing: Callable[[Routing], None],
+    on_stale: Callable[[], None],
 ) -> Never:
-    """Pass on every routing of a cluster that the control plane tells of, for ever.
-
-    `left_alone` is called when it is away.
-    """
-    away = False
+    """Call `on_routing` for each routing of a cluster, and `on_stale` when the stream breaks."""
+    down = False
     stub = control_pb2_grpc.ControlStub(channel)
     while True:
         why = "it ended the stream"
@@ -65,14 +62,14 @@ async def watch(
             with calling("the control plane", "WatchRouting"):
                 request = control_pb2.WatchRoutingRequest(cluster=cluster)
                 async for routing in stub.WatchRouting(request):
-                    take_over(routing_from_wire(routing))
-                    if away:
+                    on_routing(routing_from_wire(routing))
+                    if down:
                         _log.info("the control plane is back")
-                        away = False
+                        down = False
         except BorealError as error:
             why = error.message
-        if not away:
-            _log.warning("the control plane is away; its last routing stands", why=why)
-            away = True
-            left_alone()
+        if not down:
+            _log.warning("the control plane is down; keeping its last routing", why=why)
+            down = True
+            on_stale()
         await asyncio.sleep(_RETRY_S)

@@ -1,0 +1,59 @@
+"""Decides which instances of a cluster should be started now. Pure.
+
+Order matters, because the coordinator promotes whichever reader it finds when there is no writer.
+The last writer therefore starts first and stops last: otherwise every resume would be a failover.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from boreal.rpc.generated.catalog_pb2 import ClusterSpec
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Observed:
+    """A cluster's instances, as the runtime and the heartbeats show them."""
+
+    writer: str
+    """The instance assigned last; empty if there never was one."""
+    started: frozenset[str] = frozenset()
+    serving: frozenset[str] = frozenset()
+    suspended: frozenset[str] = frozenset()
+    """Stopped behind the catalog's back, and left alone."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Plan:
+    """The next step towards the spec."""
+
+    run: frozenset[str]
+    switch_to: str = ""
+    """Make this reader the writer, because the present one is to be removed."""
+
+
+def plan(spec: ClusterSpec, seen: Observed, *, starts_at_once: int, stalled: bool) -> Plan:
+    """The next step. `stalled`: nothing has changed for long, so no start waits for another."""
+    if spec.deleting or spec.power != ClusterSpec.RUNNING:
+        readers_remain = seen.started - {seen.writer}
+        return Plan(run=seen.started & {seen.writer} if readers_remain else frozenset())
+
+    staying = sorted((each for each in spec.instances if not each.deleting), key=lambda i: i.tier)
+    wanted = [each.name for each in staying if not each.external]
+    run = seen.started.intersection(wanted)
+    missing = [name for name in wanted if name not in seen.started | seen.suspended]
+    missing.sort(key=lambda name: name != seen.writer)
+    has_writer = seen.writer in seen.serving
+    if stalled:
+        slots = len(missing)
+    elif has_writer:
+        slots = max(0, starts_at_once - len(run - seen.serving))
+    else:
+        slots = 0 if run else 1
+    run |= frozenset(missing[:slots])
+
+    leaves = any(each.deleting and each.name == seen.writer for each in spec.instances)
+    if leaves and has_writer and staying:
+        readers = (each.name for each in staying if each.name in seen.serving)
+        return Plan(run=run | {seen.writer}, switch_to=next(readers, ""))
+    return Plan(run=run)

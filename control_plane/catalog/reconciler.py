@@ -1,0 +1,236 @@
+"""The reconciler: makes what runs follow the catalog.
+
+Each entry has a loop that compares the spec with what exists and takes the next step. A loop keeps
+nothing that it could not observe again, so after a crash it simply continues.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import time
+from contextlib import suppress
+from copy import deepcopy
+from subprocess import SubprocessError
+from typing import Final
+
+from boreal.errors import BadUsage, BorealError, NotNow
+from boreal.observability import logs
+from boreal.rpc.generated.catalog_pb2 import ClusterSpec, InstanceSpec, Placement
+from boreal.types import InstanceName
+from control_plane.catalog.plan import Observed, plan
+from control_plane.catalog.status import is_created, observed
+from control_plane.catalog.store import Catalog, Entry, now_ms
+from control_plane.runtime import Runtime
+
+_UNSETTLED_S: Final = 0.25
+_RETRY_S: Final = 1.0
+_RUNNING_S: Final = 5.0
+_IDLE_S: Final = 600.0
+"""Between two passes without a change. Fifty paused clusters must cost nothing."""
+_STALLED_S: Final = 30.0
+_STARTS_AT_ONCE: Final = max(2, os.cpu_count() or 2)
+"""A start costs CPU seconds, and the writer is serving clients meanwhile."""
+
+_log = logs.Log()
+
+
+class Reconciler:
+    """The loop of one entry; the only caller of the runtime for it."""
+
+    def __init__(self, catalog: Catalog, runtime: Runtime, entry: Entry, *, new: bool) -> None:
+        self._catalog = catalog
+        self._runtime = runtime
+        self._entry = entry
+        self._service = entry.service
+        self._new = new
+        """Whether the runtime has yet to accept the entry, so that a refusal deletes it."""
+        self._seen: Observed | None = None
+        self._seen_since = 0.0
+
+    @classmethod
+    def start(cls, catalog: Catalog, runtime: Runtime, entry: Entry, *, new: bool = False) -> None:
+        """Reconcile the entry until it is dropped or the catalog is closed."""
+        reconciler = cls(catalog, runtime, entry, new=new)
+        entry.tasks.append(catalog.spawn(reconciler._run()))
+        # Before any heartbeat is handled: an instance would otherwise create an empty volume.
+        reconciler._branch_origin()
+
+    async def _run(self) -> None:
+        entry, changed = self._entry, self._service.changed
+        while not entry.dropped:
+            count = changed.count
+            try:
+                pause_s = await self._reconcile()
+            except (BorealError, OSError, SubprocessError) as error:
+                if self._new and isinstance(error, BadUsage):
+                    self._refuse(error)
+                self._report(str(error))
+                await asyncio.sleep(_RETRY_S if entry.refusal is None else _UNSETTLED_S)
+                continue
+            self._report("")
+            if changed.count == count:
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(pause_s):
+                        await changed.wait()
+
+    async def _reconcile(self) -> float:
+        """Take the next step; return when to look again if nothing is signalled."""
+        entry = self._entry
+        self._branch_origin()
+        await self._adopt()
+        spec = entry.spec
+        if spec.snapshot:
+            self._publish(Placement(), spec.generation)
+            settled = True
+        else:
+            settled = await self._apply(spec)
+        if spec.deleting:
+            await self._delete(spec)
+        if spec.deleting or not settled:
+            return _UNSETTLED_S
+        return _RUNNING_S if spec.instances and spec.power == ClusterSpec.RUNNING else _IDLE_S
+
+    # --- creation --------------------------------------------------------------------------------
+
+    def _branch_origin(self) -> None:
+        """Begin the volume of a clone or a snapshot; delete the entry if there cannot be one."""
+        spec, durable = self._entry.spec, self._service.state.current
+        if not spec.HasField("origin") or spec.deleting or durable.volume or durable.move:
+            return
+        try:
+            if durable.begins_as_another:
+                raise self._service.branch_failure()
+            source = self._catalog.get(spec.origin.source)
+            if source.spec.uid != spec.origin.source_uid:
+                raise BadUsage(f"the cluster {source.spec.name} was deleted meanwhile")
+            self._service.begin_as(source.service, spec.origin)
+        except BadUsage as error:
+            self._refuse(error)
+
+    def _refuse(self, error: BadUsage) -> None:
+        _log.warning("cluster not created", name=self._entry.spec.name, why=error.message)
+        spec = deepcopy(self._entry.spec)
+        spec.deleting = True
+        self._entry.refusal = error
+        self._new = False
+        self._entry.save(spec)
+
+    # --- instances -------------------------------------------------------------------------------
+
+    async def _adopt(self) -> None:
+        """Bring into the spec what changed outside of the catalog."""
+        entry = self._entry
+        while True:
+            before = entry.spec
+            spec = deepcopy(before)
+            if not spec.snapshot and not spec.deleting:
+                await self._runtime.adopt(spec)
+            if entry.spec is before:  # no client changed it meanwhile
+                break
+        if not spec.snapshot and not spec.deleting:
+            self._follow_members(spec)
+        if spec != before or not spec.generation:
+            entry.save(spec)
+
+    def _follow_members(self, spec: ClusterSpec) -> None:
+        """List the instances that report without being in the spec; forget those that ended."""
+        members = self._service.state.current.instances
+        for each in [each for each in spec.instances if each.external]:
+            if each.name not in members:
+                _remove_instance(spec, each)
+        for name in sorted(members.keys() - {each.name for each in spec.instances}):
+            if self._service.is_alive(name) or not self._runtime.name:
+                tier = self._service.tier_of(name)
+                spec.instances.add(name=name, external=True, tier=tier, created_unix_ms=now_ms())
+            else:
+                self._service.forget_if_lost(name)
+
+    async def _apply(self, spec: ClusterSpec) -> bool:
+        """Start and stop instances; return whether they are as the spec says."""
+        entry = self._entry
+        self._publish(await self._runtime.apply(spec, None), entry.observed_generation)
+        self._new = False
+        if entry.spec is not spec:
+            return False
+        seen = observed(entry)
+        if seen != self._seen:
+            self._seen, self._seen_since = seen, time.monotonic()
+        stalled = time.monotonic() - self._seen_since > _STALLED_S and bool(seen.started)
+        step = plan(spec, seen, starts_at_once=_STARTS_AT_ONCE, stalled=stalled)
+        if step.switch_to:
+            with suppress(NotNow):  # it is under way
+                self._service.begin_switchover(InstanceName(step.switch_to))
+        run = sorted(step.run, key=lambda name: (name != seen.writer, name))
+        placement = await self._runtime.apply(spec, run)
+        self._publish(placement, spec.generation)
+        removing = self._forget_removed(spec, placement)
+        final = plan(spec, seen, starts_at_once=_STARTS_AT_ONCE, stalled=True)
+        return not removing and observed(entry).started == final.run and step.run == seen.started
+
+    def _forget_removed(self, applied: ClusterSpec, placement: Placement) -> bool:
+        """Take instances that are gone out of the spec; return whether any is still going."""
+        leaving = {InstanceName(each.name) for each in applied.instances if each.deleting}
+        gone = {
+            name
+            for name in leaving
+            if name not in placement.instances and self._service.forget_if_lost(name)
+        }
+        if gone:
+            spec = deepcopy(self._entry.spec)
+            for each in [each for each in spec.instances if each.name in gone]:
+                _remove_instance(spec, each)
+            self._entry.save(spec)
+        return leaving != gone
+
+    # --- deletion --------------------------------------------------------------------------------
+
+    async def _delete(self, spec: ClusterSpec) -> None:
+        """Drop the entry, unless an instance may still commit or a branch of it is being made."""
+        if observed(self._entry).started or self._service.maybe_alive():
+            return
+        if spec.HasField("final_snapshot") and self._service.state.current.volume:
+            self._take_final_snapshot(spec.final_snapshot)
+        branches = [each for each in self._catalog if each.spec.origin.source_uid == spec.uid]
+        if any(each.refusal or not (each.spec.deleting or is_created(each)) for each in branches):
+            return
+        if not spec.snapshot:
+            await self._runtime.remove(spec)
+        self._catalog.drop(self._entry)
+
+    def _take_final_snapshot(self, snapshot: ClusterSpec) -> None:
+        taken = self._catalog.find(snapshot.name)
+        if taken is None:
+            snapshot = deepcopy(snapshot)
+            snapshot.created_unix_ms = now_ms()
+            Reconciler.start(self._catalog, self._runtime, self._catalog.add(snapshot))
+        elif taken.spec.deleting:
+            why = taken.refusal.message if taken.refusal else "it is being deleted"
+            raise NotNow(f"the final snapshot {snapshot.name} has not been taken: {why}")
+
+    # --- what clients see ------------------------------------------------------------------------
+
+    def _publish(self, placement: Placement, generation: int) -> None:
+        entry = self._entry
+        if (placement, generation) != (entry.placement, entry.observed_generation):
+            entry.placement, entry.observed_generation = placement, generation
+            self._service.changed.beat()
+
+    def _report(self, error: str) -> None:
+        if error != self._entry.error:
+            if error:
+                _log.warning("cannot reconcile", cluster=self._entry.spec.name, why=error)
+            self._entry.error = error
+            self._service.changed.beat()
+
+
+def _remove_instance(spec: ClusterSpec, instance: InstanceSpec) -> None:
+    """Also from the custom endpoints, or a later instance of its name would inherit its place."""
+    name = instance.name
+    spec.instances.remove(instance)
+    for endpoint in spec.endpoints.values():
+        endpoint.excluded[:] = [each for each in endpoint.excluded if each != name]
+        if name in endpoint.members:
+            # An empty list would mean all instances.
+            others = [each for each in endpoint.members if each != name]
+            endpoint.members[:] = others or [f"{name} (deleted)"]

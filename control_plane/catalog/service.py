@@ -1,0 +1,224 @@
+"""The Catalog service of proto/catalog.proto."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager, suppress
+from copy import deepcopy
+from typing import Any, Final
+
+from grpc import aio
+
+from boreal.errors import BadUsage, NotNow
+from boreal.load_aware_timeout import stretched_s
+from boreal.names import FIRST
+from boreal.rpc.generated import catalog_pb2, catalog_pb2_grpc
+from boreal.rpc.generated.catalog_pb2 import CatalogEntry, CatalogListing, ClusterSpec, Origin
+from control_plane.catalog import validation
+from control_plane.catalog.reconciler import Reconciler
+from control_plane.catalog.status import describe, is_created, observed
+from control_plane.catalog.store import Catalog, Entry, new_uid, now_ms
+from control_plane.change_signal import ChangeSignal
+from control_plane.runtime import Runtime
+
+_FIRST_PASS_S: Final = 5.0
+_CREATE_S: Final = 300.0
+_RESUME_S: Final = 180.0
+_DELETE_S: Final = 25.0
+
+_Context = aio.ServicerContext[Any, Any]
+
+
+class CatalogService(catalog_pb2_grpc.CatalogServicer):
+    """Validates and stores what clients ask for, and starts a reconciler for every entry."""
+
+    def __init__(self, catalog: Catalog, runtime: Runtime, changed: ChangeSignal) -> None:
+        """`changed` is signalled with every cluster's own signal."""
+        self.catalog = catalog
+        self._runtime = runtime
+        self._changed = changed
+        self._unobserved = list(catalog)
+        for entry in catalog:
+            Reconciler.start(catalog, runtime, entry)
+
+    async def List(self, request: catalog_pb2.CatalogQuery, context: _Context) -> CatalogListing:
+        """See catalog.proto, as for all calls."""
+        await self._first_pass()
+        return self._listing(request.name)
+
+    async def Watch(
+        self, request: catalog_pb2.CatalogQuery, context: _Context
+    ) -> AsyncIterator[CatalogListing]:
+        """The listing, whenever it differs from the last one."""
+        await self._first_pass()
+        sent = None
+        while True:
+            listing = self._listing(request.name)
+            if listing == sent:
+                await self._changed.wait()
+            else:
+                sent = listing
+                yield listing
+
+    async def Create(self, request: ClusterSpec, context: _Context | None = None) -> CatalogEntry:
+        """Add an entry and wait until it has its addresses and its volume."""
+        spec = self._admit_new(request)
+        if spec.HasField("origin"):
+            await self._source(spec.origin).service.prepare_branch(spec.origin)
+            spec = self._admit_new(spec)  # other calls were handled meanwhile
+        entry = self.catalog.add(spec)
+        Reconciler.start(self.catalog, self._runtime, entry, new=True)
+        await self._until(
+            lambda: entry.dropped or (is_created(entry) and not entry.spec.deleting),
+            _CREATE_S,
+            f"the cluster {spec.name} is still being created",
+        )
+        if entry.dropped:
+            raise entry.refusal or BadUsage(f"the cluster {spec.name} was deleted meanwhile")
+        return describe(entry)
+
+    async def Update(self, request: ClusterSpec, context: _Context) -> CatalogEntry:
+        """Replace a spec, if the client has seen the current one."""
+        entry = self.catalog.get(request.name)
+        before = entry.spec
+        if not before.generation:
+            raise NotNow(f"the instances of {before.name} are being imported; {entry.error}")
+        if (request.uid, request.generation) != (before.uid, before.generation):
+            raise NotNow(f"the cluster {before.name} was changed meanwhile; read it again")
+        if entry.holds and request.power == ClusterSpec.PAUSED != before.power:
+            raise NotNow(f"a command needs the instances of {before.name}")
+        validation.check_change(request, before)
+        spec = self._completed(request, entry)
+        if spec == before:
+            entry.service.changed.beat()  # clients use this to ask for a pass now
+        else:
+            entry.save(spec)
+        return describe(entry)
+
+    async def Delete(
+        self, request: catalog_pb2.DeleteEntryRequest, context: _Context | None = None
+    ) -> catalog_pb2.DeleteEntryResponse:
+        """Mark an entry for deletion."""
+        await self._first_pass()
+        entry = self.catalog.find(request.name)
+        if entry and request.uid in {"", entry.spec.uid}:
+            external = {each.name for each in entry.spec.instances if each.external}
+            if entry.spec.name != FIRST:
+                await entry.service.check_stopped(external)
+            self._mark_deleting(entry, request)
+        return catalog_pb2.DeleteEntryResponse()
+
+    async def Hold(
+        self, request: catalog_pb2.CatalogQuery, context: _Context
+    ) -> AsyncIterator[CatalogEntry]:
+        """Keep a cluster running until the call is cancelled."""
+        async with self.held(request.name) as entry:
+            yield describe(entry)
+            await asyncio.Event().wait()
+
+    @asynccontextmanager
+    async def held(self, name: str) -> AsyncIterator[Entry]:
+        """Resume the cluster if it is paused, and keep it from pausing within."""
+        entry = self.catalog.get(name)
+        entry.holds += 1
+        entry.service.changed.beat()
+        try:
+            if entry.spec.power == ClusterSpec.PAUSED and not entry.spec.deleting:
+                spec = deepcopy(entry.spec)
+                spec.power = ClusterSpec.RUNNING
+                entry.save(spec)
+                await self._until(
+                    lambda: _has_resumed(entry), _RESUME_S, f"{name} has not resumed yet"
+                )
+            yield entry
+        finally:
+            entry.holds -= 1
+            entry.service.changed.beat()
+
+    async def await_dropped(self, entry: Entry) -> None:
+        """Return once an entry that was marked for deletion is gone."""
+        await self._until(lambda: entry.dropped, _DELETE_S, "the cluster is still being deleted")
+
+    def _admit_new(self, request: ClusterSpec) -> ClusterSpec:
+        validation.check_new(request, [each.spec for each in self.catalog])
+        spec = self._completed(request, None)
+        spec.uid, spec.generation, spec.created_unix_ms = new_uid(), 1, now_ms()
+        if spec.HasField("origin"):
+            source = self._source(spec.origin).spec
+            spec.origin.source, spec.origin.source_uid = source.name, source.uid
+            spec.encrypted = False
+        return spec
+
+    def _completed(self, request: ClusterSpec, entry: Entry | None) -> ClusterSpec:
+        spec = validation.completed(
+            request,
+            entry.spec if entry else ClusterSpec(),
+            instance_names=self._runtime.instance_names(request.name),
+            custom_hosts=entry.placement.custom_hosts if entry and entry.placement else (),
+            now_ms=now_ms(),
+        )
+        if not spec.snapshot:
+            self._runtime.check(spec, entry.spec if entry else None)
+        return spec
+
+    def _source(self, origin: Origin) -> Entry:
+        source = self.catalog.get(origin.source)
+        if source.spec.deleting or origin.source_uid not in {"", source.spec.uid}:
+            raise BadUsage(f"the cluster {source.spec.name} has been deleted")
+        return source
+
+    def _mark_deleting(self, entry: Entry, request: catalog_pb2.DeleteEntryRequest) -> None:
+        spec = deepcopy(entry.spec)
+        if spec.name == FIRST:
+            raise BadUsage(f"{FIRST} is the first cluster; `boreal delete` deletes all of them")
+        if spec.deleting:
+            if request.final_snapshot.name not in {"", spec.final_snapshot.name}:
+                raise BadUsage(f"{spec.name} is being deleted already, without that snapshot")
+            return
+        if spec.deletion_protection:
+            raise BadUsage(
+                f"{spec.name} has deletion protection. Turn it off first: aws rds "
+                "modify-db-cluster --no-deletion-protection"
+            )
+        if request.HasField("final_snapshot"):
+            snapshot = deepcopy(request.final_snapshot)
+            snapshot.snapshot = True
+            snapshot.origin.CopyFrom(Origin(source=spec.name))
+            spec.final_snapshot.CopyFrom(self._admit_new(snapshot))
+        spec.deleting = True
+        entry.save(spec)
+
+    def _listing(self, name: str) -> CatalogListing:
+        entries = [self.catalog.find(name)] if name else self.catalog
+        return CatalogListing(
+            entries=[describe(each) for each in entries if each], runtime=self._runtime.name
+        )
+
+    async def _first_pass(self) -> None:
+        """After a start, wait until the runtime has said what exists, or failed to."""
+
+        def done() -> bool:
+            return all(each.placement or each.error or each.dropped for each in self._unobserved)
+
+        with suppress(NotNow):
+            await self._until(done, _FIRST_PASS_S, "")
+        self._unobserved = []
+
+    async def _until(self, done: Callable[[], object], within_s: float, otherwise: str) -> None:
+        if done():
+            return
+        try:
+            async with asyncio.timeout(stretched_s(within_s)):
+                while not done():
+                    await self._changed.wait()
+        except TimeoutError:
+            raise NotNow(f"{otherwise}; the control plane keeps trying") from None
+
+
+def _has_resumed(entry: Entry) -> bool:
+    seen, spec = observed(entry), entry.spec
+    wanted = {each.name for each in spec.instances if not (each.deleting or each.external)}
+    serves = wanted <= seen.serving and (seen.writer in seen.serving or not wanted)
+    applied = entry.observed_generation == spec.generation
+    return spec.deleting or spec.power != ClusterSpec.RUNNING or (applied and serves)

@@ -1,0 +1,83 @@
+"""The observed state of a catalog entry, as clients get it."""
+
+from __future__ import annotations
+
+from boreal.rpc.generated.catalog_pb2 import (
+    CatalogEntry,
+    ClusterSpec,
+    ClusterState,
+    InstanceState,
+    Placement,
+)
+from boreal.types import InstanceName
+from control_plane.catalog.plan import Observed
+from control_plane.catalog.store import Entry
+
+
+def observed(entry: Entry) -> Observed:
+    """What the runtime and the heartbeats say of its instances."""
+    placed = (entry.placement or Placement()).instances
+    stale = {
+        each.name
+        for each in entry.spec.instances
+        if not each.external
+        and not (
+            each.name in placed
+            and placed[each.name].started
+            and placed[each.name].restarts == each.restarts
+        )
+    }
+    writer = entry.service.state.current.writer
+    return Observed(
+        writer=writer.instance if writer else "",
+        started=frozenset(name for name in placed if placed[name].started),
+        serving=entry.service.serving() - stale,
+        suspended=frozenset(name for name in placed if placed[name].suspended),
+    )
+
+
+def is_created(entry: Entry) -> bool:
+    """Whether it has its addresses and, if it has an origin, its volume."""
+    branching = entry.spec.HasField("origin") and entry.service.state.current.volume is None
+    return entry.placement is not None and not branching
+
+
+def describe(entry: Entry) -> CatalogEntry:
+    """Its spec and its state."""
+    durable, seen = entry.service.state.current, observed(entry)
+    members = durable.instances
+    instances = [
+        InstanceState(
+            name=name,
+            alive=name in members and entry.service.is_alive(name),
+            serving=name in seen.serving,
+            agent_address=members[name].address if name in members else "",
+        )
+        for name in (InstanceName(each.name) for each in entry.spec.instances)
+    ]
+    state = ClusterState(
+        phase=_phase(entry, seen),
+        observed_generation=entry.observed_generation,
+        error=entry.error,
+        volume_id=durable.volume or "",
+        origin_lsn=entry.service.summary(entry.spec.name, {}).lsn,
+        writer=seen.writer,
+        instances=instances,
+        placement=entry.placement,
+        held=entry.holds > 0,
+    )
+    return CatalogEntry(spec=entry.spec, state=state)
+
+
+def _phase(entry: Entry, seen: Observed) -> ClusterState.Phase.ValueType:
+    spec = entry.spec
+    if spec.deleting:
+        return ClusterState.DELETING
+    if not is_created(entry):
+        return ClusterState.CREATING
+    if spec.power == ClusterSpec.RUNNING:
+        available = seen.writer in seen.serving or not spec.instances
+        return ClusterState.AVAILABLE if available else ClusterState.STARTING
+    if seen.started:
+        return ClusterState.STOPPING
+    return ClusterState.PAUSED if spec.power == ClusterSpec.PAUSED else ClusterState.STOPPED

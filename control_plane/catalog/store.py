@@ -1,0 +1,230 @@
+"""The catalog's storage: one SQLite store for each cluster, which holds its spec and its state.
+
+The first cluster's store is in the control plane's directory, the others' are below `clusters/`. A
+directory whose name begins with a dot is that of a dropped cluster: it stays until the storage
+nodes have deleted its volumes.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import shutil
+import time
+import uuid
+from collections.abc import Callable, Coroutine, Iterator, Mapping
+from contextlib import closing
+from copy import deepcopy
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any, Final
+
+from google.protobuf import json_format
+
+from boreal.errors import BadUsage
+from boreal.files import sync_directory
+from boreal.names import FIRST
+from boreal.observability import logs
+from boreal.rpc.generated.catalog_pb2 import ClusterSpec, Placement
+from boreal.types import VolumeId
+from control_plane.claims import Claims
+from control_plane.cluster.coordinator import Elsewhere
+from control_plane.cluster.state import ControlState
+from control_plane.cluster_service import ClusterService
+from control_plane.state_backend import LocalBackend, StateBackend
+
+STORE: Final = "control.db"
+
+_log = logs.Log()
+
+Spawn = Callable[[Coroutine[Any, Any, None]], asyncio.Task[None]]
+Open = Callable[[Path, Callable[[], Elsewhere]], ClusterService]
+"""Opens or creates the store of a cluster in a directory."""
+
+
+@dataclass(slots=True, kw_only=True, eq=False)
+class Entry:
+    """A cluster or a snapshot. Only `spec` is durable; the reconciler owns the other fields."""
+
+    service: ClusterService
+    spec: ClusterSpec
+    """Never changed in place: see `save`."""
+    placement: Placement | None = None
+    """None until the runtime has been asked."""
+    observed_generation: int = 0
+    error: str = ""
+    refusal: BadUsage | None = None
+    """Why its creation failed; it is being deleted then."""
+    holds: int = 0
+    """Open Catalog.Hold calls."""
+    dropped: bool = False
+    tasks: list[asyncio.Task[None]] = field(default_factory=list)
+
+    def save(self, spec: ClusterSpec) -> None:
+        """Make `spec` the durable spec, as the next generation."""
+        spec = deepcopy(spec)
+        spec.generation = self.spec.generation + 1
+        self.service.state.save_spec(_encode(spec))
+        self.spec = spec
+        self.service.changed.beat()
+
+
+class Catalog:
+    """Every cluster and snapshot. Owns their stores and their background tasks."""
+
+    def __init__(
+        self, data_dir: Path, open_one: Open, spawn: Spawn, backend: StateBackend | None = None
+    ) -> None:
+        self._data_dir = data_dir
+        self._backend = backend or LocalBackend()
+        self._others = data_dir / "clusters"
+        self._open_one = open_one
+        self.spawn = spawn
+        self._entries: dict[str, Entry] = {}
+        self._dropped: dict[Path, ClusterService] = {}
+        self._claims = Claims.of((), ())
+        self._open(FIRST, data_dir)
+        for directory in sorted(self._others.glob("*")):
+            if directory.name.startswith("."):
+                self._dropped[directory] = self._open_one(directory, Elsewhere)
+            else:
+                self._open(directory.name, directory)
+        for entry in self:
+            if not entry.spec.uid:
+                self._migrate(entry)
+
+    def __iter__(self) -> Iterator[Entry]:
+        """The entries at this moment, the first cluster first."""
+        return iter(list(self._entries.values()))
+
+    @property
+    def first(self) -> ClusterService:
+        """The cluster that always exists."""
+        return self._entries[FIRST].service
+
+    def find(self, name: str) -> Entry | None:
+        """The entry of that name; the first cluster for an empty name."""
+        return self._entries.get(name or FIRST)
+
+    def get(self, name: str) -> Entry:
+        """As `find`; BadUsage if there is none."""
+        if entry := self.find(name):
+            return entry
+        raise BadUsage(f"there is no cluster {name[:80]!r}; there are: {', '.join(self._entries)}")
+
+    def add(self, spec: ClusterSpec) -> Entry:
+        """Store a validated spec. After a crash there is either no store or one with the spec."""
+        draft = self._others / f".{spec.name}-{uuid.uuid4().hex}"
+        draft.mkdir(parents=True)
+        with closing(ControlState.open(draft / STORE)) as state:
+            state.save_spec(_encode(spec))
+        sync_directory(draft)
+        directory = draft.rename(self._others / spec.name)
+        sync_directory(self._others)
+        entry = self._open(spec.name, directory)
+        entry.service.changed.beat()
+        return entry
+
+    def drop(self, entry: Entry) -> None:
+        """Forget an entry whose instances are stopped, and have its volumes deleted."""
+        name, service = entry.spec.name, entry.service
+        service.state.give_up_all()
+        there, gone = self._others / name, self._others / f".{name}-{entry.spec.uid}"
+        self._backend.move(there.relative_to(self._data_dir), gone.relative_to(self._data_dir))
+        there.rename(gone)
+        sync_directory(self._others)
+        del self._entries[name]
+        self._dropped[gone] = service
+        entry.dropped = True
+        for task in entry.tasks:
+            task.cancel()
+        service.changed.beat()
+        _log.info("cluster dropped", name=name)
+
+    def volume_owners(self) -> dict[VolumeId, str]:
+        """The cluster of each volume."""
+        return {
+            volume: entry.spec.name
+            for entry in self
+            for volume in entry.service.state.current.known_volumes
+        }
+
+    @property
+    def claims(self) -> Claims:
+        """The volumes that storage nodes must hold. Asked for with each of their heartbeats."""
+        living = tuple(entry.service.state.current for entry in self._entries.values())
+        dropped = tuple(service.state.current for service in self._dropped.values())
+        if not self._claims.follow_from((*living, *dropped)):
+            self._claims = Claims.of(living, dropped)
+        return self._claims
+
+    def forget_dropped(self, held: Mapping[str, frozenset[VolumeId]]) -> None:
+        """Delete the stores of dropped clusters whose volumes no node in `held` (all) has."""
+        if not self._dropped:
+            return
+        left = frozenset().union(*held.values())
+        for directory, service in list(self._dropped.items()):
+            if not service.state.current.known_volumes & left:
+                self._backend.remove(directory.relative_to(self._data_dir))
+                del self._dropped[directory]
+                service.state.close()
+                shutil.rmtree(directory)
+
+    def close(self) -> None:
+        """End all background tasks and close every store."""
+        for entry in self:
+            for task in entry.tasks:
+                task.cancel()
+            entry.service.state.close()
+        for service in self._dropped.values():
+            service.state.close()
+
+    def _open(self, name: str, directory: Path) -> Entry:
+        service = self._open_one(directory, lambda: self._elsewhere(name))
+        stored = service.state.spec()
+        spec = json_format.Parse(stored, ClusterSpec()) if stored else ClusterSpec(name=name)
+        entry = self._entries[name] = Entry(service=service, spec=spec)
+        entry.tasks.append(self.spawn(service.keep_watch()))
+        return entry
+
+    def _migrate(self, entry: Entry) -> None:
+        """Give a spec to a store of format 4, which kept two of its fields in files.
+
+        The generation stays 0, so that the runtime imports the instances (`Runtime.adopt`).
+        """
+        name = entry.spec.name
+        summary = entry.service.summary(name, self.volume_owners())
+        owner = self._others / name / "owner"
+        spec = ClusterSpec(
+            name=name,
+            uid=new_uid(),
+            created_unix_ms=summary.made_unix_ms or now_ms(),
+            snapshot=(self._others / name / "snapshot").exists(),
+            owner=owner.read_text() if owner.exists() else "",
+        )
+        if entry.service.state.current.begins_as_another:
+            spec.origin.source = summary.source
+            spec.origin.lsn = summary.lsn
+        entry.service.state.save_spec(_encode(spec))
+        entry.spec = spec
+
+    def _elsewhere(self, name: str) -> Elsewhere:
+        others = [each.service.state.current for each in self if each.spec.name != name]
+        dropped = [service.state.current for service in self._dropped.values()]
+        return Elsewhere(
+            known_volumes=frozenset().union(*(each.known_volumes for each in (*others, *dropped))),
+            present_volumes=frozenset(each.volume for each in others if each.volume is not None),
+        )
+
+
+def new_uid() -> str:
+    """An identifier that no other entry has had."""
+    return uuid.uuid4().hex
+
+
+def now_ms() -> int:
+    """Unix time, for display."""
+    return time.time_ns() // 1_000_000
+
+
+def _encode(spec: ClusterSpec) -> str:
+    return json_format.MessageToJson(spec, indent=None, preserving_proto_field_name=True)

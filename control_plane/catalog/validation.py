@@ -1,0 +1,136 @@
+"""Checks the specs that clients send, and fills in what the control plane chooses. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from copy import deepcopy
+from typing import Final
+
+from boreal.errors import BadUsage
+from boreal.instance_size import Size
+from boreal.names import CUSTOM_ENDPOINTS, LAST_TIER, MAX_CLUSTERS, MAX_INSTANCES, check_name
+from boreal.rpc.generated.catalog_pb2 import ClusterSpec, InstanceSpec
+
+MAX_SNAPSHOTS: Final = 300
+"""Counted apart, so that daily snapshots never prevent the creation of a cluster."""
+MAX_SPEC_BYTES: Final = 256 * 1024
+"""A store must fit into one etcd value."""
+_MAX_OWNER: Final = 200
+_MAX_PORT: Final = 65_535
+_FIXED: Final = (
+    *("created_unix_ms", "deleting", "final_snapshot", "snapshot", "origin"),
+    *("encrypted", "port", "port_at_localhost"),
+)
+
+
+def check_new(spec: ClusterSpec, existing: Sequence[ClusterSpec]) -> None:
+    """Raise BadUsage if `spec` cannot be added to the `existing` ones."""
+    check_name(spec.name)
+    taken = [*existing, *(each.final_snapshot for each in existing if each.final_snapshot.name)]
+    if any(each.name == spec.name for each in taken):
+        raise BadUsage(
+            f"there is a cluster {spec.name} already; `boreal drop {spec.name}` deletes it"
+        )
+    kind, most = ("snapshots", MAX_SNAPSHOTS) if spec.snapshot else ("clusters", MAX_CLUSTERS)
+    if sum(each.snapshot == spec.snapshot for each in taken) >= most:
+        raise BadUsage(f"there are {most} {kind}, and that is the most; drop some")
+    if spec.origin.lsn and spec.origin.unix_us:
+        raise BadUsage("an origin has a time or an LSN, not both")
+    if spec.snapshot and not spec.HasField("origin"):
+        raise BadUsage("a snapshot needs an origin")
+    if spec.port > _MAX_PORT:
+        raise BadUsage(f"{spec.port} is no port")
+    if spec.deleting or spec.HasField("final_snapshot"):
+        raise BadUsage("a new cluster cannot be marked for deletion")
+
+
+def check_change(spec: ClusterSpec, before: ClusterSpec) -> None:
+    """Raise BadUsage if `before` cannot become `spec`."""
+    if before.deleting:
+        raise BadUsage(f"the cluster {before.name} is being deleted")
+    for name in _FIXED:
+        if getattr(spec, name) != getattr(before, name):
+            raise BadUsage(f"`{name}` of the cluster {before.name} cannot be changed")
+
+
+def completed(
+    spec: ClusterSpec,
+    before: ClusterSpec,
+    *,
+    instance_names: Sequence[str],
+    custom_hosts: Sequence[str],
+    now_ms: int,
+) -> ClusterSpec:
+    """A copy of `spec` with names for new instances and hosts for new endpoints. BadUsage."""
+    spec = deepcopy(spec)
+    if spec.snapshot and (spec.instances or spec.endpoints):
+        raise BadUsage(f"{spec.name} is a snapshot: restore it to get a cluster with instances")
+    if spec.power not in ClusterSpec.Power.values():
+        raise BadUsage(f"{spec.power} is no power state")
+    if len(spec.owner) > _MAX_OWNER:
+        raise BadUsage(f"an owner has at most {_MAX_OWNER} characters")
+    if spec.ByteSize() > MAX_SPEC_BYTES:
+        raise BadUsage(f"a cluster's spec has at most {MAX_SPEC_BYTES} bytes; remove some tags")
+    _complete_instances(spec, before, instance_names, now_ms)
+    _complete_endpoints(spec, custom_hosts)
+    return spec
+
+
+def _complete_instances(
+    spec: ClusterSpec, before: ClusterSpec, names: Sequence[str], now_ms: int
+) -> None:
+    known = {each.name: each for each in before.instances}
+    listed = [each.name for each in spec.instances if each.name]
+    if len(set(listed)) < len(listed):
+        raise BadUsage("an instance is listed twice")
+    for each in before.instances:
+        if each.name not in listed:
+            spec.instances.append(each)
+            spec.instances[-1].deleting = True
+    free = [name for name in names if name not in known and name not in listed]
+    for each in spec.instances:
+        if each.name in known:
+            _check_instance_change(each, known[each.name])
+        elif len(spec.instances) > MAX_INSTANCES or not (each.name or free):
+            raise BadUsage(
+                f"a cluster has at most {MAX_INSTANCES} instances, a writer and "
+                f"{MAX_INSTANCES - 1} readers; `boreal remove-reader` makes room"
+            )
+        else:
+            each.name = each.name or free.pop(0)
+            each.external = False
+            each.created_unix_ms = now_ms
+            if each.name not in names:
+                raise BadUsage(f"instances are named {names[0]} to {names[-1]} here")
+        if each.tier > LAST_TIER:
+            raise BadUsage(f"a tier is from 0 to {LAST_TIER}, not {each.tier}")
+        if each.HasField("size"):
+            Size(cpus=each.size.cpus, memory_mib=each.size.memory_mib).check()
+
+
+def _check_instance_change(instance: InstanceSpec, before: InstanceSpec) -> None:
+    if before.deleting and not instance.deleting:
+        raise BadUsage(f"{before.name} is being removed")
+    if before.HasField("size") and not instance.HasField("size"):
+        raise BadUsage(f"the size of {before.name} can be changed, but not removed")
+    fixed = (
+        ("external", "tier", "size", "restarts", "deleting") if before.external else ("external",)
+    )
+    if any(getattr(instance, name) != getattr(before, name) for name in fixed):
+        raise BadUsage(
+            f"{before.name} was not started by the control plane; change, restart or stop it "
+            "where it was started"
+        )
+
+
+def _complete_endpoints(spec: ClusterSpec, hosts: Sequence[str]) -> None:
+    if len(spec.endpoints) > CUSTOM_ENDPOINTS:
+        raise BadUsage(f"a cluster has at most {CUSTOM_ENDPOINTS} custom endpoints")
+    free = list(hosts)
+    # Those with a host first, so that no other one takes it.
+    for name in sorted(spec.endpoints, key=lambda name: (not spec.endpoints[name].host, name)):
+        endpoint = spec.endpoints[name]
+        endpoint.host = endpoint.host or next(iter(free), "")
+        if endpoint.host not in free:
+            raise BadUsage(f"this cluster has no free address for the custom endpoint {name[:80]}")
+        free.remove(endpoint.host)

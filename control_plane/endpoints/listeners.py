@@ -1,0 +1,91 @@
+"""The listening sockets of a cluster's endpoints.
+
+AWS's API and drivers know one port per cluster, so on loopback the writer, the readers, each
+instance and each custom endpoint also get an address of their own (`boreal.loopback`).
+"""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
+from functools import partial
+
+from boreal.errors import BadUsage
+from boreal.loopback import Hosts
+from boreal.names import HOST
+from boreal.observability import logs
+from control_plane.endpoints.load_balancing import Endpoint, Selection
+
+_BACKLOG = 1024
+
+_log = logs.Log()
+
+
+@dataclass(frozen=True, slots=True)
+class Listener:
+    """A non-blocking listening socket, and where its connections go."""
+
+    sock: socket.socket
+    endpoint: Endpoint
+    among: Callable[[], Selection] | None = None
+    """The current members of an instance endpoint or a custom endpoint."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Addresses:
+    """Where a cluster is served."""
+
+    host: str
+    port: int
+    reader_port: int
+    """0: there is none."""
+    loopback_network: int = 0
+
+
+def listen(host: str, port: int) -> socket.socket:
+    """A non-blocking listening socket. BadUsage if the address is not available."""
+    try:
+        family, _, _, _, address = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)[0]
+        dual = family == socket.AF_INET6
+        sock = socket.create_server(address, family=family, backlog=_BACKLOG, dualstack_ipv6=dual)
+    except OSError as error:
+        raise BadUsage(f"cannot listen on {host}:{port}: {error.strerror or error}") from error
+    sock.setblocking(False)
+    return sock
+
+
+@contextmanager
+def open_listeners(
+    at: Addresses, custom: Callable[[str], Selection], *, instances_at_both_ports: bool = False
+) -> Iterator[list[Listener]]:
+    """Listen for one cluster. `custom` gives the members of the custom endpoint at a host.
+
+    BadUsage if the writer's or the readers' port is taken. The other addresses are best effort.
+    """
+    hosts = Hosts(at.loopback_network)
+    with ExitStack() as opened:
+        listeners: list[Listener] = []
+
+        def add(
+            host: str, port: int, endpoint: Endpoint, among: Callable[[], Selection] | None = None
+        ) -> None:
+            if port:
+                sock = opened.enter_context(listen(host, port))
+                listeners.append(Listener(sock, endpoint, among))
+
+        main_host = hosts.writer if at.host == HOST else at.host
+        add(main_host, at.port, Endpoint.WRITER)
+        add(main_host, at.reader_port, Endpoint.READER)
+        if at.host == HOST:
+            try:
+                add(hosts.reader, at.port, Endpoint.READER)
+                for name, host in hosts.instances.items():
+                    for port in (at.port, at.reader_port if instances_at_both_ports else 0):
+                        add(host, port, Endpoint.INSTANCE, partial(Selection, instances=(name,)))
+                for host in hosts.custom:
+                    add(host, at.port, Endpoint.CUSTOM, partial(custom, host))
+            except BadUsage as error:
+                _log.warning("some loopback addresses are not served", why=error.message)
+        yield listeners

@@ -1,0 +1,126 @@
+"""PostgreSQL's frontend protocol: startup packet, TLS negotiation, cancel requests and errors.
+
+Source: "Message Formats" in PostgreSQL's documentation (chapter 55), and libpq/pqcomm.h. A startup
+packet begins with its length, which includes these four bytes, and a code, both big-endian.
+
+A request for TLS is left for the instance to answer. Encryption that no instance offers is declined
+here, so that a cancel request which follows it is still recognized.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import ssl
+import struct
+from collections.abc import Iterable
+from contextlib import suppress
+
+from boreal.observability import logs
+from boreal.rpc.via import host_for
+from control_plane.endpoints.pending_connection import PendingConnection
+from control_plane.endpoints.protocols import Refusal, Request
+
+_HEADER = struct.Struct("!II")
+_CANCEL_BYTES = 16
+"""The header, a process id and a key."""
+_CANCEL_REQUEST = _HEADER.pack(_CANCEL_BYTES, 80877102)
+_SSL_REQUEST = _HEADER.pack(_HEADER.size, 80877103)
+_GSSENC_REQUEST = _HEADER.pack(_HEADER.size, 80877104)
+_GRANTED, _DECLINED = b"S", b"N"
+_MAX_NEGOTIATIONS = 2
+"""A client may ask for each kind of encryption once (ProcessStartupPacket, postmaster.c)."""
+_MAX_STARTUP_PACKET_LENGTH = 10_000
+_TOO_MANY_CONNECTIONS, _CANNOT_CONNECT_NOW = "53300", "57P03"
+_CANCEL_TIMEOUT_S = 2.0
+_TLS_TIMEOUT_S = 5.0
+_DRAIN_BYTES = 65536
+
+_log = logs.Log()
+
+
+class PostgresProtocol:
+    """A `WireProtocol` in which the client speaks first."""
+
+    def __init__(self, tls: ssl.SSLContext | None) -> None:
+        """`tls` is used to refuse clients that ask for TLS; None if instances offer no TLS."""
+        self._tls = tls
+        self._declined = {_GSSENC_REQUEST} if tls else {_GSSENC_REQUEST, _SSL_REQUEST}
+
+    async def negotiate(self, connection: PendingConnection, deadline: float) -> Request | None:
+        """Peek at the startup packet. Anything unknown is left for PostgreSQL to answer."""
+        header = await connection.peek(_HEADER.size, deadline)
+        for _ in range(_MAX_NEGOTIATIONS):
+            if header in self._declined:
+                connection.client.recv(_HEADER.size)
+                connection.client.send(_DECLINED)
+                header = await connection.peek(_HEADER.size, deadline)
+        if header == _CANCEL_REQUEST:
+            return Request.CANCEL if await connection.peek(_CANCEL_BYTES, deadline) else None
+        return Request.SESSION if header else None
+
+    async def forward_cancel(
+        self, connection: PendingConnection, instances: Iterable[tuple[str, int]]
+    ) -> None:
+        """Send it to every instance, because only the one that issued the key recognizes it."""
+        request = connection.client.recv(_CANCEL_BYTES)
+        async with asyncio.TaskGroup() as tasks:
+            for host, port in instances:
+                tasks.create_task(_send_cancel(request, host, port))
+
+    async def refuse(self, connection: PendingConnection, refusal: Refusal) -> None:
+        """Use TLS if the client asked for it: else it would report a server without TLS."""
+        if self._tls is None or await connection.peek(_HEADER.size, 0) != _SSL_REQUEST:
+            self.refuse_now(connection, refusal)
+        elif not connection.closed:
+            try:
+                async with asyncio.timeout(_TLS_TIMEOUT_S):
+                    await _refuse_over_tls(connection.client, self._tls, refusal)
+            except OSError as error:
+                _log.info("cannot send a refusal over TLS", why=str(error))
+
+    def refuse_now(self, connection: PendingConnection, refusal: Refusal) -> None:
+        """See `WireProtocol.refuse_now`."""
+        with suppress(OSError):
+            # Closing with unread bytes sends a reset, which may overtake the message.
+            with suppress(BlockingIOError):
+                connection.client.recv(_DRAIN_BYTES)
+            connection.client.send(_error_response(refusal))
+            connection.client.shutdown(socket.SHUT_WR)
+
+
+def _error_response(refusal: Refusal) -> bytes:
+    sqlstate = _TOO_MANY_CONNECTIONS if refusal.overloaded else _CANNOT_CONNECT_NOW
+    body = f"SFATAL\0VFATAL\0C{sqlstate}\0M{refusal.message}\0\0".encode()
+    return b"E" + struct.pack("!I", 4 + len(body)) + body
+
+
+async def _refuse_over_tls(client: socket.socket, tls: ssl.SSLContext, refusal: Refusal) -> None:
+    loop = asyncio.get_running_loop()
+    reader = asyncio.StreamReader(limit=_MAX_STARTUP_PACKET_LENGTH)
+    protocol = asyncio.StreamReaderProtocol(reader)
+    client.recv(_HEADER.size)
+    client.send(_GRANTED)
+    transport, _ = await loop.connect_accepted_socket(
+        lambda: protocol, client.dup(), ssl=tls, ssl_shutdown_timeout=_TLS_TIMEOUT_S
+    )
+    writer = asyncio.StreamWriter(transport, protocol, reader, loop)
+    try:
+        if await reader.read(_MAX_STARTUP_PACKET_LENGTH):
+            writer.write(_error_response(refusal))
+    finally:
+        writer.close()
+    await writer.wait_closed()
+
+
+async def _send_cancel(request: bytes, host: str, port: int) -> None:
+    try:
+        async with asyncio.timeout(_CANCEL_TIMEOUT_S):
+            reader, writer = await asyncio.open_connection(host_for(host), port)
+            try:
+                writer.write(request)
+                await reader.read(1)  # PostgreSQL closes once it has signalled the backend
+            finally:
+                writer.close()
+    except OSError as error:
+        _log.info("cannot forward a cancel request", host=host, port=port, why=str(error))

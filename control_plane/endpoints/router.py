@@ -1,0 +1,355 @@
+"""The connection router of one cluster: from accepting a connection to handing it over."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass, field
+from enum import Enum
+
+from boreal.observability import logs
+from boreal.observability.histogram import Durations
+from control_plane.endpoints.handover import Offer, Outcome
+from control_plane.endpoints.hangups import Hangups
+from control_plane.endpoints.listeners import Listener
+from control_plane.endpoints.load_balancing import Endpoint, Route, Routing
+from control_plane.endpoints.pending_connection import PendingConnection
+from control_plane.endpoints.protocols import Refusal, Request, WireProtocol
+from control_plane.endpoints.route_table import RouteTable
+from control_plane.endpoints.sessions import Sessions
+
+_ACCEPT_RETRY_S = 0.1
+"""After a failed accept(), which most likely ran out of descriptors."""
+_BACKOFF_S = {Outcome.REFUSED: 0.5, Outcome.WITHDRAWN: 0.5, Outcome.BUSY: 0.02}
+_TOO_MANY = Refusal("too many connections wait for an instance of this cluster", overloaded=True)
+_TOO_MANY_RELAYED = Refusal("too many connections are relayed by this endpoint", overloaded=True)
+_NO_INSTANCE = {
+    Endpoint.WRITER: Refusal("the cluster has had no writer for too long"),
+    Endpoint.READER: Refusal("the cluster has had no instance for too long"),
+    Endpoint.INSTANCE: Refusal("this instance takes no connections now"),
+    Endpoint.CUSTOM: Refusal("no instance of this endpoint takes connections now"),
+}
+_SHUTTING_DOWN = Refusal("this endpoint is shutting down")
+
+_log = logs.Log()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Limits:
+    """Bounds on pending connections and tracked sessions."""
+
+    connections: int = 1024
+    """Pending connections. Further ones are refused."""
+    startup_s: float = 30.0
+    """For the client's startup packet."""
+    wait_s: float = 30.0
+    """A connection waits so long for an instance; then it is refused."""
+    offer_s: float = 1.0
+    """For an instance to take a connection."""
+    sessions: int = 8192
+    """Sessions tracked so that they can be ended on failover; also the limit on relays."""
+
+
+class Disposition(Enum):
+    """How a connection left the router: the `disposition` label of the metrics."""
+
+    SERVED = "served"
+    """An instance has it."""
+    CANCEL = "cancel"
+    """It was a cancel request, and was passed on."""
+    REFUSED = "refused"
+    """It got an error message."""
+    GONE = "gone"
+    """It hung up, broke, or timed out."""
+
+
+@dataclass(slots=True)
+class EndpointCounts:
+    """One endpoint's counters since the process started."""
+
+    dispositions: Counter[Disposition] = field(default_factory=Counter)
+    served_after: Durations = field(default_factory=Durations)
+    """From a connection's arrival until an instance had it, negotiation included."""
+
+
+@dataclass(slots=True)
+class _Waiting:
+    """The connections of one endpoint that wait for an instance."""
+
+    now: int = 0
+    most: int = 0
+    since: float = 0.0
+
+
+class Router:
+    """Routes the connections of one cluster's endpoints. `run` serves until `stop` is called."""
+
+    def __init__(self, limits: Limits, protocol: WireProtocol) -> None:
+        self._protocol = protocol
+        self._table = RouteTable(asyncio.get_running_loop().time)
+        self._limits = limits
+        self._hangups = Hangups()
+        self._sessions = Sessions(self._hangups, limits.sessions)
+        self._waiting = {endpoint: _Waiting() for endpoint in Endpoint}
+        self.counts = {endpoint: EndpointCounts() for endpoint in Endpoint}
+        """Read only."""
+        self._connections = 0
+        self._full = False
+        self.on_waiting: Callable[[], None] = lambda: None
+        """Called when a connection begins to wait for an instance; it must not block."""
+        self.resumes = False
+        """Whether the cluster starts its instances for a connection that waits."""
+        self._held = False
+        self.routed = False
+        """Whether the control plane has sent a routing yet. Read only."""
+        self._negotiating: set[PendingConnection] = set()
+        self._stopping = asyncio.Event()
+
+    @property
+    def waiting(self) -> Mapping[Endpoint, int]:
+        """Connections that wait for an instance."""
+        return {endpoint: waiting.now for endpoint, waiting in self._waiting.items()}
+
+    @property
+    def sessions(self) -> int:
+        """The number of tracked sessions."""
+        return len(self._sessions)
+
+    @property
+    def served(self) -> int:
+        """The number of connections that instances have taken so far."""
+        return sum(counts.dispositions[Disposition.SERVED] for counts in self.counts.values())
+
+    @property
+    def routes(self) -> tuple[Route, ...]:
+        """The current routes."""
+        return self._table.routes
+
+    def set_routing(self, routing: Routing) -> None:
+        """Apply a new routing."""
+        self.routed = True
+        self._table.replace_routes(routing.routes)
+        for route in routing.routes:
+            if route.writer:
+                self._sessions.set_writer(route.instance)
+        self._sessions.set_lost(routing.lost)
+
+    def routing_stale(self) -> None:
+        """Keep the last routes, but cut no lost reader's sessions: its return would go unseen."""
+        self._sessions.set_lost(frozenset())
+
+    @contextmanager
+    def holding(self) -> Iterator[None]:
+        """Within it new connections wait, and go to no instance."""
+        self._held = True
+        try:
+            yield
+        finally:
+            self._held = False
+            self._table.notify()
+
+    def stop(self) -> None:
+        """Stop accepting, refuse waiting connections, and close those still negotiating."""
+        self._stopping.set()
+        self._table.notify()
+        for connection in self._negotiating:
+            connection.mark_closed()
+
+    async def run(self, listeners: Iterable[Listener]) -> None:
+        """Serve until `stop` is called and every pending connection is dealt with."""
+        self._hangups.open()
+        try:
+            async with asyncio.TaskGroup() as tasks:
+                accepting = [
+                    tasks.create_task(self._accept(listener, tasks)) for listener in listeners
+                ]
+                await self._stopping.wait()
+                for task in accepting:
+                    task.cancel()
+        finally:
+            self._sessions.close()
+            self._hangups.close()
+
+    async def _accept(self, listener: Listener, tasks: asyncio.TaskGroup) -> None:
+        while True:
+            try:
+                client, _ = await asyncio.get_running_loop().sock_accept(listener.sock)
+            except OSError as error:
+                _log.error("cannot accept a connection", why=str(error))
+                await asyncio.sleep(_ACCEPT_RETRY_S)
+                continue
+            among = listener.among() if listener.among else None
+            connection = PendingConnection(client, listener.endpoint, among)
+            tasks.create_task(self._handle(connection))
+            await asyncio.sleep(0)  # a flood of connections must not starve the pending ones
+
+    async def _handle(self, connection: PendingConnection) -> None:
+        """Handle one connection until it is handed over or closed."""
+        arrived, disposition = asyncio.get_running_loop().time(), Disposition.GONE
+        self._connections += 1
+        self._table.subscribers.add(connection.wakeup)
+        self._hangups.watch(connection.client, connection.mark_closed)
+        try:
+            if self._has_room():
+                disposition = await self._serve(connection)
+            else:
+                self._protocol.refuse_now(connection, _TOO_MANY)
+                disposition = Disposition.REFUSED
+        except OSError as error:  # the client's side of it broke
+            _log.debug("a connection broke", why=str(error))
+        finally:
+            self._hangups.forget(connection.client)
+            connection.client.close()
+            self._table.subscribers.discard(connection.wakeup)
+            self._connections -= 1
+            self._count(connection.endpoint, disposition, arrived)
+
+    def _count(self, endpoint: Endpoint, disposition: Disposition, arrived: float) -> None:
+        counts = self.counts[endpoint]
+        counts.dispositions[disposition] += 1
+        if disposition is Disposition.SERVED:
+            counts.served_after.observe(asyncio.get_running_loop().time() - arrived)
+
+    def _has_room(self) -> bool:
+        full = self._connections > self._limits.connections
+        if full and not self._full:
+            _log.warning("connections are refused", waiting=self._limits.connections)
+        self._full = full
+        return not full
+
+    async def _serve(self, connection: PendingConnection) -> Disposition:
+        self._negotiating.add(connection)
+        try:
+            deadline = asyncio.get_running_loop().time() + self._limits.startup_s
+            request = await self._protocol.negotiate(connection, deadline)
+        finally:
+            self._negotiating.discard(connection)
+        if request is None:
+            return Disposition.GONE
+        if request is Request.CANCEL:
+            await self._protocol.forward_cancel(connection, self._table.known)
+            return Disposition.CANCEL
+        outcome = await self._hand_over(connection)
+        if isinstance(outcome, Disposition):
+            return outcome
+        await self._protocol.refuse(connection, outcome)
+        return Disposition.REFUSED
+
+    async def _hand_over(self, connection: PendingConnection) -> Disposition | Refusal:
+        """Give the connection to an instance; a Refusal if there is none in time."""
+        loop = asyncio.get_running_loop()
+        deadline = loop.time() + self._limits.wait_s
+        with ExitStack() as waits:
+            waiting = False
+            while not connection.closed:
+                if self._stopping.is_set():
+                    return _SHUTTING_DOWN
+                route = self._table.choose(connection.endpoint, connection.among)
+                if route is not None and not self._held:
+                    if not route.handover and self._sessions.full:
+                        return _TOO_MANY_RELAYED
+                    if await self._offer(connection, route):
+                        return Disposition.SERVED
+                    continue
+                if loop.time() >= deadline or self._should_not_wait(connection):
+                    return _NO_INSTANCE[connection.endpoint]
+                if not waiting:
+                    waits.enter_context(self._count_waiting(connection.endpoint))
+                    waiting = True
+                await connection.wait(min(deadline, self._table.next_backoff_end() or deadline))
+        return Disposition.GONE
+
+    def _should_not_wait(self, connection: PendingConnection) -> bool:
+        """Whether to refuse at once: a role gets a new holder, but a named instance may stay down.
+
+        Drivers that search for the new writer poll each instance and must not be kept waiting.
+        """
+        if connection.among is None:
+            return False
+        if connection.endpoint is Endpoint.INSTANCE and self.resumes:
+            return False
+        if connection.endpoint is Endpoint.CUSTOM:  # its instances may be paused, or change roles
+            return not connection.among.instances
+        return not any(map(self._table.has_route, connection.among.instances))
+
+    async def _offer(self, connection: PendingConnection, route: Route) -> bool:
+        """Offer the connection to one instance; whether it was taken."""
+        async with self._table.turn(route):
+            if connection.closed or not self._table.is_usable(route):
+                return False
+            give = self._pass_descriptor if route.handover else self._relay
+            outcome = await give(connection, route)
+        if outcome is Outcome.TAKEN:
+            return True
+        if not connection.closed and self._table.is_usable(route):
+            self._table.back_off(route, _BACKOFF_S[outcome])
+            if outcome is not Outcome.BUSY:
+                _log.warning(
+                    "an instance took no connection",
+                    instance=route.instance,
+                    outcome=outcome.value,
+                )
+        return False
+
+    async def _pass_descriptor(self, connection: PendingConnection, route: Route) -> Outcome:
+        """Pass the connection's descriptor."""
+        with Offer(connection.client, route.handover) as offer:
+            outcome = offer.make() or await self._await_answer(connection, route, offer)
+            if outcome is Outcome.TAKEN:
+                self._sessions.track(connection.client, offer.carrier, route)
+            return outcome
+
+    async def _relay(self, connection: PendingConnection, route: Route) -> Outcome:
+        """Connect to the instance and relay."""
+        relay = self._sessions.relayed(route)
+        with ExitStack() as undoing:
+            undoing.callback(relay.end)
+            try:
+                async with asyncio.timeout(self._limits.offer_s):
+                    await relay.connect(route.host, route.port)
+            except TimeoutError:
+                return Outcome.WITHDRAWN
+            except OSError:
+                return Outcome.REFUSED
+            if connection.closed or not self._table.is_usable(route):
+                return Outcome.WITHDRAWN
+            await relay.begin(connection.client)
+            undoing.pop_all()
+        return Outcome.TAKEN
+
+    async def _await_answer(
+        self, connection: PendingConnection, route: Route, offer: Offer
+    ) -> Outcome:
+        """Wait for the answer; withdraw the offer on a timeout, a hangup or a route change."""
+        loop = asyncio.get_running_loop()
+        deadline = loop.time() + self._limits.offer_s
+        while (outcome := offer.answer()) is None:
+            if connection.closed or loop.time() >= deadline or not self._table.is_usable(route):
+                return offer.withdraw()
+            await connection.wait(deadline, offer.carrier)
+        return outcome
+
+    @contextmanager
+    def _count_waiting(self, endpoint: Endpoint) -> Iterator[None]:
+        """Count a waiting connection. Logs when the queue fills and when it empties."""
+        loop = asyncio.get_running_loop()
+        self.on_waiting()
+        waiting = self._waiting[endpoint]
+        if not waiting.now:
+            waiting.since, waiting.most = loop.time(), 0
+            _log.info("connections wait", endpoint=endpoint.value)
+        waiting.now += 1
+        waiting.most = max(waiting.most, waiting.now)
+        try:
+            yield
+        finally:
+            waiting.now -= 1
+            if not waiting.now:
+                _log.info(
+                    "no connections wait",
+                    endpoint=endpoint.value,
+                    most=waiting.most,
+                    waited_s=round(loop.time() - waiting.since, 3),
+                )

@@ -1,0 +1,277 @@
+"""The local runtime: instances are processes on this machine.
+
+Each cluster has a directory. Its `cluster.json` records the ports that were allocated, so that
+commands can find the processes while the control plane is down.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import shutil
+from collections.abc import Callable, Collection, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from pathlib import Path
+from typing import Final, TypeVar
+
+from boreal.errors import BadUsage
+from boreal.instance_size import Size, read_size, write_size
+from boreal.local import cluster, data_dir, fork_server, prometheus
+from boreal.local.aws import NAME as AWS
+from boreal.local.cluster import ClusterConfig
+from boreal.local.command_lines import command_line
+from boreal.local.master_key import ensure_master_key
+from boreal.local.ports import is_free
+from boreal.local.processes import LocalProcesses, ProcessState
+from boreal.local.tls_files import certify
+from boreal.names import ENDPOINTS, FIRST, MAX_CLUSTERS
+from boreal.observability import logs
+from boreal.rpc.generated.catalog_pb2 import ClusterSpec, InstanceSize, InstanceSpec, Placement
+from boreal.rpc.via import detoured
+from boreal.waiting import wait_until
+from control_plane.runtime import Runtime
+from control_plane.runtime.supervisor import Supervisor
+
+_ROTATE_S: Final = 5.0
+_PORT_RELEASE_S: Final = 3.0
+
+_T = TypeVar("_T")
+_log = logs.Log()
+
+
+class LocalRuntime(Runtime):
+    """Runs the instances of the fleet in one directory."""
+
+    name = "local"
+
+    def __init__(self, fleet: Path) -> None:
+        """To be called before the process has a thread, because it forks the fork server."""
+        fork_server.begin(fleet)
+        self._fleet = fleet
+        self._supervisor = Supervisor()
+        self._supervisor.watch(fleet, (ENDPOINTS, AWS))
+        # A stop can block for half a minute, and must not delay other clusters.
+        self._threads = ThreadPoolExecutor(MAX_CLUSTERS, thread_name_prefix="runtime")
+        self._fork_server_awaited = False
+
+    def check(self, spec: ClusterSpec, before: ClusterSpec | None) -> None:
+        """Refuse a directory that is in the way, and an instance that can get no certificate."""
+        if before is None and data_dir.has_cluster(self._directory(spec.name)):
+            raise BadUsage(
+                f"there is a cluster {spec.name} already; `boreal drop {spec.name}` deletes it"
+            )
+        first = cluster.load(self._fleet)
+        names = [each.name for each in spec.instances if not each.external]
+        if not all((first.tls_dir / name).exists() for name in names):
+            certify(first, names)
+
+    def pid_of(self, cluster: str, process: str) -> int | None:
+        """From the kernel; but a process behind a fault-injection proxy may be cut off."""
+        if detoured() or cluster.startswith("."):  # the store of a dropped cluster
+            return None
+        found = LocalProcesses(self._directory(cluster)).status(process)
+        return found.pid if found.state is ProcessState.RUNNING else None
+
+    def restarts(self) -> Mapping[str, int]:
+        """Of the first cluster's processes."""
+        counted = self._supervisor.restarts.items()
+        return {name: count for (directory, name), count in counted if directory == self._fleet}
+
+    async def adopt(self, spec: ClusterSpec) -> None:
+        """Import instances that `boreal up` put into cluster.json, and notice `boreal down`."""
+        config = self._load(spec)
+        if config is None:
+            return
+        listed = {each.name: each for each in spec.instances}
+        for entry in config.compute:
+            instance = listed.get(entry.name)
+            if instance is None or instance.external:
+                instance = instance or spec.instances.add(name=entry.name)
+                instance.external, instance.tier = False, entry.tier
+                if size := read_size(config.data_dir / entry.name):
+                    instance.size.CopyFrom(InstanceSize(cpus=size.cpus, memory_mib=size.memory_mib))
+        placed = _placement(config).instances.values()
+        idle = config.fleet_dir is not None and placed and not any(each.started for each in placed)
+        if not spec.generation:
+            spec.pause_after_s, spec.encrypted = config.pause_after_s, config.encrypt
+            spec.power = ClusterSpec.STOPPED if config.stopped else ClusterSpec.RUNNING
+        was_stopped = not spec.generation or any(each.suspended for each in placed)
+        if idle and was_stopped and spec.power == ClusterSpec.RUNNING:
+            spec.power = ClusterSpec.PAUSED
+
+    async def apply(self, spec: ClusterSpec, run: Collection[str] | None) -> Placement:
+        """See `Runtime`. Starts and stops are complete when this returns."""
+        config = await self._in_thread(lambda: self._apply(spec, run))
+        if config is None:
+            return Placement()
+        placement = _placement(config)
+        running = spec.power == ClusterSpec.RUNNING and not spec.deleting
+        services = () if config.fleet_dir else (ENDPOINTS, AWS)
+        self._supervisor.watch(
+            config.data_dir, (*services, *(placement.instances if running else ()))
+        )
+        if config.fleet_dir:
+            started = [name for name, each in placement.instances.items() if each.started]
+            prometheus.write_targets(config, started)
+        return placement
+
+    async def remove(self, spec: ClusterSpec) -> None:
+        """Delete its directory; return once another cluster can have its port."""
+        await self._in_thread(lambda: self._remove(spec))
+
+    async def supervise(self, changed: Callable[[str], None]) -> None:  # noqa: ARG002
+        """Restart processes that died, and keep all logs bounded."""
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self._supervisor.run())
+            while True:
+                await asyncio.to_thread(rotate_logs, self._fleet)
+                await asyncio.sleep(_ROTATE_S)
+
+    def _directory(self, name: str) -> Path:
+        return cluster.directory_of(self._fleet, "" if name == FIRST else name)
+
+    def _load(self, spec: ClusterSpec) -> ClusterConfig | None:
+        directory = self._directory(spec.name)
+        return cluster.load(directory) if data_dir.has_cluster(directory) else None
+
+    async def _in_thread(self, work: Callable[[], _T]) -> _T:
+        return await asyncio.get_running_loop().run_in_executor(self._threads, work)
+
+    # --- in a thread -----------------------------------------------------------------------------
+
+    def _apply(self, spec: ClusterSpec, run: Collection[str] | None) -> ClusterConfig | None:
+        config = self._load(spec)
+        if config is None and spec.deleting:
+            return None
+        config = self._allocate(spec, config or self._create(spec))
+        if run is None:
+            return config
+        config = _stop(spec, config, run)
+        for instance in spec.instances:
+            if instance.name in run and not spec.deleting:
+                config = self._start(instance, config)
+        return config
+
+    def _create(self, spec: ClusterSpec) -> ClusterConfig:
+        with cluster.editing(self._fleet) as first:
+            if spec.encrypted:
+                ensure_master_key(first.master_key_file, first.fleet)
+            config = cluster.another(first, spec.name, spec.port or None, encrypt=spec.encrypted)
+            if config.network and spec.port_at_localhost:
+                raise BadUsage(f"port {spec.port} is taken; choose another --port, or leave it out")
+            cluster.prepare_directory(config.data_dir)
+            config.save()
+        return config
+
+    def _allocate(self, spec: ClusterSpec, config: ClusterConfig) -> ClusterConfig:
+        """Give ports, a certificate and its size to every instance."""
+        wanted = [each for each in spec.instances if not (each.external or each.deleting)]
+        tiers: dict[str, int] = {entry.name: entry.tier for entry in config.compute}
+        if not spec.deleting and any(tiers.get(each.name) != each.tier for each in wanted):
+            with cluster.editing(config.data_dir) as current:
+                for each in wanted:
+                    current = cluster.with_instance(current, each.tier, each.name)  # noqa: PLW2901
+                certify(current)
+                (config := current).save()
+        for each in wanted:
+            if each.HasField("size"):
+                size = Size(cpus=each.size.cpus, memory_mib=each.size.memory_mib)
+                if read_size(config.data_dir / each.name) != size:
+                    write_size(config.data_dir / each.name, size)
+        return config
+
+    def _start(self, instance: InstanceSpec, config: ClusterConfig) -> ClusterConfig:
+        name, processes = instance.name, LocalProcesses(config.data_dir)
+        restart = config.instance(name).restarts != instance.restarts
+        if not restart and processes.status(name).state is not ProcessState.STOPPED:
+            return config
+        if not self._fork_server_awaited:
+            fork_server.await_ready(self._fleet)
+            self._fork_server_awaited = True
+        if config.fleet_dir and not processes.names():
+            # Other programs may have taken its ports while it was paused.
+            with cluster.editing(config.data_dir) as current:
+                config, moved = cluster.with_free_ports(current)
+                if moved:
+                    config.save()
+        if not restart:
+            processes.start(name, command_line(config, name), unless_suspended=True)
+            return config
+        processes.restart(name, command_line(config, name))
+        with cluster.editing(config.data_dir) as current:
+            config = cluster.with_changed(current, name, restarts=instance.restarts)
+            config.save()
+        return config
+
+    def _remove(self, spec: ClusterSpec) -> None:
+        config, directory = self._load(spec), self._directory(spec.name)
+        if not directory.exists():
+            return
+        processes = LocalProcesses(directory)
+        processes.stop(*processes.names())
+        data_dir.demolish(directory)
+        if config is not None:
+            with suppress(TimeoutError):  # another program has it already
+                wait_until(
+                    lambda: is_free(config.postgres_port, config.hosts.writer),
+                    timeout_s=_PORT_RELEASE_S,
+                    otherwise=TimeoutError,
+                )
+
+
+def _stop(spec: ClusterSpec, config: ClusterConfig, run: Collection[str]) -> ClusterConfig:
+    """Stop the instances that must not run, and delete the files of removed ones.
+
+    A wanted instance that is not in `run` is left alone: `boreal restart` may just have started it.
+    """
+    processes = LocalProcesses(config.data_dir)
+    all_stop = spec.deleting or spec.power != ClusterSpec.RUNNING
+    leaving = [
+        each
+        for each in spec.instances
+        if each.name in config.instance_names
+        and each.name not in run
+        and (all_stop or each.deleting)
+    ]
+    if recorded := set(processes.names()) & {each.name for each in leaving}:
+        processes.stop(*recorded, suspend=False)
+    processes.release(*(each.name for each in leaving))
+    for each in leaving:
+        if each.deleting:
+            with suppress(FileNotFoundError):
+                shutil.rmtree(config.data_dir / each.name)
+            with cluster.editing(config.data_dir) as current:
+                config = cluster.without_instance(current, each.name)
+                config.save()
+    return config
+
+
+def _placement(config: ClusterConfig) -> Placement:
+    hosts, processes = config.hosts, LocalProcesses(config.data_dir)
+    placement = Placement(
+        writer_host=hosts.writer,
+        reader_host=hosts.reader,
+        port=config.postgres_port,
+        reader_port=config.reader_port,
+        custom_hosts=hosts.custom,
+        internal_endpoint=f"{hosts.writer}:{config.postgres_port}",
+        loopback_network=config.network,
+    )
+    for entry in config.compute:
+        instance = placement.instances[entry.name]
+        instance.host = hosts.instances[entry.name]
+        instance.suspended = processes.is_suspended(entry.name)
+        stopped = processes.status(entry.name).state is ProcessState.STOPPED
+        instance.started = not stopped and not instance.suspended
+        instance.restarts = entry.restarts
+        instance.log_path = str(processes.log_path(entry.name))
+    return placement
+
+
+def rotate_logs(fleet: Path) -> None:
+    """Rotate the logs of all clusters of a fleet."""
+    for directory in (fleet, *cluster.others(fleet)):
+        try:
+            LocalProcesses(directory).rotate_logs()
+        except OSError as error:
+            _log.warning("cannot rotate logs", directory=str(directory), error=str(error))

@@ -1,0 +1,139 @@
+"""Restarts local processes that died: instances, the endpoints and the AWS API.
+
+Storage nodes are left dead: the volume serves without them, and users should be able to study
+that. `boreal restart` starts them.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import time
+from collections import Counter
+from collections.abc import Collection
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from subprocess import SubprocessError
+from typing import Final, NoReturn
+
+from boreal.errors import BorealError
+from boreal.local.processes import LocalProcesses, ProcessState
+from boreal.observability import logs
+
+_POLL_S: Final = 1.0
+"""How soon a process that a command started is found. The kernel reports the end of a known one."""
+_DEAD_POLL_S: Final = 0.1
+
+_log = logs.Log()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Backoff:
+    """The delay before the next start of a process that keeps dying.
+
+    The first restart is immediate, and each further one waits twice as long, up to a cap. A run
+    longer than `reset_after_s` resets the delay.
+    """
+
+    first_s: float = 0.25
+    cap_s: float = 5.0
+    reset_after_s: float = 30.0
+
+    def delay_s(self, short_runs: int) -> float:
+        """The delay after so many short runs in a row."""
+        if short_runs == 0:
+            return 0.0
+        return min(self.cap_s, self.first_s * 2.0 ** min(short_runs - 1, 16))
+
+
+@dataclass(slots=True)
+class _Process:
+    directory: Path
+    name: str
+    started_at: float = float("-inf")
+    short_runs: int = 0
+    died_at: float | None = None
+    starting: bool = False
+
+
+class Supervisor:
+    """Restarts a process that died with the command that it had. One that was stopped stays so."""
+
+    def __init__(self, backoff: Backoff | None = None) -> None:
+        self._backoff = backoff or Backoff()
+        self._watched: dict[Path, dict[str, _Process]] = {}
+        self._pidfds: dict[tuple[Path, str], int] = {}
+        self._news = asyncio.Event()
+        self.restarts: Counter[tuple[Path, str]] = Counter()
+
+    def watch(self, directory: Path, names: Collection[str]) -> None:
+        """Supervise exactly these processes of the cluster in `directory`."""
+        before = self._watched.pop(directory, {})
+        if names:
+            self._watched[directory] = {n: before.get(n) or _Process(directory, n) for n in names}
+        if before.keys() != set(names):
+            self._news.set()
+
+    async def run(self) -> NoReturn:
+        """Work until cancelled."""
+        try:
+            async with asyncio.TaskGroup() as starts:
+                while True:
+                    self._news.clear()
+                    watched = [each for group in self._watched.values() for each in group.values()]
+                    for process in filter(self._is_due, watched):
+                        process.starting = True
+                        starts.create_task(self._restart(process))
+                    dead = any(each.died_at is not None for each in watched)
+                    with suppress(TimeoutError):
+                        async with asyncio.timeout(_DEAD_POLL_S if dead else _POLL_S):
+                            await self._news.wait()
+        finally:
+            for key in list(self._pidfds):
+                self._close_pidfd(key)
+
+    def _is_due(self, process: _Process) -> bool:
+        """Whether it is dead and its backoff has passed."""
+        key = process.directory, process.name
+        if process.starting or key in self._pidfds:
+            return False
+        found = LocalProcesses(process.directory).status(process.name)
+        if found.pid is not None:
+            self._open_pidfd(key, found.pid)
+        if found.state is not ProcessState.DEAD:
+            process.died_at = None
+            return False
+        now = time.monotonic()
+        if process.died_at is None:
+            process.died_at = now
+            short = now - process.started_at < self._backoff.reset_after_s
+            process.short_runs = process.short_runs + 1 if short else 0
+        return now - process.died_at >= self._backoff.delay_s(process.short_runs)
+
+    async def _restart(self, process: _Process) -> None:
+        try:
+            pid = await asyncio.to_thread(LocalProcesses(process.directory).revive, process.name)
+        except (BorealError, OSError, SubprocessError) as error:
+            _log.error("cannot restart a process", name=process.name, error=str(error))
+            pid = None
+        process.started_at, process.died_at, process.starting = time.monotonic(), None, False
+        if pid is not None:
+            self.restarts[process.directory, process.name] += 1
+            _log.info("started again", name=process.name, pid=pid, short_runs=process.short_runs)
+        self._news.set()
+
+    def _open_pidfd(self, key: tuple[Path, str], pid: int) -> None:
+        """A pidfd becomes readable when the process ends, whichever process is its parent."""
+        try:
+            self._pidfds[key] = os.pidfd_open(pid)
+        except ProcessLookupError:
+            self._news.set()
+        else:
+            asyncio.get_running_loop().add_reader(self._pidfds[key], self._close_pidfd, key)
+
+    def _close_pidfd(self, key: tuple[Path, str]) -> None:
+        descriptor = self._pidfds.pop(key)
+        asyncio.get_running_loop().remove_reader(descriptor)
+        os.close(descriptor)
+        self._news.set()
