@@ -34,6 +34,7 @@ expectations:
   - nothing-lost
 """
 _CHAOS = """\
+cluster: {readers: 1}
 duration: 9s
 workloads:
   ledger: {clients: 2, rate: 60, options: {watch-instances: true}}
