@@ -88,12 +88,12 @@ def test_a_session_reads_on_when_its_node_freezes_or_dies(cluster: LocalCluster)
     settled(cluster)
 
 
-def test_users_cannot_have_pages_read(cluster: LocalCluster) -> None:
+def test_users_cannot_trigger_prewarming(cluster: LocalCluster) -> None:
     with cluster.connect() as session, pytest.raises(psycopg.errors.CantChangeRuntimeParam):
         session.execute("set boreal.hot_pages = '5 1663 16384 0'")
 
 
-def test_the_fetching_keeps_nobody_from_dropping_a_database(cluster: LocalCluster) -> None:
+def test_prewarming_does_not_block_drop_database(cluster: LocalCluster) -> None:
     told = (cluster.pgdata() / "postmaster.pid").read_text().splitlines()
     with psycopg.connect(
         host=told[4], port=told[3], user=ADMIN, dbname="latin", application_name="boreal_hot_pages"
@@ -119,7 +119,7 @@ def test_a_new_writer_fetches_what_was_hot_at_the_old_one(cluster: LocalCluster)
 
 
 @pytest.mark.long
-def test_an_index_scan_by_far_lines_reads_on_whichever_node_freezes(cluster: LocalCluster) -> None:
+def test_an_index_scan_by_tcp_reads_on_whichever_node_freezes(cluster: LocalCluster) -> None:
     (reader,) = cluster.reader_names()
     cluster.boreal("restart", "sn-2")  # another test has killed it
     cluster.query("alter table cold add place int")

@@ -1,4 +1,4 @@
-"""Tests of the compute node run on the event loop its process runs on. What the shim's share."""
+"""Runs the compute node's tests on its production event loop; fixtures for the shim's tests."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def original(volume: tuple[Original, list[Any]]) -> Original:
 @pytest.fixture(scope="session")
 def library(original: Original) -> Path:
     """The shim, where PostgreSQL's account reaches it."""
-    return shim.build(original.home / "shim")
+    return shim.install(original.home / "shim")
 
 
 @pytest.fixture(scope="session")

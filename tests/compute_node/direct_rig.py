@@ -1,11 +1,12 @@
-"""The real shim in a small program, the real page service, and the real ends of storage nodes
-over a volume that the test scripts. Each page tells who made it, and as of which LSN."""
+"""A rig for direct connections: the real shim, page service and storage servers over a scripted
+volume. Each page records its source and its LSN.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import struct
-from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, field
 from typing import Any, cast
@@ -24,19 +25,18 @@ from compute_node.engines.postgres import shim
 from compute_node.engines.postgres.pages import direct
 from compute_node.engines.postgres.pages.direct import DirectConnections
 from compute_node.engines.postgres.pages.service import PageService
-from compute_node.engines.postgres.shim.protocol import Run
-from compute_node.storage.volume_client import VolumeClient
+from compute_node.storage.volume_client import Run, VolumeClient
 from storage_node.index.stored_run import StoredRun
 from storage_node.pages import service as node_service
 from storage_node.pages.direct import DirectServer, Tickets
-from storage_node.pages.page_stream import page_lane
+from storage_node.pages.page_stream import page_server
 from storage_node.pages.volume import PageVolumes
 from tests.compute_node.shim_driver import Driver
 from tests.support.ports import free_ports
 
 HOST, VOLUME, EPOCH = "127.0.0.1", VolumeId("vol-1"), Epoch(3)
 INSTANCE = InstanceName("db-1")
-"""Its far lines go to the first node, as near ones do."""
+"""Chosen so that its TCP connections go to the first node, as Unix ones do."""
 NOBODY, AGENT, NODE = 0, 1, 2
 REPLAYED = 1000
 SCATTERED = [n * 1237 % 5000 for n in range(1, 101)]
@@ -54,11 +54,11 @@ def pages(blocks):
 """
 
 
-def page_by(maker: int, block: int, lsn: int) -> bytes:
-    return struct.pack("=IIQ", maker, block, lsn) * (PAGE_BYTES // 16)
+def page_by(source: int, block: int, lsn: int) -> bytes:
+    return struct.pack("=IIQ", source, block, lsn) * (PAGE_BYTES // 16)
 
 
-class Lane:
+class AgentSource:
     """What the agent reads from."""
 
     async def get_pages(
@@ -86,13 +86,6 @@ class Volume:
     volume: VolumeId = VOLUME
     asked: list[Sequence[int]] = field(default_factory=list)
     on_read: Callable[[], object] = lambda: None
-    held_back: asyncio.Queue[float] = field(default_factory=asyncio.Queue)
-
-    def __iter__(self) -> Iterator[Volume]:
-        yield self
-
-    def hold_back(self, for_s: float) -> None:
-        self.held_back.put_nowait(for_s)
 
     def ready(self, volume: str, epoch: Epoch, lsn: Lsn) -> Volume | None:
         return self if (volume, epoch) == (VOLUME, EPOCH) else None
@@ -111,7 +104,7 @@ class Volume:
     def stored(self, fork: RelationFork, blocks: range, lsn: Lsn, but_for: int) -> StoredRun:
         self.asked.append(blocks)
         self.on_read()
-        run = StoredRun(len(blocks))
+        run = StoredRun(len(blocks), PAGE_BYTES)
         for at, block in enumerate(blocks):
             run.put(at, page_by(NODE, block, lsn))
         return run
@@ -122,21 +115,21 @@ class Rig:
     driver: Driver
     service: PageService
     volume: Volume
-    fleet: VolumeClient
+    storage: VolumeClient
     tickets: Tickets
     ports: list[int]
-    """Nobody listens at the first."""
+    """Nothing listens on the first."""
 
     async def run(self, code: str) -> Any:
         return await self.driver.run(_PRELUDE + code)
 
-    async def makers(self, blocks: Sequence[int], lsn: int, before: str = "") -> list[int]:
+    async def sources(self, blocks: Sequence[int], lsn: int, before: str = "") -> list[int]:
         """Read them, and see that they are the right ones."""
         found = await self.run(f"{before}\nresult = pages({blocks})")
         assert [page[1:] for page in found] == [[block, lsn] for block in blocks]
         return [page[0] for page in found]
 
-    async def line(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+    async def connection(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
         ends = await asyncio.open_unix_connection(
             sock=framed_streams.reach(HOST, self.ports[1], DOOR)
         )
@@ -145,16 +138,16 @@ class Rig:
 
 
 @asynccontextmanager
-async def rigged(driver: Driver, *, far: bool) -> AsyncIterator[Rig]:
-    """With `far` the nodes are reached as from another machine, and have certificates."""
+async def running_rig(driver: Driver, *, tcp: bool) -> AsyncIterator[Rig]:
+    """With `tcp` the nodes are reached as from another machine, and have certificates."""
     driver.relation("base/5/20000", 5000)
     *ports, grpc_port = free_ports(7)
     volume, tickets = Volume(), Tickets()
     volumes = cast("PageVolumes", volume)
     async with asyncio.TaskGroup() as tasks, AsyncExitStack() as stack:
         patch = stack.enter_context(pytest.MonkeyPatch.context())
-        patch.setattr(direct, "PATIENCE_MS", 1500)  # the machine may be busy
-        if far:
+        patch.setattr(direct, "TIMEOUT_MS", 1500)  # the machine may be busy
+        if tcp:
             patch.setenv(via.VARIABLE, "localhost")
             issue(driver.data / "tls", ["sn-1"])
             use_identity(Identity.load(own := driver.data / "tls" / "sn-1"))
@@ -168,9 +161,9 @@ async def rigged(driver: Driver, *, far: bool) -> AsyncIterator[Rig]:
         listen(server, at := f"{HOST}:{grpc_port}")
         await server.start()
         stack.push_async_callback(server.stop, None)
-        fleet = VolumeClient(VOLUME, EPOCH)
-        stack.push_async_callback(fleet.close)
-        await fleet.set_members(
+        storage = VolumeClient(VOLUME, EPOCH)
+        stack.push_async_callback(storage.close)
+        await storage.set_members(
             control_pb2.StorageNode(
                 name=f"sn-{n}",
                 addresses=control_pb2.StorageAddresses(
@@ -180,15 +173,15 @@ async def rigged(driver: Driver, *, far: bool) -> AsyncIterator[Rig]:
             for n, port in enumerate(ports)
         )
         for port in ports[1:]:
-            lines, lane = DirectServer(volumes, tickets), page_lane(volumes, tasks)
-            await lane.start(HOST, port, lines.guests)
-            stack.push_async_callback(lane.stop)
-            await stack.enter_async_context(lines.serving(HOST, port))
+            connections, stream = DirectServer(volumes, tickets), page_server(volumes, tasks)
+            await stream.start(HOST, port, connections.ticket_clients)
+            stack.push_async_callback(stream.stop)
+            await stack.enter_async_context(connections.serving(HOST, port))
         service = await PageService.start(
-            Lane(),
+            AgentSource(),
             socket=driver.socket_path,
             account=Account.current(),
-            lines=DirectConnections(fleet, INSTANCE, spread=1),
+            direct=DirectConnections(storage, INSTANCE, spread=1),
         )
         stack.push_async_callback(service.close)
-        yield Rig(driver, service, volume, fleet, tickets, ports)
+        yield Rig(driver, service, volume, storage, tickets, ports)

@@ -1,4 +1,4 @@
-"""A small program that looks like PostgreSQL to the shim, and an agent for it, for tests."""
+"""A small program that looks like PostgreSQL to the shim, and a fake agent for it."""
 
 from __future__ import annotations
 
@@ -12,7 +12,6 @@ from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from typing import Any
 
-from boreal.compiling import compiler
 from boreal.types import PAGE_BYTES
 from compute_node.engines.postgres import shim
 from compute_node.engines.postgres.shim.protocol import (
@@ -23,6 +22,7 @@ from compute_node.engines.postgres.shim.protocol import (
     answer,
     answer_pages,
 )
+from tests.support.compiler import compiler
 from tests.support.waiting import TIMEOUT_S
 
 _FAKE_ENGINE = """
@@ -42,6 +42,8 @@ bool IsTransactionOrTransactionBlock(void) { return false; }
 int ProcDiePending, QueryCancelPending, ProcSignalBarrierPending;
 uint32_t InterruptHoldoffCount, QueryCancelHoldoffCount, CritSectionCount;
 int MyBackendType = 4, postmaster_alive_fds[2] = {-1, -1};
+int Mode = 2;
+bool session_auth_is_superuser;
 void *MyLatch;
 int WaitLatchOrSocket(void) { return 0; }
 void ProcessInterrupts(void) { QueryCancelPending = 0; }
@@ -91,7 +93,7 @@ def page_of(block: int) -> bytes:
 
 async def give_page(request: ShimRequest) -> bytes:
     """A well-behaved agent's answer."""
-    if request.operation is Operation.CUT:
+    if request.operation is Operation.TRUNCATE:
         return answer(Outcome.DONE)
     first = request.key.block
     return answer_pages([page_of(block) for block in range(first, first + request.window)])

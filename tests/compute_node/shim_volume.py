@@ -1,4 +1,4 @@
-"""The volume of the shim's tests: a stock cluster of many kinds of relation, stopped."""
+"""The volume for the shim's tests: a stopped stock cluster with many kinds of relation."""
 
 from __future__ import annotations
 

@@ -1,8 +1,7 @@
-"""A stock PostgreSQL on sparse relation files, with the page shim, for tests.
+"""Stock PostgreSQL on sparse relation files, under the shim.
 
-`Original` is a stopped stock cluster whose relation files play the volume: `FileSource` gives pages
-out of them. `shimmed_postgres` starts a copy of it without any page, as a standby, just as a
-compute node is started, and an agent's page service beside it.
+`Original` is a stopped stock cluster whose files stand in for the volume, and `FileSource` serves
+its pages. `shimmed_postgres` starts a copy without pages as a standby, with a page service.
 """
 
 from __future__ import annotations
@@ -36,8 +35,8 @@ from boreal.types import (
 )
 from compute_node.engines.postgres import shim
 from compute_node.engines.postgres.pages.service import PageService
-from compute_node.engines.postgres.shim.protocol import Run
 from compute_node.lease import Lease
+from compute_node.storage.volume_client import Run
 from tests.support.waiting import TIMEOUT_S
 
 _RELATION = re.compile(r"(base/\d+|global)/(\d+)(_vm|_init)?(\.\d+)?")

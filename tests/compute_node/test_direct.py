@@ -1,6 +1,6 @@
-"""Goal: a direct line gives the pages that the agent would give, or leaves them to the agent.
+"""Goal: a direct read returns the same pages as the agent, or falls back to the agent.
 
-Method: tests.compute_node.direct_rig, with near lines and with far ones.
+Method: `direct_rig`, by Unix socket and by TCP.
 """
 
 from __future__ import annotations
@@ -14,9 +14,9 @@ import pytest
 
 from boreal.errors import BelowLogStart, CorruptData, StaleEpoch
 from boreal.rpc import framed_streams
-from boreal.rpc.direct import DECLINED, DOOR, MAX_LISTED, NOTICE_S, REQUEST, SERVED
+from boreal.rpc.direct import DECLINED, DOOR, MAX_LISTED, REQUEST, SERVED
 from boreal.types import PAGE_BYTES, Lsn
-from storage_node.pages.direct import MAX_LINES
+from storage_node.pages.direct import MAX_CONNECTIONS
 from tests.compute_node.direct_rig import (
     AGENT,
     HOST,
@@ -26,34 +26,35 @@ from tests.compute_node.direct_rig import (
     SCATTERED,
     Rig,
     page_by,
-    rigged,
+    running_rig,
 )
 from tests.compute_node.shim_driver import Driver
-from tests.support.waiting import TIMEOUT_S
 
-near_only = pytest.mark.parametrize("rig", ["near"], indirect=True)
+unix_only = pytest.mark.parametrize("rig", ["unix"], indirect=True)
 
 
-@pytest.fixture(params=["near", "far"])
+@pytest.fixture(params=["unix", "tcp"])
 async def rig(driver: Driver, request: pytest.FixtureRequest) -> AsyncIterator[Rig]:
-    async with rigged(driver, far=request.param == "far") as made:
+    async with running_rig(driver, tcp=request.param == "tcp") as made:
         yield made
 
 
 async def test_a_reader_reads_at_its_replay_lsn_and_is_counted(rig: Rig) -> None:
-    makers = await rig.makers(SCATTERED, REPLAYED)
-    assert makers[:2] == [AGENT, AGENT]
-    assert sum(rig.service.direct.took) == rig.service.direct.pages == makers.count(NODE) > 0
+    sources = await rig.sources(SCATTERED, REPLAYED)
+    assert sources[:2] == [AGENT, AGENT]
+    assert sum(rig.service.direct.took) == rig.service.direct.pages == sources.count(NODE) > 0
 
 
 async def test_a_writer_reads_at_the_read_point_as_it_moves(rig: Rig) -> None:
     rig.service.reads.become_writer(Lsn(500))
-    assert NODE in await rig.makers(SCATTERED, 500)  # not yet promoted
+    assert NODE in await rig.sources(SCATTERED, 500)  # not yet promoted
     rig.service.reads.advance_read_point(Lsn(700))
-    assert NODE in await rig.makers(SCATTERED, 700, "become_writer()")
+    assert NODE in await rig.sources(SCATTERED, 700, "become_writer()")
 
 
-async def test_what_was_cut_is_the_agents_until_the_read_point_shows_it(rig: Rig) -> None:
+async def test_a_truncated_relation_is_read_by_the_agent_until_the_read_point_shows_it(
+    rig: Rig,
+) -> None:
     rig.service.reads.become_writer(Lsn(500))
     found = await rig.run(f"""
 become_writer(); pages({SCATTERED})
@@ -63,22 +64,22 @@ result = pages({SCATTERED})""")
     rig.service.reads.advance_read_point(Lsn(1999))
     assert await rig.run(f"become_writer(); result = pages({SCATTERED})") == found
     rig.service.reads.advance_read_point(Lsn(2000))
-    assert NODE in await rig.makers(SCATTERED, 2000, "become_writer()")
+    assert NODE in await rig.sources(SCATTERED, 2000, "become_writer()")
 
 
-async def test_no_page_is_used_that_was_asked_for_before_an_eviction(rig: Rig) -> None:
+async def test_no_page_is_used_that_was_requested_before_an_eviction(rig: Rig) -> None:
     def evict() -> None:
-        with rig.service.losses.evicting():
+        with rig.service.invalidations.evicting():
             pass
 
     rig.volume.on_read = evict
-    assert NODE not in await rig.makers(SCATTERED, REPLAYED)
+    assert NODE not in await rig.sources(SCATTERED, REPLAYED)
     assert rig.volume.asked
 
 
-async def test_a_window_that_was_asked_for_ahead_passes_for_no_other(rig: Rig) -> None:
+async def test_a_window_that_was_prefetched_is_taken_for_no_other(rig: Rig) -> None:
     blocks = [*range(1000), *SCATTERED[:5], *range(3000, 3500), *range(4700, 5000)]
-    assert NODE in await rig.makers(blocks, REPLAYED)
+    assert NODE in await rig.sources(blocks, REPLAYED)
     assert 64 in map(len, rig.volume.asked)
 
 
@@ -87,17 +88,17 @@ _WITH_A_LINE = f"pages({SCATTERED}); hint({_HINTED})"
 
 
 async def test_hinted_pages_come_together(rig: Rig) -> None:
-    assert set(await rig.makers(_HINTED, REPLAYED, _WITH_A_LINE)) == {NODE}
+    assert set(await rig.sources(_HINTED, REPLAYED, _WITH_A_LINE)) == {NODE}
     batches = [list(blocks) for blocks in rig.volume.asked[-3:]]
     assert batches == [_HINTED[at : at + MAX_LISTED] for at in range(0, 80, MAX_LISTED)]
 
 
 async def test_hints_that_were_passed_over_are_not_fetched(rig: Rig) -> None:
-    await rig.makers(_HINTED[70:], REPLAYED, _WITH_A_LINE)
+    await rig.sources(_HINTED[70:], REPLAYED, _WITH_A_LINE)
     assert list(rig.volume.asked[-1]) == _HINTED[70:]
 
 
-async def test_a_page_that_came_with_another_is_void_after_a_cut(rig: Rig) -> None:
+async def test_a_page_that_came_with_another_is_invalid_after_a_truncation(rig: Rig) -> None:
     rig.service.reads.become_writer(Lsn(500))
     found = await rig.run(f"""
 become_writer(); {_WITH_A_LINE}; pages({_HINTED[:1]})
@@ -113,7 +114,7 @@ async def test_hints_go_to_the_agent_if_the_node_declines(rig: Rig) -> None:
             raise CorruptData("")
 
     rig.volume.on_read = decline_lists
-    assert (await rig.makers(_HINTED[:3], REPLAYED, _WITH_A_LINE)) == [AGENT] * 3
+    assert (await rig.sources(_HINTED[:3], REPLAYED, _WITH_A_LINE)) == [AGENT] * 3
     assert rig.service.counters.ahead >= 2
 
 
@@ -121,24 +122,24 @@ async def test_hints_go_to_the_agent_if_the_node_declines(rig: Rig) -> None:
     "error",
     [StaleEpoch("", promised_epoch=4), BelowLogStart("", start_lsn=9), CorruptData(""), OSError()],
 )
-async def test_a_node_that_refuses_is_asked_ever_less(rig: Rig, error: Exception) -> None:
+async def test_a_node_that_refuses_is_backed_off(rig: Rig, error: Exception) -> None:
     def refuse() -> None:
         raise error
 
     rig.volume.on_read = refuse
-    assert NODE not in await rig.makers(SCATTERED, REPLAYED)
+    assert NODE not in await rig.sources(SCATTERED, REPLAYED)
     assert 0 < len(rig.volume.asked) < 8
 
 
-@near_only
+@unix_only
 @pytest.mark.parametrize("said", [b"", SERVED, SERVED + b"x" * 5000])
 @pytest.mark.parametrize("dies", [False, True])
 async def test_a_node_that_stops_in_an_answer_is_left(rig: Rig, said: bytes, dies: bool) -> None:
-    lines: list[Any] = []
+    connections: list[Any] = []
 
     class Stopping(asyncio.Protocol):
         def connection_made(self, transport: Any) -> None:
-            lines.append(transport)
+            connections.append(transport)
             transport.write(said)
             if dies:
                 transport.write_eof()
@@ -148,19 +149,19 @@ async def test_a_node_that_stops_in_an_answer_is_left(rig: Rig, said: bytes, die
     server = await framed_streams.listen_near(Stopping, HOST, rig.ports[0], DOOR)
     assert server is not None
     async with server:
-        assert NODE in await rig.makers(SCATTERED, REPLAYED)
-        assert lines
-        for line in lines:
-            line.abort()
+        assert NODE in await rig.sources(SCATTERED, REPLAYED)
+        assert connections
+        for connection in connections:
+            connection.abort()
 
 
-@near_only
+@unix_only
 async def test_a_node_answers_any_bytes_or_hangs_up(
     rig: Rig, caplog: pytest.LogCaptureFixture
 ) -> None:
     chance, verdicts = random.Random(1), set()
     for _ in range(300):
-        reader, writer = await rig.line()
+        reader, writer = await rig.connection()
         words = chance.choices((0, 1, 2, 64, 65, 2**32 - 1), k=7)
         request = REQUEST.pack(*words) + chance.randbytes(chance.choice((0, 0, 3, 4, 252)))
         writer.write(chance.choice((request, chance.randbytes(chance.randint(1, 99)))))
@@ -170,24 +171,14 @@ async def test_a_node_answers_any_bytes_or_hangs_up(
     assert not [each for each in caplog.records if each.exc_info]
 
 
-@near_only
-async def test_a_line_too_many_takes_the_place_of_the_oldest(rig: Rig) -> None:
-    lines = []
-    for _ in range(MAX_LINES + 1):
-        reader, writer = await rig.line()
-        lines.append((reader, writer))
+@unix_only
+async def test_a_connection_over_the_limit_replaces_the_oldest(rig: Rig) -> None:
+    connections = []
+    for _ in range(MAX_CONNECTIONS + 1):
+        reader, writer = await rig.connection()
+        connections.append((reader, writer))
         writer.write(REQUEST.pack(1663, 5, 20000, 0, 7, 1, 9))
         assert await reader.readexactly(1 + PAGE_BYTES) == SERVED + page_by(NODE, 7, 9)
-    assert await lines[0][0].read() == b""
-    for _, writer in lines:
+    assert await connections[0][0].read() == b""
+    for _, writer in connections:
         writer.close()
-
-
-@near_only
-async def test_all_near_nodes_hear_that_pages_are_read(rig: Rig) -> None:
-    assert rig.service.lines is not None
-    async with asyncio.timeout(TIMEOUT_S), asyncio.TaskGroup() as tasks:
-        telling = tasks.create_task(rig.service.lines.give_notice(rig.service.direct))
-        await rig.makers(range(500), REPLAYED)
-        assert [await rig.volume.held_back.get() for _ in rig.ports[1:]] == [NOTICE_S] * 5
-        telling.cancel()

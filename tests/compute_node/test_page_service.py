@@ -1,9 +1,8 @@
-"""The agent's end of the page shim.
+"""The agent's page service.
 
-Goal: a reader gets pages at exactly its replay LSN, a writer at the read point unless it has cut
-the page off since; whatever fails is answered FAILED, soon, and harms no other connection. Method:
-real connections on the real socket, speaking the protocol byte by byte, over a source that
-remembers what it was asked. (test_shim.py has PostgreSQL itself on the other end.)
+Goal: a reader gets pages at its replay LSN, and a writer at the read point unless it truncated
+them; failures are answered with FAILED and affect no other connection. Method: the protocol on the
+real socket, over a recording source.
 """
 
 from __future__ import annotations
@@ -27,15 +26,10 @@ from boreal.errors import BadUsage, BorealError, Internal, NotMaterializable, St
 from boreal.types import PAGE_BYTES, BlockNumber, Epoch, Fork, Lsn, PageKey, RelationFork
 from compute_node.engines.postgres.pages.prefetch import MAX_FETCH
 from compute_node.engines.postgres.pages.service import AHEAD_PAGES, PageService
-from compute_node.engines.postgres.pages.storage_reads import MAX_UNDER_WAY, Truncations
-from compute_node.engines.postgres.shim.protocol import (
-    MAX_WINDOW,
-    Operation,
-    Outcome,
-    Run,
-    ShimRequest,
-)
-from tests.support.waiting import TIMEOUT_S
+from compute_node.engines.postgres.pages.storage_reads import MAX_IN_FLIGHT, Truncations
+from compute_node.engines.postgres.shim.protocol import MAX_WINDOW, Operation, Outcome, ShimRequest
+from compute_node.storage.volume_client import Run
+from tests.support.waiting import TIMEOUT_S, until_async
 
 HEAP = RelationFork(1663, 5, 16384, Fork.MAIN)
 OTHER = RelationFork(1664, 0, 1262, Fork.VM)
@@ -136,7 +130,7 @@ class Backend:
         window: int = 1,
     ) -> str:
         """What came: a letter for each page, P or 0 for zeros; or the outcome's name."""
-        operation = Operation.CUT if cut else Operation.GET_PAGES
+        operation = Operation.TRUNCATE if cut else Operation.GET_PAGES
         self.send(
             operation, block, lsn=lsn, in_recovery=in_recovery, relation=relation, window=window
         )
@@ -151,10 +145,10 @@ class Backend:
         in_recovery: bool = True,
         relation: RelationFork = HEAP,
         window: int = 1,
-        losses: int = 0,
+        invalidations: int = 0,
     ) -> None:
         key = PageKey(relation, BlockNumber(block))
-        request = ShimRequest(operation, key, in_recovery, Lsn(lsn), window, losses)
+        request = ShimRequest(operation, key, in_recovery, Lsn(lsn), window, invalidations)
         self.writer.write(request.pack())
 
     async def answer(self) -> str:
@@ -202,7 +196,7 @@ async def test_a_writer_is_served_at_the_read_point(path: Path) -> None:
     source = Source()
     async with serving(path, source) as service:
         backend = await Backend.connect(path)
-        assert await backend.ask(in_recovery=False) == "FAILED"  # nobody made it a writer
+        assert await backend.ask(in_recovery=False) == "FAILED"  # it is not the writer
         service.reads.become_writer(Lsn(500))
         assert await backend.ask(lsn=900, in_recovery=False) == "P"
         assert await backend.ask(lsn=480, in_recovery=True) == "P"  # being promoted
@@ -216,7 +210,7 @@ async def test_a_writer_is_served_at_the_read_point(path: Path) -> None:
         backend.close()
 
 
-async def test_what_a_writer_cut_off_is_zeros(path: Path) -> None:
+async def test_blocks_that_a_writer_truncated_are_zeros(path: Path) -> None:
     source = Source()
     async with serving(path, source) as service:
         backend = await Backend.connect(path)
@@ -227,10 +221,10 @@ async def test_what_a_writer_cut_off_is_zeros(path: Path) -> None:
         assert await backend.ask(49, in_recovery=False) == "P"
         assert await backend.ask(50, in_recovery=False) == "0"
         assert await backend.ask(50, in_recovery=False, relation=OTHER) == "P"
-        # Storage, read at an LSN past the cut, knows.
+        # Storage, read at an LSN past the truncation, reflects it.
         service.reads.advance_read_point(Lsn(600))
         assert await backend.ask(50, in_recovery=False) == "P"
-        # Local recovery replays a cut: how far its record goes is not known.
+        # Local recovery replays a truncation: the end of its record is unknown.
         assert await backend.ask(0, lsn=650, cut=True) == "DONE"
         service.reads.advance_read_point(Lsn(10**9))
         assert await backend.ask(50, in_recovery=False) == "0"
@@ -238,8 +232,8 @@ async def test_what_a_writer_cut_off_is_zeros(path: Path) -> None:
         backend.close()
 
 
-async def test_what_was_cut_off_stays_so_if_it_was_fetched_ahead(path: Path) -> None:
-    """Also when it is handed over after the read point has passed the cut."""
+async def test_truncated_blocks_are_zeros_even_if_prefetched(path: Path) -> None:
+    """Even if the page is used after the read point has passed the truncation."""
     async with serving(path, Source()) as service:
         service.reads.become_writer(Lsn(500))
         backend = await Backend.connect(path)
@@ -251,15 +245,13 @@ async def test_what_was_cut_off_stays_so_if_it_was_fetched_ahead(path: Path) -> 
         backend.close()
 
 
-async def test_the_read_point_moves_past_reads_under_way(path: Path) -> None:
+async def test_the_read_point_moves_past_reads_in_flight(path: Path) -> None:
     source = Source(hanging=asyncio.Event())
     async with serving(path, source) as service:
         service.reads.become_writer(Lsn(500))
         backend = await Backend.connect(path)
         asking = asyncio.create_task(backend.ask(in_recovery=False))
-        async with asyncio.timeout(TIMEOUT_S):
-            while not source.asked:
-                await asyncio.sleep(0.005)
+        await until_async(lambda: bool(source.asked))
         service.reads.advance_read_point(Lsn(700))
         # What is under way may still ask for the older version; if that is gone, for the newer.
         assert (service.reads.read_point, service.reads.oldest_read) == (700, 500)
@@ -304,7 +296,7 @@ async def test_the_window_after_the_next_is_fetched_meanwhile(path: Path) -> Non
         backend.close()
 
 
-async def test_at_most_so_much_is_fetched_ahead(path: Path) -> None:
+async def test_at_most_so_much_is_prefetched(path: Path) -> None:
     source = Source()
     async with serving(path, source):
         backend = await Backend.connect(path)
@@ -317,7 +309,7 @@ async def test_at_most_so_much_is_fetched_ahead(path: Path) -> None:
         backend.close()
 
 
-async def test_who_has_not_read_much_yet_is_fetched_little_for(path: Path) -> None:
+async def test_a_short_scan_gets_little_read_ahead(path: Path) -> None:
     source = Source()
     async with serving(path, source):
         backend = await Backend.connect(path)
@@ -326,12 +318,12 @@ async def test_who_has_not_read_much_yet_is_fetched_little_for(path: Path) -> No
         backend.close()
 
 
-async def test_what_was_fetched_before_a_loss_is_not_given(path: Path) -> None:
+async def test_what_was_fetched_before_an_invalidation_is_not_given(path: Path) -> None:
     source = Source()
     async with serving(path, source) as service:
         backend = await Backend.connect(path)
         assert await backend.ask(1, window=2) == "PP"  # fetches 3 to 6 as well
-        with service.losses.evicting():
+        with service.invalidations.evicting():
             pass
         source.asked.clear()
         assert await backend.ask(3, window=4) == "PPPP"
@@ -346,9 +338,7 @@ async def test_pages_hinted_at_are_fetched_together_and_once(path: Path) -> None
         backend = await Backend.connect(path)
         for block in (7, 5, 6, 40, 7, 99, 103):
             backend.send(Operation.PREFETCH, block)
-        async with asyncio.timeout(TIMEOUT_S):
-            while len(source.asked) < 3:
-                await asyncio.sleep(0.005)
+        await until_async(lambda: len(source.asked) >= 3)
         fetched = [
             (key.block, count)
             for (key, _lsn), count in zip(source.asked, source.counts, strict=True)
@@ -361,19 +351,19 @@ async def test_pages_hinted_at_are_fetched_together_and_once(path: Path) -> None
         backend.close()
 
 
-async def test_a_hint_from_before_a_loss_is_of_no_use(path: Path) -> None:
+async def test_a_hint_from_before_an_invalidation_is_of_no_use(path: Path) -> None:
     source = Source()
     async with serving(path, source) as service:
-        with service.losses.evicting():
+        with service.invalidations.evicting():
             pass
         backend = await Backend.connect(path)
-        backend.send(Operation.PREFETCH, 5, losses=0)  # counted before
+        backend.send(Operation.PREFETCH, 5, invalidations=0)  # counted before
         assert await backend.ask(5) == "P"
         assert service.counters.ahead == 0
         backend.close()
 
 
-async def test_one_page_that_cannot_be_had_spoils_no_other(path: Path) -> None:
+async def test_one_page_that_cannot_be_read_spoils_no_other(path: Path) -> None:
     source = Source(bad_block=3)
     async with serving(path, source):
         backend = await Backend.connect(path)
@@ -450,9 +440,7 @@ GOOD = ShimRequest(Operation.GET_PAGES, PageKey(HEAP, BlockNumber(0)), True, Lsn
     ],
     ids=["magic", "operation", "fork", "no page", "too many", "two at once", "http"],
 )
-async def test_garbage_costs_its_sender_the_connection_and_nobody_else(
-    path: Path, garbage: bytes
-) -> None:
+async def test_garbage_costs_its_sender_the_connection_only(path: Path, garbage: bytes) -> None:
     async with serving(path, Source()):
         good, bad = await Backend.connect(path), await Backend.connect(path)
         bad.writer.write(garbage)
@@ -476,18 +464,16 @@ async def test_a_request_may_come_in_pieces(path: Path) -> None:
 # --- many at once ---------------------------------------------------------------------------------
 
 
-async def test_storage_is_asked_for_a_bounded_number_of_pages_at_a_time(path: Path) -> None:
+async def test_storage_is_requested_a_bounded_number_of_pages_at_a_time(path: Path) -> None:
     source = Source(hanging=asyncio.Event())
     async with serving(path, source):
-        backends = [await Backend.connect(path) for _ in range(MAX_UNDER_WAY + 20)]
+        backends = [await Backend.connect(path) for _ in range(MAX_IN_FLIGHT + 20)]
         asking = [asyncio.create_task(backend.ask()) for backend in backends]
-        async with asyncio.timeout(TIMEOUT_S):
-            while source.most_at_once < MAX_UNDER_WAY:
-                await asyncio.sleep(0.005)
+        await until_async(lambda: source.most_at_once >= MAX_IN_FLIGHT)
         assert source.hanging is not None
         source.hanging.set()
         assert set(await asyncio.gather(*asking)) == {"P"}
-        assert source.most_at_once == MAX_UNDER_WAY
+        assert source.most_at_once == MAX_IN_FLIGHT
         for backend in backends:
             backend.close()
 
@@ -495,10 +481,10 @@ async def test_storage_is_asked_for_a_bounded_number_of_pages_at_a_time(path: Pa
 async def test_replay_does_not_wait_for_queries(path: Path) -> None:
     source = Source(hanging=asyncio.Event())
     async with serving(path, source):
-        backends = [await Backend.connect(path) for _ in range(MAX_UNDER_WAY + 1)]
+        backends = [await Backend.connect(path) for _ in range(MAX_IN_FLIGHT + 1)]
         asking = [asyncio.create_task(backend.ask()) for backend in backends]
         async with asyncio.timeout(TIMEOUT_S):
-            while source.most_at_once < MAX_UNDER_WAY:
+            while source.most_at_once < MAX_IN_FLIGHT:
                 await asyncio.sleep(0.005)
             replay = await Backend.connect(path)
             page = PageKey(HEAP, BlockNumber(7))
@@ -529,7 +515,7 @@ async def test_a_backend_that_dies_leaves_no_request_behind(path: Path) -> None:
                 await asyncio.sleep(0.005)
 
 
-async def test_closing_ends_what_is_under_way(path: Path) -> None:
+async def test_closing_ends_what_is_in_flight(path: Path) -> None:
     source = Source(hanging=asyncio.Event())
     async with serving(path, source) as service:
         backend = await Backend.connect(path)
@@ -577,23 +563,23 @@ requests = st.builds(
 
 
 @given(requests)
-def test_a_request_survives_its_way(request: ShimRequest) -> None:
+def test_a_request_round_trips(request: ShimRequest) -> None:
     assert ShimRequest.unpack(request.pack()) == request
 
 
 @given(st.lists(st.tuples(st.integers(0, 9), st.integers(1, 20))), st.integers(0, 20))
-def test_a_cut_hides_pages_until_the_read_point_has_passed_it(
+def test_a_truncation_hides_pages_until_the_read_point_has_passed_it(
     made: list[tuple[int, int]], read_point: int
 ) -> None:
-    cuts = Truncations()
+    truncations = Truncations()
     for block, lsn in made:
-        cuts.record(PageKey(HEAP, BlockNumber(block)), Lsn(lsn))
-    cuts.forget(Lsn(read_point))
-    left = cuts.left(Run(HEAP, BlockNumber(0), 10))
-    # Every cut that the read point does not show must hide; no block below all cuts may.
+        truncations.record(PageKey(HEAP, BlockNumber(block)), Lsn(lsn))
+    truncations.forget(Lsn(read_point))
+    left = truncations.left(Run(HEAP, BlockNumber(0), 10))
+    # Truncations past the read point must hide their blocks, and no other block may be hidden.
     assert left <= min((first for first, lsn in made if lsn > read_point), default=10)
     assert left >= min((first for first, _lsn in made), default=10)
     for first in range(10):
-        assert cuts.left(Run(HEAP, BlockNumber(first), 10 - first)) == max(left - first, 0)
+        assert truncations.left(Run(HEAP, BlockNumber(first), 10 - first)) == max(left - first, 0)
     if all(lsn <= read_point for _first, lsn in made):
-        assert len(cuts) == 0
+        assert len(truncations) == 0

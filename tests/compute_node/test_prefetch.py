@@ -1,7 +1,7 @@
-"""Pages fetched before they are missed.
+"""The agent's prefetch buffer.
 
-Goal: each is handed over once, in order and without a gap, never after a loss; nothing is fetched
-twice, memory is bounded, and a failure harms nobody. Method: a fetch that the test lets through.
+Goal: each page is returned once, in order, and never after an invalidation; nothing is fetched
+twice; memory is bounded; failures are harmless. Method: a fetch function gated by the test.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from typing import Any
 from boreal.errors import NotMaterializable
 from boreal.types import BlockNumber, Fork, Lsn, PageKey, RelationFork
 from compute_node.engines.postgres.pages.prefetch import MAX_FETCH, ReadAhead
-from compute_node.engines.postgres.shim.protocol import Run
+from compute_node.storage.volume_client import Run
 
 HEAP = RelationFork(1663, 5, 16384, Fork.MAIN)
 LSN = Lsn(1000)
@@ -32,7 +32,7 @@ class Storage:
     asked: list[Run] = field(default_factory=list)
     open: asyncio.Event = field(default_factory=asyncio.Event)
     failing: bool = False
-    losses: int = 0
+    invalidations: int = 0
 
     async def fetch(self, wanted: Run, lsn: Lsn) -> list[bytes | None]:
         assert lsn == LSN
@@ -49,7 +49,7 @@ def pages(first: int, blocks: int) -> list[bytes | None]:
 
 @asynccontextmanager
 async def reading_ahead(storage: Storage, **limits: Any) -> AsyncIterator[ReadAhead]:
-    ahead = ReadAhead(storage.fetch, lambda: storage.losses, **limits)
+    ahead = ReadAhead(storage.fetch, lambda: storage.invalidations, **limits)
     try:
         yield ahead
     finally:
@@ -75,7 +75,7 @@ async def test_small_runs_share_a_call() -> None:
         calls.append([*runs])
         return [await storage.fetch(each, lsn) for each in runs]
 
-    ahead = ReadAhead(storage.fetch, lambda: storage.losses, together=together, at_once=1)
+    ahead = ReadAhead(storage.fetch, lambda: storage.invalidations, together=together, at_once=1)
     ahead.want(run(0, 64), LSN, 0)  # the only one that is under way: the others wait
     small = [run(at, 1) for at in range(1000, 2200, 12)]
     for each in small:
@@ -95,7 +95,7 @@ async def test_small_runs_share_a_call() -> None:
     await ahead.close()
 
 
-async def test_what_is_here_or_under_way_is_not_asked_for_again() -> None:
+async def test_what_is_here_or_in_flight_is_not_requested_again() -> None:
     storage = Storage()
     async with reading_ahead(storage) as ahead:
         ahead.want(run(10, 4), LSN, 0)
@@ -119,28 +119,28 @@ async def test_a_take_waits_for_its_first_page_only() -> None:
         assert await ahead.take(run(0, 4)) == pages(0, 2)
 
 
-async def test_after_a_loss_nothing_is_given_and_it_is_asked_for_anew() -> None:
+async def test_after_an_invalidation_nothing_is_given_and_it_is_requested_anew() -> None:
     storage = Storage()
     async with reading_ahead(storage) as ahead:
         ahead.want(run(0, 2), LSN, 0)
         taking = asyncio.create_task(ahead.take(run(0, 2)))
         await asyncio.sleep(0)
-        storage.losses = 1
+        storage.invalidations = 1
         storage.open.set()
         assert await taking == []
-        ahead.want(run(4, 2), LSN, 0)  # counted before the loss, told after it
+        ahead.want(run(4, 2), LSN, 0)  # counted before the invalidation
         assert await ahead.take(run(4, 2)) == []
         ahead.want(run(4, 2), LSN, 1)
         assert await ahead.take(run(4, 2)) == pages(4, 2)
 
 
-async def test_what_a_loss_made_void_leaves_nothing_behind() -> None:
+async def test_what_an_invalidation_made_invalid_leaves_nothing_behind() -> None:
     """Neither asked for in pieces, nor forgotten twice."""
     storage = Storage()
     storage.open.set()
     async with reading_ahead(storage) as ahead:
         ahead.want(run(0, 4), LSN, 0)
-        storage.losses = 1
+        storage.invalidations = 1
         ahead.want(run(0, 4), LSN, 1)
         assert len(ahead) == 4
         assert await ahead.take(run(0, 4)) == pages(0, 4)
@@ -169,7 +169,7 @@ async def test_the_oldest_make_room() -> None:
         assert await ahead.take(run(900, 10)) == pages(900, 10)
 
 
-async def test_calls_under_way_are_bounded() -> None:
+async def test_calls_in_flight_are_bounded() -> None:
     storage = Storage()
     async with reading_ahead(storage, at_once=3) as ahead:
         ahead.want(run(0, 10 * MAX_FETCH), LSN, 0)
@@ -177,7 +177,7 @@ async def test_calls_under_way_are_bounded() -> None:
         assert storage.asked == [run(n * MAX_FETCH, MAX_FETCH) for n in range(3)]
 
 
-async def test_readers_who_want_overlapping_runs_want_the_same_fetches() -> None:
+async def test_overlapping_scans_share_fetches() -> None:
     storage = Storage()
     storage.open.set()
     async with reading_ahead(storage) as ahead:
@@ -188,7 +188,7 @@ async def test_readers_who_want_overlapping_runs_want_the_same_fetches() -> None
         assert await ahead.take(run(100, 64)) == pages(100, 64)
 
 
-async def test_closing_ends_what_is_under_way() -> None:
+async def test_closing_ends_what_is_in_flight() -> None:
     storage = Storage()
     async with reading_ahead(storage) as ahead:
         ahead.want(run(0, 10), LSN, 0)

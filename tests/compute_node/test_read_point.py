@@ -1,6 +1,6 @@
-"""Goal: the writer reads pages only as of what storage can serve, and asks it only when due.
+"""Goal: the read point advances only as far as storage can serve, and only when due.
 
-Method: the rule on values; the duty on a VolumeClient, whose nodes behind real gRPC index in steps.
+Method: the rule on plain values; the task on a VolumeClient whose fake nodes index step by step.
 """
 
 # ruff: noqa: N802 - the methods are named as the calls are
@@ -17,7 +17,7 @@ from boreal.rpc.generated import storage_pb2
 from boreal.types import Epoch, Lsn, NodeName, VolumeId
 from compute_node.engines.postgres.pages import read_point
 from compute_node.engines.postgres.pages.read_point import indexed_by_enough, keep_read_point
-from compute_node.shipping.floors import GcHorizons
+from compute_node.shipping.gc_horizons import GcHorizons
 from compute_node.storage.client import IndexState
 from compute_node.storage.volume_client import VolumeClient
 from tests.compute_node.fleet_node import LOG_START, FleetNode, running
@@ -52,7 +52,7 @@ def test_of_three_that_make_pages_two_will_do() -> None:
 
 
 class IndexingNode(FleetNode):
-    """Has indexed the log up to `indexed`."""
+    """Has indexed the WAL up to `indexed`."""
 
     indexed = LOG_START
 
@@ -74,9 +74,9 @@ class Pages:
 async def test_the_read_point_waits_for_the_index(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(read_point, "_CHECK_S", 0.001)
     nodes = [IndexingNode(f"sn-{number}") for number in range(1, 7)]
-    floors, pages = GcHorizons(start=LOG_START, restored_redo=LOG_START), Pages()
+    horizons, pages = GcHorizons(start=LOG_START, restored_redo=LOG_START), Pages()
     due = Lsn(LOG_START + 2000)
-    fleet = VolumeClient(VolumeId("v"), Epoch(1))
+    storage = VolumeClient(VolumeId("v"), Epoch(1))
 
     async def asked_again() -> None:
         """Return after all nodes have answered a question that begins now."""
@@ -85,25 +85,25 @@ async def test_the_read_point_waits_for_the_index(monkeypatch: pytest.MonkeyPatc
             await asyncio.sleep(0.001)
 
     async with asyncio.timeout(TIMEOUT_S), running(*nodes) as members:
-        await fleet.set_members(members)
-        keeping = asyncio.create_task(keep_read_point(floors, fleet, pages))
+        await storage.set_members(members)
+        keeping = asyncio.create_task(keep_read_point(horizons, storage, pages))
         await asyncio.wait({keeping}, timeout=0.1)
         assert [node.calls for node in nodes] == [[]] * 6, "asked though nothing was due"
         for redo in (due - 1000, due, due + 1000):
-            floors.bundle_stored(Lsn(redo))
+            horizons.bundle_stored(Lsn(redo))
         for node in nodes[:2]:
             node.indexed = Lsn(due + 1000)
         await asked_again()
-        assert floors.read_point == LOG_START
+        assert horizons.read_point == LOG_START
         assert set(pages.read_points) == {LOG_START}
         nodes[2].indexed = due
-        while floors.wants_read_point:
+        while horizons.wants_read_point:
             await asyncio.sleep(0.001)
-        assert floors.read_point == pages.read_points[-1] == due
+        assert horizons.read_point == pages.read_points[-1] == due
         for node in nodes:
             node.state = node.state.fence(Epoch(2))
         for redo in (due + 2000, due + 3000):
-            floors.bundle_stored(Lsn(redo))
+            horizons.bundle_stored(Lsn(redo))
         with pytest.raises(StaleEpoch):
             await keeping
-    await fleet.close()
+    await storage.close()

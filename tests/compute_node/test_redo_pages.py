@@ -1,8 +1,8 @@
-"""Pages that redo will read, named from the log.
+"""The prediction of the pages that redo reads.
 
-Goal: each page that redo reads from its file is named once, by the first record that touches it,
-and none that redo builds anew; a log that cannot be followed ends it and harms nobody. Method: a
-real log with nearly every kind of record, judged by records taken apart one by one.
+Goal: each is listed once, for the first record that touches it, unless redo initializes it;
+undecodable WAL ends the prediction. Method: real WAL of nearly every record type, compared with a
+full decoder.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ import pytest
 
 from boreal.engines.postgres.wal import HeapInfo, Rmgr, VisibilityCleared, effects
 from boreal.types import BlockNumber, Fork, Lsn, PageKey, RelationFork
-from compute_node.engines.postgres.pages.redo_pages import NamedPage, RedoPages
+from compute_node.engines.postgres.pages.redo_pages import RedoPage, RedoPages
 from tests.support.exercised import ExercisedLog, exercised_log
 from tests.support.wal_builder import WalBuilder, body
 
@@ -63,7 +63,7 @@ def _blocks(pages: RedoPages) -> list[int]:
     return [page.key.block for page in pages.named]
 
 
-def test_log_that_comes_again_or_from_before_is_passed_over() -> None:
+def test_wal_that_comes_again_or_from_before_is_passed_over() -> None:
     wal = _log(*range(400))
     data, middle = bytes(wal.data), len(wal.data) // 2
     pages = RedoPages(wal.start)
@@ -100,4 +100,4 @@ def test_it_says_until_when_a_page_is_needed() -> None:
     pages = RedoPages(wal.start)
     pages.feed(wal.start, bytes(wal.data))
     end = Lsn(wal.start + len(wal.data))
-    assert list(pages.named) == [NamedPage(end, PageKey(HEAP, BlockNumber(7)))]
+    assert list(pages.named) == [RedoPage(end, PageKey(HEAP, BlockNumber(7)))]

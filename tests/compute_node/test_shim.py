@@ -1,12 +1,7 @@
-"""The page shim: stock PostgreSQL on relation files without pages must answer like the original.
+"""Stock PostgreSQL on empty relation files returns the same results as the original.
 
-Goal: whatever PostgreSQL reads of a relation file, and by whichever call, is what the volume holds;
-what the volume cannot give is an error, never zeros; and nothing newer is ever overwritten.
-
-Method: a stock cluster of many kinds of relation is stopped and plays the volume. Copies of it
-whose relation files are empty of pages run under the real shim against the real page service.
-(What stock PostgreSQL never does: test_shim_files.py and test_shim_ahead.py. Connections:
-test_shim_handover.py and test_shim_lease.py.)
+Goal: every read returns what the volume holds, an unavailable page is an error and never zeros, and
+newer pages are never overwritten. Method: `shimmed`, with the real shim and page service.
 """
 
 from __future__ import annotations
@@ -43,7 +38,7 @@ async def test_a_reader_without_a_page_answers_like_the_original(
         assert server.pages.counters.failures == 0
 
 
-async def test_a_page_is_asked_for_once(original: Original, library: Path) -> None:
+async def test_a_page_is_requested_once(original: Original, library: Path) -> None:
     async with shimmed_postgres(original, library, "once") as server:
         path = await server.file_of("untouched")
         for _ in range(2):  # with 1 MB of shared buffers and a ring, the second scan reads files
@@ -102,7 +97,7 @@ async def test_a_bitmap_scan_passes_on_its_hints(original: Original, library: Pa
         )
 
 
-async def test_reextension_over_pages_that_wait(original: Original, library: Path) -> None:
+async def test_reextension_over_prefetched_pages(original: Original, library: Path) -> None:
     """A scan stops with pages waiting in its process and in the agent; then the table is truncated
     by vacuum and grows again: what it reads there must be what was written there."""
     async with shimmed_postgres(original, library, "grows") as server:
@@ -129,7 +124,7 @@ async def test_reextension_over_pages_that_wait(original: Original, library: Pat
             await session.close()
 
 
-async def test_what_was_cut_off_stays_cut_off(original: Original, library: Path) -> None:
+async def test_truncated_blocks_stay_truncated(original: Original, library: Path) -> None:
     async with shimmed_postgres(original, library, "cuts") as server:
         await server.promote()
         await server.run("DELETE FROM shrinking WHERE id > 20", "VACUUM shrinking")
@@ -185,7 +180,7 @@ async def test_a_base_backup_has_every_page_and_stores_none(
         assert server.local_bytes(untouched) == 0
 
 
-async def test_a_page_that_cannot_be_had_is_an_error_and_nothing_else(
+async def test_a_page_that_cannot_be_read_is_an_error_and_nothing_else(
     original: Original, library: Path
 ) -> None:
     async with shimmed_postgres(original, library, "errors") as server:

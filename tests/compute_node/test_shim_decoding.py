@@ -1,10 +1,8 @@
-"""The page shim where the log is decoded and slots are saved.
+"""The shim's part in logical decoding and slot persistence.
 
-Goal: who decodes the log gets nothing that is not durable, though PostgreSQL has flushed it; what
-is not in pg_wal is asked for; and a slot counts as saved only once the agent has it.
-
-Method: a small program that looks like PostgreSQL to the shim. It has flushed the log up to
-2/03000100. A read that is held is seen by how it ends: the session is told to end.
+Goal: decoding reads only durable WAL, missing segments are requested, and a slot is saved only once
+the agent has it. Method: `shim_driver`, flushed up to 2/03000100. A blocked read is detected by
+terminating the session.
 """
 
 from __future__ import annotations
@@ -41,20 +39,20 @@ def durable(driver: Driver, lsn: int) -> None:
 
 
 @pytest.mark.parametrize(("short_of", "held"), [(0, False), (1, True)])
-async def test_who_decodes_reads_what_is_durable(log: Driver, short_of: int, held: bool) -> None:
+async def test_decoding_reads_only_durable_wal(log: Driver, short_of: int, held: bool) -> None:
     durable(log, FLUSHED - short_of)
     async with agent(log.socket_path):
         assert await log.run(DECODE) == [bytes(range(8, 16)).hex(), held]
 
 
-async def test_who_makes_it_durable_reads_all(log: Driver) -> None:
+async def test_the_shipping_walsender_reads_all_wal(log: Driver) -> None:
     durable(log, 0)
     ships = 'ctypes.c_bool.in_dll(libc, "am_walsender").value = True\n'
     async with agent(log.socket_path):
         assert await log.run(ships + DECODE) == [bytes(range(8, 16)).hex(), False]
 
 
-async def test_a_segment_that_is_not_here_is_asked_for(log: Driver) -> None:
+async def test_a_segment_that_is_not_here_is_requested(log: Driver) -> None:
     durable(log, FLUSHED)
     path = log.data / SEGMENT
     kept = path.rename(path.with_suffix(".elsewhere"))
@@ -66,7 +64,7 @@ async def test_a_segment_that_is_not_here_is_asked_for(log: Driver) -> None:
     async with agent(log.socket_path, bring) as requests:
         assert (await log.run(DECODE))[1] is False
     (request,) = requests
-    assert request.operation is Operation.LOG_WANTED
+    assert request.operation is Operation.FETCH_WAL
     assert (request.key.relation.relation, request.key.block) == (5, 0x203)
 
 

@@ -1,10 +1,7 @@
-"""The page shim on files, by calls that stock PostgreSQL never makes like this.
+"""The shim under file accesses that stock PostgreSQL does not make.
 
-Goal: whatever the calls are, what is read is what the volume holds; what the volume cannot give is
-an error, never zeros; and nothing newer is ever overwritten.
-
-Method: odd offsets, a hostile agent, forks and signals, driven through a small program that looks
-like PostgreSQL to the shim.
+Goal: as in test_shim.py. Method: odd offsets, a misbehaving agent, forks and signals, through
+`shim_driver`.
 """
 
 from __future__ import annotations
@@ -93,7 +90,7 @@ async def test_a_closed_file_is_forgotten(driver: Driver) -> None:
     assert (same, bytes.fromhex(zeros), requests) == (True, bytes(PAGE_BYTES), [])
 
 
-async def test_cuts_are_reported_before_they_are_done(driver: Driver) -> None:
+async def test_truncations_are_reported_before_they_are_done(driver: Driver) -> None:
     path = driver.relation("base/5/100.1", 9)
     seen: list[tuple[int, int, int]] = []
 
@@ -118,7 +115,7 @@ async def test_cuts_are_reported_before_they_are_done(driver: Driver) -> None:
     assert not path.exists()
 
 
-async def test_without_an_agent_nothing_is_cut_and_nothing_is_read(driver: Driver) -> None:
+async def test_without_an_agent_nothing_is_truncated_and_nothing_is_read(driver: Driver) -> None:
     path = driver.relation("base/5/100", 2)
     result = await driver.run(
         "become_writer(); fd = opened('base/5/100')\n"

@@ -1,9 +1,8 @@
-"""Connections that are handed over: PostgreSQL serves them as if it had accepted them itself.
+"""PostgreSQL serves handed-over connections as if it had accepted them.
 
-Goal: the client is served, under its own address; nothing that comes by the socket for handovers
-disturbs the postmaster or leaves anything open in it; a connection that was withdrawn is not
-served. Method: the endpoint's part played by hand, against stock PostgreSQL with the shim.
-(The endpoints themselves: tests/control_plane/test_endpoints_*.py.)
+Goal: the client is served under its own address; bad handovers neither disturb the postmaster nor
+leak descriptors; a withdrawn connection is not served. Method: the test plays the endpoint against
+stock PostgreSQL with the shim.
 """
 
 from __future__ import annotations
@@ -21,9 +20,8 @@ from pathlib import Path
 import psycopg
 import pytest
 
-from boreal.waiting import wait_until
 from tests.support.handed_over import HandedOver, handed_over
-from tests.support.waiting import TIMEOUT_S
+from tests.support.waiting import TIMEOUT_S, until
 
 _CLOSE_ON_EXEC = 0o2000000
 _STARTUP = b"user\0postgres\0database\0postgres\0\0"
@@ -76,11 +74,7 @@ def sockets_of(pid: int) -> list[str]:
 
 def has_only(pid: int, sockets: list[str]) -> None:
     """PostgreSQL closes its copy once it has forked the process that serves the connection."""
-    wait_until(
-        lambda: sockets_of(pid) == sockets,
-        timeout_s=TIMEOUT_S,
-        otherwise=lambda: AssertionError(f"{sockets_of(pid)}, not {sockets}"),
-    )
+    until(lambda: sockets_of(pid) == sockets)
 
 
 def serves(instance: HandedOver) -> None:
@@ -178,7 +172,7 @@ def a_unix_socket(stack: ExitStack) -> list[int]:
     "brings", [no_descriptor, two_connections, a_file, a_listener, a_unix_socket]
 )
 @pytest.mark.parametrize("message", [b"\0", b"garbage" * 500])
-def test_what_brings_no_connection_is_hung_up_on(
+def test_what_brings_no_connection_is_closed(
     instance: HandedOver, brings: Callable[[ExitStack], list[int]], message: bytes
 ) -> None:
     postmaster = instance.server.pid
@@ -192,7 +186,9 @@ def test_what_brings_no_connection_is_hung_up_on(
     has_only(postmaster, before)
 
 
-def test_carriers_that_say_nothing_hold_nobody_up_for_long(instance: HandedOver) -> None:
+def test_carriers_that_say_nothing_do_not_block_the_postmaster_for_long(
+    instance: HandedOver,
+) -> None:
     before = sockets_of(instance.server.pid)
     with ExitStack() as stack:
         silent = [stack.enter_context(instance.carrier()) for _ in range(5)]
@@ -202,7 +198,7 @@ def test_carriers_that_say_nothing_hold_nobody_up_for_long(instance: HandedOver)
     has_only(instance.server.pid, before)
 
 
-def test_a_client_that_left_meanwhile_harms_nobody(instance: HandedOver) -> None:
+def test_a_client_that_left_meanwhile_is_harmless(instance: HandedOver) -> None:
     with tcp_pair() as (client, accepted):
         client.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
         client.close()
@@ -250,7 +246,7 @@ def test_offers_to_a_postmaster_that_dies_come_back() -> None:
             carrier.recv(1)
 
 
-def test_the_engine_takes_connections_and_messages_only_by_calls_that_are_wrapped(
+def test_postgres_takes_connections_and_messages_only_by_calls_that_are_wrapped(
     instance: HandedOver,
 ) -> None:
     """An upgrade of the engine that does it otherwise must not go unnoticed.

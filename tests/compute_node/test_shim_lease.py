@@ -1,8 +1,8 @@
-"""The writer's lease in PostgreSQL's processes: without it no client's message gets through.
+"""The shim enforces the writer's lease.
 
-Goal: while the lease has run out nobody is served over TCP and nothing is lost; what ends a session
-ends a held one too; the agent's own connections are not held. Method: stock PostgreSQL under the
-real shim, with the agent's real word of the lease; what the storage nodes would say is said here.
+Goal: while the lease is expired no TCP client is served and no message is lost; a blocked session
+can be terminated; the agent's sessions are not blocked. Method: stock PostgreSQL under the shim,
+with the agent's lease file and scripted renewals.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from compute_node.engines.postgres.shim import ClientTls
 from compute_node.lease import Lease
 from tests.compute_node.shimmed import Original, ShimmedPostgres, shimmed_postgres
 from tests.support.ports import free_ports
-from tests.support.waiting import TIMEOUT_S
+from tests.support.waiting import until_async
 
 _FAR_S = 3600.0
 _PATIENCE_S = 0.5
@@ -105,7 +105,7 @@ async def test_a_lease_that_runs_out_by_itself_holds_too(original: Original, lib
             assert await asked == 7
 
 
-async def test_messages_in_private_wait_for_it_too(original: Original, library: Path) -> None:
+async def test_messages_over_tls_wait_for_it_too(original: Original, library: Path) -> None:
     directory = original.home / "tls"
     issue(directory, ["db-1"])
     tls = ClientTls(
@@ -167,7 +167,7 @@ async def test_a_held_session_can_be_terminated(original: Original, library: Pat
         assert not psutil.pid_exists(backend)
 
 
-async def test_no_transaction_begins_while_a_writer_makes_way(
+async def test_no_transaction_begins_while_a_writer_steps_down(
     original: Original, library: Path
 ) -> None:
     async with leased(original, library, "drains") as (server, word):
@@ -192,9 +192,7 @@ async def test_no_transaction_begins_while_a_writer_makes_way(
 async def gone(pid: int) -> None:
     """Wait for a process to end."""
     with suppress(psutil.NoSuchProcess):
-        async with asyncio.timeout(TIMEOUT_S):
-            while psutil.Process(pid).status() != psutil.STATUS_ZOMBIE:
-                await asyncio.sleep(0.01)
+        await until_async(lambda: psutil.Process(pid).status() == psutil.STATUS_ZOMBIE)
 
 
 @pytest.mark.parametrize("how", [signal.SIGINT, signal.SIGQUIT, signal.SIGKILL])
@@ -212,7 +210,7 @@ async def test_a_held_session_ends_with_its_postmaster(
         await gone(backend)
 
 
-async def test_who_hangs_up_while_held_is_noticed_afterwards(
+async def test_a_disconnect_while_held_is_noticed_afterwards(
     original: Original, library: Path
 ) -> None:
     async with leased(original, library, "hangs-up") as (server, word):

@@ -1,9 +1,8 @@
-"""Goal: what the agent has the page shim do about replication happens in PostgreSQL's own way.
-Slots of another PostgreSQL are there without a restart; a slot too far behind is lost and says why;
-who takes changes has confirmed all of them before his connection ends.
+"""The shim's replication slot operations.
 
-Method: a stock PostgreSQL with the shim preloaded, and a `pg_recvlogical` that tells where it is
-only when it is asked.
+Goal: slots are loaded without a restart, a lagging slot is invalidated with a reason, and
+subscribers confirm all changes before they are disconnected. Method: stock PostgreSQL with the
+shim, and a `pg_recvlogical` that reports its position only on request.
 """
 
 from __future__ import annotations
@@ -16,12 +15,11 @@ import psycopg
 import pytest
 
 from boreal.types import parse_lsn
-from boreal.waiting import wait_until
-from compute_node.engines.postgres.bundles.slot_keeping import slots_behind
+from compute_node.engines.postgres.bundles.slot_persistence import slots_behind
 from compute_node.engines.postgres.server import slots
 from tests.support.handed_over import shim_library
 from tests.support.stock_postgres import StockPostgres, stock_postgres
-from tests.support.waiting import TIMEOUT_S
+from tests.support.waiting import TIMEOUT_S, until
 
 CREATE = "select pg_create_logical_replication_slot('s', 'pgoutput')"
 SLOT = "select restart_lsn::text, confirmed_flush_lsn::text, wal_status from pg_replication_slots"
@@ -61,7 +59,7 @@ def test_slots_are_loaded_while_postgresql_runs(server: StockPostgres) -> None:
     server.run("select pg_replication_slot_advance('s', pg_current_wal_flush_lsn())", "checkpoint")
 
 
-def test_a_slot_that_is_given_up_says_why(server: StockPostgres) -> None:
+def test_a_slot_that_is_invalidated_says_why(server: StockPostgres) -> None:
     server.run("insert into t values (1)", "select pg_switch_wal()", "insert into t values (2)")
     load(server, "boreal.oldest_segment = '2'")
     ((restart, _, status),) = server.run(SLOT)
@@ -87,7 +85,9 @@ async def test_slots_of_every_kind_stop_holding_wal(server: StockPostgres) -> No
     assert not (server.data / "pg_wal" / "000000010000000000000001").exists()
 
 
-def test_who_takes_changes_confirms_them_before_the_end(server: StockPostgres) -> None:
+def test_subscribers_confirm_all_changes_before_they_are_disconnected(
+    server: StockPostgres,
+) -> None:
     process = subprocess.Popen(
         [
             *(server.engine.tool("pg_recvlogical"), f"--host={server.socket_directory}"),
@@ -99,11 +99,7 @@ def test_who_takes_changes_confirms_them_before_the_end(server: StockPostgres) -
     )
     try:
         active = "select active from pg_replication_slots"
-        wait_until(
-            lambda: server.run(active) == [(True,)],
-            timeout_s=TIMEOUT_S,
-            otherwise=lambda: AssertionError("pg_recvlogical does not begin"),
-        )
+        until(lambda: server.run(active) == [(True,)])
         server.run("insert into t values (1)")
         ((end,),) = server.run(END_OF_LOG)
         load(server, "boreal.stop_senders = on")

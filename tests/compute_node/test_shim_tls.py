@@ -1,8 +1,7 @@
-"""Clients' TLS in PostgreSQL's processes, done by the shim.
+"""Client TLS in the shim.
 
-Goal: who asks gets it and nobody else is disturbed; what PostgreSQL refuses it goes on to refuse;
-nothing is lost on the way, however it comes. Method: stock PostgreSQL with the real shim; clients
-are libpq's, and sockets that say what no libpq would.
+Goal: clients get TLS on request, others are unaffected, PostgreSQL's protocol checks still apply,
+and no data is lost. Method: stock PostgreSQL with the shim; libpq clients and raw sockets.
 """
 
 from __future__ import annotations
@@ -80,7 +79,7 @@ def handshaken(client: socket.socket, identity: Identity) -> ssl.SSLSocket:
 
 
 @pytest.mark.parametrize("version", ["TLSv1.2", "TLSv1.3"])
-def test_what_is_said_arrives_whole_both_ways(
+def test_data_arrives_whole_both_ways(
     instance: HandedOver, identity: Identity, version: str
 ) -> None:
     bounds = {"ssl_min_protocol_version": version, "ssl_max_protocol_version": version}
@@ -145,7 +144,7 @@ def _unread(port: int, peer: int) -> int | None:
 
 
 def test_what_came_before_the_answer_is_refused(instance: HandedOver) -> None:
-    """What somebody put in between must not count as said in private (CVE-2021-23214)."""
+    """Injected plaintext must not be treated as encrypted (CVE-2021-23214)."""
     with tcp(instance) as client:
         client.sendall(_TLS_REQUEST + _STARTUP)
         answer = said(client)
@@ -170,7 +169,7 @@ def test_what_is_no_handshake_ends_that_connection_alone(
     assert instance.server.pid == postmaster
 
 
-def test_who_stops_in_mid_handshake_is_hung_up_on(instance: HandedOver) -> None:
+def test_a_stalled_handshake_is_closed(instance: HandedOver) -> None:
     """By authentication_timeout, and leaves no process."""
     before = _processes(instance)
     with tcp(instance) as client:
@@ -186,8 +185,8 @@ def _processes(instance: HandedOver) -> set[psutil.Process]:
     return set(psutil.Process(instance.server.pid).children())
 
 
-def test_what_was_said_in_private_ends_in_order(instance: HandedOver, identity: Identity) -> None:
-    """A client learns that its session was ended, and that nobody cut it."""
+def test_a_tls_session_is_shut_down_cleanly(instance: HandedOver, identity: Identity) -> None:
+    """The client gets close_notify, so it can tell a termination from a broken connection."""
     with psycopg.connect(**options(instance, identity)) as session:
         pid = session.info.backend_pid
         with psycopg.connect(**options(instance, identity)) as other:
@@ -264,7 +263,7 @@ class Rekeying:
         self.client.use_next_key()
 
 
-def test_a_key_of_which_half_has_come_keeps_nobody_busy(
+def test_a_partial_key_update_causes_no_busy_wait(
     instance: HandedOver, identity: Identity, tmp_path: Path
 ) -> None:
     """OpenSSL sends nothing before it has the rest, and its socket could send all the time."""
@@ -286,7 +285,7 @@ def test_a_key_of_which_half_has_come_keeps_nobody_busy(
         rekeying.ask("SELECT 1")
 
 
-def test_who_waits_for_the_rest_of_a_key_can_be_ended(
+def test_a_session_waiting_for_a_key_update_can_be_terminated(
     instance: HandedOver, identity: Identity, tmp_path: Path
 ) -> None:
     rekeying = Rekeying(instance, identity, tmp_path)
@@ -330,13 +329,13 @@ def _await_event(observer: psycopg.Connection[Any], pid: int, event: str) -> Non
         assert time.monotonic() < deadline
 
 
-def test_a_key_that_cannot_be_used_keeps_the_engine_from_starting(
+def test_a_key_that_cannot_be_used_keeps_postgres_from_starting(
     identity: Identity, tmp_path: Path
 ) -> None:
     """Better than to serve in the clear what was meant to be private."""
     for name in ("server.crt", "server.key"):
         (tmp_path / name).write_bytes((identity.directory / name).read_bytes())
     (tmp_path / "server.key").write_text("something else")
-    why = "boreal shim: clients cannot be shown the certificate"
+    why = "boreal shim: cannot load the server certificate"
     with pytest.raises(RuntimeError, match=why), handed_over("db-9", None, tmp_path):
         pass

@@ -1,11 +1,8 @@
-"""PostgreSQL while storage is late with its pages.
+"""PostgreSQL while storage is slow.
 
-Goal: nobody who waits for a page is ended by the wait, be it a client's query or the replay of the
-log; and nobody waits who is not to: a query that is cancelled or takes longer than it may, a
-session that is ended, a PostgreSQL that is stopped, or whose postmaster is gone.
-
-Method: stock PostgreSQL, under the real shim and page service, over a source that gives no pages
-until it is told to.
+Goal: a wait for a page never times out, for a query or for replay, but it ends on a cancel, a
+statement timeout, a termination, a shutdown or postmaster death. Method: `shimmed`, with a source
+that withholds pages until released.
 """
 
 from __future__ import annotations
@@ -13,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import os
 import signal
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any, LiteralString
@@ -22,15 +19,9 @@ import psycopg
 import pytest
 
 from tests.compute_node.shimmed import Original, ShimmedPostgres, shimmed_postgres
-from tests.support.waiting import TIMEOUT_S
+from tests.support.waiting import until_async
 
 SCAN: LiteralString = "SELECT count(*) FROM untouched"
-
-
-async def until(condition: Callable[[], object]) -> None:
-    async with asyncio.timeout(TIMEOUT_S):
-        while not condition():
-            await asyncio.sleep(0.01)
 
 
 @asynccontextmanager
@@ -45,7 +36,7 @@ async def query_that_waits(
         server.source.given.clear()
         query = asyncio.create_task(session.execute(SCAN))
         try:
-            await until(lambda: server.source.waiting)
+            await until_async(lambda: bool(server.source.waiting))
             yield server, session, query
         finally:
             server.source.given.set()
@@ -60,9 +51,9 @@ async def test_a_query_waits_until_its_pages_come_or_it_is_cancelled(
         os.kill(session.info.backend_pid, signal.SIGINT)  # as pg_cancel_backend() does
         with pytest.raises(psycopg.errors.QueryCanceled, match="user request"):
             await query
-        await until(lambda: not server.source.waiting)  # nor does storage work for nobody
+        await until_async(lambda: not server.source.waiting)  # the read is cancelled too
         asked = asyncio.create_task(session.execute(SCAN))
-        await until(lambda: server.source.waiting)
+        await until_async(lambda: bool(server.source.waiting))
         server.source.given.set()
         assert await (await asked).fetchall() == [(1000,)]
 
@@ -98,14 +89,14 @@ async def test_replay_waits_for_its_pages_and_can_be_stopped(
         server.source.given.clear()
         server.source.vital.clear()
         starting = asyncio.create_task(server.start(library))
-        await until(lambda: server.source.vital)
+        await until_async(lambda: bool(server.source.vital))
         os.kill(server.postmaster, signal.SIGINT)  # a fast shutdown
         with pytest.raises(RuntimeError, match="did not start"):
             await starting
 
         server.source.vital.clear()
         starting = asyncio.create_task(server.start(library))
-        await until(lambda: server.source.vital)
+        await until_async(lambda: bool(server.source.vital))
         server.source.given.set()
         await starting
         assert await server.run("SELECT count(*), min(filler), max(filler) FROM untouched") == [
@@ -113,7 +104,9 @@ async def test_replay_waits_for_its_pages_and_can_be_stopped(
         ]
 
 
-async def test_who_waits_ends_with_the_postmaster(original: Original, library: Path) -> None:
+async def test_a_waiting_backend_ends_with_the_postmaster(
+    original: Original, library: Path
+) -> None:
     async with query_that_waits(original, library) as (server, _session, query):
         os.kill(server.postmaster, signal.SIGKILL)
         with pytest.raises(psycopg.OperationalError):

@@ -55,7 +55,7 @@ def shim_library() -> Path:
     directory = Path(tempfile.mkdtemp(prefix="boreal-shim-"))
     atexit.register(shutil.rmtree, directory, ignore_errors=True)
     directory.chmod(0o755)
-    return shim.build(directory)
+    return shim.install(directory)
 
 
 def _client_tls(engine: PostgresBinaries, home: Path, tls_dir: Path) -> shim.ClientTls:

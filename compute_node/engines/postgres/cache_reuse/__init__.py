@@ -1,20 +1,19 @@
-"""The cache outlives its instance: a life begins with those pages of the last that are still good.
+"""Cache reuse: after a restart or a crash, an instance keeps the local pages that are still valid.
 
-A life begins to replay at its bundle's redo point R, and needs every page as of there. Of the last
-life's files two LSNs are known. They have every change below C, the redo point of its last
-checkpoint. They have nothing that rests on log past H, which the shim raised before each write. So
-a page that the log leaves alone from the least of the three to the greatest is the page as of R.
-The others become holes again (`changes`, `files`). No page has to be read for that.
+An incarnation starts replay at its bundle's redo point R, and needs every page as of R. The
+previous incarnation's files contain every change below C, the redo point of its last checkpoint.
+They contain nothing that depends on WAL past H, which the shim raised before each write. So a page
+that the WAL does not touch between the lowest and the highest of R, C and H is the page as of R.
+The others become holes (`changes`, `files`). No page has to be read for that.
 
-Nothing is kept unless all of this holds (`record`):
+Nothing is reused unless all of this holds (`record`):
+- Volume, directory and boot of the machine are the same: the files were never synced.
+- No write or eviction was interrupted, which could have left a torn page.
+- The WAL up to H was durable. Otherwise a page could contain a change that recovery discarded, or a
+  hint that such a transaction committed.
+- The previous incarnation served clients. So files that prevent a start do so only once.
 
-- It is the same volume, directory and boot of the machine: the files were never synced.
-- No write and no eviction was broken off, which might have left half a page.
-- The log up to H was durable. A page may else have a change that recovery cut off, or a hint that
-  such a transaction committed.
-- That life came to serve. Files that keep an instance from starting do so once.
-
-What the log does not tell of is not kept: visibility maps, unlogged relations, and files of one
-block, which may be sequences. Hints in heap pages stay, as those of any standby do. Those in
-B-trees are taken back by the shim (`shim/kept.c`).
+Files with changes that the WAL does not show are dropped: visibility maps, unlogged relations, and
+one-block files, which may be sequences. Heap hint bits stay, as on any standby. The shim clears
+LP_DEAD hints in B-trees (`shim/cache_reuse.c`).
 """

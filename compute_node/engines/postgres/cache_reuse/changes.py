@@ -1,4 +1,4 @@
-"""Which pages of main forks a stretch of the log changes. Pure."""
+"""The main-fork pages that a range of WAL changes. Pure."""
 
 from __future__ import annotations
 
@@ -6,7 +6,9 @@ from collections import defaultdict
 from collections.abc import Collection
 from typing import assert_never
 
+from boreal.engines.interface import SCANNED_PAGE, ScanBatch
 from boreal.engines.postgres.native.scanner import scanner
+from boreal.engines.postgres.wal.block_refs import BlockRefDecoder
 from boreal.engines.postgres.wal.effects import (
     DatabaseCopied,
     DatabaseCreated,
@@ -18,22 +20,21 @@ from boreal.engines.postgres.wal.effects import (
     VisibilityCleared,
     effects,
 )
-from boreal.engines.postgres.wal.touches import NAMED, Scanned, TouchDecoder
 from boreal.types import Fork, Lsn, RelationFork
 
 
 class Changes:
-    """Is fed the log from `start` on."""
+    """Collects the changed pages of the WAL from `start` on."""
 
     def __init__(self, start: Lsn) -> None:
-        self._decoder = TouchDecoder(start, self._note_plain, scanner())
+        self._decoder = BlockRefDecoder(start, self._note_batch, scanner())
         self._blocks: defaultdict[tuple[int, int], set[int]] = defaultdict(set)
         """By database and relation."""
         self._whole_relations: set[tuple[int, int]] = set()
         self._whole_databases: set[int] = set()
 
     def feed(self, data: bytes) -> None:
-        """Take the next bytes. CorruptWal, IngestStopped."""
+        """Decode the next bytes. Raises CorruptWal or IngestStopped."""
         for record in self._decoder.feed(data):
             for fork, block in (each.page for each in record.blocks):
                 if fork.fork is Fork.MAIN:
@@ -42,7 +43,7 @@ class Changes:
                 self._note(effect)
 
     def blocks(self, fork: RelationFork) -> Collection[int] | None:
-        """Those that were changed; None if the relation was made, cut or dropped."""
+        """The changed blocks; None if the relation was created, truncated or dropped."""
         name = fork.database, fork.relation
         if name in self._whole_relations or fork.database in self._whole_databases:
             return None
@@ -58,7 +59,7 @@ class Changes:
         elif not isinstance(effect, VisibilityCleared):
             assert_never(effect)
 
-    def _note_plain(self, found: Scanned) -> None:
-        for _, database, relation, fork, block, _, _ in NAMED.iter_unpack(found.pages):
-            if fork == Fork.MAIN:  # visibility maps are not kept
+    def _note_batch(self, batch: ScanBatch) -> None:
+        for _, database, relation, fork, block, _, _ in SCANNED_PAGE.iter_unpack(batch.pages):
+            if fork == Fork.MAIN:  # visibility maps are not reused
                 self._blocks[database, relation].add(block)

@@ -1,4 +1,4 @@
-"""The last life's relation files: put aside, rid of what changed, and moved into the new PGDATA."""
+"""Moves the previous incarnation's relation files into the new PGDATA, minus changed pages."""
 
 from __future__ import annotations
 
@@ -27,17 +27,18 @@ from compute_node.engines.postgres.server.pgdata import RelationFile, relation_f
 from compute_node.engines.postgres.walsender.log_source import READ_AHEAD_BYTES, LogSource
 
 MAX_LOG_BYTES = 256 * 1024 * 1024
-_WITHIN_S = 5.0
-"""Clients may be waiting for this instance: if the log is more, or takes longer, it starts cold."""
+_TIMEOUT_S = 5.0
+"""Clients may be waiting: with more WAL to scan, or after this timeout, the instance starts cold.
+"""
 
 _log = logs.Log()
 
 
-class KeptFiles:
-    """Of one start."""
+class ReusableFiles:
+    """The previous incarnation's relation files, during one start."""
 
     def __init__(self, config: ComputeConfig, volume: VolumeId) -> None:
-        """Put the files aside if they can be trusted. Before PGDATA and the sockets go."""
+        """Move the files aside if they can be trusted. Call before the directories are reset."""
         self._pgdata = config.pgdata
         self._aside = config.data_dir / "kept"
         self._span: Span | None = None
@@ -46,36 +47,38 @@ class KeptFiles:
             span = claim(config, volume)
             config.pgdata.rename(self._aside)
         except FileNotFoundError:
-            return  # a first life, or one that is to be cold
+            return  # a first start, or a cold one
         except (CorruptData, OSError) as error:
-            _log.info("the last life's pages are not kept", why=str(error))
+            _log.info("the local cache is not reused", why=str(error))
         else:
             self._span = span
 
-    async def take_over(self, log: LogSource, redo: Lsn) -> int:
-        """Put what is good as of `redo` in the place of PGDATA's empty files; its bytes.
+    async def restore(self, log: LogSource, redo: Lsn) -> int:
+        """Replace PGDATA's sparse files with what is valid as of `redo`; return the bytes reused.
 
-        OSError leaves PGDATA unfit for use. The next life is cold then.
+        OSError leaves PGDATA unusable, and the next start is cold.
         """
         if self._span is None:
             return 0
-        start, end = min(self._span.complete, redo), max(self._span.reach, redo)
+        start, end = min(self._span.complete, redo), max(self._span.max_lsn, redo)
         try:
-            async with asyncio.timeout(_WITHIN_S):
+            async with asyncio.timeout(_TIMEOUT_S):
                 changes = await _changes(log, start, record_end_before(end))
         except (BorealError, TimeoutError) as error:
-            _log.info("the last life's pages are not kept", why=str(error) or "storage is slow")
+            _log.info("the local cache is not reused", why=str(error) or "storage is slow")
             return 0
         return await in_thread(move_unchanged, self._aside, self._pgdata, changes)
 
+    take_over = restore  # TEMPORARY
+
     def discard(self) -> None:
-        """Delete what was not taken over."""
+        """Delete the files that were not reused."""
         shutil.rmtree(self._aside, ignore_errors=True)
 
 
 async def _changes(log: LogSource, start: Lsn, end: Lsn) -> Changes:
     if end - start > MAX_LOG_BYTES or not log.is_stored(start, end):
-        raise NotNow(f"they are {end - start} bytes of log behind")
+        raise NotNow(f"it is {end - start} bytes of WAL behind")
     changes = Changes(start)
     for at in range(start, end, READ_AHEAD_BYTES):
         changes.feed(await log.read(Lsn(at), Lsn(min(at + READ_AHEAD_BYTES, end))))
@@ -83,7 +86,7 @@ async def _changes(log: LogSource, start: Lsn, end: Lsn) -> Changes:
 
 
 def move_unchanged(former: Path, pgdata: Path, changes: Changes) -> int:
-    """Replace files of `pgdata` by those of `former`, at their present length; the bytes kept."""
+    """Move files from `former` to `pgdata`, at their current length; return the bytes reused."""
     kept_bytes = 0
     for file in relation_files(former):
         source, target = former / file.path, pgdata / file.path
@@ -117,3 +120,6 @@ def _runs(blocks: Iterable[int]) -> Iterator[range]:
         run = range(run.start if block == run.stop else block, block + 1)
     if run:
         yield run
+
+
+KeptFiles = ReusableFiles  # TEMPORARY

@@ -1,4 +1,4 @@
-"""What a life leaves beside its relation files, and whether the next one may trust them."""
+"""The record that tells the next incarnation whether it can trust the relation files."""
 
 from __future__ import annotations
 
@@ -16,52 +16,52 @@ from compute_node.engines.postgres.server import control_file
 from compute_node.lease import last_durable
 
 _WRITES = struct.Struct("=QQ")
-"""`writes` of shim/kept.c."""
+"""`writes` in shim/cache_reuse.c."""
 _BOOT = Path("/proc/sys/kernel/random/boot_id")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Span:
-    """Relation files have every change below `complete`, and none past `reach`."""
+    """The relation files contain every change below `complete`, and none past `max_lsn`."""
 
     complete: Lsn
-    reach: Lsn
+    max_lsn: Lsn
 
 
-def open_account(config: ComputeConfig, account: Account) -> None:
-    """Have the shim account for its writes. Before PostgreSQL starts."""
+def create_write_counters(config: ComputeConfig, account: Account) -> None:
+    """Create the file in which the shim counts its writes. Call before PostgreSQL starts."""
     _writes(config).write_bytes(bytes(_WRITES.size))
     account.own(_writes(config))
 
 
-def vouch(config: ComputeConfig, volume: VolumeId, redo: Lsn) -> None:
-    """This life, which began to replay at `redo`, serves: its files are worth keeping."""
-    # The identity last: half a record matches nothing.
+def mark_reusable(config: ComputeConfig, volume: VolumeId, redo: Lsn) -> None:
+    """Record that this incarnation, whose replay started at `redo`, serves clients."""
+    # The identity comes last, so that a partial record matches nothing.
     (config.data_dir / CACHE_RECORD).write_text(f"{redo} {_identity(config, volume)}")
 
 
 def claim(config: ComputeConfig, volume: VolumeId) -> Span:
-    """What the files of the last life hold, of which no process is left. It is told once.
+    """Consume the previous incarnation's record. None of its processes may be left.
 
-    CorruptData or OSError: why they are not to be trusted.
+    Raises CorruptData or OSError if its files cannot be trusted.
     """
     record = config.data_dir / CACHE_RECORD
     began, _, identity = record.read_text(errors="replace").partition(" ")
     record.unlink()
     writes = _writes(config).read_bytes()
     if identity != _identity(config, volume) or not began.isdecimal():
-        raise CorruptData("they are of another volume, directory or boot of the machine")
-    unfinished, reach = _WRITES.unpack(writes) if len(writes) == _WRITES.size else (1, 0)
+        raise CorruptData("it belongs to another volume, directory or boot of the machine")
+    unfinished, max_lsn = _WRITES.unpack(writes) if len(writes) == _WRITES.size else (1, 0)
     if unfinished or ended_evicting(config.page_socket):
-        raise CorruptData("a write was broken off")
+        raise CorruptData("a write was interrupted")
     checkpoint, _ = control_file.redo_of((config.pgdata / control_file.PATH).read_bytes())
-    # A foreword's checkpoint lies before the log that was replayed.
+    # The checkpoint of a subtransaction preamble precedes the replayed WAL.
     complete = Lsn(max(checkpoint, int(began)))
-    reach = record_end_before(max(reach, complete))
+    max_lsn = record_end_before(max(max_lsn, complete))
     durable = last_durable(config.page_socket)
-    if durable is not None and reach > durable:
-        raise CorruptData("they may rest on log that never became durable")
-    return Span(complete=complete, reach=reach)
+    if durable is not None and max_lsn > durable:
+        raise CorruptData("it may depend on WAL that never became durable")
+    return Span(complete=complete, max_lsn=max_lsn)
 
 
 def _identity(config: ComputeConfig, volume: VolumeId) -> str:
@@ -71,3 +71,6 @@ def _identity(config: ComputeConfig, volume: VolumeId) -> str:
 
 def _writes(config: ComputeConfig) -> Path:
     return config.page_socket.with_suffix(".writes")
+
+
+open_account, vouch = create_write_counters, mark_reusable  # TEMPORARY

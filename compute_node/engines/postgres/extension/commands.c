@@ -1,14 +1,14 @@
 /*
- * Commands that PostgreSQL keeps for superusers, for members of rds_superuser as well.
+ * Superuser-only commands for members of rds_superuser.
  *
- * CREATE EVENT TRIGGER, and publications of all tables or of schemas, are run as a superuser and
- * then given to who made them; from then on the owner's rights are PostgreSQL's own. rds_iam is
- * granted by a superuser, too: who could grant it on himself would be a member, and need a token
- * to log in.
+ * CREATE EVENT TRIGGER and publications of all tables or of schemas run as a superuser, and the
+ * object is then assigned to the user. From there on PostgreSQL's ownership rules apply. GRANT
+ * rds_iam also runs as a superuser: a role with ADMIN OPTION would be a member, and would need a
+ * token to log in.
  *
- * And what would harm a cluster is refused, or done as it has to be done here.
+ * Commands that would harm the cluster are rejected or adjusted.
  */
-#include "module.h"
+#include "extension.h"
 
 #include "access/htup_details.h"
 #include "access/table.h"
@@ -30,143 +30,146 @@
 #include "utils/rel.h"
 #include "utils/syscache.h"
 
-#define MANAGERS "rds_superuser"
-#define OWN_DATABASE "postgres"
+#define RDS_SUPERUSER "rds_superuser"
+#define AGENT_DATABASE "postgres"
 
-Oid			commander;
+Oid command_user;
 
-static ProcessUtility_hook_type next_utility;
+static ProcessUtility_hook_type prev_utility_hook;
 
 static bool
-is_manager(Oid role)
+is_rds_superuser(Oid role)
 {
-	Oid			managers = get_role_oid(MANAGERS, true);
+	Oid group = get_role_oid(RDS_SUPERUSER, true);
 
-	return OidIsValid(managers) && has_privs_of_role(role, managers);
+	return OidIsValid(group) && has_privs_of_role(role, group);
 }
 
-/* --- who runs it ---------------------------------------------------------------------------- */
+/* --- switching users ------------------------------------------------------------------------- */
 
-Identity
+SavedUser
 become_superuser(void)
 {
-	Identity	former;
+	SavedUser saved;
 
-	GetUserIdAndSecContext(&former.user, &former.context);
-	SetUserIdAndSecContext(BOOTSTRAP_SUPERUSERID,
-						   former.context | SECURITY_LOCAL_USERID_CHANGE);
-	return former;
+	GetUserIdAndSecContext(&saved.user, &saved.context);
+	SetUserIdAndSecContext(BOOTSTRAP_SUPERUSERID, saved.context | SECURITY_LOCAL_USERID_CHANGE);
+	return saved;
 }
 
-/* After an error PostgreSQL does this itself, with the transaction or its part. */
+/* On an error, transaction or subtransaction abort does this. */
 void
-become(Identity former)
+restore_user(SavedUser saved)
 {
-	SetUserIdAndSecContext(former.user, former.context);
+	SetUserIdAndSecContext(saved.user, saved.context);
 }
 
-/* --- what has an owner ---------------------------------------------------------------------- */
+/* --- ownership ------------------------------------------------------------------------------- */
 
 static void
-give(Oid catalog, Oid object, Oid role)
+set_owner(Oid catalog, Oid object, Oid role)
 {
-	bool		is_trigger = catalog == EventTriggerRelationId;
-	int			column = is_trigger ? Anum_pg_event_trigger_evtowner
-		: Anum_pg_publication_pubowner;
-	Datum		owner = ObjectIdGetDatum(role);
-	bool		is_null = false;
-	Relation	relation = table_open(catalog, RowExclusiveLock);
-	HeapTuple	now = SearchSysCacheCopy1(is_trigger ? EVENTTRIGGEROID : PUBLICATIONOID,
+	bool is_trigger = catalog == EventTriggerRelationId;
+	int column = is_trigger ? Anum_pg_event_trigger_evtowner : Anum_pg_publication_pubowner;
+	Datum owner = ObjectIdGetDatum(role);
+	bool is_null = false;
+	Relation relation = table_open(catalog, RowExclusiveLock);
+	HeapTuple tuple = SearchSysCacheCopy1(is_trigger ? EVENTTRIGGEROID : PUBLICATIONOID,
 										  ObjectIdGetDatum(object));
-	HeapTuple	then;
+	HeapTuple updated;
 
-	if (!HeapTupleIsValid(now))
+	if (!HeapTupleIsValid(tuple))
 		elog(ERROR, "cache lookup failed for object %u", object);
-	then = heap_modify_tuple_by_cols(now, RelationGetDescr(relation), 1, &column, &owner, &is_null);
-	CatalogTupleUpdate(relation, &then->t_self, then);
+	updated =
+		heap_modify_tuple_by_cols(tuple, RelationGetDescr(relation), 1, &column, &owner, &is_null);
+	CatalogTupleUpdate(relation, &updated->t_self, updated);
 	changeDependencyOnOwner(catalog, object, role);
 	table_close(relation, NoLock);
 }
 
-/* ALTER … OWNER TO among members, as a dump says it; false: PostgreSQL is to judge. */
+/* ALTER ... OWNER TO between members, as pg_dump emits it. False: left to PostgreSQL. */
 static bool
 change_owner(const AlterOwnerStmt *alter)
 {
-	Oid			catalog, object, role;
+	Oid catalog, object, role;
 	const char *name;
 
 	if (alter->objectType != OBJECT_EVENT_TRIGGER && alter->objectType != OBJECT_PUBLICATION)
 		return false;
 	role = get_rolespec_oid(alter->newowner, false);
-	if (superuser() || !is_manager(GetUserId()) || !is_manager(role))
+	if (superuser() || !is_rds_superuser(GetUserId()) || !is_rds_superuser(role))
 		return false;
 	PreventCommandIfReadOnly("ALTER OWNER");
 	name = strVal(alter->object);
-	if (alter->objectType == OBJECT_EVENT_TRIGGER) {
+	if (alter->objectType == OBJECT_EVENT_TRIGGER)
+	{
 		catalog = EventTriggerRelationId;
 		object = get_event_trigger_oid(name, false);
-	} else {
+	}
+	else
+	{
 		catalog = PublicationRelationId;
 		object = get_publication_oid(name, false);
 	}
 	if (!object_ownercheck(catalog, object, GetUserId()))
 		aclcheck_error(ACLCHECK_NOT_OWNER, alter->objectType, name);
 	check_can_set_role(GetUserId(), role);
-	give(catalog, object, role);
+	set_owner(catalog, object, role);
 	return true;
 }
 
-/* --- what Boreal needs ---------------------------------------------------------------------- */
+/* --- protected objects ----------------------------------------------------------------------- */
 
 static void
-refuse_to_close(const AlterDatabaseStmt *alter)
+protect_agent_database(const AlterDatabaseStmt *alter)
 {
-	ListCell   *cell;
+	ListCell *cell;
 
-	foreach(cell, alter->options) {
-		DefElem    *option = lfirst(cell);
+	foreach(cell, alter->options)
+	{
+		DefElem *option = lfirst(cell);
 
-		if (strcmp(option->defname, "allow_connections") == 0 && !defGetBoolean(option)
-			&& strcmp(alter->dbname, OWN_DATABASE) == 0 && !superuser())
-			ereport(ERROR,
-					(errcode(ERRCODE_OBJECT_IN_USE),
-					 errmsg("database \"%s\" cannot be closed: Boreal works in it", OWN_DATABASE),
-					 errhint("To keep users out: REVOKE CONNECT ON DATABASE %s FROM PUBLIC.",
-							 OWN_DATABASE)));
+		if (strcmp(option->defname, "allow_connections") == 0 && !defGetBoolean(option) &&
+			strcmp(alter->dbname, AGENT_DATABASE) == 0 && !superuser())
+			ereport(ERROR, (errcode(ERRCODE_OBJECT_IN_USE),
+							errmsg("database \"%s\" cannot be closed: Boreal connects to it",
+								   AGENT_DATABASE),
+							errhint("To keep users out: REVOKE CONNECT ON DATABASE %s FROM PUBLIC.",
+									AGENT_DATABASE)));
 	}
 }
 
-/* Whoever made another role of such a name would have its rights. */
+/* A new role of the same name would inherit the special privileges. */
 static void
-refuse_to_lose(const char *role)
+protect_role(const char *role)
 {
-	if ((strcmp(role, MANAGERS) == 0 || strcmp(role, REPLICATORS) == 0
-		 || strcmp(role, IAM_USERS) == 0) && !superuser())
-		ereport(ERROR,
-				(errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
-				 errmsg("role \"%s\" can be neither dropped nor renamed", role),
-				 errhint("REVOKE it from those who are not to have it.")));
+	if ((strcmp(role, RDS_SUPERUSER) == 0 || strcmp(role, RDS_REPLICATION) == 0 ||
+		 strcmp(role, RDS_IAM) == 0) &&
+		!superuser())
+		ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
+						errmsg("role \"%s\" can be neither dropped nor renamed", role),
+						errhint("Use REVOKE to remove its members.")));
 }
 
 static void
-keep_roles(const Node *statement)
+protect_roles(const Node *statement)
 {
-	ListCell   *cell;
+	ListCell *cell;
 
 	if (IsA(statement, RenameStmt) && ((const RenameStmt *) statement)->renameType == OBJECT_ROLE)
-		refuse_to_lose(((const RenameStmt *) statement)->subname);
+		protect_role(((const RenameStmt *) statement)->subname);
 	else if (IsA(statement, DropRoleStmt))
 		foreach(cell, ((const DropRoleStmt *) statement)->roles)
 			if (((RoleSpec *) lfirst(cell))->roletype == ROLESPEC_CSTRING)
-				refuse_to_lose(((RoleSpec *) lfirst(cell))->rolename);
+				protect_role(((RoleSpec *) lfirst(cell))->rolename);
 }
 
-/* --- what a superuser would have to do ------------------------------------------------------ */
+/* --- commands run as a superuser ------------------------------------------------------------- */
 
 static bool
 only_schemas(const List *objects)
 {
-	ListCell   *cell;
+	ListCell *cell;
 
 	foreach(cell, objects)
 		if (((PublicationObjSpec *) lfirst(cell))->pubobjtype != PUBLICATIONOBJ_TABLES_IN_SCHEMA)
@@ -176,51 +179,57 @@ only_schemas(const List *objects)
 
 /* Whether a GRANT or REVOKE is of that role alone. */
 static bool
-only_iam_users(const List *granted)
+only_rds_iam(const List *granted)
 {
-	return list_length(granted) == 1
-		&& strcmp(((const AccessPriv *) linitial(granted))->priv_name, IAM_USERS) == 0;
+	return list_length(granted) == 1 &&
+		   strcmp(((const AccessPriv *) linitial(granted))->priv_name, RDS_IAM) == 0;
 }
 
 static bool
-is_for_managers(const Node *statement)
+needs_superuser(const Node *statement)
 {
 	if (IsA(statement, GrantRoleStmt))
-		return only_iam_users(((const GrantRoleStmt *) statement)->granted_roles);
+		return only_rds_iam(((const GrantRoleStmt *) statement)->granted_roles);
 	if (IsA(statement, CreateEventTrigStmt))
 		return true;
-	if (IsA(statement, CreatePublicationStmt)) {
+	if (IsA(statement, CreatePublicationStmt))
+	{
 		const CreatePublicationStmt *create = (const CreatePublicationStmt *) statement;
 
 		return create->for_all_tables || only_schemas(create->pubobjects);
 	}
-	if (IsA(statement, AlterPublicationStmt)) {
+	if (IsA(statement, AlterPublicationStmt))
+	{
 		const AlterPublicationStmt *alter = (const AlterPublicationStmt *) statement;
 
-		return only_schemas(alter->pubobjects)
-			&& object_ownercheck(PublicationRelationId,
-								 get_publication_oid(alter->pubname, false), GetUserId());
+		return only_schemas(alter->pubobjects) &&
+			   object_ownercheck(PublicationRelationId, get_publication_oid(alter->pubname, false),
+								 GetUserId());
 	}
 	return false;
 }
 
-/* Names mean what they mean to the user: his search_path may name him, and CURRENT_USER does. */
+/* Resolves names before the user is switched: search_path ($user) and CURRENT_USER depend on it. */
 static PlannedStmt *
-with_names_found(PlannedStmt *planned)
+resolve_names(PlannedStmt *planned)
 {
 	PlannedStmt *copy = copyObject(planned);
 
-	if (IsA(copy->utilityStmt, CreateEventTrigStmt)) {
+	if (IsA(copy->utilityStmt, CreateEventTrigStmt))
+	{
 		CreateEventTrigStmt *create = (CreateEventTrigStmt *) copy->utilityStmt;
-		Oid			function = LookupFuncName(create->funcname, 0, NULL, false);
-		char	   *schema = get_namespace_name(get_func_namespace(function));
+		Oid function = LookupFuncName(create->funcname, 0, NULL, false);
+		char *schema = get_namespace_name(get_func_namespace(function));
 
 		create->funcname = list_make2(makeString(schema), makeString(get_func_name(function)));
-	} else if (IsA(copy->utilityStmt, GrantRoleStmt)) {
-		ListCell   *cell;
+	}
+	else if (IsA(copy->utilityStmt, GrantRoleStmt))
+	{
+		ListCell *cell;
 
-		foreach(cell, ((GrantRoleStmt *) copy->utilityStmt)->grantee_roles) {
-			RoleSpec   *grantee = lfirst(cell);
+		foreach(cell, ((GrantRoleStmt *) copy->utilityStmt)->grantee_roles)
+		{
+			RoleSpec *grantee = lfirst(cell);
 
 			grantee->rolename = GetUserNameFromId(get_rolespec_oid(grantee, false), false);
 			grantee->roletype = ROLESPEC_CSTRING;
@@ -230,88 +239,89 @@ with_names_found(PlannedStmt *planned)
 }
 
 static void
-give_what_was_made(const Node *statement, Oid user)
+assign_new_object(const Node *statement, Oid user)
 {
 	CommandCounterIncrement();
 	if (IsA(statement, CreateEventTrigStmt))
-		give(EventTriggerRelationId,
-			 get_event_trigger_oid(((const CreateEventTrigStmt *) statement)->trigname, false),
-			 user);
+		set_owner(EventTriggerRelationId,
+				  get_event_trigger_oid(((const CreateEventTrigStmt *) statement)->trigname, false),
+				  user);
 	else if (IsA(statement, CreatePublicationStmt))
-		give(PublicationRelationId,
-			 get_publication_oid(((const CreatePublicationStmt *) statement)->pubname, false),
-			 user);
+		set_owner(PublicationRelationId,
+				  get_publication_oid(((const CreatePublicationStmt *) statement)->pubname, false),
+				  user);
 }
 
 /* --- replication ---------------------------------------------------------------------------- */
 
 /*
- * A subscriber tells the publisher, which then forgets it, what has reached its own disk. Here that is
- * durable only once a commit has waited for storage, and a subscription's do not by default.
+ * A subscriber confirms its flush position, and the publisher then discards that WAL. Here a commit
+ * is durable only if it waited for storage, which a subscription's commits do not by default.
  */
 static PlannedStmt *
-with_waiting_commits(PlannedStmt *planned)
+with_synchronous_commit(PlannedStmt *planned)
 {
 	PlannedStmt *copy = copyObject(planned);
 	CreateSubscriptionStmt *create = (CreateSubscriptionStmt *) copy->utilityStmt;
-	ListCell   *cell;
+	ListCell *cell;
 
 	foreach(cell, create->options)
 		if (strcmp(((DefElem *) lfirst(cell))->defname, "synchronous_commit") == 0)
 			return planned;
-	create->options = lappend(create->options, makeDefElem("synchronous_commit",
-														   (Node *) makeString("on"), -1));
+	create->options =
+		lappend(create->options, makeDefElem("synchronous_commit", (Node *) makeString("on"), -1));
 	return copy;
 }
 
-/* --- every command -------------------------------------------------------------------------- */
+/* --- the hook -------------------------------------------------------------------------------- */
 
 static void
 run(PlannedStmt *planned, const char *text, bool is_read_only, ProcessUtilityContext context,
 	ParamListInfo parameters, QueryEnvironment *environment, DestReceiver *receiver,
 	QueryCompletion *completion)
 {
-	ProcessUtility_hook_type next = next_utility ? next_utility : standard_ProcessUtility;
-	Oid			outer = commander;
+	ProcessUtility_hook_type next = prev_utility_hook ? prev_utility_hook : standard_ProcessUtility;
+	Oid outer = command_user;
 
 	PG_TRY();
 	{
-		commander = GetUserId();
+		command_user = GetUserId();
 		next(planned, text, is_read_only, context, parameters, environment, receiver, completion);
 	}
 	PG_FINALLY();
 	{
-		commander = outer;
+		command_user = outer;
 	}
 	PG_END_TRY();
 }
 
 static void
-on_command(PlannedStmt *planned, const char *text, bool is_read_only,
-		   ProcessUtilityContext context, ParamListInfo parameters,
-		   QueryEnvironment *environment, DestReceiver *receiver, QueryCompletion *completion)
+on_command(PlannedStmt *planned, const char *text, bool is_read_only, ProcessUtilityContext context,
+		   ParamListInfo parameters, QueryEnvironment *environment, DestReceiver *receiver,
+		   QueryCompletion *completion)
 {
 	const Node *statement = planned->utilityStmt;
-	NodeTag		kind = nodeTag(statement);	/* what ends a transaction may end the tree */
+	NodeTag kind = nodeTag(statement); /* a commit may free the tree */
 
 	if (kind == T_AlterOwnerStmt && change_owner((const AlterOwnerStmt *) statement))
 		return;
 	if (kind == T_VariableSetStmt && read_hot_pages((VariableSetStmt *) planned->utilityStmt))
 		return;
 	if (kind == T_DropdbStmt)
-		leave_database(((const DropdbStmt *) statement)->dbname);
+		terminate_prewarm_sessions(((const DropdbStmt *) statement)->dbname);
 	if (kind == T_AlterDatabaseStmt)
-		refuse_to_close((const AlterDatabaseStmt *) statement);
+		protect_agent_database((const AlterDatabaseStmt *) statement);
 	if (kind == T_CreateSubscriptionStmt)
-		planned = with_waiting_commits(planned);
-	keep_roles(statement);
-	if (is_for_managers(statement) && !superuser() && is_manager(GetUserId())) {
-		PlannedStmt *found = with_names_found(planned);
-		Identity	former = become_superuser();
+		planned = with_synchronous_commit(planned);
+	protect_roles(statement);
+	if (needs_superuser(statement) && !superuser() && is_rds_superuser(GetUserId()))
+	{
+		PlannedStmt *resolved = resolve_names(planned);
+		SavedUser saved = become_superuser();
 
-		run(found, text, is_read_only, context, parameters, environment, receiver, completion);
-		become(former);
-		give_what_was_made(found->utilityStmt, former.user);
+		run(resolved, text, is_read_only, context, parameters, environment, receiver, completion);
+		restore_user(saved);
+		assign_new_object(resolved->utilityStmt, saved.user);
 		return;
 	}
 	run(planned, text, is_read_only, context, parameters, environment, receiver, completion);
@@ -322,17 +332,17 @@ on_any_command(PlannedStmt *planned, const char *text, bool is_read_only,
 			   ProcessUtilityContext context, ParamListInfo parameters,
 			   QueryEnvironment *environment, DestReceiver *receiver, QueryCompletion *completion)
 {
-	bool		follows = changes_membership(nodeTag(planned->utilityStmt));
-	Replicators before = follows ? list_replicators() : (Replicators) {0};
+	bool follows = changes_membership(nodeTag(planned->utilityStmt));
+	ReplicationMembers before = follows ? list_replication_members() : (ReplicationMembers) {0};
 
 	on_command(planned, text, is_read_only, context, parameters, environment, receiver, completion);
 	if (follows)
-		follow_membership(before);
+		sync_replication_attribute(before);
 }
 
 void
-widen_commands(void)
+init_commands(void)
 {
-	next_utility = ProcessUtility_hook;
+	prev_utility_hook = ProcessUtility_hook;
 	ProcessUtility_hook = on_any_command;
 }

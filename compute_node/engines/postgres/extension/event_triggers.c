@@ -1,13 +1,14 @@
 /*
  * Users' event triggers never run as a superuser.
  *
- * PostgreSQL runs an event trigger's function as whoever gives the command, which is why it lets
- * only superusers make them. Here members of rds_superuser may, too. So a function that is not a
- * superuser's is passed over when the command is one's: in Boreal's own sessions, in the scripts of
- * trusted extensions, in functions that are SECURITY DEFINER. Also if the trigger's function is: it
- * could put something between two commands of such a script.
+ * PostgreSQL runs an event trigger's function as the user who issues the command, and so lets only
+ * superusers create one. Here members of rds_superuser can, too. A function owned by a
+ * non-superuser is therefore skipped when a superuser issues the command: in Boreal's own sessions,
+ * in scripts of trusted extensions, in SECURITY DEFINER functions. That holds even if the trigger's
+ * function is SECURITY DEFINER, because it could change objects between two commands of such a
+ * script.
  */
-#include "module.h"
+#include "extension.h"
 
 #include "access/htup_details.h"
 #include "catalog/pg_proc.h"
@@ -16,32 +17,34 @@
 #include "miscadmin.h"
 #include "utils/syscache.h"
 
-static needs_fmgr_hook_type next_needs;
-static fmgr_hook_type next_call;
+static needs_fmgr_hook_type prev_needs_fmgr_hook;
+static fmgr_hook_type prev_fmgr_hook;
 
 static bool
 is_users_event_trigger(Oid function)
 {
-	HeapTuple	tuple = SearchSysCache1(PROCOID, ObjectIdGetDatum(function));
-	bool		is_one = false;
+	HeapTuple tuple = SearchSysCache1(PROCOID, ObjectIdGetDatum(function));
+	bool result = false;
 
-	if (HeapTupleIsValid(tuple)) {
-		Form_pg_proc about = (Form_pg_proc) GETSTRUCT(tuple);
+	if (HeapTupleIsValid(tuple))
+	{
+		Form_pg_proc proc = (Form_pg_proc) GETSTRUCT(tuple);
 
-		is_one = about->prorettype == EVENT_TRIGGEROID && !superuser_arg(about->proowner);
+		result = proc->prorettype == EVENT_TRIGGEROID && !superuser_arg(proc->proowner);
 		ReleaseSysCache(tuple);
 	}
-	return is_one;
+	return result;
 }
 
 static bool
 needs_call_hook(Oid function)
 {
-	return is_users_event_trigger(function) || (next_needs && next_needs(function));
+	return is_users_event_trigger(function) ||
+		   (prev_needs_fmgr_hook && prev_needs_fmgr_hook(function));
 }
 
 static Datum
-pass_over(FunctionCallInfo call)
+skip_call(FunctionCallInfo call)
 {
 	(void) call;
 	return (Datum) 0;
@@ -50,18 +53,18 @@ pass_over(FunctionCallInfo call)
 static void
 on_call(FmgrHookEventType event, FmgrInfo *function, Datum *private)
 {
-	if (event == FHET_START && is_users_event_trigger(function->fn_oid)
-		&& (superuser() || superuser_arg(commander) || superuser_arg(GetSessionUserId())))
-		function->fn_addr = pass_over;
-	if (next_call)
-		next_call(event, function, private);
+	if (event == FHET_START && is_users_event_trigger(function->fn_oid) &&
+		(superuser() || superuser_arg(command_user) || superuser_arg(GetSessionUserId())))
+		function->fn_addr = skip_call;
+	if (prev_fmgr_hook)
+		prev_fmgr_hook(event, function, private);
 }
 
 void
-guard_event_triggers(void)
+init_event_triggers(void)
 {
-	next_needs = needs_fmgr_hook;
+	prev_needs_fmgr_hook = needs_fmgr_hook;
 	needs_fmgr_hook = needs_call_hook;
-	next_call = fmgr_hook;
+	prev_fmgr_hook = fmgr_hook;
 	fmgr_hook = on_call;
 }

@@ -1,12 +1,12 @@
 /*
- * Which pages of users are in shared buffers, told by one instance and read by another
- * (compute_node/engines/postgres/server/hot_pages.py). It looks like a setting: a function would have to be in the
- * catalogs of every database.
+ * Lists the user pages in shared buffers, and prewarms such a list on another instance
+ * (server/hot_pages.py). The interface is a setting, because a function would have to exist in
+ * every database.
  *
  *	SHOW boreal.hot_pages			lines of: DATABASE TABLESPACE RELFILENUMBER BLOCK ...
- *	SET boreal.hot_pages = 'LINE'	reads those pages, as far as they exist
+ *	SET boreal.hot_pages = 'LINE'	reads those pages, if they exist
  */
-#include "module.h"
+#include "extension.h"
 
 #include <signal.h>
 
@@ -30,39 +30,42 @@
 #define SETTING "boreal.hot_pages"
 #define APPLICATION "boreal_hot_pages"
 
-enum {
-	MOST_PAGES = 131072,		/* 1 GiB; the list fits into one message even at a line for each */
-	LINE_PAGES = 256			/* read under one lock, for which DDL and replay may wait */
+enum
+{
+	MAX_PAGES = 131072, /* 1 GiB; fits into one message even at one line per page */
+	LINE_PAGES = 256	/* read under one lock, for which DDL and replay may wait */
 };
 
-typedef struct {
-	uint32		database, tablespace, relation, block;
+typedef struct
+{
+	uint32 database, tablespace, relation, block;
 } HotPage;
 
 static int
 compare(const void *one, const void *other)
 {
 	const HotPage *left = one, *right = other;
-	const int	files = memcmp(left, right, offsetof(HotPage, block));
+	const int files = memcmp(left, right, offsetof(HotPage, block));
 
 	return files ? files : (left->block > right->block) - (left->block < right->block);
 }
 
-/* The most used ones. No buffer is locked: a torn name is as harmless as an outdated one. */
+/* Highest usage count first. No buffer is locked: a torn tag is as harmless as a stale one. */
 static int
 collect(HotPage *pages)
 {
 	const uint32 wanted = BM_VALID | BM_PERMANENT;
-	int			count = 0;
+	int count = 0;
 
 	for (int usage = BM_MAX_USAGE_COUNT; usage >= 0; usage--)
-		for (int number = 0; number < NBuffers && count < MOST_PAGES; number++) {
+		for (int number = 0; number < NBuffers && count < MAX_PAGES; number++)
+		{
 			BufferDesc *buffer = GetBufferDescriptor(number);
 			const uint32 state = pg_atomic_read_u32(&buffer->state);
 			const BufferTag tag = buffer->tag;
 
-			if ((state & wanted) == wanted && (int) BUF_STATE_GET_USAGECOUNT(state) == usage
-				&& tag.forkNum == MAIN_FORKNUM && tag.relNumber >= FirstNormalObjectId)
+			if ((state & wanted) == wanted && (int) BUF_STATE_GET_USAGECOUNT(state) == usage &&
+				tag.forkNum == MAIN_FORKNUM && tag.relNumber >= FirstNormalObjectId)
 				pages[count++] = (HotPage) {tag.dbOid, tag.spcOid, tag.relNumber, tag.blockNum};
 		}
 	return count;
@@ -71,13 +74,14 @@ collect(HotPage *pages)
 static const char *
 list_pages(void)
 {
-	HotPage    *pages = palloc(MOST_PAGES * sizeof *pages);
-	const int	count = collect(pages);
+	HotPage *pages = palloc(MAX_PAGES * sizeof *pages);
+	const int count = collect(pages);
 	StringInfoData text;
 
 	qsort(pages, count, sizeof *pages, compare);
 	initStringInfo(&text);
-	for (int at = 0; at < count; at++) {
+	for (int at = 0; at < count; at++)
+	{
 		const HotPage *page = &pages[at];
 
 		if (at % LINE_PAGES == 0 || memcmp(page, page - 1, offsetof(HotPage, block)) != 0)
@@ -89,7 +93,7 @@ list_pages(void)
 	return text.data;
 }
 
-/* Where shared buffers are full, the pages only pass through them, into the instance's files. */
+/* If shared buffers are full, a ring buffer is used: the pages only reach the local files. */
 static void
 read_blocks(Relation relation, const uint32 *blocks, int count)
 {
@@ -99,7 +103,8 @@ read_blocks(Relation relation, const uint32 *blocks, int count)
 	for (int at = 0; at < count; at++)
 		if (blocks[at] < size)
 			PrefetchBuffer(relation, MAIN_FORKNUM, blocks[at]);
-	for (int at = 0; at < count; at++) {
+	for (int at = 0; at < count; at++)
+	{
 		CHECK_FOR_INTERRUPTS();
 		if (blocks[at] < size)
 			ReleaseBuffer(ReadBufferExtended(relation, MAIN_FORKNUM, blocks[at], RBM_NORMAL, ring));
@@ -109,12 +114,13 @@ read_blocks(Relation relation, const uint32 *blocks, int count)
 static void
 read_line(const char *line)
 {
-	uint32		numbers[3 + LINE_PAGES];
-	int			count = 0;
-	Oid			id;
-	Relation	relation;
+	uint32 numbers[3 + LINE_PAGES];
+	int count = 0;
+	Oid id;
+	Relation relation;
 
-	for (char *end; count < (int) lengthof(numbers); line = end, count++) {
+	for (char *end; count < (int) lengthof(numbers); line = end, count++)
+	{
 		numbers[count] = (uint32) strtoul(line, &end, 10);
 		if (end == line)
 			break;
@@ -122,10 +128,10 @@ read_line(const char *line)
 	if (count <= 3 || numbers[0] != MyDatabaseId || numbers[2] < FirstNormalObjectId)
 		return;
 	id = RelidByRelfilenumber(numbers[1], numbers[2]);
-	if (!OidIsValid(id) || !ConditionalLockRelationOid(id, AccessShareLock)
-		|| !(relation = try_relation_open(id, NoLock)))
+	if (!OidIsValid(id) || !ConditionalLockRelationOid(id, AccessShareLock) ||
+		!(relation = try_relation_open(id, NoLock)))
 		return;
-	InvalidateCatalogSnapshot();	/* replay would wait for it */
+	InvalidateCatalogSnapshot(); /* replay would wait for it */
 	if (RELKIND_HAS_STORAGE(relation->rd_rel->relkind) && RelationIsPermanent(relation))
 		read_blocks(relation, numbers + 3, count - 3);
 	relation_close(relation, AccessShareLock);
@@ -140,25 +146,27 @@ read_hot_pages(VariableSetStmt *set)
 	return true;
 }
 
-/* DROP DATABASE ... WITH (FORCE) would refuse to end a superuser's session. */
+/* DROP DATABASE ... WITH (FORCE) would refuse to terminate a superuser's session. */
 void
-leave_database(const char *name)
+terminate_prewarm_sessions(const char *name)
 {
-	const Oid	database = get_database_oid(name, true);
+	const Oid database = get_database_oid(name, true);
 
-	if (!OidIsValid(database) || RecoveryInProgress()
-		|| !object_ownercheck(DatabaseRelationId, database, GetUserId()))
+	if (!OidIsValid(database) || RecoveryInProgress() ||
+		!object_ownercheck(DatabaseRelationId, database, GetUserId()))
 		return;
-	LockSharedObject(DatabaseRelationId, database, 0, AccessExclusiveLock);	/* no new sessions */
+	LockSharedObject(DatabaseRelationId, database, 0, AccessExclusiveLock); /* no new sessions */
 	pgstat_clear_backend_activity_snapshot();
-	for (int number = pgstat_fetch_stat_numbackends(); number > 0; number--) {
+	for (int number = pgstat_fetch_stat_numbackends(); number > 0; number--)
+	{
 		const PgBackendStatus *session = &pgstat_get_local_beentry_by_index(number)->backendStatus;
 
-		if (session->st_databaseid != database || session->st_userid != BOOTSTRAP_SUPERUSERID
-			|| strcmp(session->st_appname, APPLICATION) != 0)
+		if (session->st_databaseid != database || session->st_userid != BOOTSTRAP_SUPERUSERID ||
+			strcmp(session->st_appname, APPLICATION) != 0)
 			continue;
 		kill(session->st_procpid, SIGTERM);
-		while (IsBackendPid(session->st_procpid)) {
+		while (IsBackendPid(session->st_procpid))
+		{
 			CHECK_FOR_INTERRUPTS();
 			pg_usleep(1000);
 		}
@@ -166,11 +174,11 @@ leave_database(const char *name)
 }
 
 void
-tell_hot_pages(void)
+init_hot_pages(void)
 {
 	static char *unused;
 
-	DefineCustomStringVariable(SETTING, "Pages of users that are in shared buffers.", NULL, &unused,
-							   "", PGC_INTERNAL, GUC_NO_SHOW_ALL | GUC_SUPERUSER_ONLY,
-							   NULL, NULL, list_pages);
+	DefineCustomStringVariable(SETTING, "Lists the user pages in shared buffers.", NULL, &unused,
+							   "", PGC_INTERNAL, GUC_NO_SHOW_ALL | GUC_SUPERUSER_ONLY, NULL, NULL,
+							   list_pages);
 }

@@ -1,11 +1,11 @@
 /*
  * The attribute REPLICATION follows membership of rds_replication, direct or through other roles.
  *
- * PostgreSQL does not inherit attributes. So the members are listed before and after each command that
- * can change a membership: roles that joined get the attribute, roles that left lose it. A role that
- * got it by ALTER ROLE and never was a member keeps it.
+ * PostgreSQL does not inherit attributes. So the members are listed before and after each command
+ * that can change a membership: roles that joined get the attribute, roles that left lose it. A
+ * role that got it by ALTER ROLE and never was a member keeps it.
  */
-#include "module.h"
+#include "extension.h"
 
 #include "access/htup_details.h"
 #include "access/xact.h"
@@ -21,17 +21,22 @@
 #include "utils/catcache.h"
 #include "utils/syscache.h"
 
-enum { MEMBERS_LOCK = 1 };		/* a sub-object of the role that PostgreSQL itself never locks */
+enum
+{
+	MEMBERS_LOCK = 1
+}; /* a sub-object of the role that PostgreSQL itself never locks */
 
 /* `roles` and all their members. `grants` counts the rows of pg_auth_members that lead to them. */
 static List *
 with_members(List *roles, int *grants)
 {
-	for (int i = 0; i < list_length(roles); i++) {
-		CatCList   *rows = SearchSysCacheList1(AUTHMEMROLEMEM,
-											   ObjectIdGetDatum(list_nth_oid(roles, i)));
+	for (int i = 0; i < list_length(roles); i++)
+	{
+		CatCList *rows =
+			SearchSysCacheList1(AUTHMEMROLEMEM, ObjectIdGetDatum(list_nth_oid(roles, i)));
 
-		for (int n = 0; n < rows->n_members; n++) {
+		for (int n = 0; n < rows->n_members; n++)
+		{
 			Form_pg_auth_members row = (Form_pg_auth_members) GETSTRUCT(&rows->members[n]->tuple);
 
 			roles = list_append_unique_oid(roles, row->member);
@@ -43,10 +48,10 @@ with_members(List *roles, int *grants)
 	return roles;
 }
 
-Replicators
-list_replicators(void)
+ReplicationMembers
+list_replication_members(void)
 {
-	Replicators found = {.group = get_role_oid(REPLICATORS, true)};
+	ReplicationMembers found = {.group = get_role_oid(RDS_REPLICATION, true)};
 
 	if (OidIsValid(found.group))
 		found.roles = with_members(list_make1_oid(found.group), &found.grants);
@@ -56,9 +61,9 @@ list_replicators(void)
 static void
 set_replication(Oid role, bool wanted)
 {
-	char	   *name = GetUserNameFromId(role, true);	/* NULL: it was dropped */
+	char *name = GetUserNameFromId(role, true); /* NULL: it was dropped */
 	AlterRoleStmt *alter;
-	Identity	former;
+	SavedUser saved;
 
 	if (!name || IsReservedName(name) || superuser_arg(role) || has_rolreplication(role) == wanted)
 		return;
@@ -69,30 +74,30 @@ set_replication(Oid role, bool wanted)
 	alter->role->location = -1;
 	alter->options = list_make1(makeDefElem("isreplication", (Node *) makeBoolean(wanted), -1));
 	alter->action = +1;
-	former = become_superuser();
+	saved = become_superuser();
 	AlterRole(make_parsestate(NULL), alter);
-	become(former);
+	restore_user(saved);
 }
 
 bool
 changes_membership(NodeTag kind)
 {
 	/* AlterRoleStmt is also ALTER GROUP; DROP OWNED revokes what the role has granted. */
-	return kind == T_GrantRoleStmt || kind == T_CreateRoleStmt || kind == T_AlterRoleStmt
-		|| kind == T_DropRoleStmt || kind == T_DropOwnedStmt;
+	return kind == T_GrantRoleStmt || kind == T_CreateRoleStmt || kind == T_AlterRoleStmt ||
+		   kind == T_DropRoleStmt || kind == T_DropOwnedStmt;
 }
 
 void
-follow_membership(Replicators before)
+sync_replication_attribute(ReplicationMembers before)
 {
-	Replicators after;
-	List	   *left;
-	ListCell   *cell;
+	ReplicationMembers after;
+	List *left;
+	ListCell *cell;
 
 	CommandCounterIncrement();
-	after = list_replicators();
-	if (!OidIsValid(before.group)
-		|| (after.grants == before.grants && equal(after.roles, before.roles)))
+	after = list_replication_members();
+	if (!OidIsValid(before.group) ||
+		(after.grants == before.grants && equal(after.roles, before.roles)))
 		return;
 
 	/*
@@ -100,9 +105,9 @@ follow_membership(Replicators before)
 	 * memberships would otherwise both see the other one remain.
 	 */
 	LockSharedObject(AuthIdRelationId, before.group, MEMBERS_LOCK, ExclusiveLock);
-	after = list_replicators();
+	after = list_replication_members();
 
-	/* With their members of now: one may have joined while we waited. */
+	/* Include their current members: one may have joined while we waited for the lock. */
 	left = with_members(list_difference_oid(before.roles, after.roles), NULL);
 	foreach(cell, list_difference_oid(left, after.roles))
 		set_replication(lfirst_oid(cell), false);

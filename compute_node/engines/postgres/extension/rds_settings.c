@@ -1,10 +1,10 @@
 /*
  * Aurora's settings rds.force_ssl and rds.logical_replication.
  *
- * "hostssl" in pg_hba.conf cannot enforce the first: TLS is the shim's work (shim/tls.c), so PostgreSQL
- * takes every session for an unencrypted one.
+ * "hostssl" in pg_hba.conf cannot enforce the first: the shim does TLS (shim/tls.h), so PostgreSQL
+ * considers every session unencrypted.
  */
-#include "module.h"
+#include "extension.h"
 
 #include <dlfcn.h>
 
@@ -15,17 +15,17 @@
 static bool force_ssl;
 static bool logical_replication;
 
-static ClientAuthentication_hook_type next_authenticated;
+static ClientAuthentication_hook_type prev_auth_hook;
 
-static bool
+bool
 uses_tls(const Port *port)
 {
-	bool		(*encrypts) (int fd) = (bool (*) (int)) dlsym(RTLD_DEFAULT, "boreal_encrypts");
+	bool (*shim_tls)(int fd) = (bool (*)(int)) dlsym(RTLD_DEFAULT, "boreal_is_encrypted");
 
-	return port->ssl_in_use || (encrypts && encrypts(port->sock));
+	return port->ssl_in_use || (shim_tls && shim_tls(port->sock));
 }
 
-/* The answer is the same whether the password was right or not. Only the agent logs in by "peer". */
+/* The error does not reveal whether the password was right. Only the agent uses "peer". */
 static void
 on_authenticated(Port *port, int status)
 {
@@ -33,21 +33,22 @@ on_authenticated(Port *port, int status)
 		ereport(FATAL,
 				(errcode(ERRCODE_INVALID_AUTHORIZATION_SPECIFICATION),
 				 errmsg("no pg_hba.conf entry for host \"%s\", user \"%s\", database \"%s\", "
-						"no encryption", port->remote_host, port->user_name, port->database_name),
+						"no encryption",
+						port->remote_host, port->user_name, port->database_name),
 				 errdetail("rds.force_ssl is on."),
 				 errhint("Connect with sslmode=require, or verify-full.")));
-	if (next_authenticated)
-		next_authenticated(port, status);
+	if (prev_auth_hook)
+		prev_auth_hook(port, status);
 }
 
 void
-define_rds_settings(void)
+init_rds_settings(void)
 {
-	DefineCustomBoolVariable("rds.force_ssl", "Refuses connections without TLS.", NULL,
-							 &force_ssl, false, PGC_SIGHUP, 0, NULL, NULL, NULL);
+	DefineCustomBoolVariable("rds.force_ssl", "Refuses connections without TLS.", NULL, &force_ssl,
+							 false, PGC_SIGHUP, 0, NULL, NULL, NULL);
 	DefineCustomBoolVariable("rds.logical_replication",
 							 "Has no effect: logical replication is always available.", NULL,
 							 &logical_replication, true, PGC_POSTMASTER, 0, NULL, NULL, NULL);
-	next_authenticated = ClientAuthentication_hook;
+	prev_auth_hook = ClientAuthentication_hook;
 	ClientAuthentication_hook = on_authenticated;
 }

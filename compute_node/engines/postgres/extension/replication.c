@@ -1,14 +1,14 @@
 /*
- * Of replication, users have the logical part only.
+ * Users get logical replication only.
  *
- * pg_hba.conf keeps them from physical connections. But a connection for logical replication, which
- * is to a database and looks like any other there, takes BASE_BACKUP and physical streaming as
- * well: all files, all log. There is no hook for its commands; what both must do is answer.
+ * pg_hba.conf rejects their physical replication connections. But a logical replication connection
+ * looks like an ordinary one there, and also accepts BASE_BACKUP and physical streaming, which
+ * expose all files and all WAL. Replication commands have no hook, so we intercept their responses.
  *
- * Nor may a user's connection count as the synchronous standby, whose answers let commits go. It
- * does by nothing but its application_name.
+ * A user's connection must also not become the synchronous standby, whose replies release commits.
+ * PostgreSQL identifies that standby by application_name alone.
  */
-#include "module.h"
+#include "extension.h"
 
 #include "access/xlog.h"
 #include "libpq/auth.h"
@@ -20,43 +20,44 @@
 #include "replication/walsender_private.h"
 #include "utils/guc.h"
 
-enum { OWN_SENDERS = 2 };		/* one that ships the log, one that takes over from it */
+enum
+{
+	RESERVED_SENDERS = 2
+}; /* one ships WAL to storage, one replaces it */
 
-static ClientAuthentication_hook_type next_authenticated;
+static ClientAuthentication_hook_type prev_auth_hook;
 static const PQcommMethods *plain;
 static PQcommMethods guarded;
 
 static void
-check_answer(char kind)
+check_response(char kind)
 {
-	bool		streams = kind == 'W';	/* CopyBothResponse */
+	bool streams = kind == 'W'; /* CopyBothResponse */
 
 	if (kind == 'E' || kind == 'N' || GetSessionUserIsSuperuser())
 		return;
-	if (get_backup_status() != SESSION_BACKUP_NONE
-		|| (streams && (!MyReplicationSlot || SlotIsPhysical(MyReplicationSlot))))
-		ereport(ERROR,
-				(errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
-				 errmsg("permission denied for physical replication and base backups"),
-				 errhint("Logical replication and pg_dump are open to you.")));
+	if (get_backup_status() != SESSION_BACKUP_NONE ||
+		(streams && (!MyReplicationSlot || SlotIsPhysical(MyReplicationSlot))))
+		ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
+						errmsg("permission denied for physical replication and base backups"),
+						errhint("Use logical replication or pg_dump.")));
 	if (streams && pg_strcasecmp(application_name, SyncRepStandbyNames) == 0)
-		ereport(ERROR,
-				(errcode(ERRCODE_RESERVED_NAME),
-				 errmsg("application_name \"%s\" is reserved", application_name),
-				 errhint("Connect with another application_name.")));
+		ereport(ERROR, (errcode(ERRCODE_RESERVED_NAME),
+						errmsg("application_name \"%s\" is reserved", application_name),
+						errhint("Connect with another application_name.")));
 }
 
 static int
 put_message(char kind, const char *content, size_t size)
 {
-	check_answer(kind);
+	check_response(kind);
 	return plain->putmessage(kind, content, size);
 }
 
 static int
 senders_in_use(void)
 {
-	int			count = 0;
+	int count = 0;
 
 	for (int i = 0; i < max_wal_senders; i++)
 		count += WalSndCtl->walsnds[i].pid != 0;
@@ -66,15 +67,14 @@ senders_in_use(void)
 static void
 on_authenticated(Port *port, int status)
 {
-	if (next_authenticated)
-		next_authenticated(port, status);
+	if (prev_auth_hook)
+		prev_auth_hook(port, status);
 	if (!am_db_walsender || status != STATUS_OK)
 		return;
-	if (senders_in_use() >= max_wal_senders - OWN_SENDERS)
-		ereport(FATAL,
-				(errcode(ERRCODE_TOO_MANY_CONNECTIONS),
-				 errmsg("remaining replication connections are reserved"),
-				 errhint("End one, or raise max_wal_senders.")));
+	if (senders_in_use() >= max_wal_senders - RESERVED_SENDERS)
+		ereport(FATAL, (errcode(ERRCODE_TOO_MANY_CONNECTIONS),
+						errmsg("remaining replication connections are reserved"),
+						errhint("End one, or raise max_wal_senders.")));
 	plain = PqCommMethods;
 	guarded = *plain;
 	guarded.putmessage = put_message;
@@ -82,8 +82,8 @@ on_authenticated(Port *port, int status)
 }
 
 void
-guard_replication(void)
+init_replication(void)
 {
-	next_authenticated = ClientAuthentication_hook;
+	prev_auth_hook = ClientAuthentication_hook;
 	ClientAuthentication_hook = on_authenticated;
 }

@@ -1,12 +1,12 @@
 /*
- * After a promotion, subscriptions start only when the agent says so.
+ * After a promotion, subscriptions start only when the agent allows it.
  *
  * PostgreSQL starts the logical replication launcher as soon as recovery ends, before any SQL could
- * disable a clone's inherited subscriptions (compute_node/engines/postgres/server/subscriptions.py). The launcher
- * starts every apply worker, and these start the tablesync workers. It has no hook, but it commits a
- * transaction in InitPostgres, before it first reads pg_subscription: there it waits.
+ * disable a clone's inherited subscriptions (server/subscriptions.py). The launcher starts every
+ * apply worker, and these start the tablesync workers. It has no hook, but it commits a transaction
+ * in InitPostgres before it first reads pg_subscription, so it waits there.
  */
-#include "module.h"
+#include "extension.h"
 
 #include <unistd.h>
 
@@ -16,18 +16,22 @@
 #include "storage/latch.h"
 #include "utils/wait_event.h"
 
-#define HOLD_FILE "boreal/hold_subscriptions"	/* in the data directory */
+#define HOLD_FILE "boreal/hold_subscriptions" /* in the data directory */
 
-enum { POLL_MS = 20 };
+enum
+{
+	POLL_MS = 20
+};
 
 static void
 on_transaction(XactEvent event, void *unused)
 {
 	(void) unused;
-	if (event != XACT_EVENT_PRE_COMMIT || !MyBgworkerEntry
-		|| strcmp(MyBgworkerEntry->bgw_function_name, "ApplyLauncherMain") != 0)
+	if (event != XACT_EVENT_PRE_COMMIT || !MyBgworkerEntry ||
+		strcmp(MyBgworkerEntry->bgw_function_name, "ApplyLauncherMain") != 0)
 		return;
-	while (access(HOLD_FILE, F_OK) == 0) {
+	while (access(HOLD_FILE, F_OK) == 0)
+	{
 		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, POLL_MS,
 						 PG_WAIT_EXTENSION);
 		ResetLatch(MyLatch);
@@ -36,7 +40,7 @@ on_transaction(XactEvent event, void *unused)
 }
 
 void
-hold_subscriptions(void)
+init_subscriptions(void)
 {
 	RegisterXactCallback(on_transaction, NULL);
 }

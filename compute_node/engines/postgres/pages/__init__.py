@@ -1,1 +1,1 @@
-"""Pages on their way from storage to PostgreSQL, and out of its directory again."""
+"""The page read path of the agent: reads from storage, prefetch, and eviction."""

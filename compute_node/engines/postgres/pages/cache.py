@@ -1,50 +1,42 @@
-"""A bound on the pages kept in PGDATA: what is over it is taken out of the relation files again.
+"""Eviction: keeps the pages in PGDATA within a size limit.
 
-Eviction punches holes into files that PostgreSQL uses; a hole means "ask storage" to the page shim.
-It must never take away a byte that the page from storage would not bring back. What may go are runs
-of blocks of main forks of permanent relations. Not visibility maps, free space maps and init
-forks; not unlogged relations, which storage does not have (they have an init fork), nor temporary
-ones; no file of one block, for it may be a sequence, whose last values are not in the WAL; and not
-what every session needs to begin, the catalogs as initdb made them. One round, on a writer:
+Eviction punches holes into files that PostgreSQL has open; the shim refetches a hole from storage.
+It must never remove a byte that storage would not bring back. Only main forks of permanent user
+relations are evicted. Exempt are visibility maps, free space maps and init forks; unlogged and
+temporary relations, which storage does not have; one-block files, which may be sequences whose last
+values are not in the WAL; and initdb's catalogs, which every session needs. One round on a writer:
 
-1. The content of some runs is read; of each a digest is kept.
-2. The transactions are noted that have an id, or hold a lock on a relation that is more than a
-   reader's: whoever may have changed a page, vacuum and index builds included. Then we wait until
-   each of them has ended.
-3. S, a record's end, is the WAL insert position *then*. We wait until S is on a write quorum and in
-   the page index of some storage nodes, and move the page service's read point to S.
-4. The count of evictions grows (`pages.invalidations`), so that nothing fetched before
-   is used now.
-5. Each run is locked against PostgreSQL's writes, read again, and punched if its content is still
-   the same.
+1. Read some runs of blocks and keep a digest of each.
+2. Wait for all transactions that have an XID or hold a relation lock stronger than AccessShareLock.
+   These may have changed a page; vacuum and index builds are among them.
+3. Take the WAL insert position S. Wait until S is durable and indexed by enough storage nodes, and
+   advance the read point to S.
+4. Raise the invalidation count (`pages.invalidations`), so that no prefetched page is used.
+5. Lock each run against PostgreSQL's writes, read it again, and punch it if it is unchanged.
 
-Why nothing is lost. Call F the content of a block of such a run.
+Why nothing is lost. Let F be the content of an evicted block.
 
-- *F is in the log below S.* PostgreSQL writes no page before the WAL of its changes is inserted.
-  Where it does (index builds that log their pages at the end, CREATE DATABASE by copying files), it
-  is inserted before their transaction ends, which was before S was taken. A flag set without moving
-  the page's LSN (PD_ALL_VISIBLE) is logged while the page is locked, and so not written. What is
-  not logged at all serves only the transaction or vacuum that made it (cmin and cmax, speculative
-  tokens, btree cycle ids); those have ended. Hint bits and dead-item marks are lost, and are set
-  again by whoever misses them, as on any standby.
-- *What is newer than F is not lost.* It is in shared buffers, dirty, and will be written: a write
-  between 1 and 5 changes the content, one during 5 waits for the lock, one after 5 fills the hole.
-  Hence a block that is missed afterwards was not changed after F, and the page at any LSN from S on
-  is F. Buffers that hold F clean may go on being read, changed, and written.
-- *A read beside the punch* could find half of F. The shim makes reads again that overlap one: the
-  count of evictions is odd meanwhile, and another afterwards.
-- *A file that was dropped, truncated, or made again* since 1 has another inode or content. A cut
-  between the look and the punch leaves nothing there to punch but zeros.
-- *A checkpoint* only writes what is dirty; it needs no file to be complete.
+- F is in the WAL below S. PostgreSQL inserts WAL before it writes a page. The exceptions (index
+  builds, CREATE DATABASE by file copy) insert it before their transaction ends, which precedes S.
+  PD_ALL_VISIBLE does not move the page LSN, but is logged while the page is locked. Unlogged state
+  (cmin and cmax, speculative tokens, B-tree cycle ids) serves only transactions and vacuums that
+  have ended. Hint bits and LP_DEAD marks are lost and set again, as on any standby.
+- Changes newer than F are in dirty buffers and will be written. A write between steps 1 and 5
+  changes the digest, one during step 5 waits for the lock, and a later one fills the hole. So a
+  block missed later has not changed since F, and is F at any LSN from S on. Clean buffers that
+  hold F remain usable.
+- A read concurrent with the punch could see half of F. The shim detects that by the eviction count,
+  which is odd meanwhile and different afterwards, and reads again.
+- A file dropped, truncated or recreated since step 1 has another inode or content. A truncation
+  between the comparison and the punch leaves only zeros to punch.
+- A checkpoint writes only dirty buffers, and needs no file to be complete.
 
-On a reader there are no transactions, and pages are asked for at the replay LSN. A page may be
-written while the record that changed it is still being replayed: so instead of 2 and 3 we wait
-until replay has moved, or was seen waiting for more log. Then F is in the log below the replay LSN.
-An instance that is being promoted evicts nothing.
+A reader has no writing transactions, and reads at the replay LSN. A page may be written while its
+record is still being replayed. So instead of steps 2 and 3 we wait until replay has advanced or is
+waiting for WAL; then F is in the WAL below the replay LSN. Nothing is evicted during a promotion.
 
-The bound is soft: pages come between two rounds, dirty ones stay, and so do those which a running
-transaction may have changed. What goes is chosen by a hand that sweeps over all files, not by use:
-pages in use are in shared buffers.
+The limit is soft: pages arrive between rounds, and dirty or possibly uncommitted ones stay. Victims
+are chosen by a clock hand over all files, not by use, because pages in use are in shared buffers.
 """
 
 from __future__ import annotations
@@ -68,6 +60,7 @@ from boreal.errors import BorealError, NotNow, StaleEpoch
 from boreal.observability import logs
 from boreal.threads import in_thread
 from boreal.types import PAGE_BYTES, Fork, Lsn, RelationFork
+from compute_node.engines.postgres.pages.catalog_prefetch import FIRST_NORMAL_OID
 from compute_node.engines.postgres.pages.invalidations import InvalidationCounter
 from compute_node.engines.postgres.pages.read_point import servable
 from compute_node.engines.postgres.pages.service import PageService
@@ -78,17 +71,15 @@ from compute_node.incarnation import Incarnation, IncarnationState
 from compute_node.storage.volume_client import VolumeClient
 
 _CHECK_S = 1.0
-_LOOKS_APART = 100
-"""... and so many times what a look takes, which grows with the number of files."""
-_RAREST_CHECK_S = 30.0
+_CHECK_DUTY_RATIO = 100
+"""The check interval is at least this many times the duration of a size check."""
+_MAX_CHECK_S = 30.0
 _FAILED_PAUSE_S = 5.0
 _LOW_WATER = 0.95
-"""Eviction goes on until so much of the bound is left."""
+"""Eviction continues down to this share of the limit."""
 _RUN_BYTES = 16 * PAGE_BYTES
 _ROUND_BYTES = 64 * 1024 * 1024
-_FIRST_NORMAL_RELATION = 16384
-"""FirstNormalObjectId (access/transam.h): catalogs as initdb made them have lower numbers."""
-_SETTLE_WITHIN_S = 60.0
+_SYNC_TIMEOUT_S = 60.0
 _FIRST_POLL_S = 0.01
 _LAST_POLL_S = 0.5
 
@@ -97,14 +88,14 @@ _FALLOC_FL_PUNCH_HOLE = 0x02
 _F_OFD_SETLK = 37
 _FLOCK = struct.Struct("@hhqqi4x")  # struct flock, fcntl(2), on 64-bit Linux
 _BLOCKS_BYTES = 512
-"""What st_blocks counts in, whatever the file system (stat(2))."""
+"""The unit of st_blocks on every file system (stat(2))."""
 
 _CHANGING: LiteralString = """
     select virtualtransaction from pg_locks
     where (locktype = 'transactionid' and mode = 'ExclusiveLock'
            or locktype = 'relation' and mode <> 'AccessShareLock')
       and pid is not null"""
-"""Transactions that may be changing pages. Prepared ones, of no process, change none any more."""
+"""Transactions that may be changing pages. Prepared transactions have no pid, and change none."""
 _REPLAY: LiteralString = """
     select pg_last_wal_replay_lsn() - '0/0', exists (
         select from pg_stat_activity where backend_type = 'startup' and wait_event in
@@ -115,13 +106,13 @@ _libc = ctypes.CDLL(None, use_errno=True)
 _libc.fallocate.argtypes = [ctypes.c_int, ctypes.c_int, ctypes.c_int64, ctypes.c_int64]
 
 Connection = psycopg.AsyncConnection[tuple[object, ...]]
-Settle = Callable[[], Awaitable[None]]
-"""Returns once every page as it was in the files when it was called can be had from storage."""
+SyncStorage = Callable[[], Awaitable[None]]
+"""Returns once storage can serve every page as it was in the files at the time of the call."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _Candidate:
-    """A run of a file as it was."""
+    """A run of blocks chosen for eviction, with its content at that time."""
 
     file: RelationFile
     inode: int
@@ -131,14 +122,14 @@ class _Candidate:
 
 
 class RelationFiles:
-    """The relation files of a data directory as a bounded cache. No method is for an event loop."""
+    """The relation files of a data directory. All methods block."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
         self._hand: tuple[str, int] = ("", 0)
 
     def local_bytes(self) -> int:
-        """What all relation files take on disk. Files may come and go meanwhile."""
+        """The disk space of all relation files."""
         total = 0
         for file in relation_files(self._path):
             try:
@@ -148,7 +139,7 @@ class RelationFiles:
         return total
 
     def choose(self, wanted_bytes: int) -> list[_Candidate]:
-        """Runs of at least that size in all, if there are so many; the next ones under the hand."""
+        """Advance the clock hand over runs of at least `wanted_bytes` in total, if available."""
         chosen: list[_Candidate] = []
         have = 0
         files = sorted(self._evictable(), key=lambda file: file.path)
@@ -167,7 +158,7 @@ class RelationFiles:
         return chosen
 
     def punch(self, candidates: list[_Candidate]) -> int:
-        """Take out what has not changed since it was chosen; return its bytes."""
+        """Evict the candidates that are unchanged; return the bytes freed."""
         freed = 0
         for file in dict.fromkeys(candidate.file for candidate in candidates):
             mine = [candidate for candidate in candidates if candidate.file == file]
@@ -190,7 +181,7 @@ class RelationFiles:
             if (
                 fork.fork is Fork.MAIN
                 and fork.database != 0
-                and fork.relation >= _FIRST_NORMAL_RELATION
+                and fork.relation >= FIRST_NORMAL_OID
                 and not self._is_unlogged(fork)
             ):
                 yield file
@@ -226,7 +217,7 @@ class RelationFiles:
 
 
 def _data_runs(descriptor: int, start: int) -> Iterator[int]:
-    """Where runs begin that are not wholly holes, from `start` on; aligned to their size."""
+    """The offsets of the aligned runs that contain data, from `start` on."""
     while True:
         try:
             start = os.lseek(descriptor, start, os.SEEK_DATA)
@@ -242,7 +233,7 @@ def _digest(content: bytes) -> bytes:
 
 
 def _punch(descriptor: int, candidate: _Candidate) -> int:
-    """Punch one run if it is as it was and nobody is writing to it; return the bytes punched."""
+    """Punch one run if it is unchanged and not being written; return the bytes freed."""
     offset, length = candidate.offset, candidate.length
     try:
         _lock(descriptor, fcntl.F_WRLCK, offset, length)
@@ -258,78 +249,80 @@ def _punch(descriptor: int, candidate: _Candidate) -> int:
 
 
 def punch_hole(descriptor: int, offset: int, length: int) -> None:
-    """Have these bytes read as zeros and take no room. OSError."""
+    """Deallocate a byte range, which then reads as zeros. Raises OSError."""
     if _libc.fallocate(descriptor, _FALLOC_FL_PUNCH_HOLE | _FALLOC_FL_KEEP_SIZE, offset, length):
-        raise OSError(ctypes.get_errno(), "no hole can be punched into a relation file")
+        raise OSError(ctypes.get_errno(), "cannot punch a hole into a relation file")
 
 
 def _lock(descriptor: int, how: int, offset: int, length: int) -> None:
-    """BlockingIOError if another has it."""
+    """Raises BlockingIOError if another process holds the lock."""
     fcntl.fcntl(descriptor, _F_OFD_SETLK, _FLOCK.pack(how, os.SEEK_SET, offset, length, 0))
 
 
 class BoundedCache:
-    """Keeps relation files within `limit_bytes`, as said above. One for each PostgreSQL."""
+    """Keeps the relation files of one PostgreSQL within `limit_bytes`."""
 
-    def __init__(self, files: RelationFiles, losses: InvalidationCounter, limit_bytes: int) -> None:
+    def __init__(
+        self, files: RelationFiles, invalidations: InvalidationCounter, limit_bytes: int
+    ) -> None:
         self._files = files
-        self._losses = losses
+        self._invalidations = invalidations
         self._limit_bytes = limit_bytes
         self.evicted_bytes = 0
         self.pause_s = _CHECK_S
-        """How long to wait for the next round when none is due at once."""
+        """The pause before the next round, unless one is due at once."""
 
-    async def shrink(self, settle: Settle, may_evict: Callable[[], bool]) -> bool:
-        """One round; whether another is due at once. Raises what `settle` does."""
+    async def shrink(self, sync_storage: SyncStorage, may_evict: Callable[[], bool]) -> bool:
+        """Run one round of eviction; return whether another is due at once."""
         began = time.monotonic()
         over = await in_thread(self._files.local_bytes) - self._limit_bytes
         took_s = time.monotonic() - began
-        self.pause_s = min(max(_CHECK_S, _LOOKS_APART * took_s), _RAREST_CHECK_S)
+        self.pause_s = min(max(_CHECK_S, _CHECK_DUTY_RATIO * took_s), _MAX_CHECK_S)
         if over <= 0:
             return False
         wanted = min(over + int((1 - _LOW_WATER) * self._limit_bytes), _ROUND_BYTES)
         candidates = await in_thread(self._files.choose, wanted)
         if not candidates:
             return False
-        await settle()
+        await sync_storage()
         if not may_evict():
             return False
-        with self._losses.evicting():
+        with self._invalidations.evicting():
             freed = await in_thread(self._files.punch, candidates)
         self.evicted_bytes += freed
         _log.debug("evicted", bytes=freed, over_bytes=over)
         return freed > 0 and over > freed
 
 
-# --- settling ------------------------------------------------------------------------------------
+# --- waiting until storage has the pages ---
 
 
-async def settle_writer(connection: Connection, fleet: VolumeClient, reads: StorageReads) -> None:
-    """Steps 2 and 3. NotNow if transactions or storage nodes take too long."""
+async def sync_writer(connection: Connection, storage: VolumeClient, reads: StorageReads) -> None:
+    """Steps 2 and 3. Raises NotNow if transactions or storage nodes take too long."""
     waited_for = await _changing(connection)
 
     async def ended() -> bool:
         return not waited_for & await _changing(connection)
 
-    await _poll(ended, "a transaction that may have changed the pages to evict goes on")
-    settled = await make_durable(connection)
+    await _poll(ended, "a transaction that may have changed the pages to evict is still running")
+    durable = await make_durable(connection)
 
     async def indexed() -> bool:
-        return await servable(fleet) >= settled
+        return await servable(storage) >= durable
 
-    await _poll(indexed, "storage nodes have not indexed enough of the log")
-    reads.advance_read_point(settled)
+    await _poll(indexed, "storage nodes have not indexed enough WAL")
+    reads.advance_read_point(durable)
 
 
-async def settle_reader(connection: Connection) -> None:
-    """Wait until no record is being replayed any more that was when this was called."""
+async def sync_reader(connection: Connection) -> None:
+    """Wait until the record that is being replayed now has been replayed."""
     first = await _replay(connection)
 
     async def moved() -> bool:
         lsn, waits = await _replay(connection)
         return waits or lsn > first[0]
 
-    await _poll(moved, "replay stands still")
+    await _poll(moved, "replay is stalled")
 
 
 async def _changing(connection: Connection) -> set[str]:
@@ -345,10 +338,10 @@ async def _replay(connection: Connection) -> tuple[Lsn, bool]:
 
 
 async def _poll(condition: Callable[[], Awaitable[bool]], otherwise: str) -> None:
-    """Wait for the condition; NotNow, saying `otherwise`, if it does not come true in time."""
+    """Wait for the condition; on timeout raise NotNow with the message `otherwise`."""
     pause_s = _FIRST_POLL_S
     try:
-        async with asyncio.timeout(_SETTLE_WITHIN_S):
+        async with asyncio.timeout(_SYNC_TIMEOUT_S):
             while not await condition():
                 await asyncio.sleep(pause_s)
                 pause_s = min(2 * pause_s, _LAST_POLL_S)
@@ -356,38 +349,38 @@ async def _poll(condition: Callable[[], Awaitable[bool]], otherwise: str) -> Non
         raise NotNow(otherwise) from None
 
 
-# --- a life's task -------------------------------------------------------------------------------
-
-
-async def keep_within(
+async def run_eviction(
     cache: BoundedCache,
     postgres: Postgres,
-    fleet: VolumeClient,
+    storage: VolumeClient,
     pages: PageService,
-    life: Incarnation,
+    incarnation: Incarnation,
 ) -> None:
-    """Keep a cache within its bound while the instance reads or writes. Ends by being cancelled."""
+    """Evict pages while the instance is a reader or the writer, until cancelled."""
 
-    async def settle(state: IncarnationState) -> None:
+    async def sync_storage(state: IncarnationState) -> None:
         async with postgres.connect() as connection:
             if state is IncarnationState.WRITER:
-                await settle_writer(connection, fleet, pages.reads)
+                await sync_writer(connection, storage, pages.reads)
             else:
-                await settle_reader(connection)
+                await sync_reader(connection)
 
     def stays(state: IncarnationState) -> bool:
-        return life.state is state
+        return incarnation.state is state
 
     while True:
-        state = life.state
+        state = incarnation.state
         again = False
         if state in {IncarnationState.READER, IncarnationState.WRITER}:
             try:
-                again = await cache.shrink(partial(settle, state), partial(stays, state))
+                again = await cache.shrink(partial(sync_storage, state), partial(stays, state))
             except StaleEpoch:
                 raise
             except (BorealError, OSError, psycopg.Error) as error:
-                _log.warning("the cache stays above its bound", reason=str(error))
+                _log.warning("the cache stays above its size limit", reason=str(error))
                 await asyncio.sleep(_FAILED_PAUSE_S)
         if not again:
             await asyncio.sleep(cache.pause_s)
+
+
+keep_within = run_eviction  # TEMPORARY

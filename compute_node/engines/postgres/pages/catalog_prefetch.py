@@ -1,15 +1,13 @@
-"""What else of a database will be read once somebody begins to read its catalogs.
+"""Catalog prefetch: the first miss in a database's catalogs prefetches its small relations.
 
-A database is some 300 small relations. CREATE DATABASE reads all of its template, a first
-connection a tenth of them; where none of their pages is here, each is a miss and waits for storage.
-So the first miss in a catalog has the small relations of that database fetched, STRETCH_PAGES at
-most, the catalogs first, and laid out where nobody has to ask for them
-(`pages.shared_prefetch_cache`). Who still misses pages there then has come to the end of them, or a
-loss made them void: once EVIDENCE relations were missed, the next stretch follows, or the first one
-again.
+A database has about 300 small relations. CREATE DATABASE reads all of its template's, and a first
+connection a tenth of them. On a cold instance each would be a round trip to storage. So up to
+BATCH_PAGES are prefetched, catalogs first, into `shared_prefetch_cache`. Further misses there mean
+that the batch is used up or was invalidated. After misses in MISS_THRESHOLD relations the next
+batch is fetched, or the first one again.
 
-What a wrong guess costs: one stretch, 8 MiB, for each database whose catalogs are read, once in an
-instance's life; and one for every EVIDENCE relations missed later, while there are any more.
+A wrong guess costs one batch (8 MiB) for each database whose catalogs are read, and one for every
+MISS_THRESHOLD relations missed later.
 """
 
 from __future__ import annotations
@@ -28,30 +26,30 @@ from compute_node.engines.postgres.server.pgdata import (
     RelationFile,
     parse_relation_path,
 )
-from compute_node.engines.postgres.shim.protocol import Run
+from compute_node.storage.volume_client import Run
 
-STRETCH_PAGES = 1024
-"""Fetched at a time: a new database's template has 800 pages."""
+BATCH_PAGES = 1024
+"""A new database's template has 800 pages."""
 SMALL_BLOCKS = MAX_FETCH
-"""A relation of more blocks is fetched ahead as it is read; one call fetches a smaller one."""
+"""Larger relations are left to sequential read-ahead."""
 MAX_DATABASES = 64
-"""Whose reading is followed; the one longest known makes room."""
+"""The number of databases tracked; the oldest entry is dropped."""
 
-EVIDENCE = 8
+MISS_THRESHOLD = 8
 
-_FIRST_NORMAL_RELATION = 16384
-"""FirstNormalObjectId (access/transam.h): catalogs as initdb made them have lower numbers."""
+FIRST_NORMAL_OID = 16384
+"""FirstNormalObjectId (access/transam.h): the catalogs made by initdb have lower numbers."""
 
 
 class Database(NamedTuple):
-    """Where a database's relations lie. The shared catalogs count as one, number 0."""
+    """A database directory. The shared catalogs count as database 0."""
 
     tablespace: int
     number: int
 
 
 class ColdFork(NamedTuple):
-    """A small fork and what of it is not in its file."""
+    """A small fork and its missing blocks."""
 
     fork: RelationFork
     blocks: int
@@ -59,90 +57,91 @@ class ColdFork(NamedTuple):
 
 
 class Stage(Enum):
-    """What is known of a database."""
+    """The prefetch state of a database."""
 
-    LOOKING = "looking"
-    """Its next stretch is being looked for, or fetched."""
-    MORE = "more"
-    """A stretch is there, and there may be another."""
-    ALL = "all"
-    """Everything there is was fetched."""
+    FETCHING = "fetching"
+    """A batch is being selected or fetched."""
+    PARTIAL = "partial"
+    """A batch was fetched, and there may be another."""
+    COMPLETE = "complete"
+    """All small relations were fetched."""
 
 
 @dataclass(slots=True)
-class _Reading:
-    """How far a database has been fetched, and whether somebody reads on."""
+class _Progress:
+    """The prefetch progress of one database."""
 
-    stage: Stage = Stage.LOOKING
+    stage: Stage = Stage.FETCHING
     upto: RelationFork | None = None
-    """The last fork that was fetched; None: begin at the beginning."""
-    losses: int = 0
-    """Their count when that was."""
+    """The last fork that was fetched; None: start from the first."""
+    invalidations: int = 0
+    """The invalidation count at that time."""
     missed: set[int] = field(default_factory=set)
-    """The relations of which a page was missed since."""
+    """The relations with a miss since then."""
 
 
 class CatalogPrefetch:
-    """Decides when a stretch of a database is to be fetched. No I/O.
+    """Decides when to prefetch a batch of a database. No I/O.
 
-    Invariant: of a database one stretch at a time is being looked for.
+    Invariant: at most one batch per database is in progress.
     """
 
     def __init__(self) -> None:
-        self._readings: dict[Database, _Reading] = {}
+        self._progress: dict[Database, _Progress] = {}
 
-    def missed(self, fork: RelationFork, losses: int) -> bool:
-        """A page of `fork` was missed; whether its database's next stretch is to be looked for."""
+    def missed(self, fork: RelationFork, invalidations: int) -> bool:
+        """Record a miss in `fork`; return whether to prefetch its database's next batch."""
         database = Database(fork.tablespace, fork.database)
-        reading = self._readings.get(database)
-        if reading is None:
-            if fork.relation >= _FIRST_NORMAL_RELATION:
+        progress = self._progress.get(database)
+        if progress is None:
+            if fork.relation >= FIRST_NORMAL_OID:
                 return False
-            if len(self._readings) >= MAX_DATABASES:
-                del self._readings[next(iter(self._readings))]
-            self._readings[database] = _Reading()
+            if len(self._progress) >= MAX_DATABASES:
+                del self._progress[next(iter(self._progress))]
+            self._progress[database] = _Progress()
             return True
-        void = reading.losses != losses
-        if reading.stage is Stage.LOOKING or (reading.stage is Stage.ALL and not void):
+        invalidated = progress.invalidations != invalidations
+        if progress.stage is Stage.FETCHING or (
+            progress.stage is Stage.COMPLETE and not invalidated
+        ):
             return False
-        reading.missed.add(fork.relation)
-        if len(reading.missed) < EVIDENCE:
+        progress.missed.add(fork.relation)
+        if len(progress.missed) < MISS_THRESHOLD:
             return False
-        reading.stage = Stage.LOOKING
-        if void:
-            reading.upto = None
+        progress.stage = Stage.FETCHING
+        if invalidated:
+            progress.upto = None
         return True
 
-    def prepare(self, database: Database, losses: int) -> bool:
-        """Whether its first stretch is to be looked for though nobody has missed anything."""
-        reading = self._readings.get(database)
-        if reading and (reading.stage is Stage.LOOKING or reading.losses == losses):
+    def prepare(self, database: Database, invalidations: int) -> bool:
+        """Return whether to prefetch the database's first batch without a miss."""
+        progress = self._progress.get(database)
+        if progress and (
+            progress.stage is Stage.FETCHING or progress.invalidations == invalidations
+        ):
             return False
-        self._readings[database] = _Reading()
+        self._progress[database] = _Progress()
         return True
 
     def after(self, database: Database) -> RelationFork | None:
-        """Where the next stretch begins: behind that fork."""
-        reading = self._readings.get(database)
-        return reading.upto if reading else None
+        """The fork after which the next batch starts."""
+        progress = self._progress.get(database)
+        return progress.upto if progress else None
 
-    def found(self, database: Database, last: RelationFork | None, losses: int) -> None:
-        """The stretch that was looked for is there, up to that fork. None: there is no more."""
-        if database in self._readings:  # else it had to make room meanwhile
-            stage = Stage.ALL if last is None else Stage.MORE
-            self._readings[database] = _Reading(stage, last, losses)
-
-
-# --- the files -----------------------------------------------------------------------------------
+    def found(self, database: Database, last: RelationFork | None, invalidations: int) -> None:
+        """Record that the batch up to fork `last` was fetched; None: nothing was left."""
+        if database in self._progress:  # else its entry was dropped meanwhile
+            stage = Stage.COMPLETE if last is None else Stage.PARTIAL
+            self._progress[database] = _Progress(stage, last, invalidations)
 
 
 def cold_forks(
     pgdata: Path, database: Database, after: RelationFork | None, pages: int
 ) -> list[ColdFork]:
-    """The next small forks of a database of which something is not here: `pages` in all, or less.
+    """The next small forks of a database that have missing blocks, at most `pages` in total.
 
-    In the order of their relations' numbers, which is about that of their making. Storage has no
-    free space maps and no unlogged relations. Looks at files: not for an event loop.
+    They are ordered by relation number, which is roughly creation order. Free space maps and
+    unlogged relations are skipped, because storage does not have them. Blocks on file I/O.
     """
     files = sorted(_files_of(pgdata, database), key=lambda file: file.fork)
     unlogged = {file.fork.relation for file in files if file.fork.fork is Fork.INIT}
@@ -177,7 +176,7 @@ def _files_of(pgdata: Path, database: Database) -> Iterator[RelationFile]:
 
 
 def _cold_fork(path: Path, fork: RelationFork) -> ColdFork | None:
-    """None if all of it is here, or it is not small."""
+    """None if the fork is not small, or has no missing block."""
     try:
         descriptor = os.open(path, os.O_RDONLY)
     except FileNotFoundError:
@@ -195,7 +194,7 @@ def _cold_fork(path: Path, fork: RelationFork) -> ColdFork | None:
 
 
 def _holes(descriptor: int, blocks: int) -> Iterator[range]:
-    """The blocks that are nothing but a hole (lseek(2); a file's end counts as one)."""
+    """The block ranges that are holes (lseek(2); the end of the file counts as a hole)."""
     size = blocks * PAGE_BYTES
     at = 0
     while (start := os.lseek(descriptor, at, os.SEEK_HOLE)) < size:

@@ -1,17 +1,12 @@
-"""How often pages were taken out of relation files: what tells that a fetched page may be too old.
+"""The invalidation counter, which tells whether a prefetched page may be stale.
 
-Numbers in a small file beside the page socket, mapped by the agent and, through the shim, by
-every PostgreSQL process (`struct losses` in asking.h):
+It lives in a file that the agent and all PostgreSQL processes map (shim/invalidation.h):
+- Evictions are counted by the agent, before it punches the first hole. The count is odd meanwhile.
+- Truncations and unlinks are counted by the shim, before PostgreSQL can reuse a block.
+- A generation for each slot of `shared_prefetch_cache` follows.
 
-- *evictions*, the agent's: odd while it punches holes. It grows before the first hole is there.
-- *cuts*, PostgreSQL's: it grows after each truncation and each unlink of a relation file, before
-  PostgreSQL goes on and could put a new block where an old one was.
-
-Behind them are those of the *shelves*, the agent's too: each changes when there is another shelf
-(`compute_node.engines.postgres.pages.shared_prefetch_cache`).
-
-Whoever fetches pages ahead of their use reads the sum before asking, and discards them if the sum
-is another when they are to be used. Both only grow, so the sum tells whether either did.
+A prefetcher reads the sum of both counts before its request, and discards the pages if the sum has
+changed when they are needed. Both only grow, so the sum changes whenever one does.
 """
 
 from __future__ import annotations
@@ -25,23 +20,23 @@ from pathlib import Path
 from boreal.engines.postgres.binaries import Account
 
 _SUFFIX = ".losses"
-_EVICTIONS, _CUTS, _SHELVES = 0, 1, 2
-SHELVES = 8
-_BYTES = (_SHELVES + SHELVES) * 8
+_EVICTIONS, _TRUNCATIONS, _GENERATIONS = 0, 1, 2
+CACHE_SLOTS = 8
+_BYTES = (_GENERATIONS + CACHE_SLOTS) * 8
 
 
 def ended_evicting(socket: Path) -> bool:
-    """Whether the agent that listened at `socket` ended while it punched holes."""
+    """Whether the agent that listened at `socket` exited during an eviction."""
     words = memoryview(socket.with_name(socket.name + _SUFFIX).read_bytes()).cast("Q")
     return words[_EVICTIONS] % 2 == 1
 
 
 class InvalidationCounter:
-    """The agent's side of the file beside `socket`. `close` unmaps it; the file stays."""
+    """The agent's side of the counter file. `close` unmaps it; the file stays."""
 
     def __init__(self, socket: Path, account: Account) -> None:
         path = socket.with_name(socket.name + _SUFFIX)
-        # Not made anew where there is one: processes of PostgreSQL may have it mapped.
+        # Reuse an existing file: PostgreSQL processes may have it mapped.
         descriptor = os.open(path, os.O_RDWR | os.O_CREAT, 0o600)
         try:
             account.own(path)
@@ -50,30 +45,30 @@ class InvalidationCounter:
             self._map = mmap.mmap(descriptor, _BYTES)
         finally:
             os.close(descriptor)
-        # Whole words at once, which no struct format of a fixed byte order promises.
+        # A cast view accesses whole words atomically; struct does not promise that.
         self._words = memoryview(self._map).cast("Q")
         if not is_new:
-            # An even number, and another: what was fetched for a former PostgreSQL is void.
+            # Move to a new even number, which invalidates everything fetched before.
             self._words[_EVICTIONS] += 2 + self._words[_EVICTIONS] % 2
 
     def count(self) -> int:
-        """All losses so far."""
-        return self._words[_EVICTIONS] + self._words[_CUTS]
+        """Evictions plus truncations."""
+        return self._words[_EVICTIONS] + self._words[_TRUNCATIONS]
 
     @contextmanager
     def evicting(self) -> Iterator[None]:
-        """Within it, holes may be punched. By one task at a time."""
+        """The scope in which holes may be punched. For one task at a time."""
         self._words[_EVICTIONS] += 1
         try:
             yield
         finally:
             self._words[_EVICTIONS] += 1
 
-    def shelved(self, place: int) -> None:
-        """There is another shelf at that place, from 0 to SHELVES - 1."""
-        self._words[_SHELVES + place] += 1
+    def next_generation(self, slot: int) -> None:
+        """Announce a new file in this slot of the shared prefetch cache."""
+        self._words[_GENERATIONS + slot] += 1
 
     def close(self) -> None:
-        """Unmap it."""
+        """Unmap the file."""
         self._words.release()
         self._map.close()

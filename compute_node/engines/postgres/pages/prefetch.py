@@ -1,4 +1,4 @@
-"""Pages fetched before PostgreSQL misses them, kept until it does."""
+"""The agent's prefetch buffer: pages fetched before PostgreSQL misses them."""
 
 from __future__ import annotations
 
@@ -9,76 +9,76 @@ from dataclasses import dataclass
 from boreal.errors import BorealError
 from boreal.observability import logs
 from boreal.types import BlockNumber, Lsn, PageKey, RelationFork
-from compute_node.engines.postgres.shim.protocol import Run
+from compute_node.storage.volume_client import Run
 
 MAX_FETCH = 128
-"""Pages of one fetch at most, one message of a node: a message costs as much as a dozen pages,
-however few it carries. Fetches end where block numbers are multiples of it, so that readers who
-want overlapping runs want the same fetches."""
+"""Pages per request. A request costs as much as a dozen pages. Requests end at multiples of this,
+so that overlapping scans share them.
+"""
 CAPACITY_PAGES = 4096
-"""What is kept and what is under way, together: 32 MiB. The oldest make room."""
-AT_ONCE = 16
-"""Fetches under way: two or three a node, for what somebody misses meanwhile waits behind them."""
+"""Buffered plus in-flight pages: 32 MiB. The oldest are dropped."""
+MAX_IN_FLIGHT = 16
+"""Requests in flight: two or three per node, because misses queue behind them."""
 GATHER_S = 0.003
-"""Hints wait so long for their neighbours: one call fetches them all."""
+"""Hints are collected for this long, so that one request fetches them all."""
 _GAP_BLOCKS = 8
-"""Hints so close to each other become one run: an extra page costs less than an extra call."""
+"""Hints this close are merged into one run: an extra page costs less than an extra request."""
 
 _log = logs.Log()
 
 _SMALL_BLOCKS = 8
-"""Runs of no more pages share a call ..."""
-_TOGETHER_PAGES = 32
-"""... up to about so many: redo and bitmap scans want single pages from all over a table."""
+"""Runs of up to this size share a request."""
+_SHARED_PAGES = 32
+"""The size of a shared request. Redo and bitmap scans need scattered single pages."""
 
 Fetch = Callable[[Run, Lsn], Awaitable[list[bytes | None]]]
-"""Gives every page of a run, for a process that stands at that LSN."""
+"""Returns the pages of a run for a process at that LSN."""
 FetchTogether = Callable[[Sequence[Run], Lsn], Awaitable[list[list[bytes | None]]]]
-"""The same of several runs, by one call."""
+"""The same for several runs in one request."""
 
 
 @dataclass(slots=True, eq=False)
 class _Fetched:
-    """A run that was fetched or is being fetched."""
+    """A run that is queued, in flight or fetched."""
 
     run: Run
     lsn: Lsn
-    losses: int
-    """The count of losses before it was asked for."""
+    invalidations: int
+    """The invalidation count before it was requested."""
     left: int
-    """Pages not handed over yet."""
+    """Pages not consumed yet."""
     is_end: bool
-    """The fork ends with it: nothing follows that is worth a call."""
+    """The fork ends with this run."""
     task: asyncio.Future[list[bytes | None]] | None = None
-    """None: it waits for its turn."""
+    """None while it is queued."""
 
 
 class ReadAhead:
-    """Fetches runs in the background and hands each page over once.
+    """Fetches runs in the background and returns each page once.
 
-    Invariant: nothing is handed over that was asked for before the last cut or eviction, which is
-    what `losses` counts. Why that suffices is argued in `pages.service`. A failed
-    fetch is forgotten: whoever needs the page asks for it again and meets the reason.
+    Invariant: no page is returned that was requested before the last truncation or eviction.
+    `pages.service` explains why that suffices. A failed fetch is dropped: the process that needs
+    the page requests it again and gets the error.
     """
 
     def __init__(
         self,
         fetch: Fetch,
-        losses: Callable[[], int],
+        invalidations: Callable[[], int],
         *,
         together: FetchTogether | None = None,
         capacity_pages: int = CAPACITY_PAGES,
-        at_once: int = AT_ONCE,
+        at_once: int = MAX_IN_FLIGHT,
     ) -> None:
         self._fetch = fetch
         self._together = together
         self._shared: set[asyncio.Future[list[list[bytes | None]]]] = set()
-        """Calls that fetch several runs."""
-        self._losses = losses
+        """Requests that fetch several runs."""
+        self._invalidations = invalidations
         self._capacity_pages = capacity_pages
         self._at_once = at_once
-        self._waiting: dict[_Fetched, None] = {}
-        self._under_way = 0
+        self._queued: dict[_Fetched, None] = {}
+        self._in_flight = 0
         self._blocks: dict[RelationFork, dict[int, _Fetched]] = {}
         self._oldest_first: dict[_Fetched, None] = {}
         self._pages = 0
@@ -87,15 +87,15 @@ class ReadAhead:
         self._gathering: asyncio.TimerHandle | None = None
 
     def __len__(self) -> int:
-        """Pages kept or under way."""
+        """Pages buffered or in flight."""
         return self._pages
 
-    def losses(self) -> int:
-        """The count of losses now."""
-        return self._losses()
+    def invalidations(self) -> int:
+        """The current invalidation count."""
+        return self._invalidations()
 
     async def close(self) -> None:
-        """End what is under way, forget the rest."""
+        """Cancel all requests and drop all pages."""
         if self._gathering is not None:
             self._gathering.cancel()
         tasks = [fetched.task for fetched in self._oldest_first if fetched.task is not None]
@@ -105,24 +105,23 @@ class ReadAhead:
             call.cancel()
         await asyncio.gather(*tasks, *self._shared, return_exceptions=True)
 
-    # --- filling it ------------------------------------------------------------------------------
+    # --- fetching ---
 
-    def want(self, run: Run, lsn: Lsn, losses: int, *, is_end: bool = False) -> None:
-        """Fetch what of `run` is neither here nor under way.
+    def want(self, run: Run, lsn: Lsn, invalidations: int, *, is_end: bool = False) -> None:
+        """Fetch the part of `run` that is neither buffered nor in flight.
 
-        `losses` was counted before it was known that the pages as of `lsn` are the right ones.
-        `is_end` says that the fork has no block beyond the run.
+        `invalidations` must have been read before `lsn`. `is_end`: the fork ends with this run.
         """
-        self._enlist(run, lsn, losses, is_end=is_end)
+        self._enlist(run, lsn, invalidations, is_end=is_end)
         self._begin_next()
 
-    def want_each(self, runs: Iterable[Run], lsn: Lsn, losses: int) -> None:
-        """The same of several runs. Small ones share calls."""
+    def want_each(self, runs: Iterable[Run], lsn: Lsn, invalidations: int) -> None:
+        """Like `want`, for several runs. Small ones share requests."""
         for run in runs:
-            self._enlist(run, lsn, losses, is_end=False)
+            self._enlist(run, lsn, invalidations, is_end=False)
         self._begin_next()
 
-    def _enlist(self, run: Run, lsn: Lsn, losses: int, *, is_end: bool) -> None:
+    def _enlist(self, run: Run, lsn: Lsn, invalidations: int, *, is_end: bool) -> None:
         first, end = run.first, run.first + run.blocks
         before = self._blocks.get(run.fork, {}).get(first - 1)
         if before is not None and before.is_end:
@@ -142,25 +141,25 @@ class ReadAhead:
             while count < longest and first + count not in known:
                 count += 1
             ends = is_end and first + count == end
-            self._add(_Fetched(Run(run.fork, first, count), lsn, losses, count, ends))
+            self._add(_Fetched(Run(run.fork, first, count), lsn, invalidations, count, ends))
             first = BlockNumber(first + count)
 
-    def hint(self, key: PageKey, lsn: Lsn, losses: int) -> None:
-        """Fetch this page, together with others hinted at within the same moment."""
+    def hint(self, key: PageKey, lsn: Lsn, invalidations: int) -> None:
+        """Fetch this page, together with those hinted within GATHER_S."""
         if len(self._hints) >= self._capacity_pages:
             return
         if self._hints:
-            # One relation's cut may be counted though another's hint still stands before it: with
-            # the latest LSN and the least count, every cut that was counted is in the pages.
+            # With the latest LSN and the lowest count, the pages reflect every counted truncation,
+            # even if another hint's LSN precedes it.
             latest, least = self._hints_as_of
-            lsn, losses = max(latest, lsn), min(least, losses)
+            lsn, invalidations = max(latest, lsn), min(least, invalidations)
         self._hints.add(key)
-        self._hints_as_of = lsn, losses
+        self._hints_as_of = lsn, invalidations
         if self._gathering is None:
             loop = asyncio.get_running_loop()
-            self._gathering = loop.call_later(GATHER_S, self._follow_hints)
+            self._gathering = loop.call_later(GATHER_S, self._fetch_hints)
 
-    def _follow_hints(self) -> None:
+    def _fetch_hints(self) -> None:
         hints, self._hints, self._gathering = sorted(self._hints), set(), None
         self.want_each(runs_of(hints), *self._hints_as_of)
 
@@ -169,66 +168,68 @@ class ReadAhead:
         known = self._blocks.setdefault(run.fork, {})
         for block in range(run.first, run.first + run.blocks):
             known[block] = fetched
-        self._oldest_first[fetched] = self._waiting[fetched] = None
+        self._oldest_first[fetched] = self._queued[fetched] = None
         self._pages += run.blocks
         while self._pages > self._capacity_pages:
             self._forget(next(iter(self._oldest_first)))
 
     def _begin_next(self) -> None:
-        """Begin what there is room for; what became void while it waited is not fetched at all."""
-        while self._waiting:
-            fetched = next(iter(self._waiting))
+        """Start queued fetches up to the limit, and drop those that were invalidated."""
+        while self._queued:
+            fetched = next(iter(self._queued))
             if not self._is_current(fetched):
                 self._forget(fetched)
-            elif self._under_way >= self._at_once:
+            elif self._in_flight >= self._at_once:
                 return
-            elif self._together is not None and len(mates := self._mates(fetched)) > 1:
-                self._begin_together(mates, self._together)
+            elif self._together is not None and len(group := self._group(fetched)) > 1:
+                self._begin_together(group, self._together)
             else:
                 self._begin(fetched)
 
-    def _mates(self, first: _Fetched) -> list[_Fetched]:
-        """Those that wait and can come by the same call as the first one, that one included."""
-        mates, pages = list[_Fetched](), 0
-        for each in self._waiting:
+    def _group(self, first: _Fetched) -> list[_Fetched]:
+        """The queued runs that can share a request with `first`, including it."""
+        group, pages = list[_Fetched](), 0
+        for each in self._queued:
             alike = each.lsn == first.lsn and each.run.blocks <= _SMALL_BLOCKS
-            if not alike or not self._is_current(each) or pages >= _TOGETHER_PAGES:
+            if not alike or not self._is_current(each) or pages >= _SHARED_PAGES:
                 break
-            mates.append(each)
+            group.append(each)
             pages += each.run.blocks
-        return mates
+        return group
 
-    def _begin_together(self, mates: list[_Fetched], fetch: FetchTogether) -> None:
-        call = asyncio.ensure_future(fetch([mate.run for mate in mates], mates[0].lsn))
-        self._under_way += 1
+    def _begin_together(self, group: list[_Fetched], fetch: FetchTogether) -> None:
+        call = asyncio.ensure_future(fetch([entry.run for entry in group], group[0].lsn))
+        self._in_flight += 1
         self._shared.add(call)
         loop = asyncio.get_running_loop()
-        for mate in mates:
-            del self._waiting[mate]
-            mate.task = loop.create_future()
-        call.add_done_callback(lambda call: self._came(mates, call))
+        for entry in group:
+            del self._queued[entry]
+            entry.task = loop.create_future()
+        call.add_done_callback(lambda call: self._distribute(group, call))
 
-    def _came(self, mates: list[_Fetched], call: asyncio.Future[list[list[bytes | None]]]) -> None:
-        """Give each its own; who was forgotten meanwhile wants nothing."""
+    def _distribute(
+        self, group: list[_Fetched], call: asyncio.Future[list[list[bytes | None]]]
+    ) -> None:
+        """Distribute a shared response to the runs that are still wanted."""
         self._shared.discard(call)
         error = None if call.cancelled() else call.exception()
-        for position, mate in enumerate(mates):
-            task = mate.task
+        for position, entry in enumerate(group):
+            task = entry.task
             if task is None or task.done():
                 continue
             if call.cancelled():
                 task.cancel()
             elif error is not None:
                 task.set_exception(error)
-                task.exception()  # it is told below, once
-                self._forget(mate)
+                task.exception()  # logged once, below
+                self._forget(entry)
             else:
                 task.set_result(call.result()[position])
-        self._ended(f"{len(mates)} runs", error)
+        self._ended(f"{len(group)} runs", error)
 
     def _begin(self, fetched: _Fetched) -> asyncio.Future[list[bytes | None]]:
-        del self._waiting[fetched]
-        self._under_way += 1
+        del self._queued[fetched]
+        self._in_flight += 1
         task = asyncio.ensure_future(self._fetch(fetched.run, fetched.lsn))
         fetched.task = task
         task.add_done_callback(lambda task: self._done(fetched, task))
@@ -241,24 +242,23 @@ class ReadAhead:
         self._ended(str(fetched.run), error)
 
     def _ended(self, what: str, error: BaseException | None) -> None:
-        """A call has, and makes room for the next."""
-        self._under_way -= 1
+        """Account for a finished request and start the next."""
+        self._in_flight -= 1
         if error is not None:
             unexpected = None if isinstance(error, BorealError) else error
-            _log.info("not fetched ahead", run=what, why=str(error), exc_info=unexpected)
+            _log.info("prefetch failed", run=what, why=str(error), exc_info=unexpected)
         self._begin_next()
 
-    # --- emptying it -----------------------------------------------------------------------------
+    # --- consuming ---
 
     async def take(self, run: Run, *, keep: bool = False) -> list[bytes | None]:
-        """The pages of `run` that are here, from its first block on without a gap.
+        """The available prefix of `run`, possibly empty; None stands for a page of zeros.
 
-        Waits for the first if it is under way. Empty if it is neither; None for a page of zeros.
-        With `keep` they do not count as handed over.
+        Waits for the first page if it is in flight. With `keep` the pages stay in the buffer.
         """
         if self._gathering is not None and PageKey(run.fork, run.first) in self._hints:
-            self._gathering.cancel()  # no more will come while that is waited for
-            self._follow_hints()
+            self._gathering.cancel()  # the process is blocked, so no more hints will come
+            self._fetch_hints()
         pages: list[bytes | None] = []
         while len(pages) < run.blocks:
             block = run.first + len(pages)
@@ -269,7 +269,7 @@ class ReadAhead:
             if pages and (task is None or not task.done()):
                 break
             if self._is_current(fetched) and (task is None or not task.done()):
-                # Whoever misses the page is not to wait for others' turns.
+                # A missed page skips the queue.
                 task = task or self._begin(fetched)
                 await asyncio.wait((task,))
             if task is None or not self._is_current(fetched):
@@ -285,18 +285,18 @@ class ReadAhead:
         return pages
 
     def _is_current(self, fetched: _Fetched) -> bool:
-        """Whether it may be handed over, or may be so when it is here."""
+        """Whether it has neither failed nor been invalidated."""
         task = fetched.task
         failed = (
             task is not None and task.done() and (task.cancelled() or task.exception() is not None)
         )
-        return not failed and fetched.losses == self._losses()
+        return not failed and fetched.invalidations == self._invalidations()
 
     def _forget(self, fetched: _Fetched) -> None:
         if fetched not in self._oldest_first:
             return
         del self._oldest_first[fetched]
-        self._waiting.pop(fetched, None)
+        self._queued.pop(fetched, None)
         run = fetched.run
         self._pages -= run.blocks
         known = self._blocks[run.fork]
@@ -310,7 +310,7 @@ class ReadAhead:
 
 
 def runs_of(keys: Sequence[PageKey], gap_blocks: int = _GAP_BLOCKS) -> Iterator[Run]:
-    """The ordered keys as runs of at most MAX_FETCH blocks, with gaps of at most `gap_blocks`."""
+    """Group sorted keys into runs of at most MAX_FETCH blocks, bridging gaps of `gap_blocks`."""
     start = 0
     for position in range(1, len(keys) + 1):
         first, last = keys[start], keys[position - 1]

@@ -1,22 +1,18 @@
-"""Pages that are going to be missed, fetched before they are: by the run, and by the database.
+"""Prefetch of pages that no process has requested: for WAL replay, and for catalogs.
 
-PostgreSQL's misses say what is missed now. What follows can be told from elsewhere: from the log a
-standby has yet to replay (`pages.redo_pages`), and from the files beside the one that
-is being read (`pages.catalog_prefetch`). Either way nobody asked for these pages himself, so
-it needs its own argument why they are the right ones. It builds on that of
-`pages.service`: let a process count the losses, c, and then read where PostgreSQL
-stands, X. A page as of X may be handed over while the count is c, if every loss in c shows at X.
+`redo_pages` predicts misses from the WAL that a standby has yet to replay, and `catalog_prefetch`
+from the files of a database. Their correctness extends the argument in `pages.service`. Let a
+process read the invalidation count c and then its LSN X. A page as of X may be used while the count
+is c, provided that X reflects every invalidation counted in c.
+- An eviction is counted after replay, or the read point, has passed all evicted changes.
+- A truncation on a writer is applied by the page service until the read point reflects it.
+- A truncation on a reader is counted while its record is being replayed, so X may precede the
+  record's end. A page from before the truncation could then be used after the relation has grown
+  again. The relation lock protects a backend from this, but we hold none. However, each truncation
+  is reported beforehand at an LSN P, and replay moves from P to the record's end in one step. So an
+  LSN past the last P reflects all counted truncations. Other requests trigger no prefetch.
 
-- *An eviction* is counted after replay, or the read point, has passed all that went.
-- *A cut on a writer* is kept by the page service until the read point shows it.
-- *A cut on a reader* is counted while its record is still being replayed, so X may lie before that
-  record's end: a page of the relation that is cut would come from before the cut, and could be
-  handed over once the relation has grown again. Who reads a relation is kept from this by its lock;
-  we hold none. But each cut is reported before it is done, by a process that stands at P, before
-  the end of the record; replay goes from P to that end in one step. So what stands past the last P
-  has all cuts that were counted. From a request that does not, we fetch nothing: the next will do.
-
-Before PostgreSQL starts nothing is lost yet, and it stands where replay is to begin.
+Before PostgreSQL starts nothing has been invalidated, and its LSN is the redo point.
 """
 
 from __future__ import annotations
@@ -31,7 +27,7 @@ from boreal.observability import logs
 from boreal.threads import in_thread
 from boreal.types import BlockNumber, Lsn, PageKey
 from compute_node.engines.postgres.pages.catalog_prefetch import (
-    STRETCH_PAGES,
+    BATCH_PAGES,
     CatalogPrefetch,
     ColdFork,
     Database,
@@ -39,188 +35,191 @@ from compute_node.engines.postgres.pages.catalog_prefetch import (
 )
 from compute_node.engines.postgres.pages.prefetch import ReadAhead, runs_of
 from compute_node.engines.postgres.pages.redo_pages import RedoPages
-from compute_node.engines.postgres.pages.shared_prefetch_cache import Shelves
+from compute_node.engines.postgres.pages.shared_prefetch_cache import SharedPrefetchCache
 from compute_node.engines.postgres.server.pgdata import DEFAULT_TABLESPACE
-from compute_node.engines.postgres.shim.protocol import Operation, Run, ShimRequest
+from compute_node.engines.postgres.shim.protocol import Operation, ShimRequest
+from compute_node.storage.volume_client import Run
 
 REDO_PAGES_AT_ONCE: Final = 512
-"""Pages named by the log that are fetched together: the more, the longer the runs ..."""
+"""Pages of the WAL that are sorted and fetched together: the more, the longer the runs."""
 REDO_GAP_BLOCKS: Final = 3
-"""... which may hold so many pages in a row that were not named ..."""
+"""A run may include this many consecutive unneeded pages."""
 REDO_PAGES_AHEAD: Final = 2048
-"""... until so many wait for replay. With the last run's it is what a ReadAhead keeps at most."""
+"""The prefetch distance. Together with one more batch it must fit into the ReadAhead."""
 
-QUIET_S: Final = 3.0
-"""Once nothing was missed for so long, the template of new databases is fetched ..."""
+IDLE_S: Final = 3.0
+"""After this long without a miss, template1 is prefetched."""
 _RECENT_S = 5.0
-"""... as of where PostgreSQL stood then: storage forgets what is older than its readers."""
+"""The maximum age of the snapshot used for that: storage may garbage-collect older pages."""
 _TEMPLATE = Database(DEFAULT_TABLESPACE, 1)
 """template1 (Template1DbOid, catalog/pg_database.dat)."""
 
 _log = logs.Log()
 
 
-class Standpoint(NamedTuple):
-    """Pages as of `lsn` may be handed over while the count of losses is `losses`."""
+class ReadSnapshot(NamedTuple):
+    """Pages as of `lsn` may be used while the invalidation count is `invalidations`."""
 
     lsn: Lsn
-    losses: int
+    invalidations: int
 
 
-class _Batch(NamedTuple):
-    """Pages fetched for redo; replay needs none of them any more once it is at `end`."""
+class _RedoBatch(NamedTuple):
+    """Pages prefetched for redo; obsolete once replay reaches `end`."""
 
     end: Lsn
     blocks: int
 
 
 class PrefetchPlanner:
-    """Watches the requests and the log of one PostgreSQL, and has a ReadAhead fetch what follows.
+    """Observes the page requests and the WAL of one PostgreSQL, and drives a ReadAhead.
 
-    Invariant: whatever it has fetched is as of a standpoint that shows every loss counted there.
+    Invariant: every fetch uses a snapshot whose LSN reflects all invalidations that it counts.
     """
 
     def __init__(
-        self, pgdata: Path, ahead: ReadAhead, shelves: Shelves, *, redo: Lsn, end: Lsn
+        self, pgdata: Path, ahead: ReadAhead, cache: SharedPrefetchCache, *, redo: Lsn, end: Lsn
     ) -> None:
-        """To be made before PostgreSQL starts. `redo` is where it begins to replay, `end` up to
-        where the log is known to be durable now."""
+        """Create before PostgreSQL starts. Replay begins at `redo`; the WAL is known to be durable
+        up to `end`.
+        """
         self._pgdata = pgdata
         self._ahead = ahead
-        self._shelves = shelves
-        self._shelving = asyncio.Lock()
-        self._standpoint = Standpoint(redo, ahead.losses())
-        self._cut_at = Lsn(0)
+        self._cache = cache
+        self._cache_lock = asyncio.Lock()
+        self._snapshot = ReadSnapshot(redo, ahead.invalidations())
+        self._truncated_at = Lsn(0)
         self._redo = RedoPages(redo)
         self._known_end = end
-        self._batches: deque[_Batch] = deque()
-        self._neighbours = CatalogPrefetch()
-        self._looking: set[asyncio.Task[None]] = set()
-        self._quiet: asyncio.TimerHandle | None = None
+        self._batches: deque[_RedoBatch] = deque()
+        self._catalogs = CatalogPrefetch()
+        self._tasks: set[asyncio.Task[None]] = set()
+        self._idle_timer: asyncio.TimerHandle | None = None
         self._missed_at = 0.0
 
     async def close(self) -> None:
-        """End what is under way."""
+        """Cancel all prefetching."""
         self._redo.end()
-        if self._quiet is not None:
-            self._quiet.cancel()
-        for task in self._looking:
+        if self._idle_timer is not None:
+            self._idle_timer.cancel()
+        for task in self._tasks:
             task.cancel()
-        await asyncio.gather(*self._looking, return_exceptions=True)
+        await asyncio.gather(*self._tasks, return_exceptions=True)
 
-    # --- what it is told -------------------------------------------------------------------------
+    # --- events ---
 
     def requested(self, request: ShimRequest) -> None:
-        """PostgreSQL asks for this; to be told before it is answered."""
-        if request.operation is Operation.CUT:
+        """Observe a request of the shim, before it is answered."""
+        if request.operation is Operation.TRUNCATE:
             if request.in_recovery:
-                self._cut_at = max(self._cut_at, request.lsn)
+                self._truncated_at = max(self._truncated_at, request.lsn)
             return
-        if request.in_recovery and request.lsn <= self._cut_at:
+        if request.in_recovery and request.lsn <= self._truncated_at:
             return
-        self._standpoint = max(self._standpoint, Standpoint(request.lsn, request.losses))
+        self._snapshot = max(self._snapshot, ReadSnapshot(request.lsn, request.invalidations))
         if request.in_recovery:
             self._fetch_for_redo()
         if request.operation is Operation.GET_PAGES:
             fork = request.key.relation
-            if self._neighbours.missed(fork, request.losses):
+            if self._catalogs.missed(fork, request.invalidations):
                 database = Database(fork.tablespace, fork.database)
-                self._look(database, Standpoint(request.lsn, request.losses))
-            self._await_quiet()
+                self._prefetch_catalogs(database, ReadSnapshot(request.lsn, request.invalidations))
+            self._arm_idle_timer()
 
     def fed(self, start: Lsn, data: bytes) -> None:
-        """PostgreSQL gets this part of the log."""
+        """Observe WAL that is sent to PostgreSQL."""
         if not self._redo.ended:
             self._redo.feed(start, data)
             self._fetch_for_redo()
 
     def caught_up(self, end: Lsn) -> None:
-        """PostgreSQL has got all the log there is. What comes now it replays as it comes, and its
-        own look ahead will do. (At first nobody knows how much there is.)"""
+        """Stop prefetching for redo once PostgreSQL has received all WAL: its own recovery prefetch
+        takes over.
+        """
         if end > self._known_end:
             self._redo.end()
 
-    # --- for redo --------------------------------------------------------------------------------
+    # --- redo prefetch ---
 
     def _fetch_for_redo(self) -> None:
-        """Fetch the next pages the log names, unless enough are waiting."""
-        at, losses = self._standpoint
+        """Fetch the next pages that redo needs, up to the prefetch distance."""
+        at, invalidations = self._snapshot
         batches, named = self._batches, self._redo.named
         while batches and batches[0].end <= at:
             batches.popleft()
         while named and named[0].end <= at:
             named.popleft()
-        if losses != self._ahead.losses():
-            return  # it would be void; the next request knows better
+        if invalidations != self._ahead.invalidations():
+            return  # stale snapshot; the next request brings a new one
         while named and sum(batch.blocks for batch in batches) < REDO_PAGES_AHEAD:
             pages = [named.popleft() for _ in range(min(len(named), REDO_PAGES_AT_ONCE))]
             blocks = 0
             for run in runs_of(sorted(page.key for page in pages), REDO_GAP_BLOCKS):
-                self._ahead.want(run, at, losses)
+                self._ahead.want(run, at, invalidations)
                 blocks += run.blocks
-            batches.append(_Batch(pages[-1].end, blocks))
+            batches.append(_RedoBatch(pages[-1].end, blocks))
 
-    # --- for who reads a database ----------------------------------------------------------------
+    # --- catalog prefetch ---
 
-    def _await_quiet(self) -> None:
+    def _arm_idle_timer(self) -> None:
         loop = asyncio.get_running_loop()
         self._missed_at = loop.time()
-        if self._quiet is None:
-            self._quiet = loop.call_later(QUIET_S, self._perhaps_quiet)
+        if self._idle_timer is None:
+            self._idle_timer = loop.call_later(IDLE_S, self._on_idle_timer)
 
-    def _perhaps_quiet(self) -> None:
-        """Have the template at hand before somebody makes a database, after a failover say."""
+    def _on_idle_timer(self) -> None:
+        """Prefetch template1 when idle, so that CREATE DATABASE is fast after a failover."""
         loop = asyncio.get_running_loop()
         since_s = loop.time() - self._missed_at
-        if since_s < QUIET_S:
-            self._quiet = loop.call_later(QUIET_S - since_s, self._perhaps_quiet)
+        if since_s < IDLE_S:
+            self._idle_timer = loop.call_later(IDLE_S - since_s, self._on_idle_timer)
             return
-        self._quiet = None
-        standpoint = self._standpoint
-        is_good = since_s < _RECENT_S and standpoint.losses == self._ahead.losses()
-        if is_good and self._neighbours.prepare(_TEMPLATE, standpoint.losses):
-            self._look(_TEMPLATE, standpoint)
+        self._idle_timer = None
+        snapshot = self._snapshot
+        is_good = since_s < _RECENT_S and snapshot.invalidations == self._ahead.invalidations()
+        if is_good and self._catalogs.prepare(_TEMPLATE, snapshot.invalidations):
+            self._prefetch_catalogs(_TEMPLATE, snapshot)
 
-    def _look(self, database: Database, standpoint: Standpoint) -> None:
-        task = asyncio.get_running_loop().create_task(self._fetch_stretch(database, standpoint))
-        self._looking.add(task)
-        task.add_done_callback(self._looking.discard)
+    def _prefetch_catalogs(self, database: Database, snapshot: ReadSnapshot) -> None:
+        task = asyncio.get_running_loop().create_task(self._fetch_batch(database, snapshot))
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
 
-    async def _fetch_stretch(self, database: Database, standpoint: Standpoint) -> None:
-        after = self._neighbours.after(database)
-        look = partial(cold_forks, self._pgdata, database, after, STRETCH_PAGES)
+    async def _fetch_batch(self, database: Database, snapshot: ReadSnapshot) -> None:
+        after = self._catalogs.after(database)
+        select = partial(cold_forks, self._pgdata, database, after, BATCH_PAGES)
         try:
-            stretch = await in_thread(look)
-            await self._shelve(database, stretch, standpoint)
+            forks = await in_thread(select)
+            await self._publish(database, forks, snapshot)
         except OSError as error:
-            _log.warning("a database is not fetched ahead", database=database, why=str(error))
-            stretch = []
-        last = stretch[-1].fork if stretch else None
-        self._neighbours.found(database, last, standpoint.losses)
+            _log.warning("catalog prefetch failed", database=database, why=str(error))
+            forks = []
+        last = forks[-1].fork if forks else None
+        self._catalogs.found(database, last, snapshot.invalidations)
 
-    async def _shelve(
-        self, database: Database, stretch: list[ColdFork], standpoint: Standpoint
+    async def _publish(
+        self, database: Database, forks: list[ColdFork], snapshot: ReadSnapshot
     ) -> None:
-        """Fetch all of it, then lay it out; who misses a page meanwhile gets it from the fetch."""
-        runs = [run for cold in stretch for run in cold.runs]
-        for cold in stretch:
+        """Fetch the batch and publish it. Meanwhile, misses are served by the ReadAhead."""
+        runs = [run for cold in forks for run in cold.runs]
+        for cold in forks:
             for run in cold.runs:
                 is_end = run.first + run.blocks == cold.blocks
-                self._ahead.want(run, *standpoint, is_end=is_end)
+                self._ahead.want(run, *snapshot, is_end=is_end)
         pages: dict[PageKey, bytes | None] = {}
         for run in runs:
             taken = await self._ahead.take(run, keep=True)
-            pages.update(_named(run, taken))
-        if not pages or standpoint.losses != self._ahead.losses():
+            pages.update(_by_key(run, taken))
+        if not pages or snapshot.invalidations != self._ahead.invalidations():
             return
-        async with self._shelving:
-            await in_thread(self._shelves.write, database.number, standpoint.losses, pages)
-            self._shelves.show(database.number)
+        async with self._cache_lock:
+            await in_thread(self._cache.write, database.number, snapshot.invalidations, pages)
+            self._cache.publish(database.number)
         for run in runs:
-            await self._ahead.take(run)  # there they are not needed any more
+            await self._ahead.take(run)  # drop the agent's copy
 
 
-def _named(run: Run, pages: list[bytes | None]) -> dict[PageKey, bytes | None]:
+def _by_key(run: Run, pages: list[bytes | None]) -> dict[PageKey, bytes | None]:
     return {
         PageKey(run.fork, BlockNumber(run.first + position)): page
         for position, page in enumerate(pages)

@@ -1,9 +1,8 @@
-"""The writer's read point follows what storage can serve.
+"""Advances the writer's read point as far as storage can serve.
 
-A missing page is read as of the read point. It has to rise, or storage could forget nothing; but a
-page as of an LSN that is not indexed waits for the index and then fails: `Input/output error` in
-PostgreSQL, though the page as of the former read point was there all the time. So whoever moves it
-asks `servable` first.
+The read point must advance, or storage could not garbage-collect. But a read at an LSN that is not
+indexed yet waits and then fails with `Input/output error`, although the old read point would have
+worked. So it never advances past `servable`.
 """
 
 from __future__ import annotations
@@ -14,44 +13,47 @@ from typing import NoReturn, Protocol
 
 from boreal.types import Lsn, NodeName
 from boreal.waiting import until_beat_s
-from compute_node.shipping.floors import GcHorizons
+from compute_node.shipping.gc_horizons import GcHorizons
 from compute_node.storage.client import IndexState
 from compute_node.storage.volume_client import VolumeClient
 
 _SERVING_NODES = 3
-"""One of them may be lost and another slow, and pages are still to be had. Where only three make
-pages, two will do: else the loss of one would keep storage from forgetting anything."""
+"""One may be lost and another slow. If only three nodes materialize pages, two suffice: otherwise
+losing one would stop garbage collection.
+"""
 _CHECK_S = 1.0
 
 
-class ReadsPages(Protocol):
-    """Who reads the writer's missing pages."""
+class PageReader(Protocol):
+    """The reader of the writer's missing pages."""
 
     def advance_read_point(self, read_point: Lsn) -> None:
-        """Read them as of there from now on; one that is not later changes nothing."""
+        """Read at this LSN from now on, if it is later than the current one."""
         ...
 
 
-async def servable(fleet: VolumeClient) -> Lsn:
-    """The newest LSN that enough nodes have indexed, of those that answered; 0: too few did."""
-    return indexed_by_enough(await fleet.index_states(), len(fleet.with_pages))
+async def servable(storage: VolumeClient) -> Lsn:
+    """The newest LSN that enough nodes have indexed; 0 if too few responded."""
+    return indexed_by_enough(await storage.index_states(), len(storage.with_pages))
 
 
 def indexed_by_enough(states: Mapping[NodeName, IndexState], copies: int) -> Lsn:
-    """The same, of these answers. Pure."""
+    """`servable`, computed from these responses. Pure."""
     enough = min(_SERVING_NODES, copies - 1)
     indexed = sorted((state.indexed for state in states.values()), reverse=True)
     return indexed[enough - 1] if len(indexed) >= enough > 0 else Lsn(0)
 
 
-async def keep_read_point(floors: GcHorizons, fleet: VolumeClient, pages: ReadsPages) -> NoReturn:
-    """Raise the read point whenever it is due and storage has come so far, until cancelled.
+async def keep_read_point(
+    horizons: GcHorizons, storage: VolumeClient, pages: PageReader
+) -> NoReturn:
+    """Advance the read point whenever that is due, until cancelled.
 
-    A task of its own: six nodes may take their time to answer, and nothing else waits for them. As
-    long as nothing is due nobody is asked. Raises StaleEpoch once the writer is superseded.
+    It is a separate task because the nodes may be slow to respond. Raises StaleEpoch once the
+    writer is superseded.
     """
     while True:
-        if floors.wants_read_point:
-            floors.raise_read_point(await servable(fleet))
-            pages.advance_read_point(floors.read_point)
+        if horizons.wants_read_point:
+            horizons.raise_read_point(await servable(storage))
+            pages.advance_read_point(horizons.read_point)
         await asyncio.sleep(until_beat_s(_CHECK_S))

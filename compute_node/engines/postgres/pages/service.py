@@ -1,24 +1,19 @@
-"""The agent's end of the page shim: pages for its PostgreSQL, over a unix socket.
+"""The agent's page service: answers the shim over a Unix socket (`shim.protocol`).
 
-What is said there is in `compute_node.engines.postgres.shim.protocol`.
+Why a page may be prefetched, even by another process: PostgreSQL misses a block when it is in no
+buffer and reads as zeros in the file. A backend or redo changes a page only in a buffer, and writes
+the buffer to the file before evicting it. So a missed block has not been changed here since the
+file was created, or since the block was last truncated or evicted. All versions of the page since
+then are identical.
+- On a reader, let a page be fetched at replay LSN X and missed at Y. If no invalidation was counted
+  in between, redo has not touched it between X and Y (or Y and X: requests may overtake each
+  other), or it would be in the file. So it is also the page as of Y.
+- On a writer, the read points of the fetch and of the miss may differ, for the same reason.
 
-Why a page may be fetched before it is missed, and by another process. PostgreSQL misses a block
-when it is in no buffer and reads as zeros in the file. What changes a page, be it a backend or
-redo, reads it first or makes it anew, in both cases in a buffer, which is written to the file
-before it is given up. So a block that is missed was changed by nobody here since the file was laid
-out, or since the block was last cut off or evicted. All versions from that moment up to now are
-then one and the same.
-
-- A reader: let a page be fetched at the replay LSN X and used when PostgreSQL misses it at Y. If no
-  loss was counted in between, redo touched it nowhere between X and Y (or between Y and X: requests
-  may overtake one another), or it would be in the file. So it is the page as of Y too.
-- A writer: the read point R of the fetch and that of the miss may differ, for the same reason
-  without effect.
-
-InvalidationCounter are counted in `pages.invalidations`, and what was fetched before the count
-changed is not used. A process reads the count before it reads where it stands, so a page as of
-before a cut never passes for one fetched after it. For an eviction the read point moves first, then
-the count, then the page goes: what is fetched under the new count has all that was evicted.
+Pages fetched before the count in `pages.invalidations` changed are not used. A process reads the
+count before its LSN, so a page from before a truncation is never taken for a later one. An eviction
+first advances the read point, then the count, and then removes the page, so pages fetched under the
+new count contain all evicted changes.
 """
 
 from __future__ import annotations
@@ -42,30 +37,32 @@ from boreal.errors import (
 from boreal.observability import logs
 from boreal.observability.histogram import Durations
 from boreal.types import BlockNumber, Lsn, NodeName, Timeline, format_lsn
-from compute_node.engines.postgres.pages.direct import Board, DirectConnections, Tally
+from compute_node.engines.postgres.pages.direct import (
+    DirectConnections,
+    DirectCounters,
+    SharedState,
+)
 from compute_node.engines.postgres.pages.invalidations import InvalidationCounter
 from compute_node.engines.postgres.pages.prefetch import MAX_FETCH, ReadAhead
-from compute_node.engines.postgres.pages.read_coalescer import Boxcar
+from compute_node.engines.postgres.pages.read_coalescer import ReadCoalescer
 from compute_node.engines.postgres.pages.storage_reads import PageSource, StorageReads, up_to
 from compute_node.engines.postgres.server.sockets import listen_for
 from compute_node.engines.postgres.shim.protocol import (
     REQUEST_BYTES,
     Operation,
     Outcome,
-    Run,
     ShimRequest,
     answer,
-    answer_line,
+    answer_connection,
     answer_pages,
 )
+from compute_node.storage.volume_client import Run
 
 AHEAD_PAGES = 3 * MAX_FETCH
-"""How far the agent fetches ahead of a sequential reader at most, beyond what that has asked for.
-
-Enough for two nodes to be at work while PostgreSQL consumes a third run."""
+"""The maximum read-ahead distance: two nodes work while PostgreSQL consumes a third run."""
 STEADY_PAGES = 32
-"""Who asks for so many at once is taken for one who goes on: a worker of a parallel scan reads as
-many before it jumps, in a table of 300 MB."""
+"""A window of this size indicates a long scan. It is a parallel worker's chunk in a 300 MB table.
+"""
 
 _BACKLOG = 1024
 _SEND_BYTES = 1024 * 1024
@@ -75,59 +72,56 @@ _log = logs.Log()
 
 
 class RequestWatcher(Protocol):
-    """Whoever wants to know what PostgreSQL asks for: `pages.prefetch_planner.Foresight`."""
+    """An observer of the shim's requests: the `PrefetchPlanner`."""
 
     def requested(self, request: ShimRequest) -> None:
-        """To be told before it is answered. Must not wait."""
+        """Called before the request is answered. Must not block."""
 
 
-class DecodingKeeper(Protocol):
-    """Whoever keeps what logical decoding needs: `bundles.slot_keeping.SlotKeeper`."""
+class DecodingStore(Protocol):
+    """Storage for the state of logical decoding: `bundles.slot_persistence`."""
 
     async def slots_changed(self) -> None:
-        """Return once the state of all replication slots is as durable as the log."""
+        """Return once the state of all replication slots is durable."""
 
     async def log_wanted(self, timeline: Timeline, segment: int) -> None:
-        """Bring this segment of the log into pg_wal."""
+        """Restore this WAL segment into pg_wal."""
 
 
 class PagePath(Enum):
-    """Where the pages of an answer came from."""
+    """The source of a response. The values are metric labels."""
 
     AHEAD = "ahead"
-    """They had been fetched ahead, or were being."""
+    """The prefetch buffer."""
     STORAGE = "storage"
-    """A storage node was asked."""
-    CUT = "cut"
-    """They had been cut off: zeros, without asking anybody."""
+    """A request to a storage node."""
+    TRUNCATED = "cut"
+    """Zeros, because the blocks were truncated."""
 
 
 @dataclass(slots=True, kw_only=True)
 class PageCounters:
-    """What the service did since it started."""
+    """Counters since the service started."""
 
     requests: int = 0
-    """For pages; each is answered with one or more."""
+    """Page requests; each returns one or more pages."""
     pages: int = 0
     zeros: int = 0
     ahead: int = 0
-    """Requests answered with what had been fetched ahead."""
+    """Requests served from the prefetch buffer."""
     cuts: int = 0
     failures: int = 0
     busy_us: int = 0
-    """Time spent on requests for pages, waiting included, summed."""
+    """Total time of page requests, including waits."""
     slowest_us: int = 0
     took: Mapping[PagePath, Durations] = field(
         default_factory=lambda: {path: Durations() for path in PagePath}
     )
-    """Time spent on each request for pages, by where they came from."""
+    """Latency of page requests, by source."""
 
 
 class PageService:
-    """Answers the shim of one PostgreSQL.
-
-    A page that PostgreSQL misses was fetched ahead (`ahead`), or is read from storage (`reads`).
-    """
+    """Serves one PostgreSQL from the prefetch buffer (`ahead`) or from storage (`reads`)."""
 
     @classmethod
     async def start(
@@ -137,13 +131,15 @@ class PageService:
         socket: Path,
         account: Account,
         on_fenced: Callable[[StaleEpoch], None] | None = None,
-        lines: DirectConnections | None = None,
+        direct: DirectConnections | None = None,
+        lines: DirectConnections | None = None,  # TEMPORARY
     ) -> PageService:
-        """Listen on `socket` for processes of `account`; replace what a predecessor left there."""
-        listener = listen_for(account, socket)  # who connects can read the whole database
-        board = None if lines is None else Board(socket, account)
-        service = cls(source, InvalidationCounter(socket, account), on_fenced, board)
-        service.lines = lines
+        """Listen on `socket` for processes of `account`, replacing a stale socket file."""
+        listener = listen_for(account, socket)  # a peer can read the whole database
+        direct = direct or lines  # TEMPORARY
+        shared = None if direct is None else SharedState(socket, account)
+        service = cls(source, InvalidationCounter(socket, account), on_fenced, shared)
+        service.direct_connections = direct
         service._server = await asyncio.get_running_loop().create_unix_server(
             lambda: _Connection(service), sock=listener, backlog=_BACKLOG
         )
@@ -152,51 +148,51 @@ class PageService:
     def __init__(
         self,
         source: PageSource,
-        losses: InvalidationCounter,
+        invalidations: InvalidationCounter,
         on_fenced: Callable[[StaleEpoch], None] | None = None,
-        board: Board | None = None,
+        shared: SharedState | None = None,
     ) -> None:
-        self.reads = StorageReads(source, on_fenced, board)
-        self.lines: DirectConnections | None = None
-        self.direct = Tally() if board is None else board.tally
-        """What processes read by their own lines; it is not in `counters`."""
-        self._boxcar = Boxcar(self.reads)
+        self.reads = StorageReads(source, on_fenced, shared)
+        self.direct_connections: DirectConnections | None = None
+        self.direct = DirectCounters() if shared is None else shared.counters
+        """Direct reads, which `counters` does not include."""
+        self._coalescer = ReadCoalescer(self.reads)
         self._connections: set[_Connection] = set()
         self._server: asyncio.Server | None = None
-        self.losses = losses
-        self.ahead = ReadAhead(self.reads.pages, losses.count, together=self.reads.several)
-        """What is fetched before it is missed."""
+        self.invalidations = invalidations
+        self.losses = invalidations  # TEMPORARY
+        self.ahead = ReadAhead(self.reads.pages, invalidations.count, together=self.reads.several)
         self.watcher: RequestWatcher | None = None
-        self.decoding: DecodingKeeper | None = None
-        """Only a writer has one: slots of readers are not kept."""
+        self.decoding: DecodingStore | None = None
+        """Only on a writer: a reader's slots are not persisted."""
         self.counters = PageCounters()
 
     async def close(self) -> None:
-        """Stop listening, drop the connections; what was asked meets EIO."""
+        """Stop listening and drop the connections; pending reads fail with EIO."""
         if self._server is not None:
             self._server.close()
         tasks = [task for connection in self._connections if (task := connection.drop())]
         await asyncio.gather(*tasks, return_exceptions=True)
-        await self._boxcar.close()
+        await self._coalescer.close()
         await self.ahead.close()
-        self.losses.close()
+        self.invalidations.close()
 
-    # --- requests --------------------------------------------------------------------------------
+    # --- requests ---
 
     def hint(self, request: ShimRequest) -> None:
-        """PostgreSQL will miss this page soon. Raises nothing."""
+        """Prefetch a page that PostgreSQL will miss soon. Never raises."""
         if self.watcher is not None:
             self.watcher.requested(request)
-        if self.reads.cuts.left(Run(request.key.relation, request.key.block, 1)):
-            self.ahead.hint(request.key, request.lsn, request.losses)
+        if self.reads.truncations.left(Run(request.key.relation, request.key.block, 1)):
+            self.ahead.hint(request.key, request.lsn, request.invalidations)
 
     async def answer(self, request: ShimRequest) -> bytes:
-        """The answer as it travels. Raises nothing: FAILED says it, the log says why.
+        """Return the encoded response. Never raises: an error is logged and answered with FAILED.
 
-        It comes once the source has the pages or gives them up. Who needs them no longer hangs up.
+        There is no timeout here. A process that no longer needs the pages disconnects.
         """
         try:
-            return await self._carry_out(request)
+            return await self._execute(request)
         except Exception as error:  # noqa: BLE001 - the edge: PostgreSQL waits for an answer
             expected = isinstance(error, BorealError)
             self.counters.failures += 1
@@ -212,12 +208,12 @@ class PageService:
             )
             return answer(Outcome.FAILED)
 
-    async def _carry_out(self, request: ShimRequest) -> bytes:
+    async def _execute(self, request: ShimRequest) -> bytes:
         if request.operation is Operation.SLOTS_CHANGED:
             if self.decoding is not None:
                 await self.decoding.slots_changed()
             return answer(Outcome.DONE)
-        if request.operation is Operation.LOG_WANTED:
+        if request.operation is Operation.FETCH_WAL:
             if self.decoding is None:
                 return answer(Outcome.FAILED)
             await self.decoding.log_wanted(
@@ -225,11 +221,11 @@ class PageService:
             )
             return answer(Outcome.DONE)
         if self.reads.read_point is None and not request.in_recovery:
-            raise NotWriter("PostgreSQL is past recovery, but was not made the writer here")
+            raise NotWriter("PostgreSQL has left recovery, but this instance is not the writer")
         if self.watcher is not None:
             self.watcher.requested(request)
-        if request.operation is Operation.CUT:
-            self._record_cut(request)
+        if request.operation is Operation.TRUNCATE:
+            self._record_truncation(request)
             return answer(Outcome.DONE)
         started_ns = time.perf_counter_ns()
         pages, path = await self._pages(request)
@@ -244,41 +240,41 @@ class PageService:
         counters.pages += len(pages) - zeros
         return answer_pages(pages)
 
-    def _record_cut(self, request: ShimRequest) -> None:
+    def _record_truncation(self, request: ShimRequest) -> None:
         if self.reads.read_point is None:
-            return  # redo of a cut: storage shows it at the LSN that readers ask at
-        # Local recovery of a writer replays cuts too, before it counts their records as replayed.
+            return  # replayed: storage reflects it at the reader's LSN
+        # A writer's local recovery also replays truncations, before its replay LSN covers them.
         lsn = _LSN_UNKNOWN if request.in_recovery else request.lsn
-        self.reads.cut(request.key, lsn)
+        self.reads.truncate(request.key, lsn)
         self.counters.cuts += 1
 
     async def _pages(self, request: ShimRequest) -> tuple[list[bytes | None], PagePath]:
-        """Pages from `request.key` on: as many as were asked for, or fewer, but one at least."""
+        """Between one and `request.window` pages from `request.key` on."""
         run = Run(*request.key, request.window)
-        if not self.reads.cuts.left(run):
-            return [None] * run.blocks, PagePath.CUT
-        steady = run.blocks >= STEADY_PAGES or request.takes_turns
-        if run.blocks > 1 or steady:  # sequential: the next window while it consumes this one
-            self.ahead.want(_ahead_of(run, steady=steady), request.lsn, request.losses)
+        if not self.reads.truncations.left(run):
+            return [None] * run.blocks, PagePath.TRUNCATED
+        steady = run.blocks >= STEADY_PAGES or request.parallel
+        if run.blocks > 1 or steady:  # sequential: fetch the next window meanwhile
+            self.ahead.want(_ahead_of(run, steady=steady), request.lsn, request.invalidations)
         if pages := await self.ahead.take(run):
             self.counters.ahead += 1
             path = PagePath.AHEAD
         elif run.blocks == 1 and not request.replays:
-            pages, path = await self._boxcar.missed(run, request.lsn), PagePath.STORAGE
+            pages, path = await self._coalescer.missed(run, request.lsn), PagePath.STORAGE
         else:
             pages = await self.reads.missed(run, request.lsn, replays=request.replays)
             path = PagePath.STORAGE
-        # Now: it may have been cut while we waited.
-        return up_to(self.reads.cuts.left(run), pages), path
+        # Check again: it may have been truncated while we waited.
+        return up_to(self.reads.truncations.left(run), pages), path
 
-    # --- connections report themselves -----------------------------------------------------------
+    # --- connections ---
 
     def connected(self, connection: _Connection) -> None:
-        """A PostgreSQL process has come."""
+        """Register a PostgreSQL process."""
         self._connections.add(connection)
 
     def disconnected(self, connection: _Connection) -> None:
-        """It has gone."""
+        """Unregister a PostgreSQL process."""
         self._connections.discard(connection)
 
 
@@ -292,7 +288,7 @@ def _ahead_of(run: Run, *, steady: bool) -> Run:
 
 
 class _Connection(asyncio.Protocol):
-    """One PostgreSQL process. Holds one request; a peer that sends a second one is cut off."""
+    """One PostgreSQL process. A second request while one is in flight closes the connection."""
 
     _transport: asyncio.Transport
 
@@ -301,11 +297,11 @@ class _Connection(asyncio.Protocol):
         self._buffer = b""
         self._task: asyncio.Task[None] | None = None
         self._misses = 0
-        self._line_to: NodeName | None = None
+        self._direct_node: NodeName | None = None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = transport  # type: ignore[assignment]  # a stream's is a Transport
-        # A whole answer fits: else both ends are woken three times for it.
+        # A whole response must fit, or both ends wake up three times for it.
         transport.get_extra_info("socket").setsockopt(SOL_SOCKET, SO_SNDBUF, _SEND_BYTES)
         self._service.connected(self)
 
@@ -330,41 +326,46 @@ class _Connection(asyncio.Protocol):
             self._service.hint(request)
             return
         if self._task is not None:
-            raise MalformedRequest("a second request came while one was under way")
+            raise MalformedRequest("a second request arrived while one was in flight")
         self._misses += request.operation is Operation.GET_PAGES
         self._task = asyncio.get_running_loop().create_task(self._respond(request))
 
     async def _respond(self, request: ShimRequest) -> None:
-        if request.operation is Operation.LINE_WANTED:
-            lent = await self._lend_line(elsewhere=request.window > 0)
-            said = b"" if lent else answer(Outcome.FAILED)
+        if request.operation is Operation.CONNECT_DIRECT:
+            passed = await self._pass_connection(other_node=request.window > 0)
+            response = b"" if passed else answer(Outcome.FAILED)
         else:
-            said = await self._service.answer(request)
-        self._task = None  # before the loop goes on: the next request may follow at once
-        self._transport.write(said)
+            response = await self._service.answer(request)
+        self._task = None  # now: the next request may follow at once
+        self._transport.write(response)
 
-    async def _lend_line(self, *, elsewhere: bool) -> bool:
-        """Past the transport, which cannot send descriptors. It has nothing else to send now."""
-        lines = self._service.lines
-        given_up, self._line_to = self._line_to if elsewhere else None, None
+    async def _pass_connection(self, *, other_node: bool) -> bool:
+        """Send a descriptor past the transport, which cannot do that and is idle now."""
+        connections = self._service.direct_connections
+        too_slow, self._direct_node = self._direct_node if other_node else None, None
         try:
-            if lines is None or (line := await lines.make(given_up, self._misses)) is None:
+            if (
+                connections is None
+                or (connection := await connections.make(too_slow, self._misses)) is None
+            ):
                 return False
-            with line.socket:
+            with connection.socket:
                 if self._transport.is_closing():
                     return False
                 own = self._transport.get_extra_info("socket").fileno()
                 with fromfd(own, AF_UNIX, SOCK_STREAM) as peer:
-                    send_fds(peer, [answer_line(line.ticket)], [line.socket.fileno()])
+                    send_fds(
+                        peer, [answer_connection(connection.ticket)], [connection.socket.fileno()]
+                    )
         except Exception as error:  # noqa: BLE001 - the edge: PostgreSQL waits for an answer
             unexpected = None if isinstance(error, OSError) else error
-            _log.info("no direct line", why=str(error), exc_info=unexpected)
+            _log.info("no direct connection", why=str(error), exc_info=unexpected)
             return False
-        self._line_to = line.node
+        self._direct_node = connection.node
         return True
 
     def drop(self) -> asyncio.Task[None] | None:
-        """Close the connection and return what was under way for it, now cancelled."""
+        """Close the connection; return its cancelled request, if any."""
         self._transport.abort()
         if self._task is not None:
             self._task.cancel()

@@ -1,16 +1,16 @@
-"""Fetched pages laid out in files, where every PostgreSQL process finds them without asking.
+"""The shared prefetch cache: files of prefetched pages that every PostgreSQL process maps.
 
-A shelf holds pages of one database: `<socket>.shelf-<place>`, a place being the database's number
-modulo SHELVES; a newer one takes its place. In the machine's byte order (`shelf.c` has the same):
+A file holds pages of one database. It is named `<socket>.shelf-<slot>`, where the slot is the
+database OID modulo CACHE_SLOTS, and a newer file replaces it. The format, in native byte order
+(shim/shared_prefetch_cache.c):
 
-    losses u64 · count u32 · 0 u32
-    count times, ascending: tablespace u32 · database u32 · relation u32 · fork u32 · block u32
-    from the next multiple of 8192 on: the pages in the same order; zeros for one that is none
+    invalidation count u64 · count u32 · 0 u32
+    count times, sorted: tablespace u32 · database u32 · relation u32 · fork u32 · block u32
+    from the next multiple of 8192: the pages in the same order; zeros for a block that is absent
 
-A page on a shelf may be used like one that is handed over, for the same reason
-(`pages.service`): while the count of losses is the one it was fetched under. That it
-may be used more than once changes nothing: a block that was changed here is missed again only after
-a loss.
+Like any prefetched page, these are valid while the invalidation count is unchanged
+(`pages.service`). Using one twice is safe: a block that was changed locally is missed again only
+after an invalidation.
 """
 
 from __future__ import annotations
@@ -22,44 +22,49 @@ from pathlib import Path
 
 from boreal.engines.postgres.binaries import Account
 from boreal.types import PAGE_BYTES, PageKey
-from compute_node.engines.postgres.pages.invalidations import SHELVES, InvalidationCounter
+from compute_node.engines.postgres.pages.invalidations import CACHE_SLOTS, InvalidationCounter
 
 _HEADER = struct.Struct("=QII")
-_NAME = struct.Struct("=IIIII")
+_TAG = struct.Struct("=IIIII")
 
 
-class Shelves:
-    """The shelves beside a page socket. Bounded: SHELVES files."""
+class SharedPrefetchCache:
+    """The writer of the cache files, of which there are at most CACHE_SLOTS."""
 
-    def __init__(self, socket: Path, account: Account, losses: InvalidationCounter) -> None:
-        """Remove what a predecessor left."""
+    def __init__(self, socket: Path, account: Account, invalidations: InvalidationCounter) -> None:
+        """Remove the files of a previous agent."""
         self._socket = socket
         self._account = account
-        self._losses = losses
-        for place in range(SHELVES):
-            self._path(place).unlink(missing_ok=True)
+        self._invalidations = invalidations
+        for slot in range(CACHE_SLOTS):
+            self._path(slot).unlink(missing_ok=True)
 
-    def _path(self, place: int) -> Path:
-        return self._socket.with_name(f"{self._socket.name}.shelf-{place}")
+    def _path(self, slot: int) -> Path:
+        return self._socket.with_name(f"{self._socket.name}.shelf-{slot}")
 
-    def write(self, database: int, losses: int, pages: Mapping[PageKey, bytes | None]) -> None:
-        """Lay out these pages, fetched under that count. Writes megabytes: not for an event loop.
+    def write(
+        self, database: int, invalidations: int, pages: Mapping[PageKey, bytes | None]
+    ) -> None:
+        """Write pages that were fetched under this invalidation count; `publish` announces them.
 
-        Nobody looks before `show`. Not for two threads at a time.
+        Blocks on file I/O, and is not thread-safe.
         """
-        path = self._path(database % SHELVES)
+        path = self._path(database % CACHE_SLOTS)
         fresh = path.with_name(path.name + ".new")
         ordered = sorted(pages.items())
-        names = b"".join(_NAME.pack(*key.relation, key.block) for key, _ in ordered)
+        tags = b"".join(_TAG.pack(*key.relation, key.block) for key, _ in ordered)
         descriptor = os.open(fresh, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
         with os.fdopen(descriptor, "wb") as file:
-            file.write(_HEADER.pack(losses, len(ordered), 0) + names)
+            file.write(_HEADER.pack(invalidations, len(ordered), 0) + tags)
             file.write(bytes(-file.tell() % PAGE_BYTES))
             for _, page in ordered:
                 file.write(page or bytes(PAGE_BYTES))
         self._account.own(fresh)
         fresh.replace(path)
 
-    def show(self, database: int) -> None:
-        """Have PostgreSQL look at what was written."""
-        self._losses.shelved(database % SHELVES)
+    def publish(self, database: int) -> None:
+        """Tell PostgreSQL's processes to map the new file."""
+        self._invalidations.next_generation(database % CACHE_SLOTS)
+
+
+Shelves = SharedPrefetchCache  # TEMPORARY

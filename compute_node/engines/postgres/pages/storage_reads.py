@@ -1,12 +1,11 @@
-"""Pages as of the right LSN, asked of storage for one PostgreSQL.
+"""Reads pages from storage at the right LSN.
 
-Which version of a page. For a reader, whose `lsn` is its replay LSN, exactly that one: a page must
-not come from the future. For a writer `lsn` is where it inserts, and storage may not have come so
-far, nor need it: a block missing in its files was not changed by this writer since the *read point*
-(what it changes it keeps, unless `pages.cache` evicts it, which moves the read point
-first), so any later LSN gives the same page. We take the read point, which is durable. Except that
-the writer may have cut the relation since, which the read point does not show; hence the reports of
-cuts, each with an LSN at or past the end of the record that tells of it.
+A reader reads exactly at its replay LSN: a page must not come from the future. A writer's `lsn` is
+its insert position, which storage may not have reached and does not need. A block missing in the
+writer's files has not been changed since the read point: changed blocks stay, and eviction
+(`pages.cache`) advances the read point first. So the writer reads at the read point, which is
+durable. Only later truncations are not reflected there. The shim reports each, with an LSN at or
+past the end of its WAL record.
 """
 
 from __future__ import annotations
@@ -19,18 +18,18 @@ from typing import Protocol
 from boreal.errors import BorealError, Internal, MalformedRequest, QuorumUnavailable, StaleEpoch
 from boreal.observability import logs
 from boreal.types import BlockNumber, Epoch, Lsn, PageKey, RelationFork, format_lsn
-from compute_node.engines.postgres.pages.direct import Board
-from compute_node.engines.postgres.shim.protocol import Run
+from compute_node.engines.postgres.pages.direct import SharedState
+from compute_node.storage.volume_client import Run
 
-MAX_UNDER_WAY = 64
-"""Requests for pages under way to storage at a time; more wait their turn."""
+MAX_IN_FLIGHT = 64
+"""Page requests in flight to storage; more are queued."""
 _EPOCH_REFRESHES = 3
 
 _log = logs.Log()
 
 
 class PageSource(Protocol):
-    """Where pages come from: `compute_node.storage.volume_client.Fleet`."""
+    """The source of pages: a `VolumeClient`."""
 
     async def get_pages(
         self,
@@ -41,89 +40,88 @@ class PageSource(Protocol):
         *,
         vital: bool = False,
     ) -> list[bytes | None]:
-        """Consecutive pages as of `lsn`, which is durable; None for what the fork had not then.
+        """Consecutive pages as of the durable `lsn`; None for blocks that the fork did not have.
 
-        Fails once nothing lets hope for them; `vital` ones are hoped for as long as it takes.
+        Fails once no node can be expected to deliver. A `vital` read retries indefinitely.
         """
 
     async def get_runs(self, runs: Sequence[Run], lsn: Lsn) -> list[list[bytes | None]]:
-        """The pages of several runs, by one call."""
+        """The pages of several runs, in one request."""
 
     def raise_epoch(self, epoch: Epoch) -> None:
         """Act under `epoch` from now on, if it is newer."""
 
 
 class Truncations:
-    """What this writer cut off its relations since the read point.
+    """The writer's truncations since the read point.
 
-    Of each fork the lowest cut is kept, until the read point has passed the latest: a missing block
-    at or past it was not written since (it would be here), so it is zeros.
+    For each fork the lowest truncated block is kept until the read point has passed the latest
+    truncation. A missing block at or past it has not been written since, so it is zeros.
     """
 
     def __init__(self) -> None:
-        self._cuts: dict[RelationFork, tuple[BlockNumber, Lsn]] = {}
+        self._forks: dict[RelationFork, tuple[BlockNumber, Lsn]] = {}
 
     def __len__(self) -> int:
-        return len(self._cuts)
+        return len(self._forks)
 
     def __iter__(self) -> Iterator[RelationFork]:
-        return iter(self._cuts)
+        return iter(self._forks)
 
     def record(self, first: PageKey, lsn: Lsn) -> None:
-        """The fork loses every block from `first` on; the WAL up to `lsn` says so."""
-        block, latest = self._cuts.get(first.relation, (first.block, lsn))
-        self._cuts[first.relation] = (min(block, first.block), max(latest, lsn))
+        """Record that the fork loses all blocks from `first` on, by WAL up to `lsn`."""
+        block, latest = self._forks.get(first.relation, (first.block, lsn))
+        self._forks[first.relation] = (min(block, first.block), max(latest, lsn))
 
     def left(self, run: Run) -> int:
-        """How many of the first pages of the run were not cut off."""
-        cut = self._cuts.get(run.fork)
-        return run.blocks if cut is None else min(max(cut[0] - run.first, 0), run.blocks)
+        """How many leading blocks of the run were not truncated."""
+        entry = self._forks.get(run.fork)
+        return run.blocks if entry is None else min(max(entry[0] - run.first, 0), run.blocks)
 
     def forget(self, read_point: Lsn) -> None:
-        """Storage, read at `read_point`, shows every cut up to it."""
-        self._cuts = {fork: cut for fork, cut in self._cuts.items() if cut[1] > read_point}
+        """Drop the truncations that storage reflects at `read_point`."""
+        self._forks = {fork: entry for fork, entry in self._forks.items() if entry[1] > read_point}
 
 
 class StorageReads:
-    """Reads pages for a PostgreSQL that stands at some LSN.
+    """Reads pages for one PostgreSQL.
 
-    Serves a reader until `become_writer`, to be called once all is replayed and *before* the
-    promotion. A reader that meets a newer epoch takes it over and asks again; a writer that does
-    has been superseded, and `on_fenced` is told.
+    It serves a reader until `become_writer`, which must be called after all WAL is replayed and
+    before the promotion. A reader that meets a newer epoch adopts it and retries. A writer that
+    does has been superseded, and `on_fenced` is called.
     """
 
     def __init__(
         self,
         source: PageSource,
         on_fenced: Callable[[StaleEpoch], None] | None = None,
-        board: Board | None = None,
+        shared: SharedState | None = None,
     ) -> None:
-        """`board` is kept up for those who read by themselves."""
-        self._board = board
+        """`shared` is kept up to date for direct reads."""
+        self._shared = shared
         self._source = source
         self._on_fenced = on_fenced
         self._read_point: Lsn | None = None
-        self._asked_at: Counter[Lsn] = Counter()
-        self._turns = asyncio.Semaphore(MAX_UNDER_WAY)
-        self.cuts = Truncations()
-        """Of a writer."""
+        self._in_flight_at: Counter[Lsn] = Counter()
+        self._slots = asyncio.Semaphore(MAX_IN_FLIGHT)
+        self.truncations = Truncations()
 
     @property
     def read_point(self) -> Lsn | None:
-        """Where a writer's pages are read at; None before `become_writer`."""
+        """The LSN at which a writer reads; None before `become_writer`."""
         return self._read_point
 
     def become_writer(self, read_point: Lsn) -> None:
-        """From now on serve a writer whose WAL starts at or before `read_point`, durable."""
+        """Serve a writer whose WAL starts at or before the durable `read_point`."""
         if self._read_point is not None:
             raise Internal(f"already the writer, reading at {format_lsn(self._read_point)}")
         self._read_at(read_point)
         _log.info("pages are served to a writer", read_point=format_lsn(read_point))
 
     def advance_read_point(self, read_point: Lsn) -> None:
-        """Read a writer's pages at a later durable LSN, so that storage may drop older versions.
+        """Read at a later durable LSN, so that storage can garbage-collect older page images.
 
-        An LSN that is not later changes nothing: several have reasons to move it.
+        An LSN that is not later is ignored, because there are several callers.
         """
         if self._read_point is None:
             raise Internal("only a writer has a read point")
@@ -132,34 +130,34 @@ class StorageReads:
 
     def _read_at(self, read_point: Lsn) -> None:
         self._read_point = read_point
-        self.cuts.forget(read_point)
-        if self._board is not None:
-            self._board.read_at(read_point, self.cuts)
+        self.truncations.forget(read_point)
+        if self._shared is not None:
+            self._shared.read_at(read_point, self.truncations)
 
-    def cut(self, first: PageKey, lsn: Lsn) -> None:
-        """As `Truncations.record`."""
-        self.cuts.record(first, lsn)
-        if self._board is not None:
-            self._board.cut(first.relation)
+    def truncate(self, first: PageKey, lsn: Lsn) -> None:
+        """Record and publish a truncation; see `Truncations.record`."""
+        self.truncations.record(first, lsn)
+        if self._shared is not None:
+            self._shared.mark_truncated(first.relation)
 
     @property
     def oldest_read(self) -> Lsn | None:
-        """No page will be asked of storage below it again; None for a reader that asks for none."""
-        asked = [lsn for lsn, count in self._asked_at.items() if count]
+        """The lowest LSN that may still be read at; None for a reader with no read in flight."""
+        in_flight = [lsn for lsn, count in self._in_flight_at.items() if count]
         if self._read_point is not None:
-            asked.append(self._read_point)
-        return min(asked, default=None)
+            in_flight.append(self._read_point)
+        return min(in_flight, default=None)
 
     async def missed(self, run: Run, lsn: Lsn, *, replays: bool) -> list[bytes | None]:
-        """The run, or at least its first page: what is wrong with another is not its fault."""
-        if replays:  # there is one such process, and everybody waits for it: it takes no turn
+        """The run, or only its first page if the run fails: another page may be the cause."""
+        if replays:  # the startup process skips the queue
             return await self._run_or_first(run, lsn, vital=True)
-        async with self._turns:
+        async with self._slots:
             return await self._run_or_first(run, lsn, vital=False)
 
     async def missed_together(self, runs: Sequence[Run], lsn: Lsn) -> list[list[bytes | None]]:
-        """What several backends miss, by one call and in one turn."""
-        async with self._turns:
+        """The misses of several backends, in one request."""
+        async with self._slots:
             return await self.several(runs, lsn)
 
     async def _run_or_first(self, run: Run, lsn: Lsn, *, vital: bool) -> list[bytes | None]:
@@ -168,28 +166,28 @@ class StorageReads:
         except StaleEpoch:
             raise
         except BorealError as error:
-            nobody_there = isinstance(error, QuorumUnavailable) and not error.details["answered"]
-            if run.blocks == 1 or nobody_there:
+            unreachable = isinstance(error, QuorumUnavailable) and not error.details["answered"]
+            if run.blocks == 1 or unreachable:
                 raise
         return await self.pages(run._replace(blocks=1), lsn, vital=vital)
 
     async def pages(self, run: Run, lsn: Lsn, *, vital: bool = False) -> list[bytes | None]:
-        """Pages for a PostgreSQL that stands at `lsn`."""
+        """The pages of a run, for a process at `lsn`."""
         (pages,) = await self.several((run,), lsn, vital=vital)
         return pages
 
     async def several(
         self, runs: Sequence[Run], lsn: Lsn, *, vital: bool = False
     ) -> list[list[bytes | None]]:
-        """The same of several runs, by one call."""
+        """The pages of several runs, in one request."""
         if self._read_point is not None:
             return await self._as_writer(runs, vital=vital)
         if lsn == 0:
-            raise MalformedRequest("a page was asked for before the replay LSN was known")
+            raise MalformedRequest("a page was requested before the replay LSN was known")
         refreshes = 0
         while True:
             try:
-                # What was replayed is durable: readers are fed up to the VDL only.
+                # Replayed WAL is durable: readers receive WAL only up to the VDL.
                 return await self._at(runs, lsn, vital=vital)
             except StaleEpoch as error:
                 refreshes += 1
@@ -202,8 +200,8 @@ class StorageReads:
             read_point = self._read_point
             if read_point is None:
                 raise Internal("a writer without a read point")
-            # Before: a page may be handed over when the cut that voids it has long been forgotten.
-            left = [self.cuts.left(run) for run in runs]
+            # Check first: the truncation may be forgotten by the time the pages are used.
+            left = [self.truncations.left(run) for run in runs]
             try:
                 return list(map(up_to, left, await self._at(runs, read_point, vital=vital)))
             except StaleEpoch as error:
@@ -212,22 +210,22 @@ class StorageReads:
                 raise
             except BorealError:
                 if read_point == self._read_point:
-                    raise  # else storage may have dropped that version: the new one will do
+                    raise  # else the old page image may be gone: retry
 
     async def _at(self, runs: Sequence[Run], lsn: Lsn, *, vital: bool) -> list[list[bytes | None]]:
-        self._asked_at[lsn] += 1
+        self._in_flight_at[lsn] += 1
         try:
             if len(runs) > 1:
                 return await self._source.get_runs(runs, lsn)
             return [await self._source.get_pages(*runs[0], lsn, vital=vital)]
         finally:
-            self._asked_at[lsn] -= 1
-            if not self._asked_at[lsn]:
-                del self._asked_at[lsn]
+            self._in_flight_at[lsn] -= 1
+            if not self._in_flight_at[lsn]:
+                del self._in_flight_at[lsn]
 
 
 def up_to(left: int, pages: list[bytes | None]) -> list[bytes | None]:
-    """The pages with zeros from number `left` on."""
+    """Replace the pages from index `left` on with zeros."""
     if left >= len(pages):
         return pages
     return [page if position < left else None for position, page in enumerate(pages)]

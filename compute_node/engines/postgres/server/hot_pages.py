@@ -1,8 +1,8 @@
-"""The pages that the writer has in shared buffers, for those who will be asked for the same.
+"""Prewarms a reader with the pages in the writer's shared buffers.
 
-A reader fetches them when it begins to serve. It keeps the list recent, and fetches them again if
-it becomes the writer: the old one may not be there to be asked then. PostgreSQL reads them itself
-(`extension/hot_pages.c`), so a list that is out of date costs time and nothing else.
+A reader loads them when it starts serving. It refreshes the list regularly and loads them again
+after a promotion, when the old writer may be gone. PostgreSQL reads the pages itself
+(`extension/hot_pages.c`), so a stale list only costs time.
 """
 
 from __future__ import annotations
@@ -21,19 +21,21 @@ from boreal.errors import BorealError, NotNow
 from boreal.observability import logs
 from boreal.rpc.edge import calling, open_channel
 from boreal.rpc.generated import compute_pb2, compute_pb2_grpc
-from compute_node.config import DATABASE, ComputeConfig
-from compute_node.engines.postgres.server.own_session import Connection
+from compute_node.config import ComputeConfig
+from compute_node.engines.postgres.names import DATABASE
+from compute_node.engines.postgres.server.admin_session import Connection
 from compute_node.engines.postgres.server.server import Postgres
 from compute_node.incarnation import Incarnation, IncarnationState
 
 _REFRESH_S: Final = 15.0
 _CALL_S: Final = 5.0
-_TURN_S: Final = 0.5
-"""So long a session reads, and then there is none for as long. Clients come first, and nobody can
-rename or copy a database while somebody is in it."""
+_SLICE_S: Final = 0.5
+"""A session reads for this long, then disconnects for as long. Clients come first, and a database
+with a session cannot be renamed or copied.
+"""
 _SERVING: Final = (IncarnationState.READER, IncarnationState.WRITER)
 _APPLICATION: Final = "boreal_hot_pages"
-"""By this the module finds the session, to end it when its database is dropped."""
+"""The extension terminates sessions of this name when their database is dropped."""
 _READ: Final = sql.SQL("set boreal.hot_pages = {}")
 _NAME: Final = """
     select datname from pg_database
@@ -44,52 +46,49 @@ _log = logs.Log()
 
 
 class HotPages:
-    """Of one life of an instance. Without Boreal's module it does nothing."""
+    """The hot page list of one incarnation."""
 
     def __init__(
         self,
-        config: ComputeConfig,
+        _config: ComputeConfig,  # TEMPORARY
         postgres: Postgres,
-        life: Incarnation,
+        incarnation: Incarnation,
         writer: Callable[[], str | None],
     ) -> None:
-        """`writer` tells where the writer's agent listens."""
-        self._possible = config.module is not None
+        """`writer` returns the address of the writer's agent."""
         self._postgres = postgres
-        self._life = life
+        self._incarnation = incarnation
         self._writer = writer
         self._lines = ""
-        self._writes = False
+        self._is_writer = False
         self._due = asyncio.Event()
 
     @property
     def listed(self) -> int:
-        """How many pages the writer's last list has."""
+        """The number of pages in the writer's latest list."""
         return sum(line.count(" ") - 2 for line in self._lines.splitlines())
 
-    async def own(self) -> str:
-        """The list of this instance. NotNow."""
-        if not self._possible:
-            return ""
+    async def list_local(self) -> str:
+        """List this instance's shared buffers. Raises NotNow."""
         try:
             async with self._session() as connection:
                 ((lines,),) = await (await connection.execute("show boreal.hot_pages")).fetchall()
         except psycopg.Error as error:
-            raise NotNow(f"PostgreSQL does not tell its hot pages: {error}") from error
+            raise NotNow(f"cannot list the hot pages: {error}") from error
         return str(lines)
 
-    def serves(self) -> None:
-        """The instance begins to take clients as a reader, or at the end of its promotion."""
-        self._writes = self._life.state is IncarnationState.PROMOTING
+    def on_serving(self) -> None:
+        """Call when the instance starts serving as a reader, and at the end of a promotion."""
+        self._is_writer = self._incarnation.state is IncarnationState.PROMOTING
         self._due.set()
 
+    own, serves = list_local, on_serving  # TEMPORARY
+
     async def run(self) -> None:
-        """Do as said above. Returns once this is the writer and has the pages."""
-        if not self._possible:
-            return
+        """Refresh the list and prewarm. Returns once this is the writer and has prewarmed."""
         await self._due.wait()
         fetched = False
-        while not self._writes:
+        while not self._is_writer:
             self._due.clear()
             if await self._refresh() and not fetched:
                 fetched = True
@@ -106,14 +105,14 @@ class HotPages:
             async with open_channel(address) as channel:
                 stub = compute_pb2_grpc.ComputeStub(channel)
                 with calling(address, "ListHotPages"):
-                    told = await stub.ListHotPages(
+                    response = await stub.ListHotPages(
                         compute_pb2.ListHotPagesRequest(), timeout=_CALL_S
                     )
         except BorealError as error:
-            _log.debug("the writer does not tell its hot pages", why=str(error))
+            _log.debug("cannot get the writer's hot pages", why=str(error))
             return False
-        if not self._writes:  # else it may be our own
-            self._lines = told.lines
+        if not self._is_writer:  # else it may be our own
+            self._lines = response.lines
         return True
 
     async def _fetch(self) -> None:
@@ -127,21 +126,21 @@ class HotPages:
                 _log.info("hot pages are not fetched", database=number, why=str(error))
 
     async def _fetch_in(self, database: str, lines: deque[str]) -> None:
-        role = self._life.state
-        await asyncio.sleep(_TURN_S)
+        role = self._incarnation.state
+        await asyncio.sleep(_SLICE_S)
         async with self._session() as session:
             found = await (await session.execute(_NAME, (database,))).fetchone()
 
         def goes_on() -> bool:
-            return bool(lines) and self._life.state is role and role in _SERVING
+            return bool(lines) and self._incarnation.state is role and role in _SERVING
 
         while found and goes_on():
             async with self._session(str(found[0])) as session:
-                until = time.monotonic() + _TURN_S
+                until = time.monotonic() + _SLICE_S
                 while goes_on() and time.monotonic() < until:
                     with suppress(psycopg.errors.SerializationFailure):  # replay wants the relation
                         await session.execute(_READ.format(lines.popleft()))
-            await asyncio.sleep(_TURN_S)
+            await asyncio.sleep(_SLICE_S)
 
     @asynccontextmanager
     async def _session(self, database: str = DATABASE) -> AsyncIterator[Connection]:

@@ -1,8 +1,8 @@
-"""What an instance had in its shared buffers, for its next life.
+"""Carries pg_prewarm's list of shared buffers over to the next incarnation.
 
-PostgreSQL's pg_prewarm notes it once a minute and at the end, and reads it again after a start. But
-PGDATA is made anew for each life; so the note is put aside and brought back. In the volume it would
-be of use to others, too, and take megabytes of every bundle.
+pg_prewarm dumps the list every minute and at shutdown, and loads it at startup. PGDATA is rebuilt
+at every start, so the agent saves the file and supplies it again. It is not stored in the volume,
+where it would add megabytes to every bundle.
 """
 
 from __future__ import annotations
@@ -26,9 +26,9 @@ _PIPE_BYTES = 64 * 1024
 
 
 def is_leader(pid: int) -> bool:
-    """Whether a process is pg_prewarm's, which is always there and in no list of PostgreSQL's.
+    """Whether the process is the autoprewarm leader, which pg_stat_activity does not list.
 
-    Nobody else can have that title: a client's goes on with what it does.
+    A client cannot fake the title, because a client's ends with its activity.
     """
     try:
         title = Path(f"/proc/{pid}/cmdline").read_bytes()
@@ -38,49 +38,52 @@ def is_leader(pid: int) -> bool:
 
 
 def put_aside(config: ComputeConfig) -> None:
-    """Before PGDATA goes. Of a life that ended before its first note, the one before it stays."""
-    note = config.pgdata / WARM_BLOCKS
-    if note.is_file():
-        note.replace(config.data_dir / WARM_BLOCKS)
+    """Save the list before PGDATA is removed. If there is no new one, the older one stays."""
+    dump = config.pgdata / WARM_BLOCKS
+    if dump.is_file():
+        dump.replace(config.data_dir / WARM_BLOCKS)
 
 
-class Warming:
-    """Has PostgreSQL read the note, once it serves.
+class AutoPrewarm:
+    """Delays pg_prewarm until the instance serves clients.
 
-    pg_prewarm would read it at once, and read those pages beside the replay that everybody waits
-    for. It would even stop replay: it reads each relation under one snapshot. So what it finds is a
-    pipe, in which there is nothing yet. We hold both ends, so nobody waits for a peer to come.
+    pg_prewarm would compete with the replay that clients are waiting for, and would even block it,
+    because it reads each relation under one snapshot. So its file is a pipe that is empty at first.
+    We hold both ends, so opening it never blocks.
     """
 
-    def __init__(self, config: ComputeConfig, engine: PostgresBinaries) -> None:
-        """To be made once there is a new PGDATA, and before its PostgreSQL starts."""
-        self._note = config.pgdata / WARM_BLOCKS
-        self._left = b""
+    def __init__(self, config: ComputeConfig, binaries: PostgresBinaries) -> None:
+        """Create after PGDATA is rebuilt and before PostgreSQL starts."""
+        self._dump = config.pgdata / WARM_BLOCKS
+        self._unsent = b""
         self._pipe = -1
         with suppress(FileNotFoundError):
-            # The last character ends pg_prewarm's search for more white space.
-            self._left = (config.data_dir / WARM_BLOCKS).read_bytes() + b"."
-            os.mkfifo(self._note, 0o600)
-            engine.account.own(self._note)
-            self._pipe = os.open(self._note, os.O_RDWR | os.O_NONBLOCK | os.O_CLOEXEC)
+            # The final character ends pg_prewarm's scan for whitespace.
+            self._unsent = (config.data_dir / WARM_BLOCKS).read_bytes() + b"."
+            os.mkfifo(self._dump, 0o600)
+            binaries.account.own(self._dump)
+            self._pipe = os.open(self._dump, os.O_RDWR | os.O_NONBLOCK | os.O_CLOEXEC)
 
     def begin(self) -> None:
-        """PostgreSQL serves: the rest may be read now."""
-        if self._pipe >= 0 and self._left:
+        """Feed the list to pg_prewarm."""
+        if self._pipe >= 0 and self._unsent:
             asyncio.get_running_loop().add_writer(self._pipe, self._write)
 
     def _write(self) -> None:
         with suppress(BlockingIOError):
-            self._left = self._left[os.write(self._pipe, self._left[:_PIPE_BYTES]) :]
-        if not self._left:
+            self._unsent = self._unsent[os.write(self._pipe, self._unsent[:_PIPE_BYTES]) :]
+        if not self._unsent:
             asyncio.get_running_loop().remove_writer(self._pipe)
-            self._note.unlink(missing_ok=True)  # a new note takes its place
+            self._dump.unlink(missing_ok=True)  # pg_prewarm will dump a new one
 
     def close(self) -> None:
-        """Before PostgreSQL is to end: pg_prewarm reads no further then, and can end, too."""
+        """End the list, so that pg_prewarm can exit. Call before stopping PostgreSQL."""
         if self._pipe >= 0:
-            if self._left:
+            if self._unsent:
                 asyncio.get_running_loop().remove_writer(self._pipe)
-                self._note.unlink(missing_ok=True)
+                self._dump.unlink(missing_ok=True)
             os.close(self._pipe)
             self._pipe = -1
+
+
+Warming = AutoPrewarm  # TEMPORARY

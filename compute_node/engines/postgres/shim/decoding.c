@@ -1,100 +1,87 @@
-/*
- * The shim's part for logical replication: what a subscriber is told is durable.
- *
- * PostgreSQL decodes whatever is flushed here, and a flush here makes nothing durable: a failover
- * could take back what a subscriber has already applied, and it would then pass over what the next
- * writer logs at the same place. So whoever decodes reads no further than the volume's log is durable.
- * The agent keeps that LSN beside the lease (compute_node/lease.py).
- *
- * The process that ships the log reads the same files, and must not wait: it is what makes the log
- * durable. It is the only walsender without a database. In recovery all log is durable.
- *
- * The other way round, a subscription here tells its publisher what is flushed, and the publisher lets
- * that go. Its commits do not wait to be durable (CREATE SUBSCRIPTION, synchronous_commit); so what it
- * sends does, for as long as anything flushed before is not.
- */
-#define _GNU_SOURCE
-#include <errno.h>
+#include "decoding.h"
+
 #include <fcntl.h>
-#include <stdlib.h>
-#include <string.h>
 
-#include "shim.h"
+#include "agent_client.h"
+#include "interrupts.h"
+#include "lease.h"
+#include "pg_symbols.h"
 
-enum {
-	SEGMENT_SHIFT = 24,			/* 16 MiB */
-	PART_DIGITS = 8,			/* a segment's name has three such parts */
+enum
+{
+	SEGMENT_SHIFT = 24, /* 16 MiB */
+	FIELD_DIGITS = 8,	/* a segment's name has three such fields */
 	POLL_NS = 1000 * 1000
 };
 
-static int decoded = -1;		/* the segment that was opened last, and its first LSN */
-static uint64_t decoded_start;
-
-/* PostgreSQL's own (replication/walsender.h, access/xlog.h). */
-static const bool *walsender, *walsender_of_database;
-static void *const *subscription;	/* set in the processes that apply changes (worker_internal.h) */
-static bool (*in_recovery)(void);
-static uint64_t (*flushed_lsn)(uint32_t *timeline);
-
-__attribute__((constructor)) static void
-start(void)
-{
-	if (!dlsym(RTLD_DEFAULT, "UsedShmemSegAddr"))
-		return;					/* not PostgreSQL */
-	walsender = dlsym(RTLD_DEFAULT, "am_walsender");
-	walsender_of_database = dlsym(RTLD_DEFAULT, "am_db_walsender");
-	subscription = dlsym(RTLD_DEFAULT, "MyLogicalRepWorker");
-	in_recovery = (bool (*)(void)) dlsym(RTLD_DEFAULT, "RecoveryInProgress");
-	flushed_lsn = (uint64_t (*)(uint32_t *)) dlsym(RTLD_DEFAULT, "GetFlushRecPtr");
-	if (!walsender || !walsender_of_database || !subscription || !in_recovery
-		|| !flushed_lsn)
-		die("this PostgreSQL lacks a symbol the shim needs; it is made for version 16");
-}
+static int segment_fd = -1; /* the segment opened last for decoding, and its first LSN */
+static uint64_t segment_start;
 
 static uint64_t
-part(const char *name, int which)
+name_field(const char *name, int which)
 {
-	char digits[PART_DIGITS + 1] = {0};
+	char digits[FIELD_DIGITS + 1] = {0};
 
-	memcpy(digits, name + which * PART_DIGITS, PART_DIGITS);
+	memcpy(digits, name + which * FIELD_DIGITS, FIELD_DIGITS);
 	return strtoull(digits, NULL, 16);
 }
 
-bool
-is_decoded(const char *path, int flags, struct wal_segment *segment)
+static bool
+opens_for_decoding(const char *path, int flags, uint32_t *timeline, uint64_t *segment)
 {
 	static const char directory[] = "pg_wal/";
 	const char *name = path + sizeof directory - 1;
 
-	if ((flags & O_ACCMODE) != O_RDONLY || strncmp(path, directory, sizeof directory - 1) != 0
-		|| strspn(name, "0123456789ABCDEF") != 3 * PART_DIGITS || name[3 * PART_DIGITS]
-		|| (*walsender && !*walsender_of_database) || in_recovery())
+	if ((flags & O_ACCMODE) != O_RDONLY || strncmp(path, directory, sizeof directory - 1) != 0 ||
+		strspn(name, "0123456789ABCDEF") != 3 * FIELD_DIGITS || name[3 * FIELD_DIGITS] ||
+		(*pg.am_walsender && !*pg.am_db_walsender) || pg.RecoveryInProgress())
 		return false;
-	segment->timeline = (uint32_t) part(name, 0);
-	segment->number = part(name, 1) << (32 - SEGMENT_SHIFT) | part(name, 2);
+	*timeline = (uint32_t) name_field(name, 0);
+	*segment = name_field(name, 1) << (32 - SEGMENT_SHIFT) | name_field(name, 2);
 	return true;
 }
 
-void
-log_opened(int fd, const char *path, int flags)
+bool
+restore_wal_segment(const char *path, int flags)
 {
-	struct wal_segment segment;
+	uint32_t timeline;
+	uint64_t segment;
 
-	if (is_decoded(path, flags, &segment)) {
-		decoded = fd;
-		decoded_start = segment.number << SEGMENT_SHIFT;
-	} else if (fd == decoded)
-		decoded = -1;			/* another file has its number now */
+	if (opens_for_decoding(path, flags, &timeline, &segment))
+	{
+		const struct page_tag wanted = {.relation = timeline, .block = (uint32_t) segment};
+
+		if (agent_call(FETCH_WAL, &wanted))
+			return true;
+	}
+	errno = ENOENT;
+	return false;
 }
 
-/* Wait until the log is durable up to there; false with errno if this process is to end instead. */
+void
+decoding_on_open(int fd, const char *path, int flags)
+{
+	uint32_t timeline;
+	uint64_t segment;
+
+	if (opens_for_decoding(path, flags, &timeline, &segment))
+	{
+		segment_fd = fd;
+		segment_start = segment << SEGMENT_SHIFT;
+	}
+	else if (fd == segment_fd)
+		segment_fd = -1; /* the descriptor was reused */
+}
+
 static bool
-wait_durable(uint64_t end)
+wait_until_durable(uint64_t lsn)
 {
 	const struct timespec pause = {.tv_nsec = POLL_NS};
 
-	while (durable_lsn() < end) {
-		if (is_unwanted() && !goes_on_after_interrupts()) {
+	while (durable_lsn() < lsn)
+	{
+		if (cancel_pending() && !process_interrupts())
+		{
 			errno = ECANCELED;
 			return false;
 		}
@@ -104,26 +91,21 @@ wait_durable(uint64_t end)
 }
 
 bool
-may_read_log(int fd, off_t offset, size_t length)
+wait_before_wal_read(int fd, off_t offset, size_t length)
 {
 	uint64_t end, flushed;
 
-	if (fd != decoded || fd < 0)
+	if (fd != segment_fd || fd < 0)
 		return true;
-	/* Whole pages are read, but of the last one PostgreSQL takes only what was flushed before. */
-	end = decoded_start + (uint64_t) offset + length;
-	flushed = flushed_lsn(NULL);
-	return wait_durable(end < flushed ? end : flushed);
+	/* PostgreSQL reads whole pages, but uses the last one only up to the flush position. */
+	end = segment_start + (uint64_t) offset + length;
+	flushed = pg.GetFlushRecPtr(NULL);
+	return wait_until_durable(end < flushed ? end : flushed);
 }
 
 bool
-sends_log(void)
+wait_before_subscriber_send(void)
 {
-	return walsender && *walsender;
-}
-
-bool
-may_confirm(void)
-{
-	return !subscription || !*subscription || wait_durable(flushed_lsn(NULL));
+	return !pg.MyLogicalRepWorker || !*pg.MyLogicalRepWorker ||
+		   wait_until_durable(pg.GetFlushRecPtr(NULL));
 }

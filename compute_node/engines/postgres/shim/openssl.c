@@ -1,6 +1,3 @@
-#define _GNU_SOURCE
-#include <stdlib.h>
-
 #include "openssl.h"
 
 struct openssl openssl;
@@ -14,7 +11,7 @@ openssl_reason(void)
 }
 
 void
-die_of_openssl(const char *what)
+die_with_openssl_error(const char *what)
 {
 	dprintf(STDERR_FILENO, "boreal shim: %s: %s\n", what, openssl_reason());
 	_exit(2);
@@ -31,10 +28,10 @@ load_openssl(void)
 	library = dlopen(file, RTLD_NOW | RTLD_LOCAL);
 	if (!library)
 		die("OpenSSL cannot be loaded");
-#define LOOK_UP(type, name, arguments) \
-	openssl.name = (type (*) arguments) dlsym(library, #name); \
-	if (!openssl.name) \
-		die("this OpenSSL lacks " #name "; it takes version 1.1.1 or later");
+#define LOOK_UP(type, name, arguments)                                                             \
+	openssl.name = (type(*) arguments) dlsym(library, #name);                                      \
+	if (!openssl.name)                                                                             \
+		die("this OpenSSL lacks " #name "; version 1.1.1 or later is required");
 	OPENSSL_FUNCTIONS(LOOK_UP)
 	openssl.OPENSSL_init_ssl(OPENSSL_INIT_NO_ATEXIT, NULL);
 	return true;

@@ -1,30 +1,35 @@
 /*
- * What the agent does about replication that no SQL can: LOAD this library in a session of its own.
- * PostgreSQL then calls _PG_init here, in the library that was preloaded.
+ * Replication slot operations that SQL lacks. The agent runs LOAD of this (preloaded) library in
+ * its own session, and PostgreSQL calls _PG_init.
  *
- * A standby that is about to write gets the slots of the writer before it. PostgreSQL reads its slots'
- * files when it starts; the function that does so is called once more, in a directory that holds nothing
- * but those to be added (compute_node/engines/postgres/bundles/slot_loading.py). It takes no lock against others that make slots,
- * for at a start there are none: that is our part. The files were looked through before, since
- * PostgreSQL panics over a damaged one.
+ * By default it loads the previous writer's slots into a standby that is about to be promoted. It
+ * calls StartupReplicationSlots again, in a directory that holds only those slots
+ * (bundles/slot_loading.py). That function takes no lock against slot creation, so we do. The agent
+ * has validated the files, because PostgreSQL panics on a damaged one.
  *
- * With `boreal.oldest_segment` set, slots that need older log are invalidated, as PostgreSQL itself does
- * by max_slot_wal_keep_size. That setting would take the log from the slot that storage reads, too, when
- * a large load runs ahead of it.
+ * With `boreal.oldest_segment` set, it invalidates slots that need older WAL.
+ * max_slot_wal_keep_size would also invalidate the slot that ships WAL to storage, when a bulk load
+ * runs ahead of it.
  *
- * With `boreal.stop_senders` set, walsenders do as when PostgreSQL shuts down: who takes changes gets all
- * there are, and confirms them, before the connection ends. The log's way to storage stays open.
+ * With `boreal.stop_senders` set, walsenders behave as in a shutdown: subscribers receive and
+ * confirm all changes before they are disconnected. WAL shipping to storage continues.
  */
-#include <stdlib.h>
-#include <string.h>
+#include "common.h"
 
-#include "shim.h"
+enum
+{
+	LWLOCK_PADDED_SIZE = 128,
+	ReplicationSlotAllocationLock = 36,
+	LW_EXCLUSIVE = 0
+}; /* storage/lwlock*.h */
+enum
+{
+	RS_INVAL_WAL_REMOVED = 1
+}; /* ReplicationSlotInvalidationCause (replication/slot.h) */
 
-enum { LOCK_BYTES = 128, SLOT_ALLOCATION_LOCK = 36, EXCLUSIVE = 0 };	/* storage/lwlock*.h */
-enum { WAL_REMOVED = 1 };	/* ReplicationSlotInvalidationCause (replication/slot.h) */
-
-/* What tells PostgreSQL that a library is made for it (Pg_magic_struct, fmgr.h). */
-struct magic {
+/* Pg_magic_struct (fmgr.h). */
+struct magic
+{
 	int length, version, max_arguments, max_index_keys, name_bytes, float8_by_value;
 	char abi[32];
 };
@@ -37,20 +42,20 @@ Pg_magic_func(void)
 	return &magic;
 }
 
-/* Whether it worked the agent looks up: an error in here ends the session, and nothing more. */
+/* The agent checks the result. An error here only ends the session. */
 static void
 load_slots(void)
 {
-	char (**locks)[LOCK_BYTES] = dlsym(RTLD_DEFAULT, "MainLWLockArray");
+	char (**locks)[LWLOCK_PADDED_SIZE] = dlsym(RTLD_DEFAULT, "MainLWLockArray");
 	bool (*acquire)(void *, int) = (bool (*)(void *, int)) dlsym(RTLD_DEFAULT, "LWLockAcquire");
 	void (*release)(void *) = (void (*)(void *)) dlsym(RTLD_DEFAULT, "LWLockRelease");
 	void (*load)(void) = (void (*)(void)) dlsym(RTLD_DEFAULT, "StartupReplicationSlots");
 
 	if (!locks || !acquire || !release || !load || chdir("boreal/slots") != 0)
 		return;
-	acquire((*locks)[SLOT_ALLOCATION_LOCK], EXCLUSIVE);
+	acquire((*locks)[ReplicationSlotAllocationLock], LW_EXCLUSIVE);
 	load();
-	release((*locks)[SLOT_ALLOCATION_LOCK]);
+	release((*locks)[ReplicationSlotAllocationLock]);
 	if (chdir("../..") != 0)
 		die("the data directory is gone");
 }
@@ -61,10 +66,10 @@ EXPORT void
 _PG_init(void)
 {
 	const char *(*option)(const char *, bool, bool) =
-		(const char *(*)(const char *, bool, bool)) dlsym(RTLD_DEFAULT, "GetConfigOption");
+		(const char *(*)(const char *, bool, bool) ) dlsym(RTLD_DEFAULT, "GetConfigOption");
 	bool (*invalidate)(int, uint64_t, uint32_t, uint32_t) =
-		(bool (*)(int, uint64_t, uint32_t, uint32_t))
-		dlsym(RTLD_DEFAULT, "InvalidateObsoleteReplicationSlots");
+		(bool (*)(int, uint64_t, uint32_t, uint32_t)) dlsym(RTLD_DEFAULT,
+															"InvalidateObsoleteReplicationSlots");
 	void (*stop_senders)(void) = (void (*)(void)) dlsym(RTLD_DEFAULT, "WalSndInitStopping");
 	const char *oldest;
 
@@ -72,7 +77,7 @@ _PG_init(void)
 		return;
 	oldest = option("boreal.oldest_segment", true, false);
 	if (oldest)
-		invalidate(WAL_REMOVED, strtoull(oldest, NULL, 10), 0, 0);
+		invalidate(RS_INVAL_WAL_REMOVED, strtoull(oldest, NULL, 10), 0, 0);
 	else if (option("boreal.stop_senders", true, false))
 		stop_senders();
 	else

@@ -1,45 +1,53 @@
-/*
- * A bound on the processor time of all of PostgreSQL's processes together, which needs no privileges
- * as a control group would.
- *
- * Each process is interrupted after every TICK_NS that it has run. It then books that time on a
- * shared clock, which runs ahead of the real one while more is used than allowed (the generic cell
- * rate algorithm). Sessions of users sleep until it does not. All others only book: commits, replay
- * and failovers wait for them.
- */
-#include <errno.h>
-#include <pthread.h>
-#include <signal.h>
+#include "throttle.h"
 
-#include "shim.h"
+#include <pthread.h>
+
+#include "pg_symbols.h"
 
 #define MS INT64_C(1000000)
 #define TICK_NS (10 * MS)
-#define BURST_NS (100 * MS)		/* of the shared clock: short queries are not held up */
-#define MOST_AHEAD_NS (5000 * MS)	/* a sleeper may hold a spinlock, which has a limit of time */
+#define BURST_NS (100 * MS)		 /* short queries are not delayed */
+#define MAX_AHEAD_NS (5000 * MS) /* a sleeper may hold a spinlock, which times out */
 
-/* The agent's end is compute_node/engines/postgres/server/capacity.py. */
-static struct {
-	int64_t millicores;			/* 0: no bound */
-	int64_t booked_until;
+/* Shared with the agent (server/capacity.py). */
+static struct
+{
+	int64_t millicores; /* 0: no limit */
+	int64_t charged_until;
 } *budget;
 
-static int64_t counted_ns;		/* of this process's time */
+static int64_t charged_ns; /* this process's CPU time that has been charged */
 
-/* When it may go on. */
+/* Returns the time at which the process may continue. */
 static int64_t
-book(int64_t cost_ns)
+charge(int64_t cost_ns)
 {
 	const int64_t now = monotonic_ns();
-	int64_t known = __atomic_load_n(&budget->booked_until, __ATOMIC_RELAXED), until;
+	int64_t known = __atomic_load_n(&budget->charged_until, __ATOMIC_RELAXED), until;
 
-	do {
+	do
+	{
 		until = (known > now - BURST_NS ? known : now - BURST_NS) + cost_ns;
-		if (until > now + MOST_AHEAD_NS)
-			until = now + MOST_AHEAD_NS;
-	} while (!__atomic_compare_exchange_n(&budget->booked_until, &known, until, true,
+		if (until > now + MAX_AHEAD_NS)
+			until = now + MAX_AHEAD_NS;
+	} while (!__atomic_compare_exchange_n(&budget->charged_until, &known, until, true,
 										  __ATOMIC_RELAXED, __ATOMIC_RELAXED));
 	return until;
+}
+
+/* Only user sessions sleep, and only if they hold no LWLock and are not about to end. */
+static bool
+may_sleep(void)
+{
+	enum
+	{
+		NormalProcessing = 2
+	}; /* ProcessingMode: the session's user is known by then */
+
+	return (*pg.MyBackendType == B_BACKEND || *pg.MyBackendType == B_BG_WORKER) &&
+		   *pg.Mode == NormalProcessing && !*pg.session_auth_is_superuser &&
+		   !*pg.InterruptHoldoffCount && !*pg.CritSectionCount && !*pg.ProcDiePending &&
+		   !*pg.QueryCancelPending;
 }
 
 static void
@@ -47,42 +55,42 @@ on_tick(int signal)
 {
 	const int error = errno;
 	const int64_t millicores = __atomic_load_n(&budget->millicores, __ATOMIC_RELAXED);
-	const int64_t before = counted_ns;
+	const int64_t before = charged_ns;
 	struct timespec at;
 
 	(void) signal;
 	clock_gettime(CLOCK_PROCESS_CPUTIME_ID, &at);
-	counted_ns = at.tv_sec * 1000 * MS + at.tv_nsec;
-	if (millicores > 0) {
-		const int64_t until = book((counted_ns - before) * 1000 / millicores);
+	charged_ns = at.tv_sec * 1000 * MS + at.tv_nsec;
+	if (millicores > 0)
+	{
+		const int64_t until = charge((charged_ns - before) * 1000 / millicores);
 
 		at = (struct timespec) {.tv_sec = until / (1000 * MS), .tv_nsec = until % (1000 * MS)};
-		while (may_be_held_up()
-			   && clock_nanosleep(CLOCK_MONOTONIC, TIMER_ABSTIME, &at, NULL) == EINTR)
+		while (may_sleep() && clock_nanosleep(CLOCK_MONOTONIC, TIMER_ABSTIME, &at, NULL) == EINTR)
 			continue;
 	}
 	errno = error;
 }
 
-/* In each new process. Unlike setitimer()'s, such a timer is not passed on to another program. */
+/* Runs in each forked process. Unlike setitimer(), this timer does not survive exec(). */
 static void
-start_ticking(void)
+start_timer(void)
 {
 	struct sigevent event = {.sigev_notify = SIGEV_SIGNAL, .sigev_signo = SIGVTALRM};
 	const struct itimerspec every = {.it_interval.tv_nsec = TICK_NS, .it_value.tv_nsec = MS};
 	timer_t timer;
 
-	counted_ns = 0;
+	charged_ns = 0;
 	if (timer_create(CLOCK_PROCESS_CPUTIME_ID, &event, &timer) == 0)
 		timer_settime(timer, 0, &every, NULL);
 }
 
 void
-start_throttle(const char *socket_path)
+throttle_init(void)
 {
 	const struct sigaction action = {.sa_handler = on_tick, .sa_flags = SA_RESTART};
 
-	budget = map_beside(socket_path, "budget", sizeof *budget);
-	if (budget && (sigaction(SIGVTALRM, &action, NULL) || pthread_atfork(NULL, NULL, start_ticking)))
-		die("the processor time cannot be bounded");
+	budget = map_shared_file("budget", sizeof *budget, true);
+	if (budget && (sigaction(SIGVTALRM, &action, NULL) || pthread_atfork(NULL, NULL, start_timer)))
+		die("cannot set up the CPU limit");
 }

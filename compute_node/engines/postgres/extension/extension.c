@@ -1,0 +1,43 @@
+/*
+ * Boreal's extension, loaded by shared_preload_libraries.
+ *
+ *	commands.c			superuser commands for members of rds_superuser; protected roles
+ *	event_triggers.c	users' event triggers never run as a superuser
+ *	membership.c		the REPLICATION attribute follows membership of rds_replication
+ *	replication.c		users get logical replication only
+ *	subscriptions.c		holds subscriptions back after a promotion
+ *	iam_auth.c			IAM database authentication
+ *	rds_settings.c		rds.force_ssl and rds.logical_replication
+ *	hot_pages.c			lists and prewarms shared buffers
+ *	index_prefetch.c	heap prefetch for index scans
+ */
+#include "extension.h"
+
+#include "fmgr.h"
+#include "miscadmin.h"
+#include "utils/guc.h"
+
+PG_MODULE_MAGIC;
+
+extern PGDLLEXPORT void _PG_init(void);
+
+static char *extensions;
+
+void
+_PG_init(void)
+{
+	if (!process_shared_preload_libraries_in_progress)
+		return; /* a user's LOAD: already initialized */
+	/* Drivers look in pg_settings, which does not show placeholder variables. */
+	DefineCustomStringVariable("rds.extensions", "Lists the available extensions.",
+							   "AWS drivers detect Aurora by aurora_stat_utils in it.", &extensions,
+							   "aurora_stat_utils", PGC_POSTMASTER, 0, NULL, NULL, NULL);
+	init_event_triggers();
+	init_iam_auth(); /* first: an unauthenticated client learns nothing else */
+	init_replication();
+	init_subscriptions();
+	init_rds_settings(); /* last: rejects a login before a token is requested */
+	init_commands();
+	init_hot_pages();
+	init_index_prefetch();
+}

@@ -1,0 +1,54 @@
+/* Declarations shared by the files of the extension. extension.c lists them. */
+#pragma once
+
+#include "postgres.h"
+
+#include "libpq/libpq-be.h"
+#include "nodes/parsenodes.h"
+
+#define RDS_IAM "rds_iam"
+#define RDS_REPLICATION "rds_replication"
+
+typedef struct SavedUser
+{
+	Oid user;
+	int context;
+} SavedUser;
+
+/* A snapshot of rds_replication and its direct and indirect members. */
+typedef struct ReplicationMembers
+{
+	Oid group;
+	List *roles;
+	int grants;
+} ReplicationMembers;
+
+/* The user who issued the current utility command. Set by commands.c, for event triggers. */
+extern Oid command_user;
+
+extern void init_iam_auth(void);
+extern void init_rds_settings(void);
+extern void init_index_prefetch(void);
+extern void init_event_triggers(void);
+extern void init_replication(void);
+extern void init_subscriptions(void);
+extern void init_hot_pages(void);
+extern void init_commands(void);
+
+/* Switch to the bootstrap superuser, and back. */
+extern SavedUser become_superuser(void);
+extern void restore_user(SavedUser saved);
+
+/* After such a command, grant or revoke REPLICATION according to the changes since `before`. */
+extern bool changes_membership(NodeTag kind);
+extern ReplicationMembers list_replication_members(void);
+extern void sync_replication_attribute(ReplicationMembers before);
+
+/* Executes SET boreal.hot_pages; false for any other SET. */
+extern bool read_hot_pages(VariableSetStmt *set);
+
+/* Call before DROP DATABASE. */
+extern void terminate_prewarm_sessions(const char *name);
+
+/* Whether the client uses TLS: PostgreSQL's own, or the shim's. */
+extern bool uses_tls(const Port *port);

@@ -1,0 +1,147 @@
+/* Interposers for the libc functions with which PostgreSQL accesses files. */
+#include "common.h"
+
+#include <fcntl.h>
+#include <stdarg.h>
+
+#include "agent_client.h"
+#include "cache_reuse.h"
+#include "decoding.h"
+#include "handover.h"
+#include "relation_file.h"
+
+EXPORT int
+open(const char *path, int flags, ...)
+{
+	mode_t mode = 0;
+	int fd;
+
+	if (flags & O_CREAT || (flags & O_TMPFILE) == O_TMPFILE)
+	{
+		va_list rest;
+
+		va_start(rest, flags);
+		mode = (mode_t) va_arg(rest, int);
+		va_end(rest);
+	}
+	fd = NEXT(open)(path, flags, mode);
+	if (shim_enabled() && fd < 0 && errno == ENOENT && restore_wal_segment(path, flags))
+		fd = NEXT(open)(path, flags, mode);
+	if (!shim_enabled() || fd < 0)
+		return fd;
+	if (!relation_on_open(fd, path, flags))
+	{
+		NEXT(close)(fd);
+		errno = EMFILE;
+		return -1;
+	}
+	decoding_on_open(fd, path, flags);
+	return fd;
+}
+
+EXPORT int
+close(int fd)
+{
+	relation_on_close(fd);
+	handover_on_close(fd);
+	return NEXT(close)(fd);
+}
+
+EXPORT ssize_t
+pread(int fd, void *buffer, size_t length, off_t offset)
+{
+	const struct relation_file *file = relation_of(fd);
+	ssize_t got;
+
+	if (!file && !wait_before_wal_read(fd, offset, length))
+		return -1;
+	if (!file)
+		return NEXT(pread)(fd, buffer, length, offset);
+	got = relation_read(fd, buffer, length, offset);
+	if (got == BLCKSZ && file->writable)
+		clear_dead_hints(buffer);
+	return got;
+}
+
+EXPORT ssize_t
+read(int fd, void *buffer, size_t length)
+{
+	off_t offset;
+	ssize_t got;
+
+	if (!relation_of(fd))
+		return NEXT(read)(fd, buffer, length);
+	offset = lseek(fd, 0, SEEK_CUR);
+	got = relation_read(fd, buffer, length, offset);
+	if (got > 0)
+		lseek(fd, offset + got, SEEK_SET);
+	return got;
+}
+
+EXPORT ssize_t
+pwrite(int fd, const void *buffer, size_t length, off_t offset)
+{
+	if (!relation_of(fd))
+		return NEXT(pwrite)(fd, buffer, length, offset);
+	return relation_write(fd, buffer, length, offset);
+}
+
+EXPORT int
+posix_fadvise(int fd, off_t offset, off_t length, int advice)
+{
+	/* mdprefetch hints at one block at a time. */
+	if (relation_of(fd) && advice == POSIX_FADV_WILLNEED && length == BLCKSZ &&
+		relation_prefetch(fd, offset))
+		return 0;
+	return NEXT(posix_fadvise)(fd, offset, length, advice);
+}
+
+EXPORT int
+ftruncate(int fd, off_t length)
+{
+	const struct relation_file *file = relation_of(fd);
+
+	if (!file)
+		return NEXT(ftruncate)(fd, length);
+	return before_truncation(file, length) ? after_truncation(NEXT(ftruncate)(fd, length)) : -1;
+}
+
+EXPORT int
+truncate(const char *path, off_t length)
+{
+	struct relation_file file;
+
+	if (!shim_enabled() || !parse_relation_path(path, &file))
+		return NEXT(truncate)(path, length);
+	return before_truncation(&file, length) ? after_truncation(NEXT(truncate)(path, length)) : -1;
+}
+
+EXPORT int
+unlink(const char *path)
+{
+	struct relation_file file;
+
+	if (!shim_enabled() || !parse_relation_path(path, &file))
+		return NEXT(unlink)(path);
+	return before_truncation(&file, 0) ? after_truncation(NEXT(unlink)(path)) : -1;
+}
+
+/*
+ * PostgreSQL saves a replication slot's state before it releases the catalog rows and the WAL that
+ * the older state needs. Local files are not durable, so this returns once the volume has the
+ * state. Dropping a slot succeeds whatever the agent responds.
+ */
+EXPORT int
+rename(const char *from, const char *to)
+{
+	static const char slots[] = "pg_replslot/", state[] = "/state";
+	static const struct page_tag none;
+	const int result = NEXT(rename)(from, to);
+
+	if (result != 0 || !shim_enabled() || strncmp(to, slots, sizeof slots - 1) != 0)
+		return result;
+	return agent_call(SLOTS_CHANGED, &none) ||
+				   strcmp(to + strlen(to) - (sizeof state - 1), state) != 0
+			   ? 0
+			   : -1;
+}

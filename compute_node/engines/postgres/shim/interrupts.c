@@ -1,0 +1,62 @@
+#include "interrupts.h"
+
+#include <poll.h>
+
+#include "pg_symbols.h"
+
+enum
+{
+	POLL_INTERVAL_MS = 500
+}; /* a signal may arrive just before poll() */
+
+bool
+cancel_pending(void)
+{
+	if (*pg.CritSectionCount)
+		return false; /* an error here would be a PANIC */
+	if (*pg.MyBackendType == B_STARTUP)
+	{
+		if (!*pg.ProcSignalBarrierPending)
+			pg.HandleStartupProcInterrupts(); /* exits on shutdown */
+		return false;
+	}
+	return *pg.ProcDiePending || (*pg.QueryCancelPending && !*pg.QueryCancelHoldoffCount);
+}
+
+bool
+process_interrupts(void)
+{
+	if (*pg.InterruptHoldoffCount || *pg.ProcSignalBarrierPending)
+		return false; /* a read error ends the query too, with a worse message */
+	pg.ProcessInterrupts();
+	return true;
+}
+
+bool
+wait_readable(int fd, bool cancelable)
+{
+	struct pollfd fds[] = {
+		{.fd = fd, .events = POLLIN},
+		{.fd = pg.postmaster_alive_fds[0], .events = POLLIN}, /* EOF on postmaster death */
+	};
+
+	for (;;)
+	{
+		const int ready = poll(fds, 2, POLL_INTERVAL_MS);
+
+		if (ready < 0 && errno != EINTR)
+			return false;
+		if (ready > 0 && fds[0].revents)
+			return true;
+		if (ready > 0)
+		{
+			errno = EOWNERDEAD;
+			return false;
+		}
+		if (cancelable && cancel_pending())
+		{
+			errno = ECANCELED;
+			return false;
+		}
+	}
+}

@@ -1,0 +1,17 @@
+/*
+ * Finds a page that is missing in its relation file. The lookup order is: the shared prefetch
+ * cache, hinted batches, the read-ahead window, a direct read, the agent.
+ *
+ * Sequential misses fetch windows of up to MAX_WINDOW pages. A prefetched page stays in process
+ * memory, and is written to the file only when PostgreSQL misses it.
+ */
+#pragma once
+#include "common.h"
+
+extern const char zero_page[BLCKSZ];
+
+/* The page `tag`, which is a hole at `offset` of `fd`. NULL with errno if it cannot be read. */
+const char *get_missing_page(int fd, off_t offset, const struct page_tag *tag);
+
+/* The offset of the next data from `offset` on, or the file's size. Written zeros count as data. */
+off_t next_data(int fd, off_t offset);
