@@ -333,7 +333,7 @@ on_any_command(PlannedStmt *planned, const char *text, bool is_read_only,
 			   QueryEnvironment *environment, DestReceiver *receiver, QueryCompletion *completion)
 {
 	bool follows = changes_membership(nodeTag(planned->utilityStmt));
-	ReplicationMembers before = follows ? list_replication_members() : (ReplicationMembers) {0};
+	ReplicationMembers before = follows ? list_replication_members() : (ReplicationMembers){0};
 
 	on_command(planned, text, is_read_only, context, parameters, environment, receiver, completion);
 	if (follows)

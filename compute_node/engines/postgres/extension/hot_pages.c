@@ -66,7 +66,7 @@ collect(HotPage *pages)
 
 			if ((state & wanted) == wanted && (int) BUF_STATE_GET_USAGECOUNT(state) == usage &&
 				tag.forkNum == MAIN_FORKNUM && tag.relNumber >= FirstNormalObjectId)
-				pages[count++] = (HotPage) {tag.dbOid, tag.spcOid, tag.relNumber, tag.blockNum};
+				pages[count++] = (HotPage){tag.dbOid, tag.spcOid, tag.relNumber, tag.blockNum};
 		}
 	return count;
 }

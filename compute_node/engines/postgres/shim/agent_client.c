@@ -153,7 +153,7 @@ build_request(struct request *request, enum operation operation, const struct pa
 
 	if (!take_read_snapshot(&snapshot))
 		return false;
-	*request = (struct request) {
+	*request = (struct request){
 		.magic = PROTOCOL_MAGIC,
 		.operation = (uint8_t) operation,
 		.fork = (uint8_t) tag->fork,
@@ -207,7 +207,7 @@ agent_get_pages(const struct page_tag *first, uint32_t count, bool parallel, cha
 {
 	const struct response got = call(GET_PAGES, first, count, parallel ? PARALLEL_SCAN : 0, pages);
 
-	return (struct page_run) {got.outcome == PAGES ? got.count : 0, got.present};
+	return (struct page_run){got.outcome == PAGES ? got.count : 0, got.present};
 }
 
 bool

@@ -73,7 +73,7 @@ send_request(const struct page_tag *first, const uint32_t *further, uint32_t cou
 		now.lsn = __atomic_load_n(&shared->read_point, __ATOMIC_SEQ_CST);
 	if (!now.lsn)
 		return false;
-	in_flight = (struct request) {.first = *first, .count = count, .lsn = now.lsn};
+	in_flight = (struct request){.first = *first, .count = count, .lsn = now.lsn};
 	if (further)
 		memcpy(in_flight.further, further, list_bytes);
 	in_flight_invalidations = now.invalidations;

@@ -156,7 +156,7 @@ fetch_window(struct stream *stream, int fd, off_t offset, const struct page_tag 
 	stream->invalidations = invalidation_count(); /* before the request reads its LSN */
 	stream->window.count = 0; /* the buffer is overwritten, and the query may be canceled */
 	if (direct_read_run(tag, count, parallel, stream->pages))
-		stream->window = (struct page_run) {count, UINT64_MAX >> (64 - count)};
+		stream->window = (struct page_run){count, UINT64_MAX >> (64 - count)};
 	else
 		do
 			stream->window = agent_get_pages(tag, count, parallel, stream->pages);

@@ -69,7 +69,7 @@ parse_relation_path(const char *at, struct relation_file *file)
 	struct page_tag *start = &file->start;
 	uint32_t segment = 0;
 
-	*file = (struct relation_file) {.start.tablespace = GLOBALTABLESPACE_OID, .tracked = true};
+	*file = (struct relation_file){.start.tablespace = GLOBALTABLESPACE_OID, .tracked = true};
 	skip_prefix(&at, "./");
 	if (skip_prefix(&at, "base/"))
 	{

@@ -65,7 +65,7 @@ on_tick(int signal)
 	{
 		const int64_t until = charge((charged_ns - before) * 1000 / millicores);
 
-		at = (struct timespec) {.tv_sec = until / (1000 * MS), .tv_nsec = until % (1000 * MS)};
+		at = (struct timespec){.tv_sec = until / (1000 * MS), .tv_nsec = until % (1000 * MS)};
 		while (may_sleep() && clock_nanosleep(CLOCK_MONOTONIC, TIMER_ABSTIME, &at, NULL) == EINTR)
 			continue;
 	}
