@@ -1,4 +1,5 @@
-"""What AWS's command line and SDKs say to Aurora, said to Boreal.
+"""AWS's APIs for Aurora, served by Boreal: RDS, the Data API, Secrets Manager and STS.
 
-The service is a client of the control plane like any other: clusters live on while it is away.
+The service is a client of the control plane's catalog and keeps no record of clusters. They keep
+running while it is down.
 """

@@ -1,4 +1,4 @@
-"""`python -m aws_api`: the process that AWS's command line and SDKs talk to."""
+"""`python -m aws_api`: the process that serves AWS's APIs."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import signal
 import ssl
 import sys
 import time
-from collections.abc import Callable
+from contextlib import closing, suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
@@ -17,31 +17,33 @@ import click
 import uvloop
 from aiohttp import web
 
-from aws_api import disk, sts
+from aws_api import disk_encryption, sts
 from aws_api.data.api import DataApi
-from aws_api.fleet import Fleet
-from aws_api.local import Local
-from aws_api.outside import Doors, Outside
-from aws_api.rds import master, migration
-from aws_api.rds.adoption import keep_company
-from aws_api.rds.context import RdsContext
-from aws_api.rds.service import Rds
-from aws_api.records import Records
+from aws_api.engines.postgres import PostgresParameters
+from aws_api.rds import master_user, reconciler
+from aws_api.rds.context import Deployment, RdsContext
+from aws_api.rds.data_api_targets import target
+from aws_api.rds.migration import Migration
+from aws_api.rds.service import handle
+from aws_api.records import FORMAT, Records
 from aws_api.secrets.service import SecretsManager
-from aws_api.targets import target
 from aws_api.wire.connections import Runner
 from aws_api.wire.server import Handler, application
 from boreal.access_keys import AccessKeys
-from boreal.errors import BadUsage, BorealError
+from boreal.client.control import RemoteCluster, connect
+from boreal.errors import BadUsage, BorealError, NotNow, UnknownOutcome, Unreachable
 from boreal.local import aws, cluster
-from boreal.local.cluster import ENGINE
 from boreal.names import ENVIRONMENT_PREFIX
 from boreal.observability import logs
 from boreal.observability.metrics import served
+from boreal.rpc.generated.catalog_pb2 import Placement
+from boreal.rpc.identity import AUTHORITY_FILE, Identity
 from boreal.rpc.options import identity_options, take_identity
 
 _RECORDS = "records.sqlite"
 _FINISH_S = 5.0
+_MIGRATION_ATTEMPTS = 240
+_MIGRATION_RETRY_S = 0.5
 
 _log = logs.Log()
 
@@ -54,87 +56,112 @@ class Address(click.ParamType[tuple[str, int]]):
     def convert(
         self, value: Any, param: click.Parameter | None, ctx: click.Context | None
     ) -> tuple[str, int]:
-        """Take it apart."""
+        """Split it."""
         host, _, port = str(value).rpartition(":")
         if not host or not port.isdecimal():
             self.fail(f"{value!r} is not HOST:PORT", param, ctx)
         return host, int(port)
 
 
-def _is_encrypted(data_dir: Path) -> bool:
-    """Whether what the storage nodes keep is: by themselves, or by the disk below them."""
-    return cluster.load(data_dir).encrypted or disk.is_encrypted(data_dir)
-
-
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Site:
-    """Where it listens, and what it keeps."""
+class ServerConfig:
+    """Where the service listens, and where it keeps its files."""
 
     data_dir: Path
     keys: Path
-    """Who may call."""
     host: str
     port: int
-    metrics_port: int | None = None
-    region: str = aws.REGION
-    certificate: ssl.SSLContext | None = None
-    """None: clients talk unencrypted."""
-    strict: bool = False
+    metrics_port: int | None
+    region: str
+    strict: bool
     """AWS's defaults hold, whatever `boreal aws-env` chose."""
+    certificate: ssl.SSLContext | None = None
+    """None: plain HTTP."""
 
 
-async def serve(site: Site, fleet: Fleet, encrypted: Callable[[], bool]) -> None:
-    """Serve until SIGTERM or SIGINT."""
-    records = Records(site.data_dir / aws.NAME / _RECORDS)
-    context = RdsContext(
-        records=records,
-        fleet=fleet,
-        region=site.region,
-        clock=time.time,
-        encrypted=encrypted,
-        strict=lambda: site.strict or aws.is_strict(site.data_dir),
+async def run(config: ServerConfig, control: RemoteCluster, deployment: Deployment) -> None:
+    """Open the records, migrate them if necessary, and serve until SIGTERM or SIGINT."""
+    with closing(Records(config.data_dir / aws.NAME / _RECORDS)) as records:
+        async with connect(control) as client:
+            context = RdsContext(
+                records=records,
+                control=client,
+                deployment=deployment,
+                region=config.region,
+                clock=time.time,
+                strict=lambda: config.strict or aws.is_strict(config.data_dir),
+            )
+            if records.format < FORMAT:
+                await _migrate(context, config.data_dir)
+            master_user.manage_first_password(context)
+            await _serve(config, context)
+
+
+async def _migrate(context: RdsContext, data_dir: Path) -> None:
+    for _ in range(_MIGRATION_ATTEMPTS):
+        with suppress(Unreachable, UnknownOutcome, NotNow):  # the control plane is starting, too
+            return await Migration(context, data_dir).run()
+        await asyncio.sleep(_MIGRATION_RETRY_S)
+    return await Migration(context, data_dir).run()
+
+
+async def _serve(config: ServerConfig, context: RdsContext) -> None:
+    data, secrets = (
+        DataApi(partial(target, context), strict=context.strict),
+        SecretsManager(context),
     )
-    rds, data = Rds(context), DataApi(partial(target, context), strict=context.strict)
-    secrets = SecretsManager(context)
-    if records.outdated:
-        await migration.upgrade(context)
-    rds.resume()
     services: dict[str, Handler] = {
-        "rds": rds,
+        "rds": partial(handle, context),
         "rds-data": data,
         "secretsmanager": secrets,
         "sts": sts.answer,
     }
-    runner = Runner(application(services, AccessKeys(site.keys).secret_of))
+    runner = Runner(application(services, AccessKeys(config.keys).secret_of))
     await runner.setup()
     ended = asyncio.Event()
     for number in (signal.SIGTERM, signal.SIGINT):
         asyncio.get_running_loop().add_signal_handler(number, ended.set)
-    chores = [
-        asyncio.create_task(rds.keep_backups()),
-        asyncio.create_task(secrets.rotate_on_schedule()),
-        asyncio.create_task(master.keep_passwords(context)),
-    ]
-    if not fleet.makes_instances:
-        chores.append(asyncio.create_task(keep_company(context)))
-    about = {"component": aws.NAME, "name": aws.NAME}
+    loops = (reconciler.watch_catalog, reconciler.run, reconciler.keep_backups)
+    tasks: list[asyncio.Task[None]] = [asyncio.create_task(loop(context)) for loop in loops]
+    tasks.append(asyncio.create_task(secrets.rotate_on_schedule()))
+    host, port = config.host, config.port
     try:
         try:
-            listening = web.TCPSite(runner, site.host, site.port, ssl_context=site.certificate)
-            await listening.start()
+            await web.TCPSite(runner, host, port, ssl_context=config.certificate).start()
         except OSError as error:
-            raise BadUsage(f"cannot listen on {site.host}:{site.port}: {error.strerror}") from error
-        _log.info("AWS's API is served", host=site.host, port=site.port, region=site.region)
-        async with served(site.host, site.metrics_port, list, about=about):
+            raise BadUsage(f"cannot listen on {host}:{port}: {error.strerror}") from error
+        _log.info("serving AWS's API", host=host, port=port, region=config.region)
+        about = {"component": aws.NAME, "name": aws.NAME}
+        async with served(host, config.metrics_port, list, about=about):
             await ended.wait()
     finally:
-        for each in chores:
-            each.cancel()
         await runner.cleanup()
         await data.close()
-        # What is longer under way goes on at the next start.
-        await asyncio.wait([asyncio.create_task(context.finish())], timeout=_FINISH_S)
-        records.close()
+        if running := [task for _, task in context.operations.values()]:
+            await asyncio.wait(running, timeout=_FINISH_S)
+        for each in (*tasks, *running):
+            each.cancel()
+        await asyncio.wait([*tasks, *running])
+
+
+def _local(data_dir: Path) -> tuple[RemoteCluster, Deployment]:
+    fleet = cluster.load(data_dir)
+    identity = None if fleet.insecure else Identity.load(fleet.command_tls_dir)
+    return RemoteCluster(control_address=fleet.control_address, identity=identity), Deployment(
+        password=fleet.master_password,
+        parameters=PostgresParameters(fleet.engine_dir, fleet.postgres),
+        encrypted=lambda: fleet.encrypted or disk_encryption.is_encrypted(data_dir),
+    )
+
+
+def _placement(
+    writer: tuple[str, int] | None, readers: str | None, endpoint: tuple[str, int] | None
+) -> Placement:
+    host, port = writer or ("", 0)
+    internal = "{}:{}".format(*(endpoint or (host, port))) if endpoint or writer else ""
+    return Placement(
+        writer_host=host, port=port, reader_host=readers or "", internal_endpoint=internal
+    )
 
 
 _ADDRESS = Address()
@@ -146,7 +173,7 @@ _PORT = click.IntRange(1, 65535)
     "--data-dir",
     required=True,
     type=click.Path(path_type=Path, exists=True, file_okay=False),
-    help="The cluster's directory; of one that runs in containers, where to keep what it is told.",
+    help="The local fleet's directory. With --control: where the service keeps its records.",
 )
 @click.option("--host", default="127.0.0.1", show_default=True, help="Where to listen.")
 @click.option("--port", required=True, type=_PORT, help="For all services.")
@@ -155,7 +182,7 @@ _PORT = click.IntRange(1, 65535)
 @click.option(
     "--access-keys",
     type=click.Path(path_type=Path, dir_okay=False),
-    help='Who may call: JSON, {"ACCESSKEYID": "SECRET"}.  [default: in --data-dir]',
+    help='Accepted key pairs: JSON, {"ACCESSKEYID": "SECRET"}.  [default: in --data-dir]',
 )
 @click.option(
     "--strict",
@@ -165,22 +192,24 @@ _PORT = click.IntRange(1, 65535)
 @click.option(
     "--control",
     metavar="HOST:PORT",
-    help="The control plane of a cluster that runs in containers. The options below are for those.",
+    help="The control plane of a fleet in containers. The options below need it.",
 )
-@click.option("--writer", type=_ADDRESS, help="Where clients find the writer.")
-@click.option("--readers", metavar="HOST", help="... and the readers, at the same port.")
 @click.option(
-    "--endpoint", type=_ADDRESS, help="Where this service finds the writer.  [default: --writer]"
+    "--writer", type=_ADDRESS, help="The first cluster's writer endpoint.  [default: the catalog's]"
+)
+@click.option("--readers", metavar="HOST", help="Its reader endpoint, at the same port.")
+@click.option(
+    "--endpoint", type=_ADDRESS, help="Its writer endpoint for this service.  [default: --writer]"
 )
 @click.option(
     "--password-file",
     type=click.Path(path_type=Path, exists=True, dir_okay=False),
-    help="What the master user was made with. Once it is rotated, the new one is in --data-dir.",
+    help="The master user's initial password. After a rotation the new one is in --data-dir.",
 )
 @click.option(
     "--engine-dir",
     type=click.Path(path_type=Path),
-    help="Where PostgreSQL is laid out.  [default: engine in --data-dir]",
+    help="The directory of PostgreSQL's files.  [default: engine in --data-dir]",
 )
 @identity_options
 def main(
@@ -200,11 +229,9 @@ def main(
     tls_dir: Path | None,
     insecure: bool,
 ) -> None:
-    """Answer the calls of RDS, its Data API and Secrets Manager for the clusters here, or for one
-    that runs in containers.
-    """
+    """Serve the APIs of RDS, its Data API and Secrets Manager for a fleet's clusters."""
     logs.configure("aws")
-    site = Site(
+    config = ServerConfig(
         data_dir=data_dir,
         keys=access_keys or aws.keys_file(data_dir),
         host=host,
@@ -215,22 +242,24 @@ def main(
     )
     try:
         if control is None:
-            uvloop.run(serve(site, Local(data_dir), partial(_is_encrypted, data_dir)))
+            uvloop.run(run(config, *_local(data_dir)))
             return
-        if not (writer and readers and password_file):
-            raise BadUsage("--control wants --writer, --readers and --password-file, too")
-        who = take_identity(tls_dir, insecure=insecure)
-        doors = Doors(
-            control=control,
-            writer=writer[0],
-            readers=readers,
-            port=writer[1],
-            endpoint=endpoint or writer,
+        if not password_file:
+            raise BadUsage("--control needs --password-file, too")
+        identity, tls = take_identity(tls_dir, insecure=insecure), {}
+        if identity:
+            config = replace(config, certificate=identity.public_context())
+            # Not verify-full: the certificate names the hosts that clients use.
+            tls = {"sslmode": "verify-ca", "sslrootcert": str(identity.directory / AUTHORITY_FILE)}
+        deployment = Deployment(
+            password=password_file.read_text().strip(),
+            parameters=PostgresParameters(engine_dir or data_dir / cluster.ENGINE),
+            manages_password=True,
+            first_placement=_placement(writer, readers, endpoint),
+            tls=tls,
         )
-        password = password_file.read_text().strip()
-        fleet = Outside(doors, who, password, engine_dir or data_dir / ENGINE)
-        site = replace(site, certificate=who.public_context() if who else None)
-        uvloop.run(serve(site, fleet, lambda: False))
+        remote = RemoteCluster(control_address=control, identity=identity)
+        uvloop.run(run(config, remote, deployment))
     except BorealError as error:
         _log.error("the AWS service cannot run", code=error.code, why=error.message)
         sys.exit(1)

@@ -1,7 +1,8 @@
-"""Identifiers and ARNs. Pure."""
+"""Identifiers, resource ids and ARNs. Pure."""
 
 from __future__ import annotations
 
+import base64
 import hashlib
 import re
 import secrets
@@ -10,44 +11,49 @@ from typing import Final
 from aws_api.wire.errors import AwsError
 
 ACCOUNT: Final = "111122223333"
-"""The one account there is: the number that AWS's documentation uses."""
+"""The only account: the number that AWS's documentation uses."""
 _IDENTIFIER = re.compile(r"[a-z](-?[a-z0-9]){0,62}")
-_LONGEST_HOME = 31
-_ALPHABET: Final = "ABCDEFGHIJKLMNOPQRSTUVWXYZ234567"
+_LONGEST_CATALOG_NAME = 31
 
 
-def settle(what: str, given: str) -> str:
-    """A new identifier, in small letters as AWS keeps it. AwsError if it can be none."""
+def new_identifier(parameter: str, given: str) -> str:
+    """Validate the identifier of a new resource, and lower its case as AWS does."""
     name = given.lower()
     if not _IDENTIFIER.fullmatch(name):
         raise AwsError(
             "InvalidParameterValue",
-            f"The parameter {what} is not a valid identifier. Identifiers must begin with a letter;"
-            " must contain only ASCII letters, digits, and hyphens; and must not end with a hyphen "
-            "or contain two consecutive hyphens.",
+            f"The parameter {parameter} is not a valid identifier. Identifiers must begin with a "
+            "letter; must contain only ASCII letters, digits, and hyphens; and must not end with a "
+            "hyphen or contain two consecutive hyphens.",
         )
     return name
 
 
-def home_of(name: str) -> str:
-    """What the control plane calls a cluster or snapshot of that identifier."""
-    if len(name) <= _LONGEST_HOME:
-        return name
-    digest = hashlib.sha256(name.encode()).hexdigest()[:8]
-    return f"{name[: _LONGEST_HOME - 9]}-{digest}"
+def catalog_name(identifier: str) -> str:
+    """The catalog's name for a new cluster: its identifier, shortened by a hash if necessary."""
+    if len(identifier) <= _LONGEST_CATALOG_NAME:
+        return identifier
+    digest = hashlib.sha256(identifier.encode()).hexdigest()[:8]
+    return f"{identifier[: _LONGEST_CATALOG_NAME - 9]}-{digest}"
+
+
+def snapshot_catalog_name(identifier: str) -> str:
+    """The catalog's name for a new snapshot. Unlike AWS, it has one namespace for both kinds."""
+    return catalog_name(f"snapshot-{identifier.replace(':', '-')}")
 
 
 def plain(given: str) -> str:
-    """An identifier, where its ARN may be given instead."""
+    """The identifier in a parameter that may be an identifier or an ARN."""
     # The identifier of an automated snapshot has a colon itself: `rds:app-2026-...`.
     return (given.split(":", 6)[-1] if given.startswith("arn:") else given).lower()
 
 
-def resource_id(kind: str) -> str:
-    """A new one: `cluster-ABC...`."""
-    return f"{kind}-{''.join(secrets.choice(_ALPHABET) for _ in range(26))}"
+def resource_id(kind: str, seed: str = "") -> str:
+    """An id such as `cluster-ABC...`: derived from `seed`, or random without one."""
+    digest = hashlib.sha256(seed.encode() or secrets.token_bytes()).digest()
+    return f"{kind}-{base64.b32encode(digest).decode()[:26]}"
 
 
 def arn(region: str, kind: str, name: str, service: str = "rds") -> str:
-    """Of a `cluster`, `db`, `cluster-snapshot`, `subgrp`, `cluster-pg`, `pg` ..."""
+    """The ARN of a `cluster`, `db`, `cluster-snapshot`, `subgrp`, `cluster-pg`, `pg` ..."""
     return f"arn:aws:{service}:{region}:{ACCOUNT}:{kind}:{name}"

@@ -1,126 +1,60 @@
-"""What AWS's users were told and Boreal has no other place for: identifiers, tags, secrets.
+"""The service's own store: what must not be in the catalog, or has no place there.
 
-A document for each thing, in a SQLite file that only its owner may read. What a cluster does, where
-it listens and who writes is asked of the cluster.
+Secrets, pending passwords, parameter and subnet groups and backtrack requests are JSON documents in
+a SQLite file that only its owner may read. Class and field names are part of the stored format.
 """
 
 from __future__ import annotations
 
 import json
 import sqlite3
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
 from boreal.errors import BadUsage
 
-FORMAT: Final = 2
-"""Of the file; `pragma user_version` has it. `rds.migration` upgrades format 1."""
+FORMAT: Final = 3
+"""The file's `pragma user_version`. `rds.migration` upgrades formats 1 and 2."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Cluster:
-    """A DB cluster."""
+class Private:
+    """The private state of a cluster or snapshot. It is deleted after the catalog entry."""
 
     name: str
-    """Its identifier."""
-    home: str
-    """By which the control plane knows it."""
-    resource_id: str
-    created_at: float
-    status: str
-    """In AWS's words; `available` when nothing is under way."""
-    master_username: str
+    """The entry's `key`. It is known before the entry exists, and never reused."""
     password: str = ""
-    """Chosen, and not yet told to PostgreSQL, which runs with the first instance."""
-    database: str = ""
-    """To be made with the first instance."""
-    source: str = ""
-    """What it begins as, by the name that the control plane has for that; empty: a new database."""
-    as_of: float = 0.0
-    """... and as of when; 0: as it is now."""
+    """Of a cluster: a master password that PostgreSQL does not have yet. Of a snapshot: the one in
+    the cluster's secret when it was taken."""
     secret: str = ""
-    """The ARN of the secret that holds the master user's password; empty: none does."""
-    needs_setup: bool = False
-    """Whether its first instance has yet to create the master user and `database`."""
-    set_up_at: float = 0.0
-    """When that was done. Earlier states lack them, so they are not offered for restores."""
+    """The ARN of the secret that holds the master password, if one does."""
     password_volume: str = ""
     """The volume on which the password was last set. A backtrack moves to another volume."""
-    keep_backups: bool = False
-    """Whether its automated snapshots outlive it."""
-    flags: Mapping[str, Any] = field(default_factory=dict)
-    """What was asked for, by its name in answers."""
-    tags: Mapping[str, str] = field(default_factory=dict)
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Instance:
-    """A DB instance."""
-
-    name: str
-    cluster: str
-    member: str
-    """What the cluster calls it, `db-2`; empty until it is there."""
-    resource_id: str
-    created_at: float
-    status: str
-    flags: Mapping[str, Any] = field(default_factory=dict)
-    tags: Mapping[str, str] = field(default_factory=dict)
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Endpoint:
-    """A custom endpoint of a DB cluster."""
-
-    name: str
-    cluster: str
-    resource_id: str
-    address: str
-    kind: str = "ANY"
-    """Or READER, or WRITER."""
-    static: Sequence[str] = ()
-    """The DB instances that it leads to; none: all but the `excluded`."""
-    excluded: Sequence[str] = ()
-    tags: Mapping[str, str] = field(default_factory=dict)
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Snapshot:
-    """A DB cluster snapshot."""
-
-    name: str
-    home: str
-    cluster: str
-    cluster_resource_id: str
-    cluster_created_at: float
-    created_at: float
-    status: str
-    automated: bool
-    master_username: str
-    secret: str = ""
-    password: str = ""
-    """The master user's when it was taken, if a secret held that."""
-    database: str = ""
-    volume: str = ""
-    """Tells it from a later snapshot of the same name; empty: not known yet."""
-    flags: Mapping[str, Any] = field(default_factory=dict)
-    tags: Mapping[str, str] = field(default_factory=dict)
+    needs_setup: bool = False
+    """Whether the master user and the database have yet to be created."""
+    set_up_at: float = 0.0
+    """When they were. Earlier states lack them, so they are not offered for restores."""
+    needs_group: bool = False
+    """Whether the new cluster has yet to get the settings of its parameter group."""
+    delete_backups: bool = False
+    """Whether DeleteDBCluster asked to delete the automated snapshots too."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Backtrack:
-    """One that was asked for."""
+    """A BacktrackDBCluster request."""
 
     name: str
     cluster: str
+    """The cluster's `key`."""
     to: float
     left_at: float
     asked_at: float
     status: str
     volume: str = ""
-    """The cluster's, when it was asked for."""
+    """The cluster's volume at the time of the request."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -128,7 +62,7 @@ class Group:
     """A subnet group or a parameter group."""
 
     name: str
-    """`KIND:NAME`: each kind has names of its own."""
+    """`KIND:NAME`: each kind has its own namespace."""
     description: str
     family: str = ""
     values: Mapping[str, str] = field(default_factory=dict)
@@ -140,7 +74,7 @@ class Group:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Secret:
-    """One of Secrets Manager."""
+    """A secret of Secrets Manager."""
 
     name: str
     arn: str
@@ -150,7 +84,7 @@ class Secret:
     versions: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
     """By id: `value`, `binary`, `stages`, `created_at`."""
     cluster: str = ""
-    """Of whose master user it has the password, and who alone may delete it."""
+    """The identifier of the DB cluster whose master password it holds, if RDS manages it."""
     rotated_at: float = 0.0
     rotate_after_days: int = 0
     rotation_rules: Mapping[str, Any] = field(default_factory=dict)
@@ -160,19 +94,19 @@ class Secret:
     scheduled_at: float = 0.0
     """When the rotation schedule was last changed or enabled."""
     deleted_at: float = 0.0
-    """When it will be; 0: it is not to be."""
+    """When it will be deleted; 0 if no deletion is scheduled."""
     tags: Mapping[str, str] = field(default_factory=dict)
 
 
-Record = Cluster | Instance | Endpoint | Snapshot | Backtrack | Group | Secret
-_Kind = TypeVar("_Kind", Cluster, Instance, Endpoint, Snapshot, Backtrack, Group, Secret)
+Record = Private | Backtrack | Group | Secret
+_Kind = TypeVar("_Kind", Private, Backtrack, Group, Secret)
 
 
 class Records:
-    """All of them. Each change is durable when it returns. For one thread."""
+    """The record store. Each change is durable when it returns. Not thread-safe."""
 
     def __init__(self, path: Path) -> None:
-        """BadUsage if another version of Boreal wrote it."""
+        """Open or create the file. Raises BadUsage if a later version of Boreal wrote it."""
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         path.touch(mode=0o600)
         self._file = sqlite3.connect(path, isolation_level=None)
@@ -186,39 +120,45 @@ class Records:
             "create table if not exists records"
             " (kind text, name text, body text not null, primary key (kind, name)) without rowid"
         )
-        self.outdated = 0 < version < FORMAT
-        """Whether the records still have to be migrated."""
-        if not self.outdated:
-            self.mark_migrated()
+        self.format: int = version
+        if not version:
+            self.finish_migration(())
 
-    def mark_migrated(self) -> None:
-        """Note that all records have the present format."""
-        self._file.execute(f"pragma user_version = {FORMAT}")
-        self.outdated = False
+    def finish_migration(self, records: Iterable[Record]) -> None:
+        """Atomically store `records`, delete those of earlier formats, and set the format."""
+        with self._file:
+            self._file.execute("begin")
+            self._file.execute("delete from records where kind not in ('Group', 'Secret')")
+            for each in records:
+                self.put(each)
+            self._file.execute(f"pragma user_version = {FORMAT}")
+        self.format = FORMAT
 
     def get(self, kind: type[_Kind], name: str) -> _Kind | None:
-        """The one of that name."""
+        """Return the record of that name, if there is one."""
         row = self._file.execute(
             "select body from records where kind = ? and name = ?", (kind.__name__, name)
         ).fetchone()
         return kind(**json.loads(row[0])) if row else None
 
     def every(self, kind: type[_Kind]) -> list[_Kind]:
-        """All of a kind, by name."""
-        rows = self._file.execute(
-            "select body from records where kind = ? order by name", (kind.__name__,)
-        )
-        return [kind(**json.loads(body)) for (body,) in rows]
+        """Return all records of a kind, sorted by name."""
+        return [kind(**each) for each in self.documents(kind.__name__)]
+
+    def documents(self, kind: str) -> list[dict[str, Any]]:
+        """Return the stored documents of a kind, which may be one of an earlier format."""
+        rows = self._file.execute("select body from records where kind = ? order by name", (kind,))
+        return [json.loads(body) for (body,) in rows]
 
     def put(self, record: Record) -> None:
-        """Keep it, in place of the one of that name."""
+        """Insert or replace a record."""
         self._file.execute(
             "insert or replace into records values (?, ?, ?)",
             (type(record).__name__, record.name, json.dumps(asdict(record))),
         )
 
     def drop(self, record: Record) -> None:
-        """Forget it."""
+        """Delete a record."""
         self._file.execute(
             "delete from records where kind = ? and name = ?", (type(record).__name__, record.name)
         )

@@ -1,4 +1,4 @@
-"""The service `sts`, of which programs ask one thing: who they are."""
+"""The service `sts`: only GetCallerIdentity, which many tools call at startup."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Goal: a token lets in whom it was made for, there and then; whatever is wrong with it is found.
+"""Goal: a token is accepted only for its role, its address and its lifetime.
 
-Method: tokens that botocore's own client makes, as `aws rds generate-db-auth-token` does, each
-wrong in one thing. It makes them offline.
+Method: tokens that botocore creates offline, as `aws rds generate-db-auth-token` does, each wrong
+in one way.
 """
 
 from __future__ import annotations
@@ -145,19 +145,19 @@ def test_it_may_ask_for_less_time_but_not_for_more() -> None:
         ({"secret": "guessed"}, "not signed"),
     ],
 )
-def test_it_is_for_somebody_or_somewhere_else(wrong: dict[str, Any], why: str) -> None:
+def test_another_role_address_or_key_is_refused(wrong: dict[str, Any], why: str) -> None:
     with pytest.raises(InvalidToken, match=why):
         look(made(**wrong))
 
 
-def test_a_request_to_another_service_is_none() -> None:
+def test_another_service_is_refused() -> None:
     asked = {"Action": "connect", "DBUser": ROLE}
     look(signed(asked))
     with pytest.raises(InvalidToken, match="rds-db"):
         look(signed(asked, service="rds"))
 
 
-def test_a_request_for_another_action_is_none() -> None:
+def test_another_action_is_refused() -> None:
     with pytest.raises(InvalidToken, match="Action"):
         look(signed({"Action": "DescribeDBClusters", "DBUser": ROLE}))
 
@@ -213,7 +213,7 @@ def test_neither_can_its_address_nor_region(token: str) -> None:
      "{token} ", "{token}\n", "u:p@{token}", "é{token}", "[{token}", "a:99999/?b=c",
      "a:1/?b=%ff", "\0"],
 )  # fmt: skip
-def test_it_is_no_token_at_all(token: str, nonsense: str) -> None:
+def test_malformed_tokens_are_refused(token: str, nonsense: str) -> None:
     with pytest.raises(InvalidToken):
         look(nonsense.format(token=token), addresses=())
 
@@ -224,7 +224,7 @@ def test_it_is_too_long(token: str) -> None:
     look(made(session_token="x" * (MAX_BYTES - 600)))
 
 
-def test_the_reason_tells_no_secret(token: str) -> None:
+def test_the_reason_discloses_no_secret(token: str) -> None:
     signature = token.partition("X-Amz-Signature=")[2]
     for wrong in (made(secret="guessed"), made(role="other"), f"{token}&x=1", "my password"):
         with pytest.raises(InvalidToken) as refused:

@@ -1,154 +1,186 @@
-"""What every call of the RDS API works with."""
+"""Dependencies and state shared by the handlers: the catalog, the record store, locks."""
 
 from __future__ import annotations
 
 import asyncio
 from collections import defaultdict
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable, Coroutine, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
-from typing import Final, TypeVar
+from typing import Any, cast
 
-import psycopg
+from psycopg.conninfo import make_conninfo
 
 from aws_api import names
-from aws_api.fleet import Fleet
-from aws_api.records import Cluster, Endpoint, Instance, Records, Snapshot
+from aws_api.engines.postgres import PostgresParameters
+from aws_api.rds.resources import Cluster, Endpoint, Instance, Inventory, from_entry
+from aws_api.records import Private, Records
 from aws_api.wire.errors import AwsError
-from boreal.errors import BorealError
-from boreal.observability import logs
+from boreal.client.control import ControlClient
+from boreal.errors import UnknownOutcome, Unreachable
+from boreal.names import DATABASE, FIRST, MASTER_USER
+from boreal.rpc.generated.catalog_pb2 import (
+    CatalogEntry,
+    CatalogListing,
+    ClusterSpec,
+    CustomEndpoint,
+    InstanceSpec,
+    Placement,
+)
 
-AVAILABLE: Final = "available"
-FAILED: Final = "failed"
+Parameters = Mapping[str, Any]
+Result = dict[str, Any]
 
-_T = TypeVar("_T")
-_Record = TypeVar("_Record", Cluster, Instance, Snapshot)
-_log = logs.Log()
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Deployment:
+    """What differs between a local fleet and containers."""
+
+    password: str
+    """Of the role `boreal`, as the fleet was created."""
+    parameters: PostgresParameters
+    manages_password: bool = False
+    """Whether the first cluster's master password belongs in a secret."""
+    first_placement: Placement = field(default_factory=Placement)
+    """Addresses of the first cluster that override the catalog's."""
+    tls: Mapping[str, str] = field(default_factory=dict)
+    """libpq's options for the service's own connections."""
+    encrypted: Callable[[], bool] = lambda: False
+    """Whether all volumes are encrypted, by the storage nodes or by their disk."""
 
 
 @dataclass(slots=True, kw_only=True)
 class RdsContext:
-    """The records, the clusters, and the work that goes on after an answer."""
+    """One for each process. Catalog and control plane calls raise BorealError."""
 
     records: Records
-    fleet: Fleet
+    control: ControlClient
+    deployment: Deployment
     region: str
     clock: Callable[[], float]
     """Unix time."""
-    encrypted: Callable[[], bool]
-    """Whether the disk of the clusters is."""
     strict: Callable[[], bool] = lambda: False
     """Whether AWS's defaults hold. It can change between two calls."""
+    watched: Inventory | None = None
+    """The last listing of the catalog's watch. It outlasts an outage of the control plane."""
+    changed: asyncio.Event = field(default_factory=asyncio.Event)
+    """Wakes the reconciler."""
+    creating: set[str] = field(default_factory=set)
+    """Keys of records whose catalog entry is being created."""
+    operations: dict[str, tuple[str, asyncio.Task[None]]] = field(default_factory=dict)
+    """By cluster key: the status and the task of a running failover or backtrack."""
+    naming_lock: asyncio.Lock = field(default_factory=asyncio.Lock)
+    """Held while a new instance or endpoint takes its identifier, which spans all clusters."""
     password_locks: defaultdict[str, asyncio.Lock] = field(
         default_factory=lambda: defaultdict(asyncio.Lock)
     )
-    """By cluster: held while its master user's password is set."""
-    password_checked_at: dict[str, float] = field(default_factory=dict)
-    """By cluster, in monotonic time: see `master.sync_password`."""
-    _turns: defaultdict[str, asyncio.Lock] = field(
-        default_factory=lambda: defaultdict(asyncio.Lock)
-    )
-    _work: set[asyncio.Task[None]] = field(default_factory=set)
+    """By cluster key: held while its master password is set."""
 
-    def cluster(self, given: str) -> Cluster:
-        """The DB cluster of that identifier or ARN."""
-        found = self.records.get(Cluster, names.plain(given))
-        if found is None:
-            raise self.no_cluster(given)
-        return found
+    async def inventory(self) -> Inventory:
+        """List the catalog. If the control plane is down, return the last known listing."""
+        if self.watched:
+            with suppress(Unreachable, UnknownOutcome):
+                return self.view(await self.control.catalog.listing())
+        return self.watched or self.view(await self.control.catalog.listing())
 
-    @staticmethod
-    def no_cluster(given: str) -> AwsError:
-        """For a DB cluster that is not there."""
-        return AwsError("DBClusterNotFoundFault", f"DBCluster {names.plain(given)} not found.")
+    def view(self, listing: CatalogListing) -> Inventory:
+        """Convert a listing."""
+        for entry in listing.entries:
+            self._override_placement(entry)
+        return Inventory(listing, self.clock())
 
-    def instance(self, given: str) -> Instance:
-        """The DB instance of that identifier or ARN."""
-        found = self.records.get(Instance, names.plain(given))
-        if found is None:
-            raise self.no_instance(given)
-        return found
+    def _override_placement(self, entry: CatalogEntry) -> None:
+        if entry.spec.name == FIRST:
+            entry.state.placement.MergeFrom(self.deployment.first_placement)
 
-    @staticmethod
-    def no_instance(given: str) -> AwsError:
-        """For a DB instance that is not there."""
-        return AwsError("DBInstanceNotFoundFault", f"DBInstance {names.plain(given)} not found.")
+    async def cluster(self, given: str) -> Cluster:
+        """Find a DB cluster by identifier or ARN. Raises AwsError."""
+        return (await self.inventory()).cluster(given)
 
-    def snapshot(self, given: str) -> Snapshot:
-        """The DB cluster snapshot of that identifier or ARN."""
-        found = self.records.get(Snapshot, names.plain(given))
-        if found is None:
+    async def instance(self, given: str) -> Instance:
+        """Find a DB instance by identifier or ARN. Raises AwsError."""
+        return (await self.inventory()).instance(given)
+
+    async def update(self, cluster: Cluster, change: Callable[[ClusterSpec], object]) -> Cluster:
+        """Change a cluster's spec, and return the cluster as it is then."""
+        entry = await self.control.catalog.update(cluster.spec.name, change, uid=cluster.spec.uid)
+        self._override_placement(entry)
+        return cast("Cluster", from_entry(entry, self.clock(), cluster))
+
+    async def update_instance(
+        self, instance: Instance, change: Callable[[InstanceSpec], object]
+    ) -> Instance:
+        """Change an instance's spec, and return the instance as it is then."""
+
+        def apply(spec: ClusterSpec) -> None:
+            for each in spec.instances:
+                if each.name == name and each.created_unix_ms == instance.spec.created_unix_ms:
+                    change(each)
+                    return
+            raise AwsError("DBInstanceNotFoundFault", f"DBInstance {instance.name} not found.")
+
+        name = instance.spec.name
+        cluster = await self.update(instance.cluster, apply)
+        (found,) = (each for each in cluster.instances if each.spec.name == name)
+        return replace(found, name=instance.name)
+
+    async def update_endpoint(
+        self, endpoint: Endpoint, change: Callable[[CustomEndpoint], object]
+    ) -> Endpoint:
+        """Change a custom endpoint's spec, and return the endpoint as it is then."""
+
+        def apply(spec: ClusterSpec) -> None:
+            if endpoint.key not in spec.endpoints:
+                raise AwsError("DBClusterEndpointNotFoundFault", f"{endpoint.name} not found.")
+            change(spec.endpoints[endpoint.key])
+
+        cluster = await self.update(endpoint.cluster, apply)
+        return replace(endpoint, spec=cluster.spec.endpoints[endpoint.key])
+
+    def private(self, key: str) -> Private:
+        """The private state of a cluster or snapshot; empty if it has none."""
+        return self.records.get(Private, key) or Private(name=key)
+
+    def change_private(self, key: str, **changes: Any) -> None:
+        """Change some of its fields."""
+        self.records.put(replace(self.private(key), **changes))
+
+    def status(self, cluster: Cluster) -> str:
+        """The status that decides which calls a cluster accepts."""
+        running = self.operations.get(cluster.key)
+        return running[0] if running else cluster.status
+
+    def check_status(self, cluster: Cluster, *allowed: str) -> None:
+        """Raise AwsError unless the cluster has one of these."""
+        if (status := self.status(cluster)) not in allowed:
             raise AwsError(
-                "DBClusterSnapshotNotFoundFault",
-                f"DBClusterSnapshot {names.plain(given)} not found.",
+                "InvalidDBClusterStateFault",
+                f"DbCluster {cluster.name} is in {status} state but expected it to be one of "
+                f"{', '.join(allowed)}.",
             )
-        return found
 
-    def endpoint(self, given: str) -> Endpoint:
-        """The custom endpoint of that identifier or ARN."""
-        found = self.records.get(Endpoint, names.plain(given))
-        if found is None:
-            raise AwsError(
-                "DBClusterEndpointNotFoundFault", f"Endpoint {names.plain(given)} not found."
-            )
-        return found
+    def start_operation(self, key: str, status: str, work: Coroutine[Any, Any, None]) -> None:
+        """Run `work` in the background. The cluster has that status until it ends."""
+        task = asyncio.create_task(work)
+        self.operations[key] = (status, task)
+        task.add_done_callback(lambda _: self.operations.pop(key))
+        task.add_done_callback(lambda _: self.changed.set())
 
-    def endpoints_of(self, cluster: str) -> list[Endpoint]:
-        """The custom ones of a DB cluster."""
-        return [each for each in self.records.every(Endpoint) if each.cluster == cluster]
-
-    def instances_of(self, cluster: str) -> list[Instance]:
-        """Of a DB cluster, by name."""
-        return [each for each in self.records.every(Instance) if each.cluster == cluster]
-
-    def has_data_api(self, record: Cluster) -> bool:
+    def has_data_api(self, cluster: Cluster) -> bool:
         """Whether the Data API is enabled: as the user chose, else unless in strict mode."""
-        return bool(record.flags.get("HttpEndpointEnabled", not self.strict()))
+        return bool(cluster.options.get("HttpEndpointEnabled", not self.strict()))
 
-    def backups_of(self, resource_id: str) -> list[Snapshot]:
-        """The automated snapshots of a DB cluster, which may have been deleted."""
-        found = self.records.every(Snapshot)
-        return [
-            each for each in found if each.automated and each.cluster_resource_id == resource_id
-        ]
+    def dsn(self, cluster: Cluster) -> str:
+        """The service's connection to the writer, as the role `boreal`."""
+        host, _, port = cluster.state.placement.internal_endpoint.rpartition(":")
+        if not host:
+            raise Unreachable(f"the endpoints of {cluster.name} were started from outside")
+        login = {"user": MASTER_USER, "password": self.deployment.password, "dbname": DATABASE}
+        return make_conninfo(host=host, port=port, **login, **self.deployment.tls)
 
     def arn(self, kind: str, name: str) -> str:
-        """Of something of ours."""
+        """The ARN of a resource in this region."""
         return names.arn(self.region, kind, name)
 
-    async def do(self, work: Callable[[], _T]) -> _T:
-        """Let the fleet do something that the caller waits for. Its refusal is the caller's."""
-        try:
-            return await asyncio.to_thread(work)
-        except BorealError as error:
-            raise AwsError("InvalidParameterValue", error.message) from error
 
-    def begin(
-        self, cluster: str, work: Callable[[], Awaitable[None]], failed: Callable[[], None]
-    ) -> asyncio.Task[None]:
-        """Go on after the answer: one piece of work at a time for each cluster, in order.
-
-        `failed` notes in the records that nothing came of it; why is in the log.
-        """
-
-        async def run() -> None:
-            async with self._turns[cluster]:
-                try:
-                    await work()
-                except (BorealError, AwsError, OSError, psycopg.Error) as error:
-                    _log.error("work on a cluster failed", cluster=cluster, why=str(error))
-                    failed()
-
-        task = asyncio.create_task(run())
-        self._work.add(task)
-        task.add_done_callback(self._work.discard)
-        return task
-
-    async def finish(self) -> None:
-        """Let what is under way come to its end."""
-        await asyncio.gather(*self._work)
-
-    def note(self, record: _Record, status: str) -> None:
-        """Change the status of what may have been changed, or deleted, since it was read."""
-        now = self.records.get(type(record), record.name)
-        if now is not None:
-            self.records.put(replace(now, status=status))
+Handler = Callable[[RdsContext, Parameters], Coroutine[Any, Any, Result]]

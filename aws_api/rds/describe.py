@@ -1,47 +1,71 @@
-"""Records as AWS's answers show them. Pure, but for what the cluster itself is asked."""
+"""Resources as the responses of the RDS API show them."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping, Sequence
 from datetime import UTC, datetime, timedelta
 from typing import Any, Final
 
-from aws_api.fleet import Seen
-from aws_api.names import ACCOUNT, plain
-from aws_api.rds.context import AVAILABLE, FAILED, RdsContext
-from aws_api.records import Cluster, Instance, Snapshot
+from aws_api.names import plain
+from aws_api.rds.context import RdsContext
+from aws_api.rds.options import CLUSTER_GROUP
+from aws_api.rds.resources import AVAILABLE, DELETING, Cluster, Instance, Snapshot
+from boreal.client.history import history_of
+from boreal.errors import BorealError
+from boreal.observability import logs
 
 ENGINE: Final = "aurora-postgresql"
 FAMILY: Final = "aurora-postgresql16"
-ZONES: Final = ("a", "b", "c")
-_PASSING = {"VpcSecurityGroupIds", "DBSubnetGroupName", "DBClusterParameterGroupName"}
-"""Flags that answers show in another form."""
+DEFAULT_GROUP: Final = f"default.{FAMILY}"
+_ZONES: Final = ("a", "b", "c")
+_RESHAPED = {"VpcSecurityGroupIds", "DBSubnetGroupName", CLUSTER_GROUP, "DBParameterGroupName"}
+"""Options that responses show in another form."""
+
+_log = logs.Log()
 
 
 def at(unix_s: float) -> datetime:
-    """As botocore has times."""
+    """Convert Unix time to botocore's timestamp."""
     return datetime.fromtimestamp(round(unix_s, 3), UTC)
 
 
 def tags(given: Mapping[str, str]) -> list[dict[str, str]]:
-    """AWS's way to say a mapping."""
-    return [{"Key": key, "Value": value} for key, value in given.items()]
+    """Convert a mapping to AWS's tag list, sorted by key."""
+    return [{"Key": key, "Value": value} for key, value in sorted(given.items())]
 
 
-def cluster(context: RdsContext, record: Cluster, seen: Seen) -> dict[str, Any]:
+def zones(context: RdsContext) -> list[str]:
+    """The region's availability zones."""
+    return [f"{context.region}{zone}" for zone in _ZONES]
+
+
+async def earliest_restorable(context: RdsContext, record: Cluster) -> datetime:
+    """The oldest state that storage keeps, but none before the master user existed."""
+    oldest = None
+    try:
+        oldest = history_of(await context.control.of(record.spec.name).cluster_status()).oldest_at
+    except BorealError as error:
+        _log.warning("a cluster's history is unknown", cluster=record.name, why=error.message)
+    return max(oldest or at(record.created_at), at(context.private(record.key).set_up_at))
+
+
+async def pending_restart(context: RdsContext, record: Cluster) -> Collection[str]:
+    """The instances that need a restart for changed settings."""
+    try:
+        return await context.control.of(record.spec.name).pending_restart()
+    except BorealError:  # it is described without its control plane, too
+        return ()
+
+
+async def cluster(context: RdsContext, record: Cluster) -> dict[str, Any]:
     """A DBCluster."""
-    flags = record.flags
-    writer, reader = context.fleet.addresses(record.home)
-    oldest = seen.oldest_at or at(record.created_at)
-    instances = [each for each in context.instances_of(record.name) if each.member]
-    groups = flags.get("VpcSecurityGroupIds", ())
-    status = record.status
-    if not seen.port and status in {AVAILABLE, "stopped"}:
-        status = FAILED  # somebody dropped it by other means
-    elif status == AVAILABLE and instances and not seen.writer:
+    options, placement = record.options, record.state.placement
+    oldest = await earliest_restorable(context, record)
+    pending = await pending_restart(context, record)
+    status = context.status(record)
+    established = any(not each.transition and each.status != DELETING for each in record.instances)
+    if status == AVAILABLE and established and not record.writer:
         status = "failing-over"
-    elif status == "stopped" and seen.writer:
-        status = AVAILABLE
     shown = {
         "DBClusterIdentifier": record.name,
         "DBClusterArn": context.arn("cluster", record.name),
@@ -50,20 +74,18 @@ def cluster(context: RdsContext, record: Cluster, seen: Seen) -> dict[str, Any]:
         "Status": status,
         "Engine": ENGINE,
         "EngineMode": "provisioned",
-        "Endpoint": writer,
-        "ReaderEndpoint": reader,
-        "CustomEndpoints": [each.address for each in context.endpoints_of(record.name)],
-        "Port": seen.port or None,
+        "Endpoint": placement.writer_host or None,
+        "ReaderEndpoint": placement.reader_host or None,
+        "CustomEndpoints": [each.spec.host for each in record.endpoints],
+        "Port": placement.port or None,
         "MasterUsername": record.master_username,
-        "MultiAZ": len(instances) > 1,
+        "MultiAZ": len(record.instances) > 1,
         "AllocatedStorage": 1,
-        "AvailabilityZones": [f"{context.region}{zone}" for zone in ZONES],
-        "DBClusterParameterGroup": plain(
-            flags.get("DBClusterParameterGroupName", f"default.{FAMILY}")
-        ),
-        "DBSubnetGroup": flags.get("DBSubnetGroupName", "default"),
-        "VpcSecurityGroups": [{"VpcSecurityGroupId": each, "Status": "active"} for each in groups],
-        "DBClusterMembers": [_member(each, seen) for each in instances],
+        "AvailabilityZones": zones(context),
+        "DBClusterParameterGroup": plain(options.get(CLUSTER_GROUP, DEFAULT_GROUP)),
+        "DBSubnetGroup": options.get("DBSubnetGroupName", "default"),
+        "VpcSecurityGroups": _security_groups(record),
+        "DBClusterMembers": [_member(each, pending) for each in record.instances],
         "AssociatedRoles": [],
         "HostedZoneId": "Z0LOCALHOST",
         "EarliestRestorableTime": oldest,
@@ -77,34 +99,46 @@ def cluster(context: RdsContext, record: Cluster, seen: Seen) -> dict[str, Any]:
         "DatabaseInsightsMode": "standard",
         "EngineLifecycleSupport": "open-source-rds-extended-support",
         "PerformanceInsightsEnabled": False,
-        "TagList": tags(record.tags),
-        **{key: value for key, value in flags.items() if key not in _PASSING},
+        "TagList": tags(record.spec.tags),
+        **_plain_options(options),
     }
     if record.database:
         shown["DatabaseName"] = record.database
-    if flags.get("BacktrackWindow"):
-        window = timedelta(seconds=flags["BacktrackWindow"])
+    if options.get("BacktrackWindow"):
+        window = timedelta(seconds=options["BacktrackWindow"])
         shown["EarliestBacktrackTime"] = max(oldest, at(context.clock()) - window)
-    if record.secret:
-        shown["MasterUserSecret"] = {"SecretArn": record.secret, "SecretStatus": "active"}
+    if secret := context.private(record.key).secret:
+        shown["MasterUserSecret"] = {"SecretArn": secret, "SecretStatus": "active"}
     return shown
 
 
-def _member(instance: Instance, seen: Seen) -> dict[str, Any]:
+def _plain_options(options: Mapping[str, Any]) -> dict[str, Any]:
+    return {key: value for key, value in options.items() if key not in _RESHAPED}
+
+
+def _security_groups(record: Cluster) -> list[dict[str, str]]:
+    groups = record.options.get("VpcSecurityGroupIds", ())
+    return [{"VpcSecurityGroupId": each, "Status": "active"} for each in groups]
+
+
+def _member(instance: Instance, pending: Collection[str]) -> dict[str, Any]:
     return {
         "DBInstanceIdentifier": instance.name,
-        "IsClusterWriter": instance.member == seen.writer,
-        "DBClusterParameterGroupStatus": _apply_status(instance, seen),
-        "PromotionTier": instance.flags.get("PromotionTier", 1),
+        "IsClusterWriter": instance.spec.name == instance.cluster.writer,
+        "DBClusterParameterGroupStatus": _apply_status(instance, pending),
+        "PromotionTier": instance.spec.tier,
     }
 
 
-def _apply_status(instance: Instance, seen: Seen) -> str:
-    return "pending-reboot" if instance.member in seen.pending_restart else "in-sync"
+def _apply_status(instance: Instance, pending: Collection[str]) -> str:
+    return "pending-reboot" if instance.spec.name in pending else "in-sync"
 
 
-def instance(context: RdsContext, record: Instance, owner: Cluster, seen: Seen) -> dict[str, Any]:
-    """A DBInstance."""
+def instance(
+    context: RdsContext, record: Instance, pending: Collection[str] = ()
+) -> dict[str, Any]:
+    """A DBInstance. `pending` is its cluster's `pending_restart`."""
+    owner, placement = record.cluster, record.cluster.state.placement
     shown = {
         "DBInstanceIdentifier": record.name,
         "DBInstanceArn": context.arn("db", record.name),
@@ -113,53 +147,54 @@ def instance(context: RdsContext, record: Instance, owner: Cluster, seen: Seen) 
         "DBInstanceStatus": record.status,
         "InstanceCreateTime": at(record.created_at),
         "Engine": ENGINE,
-        "EngineVersion": owner.flags["EngineVersion"],
+        "EngineVersion": owner.options["EngineVersion"],
         "MasterUsername": owner.master_username,
         "AllocatedStorage": 1,
         "StorageType": "aurora",
-        "StorageEncrypted": owner.flags["StorageEncrypted"],
+        "StorageEncrypted": owner.options["StorageEncrypted"],
         "MultiAZ": False,
         "PubliclyAccessible": False,
         "AutoMinorVersionUpgrade": True,
         "LicenseModel": "postgresql-license",
-        "BackupRetentionPeriod": owner.flags["BackupRetentionPeriod"],
-        "PreferredBackupWindow": owner.flags["PreferredBackupWindow"],
+        "BackupRetentionPeriod": owner.options["BackupRetentionPeriod"],
+        "PreferredBackupWindow": owner.options["PreferredBackupWindow"],
         "DeletionProtection": False,
-        "IAMDatabaseAuthenticationEnabled": owner.flags["IAMDatabaseAuthenticationEnabled"],
+        "IAMDatabaseAuthenticationEnabled": owner.options["IAMDatabaseAuthenticationEnabled"],
         "PerformanceInsightsEnabled": False,
         "MonitoringInterval": 0,
         "NetworkType": "IPV4",
         "DbInstancePort": 0,
         "DBSecurityGroups": [],
-        "VpcSecurityGroups": [
-            {"VpcSecurityGroupId": each, "Status": "active"}
-            for each in owner.flags.get("VpcSecurityGroupIds", ())
-        ],
+        "VpcSecurityGroups": _security_groups(owner),
         "DBParameterGroups": [
             {
                 "DBParameterGroupName": plain(
-                    record.flags.get("DBParameterGroupName", f"default.{FAMILY}")
+                    record.options.get("DBParameterGroupName", DEFAULT_GROUP)
                 ),
-                "ParameterApplyStatus": _apply_status(record, seen),
+                "ParameterApplyStatus": _apply_status(record, pending),
             }
         ],
-        "DBSubnetGroup": subnet_group(context, owner.flags.get("DBSubnetGroupName", "default")),
+        "DBSubnetGroup": subnet_group(context, owner.options.get("DBSubnetGroupName", "default")),
         "CopyTagsToSnapshot": False,
-        "TagList": tags(record.tags),
-        **{key: value for key, value in record.flags.items() if key != "DBParameterGroupName"},
+        "TagList": tags(record.spec.tags),
+        **_plain_options(record.options),
     }
-    if address := record.member and context.fleet.address_of(owner.home, record.member):
-        shown["Endpoint"] = {"Address": address, "Port": seen.port, "HostedZoneId": "Z0LOCALHOST"}
+    if (placed := placement.instances.get(record.spec.name)) and (address := placed.host):
+        shown["Endpoint"] = {
+            "Address": address,
+            "Port": placement.port,
+            "HostedZoneId": "Z0LOCALHOST",
+        }
     return shown
 
 
 def subnet_group(
     context: RdsContext,
     name: str,
-    description: str = "the one network there is",
-    subnets: tuple[str, ...] = (),
+    description: str = "the only network",
+    subnets: Sequence[str] = (),
 ) -> dict[str, Any]:
-    """A DBSubnetGroup. There is one network, so there is one of any name."""
+    """A DBSubnetGroup. There is only one network, so any name is accepted."""
     return {
         "DBSubnetGroupName": name,
         "DBSubnetGroupDescription": description,
@@ -170,7 +205,7 @@ def subnet_group(
         "Subnets": [
             {
                 "SubnetIdentifier": subnet,
-                "SubnetAvailabilityZone": {"Name": f"{context.region}{ZONES[n % len(ZONES)]}"},
+                "SubnetAvailabilityZone": {"Name": zones(context)[n % len(_ZONES)]},
                 "SubnetStatus": "Active",
             }
             for n, subnet in enumerate(subnets)
@@ -180,7 +215,7 @@ def subnet_group(
 
 def snapshot(context: RdsContext, record: Snapshot) -> dict[str, Any]:
     """A DBClusterSnapshot."""
-    flags = record.flags
+    options = record.options
     return {
         "DBClusterSnapshotIdentifier": record.name,
         "DBClusterSnapshotArn": context.arn("cluster-snapshot", record.name),
@@ -193,18 +228,15 @@ def snapshot(context: RdsContext, record: Snapshot) -> dict[str, Any]:
         "PercentProgress": 100 if record.status == AVAILABLE else 0,
         "Engine": ENGINE,
         "EngineMode": "provisioned",
-        "EngineVersion": flags["EngineVersion"],
+        "EngineVersion": options["EngineVersion"],
         "LicenseModel": "postgresql-license",
         "MasterUsername": record.master_username,
         "AllocatedStorage": 1,
         "Port": 0,
         "VpcId": "vpc-loopback",
-        "StorageEncrypted": flags["StorageEncrypted"],
+        "StorageEncrypted": options["StorageEncrypted"],
         "StorageType": "aurora",
-        "IAMDatabaseAuthenticationEnabled": flags["IAMDatabaseAuthenticationEnabled"],
-        "AvailabilityZones": [f"{context.region}{zone}" for zone in ZONES],
-        "TagList": tags(record.tags),
+        "IAMDatabaseAuthenticationEnabled": options["IAMDatabaseAuthenticationEnabled"],
+        "AvailabilityZones": zones(context),
+        "TagList": tags(record.spec.tags),
     }
-
-
-__all__ = ["ACCOUNT", "ENGINE", "FAMILY", "at", "cluster", "instance", "snapshot", "subnet_group"]

@@ -1,24 +1,29 @@
-"""The endpoints of DB clusters: the writer's, the readers', and custom ones."""
+"""Endpoints of DB clusters: the writer's, the readers', and custom ones."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
-from dataclasses import replace
-from typing import Any, Final
+from collections.abc import Iterator
+from typing import Final
 
 from aws_api import names
-from aws_api.rds.clusters import check_state
-from aws_api.rds.context import AVAILABLE, RdsContext
-from aws_api.rds.filters import wanted, with_identifier
+from aws_api.rds.context import Parameters, RdsContext, Result
+from aws_api.rds.filters import matches, with_identifier
+from aws_api.rds.refusals import require_runtime
+from aws_api.rds.resources import (
+    AVAILABLE,
+    DELETING,
+    STOPPED,
+    Cluster,
+    Endpoint,
+    Inventory,
+    set_fields,
+)
 from aws_api.rds.tagging import given_tags
-from aws_api.records import Cluster, Endpoint
 from aws_api.wire.errors import AwsError
-from boreal.local.custom_endpoints import Selection
-from boreal.names import CUSTOM_ENDPOINTS
-
-Parameters = Mapping[str, Any]
+from boreal.rpc.generated.catalog_pb2 import CustomEndpoint
 
 _NAME: Final = "DBClusterEndpointIdentifier"
+_LISTS: Final = ("StaticMembers", "ExcludedMembers")
 _FILTERS: Final = {
     "db-cluster-endpoint-type": "EndpointType",
     "db-cluster-endpoint-custom-type": "CustomEndpointType",
@@ -27,143 +32,117 @@ _FILTERS: Final = {
 }
 
 
-async def create(context: RdsContext, parameters: Parameters) -> dict[str, Any]:
+async def create(context: RdsContext, parameters: Parameters) -> Result:
     """CreateDBClusterEndpoint."""
-    owner = context.cluster(parameters["DBClusterIdentifier"])
-    check_state(owner, AVAILABLE)
-    name = names.settle(_NAME, parameters[_NAME])
-    if context.records.get(Endpoint, name):
-        raise AwsError("DBClusterEndpointAlreadyExistsFault", f"Endpoint {name} already exists.")
-    free = set(context.fleet.custom_addresses(owner.home)) - {
-        each.address for each in context.endpoints_of(owner.name)
-    }
-    if not free:
-        raise AwsError(
-            "DBClusterEndpointQuotaExceededFault",
-            f"A cluster has {CUSTOM_ENDPOINTS} custom endpoints at the most.",
-        )
-    record = Endpoint(
-        name=name,
-        cluster=owner.name,
-        resource_id=names.resource_id("cluster-endpoint"),
-        address=min(free),
-        tags=given_tags(parameters),
-    )
-    return _change(context, record, parameters)
+    async with context.naming_lock:
+        inventory = await context.inventory()
+        require_runtime(inventory)
+        cluster = inventory.cluster(parameters["DBClusterIdentifier"])
+        context.check_status(cluster, AVAILABLE)
+        name = names.new_identifier(_NAME, parameters[_NAME])
+        if name in inventory.endpoints:
+            raise AwsError(
+                "DBClusterEndpointAlreadyExistsFault", f"Endpoint {name} already exists."
+            )
+        if len(cluster.endpoints) >= (most := len(cluster.state.placement.custom_hosts)):
+            raise AwsError(
+                "DBClusterEndpointQuotaExceededFault" if most else "InvalidDBClusterStateFault",
+                f"A cluster has {most} custom endpoints at the most here.",
+            )
+        new = CustomEndpoint(tags=given_tags(parameters))
+        set_fields(new, name=name, resource_id=names.resource_id("cluster-endpoint"))
+        _configure(new, inventory, cluster, parameters)
+        cluster = await context.update(cluster, lambda spec: spec.endpoints[name].CopyFrom(new))
+    return _describe(context, next(each for each in cluster.endpoints if each.key == name))
 
 
-async def modify(context: RdsContext, parameters: Parameters) -> dict[str, Any]:
+async def modify(context: RdsContext, parameters: Parameters) -> Result:
     """ModifyDBClusterEndpoint."""
-    record = context.endpoint(parameters[_NAME])
-    check_state(context.cluster(record.cluster), AVAILABLE)
-    return _change(context, record, parameters)
+    inventory = await context.inventory()
+    endpoint = inventory.endpoint(parameters[_NAME])
+    context.check_status(endpoint.cluster, AVAILABLE)
+    changed = await context.update_endpoint(
+        endpoint, lambda spec: _configure(spec, inventory, endpoint.cluster, parameters)
+    )
+    return _describe(context, changed)
 
 
-async def delete(context: RdsContext, parameters: Parameters) -> dict[str, Any]:
+async def delete(context: RdsContext, parameters: Parameters) -> Result:
     """DeleteDBClusterEndpoint."""
-    record = context.endpoint(parameters[_NAME])
-    owner = context.cluster(record.cluster)
-    check_state(owner, AVAILABLE, "stopped")
-    context.records.drop(record)
-    _lead(context, owner)
-    return {**_shown(context, record), "Status": "deleting"}
+    endpoint = (await context.inventory()).endpoint(parameters[_NAME])
+    context.check_status(endpoint.cluster, AVAILABLE, STOPPED)
+    await context.update(endpoint.cluster, lambda spec: spec.endpoints.pop(endpoint.key, None))
+    return {**_describe(context, endpoint), "Status": DELETING}
 
 
-async def every(context: RdsContext, parameters: Parameters) -> dict[str, Any]:
+async def describe_all(context: RdsContext, parameters: Parameters) -> Result:
     """DescribeDBClusterEndpoints."""
-    given = parameters.get("DBClusterIdentifier")
-    clusters = [context.cluster(given)] if given else context.records.every(Cluster)
+    inventory, given = await context.inventory(), parameters.get("DBClusterIdentifier")
+    clusters = [inventory.cluster(given)] if given else inventory.clusters.values()
     asked = with_identifier(parameters, _NAME, "db-cluster-endpoint-id")
     return {
         "DBClusterEndpoints": [
             shown
-            for owner in clusters
-            for shown in _all_of(context, owner)
-            if wanted(asked, {name: shown.get(key, "").lower() for name, key in _FILTERS.items()})
+            for cluster in clusters
+            for shown in _all_of(context, cluster)
+            if matches(asked, {name: shown.get(key, "").lower() for name, key in _FILTERS.items()})
         ]
     }
 
 
-def follow_instances(context: RdsContext, owner: Cluster) -> None:
-    """An instance came or went."""
-    there = {each.name for each in context.instances_of(owner.name)}
-    custom = context.endpoints_of(owner.name)
-    for each in custom:
-        static, excluded = (sorted(there & {*named}) for named in (each.static, each.excluded))
-        # The last static member stays named: without any it would lead to all instances.
-        context.records.put(replace(each, static=static or each.static, excluded=excluded))
-    if custom:
-        _lead(context, owner)
-
-
-def _change(context: RdsContext, record: Endpoint, parameters: Parameters) -> dict[str, Any]:
-    record = replace(record, kind=parameters.get("EndpointType", record.kind).upper())
-    if record.kind not in {"READER", "WRITER", "ANY"}:
+def _configure(
+    spec: CustomEndpoint, inventory: Inventory, cluster: Cluster, parameters: Parameters
+) -> None:
+    role = parameters.get("EndpointType", CustomEndpoint.Role.Name(spec.role)).upper()
+    if role not in {"READER", "WRITER", "ANY"}:
         raise AwsError("InvalidParameterValue", "EndpointType is READER, WRITER or ANY.")
-    lists = ("StaticMembers", "ExcludedMembers")
+    spec.role = getattr(CustomEndpoint, role)
     static, excluded = (
-        sorted({_member(context, record, each) for each in parameters.get(key, ())})
-        for key in lists
+        sorted({_member(inventory, cluster, each) for each in parameters.get(key, ())})
+        for key in _LISTS
     )
     if static and excluded:
-        raise AwsError("InvalidParameterCombination", f"Say {' or '.join(lists)}, not both.")
-    if parameters.keys() & lists:
-        record = replace(record, static=static, excluded=excluded)
-    context.records.put(record)
-    _lead(context, context.cluster(record.cluster))
-    return _shown(context, record)
+        raise AwsError("InvalidParameterCombination", f"Specify {' or '.join(_LISTS)}, not both.")
+    if parameters.keys() & _LISTS:
+        spec.members[:], spec.excluded[:] = static, excluded
 
 
-def _member(context: RdsContext, record: Endpoint, given: str) -> str:
-    found = context.instance(given)
-    if found.cluster != record.cluster:
+def _member(inventory: Inventory, cluster: Cluster, given: str) -> str:
+    found = inventory.instance(given)
+    if found.cluster is not cluster:
         raise AwsError(
-            "InvalidParameterValue", f"{found.name} is no instance of DB cluster {record.cluster}."
+            "InvalidParameterValue", f"{found.name} is no instance of DB cluster {cluster.name}."
         )
-    return found.name
+    return found.spec.name
 
 
-def _lead(context: RdsContext, owner: Cluster) -> None:
-    """Have connections go where the records say."""
-    members = {each.name: each.member for each in context.instances_of(owner.name) if each.member}
-
-    def selection(of: Endpoint) -> Selection:
-        chosen = members.keys() & of.static if of.static else members.keys() - of.excluded
-        return Selection(
-            instances=tuple(sorted(members[name] for name in chosen)),
-            as_writer=of.kind != "READER",
-            as_reader=of.kind != "WRITER",
-        )
-
-    custom = {each.address: selection(each) for each in context.endpoints_of(owner.name)}
-    context.fleet.lead(owner.home, custom)
+def _all_of(context: RdsContext, cluster: Cluster) -> Iterator[Result]:
+    placement = cluster.state.placement
+    if placement.writer_host:
+        yield _common(cluster, placement.writer_host, "WRITER")
+        yield _common(cluster, placement.reader_host, "READER")
+    for each in cluster.endpoints:
+        yield _describe(context, each)
 
 
-def _all_of(context: RdsContext, owner: Cluster) -> Iterator[dict[str, Any]]:
-    for address, kind in zip(
-        context.fleet.addresses(owner.home), ("WRITER", "READER"), strict=True
-    ):
-        yield _head(owner.name, address, kind)
-    for each in context.endpoints_of(owner.name):
-        yield _shown(context, each)
-
-
-def _head(cluster: str, address: str, kind: str) -> dict[str, Any]:
+def _common(cluster: Cluster, address: str, kind: str) -> Result:
     return {
-        "DBClusterIdentifier": cluster,
+        "DBClusterIdentifier": cluster.name,
         "Endpoint": address,
         "EndpointType": kind,
         "Status": AVAILABLE,
     }
 
 
-def _shown(context: RdsContext, record: Endpoint) -> dict[str, Any]:
+def _describe(context: RdsContext, endpoint: Endpoint) -> Result:
+    spec = endpoint.spec
+    identifiers = {each.spec.name: each.name for each in endpoint.cluster.instances}
     return {
-        **_head(record.cluster, record.address, "CUSTOM"),
-        _NAME: record.name,
-        "DBClusterEndpointResourceIdentifier": record.resource_id,
-        "DBClusterEndpointArn": context.arn("cluster-endpoint", record.name),
-        "CustomEndpointType": record.kind,
-        "StaticMembers": list(record.static),
-        "ExcludedMembers": list(record.excluded),
+        **_common(endpoint.cluster, spec.host, "CUSTOM"),
+        _NAME: endpoint.name,
+        "DBClusterEndpointResourceIdentifier": endpoint.resource_id,
+        "DBClusterEndpointArn": context.arn("cluster-endpoint", endpoint.name),
+        "CustomEndpointType": CustomEndpoint.Role.Name(spec.role),
+        "StaticMembers": sorted(identifiers.get(each, each) for each in spec.members),
+        "ExcludedMembers": sorted(identifiers.get(each, each) for each in spec.excluded),
     }

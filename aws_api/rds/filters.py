@@ -1,4 +1,4 @@
-"""What a Describe call is asked to leave out. Pure."""
+"""The `Filters` parameter of Describe calls. Pure."""
 
 from __future__ import annotations
 
@@ -10,9 +10,7 @@ from aws_api.wire.errors import AwsError
 
 
 def with_identifier(parameters: Mapping[str, Any], name: str, key: str) -> Mapping[str, Any]:
-    """With the identifier that the parameter `name` has, if it does, among the values of the filter
-    `key`: so AWS puts the two together.
-    """
+    """Merge the identifier parameter `name` into the values of the filter `key`, as AWS does."""
     if name not in parameters:
         return parameters
     filters = parameters.get("Filters", ())
@@ -22,16 +20,16 @@ def with_identifier(parameters: Mapping[str, Any], name: str, key: str) -> Mappi
     return {**parameters, "Filters": [asked, *others]}
 
 
-def wanted(parameters: Mapping[str, Any], about: Mapping[str, str]) -> bool:
-    """Whether something of which this is known passes the filters. AwsError for an unknown one."""
+def matches(parameters: Mapping[str, Any], values_of: Mapping[str, str]) -> bool:
+    """Whether a resource with these filter values matches. Raises AwsError for a bad filter."""
     for each in parameters.get("Filters", ()):
-        if each["Name"] not in about:
+        if each["Name"] not in values_of:
             raise AwsError("InvalidParameterValue", f"Unrecognized filter name: {each['Name']}")
         if not each["Values"]:
             raise AwsError(
                 "InvalidParameterCombination",
                 f"The values of the filter {each['Name']} must not be empty.",
             )
-        if about[each["Name"]] not in {plain(value) for value in each["Values"]}:
+        if values_of[each["Name"]] not in {plain(value) for value in each["Values"]}:
             return False
     return True

@@ -1,56 +1,229 @@
-"""The upgrade of the records from format 1. It can be interrupted and repeated.
+"""Migration of the records from formats 1 and 2, which held clusters, into the catalog.
 
-Format 1 did not mark the clusters that the API made, and lost `DatabaseName` in snapshots, restores
-and clones. It did not run rotation schedules.
+Each catalog entry is changed in one step, and never twice. The records change last, in one
+transaction. The migration can therefore be killed and repeated at any point.
+
+Calls that were under way are handed to the control plane. A record is dropped if its cluster or
+snapshot was deleted behind the API's back; whatever has its name now is left alone.
 """
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import replace
+from pathlib import Path
+from typing import Any, Final
 
-from aws_api.rds import ownership
-from aws_api.rds.context import FAILED, RdsContext
-from aws_api.records import Cluster, Secret, Snapshot
+from aws_api import names
+from aws_api.rds import instances, provisioning, sizes
+from aws_api.rds.context import RdsContext
+from aws_api.rds.resources import DELETING, fields_of, set_fields
+from aws_api.records import Backtrack, Private, Record, Secret
+from boreal.errors import BadUsage, NotNow
 from boreal.names import FIRST
-from boreal.rpc.generated.control_pb2 import ClusterSummary
+from boreal.observability import logs
+from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec, CustomEndpoint, InstanceSpec
+
+_CLOCK_SKEW_S: Final = 5.0
+_PRIVATE: Final = ("password", "secret", "password_volume", "needs_setup", "set_up_at")
+
+_Old = dict[str, Any]
+"""A record of format 1 or 2. Its `home` is its name in the catalog."""
+_log = logs.Log()
 
 
-async def upgrade(context: RdsContext) -> None:
-    """Bring all records to the present format. BorealError without the control plane."""
-    records: list[Cluster | Snapshot] = [
-        *context.records.every(Cluster),
-        *context.records.every(Snapshot),
-    ]
-    others = [each for each in records if each.home != FIRST]
-    claims = others and context.fleet.makes_instances
-    listing = await asyncio.to_thread(context.fleet.listing) if claims else {}
-    databases: dict[str, str] = {}  # by home and by resource id; sources come first
-    for record in sorted(others, key=lambda each: each.created_at):
-        if isinstance(record, Snapshot):
-            database = databases.get(record.cluster_resource_id, "")
-            volume = _volume(record, listing) if claims else ""
-            context.records.put(replace(record, database=database, volume=volume))
-        else:
-            database = record.database or databases.get(record.source, "")
-            databases[record.resource_id] = database
-            context.records.put(
-                replace(record, database=database, needs_setup=bool(record.password))
+class Migration:
+    """One attempt. Raises BorealError while the control plane is not ready."""
+
+    def __init__(self, context: RdsContext, data_dir: Path) -> None:
+        self._context = context
+        self._catalog = context.control.catalog
+        self._data_dir = data_dir
+        self._format = context.records.format
+        self._old = context.records.documents
+        self._clusters, self._snapshots = self._old("Cluster"), self._old("Snapshot")
+        for each in self._snapshots:
+            seed = f"{each['name']}/{each['created_at']}"
+            each["resource_id"] = names.resource_id("snapshot", seed)
+        if self._format == 1:
+            self._complete_format_1()
+
+    async def run(self) -> None:
+        """Bring the catalog and the records to format 3."""
+        entries = {each.spec.name: each for each in (await self._catalog.listing()).entries}
+        if any(not each.spec.generation for each in entries.values()):
+            raise NotNow("the control plane is still importing its clusters")
+        for old in self._snapshots:
+            entry = entries.get(old["home"])
+            if entry and _is_its_snapshot(old, entry):
+                await self._migrate_snapshot(old, entry.spec)
+                old["migrated"] = True
+        for old in self._clusters:
+            entry = entries.get(old["home"])
+            if entry is None and old["status"] == "creating":
+                with _may_fail(old):
+                    entry = await self._catalog.create(_new_cluster(old))
+            if entry and self._is_its_cluster(old, entry.spec) and not entry.spec.deleting:
+                await self._migrate_cluster(old, entry)
+        self._context.records.finish_migration(list(self._records()))
+
+    def _complete_format_1(self) -> None:
+        """Format 1 lost `DatabaseName` in snapshots, restores and clones."""
+        databases: dict[str, str] = {}  # by catalog name and by resource id; sources come first
+        for old in sorted([*self._clusters, *self._snapshots], key=lambda old: old["created_at"]):
+            source = old.get("cluster_resource_id") or old.get("source", "")
+            old["database"] = old.get("database") or databases.get(source, "")
+            databases[old["home"]] = databases[old["resource_id"]] = old["database"]
+        for old in self._clusters:
+            old["needs_setup"] = bool(old.get("password"))
+
+    def _is_its_cluster(self, old: _Old, spec: ClusterSpec) -> bool:
+        if spec.name == FIRST or fields_of(spec):
+            return fields_of(spec).get("resource_id") in {None, old["resource_id"]}
+        if self._format == 1:  # it adopted a clone that had the name already
+            return not spec.snapshot and not _is_older(spec, old, 0.0)
+        marker = self._data_dir / "clusters" / spec.name / "aws" / "created-by-api"
+        return not spec.snapshot and (not spec.instances or marker.exists())
+
+    async def _migrate_snapshot(self, old: _Old, spec: ClusterSpec) -> None:
+        if old["status"] == DELETING:
+            await self._catalog.delete(spec.name, uid=spec.uid)
+        elif not (fields_of(spec) or spec.deleting):
+            await self._catalog.update(spec.name, lambda new: _annotate(new, old), uid=spec.uid)
+
+    async def _migrate_cluster(self, old: _Old, entry: CatalogEntry) -> None:
+        def change(spec: ClusterSpec) -> None:
+            _annotate(spec, old)
+            if old["status"] in {"stopping", "starting"}:
+                stops = old["status"] == "stopping"
+                spec.power = ClusterSpec.STOPPED if stops else ClusterSpec.RUNNING
+            members = self._migrate_instances(old, spec)
+            for each in self._old("Endpoint"):
+                if each["cluster"] == old["name"]:
+                    spec.endpoints[each["name"]].CopyFrom(_endpoint(each, members))
+
+        name, uid = entry.spec.name, entry.spec.uid
+        await self._catalog.update(name, change, uid=uid)
+        if old["status"] == DELETING:
+            final = None
+            for each in sorted(self._snapshots, key=lambda each: not each["automated"]):
+                due = each["status"] == "creating" and not each.get("migrated")
+                if due and each["cluster_resource_id"] == old["resource_id"]:
+                    final = ClusterSpec(name=each["home"], snapshot=True)
+                    _annotate(final, each)
+            with _may_fail(old):
+                await self._catalog.delete(name, uid=uid, final_snapshot=final)
+
+    def _migrate_instances(self, cluster: _Old, spec: ClusterSpec) -> dict[str, str]:
+        """Return the catalog's names by identifier."""
+        own = [each for each in self._old("Instance") if each["cluster"] == cluster["name"]]
+        members = {}
+        for old in sorted(own, key=lambda old: not old["member"]):
+            known = (each for each in spec.instances if fields_of(each).get("name") == old["name"])
+            found = next(known, None) or self._migrate_instance(old, cluster, spec)
+            if found and found.name:
+                members[old["name"]] = found.name
+        return members
+
+    def _migrate_instance(self, old: _Old, cluster: _Old, spec: ClusterSpec) -> InstanceSpec | None:
+        # An interrupted CreateDBInstance may have added its instance without noting the name.
+        unnamed = old["status"] == "creating" and not old["member"]
+        free = [each for each in spec.instances if not fields_of(each)]
+        same = (i for i in free if i.name == old["member"] or (unnamed and spec.name != FIRST))
+        found = next(same, None)
+        if found is None and unnamed:
+            spec.instances.append(instances.new_spec(old["name"], cluster["flags"], old["flags"]))
+            found = spec.instances[-1]
+        if found is None:
+            return None
+        found.tags.update(old["tags"])
+        set_fields(found, options=old["flags"], **_pick(old, "name", "resource_id", "created_at"))
+        if old["status"] in {"creating", "modifying"}:
+            set_fields(found, transition=[old["status"], self._context.clock()])
+        if old["status"] == "modifying":
+            found.size.CopyFrom(
+                sizes.of_instance(old["flags"]["DBInstanceClass"], cluster["flags"])
             )
-            # Format 1 adopted a clone that had the name already.
-            if record.home in listing and not ownership.is_older(listing[record.home], record):
-                await asyncio.to_thread(context.fleet.claim, record.home)
-        databases[record.home] = database
-    # Their schedules start now: an upgrade must not change the passwords of running applications.
-    for secret in context.records.every(Secret):
-        if secret.cluster:
-            context.records.put(replace(secret, scheduled_at=context.clock()))
-    context.records.mark_migrated()
+            found.restarts += 1
+        found.deleting |= old["status"] == DELETING
+        return found
+
+    def _records(self) -> Iterator[Record]:
+        """The reconciler deletes those whose entries do not exist."""
+        keys = {}
+        for old in self._clusters:
+            key = keys[old["name"]] = FIRST if old["home"] == FIRST else old["resource_id"]
+            yield Private(
+                name=key,
+                needs_group=old["status"] == "creating",
+                delete_backups=old["status"] == DELETING and not old.get("keep_backups"),
+                **_pick(old, *_PRIVATE),
+            )
+        for old in self._snapshots:
+            yield Private(name=old["resource_id"], password=old.get("password", ""))
+        for old in self._old("Backtrack"):
+            yield Backtrack(**{**old, "cluster": keys.get(old["cluster"], "")})
+        for secret in self._context.records.every(Secret) if self._format == 1 else ():
+            # Schedules start now: an upgrade must not change the passwords of running applications.
+            yield replace(secret, scheduled_at=self._context.clock())
 
 
-def _volume(record: Snapshot, listing: Mapping[str, ClusterSummary]) -> str:
-    """Tie the record to its data, so that no later snapshot of that name is taken for it."""
-    if record.status != FAILED and ownership.has_snapshot(listing, record):
-        return listing[record.home].volume_id
-    return "" if record.status == "creating" else ownership.NO_VOLUME
+@contextmanager
+def _may_fail(old: _Old) -> Iterator[None]:
+    try:
+        yield
+    except BadUsage as error:
+        _log.error("an interrupted call has failed", cluster=old["name"], why=error.message)
+
+
+def _new_cluster(old: _Old) -> ClusterSpec:
+    spec = ClusterSpec(name=old["home"], encrypted=old["flags"]["StorageEncrypted"])
+    if old.get("source"):
+        spec.origin.source = old["source"]
+        spec.origin.unix_us = round(old.get("as_of", 0) * 1e6)
+    _annotate(spec, old)
+    return spec
+
+
+def _pick(old: _Old, *keys: str) -> dict[str, Any]:
+    return {key: old[key] for key in keys if key in old}
+
+
+def _is_older(spec: ClusterSpec, old: _Old, skew_s: float) -> bool:
+    """Whether the entry existed before the record, so that it was not created for it."""
+    return bool(spec.created_unix_ms / 1000 < old["created_at"] - skew_s)
+
+
+def _is_its_snapshot(old: _Old, entry: CatalogEntry) -> bool:
+    if fields := fields_of(entry.spec):
+        return bool(fields.get("resource_id") == old["resource_id"])
+    if old.get("volume"):
+        return entry.spec.snapshot and entry.state.volume_id == old["volume"]
+    is_new = not _is_older(entry.spec, old, _CLOCK_SKEW_S)
+    return entry.spec.snapshot and old["status"] != "failed" and is_new
+
+
+def _annotate(spec: ClusterSpec, old: _Old) -> None:
+    """Copy the fields of a cluster's or a snapshot's record."""
+    spec.tags.update(old["tags"])
+    set_fields(spec, **_pick(old, "name", "resource_id", "created_at", "master_username"))
+    set_fields(spec, database=old.get("database", ""))
+    if spec.snapshot:
+        of_cluster = ("cluster", "cluster_resource_id", "cluster_created_at")
+        set_fields(spec, options=old["flags"], **_pick(old, "automated", *of_cluster))
+    else:
+        provisioning.store_options(spec, old["flags"])
+
+
+def _endpoint(old: _Old, members: Mapping[str, str]) -> CustomEndpoint:
+    endpoint = CustomEndpoint(
+        host=old["address"],
+        role=old["kind"],
+        # A deleted member stays listed: without members it would lead to all instances.
+        members=[members.get(each, f"{each} (deleted)") for each in old["static"]],
+        excluded=[members[each] for each in old["excluded"] if each in members],
+        tags=old["tags"],
+    )
+    set_fields(endpoint, **_pick(old, "name", "resource_id"))
+    return endpoint

@@ -1,158 +1,102 @@
-"""The calls of the RDS API by name, and what goes on by itself."""
+"""The service `rds`: dispatch, pagination, and the mapping of Boreal's errors to AWS's."""
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Mapping
-from typing import Any, Final, NoReturn
+from functools import partial
+from typing import Any, Final
 
 from aws_api.rds import (
-    actions,
-    adoption,
     backups,
-    bounds,
-    catalogue,
     clusters,
+    diagnostics,
     endpoints,
     instances,
+    offerings,
+    operations,
     snapshots,
+    subnet_groups,
     tagging,
+    validation,
 )
-from aws_api.rds.context import AVAILABLE, FAILED, RdsContext
-from aws_api.rds.parameter_groups import CLUSTER, INSTANCE, Call, ParameterGroups
-from aws_api.records import Backtrack, Cluster, Instance, Snapshot
+from aws_api.rds.context import Handler, RdsContext
+from aws_api.rds.parameter_groups import CLUSTER, INSTANCE, ParameterGroups
 from aws_api.wire.errors import AwsError
-from boreal.names import FIRST
+from boreal.errors import BorealError, NotNow, UnknownOutcome, Unreachable
 
-CALLS: Final[Mapping[str, Call]] = {
+HANDLERS: Final[Mapping[str, Handler]] = {
     "CreateDBCluster": clusters.create,
-    "DescribeDBClusters": clusters.every,
+    "DescribeDBClusters": clusters.describe_all,
     "ModifyDBCluster": clusters.modify,
     "DeleteDBCluster": clusters.delete,
-    "FailoverDBCluster": actions.fail_over,
-    "StopDBCluster": actions.stop,
-    "StartDBCluster": actions.start,
-    "BacktrackDBCluster": actions.backtrack,
-    "DescribeDBClusterBacktracks": actions.backtracks,
-    "EnableHttpEndpoint": actions.enable_http,
-    "DisableHttpEndpoint": actions.disable_http,
+    "FailoverDBCluster": operations.fail_over,
+    "StopDBCluster": operations.stop,
+    "StartDBCluster": operations.start,
+    "BacktrackDBCluster": operations.backtrack,
+    "DescribeDBClusterBacktracks": operations.backtracks,
+    "EnableHttpEndpoint": partial(operations.set_http_endpoint, on=True),
+    "DisableHttpEndpoint": partial(operations.set_http_endpoint, on=False),
     "CreateDBInstance": instances.create,
-    "DescribeDBInstances": instances.every,
+    "DescribeDBInstances": instances.describe_all,
     "ModifyDBInstance": instances.modify,
     "DeleteDBInstance": instances.delete,
     "RebootDBInstance": instances.reboot,
     "CreateDBClusterSnapshot": snapshots.create,
-    "DescribeDBClusterSnapshots": snapshots.every,
+    "DescribeDBClusterSnapshots": snapshots.describe_all,
     "DeleteDBClusterSnapshot": snapshots.delete,
     "CopyDBClusterSnapshot": snapshots.copy,
     "DescribeDBClusterSnapshotAttributes": snapshots.attributes,
-    "DescribeDBClusterAutomatedBackups": backups.every,
+    "DescribeDBClusterAutomatedBackups": backups.describe_all,
     "DeleteDBClusterAutomatedBackup": backups.delete,
     "RestoreDBClusterFromSnapshot": snapshots.restore,
     "RestoreDBClusterToPointInTime": snapshots.restore_to_time,
     **ParameterGroups(CLUSTER).calls,
     **ParameterGroups(INSTANCE).calls,
-    "CreateDBSubnetGroup": catalogue.create_subnets,
-    "ModifyDBSubnetGroup": catalogue.modify_subnets,
-    "DescribeDBSubnetGroups": catalogue.every_subnets,
-    "DeleteDBSubnetGroup": catalogue.delete_subnets,
+    "CreateDBSubnetGroup": subnet_groups.create,
+    "ModifyDBSubnetGroup": subnet_groups.modify,
+    "DescribeDBSubnetGroups": subnet_groups.describe_all,
+    "DeleteDBSubnetGroup": subnet_groups.delete,
     "AddTagsToResource": tagging.add,
     "RemoveTagsFromResource": tagging.remove,
-    "ListTagsForResource": tagging.listed,
-    "DescribeDBEngineVersions": catalogue.versions,
-    "DescribeOrderableDBInstanceOptions": catalogue.orderable,
-    "DescribePendingMaintenanceActions": catalogue.maintenance,
-    "DescribeGlobalClusters": catalogue.global_clusters,
-    "DescribeDBClusterEndpoints": endpoints.every,
+    "ListTagsForResource": tagging.list_tags,
+    "DescribeDBEngineVersions": offerings.versions,
+    "DescribeOrderableDBInstanceOptions": offerings.orderable,
+    "DescribePendingMaintenanceActions": offerings.maintenance,
+    "DescribeGlobalClusters": offerings.global_clusters,
+    "DescribeDBClusterEndpoints": endpoints.describe_all,
     "CreateDBClusterEndpoint": endpoints.create,
     "ModifyDBClusterEndpoint": endpoints.modify,
     "DeleteDBClusterEndpoint": endpoints.delete,
-    "DescribeEvents": catalogue.events,
-    "DescribeDBLogFiles": catalogue.logs,
-    "DownloadDBLogFilePortion": catalogue.log_portion,
+    "DescribeEvents": diagnostics.events,
+    "DescribeDBLogFiles": diagnostics.logs,
+    "DownloadDBLogFilePortion": diagnostics.log_portion,
 }
-"""Each is refused that is not here."""
+"""Any other operation is refused."""
 
 _MARKER_DIGITS: Final = 9
-_LOOK_S: Final = 600.0
 
 
-class Rds:
-    """The service `rds`."""
-
-    def __init__(self, context: RdsContext) -> None:
-        self._context = context
-
-    async def __call__(
-        self, operation: str, parameters: dict[str, Any], caller: object
-    ) -> Mapping[str, Any]:
-        """Answer a call, or raise AwsError."""
-        call = CALLS.get(operation)
-        if call is None:
-            raise AwsError("InvalidAction", f"Boreal has no {operation}.")
-        if refusal := self._context.fleet.refusals.get(operation):
-            raise AwsError(refusal.code, refusal.message)
-        bounds.check_counts(operation, parameters, strict=self._context.strict())
-        return _page(await call(self._context, parameters), parameters)
-
-    def resume(self) -> None:
-        """Go on with what was under way when this service ended; know the first cluster."""
-        context = self._context
-        if context.records.get(Cluster, FIRST) is None:
-            adoption.adopt(context)
-        for each in context.records.every(Cluster):
-            if each.status == "creating":
-                clusters.begin(context, each)
-            elif each.status in {"stopping", "starting"}:
-                actions.resume(context, each)
-            elif each.status not in {AVAILABLE, FAILED, "stopped", "deleting"}:
-                context.note(each, AVAILABLE)
-        for backtrack in context.records.every(Backtrack):
-            if backtrack.status == "applying":
-                actions.resume_backtrack(context, backtrack)
-        self._resume_instances()
-        self._resume_snapshots()
-
-    def _resume_instances(self) -> None:
-        context = self._context
-        for instance in context.records.every(Instance):
-            if instance.status == "creating":
-                instances.begin(context, instance)
-            elif instance.status == "deleting":
-                instances.begin_end(context, instance)
-            elif instance.status == "modifying":
-                instances.begin_resize(context, instance)
-            elif instance.status != FAILED:
-                context.note(instance, AVAILABLE)
-
-    def _resume_snapshots(self) -> None:
-        """And go on deleting clusters, some of which are to leave one."""
-        context = self._context
-        ending = {
-            each.resource_id: each
-            for each in context.records.every(Cluster)
-            if each.status == "deleting"
-        }
-        last: dict[str, list[Snapshot]] = {key: [] for key in ending}
-        for made in context.records.every(Snapshot):
-            if made.status == "deleting":
-                snapshots.begin_end(context, made)
-            elif made.status == "creating" and made.cluster_resource_id in ending:
-                last[made.cluster_resource_id].append(made)
-            elif made.status == "creating":
-                snapshots.resume(context, made)
-        for key, each in ending.items():
-            clusters.begin_end(context, each, last[key], resumed=True)
-
-    async def keep_backups(self) -> NoReturn:
-        """Take a snapshot of each cluster a day, and delete those past its retention period."""
-        while True:
-            await backups.maintain(self._context)
-            await asyncio.sleep(_LOOK_S)
+async def handle(
+    context: RdsContext, operation: str, parameters: dict[str, Any], caller: object
+) -> Mapping[str, Any]:
+    """Handle a call. Raises AwsError."""
+    handler = HANDLERS.get(operation)
+    if handler is None:
+        raise AwsError("InvalidAction", f"Boreal has no {operation}.")
+    validation.check_counts(operation, parameters, strict=context.strict())
+    try:
+        return _page(await handler(context, parameters), parameters)
+    except (Unreachable, UnknownOutcome) as error:
+        message = f"The control plane does not answer: {error.message}"
+        raise AwsError("ServiceUnavailable", message, status=503) from error
+    except NotNow as error:
+        raise AwsError("InvalidDBClusterStateFault", error.message) from error
+    except BorealError as error:
+        raise AwsError("InvalidParameterValue", error.message) from error
 
 
 def _page(answer: dict[str, Any], parameters: Mapping[str, Any]) -> dict[str, Any]:
-    """MaxRecords and Marker, of whatever list the answer has. A marker is a number of entries."""
+    """Apply MaxRecords and Marker to the response's list. A marker is a number of entries."""
     lists = [key for key, value in answer.items() if isinstance(value, list)]
     if not {"MaxRecords", "Marker"} & parameters.keys() or len(lists) != 1:
         return answer

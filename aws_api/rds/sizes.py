@@ -1,55 +1,33 @@
-"""What instance classes and Aurora capacity units mean in processors and memory."""
+"""Instance classes and Aurora capacity units, as processors and memory. Pure."""
 
 from __future__ import annotations
 
-import asyncio
 import re
-from typing import Final
+from collections.abc import Mapping
+from typing import Any, Final
 
-from aws_api.rds.bounds import MOST_CAPACITY
-from aws_api.rds.context import RdsContext
-from aws_api.records import Cluster, Instance
-from aws_api.wire.errors import AwsError
-from boreal.instance_size import Size
+from aws_api.rds.options import SCALING
+from aws_api.rds.validation import MAX_CAPACITY
+from boreal.rpc.generated.catalog_pb2 import InstanceSize
 
-SERVERLESS: Final = "db.serverless"
-SCALING: Final = "ServerlessV2ScalingConfiguration"
-_UNIT: Final = Size(cpus=0.25, memory_mib=2048)
-"""AWS names the memory of a unit only. The processors are in the proportion of the r classes."""
+_UNIT_CPUS, _UNIT_MIB = 0.25, 2048
+"""AWS states only a unit's memory. Its processors are in the proportion of the r classes."""
 _CLASS: Final = re.compile(r"db\.([rtx])\d[a-z]*\.(medium|large|([1-9]\d?)?xlarge)", re.ASCII)
-_MIB_A_CPU: Final = {"t": 4096, "r": 8192, "x": 16_384}
+_MIB_PER_CPU: Final = {"t": 4096, "r": 8192, "x": 16_384}
 
 
-def of_class(name: str) -> Size | None:
-    """None: Aurora has no provisioned class of that kind."""
+def of_class(name: str) -> InstanceSize | None:
+    """The size of a provisioned class; None if Aurora has no such class."""
     found = _CLASS.fullmatch(name)
     if found is None:
         return None
     family, step, times = found.groups()
     shares = {"medium": 1, "large": 2}.get(step) or 4 * int(times or 1)
-    return Size(cpus=max(shares, 2), memory_mib=shares * _MIB_A_CPU[family])
+    return InstanceSize(cpus=max(shares, 2), memory_mib=shares * _MIB_PER_CPU[family])
 
 
-def of_instance(record: Instance, owner: Cluster) -> Size:
-    """The most that it may use."""
-    units = owner.flags.get(SCALING, {}).get("MaxCapacity", MOST_CAPACITY)
-    serverless = Size(cpus=units * _UNIT.cpus, memory_mib=int(units * _UNIT.memory_mib))
-    return of_class(record.flags["DBInstanceClass"]) or serverless
-
-
-def check_possible(context: RdsContext) -> None:
-    """AwsError where sizes are not this service's to give."""
-    if not context.fleet.makes_instances:
-        raise AwsError(
-            "InvalidParameterCombination",
-            "These instances run in containers. Set the limits of the containers instead.",
-        )
-
-
-async def apply(context: RdsContext, cluster: str) -> None:
-    """Give all instances of a DB cluster the sizes that the records have."""
-    owner = context.cluster(cluster)
-    for each in context.instances_of(cluster):
-        if each.member:
-            size = of_instance(each, owner)
-            await asyncio.to_thread(context.fleet.resize, owner.home, each.member, size)
+def of_instance(instance_class: str, cluster_options: Mapping[str, Any]) -> InstanceSize:
+    """The size of its class, or for db.serverless that of the cluster's MaxCapacity."""
+    units = cluster_options.get(SCALING, {}).get("MaxCapacity", MAX_CAPACITY)
+    serverless = InstanceSize(cpus=units * _UNIT_CPUS, memory_mib=int(units * _UNIT_MIB))
+    return of_class(instance_class) or serverless

@@ -1,201 +1,148 @@
-"""DB cluster snapshots, and clusters that are made of them or of a time."""
+"""Handlers for DB cluster snapshots, point-in-time restores and clones."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import replace
-from datetime import UTC, datetime
-from functools import partial
 from typing import Any, Final
 
 from aws_api import names
-from aws_api.rds import describe, flags, master, ownership
-from aws_api.rds.clusters import begin as begin_cluster
-from aws_api.rds.clusters import (
-    check_data,
-    check_encryption,
-    check_new,
-    check_state,
-    free_port,
-    look,
-    new_record,
-    new_snapshot,
-    settled_flags,
-    shown,
-    snapshot_home,
+from aws_api.rds import backups, describe, master_user, options, provisioning
+from aws_api.rds.context import Parameters, RdsContext, Result
+from aws_api.rds.filters import matches
+from aws_api.rds.refusals import require_runtime
+from aws_api.rds.resources import (
+    AVAILABLE,
+    STOPPED,
+    Cluster,
+    Database,
+    Inventory,
+    Snapshot,
+    set_options,
 )
-from aws_api.rds.context import AVAILABLE, FAILED, RdsContext
-from aws_api.rds.filters import wanted
 from aws_api.rds.tagging import given_tags
-from aws_api.records import Cluster, Snapshot
-from aws_api.secrets import store
 from aws_api.wire.errors import AwsError
+from boreal.client.recovery_target import RecoveryTarget
 
-Parameters = Mapping[str, Any]
-
-_FOR_ALL: Final = frozenset({"DBClusterIdentifier", "Port", "Tags", "TagSpecifications"})
+_NAME: Final = "DBClusterSnapshotIdentifier"
+_INVALID_STATE: Final = "InvalidDBClusterSnapshotStateFault"
+_OF_RESTORES: Final = ("DBClusterIdentifier", "Port", "Tags", "TagSpecifications")
 _INHERITED: Final = ("EngineVersion", "StorageEncrypted", "KmsKeyId", "BackupRetentionPeriod")
 
 
-async def create(context: RdsContext, parameters: Parameters) -> dict[str, Any]:
+async def create(context: RdsContext, parameters: Parameters) -> Result:
     """CreateDBClusterSnapshot."""
-    record = context.cluster(parameters["DBClusterIdentifier"])
-    check_state(record, AVAILABLE, "stopped")
-    await check_data(context, record)
-    made = await new_snapshot(
-        context, record, parameters["DBClusterSnapshotIdentifier"], tags=given_tags(parameters)
-    )
-    begin(context, made, record)
-    return {"DBClusterSnapshot": describe.snapshot(context, made)}
+    inventory = await context.inventory()
+    cluster = inventory.cluster(parameters["DBClusterIdentifier"])
+    context.check_status(cluster, AVAILABLE, STOPPED)
+    provisioning.check_data(cluster)
+    name, tags = names.new_identifier(_NAME, parameters[_NAME]), given_tags(parameters) or None
+    spec = provisioning.snapshot_spec(context, inventory, cluster, name, tags=tags)
+    password = master_user.password_at(context, inventory, cluster, context.clock())
+    return await provisioning.create_snapshot(context, spec, password)
 
 
-async def copy(context: RdsContext, parameters: Parameters) -> dict[str, Any]:
-    """CopyDBClusterSnapshot. The copy stays when the other one goes."""
-    identifiers = ("SourceDBClusterSnapshotIdentifier", "TargetDBClusterSnapshotIdentifier")
-    flags.taken(parameters, {}, (*identifiers, "KmsKeyId", "CopyTags", "Tags"))
-    source = context.snapshot(parameters[identifiers[0]])
-    await ownership.check_snapshot(context, source)
-    encrypted = {}
-    if parameters.get("KmsKeyId"):
-        given = {"StorageEncrypted": True, "KmsKeyId": parameters["KmsKeyId"]}
-        check_encryption(context, source, given)
-        encrypted = settled_flags(context, given)
-    name = names.settle(identifiers[1], parameters[identifiers[1]])
-    await check_new(context, name)
-    made = replace(
-        source,
-        name=name,
-        home=snapshot_home(name),
-        created_at=context.clock(),
-        status="creating",
-        automated=False,
-        volume="",
-        flags={**source.flags, **encrypted},
-        tags=given_tags(parameters) or (source.tags if parameters.get("CopyTags") else {}),
-    )
-    context.records.put(made)
-    begin(context, made, source)
-    return {"DBClusterSnapshot": describe.snapshot(context, made)}
+async def copy(context: RdsContext, parameters: Parameters) -> Result:
+    """CopyDBClusterSnapshot. The copy outlives its source."""
+    source_name, target_name = f"Source{_NAME}", f"Target{_NAME}"
+    options.accept(parameters, (), (source_name, target_name, "KmsKeyId", "CopyTags", "Tags"))
+    inventory = await context.inventory()
+    source = _available(inventory, parameters[source_name])
+    encryption = _encryption(context, source, parameters)
+    name = names.new_identifier(target_name, parameters[target_name])
+    tags = given_tags(parameters) or (dict(source.spec.tags) if parameters.get("CopyTags") else {})
+    spec = provisioning.snapshot_spec(context, inventory, source, name, tags=tags)
+    set_options(spec, encryption)
+    password = master_user.password_at(context, inventory, source, context.clock())
+    return await provisioning.create_snapshot(context, spec, password)
 
 
-async def attributes(context: RdsContext, parameters: Parameters) -> dict[str, Any]:
-    """DescribeDBClusterSnapshotAttributes: there is nobody to share it with."""
-    record = context.snapshot(parameters["DBClusterSnapshotIdentifier"])
+def _available(inventory: Inventory, given: str) -> Snapshot:
+    snapshot = inventory.snapshot(given)
+    if snapshot.status != AVAILABLE:
+        raise AwsError(_INVALID_STATE, f"{snapshot.name} is {snapshot.status}.")
+    return snapshot
+
+
+def _encryption(context: RdsContext, source: Database, parameters: Parameters) -> dict[str, Any]:
+    """The options of a copy with a `KmsKeyId`. Raises AwsError if it would share plain pages."""
+    if not parameters.get("KmsKeyId"):
+        return {}
+    if not (source.options["StorageEncrypted"] or context.deployment.encrypted()):
+        raise AwsError(
+            "InvalidParameterCombination",
+            f"{source.name} is not encrypted, and a copy shares its pages. Leave KmsKeyId out, or "
+            "create a cluster with StorageEncrypted and move the data there with pg_dump.",
+        )
+    return {"StorageEncrypted": True, "KmsKeyId": parameters["KmsKeyId"]}
+
+
+async def attributes(context: RdsContext, parameters: Parameters) -> Result:
+    """DescribeDBClusterSnapshotAttributes: there is no other account to share with."""
     return {
         "DBClusterSnapshotAttributesResult": {
-            "DBClusterSnapshotIdentifier": record.name,
+            _NAME: (await context.inventory()).snapshot(parameters[_NAME]).name,
             "DBClusterSnapshotAttributes": [{"AttributeName": "restore", "AttributeValues": []}],
         }
     }
 
 
-def begin(context: RdsContext, made: Snapshot, source: Cluster | Snapshot) -> None:
-    """Take it."""
-    take = partial(ownership.take_snapshot, context, made, source.home)
-    context.begin(made.cluster, take, partial(ownership.note_not_taken, context, made))
-
-
-def resume(context: RdsContext, made: Snapshot) -> None:
-    """See whether it was taken before this service ended. Now would be too late."""
-
-    async def work() -> None:
-        if not await ownership.confirm_snapshot(context, made):
-            ownership.note_not_taken(context, made)
-
-    context.begin(made.cluster, work, lambda: context.note(made, FAILED))
-
-
-async def every(context: RdsContext, parameters: Parameters) -> dict[str, Any]:
+async def describe_all(context: RdsContext, parameters: Parameters) -> Result:
     """DescribeDBClusterSnapshots."""
-    if "DBClusterSnapshotIdentifier" in parameters:
-        found = [context.snapshot(parameters["DBClusterSnapshotIdentifier"])]
-    else:
-        found = context.records.every(Snapshot)
-    kind = parameters.get("SnapshotType")
-    of = names.plain(parameters.get("DBClusterIdentifier", ""))
-    if kind in {"shared", "public", "awsbackup"}:
-        found = []
-    found = await _as_stored(context, found)
+    inventory, given = await context.inventory(), parameters.get(_NAME)
+    cluster = names.plain(parameters.get("DBClusterIdentifier", ""))
     return {
         "DBClusterSnapshots": [
             describe.snapshot(context, each)
-            for each in found
-            if of in {"", each.cluster}
-            and (kind is None or each.automated is (kind == "automated"))
-            and wanted(
-                parameters,
-                {
-                    "db-cluster-id": each.cluster,
-                    "db-cluster-snapshot-id": each.name,
-                    "snapshot-type": "automated" if each.automated else "manual",
-                    "engine": describe.ENGINE,
-                },
-            )
+            for each in ([inventory.snapshot(given)] if given else inventory.snapshots.values())
+            if cluster in {"", each.cluster}
+            and parameters.get("SnapshotType") in {None, _filter_values(each)["snapshot-type"]}
+            and matches(parameters, _filter_values(each))
         ]
     }
 
 
-async def _as_stored(context: RdsContext, records: list[Snapshot]) -> list[Snapshot]:
-    """With the status `failed` for those whose data was dropped by other means."""
-    try:
-        listing = await context.do(context.fleet.listing) if records else {}
-    except AwsError:  # the control plane is away
-        return records
-    return [
-        replace(each, status=FAILED)
-        if each.status == AVAILABLE
-        and not ownership.has_snapshot(listing, each)
-        # One that was deleted through this API meanwhile has not failed.
-        and context.records.get(Snapshot, each.name) == each
-        else each
-        for each in records
-    ]
+def _filter_values(snapshot: Snapshot) -> dict[str, str]:
+    return {
+        "db-cluster-id": snapshot.cluster,
+        "db-cluster-snapshot-id": snapshot.name,
+        "snapshot-type": "automated" if snapshot.automated else "manual",
+        "engine": describe.ENGINE,
+    }
 
 
-async def delete(context: RdsContext, parameters: Parameters) -> dict[str, Any]:
+async def delete(context: RdsContext, parameters: Parameters) -> Result:
     """DeleteDBClusterSnapshot."""
-    record = context.snapshot(parameters["DBClusterSnapshotIdentifier"])
-    if record.status not in {AVAILABLE, FAILED}:
-        raise AwsError("InvalidDBClusterSnapshotStateFault", f"{record.name} is {record.status}.")
-    if record.automated:
-        raise AwsError(
-            "InvalidDBClusterSnapshotStateFault",
-            "An automated snapshot goes when its retention period is over.",
-        )
-    begin_end(context, record)
-    return {"DBClusterSnapshot": {**describe.snapshot(context, record), "Status": "deleted"}}
+    snapshot = _available(await context.inventory(), parameters[_NAME])
+    if snapshot.automated:
+        message = "An automated snapshot is deleted when its retention period is over."
+        raise AwsError(_INVALID_STATE, message)
+    await backups.delete_snapshots(context, [snapshot])
+    return {"DBClusterSnapshot": {**describe.snapshot(context, snapshot), "Status": "deleted"}}
 
 
-def begin_end(context: RdsContext, record: Snapshot) -> None:
-    """Delete it."""
-    context.note(record, "deleting")
-    drop = partial(ownership.drop_snapshot, context, record)
-    context.begin(record.cluster, drop, lambda: context.note(record, FAILED))
+# --- restores ------------------------------------------------------------------------------------
 
 
-# --- clusters of an earlier state ----------------------------------------------------------------
-
-
-async def restore(context: RdsContext, parameters: Parameters) -> dict[str, Any]:
+async def restore(context: RdsContext, parameters: Parameters) -> Result:
     """RestoreDBClusterFromSnapshot."""
-    handled = _FOR_ALL | {"SnapshotIdentifier", "Engine", "DatabaseName"}
-    kept = flags.taken(parameters, flags.CLUSTER_KEPT, handled)
-    source = context.snapshot(parameters["SnapshotIdentifier"])
-    await ownership.check_snapshot(context, source)
-    port = free_port(context, parameters)
-    record = await _of(context, parameters, kept, source, source.password)
-    begin_cluster(context, record, port)
-    return {"DBCluster": await shown(context, record)}
+    inventory = await context.inventory()
+    require_runtime(inventory, "InvalidRestoreFault")
+    handled = (*_OF_RESTORES, "SnapshotIdentifier", "Engine", "DatabaseName")
+    given = options.accept(parameters, options.CLUSTER, handled)
+    source = _available(inventory, parameters["SnapshotIdentifier"])
+    return await _restore(context, inventory, parameters, given, source)
 
 
-async def restore_to_time(context: RdsContext, parameters: Parameters) -> dict[str, Any]:
+async def restore_to_time(context: RdsContext, parameters: Parameters) -> Result:
     """RestoreDBClusterToPointInTime."""
-    handled = _FOR_ALL | {"RestoreType", "SourceDBClusterIdentifier", "RestoreToTime"}
+    inventory = await context.inventory()
+    require_runtime(inventory, "InvalidRestoreFault")
+    handled = {*_OF_RESTORES, "RestoreType", "SourceDBClusterIdentifier", "RestoreToTime"}
     handled |= {"UseLatestRestorableTime", "SourceDbClusterResourceId"}
-    kept = flags.taken(parameters, flags.CLUSTER_KEPT, handled)
-    source = _source(context, parameters)
-    check_state(source, AVAILABLE, "stopped")
-    await check_data(context, source)
+    given = options.accept(parameters, options.CLUSTER, handled)
+    source = _source(inventory, parameters)
+    context.check_status(source, AVAILABLE, STOPPED)
+    provisioning.check_data(source)
     to = parameters.get("RestoreToTime")
     if bool(to) == bool(parameters.get("UseLatestRestorableTime", False)):
         raise AwsError(
@@ -207,61 +154,49 @@ async def restore_to_time(context: RdsContext, parameters: Parameters) -> dict[s
             "InvalidParameterCombination",
             "RestoreToTime cannot be specified with RestoreType copy-on-write.",
         )
-    if to:
-        await _check_restorable(context, source, to)
-    port = free_port(context, parameters)
-    as_of = to.timestamp() if to else 0.0
-    password = master.password_at(context, source, as_of or context.clock())
-    record = replace(await _of(context, parameters, kept, source, password), as_of=as_of)
-    begin_cluster(context, record, port)
-    return {"DBCluster": await shown(context, record)}
-
-
-def _source(context: RdsContext, parameters: Parameters) -> Cluster:
-    if "SourceDBClusterIdentifier" in parameters:
-        return context.cluster(parameters["SourceDBClusterIdentifier"])
-    wanted_id = parameters.get("SourceDbClusterResourceId")
-    for each in context.records.every(Cluster):
-        if each.resource_id == wanted_id:
-            return each
-    raise AwsError("DBClusterNotFoundFault", "Say which DB cluster by SourceDBClusterIdentifier.")
-
-
-async def _check_restorable(context: RdsContext, source: Cluster, to: datetime) -> None:
-    seen = await look(context, source)
-    oldest = seen.oldest_at or describe.at(source.created_at)
-    if not oldest <= to <= datetime.fromtimestamp(context.clock(), UTC):
+    oldest = await describe.earliest_restorable(context, source)
+    if to and not oldest <= to <= describe.at(context.clock()):
         raise AwsError(
             "InvalidRestoreFault",
             f"{source.name} can be restored to times from {oldest.isoformat()} to now. An older "
             "state may be in a snapshot: RestoreDBClusterFromSnapshot.",
         )
+    return await _restore(context, inventory, parameters, given, source)
 
 
-async def _of(
+def _source(inventory: Inventory, parameters: Parameters) -> Cluster:
+    if "SourceDBClusterIdentifier" in parameters:
+        return inventory.cluster(parameters["SourceDBClusterIdentifier"])
+    for each in inventory.clusters.values():
+        if each.resource_id == parameters.get("SourceDbClusterResourceId"):
+            return each
+    raise AwsError("DBClusterNotFoundFault", "Name a DB cluster by SourceDBClusterIdentifier.")
+
+
+async def _restore(
     context: RdsContext,
+    inventory: Inventory,
     parameters: Parameters,
-    kept: Mapping[str, Any],
-    source: Cluster | Snapshot,
-    password: str,
-) -> Cluster:
-    """It has the databases, users and passwords of its source. `password` is what the source's
-    secret held at that time, if anything: the new cluster gets a secret of its own with it.
+    given: Mapping[str, Any],
+    source: Database,
+) -> Result:
+    """The new cluster has its source's databases, users and passwords. If a secret held the master
+    password at that time, the new cluster gets its own secret with it.
     """
-    inherited = {name: source.flags[name] for name in _INHERITED if name in source.flags}
-    check_encryption(context, source, kept)
-    if kept.get("KmsKeyId"):
-        kept = {**kept, "StorageEncrypted": True}
-    record = await new_record(context, parameters, kept, source.master_username)
+    inherited = {name: source.options[name] for name in _INHERITED if source.options.get(name)}
     database = parameters.get("DatabaseName") or source.database
-    record = replace(
-        record,
-        source=source.home,
+    spec = provisioning.cluster_spec(
+        context,
+        inventory,
+        parameters,
+        {**inherited, **given, **_encryption(context, source, parameters)},
+        master_username=source.master_username,
         database=database,
-        needs_setup=database != source.database,
-        flags={**record.flags, **inherited, **kept},
     )
-    if not password:
-        return record
-    secret = store.put_managed(context.records, context.region, record, password, context.clock())
-    return replace(record, password=password, secret=secret)
+    spec.origin.CopyFrom(provisioning.origin_of(source))
+    spec.origin.unix_us = RecoveryTarget(at=parameters.get("RestoreToTime")).unix_us
+    as_of = spec.origin.unix_us / 1e6 or context.clock()
+    password = master_user.password_at(context, inventory, source, as_of)
+    return await provisioning.create_cluster(
+        context, spec, password, managed=bool(password), needs_setup=database != source.database
+    )

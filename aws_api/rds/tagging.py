@@ -1,65 +1,86 @@
-"""Tags of anything that has an ARN."""
+"""Tags of clusters, instances, snapshots, endpoints and groups."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping, MutableMapping
 from dataclasses import replace
-from typing import Any, Final
+from typing import Final
 
 from aws_api.rds import describe
-from aws_api.rds.context import RdsContext
-from aws_api.records import Cluster, Endpoint, Group, Instance, Snapshot
+from aws_api.rds.context import Parameters, RdsContext, Result
+from aws_api.rds.resources import Database, Endpoint, Instance
+from aws_api.records import Group
 from aws_api.wire.errors import AwsError
 
-_MOST: Final = 50
+_MAX_TAGS: Final = 50
 _GROUPS: Final = {"subgrp": "subnet", "cluster-pg": "cluster-parameters", "pg": "parameters"}
 
 
-def given_tags(parameters: Mapping[str, Any]) -> dict[str, str]:
-    """Those of a call that makes something."""
+def given_tags(parameters: Parameters) -> dict[str, str]:
+    """The tags in a call's parameters."""
     more = [tag for each in parameters.get("TagSpecifications", ()) for tag in each.get("Tags", ())]
     tags = {tag["Key"]: tag.get("Value", "") for tag in [*parameters.get("Tags", ()), *more]}
-    if len(tags) > _MOST:
-        raise AwsError("InvalidParameterValue", f"There can be {_MOST} tags at the most.")
+    if len(tags) > _MAX_TAGS:
+        raise AwsError("InvalidParameterValue", f"There can be {_MAX_TAGS} tags at the most.")
     return tags
 
 
-def _tagged(context: RdsContext, arn: str) -> Cluster | Instance | Endpoint | Snapshot | Group:
+async def _find(context: RdsContext, arn: str) -> Database | Instance | Endpoint | Group:
     parts = arn.split(":", 6)
     if len(parts) < 7 or parts[2] != "rds":
         raise AwsError("InvalidParameterValue", f"Invalid resource name: {arn}")
     kind, name = parts[5:]
     match kind:
         case "cluster":
-            return context.cluster(name)
-        case "cluster-endpoint":
-            return context.endpoint(name)
+            return await context.cluster(name)
         case "db":
-            return context.instance(name)
+            return await context.instance(name)
+        case "cluster-endpoint":
+            return (await context.inventory()).endpoint(name)
         case "cluster-snapshot":
-            return context.snapshot(name)
+            return (await context.inventory()).snapshot(name)
     found = context.records.get(Group, f"{_GROUPS.get(kind, kind)}:{name}")
     if found is None:
-        raise AwsError("InvalidParameterValue", f"There is nothing that is called {arn}.")
+        raise AwsError("InvalidParameterValue", f"There is no resource {arn}.")
     return found
 
 
-async def add(context: RdsContext, parameters: Mapping[str, Any]) -> dict[str, Any]:
+async def _change(
+    context: RdsContext, arn: str, change: Callable[[MutableMapping[str, str]], None]
+) -> Result:
+    found = await _find(context, arn)
+    if isinstance(found, Group):
+        tags = dict(found.tags)
+        change(tags)
+        context.records.put(replace(found, tags=tags))
+    elif isinstance(found, Instance):
+        await context.update_instance(found, lambda spec: change(spec.tags))
+    elif isinstance(found, Endpoint):
+        await context.update_endpoint(found, lambda spec: change(spec.tags))
+    else:
+        name, uid = found.spec.name, found.spec.uid
+        await context.control.catalog.update(name, lambda spec: change(spec.tags), uid=uid)
+    return {}
+
+
+async def add(context: RdsContext, parameters: Parameters) -> Result:
     """AddTagsToResource."""
-    found = _tagged(context, parameters["ResourceName"])
-    context.records.put(replace(found, tags={**found.tags, **given_tags(parameters)}))
-    return {}
+    new = given_tags(parameters)
+    return await _change(context, parameters["ResourceName"], lambda tags: tags.update(new))
 
 
-async def remove(context: RdsContext, parameters: Mapping[str, Any]) -> dict[str, Any]:
+async def remove(context: RdsContext, parameters: Parameters) -> Result:
     """RemoveTagsFromResource."""
-    found = _tagged(context, parameters["ResourceName"])
-    gone = parameters["TagKeys"]
-    tags = {key: value for key, value in found.tags.items() if key not in gone}
-    context.records.put(replace(found, tags=tags))
-    return {}
+
+    def change(tags: MutableMapping[str, str]) -> None:
+        for key in tags.keys() & parameters["TagKeys"]:
+            del tags[key]
+
+    return await _change(context, parameters["ResourceName"], change)
 
 
-async def listed(context: RdsContext, parameters: Mapping[str, Any]) -> dict[str, Any]:
+async def list_tags(context: RdsContext, parameters: Parameters) -> Result:
     """ListTagsForResource."""
-    return {"TagList": describe.tags(_tagged(context, parameters["ResourceName"]).tags)}
+    found = await _find(context, parameters["ResourceName"])
+    tags: Mapping[str, str] = found.tags if isinstance(found, Group) else found.spec.tags
+    return {"TagList": describe.tags(tags)}

@@ -16,16 +16,19 @@ from typing import Any
 
 import psycopg
 
-from aws_api.rds import master
-from aws_api.rds.context import AVAILABLE, RdsContext
+from aws_api.rds import master_user
+from aws_api.rds.context import RdsContext
 from aws_api.rds.describe import at
-from aws_api.records import Cluster, Secret
+from aws_api.rds.resources import AVAILABLE, Cluster
+from aws_api.records import Secret
 from aws_api.secrets import schedule, store
 from aws_api.secrets.store import CURRENT, PENDING
 from aws_api.wire.errors import AwsError
 from boreal.errors import BorealError
 from boreal.names import FIRST
 from boreal.observability import logs
+
+_FAILURES = (BorealError, OSError, psycopg.Error)
 
 _log = logs.Log()
 
@@ -40,7 +43,7 @@ class Rotation:
 
     def describe(self, secret: Secret) -> dict[str, Any]:
         """The members of DescribeSecret that are about rotation."""
-        enabled = self._is_enabled(secret)
+        enabled = _is_enabled(secret)
         shown: dict[str, Any] = {
             "RotationEnabled": enabled,
             "LastRotatedDate": at(secret.rotated_at),
@@ -52,10 +55,10 @@ class Rotation:
         return shown
 
     def enable(self, secret: Secret, rules: Mapping[str, Any] | None) -> None:
-        """Rotate it by these rules from now on; None: by those it has. AwsError if invalid."""
+        """Schedule rotations by these rules, or by the present ones. Raises AwsError."""
         rules = rules or _rules(secret)
         schedule.parse(rules)
-        if self._is_enabled(secret) and rules == _rules(secret):
+        if _is_enabled(secret) and rules == _rules(secret):
             return  # repeating a call must not postpone the rotation
         now = self._context.clock()
         self._records.put(
@@ -69,7 +72,7 @@ class Rotation:
         )
 
     async def rotate_due(self) -> None:
-        """Rotate what is due. What fails, or whose cluster is stopped or busy, stays due."""
+        """Rotate the due secrets. One stays due if that fails or its cluster is not available."""
         for name in [each.name for each in self._records.every(Secret) if each.cluster]:
             async with self._locks[name]:
                 secret = self._records.get(Secret, name)
@@ -77,47 +80,42 @@ class Rotation:
                     continue
                 try:
                     await self._rotate(secret, None)
-                except AwsError as error:
-                    _log.warning("a scheduled rotation failed", secret=name, why=error.message)
+                except (AwsError, *_FAILURES) as error:
+                    _log.warning("a scheduled rotation failed", secret=name, why=str(error))
 
     async def rotate(self, name: str, token: str | None) -> str:
         """Give the master user another password; return its version. Open sessions go on."""
         async with self._locks[name]:
-            return await self._rotate(store.find(self._records, name), token)
-
-    def _is_enabled(self, secret: Secret) -> bool:
-        if secret.rotation_enabled is not None:
-            return secret.rotation_enabled
-        # A cluster in containers was given its password in a file, which its clients still read.
-        return not self._context.fleet.master_password
+            try:
+                return await self._rotate(store.find(self._records, name), token)
+            except _FAILURES as error:
+                raise _not_rotated(str(error)) from error
 
     def _is_due(self, secret: Secret) -> bool:
-        owner = self._records.get(Cluster, secret.cluster)
+        owner = master_user.owner_of(self._context, self._context.watched, secret)
         return (
             owner is not None
-            and owner.status == AVAILABLE
-            and self._is_enabled(secret)
+            and self._context.status(owner) == AVAILABLE
+            and _is_enabled(secret)
             and _due_at(secret) <= self._context.clock()
         )
 
     async def _rotate(self, secret: Secret, token: str | None) -> str:
-        owner = self._records.get(Cluster, secret.cluster)
+        context = self._context
+        owner = master_user.owner_of(context, await context.inventory(), secret)
         if owner is None:
             raise _not_rotated(f"DB cluster {secret.cluster} is deleted")
-        runs = bool(self._context.instances_of(owner.name)) or owner.home == FIRST
-        if runs and owner.password:  # which would overwrite the new one
+        if owner.instances and context.private(owner.key).password:  # it would win later
             raise _not_rotated(f"the password of {owner.name} is still being set; try again")
-        secret, version = self._with_next(secret, owner, token)
+        secret, version = self._with_pending(store.find(self._records, secret.name), owner, token)
         if version != store.current(secret, PENDING):
-            return version  # the call is repeated
+            return version  # an idempotent retry
         password = json.loads(secret.versions[version]["value"])["password"]
-        if runs:
-            try:
-                await master.change_password(self._context, owner, password)
-            except (BorealError, OSError, psycopg.Error) as error:
-                raise _not_rotated(str(error)) from error
+        if owner.instances:
+            async with context.password_locks[owner.key]:
+                await master_user.apply(context, owner, password)
         else:
-            self._records.put(replace(owner, password=password))
+            context.change_private(owner.key, password=password)
         secret = store.find(self._records, secret.name)  # it may have been changed meanwhile
         secret = store.with_stage(secret, CURRENT, store.current(secret, CURRENT), version)
         secret = store.with_stage(secret, PENDING, version, None)
@@ -125,17 +123,24 @@ class Rotation:
         self._records.put(replace(secret, changed_at=now, rotated_at=now))
         return version
 
-    def _with_next(self, secret: Secret, owner: Cluster, token: str | None) -> tuple[Secret, str]:
-        """With a version that has the next password, and its id. It is kept before PostgreSQL is
-        told, or an interruption in between would leave nobody who knows it.
+    def _with_pending(
+        self, secret: Secret, owner: Cluster, token: str | None
+    ) -> tuple[Secret, str]:
+        """Add a version with the next password, and return its id. It is stored before
+        PostgreSQL gets it, or a crash in between would lose the password.
         """
         version = store.current(secret, PENDING) or token or str(uuid.uuid4())
         if version not in secret.versions:
-            value = {"username": owner.master_username, "password": master.new_password()}
+            value = {"username": owner.master_username, "password": master_user.new_password()}
             now, stages = self._context.clock(), (PENDING,)
             secret = store.with_value(secret, json.dumps(value), now, token=version, stages=stages)
             self._records.put(secret)
         return secret, version
+
+
+def _is_enabled(secret: Secret) -> bool:
+    # The first cluster was given its password in a file, which its clients still read.
+    return secret.cluster != FIRST if secret.rotation_enabled is None else secret.rotation_enabled
 
 
 def _rules(secret: Secret) -> Mapping[str, Any]:

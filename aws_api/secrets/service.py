@@ -11,8 +11,8 @@ from dataclasses import replace
 from datetime import timedelta
 from typing import Any, Final, TypeVar
 
-from aws_api.rds import master
-from aws_api.rds.context import RdsContext
+from aws_api.rds import master_user
+from aws_api.rds.context import Parameters, RdsContext
 from aws_api.rds.describe import at, tags
 from aws_api.records import Secret
 from aws_api.secrets import filters, store
@@ -20,7 +20,6 @@ from aws_api.secrets.rotation import Rotation
 from aws_api.secrets.store import CURRENT
 from aws_api.wire.errors import AwsError
 
-Parameters = Mapping[str, Any]
 _T = TypeVar("_T")
 
 _ROTATION_CHECK_S: Final = 10
@@ -108,7 +107,10 @@ class SecretsManager:
     # --- reading ---------------------------------------------------------------------------------
 
     async def _get_value(self, parameters: Parameters) -> dict[str, Any]:
-        await master.sync_password(self._context, self._undeleted(parameters).cluster)
+        context = self._context
+        owner = master_user.owner_of(context, context.watched, self._undeleted(parameters))
+        if owner and not master_user.is_pending(context, owner):
+            await master_user.reconcile(context, owner)  # it may have been backtracked just now
         return _value(self._undeleted(parameters), parameters)
 
     async def _get_values(self, parameters: Parameters) -> dict[str, Any]:

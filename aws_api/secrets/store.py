@@ -10,7 +10,7 @@ from dataclasses import replace
 from typing import Any, Final
 
 from aws_api import names
-from aws_api.records import Cluster, Records, Secret
+from aws_api.records import Records, Secret
 from aws_api.wire.errors import AwsError
 
 CURRENT: Final = "AWSCURRENT"
@@ -135,28 +135,17 @@ def current(secret: Secret, stage: str) -> str | None:
     return next((name for name, each in secret.versions.items() if stage in each["stages"]), None)
 
 
-def put_managed(records: Records, region: str, cluster: Cluster, password: str, now: float) -> str:
-    """Keep the master user's password as RDS does; the secret's ARN."""
-    known = find(records, cluster.secret) if cluster.secret else None
-    secret = known or new(
+def new_managed(region: str, cluster: str, now: float) -> Secret:
+    """Create the secret, still without a value, for a DB cluster's master password."""
+    return new(
         region,
         f"rds!cluster-{uuid.uuid4()}",
         now,
-        cluster=cluster.name,
+        cluster=cluster,
         rotate_after_days=7,
-        description="The password of the master user of a DB cluster: " + cluster.name,
-        tags={"aws:rds:primaryDBClusterArn": names.arn(region, "cluster", cluster.name)},
+        description=f"The password of the master user of a DB cluster: {cluster}",
+        tags={"aws:rds:primaryDBClusterArn": names.arn(region, "cluster", cluster)},
     )
-    value = json.dumps({"username": cluster.master_username, "password": password})
-    records.put(replace(with_value(secret, value, now), rotated_at=now))
-    return secret.arn
-
-
-def drop_managed(records: Records, cluster: Cluster) -> None:
-    """Forget the secret that goes with a DB cluster."""
-    for each in records.every(Secret):
-        if each.cluster == cluster.name:
-            records.drop(each)
 
 
 def credentials(records: Records, given: str) -> Mapping[str, str]:

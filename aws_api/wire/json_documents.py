@@ -60,17 +60,6 @@ def read(shape: Shape, raw: object, path: str = "", *, depth: int = 0) -> Any:
 def _structure(
     shape: StructureShape, raw: dict[str, object], path: str, depth: int
 ) -> dict[str, Any]:
-    if shape.is_document_type:
-        return raw
-    found = read_members(shape, raw, path, depth=depth)
-    check_members(shape, found, path)
-    return found
-
-
-def read_members(
-    shape: StructureShape, raw: dict[str, object], path: str = "", *, depth: int = 0
-) -> dict[str, Any]:
-    """Decode the members present in a document. Others may be in the URL or headers."""
     names, found = _names(shape), {}
     for key, value in raw.items():
         if key not in names:
@@ -79,14 +68,11 @@ def read_members(
         if value is not None:
             name = names[key]
             found[name] = read(shape.members[name], value, joined(path, key), depth=depth + 1)
+    check_members(shape, found, path)
     return found
 
 
 @lru_cache(maxsize=1024)
 def _names(shape: StructureShape) -> dict[str, str]:
     """Member names by wire name. Cached: a Data API call has thousands of structures."""
-    return {
-        wire_name(member, name): name
-        for name, member in shape.members.items()
-        if "location" not in member.serialization
-    }
+    return {wire_name(member, name): name for name, member in shape.members.items()}

@@ -6,7 +6,6 @@ from dataclasses import dataclass
 from enum import Enum
 from functools import cache
 from pathlib import Path
-from typing import Any
 
 import botocore
 from botocore.loaders import Loader
@@ -73,8 +72,4 @@ def guess_service(request: Request) -> Service:
 
 def wire_name(shape: Shape, name: str) -> str:
     """The name on the wire of the structure member `name`."""
-    if shape.type_name == "list" and shape.serialization.get("flattened"):
-        own: Any = shape.member.serialization.get("name")
-        if own is not None:
-            return str(own)
     return str(shape.serialization.get("name", name))

@@ -7,7 +7,7 @@ fields; an empty list is its bare name.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from typing import Any, TypeAlias, Union
 from urllib.parse import parse_qsl
 
@@ -83,12 +83,12 @@ def _tree(fields: Iterable[tuple[str, str]]) -> Tree:
 
 
 def _value(shape: Shape, node: str | Tree, path: str) -> Any:
-    read_container = _CONTAINERS.get(shape.type_name)
-    if read_container is not None:
+    containers = {"structure": _structure, "list": _list, "map": _map}
+    if read_container := containers.get(shape.type_name):
         return read_container(shape, node, path)
     if not isinstance(node, str):
         raise constraint_error(path, f"Member must be a {shape.type_name}")
-    return from_text(shape, node, path, "iso8601")
+    return from_text(shape, node, path)
 
 
 def _structure(shape: StructureShape, node: str | Tree, path: str) -> dict[str, Any]:
@@ -106,19 +106,15 @@ def _structure(shape: StructureShape, node: str | Tree, path: str) -> dict[str, 
 def _list(shape: ListShape, node: str | Tree, path: str) -> list[Any]:
     found = []
     if node != "":
-        items = _tree_at(node, path)
-        if not shape.serialization.get("flattened"):
-            wrapper = shape.member.serialization.get("name", "member")
-            items, path = _unwrapped(items, {wrapper, "member"}, path)
+        wrapper = shape.member.serialization.get("name", "member")
+        items, path = _unwrapped(_tree_at(node, path), {wrapper, "member"}, path)
         found = [_value(shape.member, child, where) for child, where in _in_order(items, path)]
     check(shape, found, path)
     return found
 
 
 def _map(shape: MapShape, node: str | Tree, path: str) -> dict[str, Any]:
-    items = _tree_at(node, path)
-    if not shape.serialization.get("flattened"):
-        items, path = _unwrapped(items, {"entry"}, path)
+    items, path = _unwrapped(_tree_at(node, path), {"entry"}, path)
     key_name = shape.key.serialization.get("name", "key")
     value_name = shape.value.serialization.get("name", "value")
     found: dict[str, Any] = {}
@@ -130,13 +126,6 @@ def _map(shape: MapShape, node: str | Tree, path: str) -> dict[str, Any]:
         found[key] = _value(shape.value, entry[value_name], f"{where}.{value_name}")
     check(shape, found, path)
     return found
-
-
-_CONTAINERS: dict[str, Callable[[Any, str | Tree, str], Any]] = {
-    "structure": _structure,
-    "list": _list,
-    "map": _map,
-}
 
 
 def _tree_at(node: str | Tree, path: str) -> Tree:

@@ -5,7 +5,9 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from typing import Any
 
-from aws_api.wire import json_documents, query_protocol, rest_json
+from botocore.model import OperationModel
+
+from aws_api.wire import json_documents, query_protocol
 from aws_api.wire.errors import InvalidRequest, Violation
 from aws_api.wire.message import Request
 from aws_api.wire.model import Protocol, Service
@@ -42,16 +44,31 @@ def _read_json(service: Service, request: Request) -> tuple[str, dict[str, Any]]
     if operation is None or prefix != service.model.metadata["targetPrefix"]:
         message = f"{service.name} has no operation {name or 'without a name (X-Amz-Target)'}"
         raise InvalidRequest(Violation.UNKNOWN_OPERATION, message)
+    return _read_document(operation, request)
+
+
+def _read_rest_json(service: Service, request: Request) -> tuple[str, dict[str, Any]]:
+    """Parse the rest-json protocol, where the path names the operation."""
+    for operation in map(service.model.operation_model, service.model.operation_names):
+        if (operation.http["method"], operation.http["requestUri"]) == (
+            request.method,
+            request.path,
+        ):
+            return _read_document(operation, request)
+    message = f"{service.name} has no operation {request.method} {request.path}"
+    raise InvalidRequest(Violation.UNKNOWN_OPERATION, message)
+
+
+def _read_document(operation: OperationModel, request: Request) -> tuple[str, dict[str, Any]]:
+    name, shape = operation.name, operation.input_shape
     for unknown, _ in request.query:
         raise InvalidRequest(Violation.UNKNOWN, f"{name} has no parameter {unknown} in its URL")
-    raw, shape = json_documents.load(request.body), operation.input_shape
-    if shape is None:
-        return name, {}
-    return name, json_documents.read(shape, raw)
+    raw = json_documents.load(request.body)
+    return name, json_documents.read(shape, raw) if shape else {}
 
 
 _READERS = {
     Protocol.QUERY: query_protocol.read,
     Protocol.JSON: _read_json,
-    Protocol.REST_JSON: rest_json.read,
+    Protocol.REST_JSON: _read_rest_json,
 }

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping
-from dataclasses import replace
 from typing import Any
 from xml.sax.saxutils import quoteattr
 
@@ -14,7 +13,7 @@ from aws_api.wire import xml_writer
 from aws_api.wire.errors import AwsError
 from aws_api.wire.message import Response
 from aws_api.wire.model import Protocol, Service, wire_name
-from aws_api.wire.results import expect_type, members, scalar, scalar_text
+from aws_api.wire.results import expect_type, members, scalar
 from boreal.errors import Internal
 
 _REQUEST_ID = "x-amzn-RequestId"
@@ -43,8 +42,6 @@ def answer(
         metadata = xml_writer.element("RequestId", xml_writer.text(request_id))
         content += xml_writer.element("ResponseMetadata", metadata)
         return _xml(service, 200, f"{operation}Response", content, request_id)
-    if service.protocol is Protocol.REST_JSON and shape:
-        return _rest(service, shape, result, model.http.get("responseCode", 200), request_id)
     return _json(service, 200, _document(shape, result) if shape else {}, request_id)
 
 
@@ -114,8 +111,6 @@ def _json(
 def _document(shape: Shape, value: Any, path: str = "") -> Any:
     """Convert a value for a JSON document. Raises Internal if it does not fit its shape."""
     match shape.type_name:
-        case "structure" if shape.is_document_type:
-            return value
         case "structure":
             return {
                 wire_name(member, name): _document(member, item, where)
@@ -138,30 +133,3 @@ def _document(shape: Shape, value: Any, path: str = "") -> Any:
             }
         case _:
             return scalar(shape, value, path, "unixtimestamp")
-
-
-def _rest(
-    service: Service, shape: StructureShape, result: Mapping[str, Any], status: int, request_id: str
-) -> Response:
-    """Serialize a rest-json result, whose members may also go in the status and headers."""
-    headers: dict[str, str] = {}
-    document: dict[str, Any] = {}
-    payload = shape.serialization.get("payload")
-    body: bytes | None = None
-    for name, member, value, path in members(shape, result, ""):
-        key = member.serialization.get("name", name)
-        match member.serialization.get("location"):
-            case "statusCode":
-                status = value
-            case "header":
-                headers[key] = scalar_text(member, value, path, "rfc822")
-            case "headers":
-                headers |= {f"{key}{suffix}": text for suffix, text in value.items()}
-            case _ if name == payload and member.type_name in {"blob", "string"}:
-                body = value.encode() if isinstance(value, str) else bytes(value)
-            case _ if name == payload:
-                document = _document(member, value, path)
-            case _:
-                document[wire_name(member, name)] = _document(member, value, path)
-    built = _json(service, status, document, request_id, headers)
-    return built if body is None else replace(built, body=body)

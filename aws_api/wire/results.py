@@ -22,7 +22,6 @@ _TYPES: Mapping[str, type | tuple[type, ...]] = {
     "map": Mapping,
     "list": Sequence,
     "string": str,
-    "character": str,
     "blob": (bytes, bytearray, memoryview),
     "boolean": bool,
     "integer": int,
@@ -75,7 +74,7 @@ def members(shape: StructureShape, value: Any, path: str) -> Iterator[tuple[str,
 
 
 def scalar(shape: Shape, value: Any, path: str, default_timestamp_format: str) -> Any:
-    """Convert a scalar for JSON: a string, a number or a boolean."""
+    """Convert a scalar to a string, a number or a boolean."""
     expect_type(shape, value, path)
     match shape.type_name:
         case "timestamp":
@@ -87,11 +86,3 @@ def scalar(shape: Shape, value: Any, path: str, default_timestamp_format: str) -
             return "NaN" if math.isnan(value) else "Infinity" if value > 0 else "-Infinity"
         case _:
             return value
-
-
-def scalar_text(shape: Shape, value: Any, path: str, default_timestamp_format: str) -> str:
-    """Convert a scalar for XML and headers."""
-    plain = scalar(shape, value, path, default_timestamp_format)
-    if isinstance(plain, bool):
-        return "true" if plain else "false"
-    return str.__str__(plain) if isinstance(plain, str) else repr(plain)

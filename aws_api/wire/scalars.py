@@ -18,8 +18,8 @@ _DECIMAL = re.compile(r"[+-]?([0-9]+\.?[0-9]*|\.[0-9]+)([eE][+-]?[0-9]+)?", re.A
 _SPECIAL = frozenset({"NaN", "Infinity", "-Infinity"})
 
 
-def from_text(shape: Shape, text: str, path: str, timestamp_format: str) -> Any:
-    """Decode a scalar from a form, a path, a query string or a header."""
+def from_text(shape: Shape, text: str, path: str) -> Any:
+    """Decode a scalar from a form."""
     match shape.type_name:
         case "boolean":
             if text.lower() not in _BOOLEANS:
@@ -34,7 +34,7 @@ def from_text(shape: Shape, text: str, path: str, timestamp_format: str) -> Any:
                 raise constraint_error(path, "Member must be a number")
             value = float(text)
         case "timestamp":
-            return _timestamp(shape, text, path, timestamp_format)
+            return _timestamp(shape, text, path, "iso8601")
         case "blob":
             value = _blob(text, path)
         case _:
@@ -46,7 +46,7 @@ def from_text(shape: Shape, text: str, path: str, timestamp_format: str) -> Any:
 def from_json(shape: Shape, raw: object, path: str) -> Any:
     """Decode a scalar from a JSON document."""
     match shape.type_name, raw:
-        case (("string" | "character"), str()):  # first, as the most frequent
+        case "string", str():  # first, as the most frequent
             value: Any = _string(raw, path)
         case "boolean", bool():
             return raw

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from datetime import UTC, datetime
-from email.utils import format_datetime, parsedate_to_datetime
+from email.utils import parsedate_to_datetime
 
 
 def read(value: str | float, timestamp_format: str) -> datetime:
@@ -25,11 +25,6 @@ def write(moment: datetime, timestamp_format: str) -> str | float:
     """Format a timestamp. Raises ValueError if it has no time zone."""
     if moment.tzinfo is None:
         raise ValueError("a moment needs a time zone")
-    moment = moment.astimezone(UTC)
-    match timestamp_format.lower():
-        case "unixtimestamp":
-            return moment.timestamp()
-        case "rfc822":
-            return format_datetime(moment, usegmt=True)
-        case _:
-            return moment.isoformat().replace("+00:00", "Z")
+    if timestamp_format.lower() == "unixtimestamp":
+        return moment.timestamp()
+    return moment.astimezone(UTC).isoformat().replace("+00:00", "Z")

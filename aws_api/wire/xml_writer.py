@@ -9,7 +9,7 @@ from xml.sax.saxutils import escape
 from botocore.model import Shape
 
 from aws_api.wire.model import wire_name
-from aws_api.wire.results import expect_type, members, scalar_text
+from aws_api.wire.results import expect_type, members, scalar
 
 _ILLEGAL = re.compile("[^\t\n\r\u0020-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
 """Characters that XML cannot contain, even escaped."""
@@ -30,28 +30,19 @@ def content(shape: Shape, value: Any, path: str = "") -> str:
     match shape.type_name:
         case "structure":
             return "".join(
-                _member(member, wire_name(member, name), item, where)
+                element(wire_name(member, name), content(member, item, where))
                 for name, member, item, where in members(shape, value, path)
             )
         case "list":
             name = shape.member.serialization.get("name", "member")
-            return "".join(element(name, item) for item in _items(shape, value, path))
+            expect_type(shape, value, path)
+            items = (content(shape.member, item, f"{path}[{i}]") for i, item in enumerate(value))
+            return "".join(element(name, item) for item in items)
         case "map":
             return "".join(element("entry", entry) for entry in _entries(shape, value, path))
         case _:
-            return text(scalar_text(shape, value, path, "iso8601"))
-
-
-def _member(shape: Shape, name: str, value: Any, path: str) -> str:
-    if not shape.serialization.get("flattened"):
-        return element(name, content(shape, value, path))
-    repeated = _items if shape.type_name == "list" else _entries
-    return "".join(element(name, item) for item in repeated(shape, value, path))
-
-
-def _items(shape: Shape, value: Any, path: str) -> list[str]:
-    expect_type(shape, value, path)
-    return [content(shape.member, item, f"{path}[{i}]") for i, item in enumerate(value)]
+            plain = scalar(shape, value, path, "iso8601")
+            return text(plain if isinstance(plain, str) else repr(plain).lower())
 
 
 def _entries(shape: Shape, value: Any, path: str) -> list[str]:

@@ -1,7 +1,4 @@
-"""What the tests of the Data API share: a client of it, in front of a real PostgreSQL.
-
-No test is in here; the name keeps it beside those that use it.
-"""
+"""A client of the Data API in front of a real PostgreSQL, shared by its tests."""
 
 from __future__ import annotations
 
@@ -33,7 +30,7 @@ def parameter(name: str, value: object, hint: str | None = None) -> dict[str, An
 
 
 class Clock:
-    """Time passes when a test says so."""
+    """A simulated clock."""
 
     def __init__(self) -> None:
         self.now_s = 1000.0

@@ -25,7 +25,7 @@ DEFAULT_TIMEOUTS = ReadTimeouts()
 
 @dataclass(slots=True, kw_only=True)
 class Handler:
-    """Remembers what it is asked, and answers, or raises, what it was given."""
+    """Records its calls, and returns or raises `result`."""
 
     result: Mapping[str, Any] | Exception = field(default_factory=dict)
     calls: list[tuple[str, dict[str, Any], Caller]] = field(default_factory=list)
@@ -70,7 +70,7 @@ async def serving(
 def client(
     service: str, url: str, *, access_key: str = ACCESS_KEY, secret: str = SECRET
 ) -> Iterator[Any]:
-    """A boto3 client that asks nobody but `url`, and only once."""
+    """A boto3 client for `url`, without proxies or retries."""
     made = boto3.client(
         service,
         endpoint_url=url,

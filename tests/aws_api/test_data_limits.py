@@ -1,7 +1,6 @@
-"""Goal: what is too long, too large or no single statement is refused, and the server is free then.
+"""Goal: statements beyond the Data API's limits are refused, and leave nothing running.
 
-Method: limits that any answer exceeds, and statements that would never end: they wait for a lock
-that the test holds.
+Method: limits that any result exceeds, and statements that wait for a lock that the test holds.
 """
 
 from __future__ import annotations
@@ -14,6 +13,7 @@ import pytest
 from aws_api.wire.errors import AwsError
 from tests.aws_api.data_client import DataClient, data_client
 from tests.support.stock_postgres import StockPostgres, stock_postgres
+from tests.support.waiting import until_async
 
 _WAITS = "INSERT INTO done SELECT 1 FROM (SELECT pg_advisory_lock(7)) AS lock"
 _WAITING = "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND NOT granted"
@@ -121,7 +121,7 @@ async def test_a_schema_is_refused(client: DataClient) -> None:
     assert refusal == ("ValidationException", "The schema parameter isn't supported.")
 
 
-async def test_who_may_not_is_told_so(client: DataClient) -> None:
+async def test_an_unauthorized_caller_is_refused(client: DataClient) -> None:
     code, _ = await client.refusal("SELECT 1", resourceArn="arn:unknown")
     assert code == "HttpEndpointNotEnabledException"
 
@@ -143,17 +143,19 @@ async def test_a_statement_may_go_on_after_that(server: StockPostgres, client: D
             code, _ = await impatient.refusal(_WAITS, continueAfterTimeout=True)
             assert code == "StatementTimeoutException"
             assert server.run(_WAITING) == [(1,)]
-        while await client.row("SELECT count(*) FROM done") != [1]:
-            await asyncio.sleep(0.005)
+
+        async def is_done() -> bool:
+            return await client.row("SELECT count(*) FROM done") == [1]
+
+        await until_async(is_done, "the statement's end")
 
 
 @pytest.mark.usefixtures("lock")
-async def test_a_caller_who_leaves_takes_the_statement_along(
+async def test_a_cancelled_call_cancels_its_statement(
     server: StockPostgres, client: DataClient
 ) -> None:
     call = asyncio.create_task(client.execute(_WAITS))
-    while server.run(_WAITING) == [(0,)]:
-        await asyncio.sleep(0.005)
+    await until_async(lambda: server.run(_WAITING) != [(0,)], "the statement's start")
     call.cancel()
     with pytest.raises(asyncio.CancelledError):
         await call

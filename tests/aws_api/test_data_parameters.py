@@ -118,7 +118,7 @@ def connection() -> Iterator[psycopg.Connection[tuple[object, ...]]]:
         yield connection
 
 
-# Letters that begin or end something, in an order that nobody would think of.
+# Characters that open or close a token, in random order.
 _INSIDE = st.text(alphabet="':\"$\\ab*/-? \n", max_size=8)
 _QUOTED = st.one_of(
     _INSIDE.map(lambda text: "'" + text.replace("'", "''") + "'"),

@@ -1,7 +1,7 @@
-"""Goal: calls share connections, and nothing else; a lost server costs no statement that was sent.
+"""Goal: calls share connections but no session state, and no statement is sent to a lost server.
 
-Method: a pool of one session, so that the next call has the last one's; PostgreSQL's own process
-numbers tell so. Servers are lost by ending their processes. Time is the test's.
+Method: a pool of one session, checked by backend process ids. Servers are lost by terminating their
+backends. The clock is simulated.
 """
 
 from __future__ import annotations

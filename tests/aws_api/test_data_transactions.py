@@ -1,6 +1,6 @@
-"""Goal: a transaction lives over calls, is one caller's, and ends whatever that caller does.
+"""Goal: a transaction spans calls, belongs to one caller, and always ends.
 
-Method: two clients' views of one table in a real PostgreSQL; the clock is the test's.
+Method: two clients' views of one table in a real PostgreSQL. The clock is simulated.
 """
 
 from __future__ import annotations
@@ -69,7 +69,7 @@ async def test_rollback(client: DataClient) -> None:
     assert await _ids(client) == []
 
 
-async def test_an_empty_id_is_none(client: DataClient) -> None:
+async def test_an_empty_id_means_no_transaction(client: DataClient) -> None:
     await client.execute(_ADD, parameter("id", 1), transactionId="")
     assert await _ids(client) == [1]
 
@@ -154,7 +154,7 @@ async def test_a_second_call_at_the_same_time_is_refused(client: DataClient) -> 
 
 
 @pytest.mark.parametrize("by", ["a call", "itself"])
-async def test_it_expires_when_nobody_uses_it(
+async def test_an_idle_transaction_expires(
     server: StockPostgres, client: DataClient, by: str
 ) -> None:
     transaction_id = await client.begin()

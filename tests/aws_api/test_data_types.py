@@ -1,7 +1,7 @@
-"""Goal: each type comes and goes as on AWS; what has no place in an answer is refused by name.
+"""Goal: each type is converted as on AWS, and an unsupported one is refused by name.
 
-Method: tables of expressions, run by a real PostgreSQL. Expected values are what users of Aurora
-PostgreSQL get, from AWS's documentation and from recorded answers.
+Method: tables of expressions, run by a real PostgreSQL. Expected values are from AWS's
+documentation and from recorded responses of Aurora PostgreSQL.
 """
 
 from __future__ import annotations
@@ -198,7 +198,7 @@ async def test_parameters(
 async def test_one_value_for_columns_of_several_types(
     client: DataClient, in_transaction: bool
 ) -> None:
-    """What PostgreSQL can't tell at first does no harm to a transaction either."""
+    """A retry for type inference does not abort the transaction."""
     options = {"transactionId": await client.begin()} if in_transaction else {}
     insert = "INSERT INTO orders (code, note, created_at) VALUES (:a, concat(:a, '!'), :b)"
     values = [parameter("a", "x"), parameter("b", "2020-01-01")]

@@ -1,4 +1,4 @@
-"""Goal: any identifier that AWS allows names a cluster of ours, and two never name the same one.
+"""Goal: every valid identifier has its own valid name in the catalog.
 
 Method: identifiers at the edges of what is allowed.
 """
@@ -8,36 +8,36 @@ from __future__ import annotations
 import pytest
 
 from aws_api import names
-from aws_api.rds import flags
+from aws_api.rds import options
 from aws_api.wire.errors import AwsError
 from boreal.names import check_name
 
 
 @pytest.mark.parametrize("given", ["a", "Prod-App", "a" * 63, "a-" * 31 + "b"])
 def test_each_names_a_cluster(given: str) -> None:
-    settled = names.settle("DBClusterIdentifier", given)
-    assert settled == given.lower()
-    check_name(names.home_of(settled))
+    name = names.new_identifier("DBClusterIdentifier", given)
+    assert name == given.lower()
+    check_name(names.catalog_name(name))
 
 
 @pytest.mark.parametrize("given", ["", "1a", "a--b", "a-", "a_b", "ä", "a" * 64, "../a", "a b"])
 def test_others_are_refused(given: str) -> None:
     with pytest.raises(AwsError, match="not a valid identifier"):
-        names.settle("DBClusterIdentifier", given)
+        names.new_identifier("DBClusterIdentifier", given)
 
 
 def test_long_ones_differ() -> None:
     alike = ["a" * 40 + end for end in ("-1", "-2", "")]
-    assert len({names.home_of(each) for each in alike}) == len(alike)
+    assert len({names.catalog_name(each) for each in alike}) == len(alike)
 
 
-def test_no_parameter_is_ignored_in_silence() -> None:
-    kept = flags.taken(
+def test_no_parameter_is_silently_ignored() -> None:
+    kept = options.accept(
         {"BackupRetentionPeriod": 3, "EngineMode": "provisioned", "Port": 5432},
-        flags.CLUSTER_KEPT,
+        options.CLUSTER,
         {"Port"},
     )
     assert kept == {"BackupRetentionPeriod": 3}
     for refused in ({"Domain": "d"}, {"EngineMode": "serverless"}, {"MonitoringInterval": 60}):
         with pytest.raises(AwsError, match="Boreal"):
-            flags.taken(refused, flags.CLUSTER_KEPT, ())
+            options.accept(refused, options.CLUSTER, ())

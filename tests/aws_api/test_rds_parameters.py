@@ -1,31 +1,22 @@
-"""Goal: what AWS would not take is refused when it is asked for, not found out later.
+"""Goal: invalid parameters are refused at once, and parameter groups reach their clusters.
 
-Method: parameters and filters by themselves, and calls about groups on records without a cluster.
+Method: the handlers on an in-memory control plane. A real PostgreSQL checks the groups' values.
 """
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Iterator, Mapping, Sequence
-from pathlib import Path
+from dataclasses import replace
 from typing import Any
 
 import pytest
 
-from aws_api.local import Local
-from aws_api.rds import flags
-from aws_api.rds.context import RdsContext
-from aws_api.rds.filters import wanted, with_identifier
-from aws_api.rds.parameter_groups import apply_group, attach_group
-from aws_api.rds.service import CALLS
-from aws_api.records import Cluster
+from aws_api.engines.postgres import PostgresParameters
+from aws_api.rds import options
+from aws_api.rds.filters import matches, with_identifier
 from aws_api.wire.errors import AwsError
-from boreal.engines.postgres.binaries import PostgresBinaries
-from boreal.errors import BadUsage
-from tests.aws_api.desks import desk
 from tests.support.stock_postgres import laid_out
 
-TAKEN: list[tuple[str, Any]] = [
+ACCEPTED: list[tuple[str, Any]] = [
     ("BackupRetentionPeriod", 35),
     ("BacktrackWindow", 0),
     ("PreferredBackupWindow", "23:45-00:15"),
@@ -47,16 +38,16 @@ REFUSED: list[tuple[str, Any]] = [
 ]
 
 
-@pytest.mark.parametrize(("name", "value"), TAKEN)
+@pytest.mark.parametrize(("name", "value"), ACCEPTED)
 def test_values_within_bounds_are_kept(name: str, value: Any) -> None:
     kept = value.lower() if isinstance(value, str) else value
-    assert flags.taken({name: value}, flags.CLUSTER_KEPT, ()) == {name: kept}
+    assert options.accept({name: value}, options.CLUSTER, ()) == {name: kept}
 
 
 @pytest.mark.parametrize(("name", "value"), REFUSED)
 def test_values_beyond_them_are_refused(name: str, value: Any) -> None:
     with pytest.raises(AwsError) as refused:
-        flags.taken({name: value}, flags.CLUSTER_KEPT, ())
+        options.accept({name: value}, options.CLUSTER, ())
     assert refused.value.code == "InvalidParameterValue"
 
 
@@ -65,7 +56,7 @@ def test_an_identifier_joins_the_filters() -> None:
 
     def found(**parameters: Any) -> list[str]:
         asked = with_identifier(parameters, "Identifier", "id")
-        return [each["id"] for each in about if wanted(asked, each)]
+        return [each["id"] for each in about if matches(asked, each)]
 
     others = [{"Name": "id", "Values": ["arn:aws:rds:us-west-2:111122223333:db:B"]}]
     assert found() == ["a", "b", "c"]
@@ -78,96 +69,56 @@ def test_an_identifier_joins_the_filters() -> None:
         found(Filters=[{"Name": "colour", "Values": ["red"]}])
 
 
-@pytest.fixture
-def made(tmp_path: Path) -> Iterator[RdsContext]:
-    made = desk(tmp_path, lambda: 1.0)
-    yield made
-    made.records.close()
-
-
-def call(at: RdsContext, operation: str, **parameters: Any) -> dict[str, Any]:
-    return asyncio.run(CALLS[operation](at, parameters))
-
-
 @pytest.mark.parametrize("noun", ["DBClusterParameterGroup", "DBParameterGroup"])
-def test_a_parameter_group_can_be_copied(made: RdsContext, noun: str) -> None:
+def test_a_parameter_group_can_be_copied(rds, noun: str) -> None:
     family = {"DBParameterGroupFamily": "aurora-postgresql16"}
-    call(made, f"Create{noun}", **{f"{noun}Name": "one"}, **family, Description="the first")
+    rds(f"Create{noun}", **{f"{noun}Name": "one"}, **family, Description="the first")
     copy = {
         f"Target{noun}Identifier": "other",
         f"Target{noun}Description": "like it",
         "Tags": [{"Key": "team", "Value": "blue"}],
     }
     for source in ("one", "arn:aws:rds:us-west-2:111122223333:pg:one"):
-        shown = call(made, f"Copy{noun}", **copy, **{f"Source{noun}Identifier": source})[noun]
+        shown = rds(f"Copy{noun}", **copy, **{f"Source{noun}Identifier": source})[noun]
         assert (shown[f"{noun}Name"], shown["Description"]) == ("other", "like it")
-        call(made, f"Delete{noun}", **{f"{noun}Name": "other"})
+        rds(f"Delete{noun}", **{f"{noun}Name": "other"})
     with pytest.raises(AwsError, match="DBParameterGroupNotFoundFault"):
-        call(made, f"Copy{noun}", **copy, **{f"Source{noun}Identifier": "none"})
+        rds(f"Copy{noun}", **copy, **{f"Source{noun}Identifier": "none"})
     with pytest.raises(AwsError, match="must not be blank"):
-        call(made, f"Create{noun}", **{f"{noun}Name": "two"}, **family, Description="")
+        rds(f"Create{noun}", **{f"{noun}Name": "two"}, **family, Description="")
 
 
-def test_a_cluster_wants_a_group_that_is_there(made: RdsContext) -> None:
+def test_a_cluster_needs_an_existing_group(rds):
     with pytest.raises(AwsError, match="DBClusterParameterGroupNotFoundFault"):
-        call(
-            made,
-            "CreateDBCluster",
-            DBClusterIdentifier="app",
-            PostgresBinaries="aurora-postgresql",
-            MasterUsername="anna",
-            MasterUserPassword="correct-horse",
-            DBClusterParameterGroupName="none",
-        )
-
-
-class Settled(Local):
-    """Clusters that are only their settings, with a real PostgreSQL to check values."""
-
-    def __init__(self, directory: Path) -> None:
-        super().__init__(directory)
-        self.settings: dict[str, dict[str, str]] = {}
-        self.refusing = ""
-
-    def engine(self) -> PostgresBinaries:
-        return laid_out()
-
-    def change_settings(self, home: str, chosen: Mapping[str, str], reset: Sequence[str]) -> None:
-        if home == self.refusing:
-            raise BadUsage("it can only be raised")
-        kept = self.settings.get(home, {}).items()
-        self.settings[home] = {name: value for name, value in kept if name not in reset} | {
-            **chosen
-        }
+        rds.create("app", DBClusterParameterGroupName="none")
 
 
 GROUP = {"DBClusterParameterGroupName": "MyGroup"}
 
 
+class SharedPostgres(PostgresParameters):
+    def _binaries(self):
+        return laid_out()
+
+
 @pytest.fixture
-def fleet(made: RdsContext, tmp_path: Path) -> Settled:
-    made.fleet = settled = Settled(tmp_path)
+def modify(rds):
+    """Changes the group `GROUP`."""
+    rds.context.deployment = replace(rds.context.deployment, parameters=SharedPostgres(None))
     family = {"DBParameterGroupFamily": "aurora-postgresql16"}
-    call(made, "CreateDBClusterParameterGroup", **GROUP, **family, Description="mine")
-    return settled
+    rds("CreateDBClusterParameterGroup", **GROUP, **family, Description="mine")
+
+    def run(values, method="immediate"):
+        given = [
+            {"ParameterName": name, "ParameterValue": value, "ApplyMethod": method}
+            for name, value in values.items()
+        ]
+        rds("ModifyDBClusterParameterGroup", **GROUP, Parameters=given)
+
+    return run
 
 
-def modify(at: RdsContext, values: dict[str, str], method: str = "immediate") -> None:
-    given = [
-        {"ParameterName": name, "ParameterValue": value, "ApplyMethod": method}
-        for name, value in values.items()
-    ]
-    call(at, "ModifyDBClusterParameterGroup", **GROUP, Parameters=given)
-
-
-def add_cluster(at: RdsContext, name: str, **fields: Any) -> Cluster:
-    usual = {"resource_id": name, "created_at": 0, "status": "creating", "master_username": "a"}
-    record = Cluster(name=name, home=name, **{**usual, **fields})
-    at.records.put(record)
-    return record
-
-
-def test_a_group_applies_and_shows_parameters_as_given(made: RdsContext, fleet: Settled) -> None:
+def test_a_group_applies_and_shows_parameters_as_given(rds, modify):
     values = {
         "timezone": "Europe/Berlin",
         "datestyle": "ISO, DMY",
@@ -177,40 +128,38 @@ def test_a_group_applies_and_shows_parameters_as_given(made: RdsContext, fleet: 
         "rds.logical_replication": "1",
         "max_connections": "LEAST({DBInstanceClassMemory/9531392},5000)",
     }
-    add_cluster(made, "app", flags=GROUP)
-    modify(made, values, "pending-reboot")
-    assert fleet.settings == {"app": values}
-    shown = call(made, "DescribeDBClusterParameters", **GROUP, Source="user")["Parameters"]
+    rds.create("app", **GROUP)
+    modify(values, "pending-reboot")
+    assert rds.control.settings == {"app": values}
+    shown = rds("DescribeDBClusterParameters", **GROUP, Source="user")["Parameters"]
     assert {each["ParameterName"]: each["ParameterValue"] for each in shown} == values
     assert {each["ApplyMethod"] for each in shown} == {"pending-reboot"}
-    with pytest.raises(AwsError, match="app has it"):
-        call(made, "DeleteDBClusterParameterGroup", **GROUP)
-    fleet.settings["clone"] = {**values, "jit": "off"}
-    asyncio.run(apply_group(made, add_cluster(made, "clone", source="app")))
-    assert fleet.settings["clone"] == {"jit": "off"}
+    assert "in use by app" in rds.refusal("DeleteDBClusterParameterGroup", **GROUP).message
+    rds.control.settings["clone"] = {**values, "jit": "off"}
+    source = {"SourceDBClusterIdentifier": "app", "UseLatestRestorableTime": True}
+    rds("RestoreDBClusterToPointInTime", DBClusterIdentifier="clone", **source)
+    assert rds.control.settings["clone"] == {"jit": "off"}
 
 
 @pytest.mark.parametrize(
     ("name", "value"),
     [("work_mem", "nonsense"), ("work_mem", "{Memory/2}"), ("auto_explain.no", "1"), ("a.b", "1")],
 )
-@pytest.mark.usefixtures("fleet")
-def test_a_group_without_clusters_refuses_bad_values(
-    made: RdsContext, name: str, value: str
-) -> None:
+def test_a_group_without_clusters_refuses_bad_values(rds, modify, name, value):
     with pytest.raises(AwsError, match="InvalidParameterValue"):
-        modify(made, {name: value})
-    assert not call(made, "DescribeDBClusterParameters", **GROUP, Source="user")["Parameters"]
+        modify({name: value})
+    assert not rds("DescribeDBClusterParameters", **GROUP, Source="user")["Parameters"]
 
 
-def test_a_change_that_one_cluster_refuses_is_undone(made: RdsContext, fleet: Settled) -> None:
-    add_cluster(made, "a", flags=GROUP)
-    fleet.refusing = add_cluster(made, "b", flags=GROUP).home
+def test_a_change_that_one_cluster_refuses_is_undone(rds, modify):
+    rds.create("a", **GROUP)
+    rds.create("b", **GROUP)
+    rds.control.refusing.add("b")
     with pytest.raises(AwsError, match="only be raised"):
-        modify(made, {"max_connections": "200"})
-    assert fleet.settings == {"a": {}}
-    fleet.refusing = ""
-    modify(made, {"max_connections": "200"})
-    fleet.refusing = "c"
+        modify({"max_connections": "200"})
+    assert rds.control.settings == {"a": {}}
+    rds.control.refusing = {"c"}
+    modify({"max_connections": "200"})
     with pytest.raises(AwsError, match="only be raised"):
-        asyncio.run(attach_group(made, add_cluster(made, "c", flags=GROUP)))
+        rds.create("c", **GROUP)
+    assert "c" not in rds.catalog.entries

@@ -1,4 +1,4 @@
-"""Goal: what AWS's users were told survives, is read by nobody else, and is never half there.
+"""Goal: the record store is durable and private, and secrets keep their versions in order.
 
 Method: the real file, opened again.
 """
@@ -10,29 +10,24 @@ from pathlib import Path
 
 import pytest
 
-from aws_api.records import Cluster, Records, Secret
+from aws_api.records import Private, Records, Secret
 from aws_api.secrets import store
 from aws_api.secrets.store import CURRENT, PREVIOUS
 from aws_api.wire.errors import AwsError
 from boreal.errors import BadUsage
 
 
-def cluster(name: str = "app", **about: object) -> Cluster:
-    known = {"home": name, "resource_id": "cluster-1", "created_at": 1.5, "status": "available"}
-    return Cluster(name=name, master_username="anna", **{**known, **about})  # type: ignore[arg-type]
-
-
-def test_it_is_all_there_after_a_restart(tmp_path: Path) -> None:
+def test_records_survive_a_restart(tmp_path: Path) -> None:
     path = tmp_path / "aws" / "records.sqlite"
     records = Records(path)
-    kept = cluster(flags={"BackupRetentionPeriod": 14}, tags={"team": "blue"})
+    kept = Private(name="kept", password="pending")
     records.put(kept)
-    records.put(cluster("gone"))
-    records.drop(cluster("gone"))
+    records.put(Private(name="gone"))
+    records.drop(Private(name="gone"))
     records.close()
     again = Records(path)
-    assert again.every(Cluster) == [kept]
-    assert again.get(Cluster, "gone") is None
+    assert again.every(Private) == [kept]
+    assert again.get(Private, "gone") is None
     assert path.stat().st_mode & 0o077 == 0
     again.close()
 
@@ -40,9 +35,9 @@ def test_it_is_all_there_after_a_restart(tmp_path: Path) -> None:
 def test_a_file_of_a_later_version_is_refused(tmp_path: Path) -> None:
     path = tmp_path / "records.sqlite"
     with sqlite3.connect(path) as file:
-        file.execute("pragma user_version = 3")
+        file.execute("pragma user_version = 4")
     file.close()
-    with pytest.raises(BadUsage, match="format 3"):
+    with pytest.raises(BadUsage, match="format 4"):
         Records(path)
 
 

@@ -7,51 +7,39 @@ from its service model and from a public emulator's tests, those that were run a
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator
-from dataclasses import replace
 from datetime import UTC, datetime, timedelta
-from pathlib import Path
 from typing import Any
 
 import pytest
 
-from aws_api.records import Cluster
 from aws_api.secrets import schedule
 from aws_api.secrets.rotation import Rotation
 from aws_api.secrets.service import SecretsManager
-from aws_api.secrets.store import put_managed
 from aws_api.wire.errors import AwsError
-from tests.aws_api.desks import desk
 
 TOKENS = tuple(f"{n}" * 32 for n in range(3))
 
 
-class Vault:
-    """The service, and the time there."""
+class Client:
+    """Calls the service. Each call takes a simulated second."""
 
-    def __init__(self, directory: Path) -> None:
-        self.now = 1_000_000.0
-        self._directory = directory
-        self._start()
-
-    def _start(self) -> None:
-        self._desk = desk(self._directory, lambda: self.now)
-        self.records = self._desk.records
-        self._service = SecretsManager(self._desk)
+    def __init__(self, rds) -> None:
+        self._rds = rds
 
     def restart_at(self, moment: datetime) -> None:
         """Start the service again at that time, and let it rotate what is due."""
-        self.records.close()
-        self.now = moment.timestamp()
-        self._start()
-        asyncio.run(Rotation(self._desk).rotate_due())
+        self._rds.records.close()
+        self._rds.now = moment.timestamp()
+        self._rds.start()
+        self._rds.reconcile()
+        asyncio.run(Rotation(self._rds.context).rotate_due())
 
     def password(self, arn: str) -> str:
         return str(self("GetSecretValue", SecretId=arn)["SecretString"])
 
     def __call__(self, operation: str, **parameters: Any) -> dict[str, Any]:
-        self.now += 1
-        return dict(asyncio.run(self._service(operation, parameters, None)))
+        self._rds.now += 1
+        return dict(asyncio.run(SecretsManager(self._rds.context)(operation, parameters, None)))
 
     def refusal(self, operation: str, **parameters: Any) -> str:
         with pytest.raises(AwsError) as refused:
@@ -63,15 +51,13 @@ class Vault:
 
 
 @pytest.fixture
-def vault(tmp_path: Path) -> Iterator[Vault]:
-    made = Vault(tmp_path)
-    yield made
-    made.records.close()
+def secrets(rds) -> Client:
+    return Client(rds)
 
 
-def test_a_list_is_of_what_was_asked_for(vault: Vault) -> None:
-    vault("CreateSecret", Name="prod/AppBeta", Description="the first one")
-    vault("CreateSecret", Name="Billing", Tags=[{"Key": "team", "Value": "Orders"}])
+def test_a_list_is_filtered_and_sorted(secrets: Client) -> None:
+    secrets("CreateSecret", Name="prod/AppBeta", Description="the first one")
+    secrets("CreateSecret", Name="Billing", Tags=[{"Key": "team", "Value": "Orders"}])
     cases: dict[tuple[str, str], list[str]] = {
         ("name", "prod"): ["prod/AppBeta"],
         ("name", "Prod"): [],
@@ -85,30 +71,33 @@ def test_a_list_is_of_what_was_asked_for(vault: Vault) -> None:
         ("all", "/"): [],
     }
     found = {
-        (key, value): vault.names(Filters=[{"Key": key, "Values": [value]}]) for key, value in cases
+        (key, value): secrets.names(Filters=[{"Key": key, "Values": [value]}])
+        for key, value in cases
     }
     assert found == cases
-    assert vault.names() == ["prod/AppBeta", "Billing"]  # by age
-    assert vault.names(SortBy="name") == ["Billing", "prod/AppBeta"]
-    assert vault.names(SortOrder="desc") == ["Billing", "prod/AppBeta"]
-    assert vault.refusal("ListSecrets", Filters=[{"Key": "name"}]) == "InvalidParameterException"
+    assert secrets.names() == ["prod/AppBeta", "Billing"]  # by age
+    assert secrets.names(SortBy="name") == ["Billing", "prod/AppBeta"]
+    assert secrets.names(SortOrder="desc") == ["Billing", "prod/AppBeta"]
+    assert secrets.refusal("ListSecrets", Filters=[{"Key": "name"}]) == "InvalidParameterException"
 
 
-def test_a_repeated_call_makes_nothing_new(vault: Vault) -> None:
+def test_a_repeated_call_makes_nothing_new(secrets: Client) -> None:
     once = {"Name": "one", "SecretString": "a", "ClientRequestToken": TOKENS[0]}
-    assert vault("CreateSecret", **once) == vault("CreateSecret", **once)
-    assert vault.refusal("CreateSecret", **{**once, "SecretString": "b"}) == (
+    assert secrets("CreateSecret", **once) == secrets("CreateSecret", **once)
+    assert secrets.refusal("CreateSecret", **{**once, "SecretString": "b"}) == (
         "ResourceExistsException"
     )
-    vault("PutSecretValue", SecretId="one", SecretString="b", ClientRequestToken=TOKENS[1])
-    again = vault("PutSecretValue", SecretId="one", SecretString="a", ClientRequestToken=TOKENS[0])
+    secrets("PutSecretValue", SecretId="one", SecretString="b", ClientRequestToken=TOKENS[1])
+    again = secrets(
+        "PutSecretValue", SecretId="one", SecretString="a", ClientRequestToken=TOKENS[0]
+    )
     assert again["VersionId"] == TOKENS[0]
-    assert vault("GetSecretValue", SecretId="one")["SecretString"] == "b"
+    assert secrets("GetSecretValue", SecretId="one")["SecretString"] == "b"
 
 
-def test_a_rotation_of_ones_own_moves_the_stages(vault: Vault) -> None:
-    vault("CreateSecret", Name="one", SecretString="old", ClientRequestToken=TOKENS[0])
-    vault(
+def test_a_users_own_rotation_moves_the_stages(secrets: Client) -> None:
+    secrets("CreateSecret", Name="one", SecretString="old", ClientRequestToken=TOKENS[0])
+    secrets(
         "PutSecretValue",
         SecretId="one",
         SecretString="new",
@@ -116,86 +105,82 @@ def test_a_rotation_of_ones_own_moves_the_stages(vault: Vault) -> None:
         VersionStages=["AWSPENDING"],
     )
     move = {"SecretId": "one", "VersionStage": "AWSCURRENT", "MoveToVersionId": TOKENS[1]}
-    assert vault.refusal("UpdateSecretVersionStage", **move) == "InvalidParameterException"
-    vault("UpdateSecretVersionStage", **move, RemoveFromVersionId=TOKENS[0])
-    assert vault("DescribeSecret", SecretId="one")["VersionIdsToStages"] == {
+    assert secrets.refusal("UpdateSecretVersionStage", **move) == "InvalidParameterException"
+    secrets("UpdateSecretVersionStage", **move, RemoveFromVersionId=TOKENS[0])
+    assert secrets("DescribeSecret", SecretId="one")["VersionIdsToStages"] == {
         TOKENS[0]: ["AWSPREVIOUS"],
         TOKENS[1]: ["AWSPENDING", "AWSCURRENT"],
     }
-    vault("UpdateSecretVersionStage", **move)  # it is there already
+    secrets("UpdateSecretVersionStage", **move)  # it is there already
     stale = {"SecretId": "one", "VersionId": TOKENS[0], "VersionStage": "AWSCURRENT"}
-    assert vault.refusal("GetSecretValue", **stale) == "InvalidRequestException"
+    assert secrets.refusal("GetSecretValue", **stale) == "InvalidRequestException"
 
 
-def test_the_first_value_is_the_current_one(vault: Vault) -> None:
-    vault("CreateSecret", Name="one")
-    put = vault("PutSecretValue", SecretId="one", SecretString="a", VersionStages=["AWSPENDING"])
+def test_the_first_value_is_the_current_one(secrets: Client) -> None:
+    secrets("CreateSecret", Name="one")
+    put = secrets("PutSecretValue", SecretId="one", SecretString="a", VersionStages=["AWSPENDING"])
     assert put["VersionStages"] == ["AWSPENDING", "AWSCURRENT"]
-    assert vault.refusal("PutSecretValue", SecretId="one") == "InvalidRequestException"
+    assert secrets.refusal("PutSecretValue", SecretId="one") == "InvalidRequestException"
 
 
-def test_deletion_keeps_to_its_window(vault: Vault) -> None:
-    vault("CreateSecret", Name="one", SecretString="a")
+def test_deletion_keeps_to_its_window(secrets: Client) -> None:
+    secrets("CreateSecret", Name="one", SecretString="a")
     for window in ({"RecoveryWindowInDays": 6}, {"RecoveryWindowInDays": 31}):
-        assert vault.refusal("DeleteSecret", SecretId="one", **window) == (
+        assert secrets.refusal("DeleteSecret", SecretId="one", **window) == (
             "InvalidParameterException"
         )
     both = {"RecoveryWindowInDays": 7, "ForceDeleteWithoutRecovery": True}
-    assert vault.refusal("DeleteSecret", SecretId="one", **both) == "InvalidParameterException"
-    vault("DeleteSecret", SecretId="one", RecoveryWindowInDays=7)
-    assert vault.refusal("CreateSecret", Name="one") == "InvalidRequestException"
+    assert secrets.refusal("DeleteSecret", SecretId="one", **both) == "InvalidParameterException"
+    secrets("DeleteSecret", SecretId="one", RecoveryWindowInDays=7)
+    assert secrets.refusal("CreateSecret", Name="one") == "InvalidRequestException"
     for _ in range(2):  # marked, and gone: neither is an error
-        vault("DeleteSecret", SecretId="one", ForceDeleteWithoutRecovery=True)
-    vault("CreateSecret", Name="one")
+        secrets("DeleteSecret", SecretId="one", ForceDeleteWithoutRecovery=True)
+    secrets("CreateSecret", Name="one")
 
 
-def test_a_batch_is_of_names_or_of_a_filter(vault: Vault) -> None:
+def test_a_batch_is_of_names_or_of_a_filter(secrets: Client) -> None:
     for name in ("one", "other"):
-        vault("CreateSecret", Name=name, SecretString=name)
+        secrets("CreateSecret", Name=name, SecretString=name)
     filters = [{"Key": "name", "Values": ["o"]}]
-    page = vault("BatchGetSecretValue", Filters=filters, MaxResults=1)
-    rest = vault("BatchGetSecretValue", Filters=filters, NextToken=page["NextToken"])
+    page = secrets("BatchGetSecretValue", Filters=filters, MaxResults=1)
+    rest = secrets("BatchGetSecretValue", Filters=filters, NextToken=page["NextToken"])
     assert [each["SecretString"] for each in page["SecretValues"] + rest["SecretValues"]] == [
         "one",
         "other",
     ]
-    (error,) = vault("BatchGetSecretValue", SecretIdList=["none"])["Errors"]
+    (error,) = secrets("BatchGetSecretValue", SecretIdList=["none"])["Errors"]
     assert error["ErrorCode"] == "ResourceNotFoundException"
-    assert vault.refusal("BatchGetSecretValue", SecretIdList=["one"], Filters=filters) == (
+    assert secrets.refusal("BatchGetSecretValue", SecretIdList=["one"], Filters=filters) == (
         "InvalidParameterException"
     )
 
 
-def test_what_would_be_untrue_is_refused(vault: Vault) -> None:
-    for untrue in ({"KmsKeyId": "alias/mine"}, {"AddReplicaRegions": [{"Region": "eu-north-1"}]}):
-        assert vault.refusal("CreateSecret", Name="one", **untrue) == "InvalidParameterException"
+def test_unsupported_parameters_are_refused(secrets: Client) -> None:
+    for unsupported in (
+        {"KmsKeyId": "alias/mine"},
+        {"AddReplicaRegions": [{"Region": "eu-north-1"}]},
+    ):
+        assert (
+            secrets.refusal("CreateSecret", Name="one", **unsupported)
+            == "InvalidParameterException"
+        )
 
 
-def test_versions_come_in_pages(vault: Vault) -> None:
-    vault("CreateSecret", Name="one")
+def test_versions_come_in_pages(secrets: Client) -> None:
+    secrets("CreateSecret", Name="one")
     for token in TOKENS:
-        vault("PutSecretValue", SecretId="one", SecretString=token, ClientRequestToken=token)
+        secrets("PutSecretValue", SecretId="one", SecretString=token, ClientRequestToken=token)
     asked = {"SecretId": "one", "IncludeDeprecated": True, "MaxResults": 2}
-    page = vault("ListSecretVersionIds", **asked)
-    rest = vault("ListSecretVersionIds", **asked, NextToken=page["NextToken"])
+    page = secrets("ListSecretVersionIds", **asked)
+    rest = secrets("ListSecretVersionIds", **asked, NextToken=page["NextToken"])
     assert tuple(each["VersionId"] for each in page["Versions"] + rest["Versions"]) == TOKENS
     assert "NextToken" not in rest
 
 
 @pytest.fixture
-def managed(vault: Vault) -> str:
+def managed(rds) -> str:
     """The ARN of a master user's secret. The cluster has no instance, so nothing must run."""
-    cluster = Cluster(
-        name="app",
-        home="app",
-        resource_id="cluster-1",
-        created_at=vault.now,
-        status="available",
-        master_username="dbadmin",
-    )
-    arn = put_managed(vault.records, "us-west-2", cluster, "the-first", vault.now)
-    vault.records.put(replace(cluster, secret=arn))
-    return arn
+    return rds.create("app")["MasterUserSecret"]["SecretArn"]
 
 
 @pytest.mark.parametrize(
@@ -207,36 +192,36 @@ def managed(vault: Vault) -> str:
     ],
 )
 def test_a_schedule_runs_after_a_restart_and_not_before_its_time(
-    vault: Vault, managed: str, rules: dict[str, Any]
+    secrets: Client, managed: str, rules: dict[str, Any]
 ) -> None:
-    first = vault.password(managed)
-    vault("RotateSecret", SecretId=managed, RotationRules=rules, RotateImmediately=False)
-    told = vault("DescribeSecret", SecretId=managed)
-    assert (told["RotationEnabled"], told["RotationRules"]) == (True, rules)
-    due = told["NextRotationDate"]
-    vault.restart_at(due - timedelta(minutes=1))
-    assert vault.password(managed) == first
-    vault.restart_at(due)
-    second = vault.password(managed)
+    first = secrets.password(managed)
+    secrets("RotateSecret", SecretId=managed, RotationRules=rules, RotateImmediately=False)
+    shown = secrets("DescribeSecret", SecretId=managed)
+    assert (shown["RotationEnabled"], shown["RotationRules"]) == (True, rules)
+    due = shown["NextRotationDate"]
+    secrets.restart_at(due - timedelta(minutes=1))
+    assert secrets.password(managed) == first
+    secrets.restart_at(due)
+    second = secrets.password(managed)
     assert second != first
-    told = vault("DescribeSecret", SecretId=managed)
-    assert told["LastRotatedDate"] == due < told["NextRotationDate"]
-    vault.restart_at(due + timedelta(minutes=1))
-    assert vault.password(managed) == second
+    shown = secrets("DescribeSecret", SecretId=managed)
+    assert shown["LastRotatedDate"] == due < shown["NextRotationDate"]
+    secrets.restart_at(due + timedelta(minutes=1))
+    assert secrets.password(managed) == second
 
 
-def test_weekly_rotation_can_be_cancelled(vault: Vault, managed: str) -> None:
-    first = vault.password(managed)
-    told = vault("DescribeSecret", SecretId=managed)
-    assert told["RotationRules"] == {"AutomaticallyAfterDays": 7}
-    vault("CancelRotateSecret", SecretId=managed)
-    vault.restart_at(told["NextRotationDate"])
-    told = vault("DescribeSecret", SecretId=managed)
-    assert (told["RotationEnabled"], told.get("NextRotationDate")) == (False, None)
-    assert vault.password(managed) == first
-    vault("RotateSecret", SecretId=managed)
-    assert vault.password(managed) != first
-    assert vault("DescribeSecret", SecretId=managed)["RotationEnabled"]
+def test_weekly_rotation_can_be_cancelled(secrets: Client, managed: str) -> None:
+    first = secrets.password(managed)
+    shown = secrets("DescribeSecret", SecretId=managed)
+    assert shown["RotationRules"] == {"AutomaticallyAfterDays": 7}
+    secrets("CancelRotateSecret", SecretId=managed)
+    secrets.restart_at(shown["NextRotationDate"])
+    shown = secrets("DescribeSecret", SecretId=managed)
+    assert (shown["RotationEnabled"], shown.get("NextRotationDate")) == (False, None)
+    assert secrets.password(managed) == first
+    secrets("RotateSecret", SecretId=managed)
+    assert secrets.password(managed) != first
+    assert secrets("DescribeSecret", SecretId=managed)["RotationEnabled"]
 
 
 @pytest.mark.parametrize(
@@ -274,9 +259,9 @@ def test_when_a_rotation_is_due(expression: str, due: str) -> None:
         {"ScheduleExpression": "rate(1 day)", "AutomaticallyAfterDays": 1},
     ],
 )
-def test_invalid_rules_change_nothing(vault: Vault, managed: str, rules: dict[str, Any]) -> None:
-    before = vault("DescribeSecret", SecretId=managed)
-    assert vault.refusal("RotateSecret", SecretId=managed, RotationRules=rules) == (
+def test_invalid_rules_change_nothing(secrets: Client, managed: str, rules: dict[str, Any]) -> None:
+    before = secrets("DescribeSecret", SecretId=managed)
+    assert secrets.refusal("RotateSecret", SecretId=managed, RotationRules=rules) == (
         "InvalidParameterException"
     )
-    assert vault("DescribeSecret", SecretId=managed) == before
+    assert secrets("DescribeSecret", SecretId=managed) == before

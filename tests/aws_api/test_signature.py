@@ -1,6 +1,6 @@
-"""Goal: nobody gets in whose request is not, in all that matters, the one that was signed.
+"""Goal: a request is accepted only if it is exactly the one that was signed.
 
-Method: AWS's own published example; then requests signed by botocore, each altered in one way.
+Method: AWS's published example; then requests signed by botocore, each altered in one way.
 """
 
 from __future__ import annotations
@@ -138,7 +138,7 @@ def test_host_must_be_signed() -> None:
         ("AWS4-HMAC-SHA256 Credential=a, SignedHeaders=host, Signature=a", "IncompleteSignature"),
     ],
 )
-def test_half_a_signature_is_none(authorization: str | None, code: str) -> None:
+def test_an_incomplete_signature_is_refused(authorization: str | None, code: str) -> None:
     request = signed()
     headers = {name: text for name, text in request.headers.items() if name != "authorization"}
     if authorization is not None:

@@ -126,7 +126,7 @@ async def test_an_error_has_its_further_members() -> None:
 @pytest.mark.parametrize(
     "fault", [RuntimeError("/etc/inside"), AwsError("X", "x", members={"y": 1})]
 )
-async def test_a_fault_of_ours_tells_nothing_of_the_inside(
+async def test_an_internal_error_discloses_nothing(
     service: str, fault: Exception, capsys: pytest.CaptureFixture[str]
 ) -> None:
     async with serving(Handler(result=fault)) as url:

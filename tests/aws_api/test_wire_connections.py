@@ -1,8 +1,6 @@
-"""Goal: no client keeps a connection for long without sending a request on it, and none learns what
-the server is made of.
+"""Goal: idle and stalled connections are closed, and responses disclose no software versions.
 
-Method: connections to a server of little patience that stop in the middle of a request; the tests
-wait for the server to answer or hang up.
+Method: connections that stop in the middle of a request, to a server with short timeouts.
 """
 
 from __future__ import annotations
@@ -17,7 +15,7 @@ from tests.aws_api.serving import Handler, serving
 
 
 async def said(url: str, sent: bytes) -> str:
-    """All that the server says until it hangs up."""
+    """Read until the server closes the connection."""
     host, port = url.removeprefix("http://").split(":")
     reader, writer = await asyncio.open_connection(host, int(port))
     try:
@@ -33,7 +31,7 @@ async def test_who_does_not_finish_a_head_is_hung_up_on(sent: bytes) -> None:
         assert not await said(url, sent)
 
 
-async def test_who_does_not_finish_a_body_is_told_so() -> None:
+async def test_an_unfinished_body_times_out() -> None:
     head = b"POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 9\r\n\r\nAction"
     async with serving(Handler(), timeouts=ReadTimeouts(body_s=0.05)) as url:
         told = await said(url, head)
@@ -41,7 +39,7 @@ async def test_who_does_not_finish_a_body_is_told_so() -> None:
     assert "<Code>RequestTimeoutException</Code>" in told
 
 
-async def test_who_hangs_up_in_a_body_is_no_fault_of_ours(
+async def test_a_disconnect_in_the_body_is_no_internal_error(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     async with serving(Handler()) as url:
@@ -65,7 +63,7 @@ async def test_who_hangs_up_in_a_body_is_no_fault_of_ours(
         b"POST / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\nx\r\n\r\n",
     ],
 )
-async def test_nobody_learns_what_the_server_is_made_of(sent: bytes) -> None:
+async def test_responses_disclose_no_versions(sent: bytes) -> None:
     async with serving(Handler()) as url:
         told = await said(url, sent)
     assert told.partition(" ")[2].startswith("4")

@@ -1,10 +1,9 @@
-"""Goal: whatever is sent to the server, it answers with a well-formed error of AWS's, lets nobody
-in, and goes on.
+"""Goal: malformed requests get a well-formed AWS error, reach no handler, and do no harm.
 
-Method: requests of AWS's clients, unsigned, signed wrongly, altered after they were signed, or with
-bytes changed anywhere but in the length of the body (for the server would rightly wait for more);
-and lines of noise. All from one seed, over real connections. Then, without a network, requests that
-are taken for signed: each is a call or an AwsError, nothing else.
+Method: requests of AWS's clients that are unsigned, wrongly signed, altered after signing, or
+mutated anywhere but in Content-Length (the server would rightly wait for more); and random lines.
+All come from one seed, over real connections. Then the parser alone, which must return a call or
+raise AwsError.
 """
 
 from __future__ import annotations
@@ -139,7 +138,7 @@ def code_of(answer: Response) -> str:
     return code
 
 
-async def test_nobody_gets_in_and_everybody_gets_an_answer() -> None:
+async def test_every_bad_request_gets_an_error() -> None:
     handler = Handler()
     async with serving(handler) as url:
         host, port = url.removeprefix("http://").split(":")

@@ -1,7 +1,7 @@
-"""Goal: a request that a service's model does not allow is refused, by the name of what is wrong.
+"""Goal: a request that violates the service model is refused, with the parameter's name.
 
-Method: requests as they arrive, one for each way to be wrong, in each of the protocols; and names
-on which a model's patterns, taken as they are, would search for hours.
+Method: one raw request for each violation in each protocol, and names on which the models'
+unmodified patterns would backtrack for hours.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
-"""Goal: what AWS's SDKs write we read, and what we write they read, for all that a model has.
+"""Goal: the server parses what AWS's SDKs send, and they parse its responses, for every operation.
 
-Method: for each operation of the four services, and a few of others that use rarer parts of the
-protocols, parameters and results are generated from its shapes; they go through botocore's
-serializer and our reader, or our writer and botocore's parser, and come out as they went in.
+Method: parameters and results are generated from the shapes. They go through botocore's serializer
+and the server's parser, or the server's serializer and botocore's parser, and must be unchanged.
 """
 
 from __future__ import annotations
@@ -16,70 +15,23 @@ from botocore.awsrequest import (
     create_request_object,
     prepare_request_dict,
 )
-from botocore.model import ServiceModel
 from botocore.parsers import create_parser
 from botocore.serialize import create_serializer
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from aws_api.wire.message import Request
-from aws_api.wire.model import Protocol, Service, service
+from aws_api.wire.model import Service, service
 from aws_api.wire.requests import Call, parse
 from aws_api.wire.responses import answer
 from tests.aws_api.generated import parameters, results
 from tests.aws_api.serving import raw_query
 
 SERVED = ("rds", "rds-data", "secretsmanager", "sts")
-RARER = {
-    "sdb": ("PutAttributes", "DeleteAttributes", "Select"),  # lists that are flattened
-    "sns": ("Subscribe", "GetTopicAttributes"),  # maps in forms
-    "lambda": ("AddPermission", "ListDurableExecutionsByFunction"),  # paths and query strings
-    "iot": ("CreateTopicRule",),  # a header, and one member as the whole body
-    "glacier": ("CreateVault",),  # headers in the answer
-}
-PARTS: dict[str, Any] = {
-    "Path": {"shape": "Text", "location": "uri"},
-    "Listed": {"shape": "Texts", "location": "header", "locationName": "X-Listed"},
-    "Prefixed": {"shape": "TextByText", "location": "headers", "locationName": "X-More-"},
-    "Others": {"shape": "TextByText", "location": "querystring"},
-    "Body": {"shape": "Bytes"},
-}
-RAREST = Service(
-    name="rarest",
-    protocol=Protocol.REST_JSON,
-    model=ServiceModel(
-        {
-            "metadata": {"protocol": "rest-json", "apiVersion": "1"},
-            "operations": {
-                "Put": {
-                    "http": {"method": "PUT", "requestUri": "/all/{Path+}/of?it"},
-                    "input": {"shape": "Parts"},
-                }
-            },
-            "shapes": {
-                "Parts": {"type": "structure", "members": PARTS, "required": ["Path"]},
-                "Text": {"type": "string"},
-                "Texts": {"type": "list", "member": {"shape": "Text"}},
-                "TextByText": {
-                    "type": "map",
-                    "key": {"shape": "Text"},
-                    "value": {"shape": "Text"},
-                },
-                "Bytes": {"type": "blob"},
-            },
-        },
-        "rarest",
-    ),
-)
-"""What is in the protocol, but in few services."""
-
 CALLS = [
     pytest.param(served, operation, id=f"{served.name}-{operation}")
-    for served, operations in [
-        *((service(name), service(name).model.operation_names) for name in SERVED),
-        *((service(name), operations) for name, operations in RARER.items()),
-    ]
-    for operation in operations
+    for served in map(service, SERVED)
+    for operation in served.model.operation_names
 ]
 
 few = settings(max_examples=3, derandomize=True, database=None)
@@ -143,14 +95,3 @@ def test_answers_arrive_as_they_were_meant(served: Service, operation: str) -> N
         assert tidy(found) == tidy(meant)
 
     comes_through()
-
-
-def test_a_request_may_have_parameters_in_all_of_its_parts() -> None:
-    meant = {
-        "Path": "a/b c+d",
-        "Listed": ["plain", "with, comma", 'with "quotes"'],
-        "Prefixed": {"one": "1", "two": "2"},
-        "Others": {"x": "y z", "w": "&"},
-        "Body": b"\0\xff",
-    }
-    assert parse(RAREST, sent(RAREST, "Put", meant)).parameters == meant

@@ -17,11 +17,9 @@ import pytest
 
 from tests.cluster.local import LocalCluster
 from tests.support.aws_account import Account
+from tests.support.services import require
 
-pytestmark = [
-    pytest.mark.long,
-    pytest.mark.skipif(not shutil.which("npm"), reason="needs Node.js 20 or later, and npm"),
-]
+pytestmark = pytest.mark.long
 
 ARN = "arn:aws:rds:us-west-2:111122223333:cluster:main"
 
@@ -41,6 +39,7 @@ def run(command: list[str], directory: Path, variables: Mapping[str, str]) -> No
 
 @pytest.fixture(scope="module")
 def programs(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    require("npm")
     directory = tmp_path_factory.mktemp("npm") / "programs"
     shutil.copytree(Path(__file__).with_name("data_api_clients"), directory)
     run(["npm", "install", "--ignore-scripts", "--no-audit", "--no-fund"], directory, {})

@@ -1,4 +1,4 @@
-"""Goal: OpenTofu with the AWS provider manages Boreal's clusters, and its plans come to rest.
+"""Goal: OpenTofu with the AWS provider manages Boreal's clusters, and a second plan has no changes.
 
 Method: conda-forge's builds of both apply `opentofu.tf` in strict mode, change it and destroy.
 """

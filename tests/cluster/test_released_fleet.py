@@ -17,12 +17,12 @@ import psycopg
 import pytest
 
 from boreal.local.cluster import directory_of
-from tests.cluster.local import LocalCluster, until
+from tests.cluster.local import LocalCluster
 from tests.cluster.test_released import RELEASED, answers, shop, with_ports
 from tests.released.encrypted import unpack_encrypted
 from tests.support.aws_account import Account
 from tests.support.ports import free_ports
-from tests.support.waiting import TIMEOUT_S
+from tests.support.waiting import TIMEOUT_S, until
 
 pytestmark = pytest.mark.long
 CLUSTERS = ("main", "dev", "orphan")
@@ -122,7 +122,7 @@ def test_the_aws_cluster_is_described_and_answers(fleet: Fleet) -> None:
         connect_timeout=TIMEOUT_S,
     ) as session:
         ((by_password,),) = session.execute(question)
-    app = until(available, TIMEOUT_S, "app to be available")
+    app = until(available, "app to be available")
     (instance,) = rds.describe_db_instances(DBInstanceIdentifier="app-1")["DBInstances"]
     tags = rds.list_tags_for_resource(ResourceName=app["DBClusterArn"])["TagList"]
     group = rds.describe_db_cluster_parameters(DBClusterParameterGroupName="tuned", Source="user")

@@ -1,4 +1,4 @@
-"""What AWS demands of a parameter's value beyond its type, where the service's model is silent."""
+"""Constraints that AWS puts on parameter values but the service model does not state."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _PAGE_SIZES: Final[Mapping[str, tuple[int, int]]] = {
     "DescribeDBLogFiles": (1, _INT),
 }
 """Calls whose MaxRecords at AWS is not 20 to 100."""
-MOST_CAPACITY: Final = 256
+MAX_CAPACITY: Final = 256
 PAUSE_S: Final = range(300, 86_401)
 _HALF_HOUR: Final = 30
 _DAY: Final = 24 * 60
@@ -29,8 +29,8 @@ _WEEKLY: Final = re.compile(rf"([a-z]{{3}}):{_TIME}-([a-z]{{3}}):{_TIME}", re.AS
 _DAYS: Final = ("mon", "tue", "wed", "thu", "fri", "sat", "sun")
 
 
-def settled(name: str, value: Any) -> Any:
-    """The value as answers tell it. AwsError if AWS would not take it for that parameter."""
+def normalize(name: str, value: Any) -> Any:
+    """Validate a parameter's value, and return it as responses show it. Raises AwsError."""
     if name in _RANGES:
         _check_range(name, value, *_RANGES[name])
     check = _CHECKS.get(name)
@@ -38,9 +38,7 @@ def settled(name: str, value: Any) -> Any:
 
 
 def check_counts(operation: str, parameters: Mapping[str, Any], *, strict: bool) -> None:
-    """AwsError if a listing asks for an impossible number of entries; if `strict`, for one that AWS
-    refuses.
-    """
+    """Refuse impossible page sizes and counts; if `strict`, all that AWS refuses."""
     page_sizes = _PAGE_SIZES.get(operation, (20, 100)) if strict else (1, _INT)
     ranges = {"MaxRecords": page_sizes, "NumberOfLines": (0, _INT), "Duration": (0, _INT)}
     for name, (least, most) in ranges.items():
@@ -57,10 +55,10 @@ def _invalid(message: str) -> AwsError:
 
 
 def _capacity(given: Mapping[str, Any]) -> Mapping[str, Any]:
-    least, most = given.get("MinCapacity", 0.5), given.get("MaxCapacity", MOST_CAPACITY)
-    if not 0 <= least <= most <= MOST_CAPACITY or most < 1 or (least * 2) % 1 or (most * 2) % 1:
+    least, most = given.get("MinCapacity", 0.5), given.get("MaxCapacity", MAX_CAPACITY)
+    if not 0 <= least <= most <= MAX_CAPACITY or most < 1 or (least * 2) % 1 or (most * 2) % 1:
         raise _invalid(
-            f"Serverless v2 capacity goes from 0 to {MOST_CAPACITY} ACUs in steps of 0.5, and "
+            f"Serverless v2 capacity goes from 0 to {MAX_CAPACITY} ACUs in steps of 0.5, and "
             "MaxCapacity is at least 1 and at least MinCapacity."
         )
     if given.get("SecondsUntilAutoPause", PAUSE_S.start) not in PAUSE_S:

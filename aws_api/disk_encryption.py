@@ -1,4 +1,4 @@
-"""Whether a disk is encrypted: by the kernel's device mapper, as LUKS does it."""
+"""Detection of disks that the kernel's device mapper encrypts, as with LUKS."""
 
 from __future__ import annotations
 
@@ -8,11 +8,11 @@ from typing import Final
 
 _DEVICES: Final = Path("/sys/dev/block")
 _ENCRYPTED: Final = "CRYPT-"
-"""How the device mapper's name for such a device begins (libcryptsetup)."""
+"""The prefix that libcryptsetup gives such a device's UUID."""
 
 
 def is_encrypted(path: Path) -> bool:
-    """Whether all that is written below `path` is, on this machine's disks."""
+    """Whether every block device under the file system of `path` is encrypted."""
     number = path.stat().st_dev
     return _is_encrypted(_DEVICES / f"{os.major(number)}:{os.minor(number)}")
 

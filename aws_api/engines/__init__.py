@@ -1,0 +1,1 @@
+"""The engine-specific parts of the RDS API."""

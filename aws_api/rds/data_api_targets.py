@@ -1,0 +1,59 @@
+"""Resolution of a Data API call's ARNs to a database connection."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from psycopg.conninfo import make_conninfo
+
+from aws_api import names
+from aws_api.data.pool import Target
+from aws_api.rds import master_user
+from aws_api.rds.context import RdsContext
+from aws_api.rds.resources import AVAILABLE, STOPPED, Cluster, Inventory
+from aws_api.secrets import store
+from aws_api.wire.errors import AwsError
+from boreal.errors import BorealError
+from boreal.names import DATABASE
+
+
+async def target(context: RdsContext, resource_arn: str, secret_arn: str, database: str) -> Target:
+    """Return where to connect, and as which user. Raises AwsError with the Data API's codes."""
+    try:
+        cluster = await _cluster(context, resource_arn)
+        dsn = context.dsn(cluster)
+    except BorealError as error:
+        raise AwsError("DatabaseUnavailableException", error.message) from error
+    await master_user.reconcile(context, cluster)
+    try:
+        login = store.credentials(context.records, secret_arn)
+    except AwsError as error:
+        raise AwsError("SecretsErrorException", error.message) from error
+    name = database or cluster.database or DATABASE
+    dsn = make_conninfo(dsn, user=login["username"], password=login["password"], dbname=name)
+    return Target(dsn=dsn, name=name)
+
+
+async def _cluster(context: RdsContext, arn: str) -> Cluster:
+    """Statements do not wait for the control plane. Only a refusal needs a fresh listing."""
+    if context.watched:
+        with suppress(AwsError):
+            return _checked(context, context.watched, arn)
+    return _checked(context, await context.inventory(), arn)
+
+
+def _checked(context: RdsContext, inventory: Inventory, arn: str) -> Cluster:
+    cluster = inventory.clusters.get(names.plain(arn))
+    if cluster is None or not arn.startswith("arn:"):
+        raise AwsError("BadRequestException", f"HttpEndpoint is not found for {arn}")
+    if not context.has_data_api(cluster):
+        raise AwsError(
+            "HttpEndpointNotEnabledException",
+            f"HttpEndpoint is not enabled for cluster {cluster.name}. Please enable HttpEndpoint "
+            "using RDS console or EnableHttpEndpoint, or ModifyDBCluster.",
+        )
+    if cluster.status == STOPPED or not cluster.instances:
+        raise AwsError("DatabaseUnavailableException", f"{cluster.name} has no running instance.")
+    if cluster.status != AVAILABLE:
+        raise AwsError("InvalidResourceStateException", f"{cluster.name} is {cluster.status}.")
+    return cluster

@@ -1,0 +1,83 @@
+"""Options of the Create, Modify and Restore calls: each is honoured, or the call is refused.
+
+A parameter is stored with the resource, handled by the call itself, or `FIXED` to the values that
+Boreal supports. Any other one is refused, so that none is silently ignored.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from typing import Any, Final
+
+from aws_api.rds import validation
+from aws_api.wire.errors import AwsError
+
+SCALING: Final = "ServerlessV2ScalingConfiguration"
+CLUSTER_GROUP: Final = "DBClusterParameterGroupName"
+CLUSTER: Final = (
+    *("BackupRetentionPeriod", "PreferredBackupWindow", "PreferredMaintenanceWindow"),
+    *("VpcSecurityGroupIds", "DBSubnetGroupName", "AvailabilityZones", CLUSTER_GROUP, SCALING),
+    *("EngineVersion", "AutoMinorVersionUpgrade", "EngineLifecycleSupport", "BacktrackWindow"),
+    *("EnableIAMDatabaseAuthentication", "EnableHttpEndpoint", "DeletionProtection"),
+    *("CopyTagsToSnapshot", "KmsKeyId", "StorageEncrypted"),
+)
+INSTANCE: Final = (
+    *("DBInstanceClass", "DBParameterGroupName", "PreferredMaintenanceWindow", "PromotionTier"),
+    *("AvailabilityZone", "CACertificateIdentifier", "CopyTagsToSnapshot"),
+    "AutoMinorVersionUpgrade",
+)
+RESPONSE_NAMES: Final = {
+    "EnableIAMDatabaseAuthentication": "IAMDatabaseAuthenticationEnabled",
+    "EnableHttpEndpoint": "HttpEndpointEnabled",
+}
+"""Options that responses name differently. They are stored under those names."""
+DEFAULTS: Final[Mapping[str, Any]] = {
+    "BackupRetentionPeriod": 1,
+    "PreferredBackupWindow": "03:00-03:30",
+    "PreferredMaintenanceWindow": "sun:04:00-sun:04:30",
+    "EngineVersion": "16.14",
+    "CopyTagsToSnapshot": False,
+    "StorageEncrypted": False,
+    "IAMDatabaseAuthenticationEnabled": False,
+}
+FIXED: Final[Mapping[str, Collection[Any]]] = {
+    "EngineMode": ("provisioned",),
+    "NetworkType": ("IPV4",),
+    "StorageType": ("aurora", ""),
+    "LicenseModel": ("postgresql-license",),
+    "DatabaseInsightsMode": ("standard",),
+    "EnablePerformanceInsights": (False,),
+    "MonitoringInterval": (0,),
+    "PubliclyAccessible": (False,),
+    "MultiAZ": (False,),
+    "EnableGlobalWriteForwarding": (False,),
+    "EnableLocalWriteForwarding": (False,),
+    "EnableLimitlessDatabase": (False,),
+    "ApplyImmediately": (True, False),
+    "AllowMajorVersionUpgrade": (True, False),
+    "DeleteAutomatedBackups": (True, False),
+    "MasterUserAuthenticationType": ("password",),
+}
+
+
+def accept(
+    parameters: Mapping[str, Any], stored: Collection[str], handled: Collection[str]
+) -> dict[str, Any]:
+    """Return the options to store. Raises AwsError for a parameter that cannot be honoured."""
+    values = {name: validation.normalize(name, value) for name, value in parameters.items()}
+    for name, value in values.items():
+        if name in stored or name in handled:
+            continue
+        if name not in FIXED:
+            raise AwsError(
+                "InvalidParameterCombination", f"Boreal has no {name}. Leave this parameter out."
+            )
+        if value not in FIXED[name]:
+            allowed = " or ".join(map(str, FIXED[name]))
+            raise AwsError(
+                "InvalidParameterCombination",
+                f"With Boreal {name} can only be {allowed}, not {value}.",
+            )
+    return {
+        RESPONSE_NAMES.get(name, name): value for name, value in values.items() if name in stored
+    }

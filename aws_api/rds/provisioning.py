@@ -1,0 +1,200 @@
+"""Creation of catalog entries, shared by the Create, Restore, Copy and Delete calls.
+
+An entry's private record is written first, so that a crash never leaves a cluster without its
+password. The reconciler deletes a record whose entry did not come to exist.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, suppress
+from typing import Any, Final
+
+from aws_api import names
+from aws_api.rds import describe, master_user, options
+from aws_api.rds.context import Parameters, RdsContext, Result
+from aws_api.rds.parameter_groups import CLUSTER, apply_first_group, check_group
+from aws_api.rds.resources import (
+    Cluster,
+    Database,
+    Inventory,
+    fields_of,
+    key_of,
+    set_fields,
+    set_options,
+    taken_of,
+)
+from aws_api.rds.tagging import given_tags
+from aws_api.rds.validation import PAUSE_S
+from aws_api.wire.errors import AwsError
+from boreal.errors import BadUsage
+from boreal.names import FIRST
+from boreal.rpc.generated.catalog_pb2 import ClusterSpec, Origin
+
+_VERSION: Final = re.compile(r"16(\.\d{1,2})?")
+_AURORA_PORT: Final = 5432
+_CLUSTER_EXISTS: Final = "DBClusterAlreadyExistsFault"
+_SNAPSHOT_EXISTS: Final = "DBClusterSnapshotAlreadyExistsFault"
+
+
+def check_options(context: RdsContext, given: Mapping[str, Any]) -> None:
+    """Raise AwsError for a cluster option that cannot be honoured."""
+    if not _VERSION.fullmatch(str(given.get("EngineVersion", "16"))):
+        raise AwsError(
+            "InvalidParameterCombination",
+            f"Cannot find version {given['EngineVersion']} for {describe.ENGINE}",
+        )
+    if given.get("KmsKeyId") and not given.get("StorageEncrypted"):
+        raise AwsError("InvalidParameterCombination", "KmsKeyId requires StorageEncrypted.")
+    if options.CLUSTER_GROUP in given:
+        group = given[options.CLUSTER_GROUP]
+        check_group(context, CLUSTER, group, "DBClusterParameterGroupNotFoundFault")
+
+
+def check_data(cluster: Cluster) -> None:
+    """Raise AwsError if the cluster has no volume to copy yet."""
+    if not cluster.state.volume_id:
+        raise AwsError(
+            "InvalidDBClusterStateFault",
+            f"DB cluster {cluster.name} has no data yet: its first DB instance makes the database.",
+        )
+
+
+def store_options(spec: ClusterSpec, given: Mapping[str, Any]) -> None:
+    """Write cluster options to the spec's own fields where it has any, else to its attribute."""
+    given = dict(given)
+    if "DeletionProtection" in given and spec.name != FIRST:  # which can never be deleted
+        spec.deletion_protection = given.pop("DeletionProtection")
+    if scaling := given.get(options.SCALING):
+        pauses = scaling.get("MinCapacity") == 0
+        spec.pause_after_s = scaling.get("SecondsUntilAutoPause", PAUSE_S.start) if pauses else 0
+    set_options(spec, given)
+
+
+def cluster_spec(
+    context: RdsContext,
+    inventory: Inventory,
+    parameters: Parameters,
+    given: Mapping[str, Any],
+    **fields: Any,
+) -> ClusterSpec:
+    """The spec of a new DB cluster. Raises AwsError if its identifier is taken."""
+    name = names.new_identifier("DBClusterIdentifier", parameters["DBClusterIdentifier"])
+    if name in inventory.clusters:
+        raise AwsError(_CLUSTER_EXISTS, f"DB Cluster {name} already exists")
+    check_options(context, given)
+    spec = ClusterSpec(
+        name=names.catalog_name(name), port=parameters.get("Port", 0), tags=given_tags(parameters)
+    )
+    _check_free(inventory, spec)
+    set_fields(spec, name=name, resource_id=names.resource_id("cluster"), **fields)
+    store_options(spec, given)
+    return spec
+
+
+def snapshot_spec(
+    context: RdsContext,
+    inventory: Inventory,
+    source: Database,
+    name: str,
+    *,
+    automated: bool = False,
+    tags: Mapping[str, str] | None = None,
+) -> ClusterSpec:
+    """The spec of a new snapshot. Raises AwsError if its identifier is taken."""
+    if name in inventory.snapshots:
+        raise AwsError(
+            _SNAPSHOT_EXISTS,
+            f"Cannot create the cluster snapshot because one with the identifier {name} already "
+            "exists.",
+        )
+    if tags is None:
+        tags = source.spec.tags if source.options["CopyTagsToSnapshot"] else {}
+    spec = ClusterSpec(
+        name=names.snapshot_catalog_name(name), snapshot=True, origin=origin_of(source), tags=tags
+    )
+    _check_free(inventory, spec)
+    set_fields(
+        spec,
+        name=name,
+        resource_id=names.resource_id("snapshot"),
+        created_at=context.clock(),
+        automated=automated,
+        master_username=source.master_username,
+        database=source.database,
+        options=source.options,
+        **taken_of(source, spec),
+    )
+    return spec
+
+
+def origin_of(source: Database) -> Origin:
+    """The present state of exactly this entry, not of a later one with its name."""
+    return Origin(source=source.spec.name, source_uid=source.spec.uid)
+
+
+def _check_free(inventory: Inventory, spec: ClusterSpec) -> None:
+    entries = inventory.entries
+    if spec.name in {*entries, *(each.spec.final_snapshot.name for each in entries.values())}:
+        raise AwsError(
+            _SNAPSHOT_EXISTS if spec.snapshot else _CLUSTER_EXISTS,
+            f"A cluster or snapshot that `boreal clusters` lists as {spec.name} already exists. "
+            "Choose another identifier, or delete that one first.",
+        )
+
+
+@contextmanager
+def private_record(context: RdsContext, spec: ClusterSpec, **private: Any) -> Iterator[None]:
+    """Write the record of an entry that is created within."""
+    context.creating.add(key_of(spec))
+    try:
+        context.change_private(key_of(spec), **private)
+        yield
+    finally:
+        context.creating.discard(key_of(spec))
+        context.changed.set()
+
+
+async def create_cluster(
+    context: RdsContext, spec: ClusterSpec, password: str, *, managed: bool, needs_setup: bool
+) -> Result:
+    """Create a DB cluster, with a secret for its password if that is `managed`."""
+    fields = fields_of(spec)
+    with private_record(context, spec, needs_setup=needs_setup, needs_group=True):
+        user = (fields["name"], fields["master_username"])
+        master_user.store_password(context, key_of(spec), *user, password, managed=managed)
+        await _create(context, spec)
+        cluster = await context.cluster(fields["name"])
+        try:
+            await apply_first_group(context, cluster)
+        except BadUsage:
+            await context.update(cluster, lambda spec: spec.ClearField("deletion_protection"))
+            await context.control.catalog.delete(spec.name, uid=cluster.spec.uid)
+            raise
+    return {"DBCluster": {**await describe.cluster(context, cluster), "Status": "creating"}}
+
+
+async def create_snapshot(context: RdsContext, spec: ClusterSpec, password: str) -> Result:
+    """Take a snapshot. `password` is the master user's at that time, if a secret held it."""
+    with private_record(context, spec, password=password):
+        await _create(context, spec)
+    snapshot = (await context.inventory()).snapshot(fields_of(spec)["name"])
+    return {"DBClusterSnapshot": {**describe.snapshot(context, snapshot), "Status": "creating"}}
+
+
+async def _create(context: RdsContext, spec: ClusterSpec) -> None:
+    catalog = context.control.catalog
+    any_port = not (spec.snapshot or spec.port or os.environ.get("BOREAL_PORTS"))
+    if any_port and (await catalog.listing()).runtime == "local":
+        with suppress(BadUsage):  # it is taken: the runtime chooses another one
+            preferred = ClusterSpec(port=_AURORA_PORT, port_at_localhost=True)
+            preferred.MergeFrom(spec)
+            await catalog.create(preferred)
+            return
+    try:
+        await catalog.create(spec)
+    except BadUsage:
+        _check_free(await context.inventory(), spec)  # another client may have been faster
+        raise

@@ -1,0 +1,146 @@
+"""Background work that follows the catalog, whichever front end changed it.
+
+The control plane starts and stops instances. What is left here needs the service's own records:
+master passwords, the end of a transitional status, and the cleanup after a deleted entry. Every
+step can be repeated, so a restart of the service needs no recovery.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import aclosing, suppress
+from dataclasses import replace
+from typing import Final, NoReturn
+
+from aws_api.rds import backups, master_user
+from aws_api.rds.context import RdsContext
+from aws_api.rds.operations import APPLYING
+from aws_api.rds.parameter_groups import apply_first_group
+from aws_api.rds.resources import Cluster, Inventory, fields_of, key_of, set_fields
+from aws_api.records import Backtrack, Private
+from aws_api.wire.errors import AwsError
+from boreal.errors import BorealError
+from boreal.names import FIRST
+from boreal.observability import logs
+from boreal.rpc.generated.catalog_pb2 import ClusterSpec, ClusterState
+
+_RETRY_S: Final = 1.0
+_LONGEST_RETRY_S: Final = 30.0
+_BACKUP_CHECK_S: Final = 600.0
+
+_log = logs.Log()
+
+
+async def watch_catalog(context: RdsContext) -> NoReturn:
+    """Keep `context.watched` current, and wake `run` after every change."""
+    while True:
+        with suppress(BorealError):  # the control plane is down
+            async with aclosing(context.control.catalog.watch()) as listings:
+                async for listing in listings:
+                    context.watched = context.view(listing)
+                    context.changed.set()
+        await asyncio.sleep(_RETRY_S)
+
+
+async def run(context: RdsContext) -> NoReturn:
+    """Reconcile after every change, and again after a failure."""
+    failures = 0
+    while True:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(min(failures * _RETRY_S, _LONGEST_RETRY_S) or None):
+                await context.changed.wait()
+        context.changed.clear()
+        if context.watched:
+            failures = 0 if await reconcile(context, context.watched) else failures + 1
+
+
+async def keep_backups(context: RdsContext) -> NoReturn:
+    """Take and expire the daily snapshots."""
+    while True:
+        try:
+            await backups.maintain(context)
+        except BorealError as error:
+            _log.warning("cannot maintain the backups", why=error.message)
+        await asyncio.sleep(_BACKUP_CHECK_S)
+
+
+async def reconcile(context: RdsContext, inventory: Inventory) -> bool:
+    """Make one pass. Return False if a step failed; the others are taken regardless."""
+    clusters = [each for each in inventory.clusters.values() if not each.spec.deleting]
+    steps = [_reconcile_cluster(context, each) for each in clusters]
+    results = await asyncio.gather(*steps, _clean_up(context, inventory), return_exceptions=True)
+    for each in results:
+        if isinstance(each, BorealError | AwsError):
+            _log.warning("cannot reconcile", why=each.message)
+        elif isinstance(each, BaseException):
+            _log.error("cannot reconcile", exc_info=each)
+    return all(each is True for each in results)
+
+
+async def _reconcile_cluster(context: RdsContext, cluster: Cluster) -> bool:
+    if cluster.key in context.creating or cluster.state.phase == ClusterState.CREATING:
+        return True
+    await apply_first_group(context, cluster)
+    if cluster.spec.power == ClusterSpec.PAUSED and any(i.transition for i in cluster.instances):
+        await context.update(cluster, _resume)
+    if cluster.state.phase != ClusterState.AVAILABLE:
+        return True
+    succeeded = await master_user.reconcile(context, cluster)
+    await _resolve_backtracks(context, cluster)
+    if not master_user.is_pending(context, cluster):
+        await _end_transitions(context, cluster)
+    return succeeded
+
+
+def _resume(spec: ClusterSpec) -> None:
+    if spec.power == ClusterSpec.PAUSED:
+        spec.power = ClusterSpec.RUNNING
+
+
+async def _end_transitions(context: RdsContext, cluster: Cluster) -> None:
+    """An instance is `available` once it serves and the master user can log in."""
+    serving = {each.name for each in cluster.state.instances if each.serving}
+    done = {each.spec.name: each.transition for each in cluster.instances if each.transition}
+
+    def change(spec: ClusterSpec) -> None:
+        for each in spec.instances:
+            if each.name in serving and fields_of(each).get("transition") == done.get(each.name, 0):
+                set_fields(each, transition=None)
+
+    if serving & done.keys():
+        await context.update(cluster, change)
+
+
+async def _resolve_backtracks(context: RdsContext, cluster: Cluster) -> None:
+    """Find out whether an interrupted one happened. Repeating it would undo later writes."""
+    for each in context.records.every(Backtrack):
+        interrupted = each.status == APPLYING and cluster.key not in context.operations
+        if interrupted and each.cluster == cluster.key:
+            now = await context.control.catalog.get(cluster.spec.name)
+            moved = each.volume not in {"", now.state.volume_id}
+            context.records.put(replace(each, status="completed" if moved else "failed"))
+
+
+async def _clean_up(context: RdsContext, inventory: Inventory) -> bool:
+    """Delete the records of entries that no longer exist."""
+    records = context.records
+    keys = {each.name for each in records.every(Private)}
+    keys |= {each.cluster for each in records.every(Backtrack)}
+    if orphans := keys - context.creating - _keys(inventory):
+        # Only a listing that is newer than the records proves that their entries are gone.
+        inventory = context.view(await context.control.catalog.listing())
+        for key in orphans - _keys(inventory):
+            if context.private(key).delete_backups:
+                await backups.delete_snapshots(context, inventory.backups(key))
+            records.drop(Private(name=key))
+            for each in records.every(Backtrack):
+                if each.cluster == key:
+                    records.drop(each)
+    master_user.delete_unused_secrets(records)
+    return True
+
+
+def _keys(inventory: Inventory) -> set[str]:
+    specs = [each.spec for each in inventory.entries.values()]
+    specs += [each.final_snapshot for each in specs if each.HasField("final_snapshot")]
+    return {FIRST, *map(key_of, specs)}

@@ -1,0 +1,316 @@
+"""Catalog entries as RDS resources: DB clusters, instances, snapshots and custom endpoints. Pure.
+
+Fields that only AWS has are a JSON object in the attribute `aws` of the entry, instance or
+endpoint. Resources that another front end created have none, and get defaults.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from typing import Any, Final, TypeVar
+
+from aws_api import names
+from aws_api.rds.options import DEFAULTS, SCALING
+from aws_api.rds.validation import MAX_CAPACITY, PAUSE_S
+from aws_api.wire.errors import AwsError
+from boreal.client.catalog import is_serving
+from boreal.names import FIRST, MASTER_USER
+from boreal.rpc.generated.catalog_pb2 import (
+    CatalogEntry,
+    CatalogListing,
+    ClusterSpec,
+    ClusterState,
+    CustomEndpoint,
+    InstanceSpec,
+)
+
+AVAILABLE: Final = "available"
+DELETING: Final = "deleting"
+STOPPED: Final = "stopped"
+SERVERLESS: Final = "db.serverless"
+_ATTRIBUTE: Final = "aws"
+_FAILED_AFTER_S: Final = 600.0
+
+Spec = ClusterSpec | InstanceSpec | CustomEndpoint
+
+
+def fields_of(spec: Spec) -> dict[str, Any]:
+    """The AWS-only fields of a spec."""
+    return dict(json.loads(spec.attributes.get(_ATTRIBUTE, "{}")))
+
+
+def set_fields(spec: Spec, **fields: Any) -> None:
+    """Change AWS-only fields in place."""
+    spec.attributes[_ATTRIBUTE] = json.dumps({**fields_of(spec), **fields})
+
+
+def set_options(spec: Spec, options: Mapping[str, Any]) -> None:
+    """Change stored options in place."""
+    set_fields(spec, options={**fields_of(spec).get("options", {}), **options})
+
+
+def key_of(spec: ClusterSpec) -> str:
+    """The key of an entry's records in the service's store: one for each uid.
+
+    The first cluster is never deleted, and has its records before the catalog answers.
+    """
+    return FIRST if spec.name == FIRST else _resource_id(spec)
+
+
+def _resource_id(spec: ClusterSpec) -> str:
+    return str(fields_of(spec).get("resource_id") or names.resource_id("cluster", spec.uid))
+
+
+@dataclass(slots=True, kw_only=True)
+class Resource:
+    """What all kinds have in common."""
+
+    name: str
+    """Its identifier."""
+    resource_id: str
+    created_at: float
+    options: Mapping[str, Any]
+    """By their names in responses."""
+
+
+@dataclass(slots=True, kw_only=True)
+class Database(Resource):
+    """A DB cluster or a snapshot: a catalog entry."""
+
+    spec: ClusterSpec
+    state: ClusterState
+    master_username: str
+    database: str
+    """`DatabaseName`, if one was given."""
+
+    @property
+    def key(self) -> str:
+        """See `key_of`."""
+        return key_of(self.spec)
+
+
+@dataclass(slots=True, kw_only=True)
+class Cluster(Database):
+    """A DB cluster."""
+
+    instances: list[Instance]
+    endpoints: list[Endpoint]
+
+    @property
+    def status(self) -> str:
+        """Its status according to the catalog, apart from failovers and backtracks."""
+        phase = self.state.phase
+        if phase in {ClusterState.DELETING, ClusterState.CREATING}:
+            return DELETING if self.spec.deleting else "creating"
+        if self.spec.power == ClusterSpec.STOPPED:
+            return STOPPED if phase == ClusterState.STOPPED else "stopping"
+        starting = any(each.status == "starting" and each.transition for each in self.instances)
+        return "starting" if starting and phase == ClusterState.STARTING else AVAILABLE
+
+    @property
+    def writer(self) -> str:
+        """The catalog's name of the instance that takes writes, or will after a pause."""
+        serves = self.state.phase in {ClusterState.AVAILABLE, ClusterState.PAUSED}
+        return self.state.writer if serves else ""
+
+    @property
+    def takes_clients(self) -> bool:
+        """Whether a connection would find, or resume, an instance."""
+        running = self.spec.power != ClusterSpec.STOPPED and bool(self.state.volume_id)
+        return running and any(each.status != DELETING for each in self.instances)
+
+
+@dataclass(slots=True, kw_only=True)
+class Snapshot(Database):
+    """A DB cluster snapshot."""
+
+    cluster: str
+    cluster_resource_id: str
+    cluster_created_at: float
+    automated: bool
+
+    @property
+    def status(self) -> str:
+        """Its status in responses."""
+        return DELETING if self.spec.deleting else AVAILABLE if self.state.volume_id else "creating"
+
+
+@dataclass(slots=True, kw_only=True)
+class Instance(Resource):
+    """A DB instance."""
+
+    cluster: Cluster
+    spec: InstanceSpec
+    status: str
+    transition: list[Any] | None
+    """[status, Unix time] from a call that (re)starts it, until `reconciler` sees it serve."""
+
+
+@dataclass(slots=True, kw_only=True)
+class Endpoint(Resource):
+    """A custom endpoint."""
+
+    cluster: Cluster
+    spec: CustomEndpoint
+    key: str
+    """In the cluster's `endpoints`."""
+
+
+_R = TypeVar("_R", Cluster, Snapshot, Instance, Endpoint)
+
+
+class Inventory:
+    """One listing of the catalog. Identifiers are unique within each kind."""
+
+    def __init__(self, listing: CatalogListing, now: float) -> None:
+        self.has_runtime = bool(listing.runtime)
+        self.entries: dict[str, Database] = {}
+        """By the catalog's names."""
+        for entry in sorted(listing.entries, key=lambda each: each.spec.created_unix_ms):
+            source = self.entries.get(entry.spec.origin.source)
+            if source and entry.spec.origin.source_uid not in {"", source.spec.uid}:
+                source = None
+            self.entries[entry.spec.name] = from_entry(entry, now, source)
+        found = self.entries.values()
+        self.clusters = _by_identifier(each for each in found if isinstance(each, Cluster))
+        self.snapshots = _by_identifier(each for each in found if isinstance(each, Snapshot))
+        clusters = self.clusters.values()
+        self.instances = _by_identifier(each for owner in clusters for each in owner.instances)
+        self.endpoints = _by_identifier(each for owner in clusters for each in owner.endpoints)
+
+    def cluster(self, given: str) -> Cluster:
+        """Find by identifier or ARN. Raises AwsError, as do the three below."""
+        return _find(self.clusters, given, "DBCluster")
+
+    def instance(self, given: str) -> Instance:
+        """Find by identifier or ARN."""
+        return _find(self.instances, given, "DBInstance")
+
+    def snapshot(self, given: str) -> Snapshot:
+        """Find by identifier or ARN."""
+        return _find(self.snapshots, given, "DBClusterSnapshot")
+
+    def endpoint(self, given: str) -> Endpoint:
+        """Find by identifier or ARN."""
+        return _find(self.endpoints, given, "DBClusterEndpoint")
+
+    def backups(self, resource_id: str) -> list[Snapshot]:
+        """The automated snapshots of a DB cluster, which may have been deleted; oldest first."""
+        found = (each for each in self.snapshots.values() if each.automated)
+        own = (each for each in found if each.cluster_resource_id == resource_id)
+        return sorted(own, key=lambda each: each.created_at)
+
+
+def _find(resources: Mapping[str, _R], given: str, kind: str) -> _R:
+    name = names.plain(given)
+    if name not in resources:
+        raise AwsError(f"{kind}NotFoundFault", f"{kind} {name} not found.")
+    return resources[name]
+
+
+def _by_identifier(resources: Iterable[_R]) -> dict[str, _R]:
+    """A default identifier yields to a chosen one, and gets a suffix."""
+    found: dict[str, _R] = {}
+    for each in sorted(resources, key=lambda each: "name" not in fields_of(each.spec)):
+        if each.name in found:
+            each.name += f"-{each.resource_id[-8:].lower()}"
+        found[each.name] = each
+    return dict(sorted(found.items()))
+
+
+def from_entry(entry: CatalogEntry, now: float, source: Database | None = None) -> Database:
+    """The resource of one entry. Without AWS fields it inherits from its `source`."""
+    spec, fields = entry.spec, fields_of(entry.spec)
+    encrypted = spec.encrypted or bool(source and source.options["StorageEncrypted"])
+    options = {**DEFAULTS, "StorageEncrypted": encrypted}
+    if "name" not in fields and spec.name != FIRST:
+        options["BackupRetentionPeriod"] = 0  # no daily snapshots that were never asked for
+    options |= fields.get("options", {})
+    common = {
+        "name": spec.name,
+        "resource_id": _resource_id(spec),
+        "created_at": spec.created_unix_ms / 1000,
+        "master_username": source.master_username if source else MASTER_USER,
+        "database": source.database if source else "",
+        **fields,
+        "options": options,
+        "spec": spec,
+        "state": entry.state,
+    }
+    if spec.snapshot:
+        return Snapshot(**{"automated": False, **taken_of(source, spec), **common})
+    options.setdefault("DeletionProtection", spec.deletion_protection or spec.name == FIRST)
+    if spec.pause_after_s:
+        options[SCALING] = {"MaxCapacity": MAX_CAPACITY, **options.get(SCALING, {})}
+        options[SCALING]["MinCapacity"] = 0
+        if spec.pause_after_s != options[SCALING].get("SecondsUntilAutoPause", PAUSE_S.start):
+            options[SCALING]["SecondsUntilAutoPause"] = spec.pause_after_s
+    cluster = Cluster(**common, instances=[], endpoints=[])
+    cluster.instances += (_instance(cluster, each, entry, now) for each in spec.instances)
+    cluster.endpoints += (_endpoint(cluster, key) for key in sorted(spec.endpoints))
+    return cluster
+
+
+def taken_of(source: Database | None, snapshot: ClusterSpec) -> dict[str, Any]:
+    """The fields of a snapshot that name its cluster. `source` is None once that is deleted."""
+    origin = snapshot.origin
+    if isinstance(source, Snapshot):
+        found = (source.cluster, source.cluster_resource_id, source.cluster_created_at)
+    elif source:
+        found = (source.name, source.resource_id, source.created_at)
+    else:
+        resource_id = names.resource_id("cluster", origin.source_uid or snapshot.uid)
+        found = (origin.source, resource_id, snapshot.created_unix_ms / 1000)
+    return dict(zip(("cluster", "cluster_resource_id", "cluster_created_at"), found, strict=True))
+
+
+def _instance(cluster: Cluster, spec: InstanceSpec, entry: CatalogEntry, now: float) -> Instance:
+    fields = fields_of(spec)
+    prefix = "" if spec.name.startswith(f"{cluster.name}-") else f"{cluster.name}-"
+    seed = f"{cluster.spec.uid}/{spec.name}/{spec.created_unix_ms}"
+    return Instance(
+        name=fields.get("name", prefix + spec.name),
+        resource_id=fields.get("resource_id") or names.resource_id("db", seed),
+        created_at=fields.get("created_at", spec.created_unix_ms / 1000 or cluster.created_at),
+        options={
+            "DBInstanceClass": SERVERLESS,
+            **fields.get("options", {}),
+            "PromotionTier": spec.tier,
+        },
+        cluster=cluster,
+        spec=spec,
+        status=_instance_status(spec, entry, fields.get("transition"), now),
+        transition=fields.get("transition"),
+    )
+
+
+def _instance_status(
+    spec: InstanceSpec, entry: CatalogEntry, transition: list[Any] | None, now: float
+) -> str:
+    if spec.deleting or entry.spec.deleting:
+        return DELETING
+    if entry.spec.power == ClusterSpec.STOPPED:
+        return STOPPED if entry.state.phase == ClusterState.STOPPED else "stopping"
+    if transition:
+        status, since = transition
+        return str(status) if now - since < _FAILED_AFTER_S else "failed"
+    if is_serving(entry, spec.name) or entry.spec.power == ClusterSpec.PAUSED:
+        return AVAILABLE
+    alive = any(each.alive for each in entry.state.instances if each.name == spec.name)
+    return STOPPED if spec.external and not alive else "starting"
+
+
+def _endpoint(cluster: Cluster, key: str) -> Endpoint:
+    spec = cluster.spec.endpoints[key]
+    derived_id = names.resource_id("cluster-endpoint", f"{cluster.spec.uid}/{key}")
+    return Endpoint(
+        name=key,
+        resource_id=fields_of(spec).get("resource_id", derived_id),
+        created_at=cluster.created_at,
+        options={},
+        cluster=cluster,
+        spec=spec,
+        key=key,
+    )

@@ -1,0 +1,42 @@
+"""How far back a cluster can be restored or backtracked. Pure."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from datetime import UTC, datetime
+
+from boreal.quorum import SIX_WAY
+from boreal.rpc.generated import control_pb2
+from boreal.types import Lsn
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class History:
+    """What storage keeps of a cluster's past."""
+
+    oldest: Lsn
+    """The oldest state it can go back to; 0: none yet."""
+    oldest_at: datetime | None
+    """When that was, in local time."""
+    log_bytes: int
+    """Log that each storage node keeps, at the most."""
+
+
+def history_of(status: control_pb2.ClusterStatus) -> History:
+    """What the nodes' reports come to. Pure.
+
+    A state can be had once as many nodes have it as acknowledge a commit.
+    """
+    copies = [
+        copy
+        for node in status.storage
+        for copy in node.segments
+        if copy.volume_id == status.volume.volume_id and copy.promised_epoch
+    ]
+    reach = sorted((copy.history_lsn, copy.history_unix_ms) for copy in copies if copy.history_lsn)
+    lsn, unix_ms = reach[SIX_WAY.write - 1] if len(reach) >= SIX_WAY.write else (0, 0)
+    return History(
+        oldest=Lsn(lsn),
+        oldest_at=datetime.fromtimestamp(unix_ms // 1000, UTC).astimezone() if unix_ms else None,
+        log_bytes=max((copy.scl - copy.start_lsn for copy in copies), default=0),
+    )

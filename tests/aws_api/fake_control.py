@@ -1,0 +1,157 @@
+"""An in-memory control plane, and an RDS service on it, for tests that need no process."""
+
+from __future__ import annotations
+
+import asyncio
+import uuid
+from copy import copy, deepcopy
+
+import pytest
+
+from aws_api.engines.postgres import PostgresParameters
+from aws_api.rds import reconciler
+from aws_api.rds.context import Deployment, RdsContext
+from aws_api.rds.service import handle
+from aws_api.records import Records
+from aws_api.wire import responses
+from aws_api.wire.errors import AwsError
+from aws_api.wire.model import service
+from boreal.errors import BadUsage, Unreachable
+from boreal.names import FIRST, INSTANCE_NAMES
+from boreal.rpc.generated.catalog_pb2 import CatalogEntry, CatalogListing, ClusterSpec, ClusterState
+from boreal.rpc.generated.control_pb2 import ClusterStatus
+
+ENGINE = {"Engine": "aurora-postgresql"}
+
+
+class FakeCatalog:
+    """Specs take effect at once. Instances serve only when a test says so, in `entries`."""
+
+    def __init__(self, clock):
+        self.clock = clock
+        self.entries = {}
+        self.runtime = "local"
+        self.down = False
+        self.add(ClusterSpec(name=FIRST))
+
+    def add(self, spec):
+        if spec.name in self.entries:
+            raise BadUsage(f"there is a cluster {spec.name} already")
+        state = ClusterState(phase=ClusterState.AVAILABLE, volume_id=uuid.uuid4().hex)
+        entry = self.entries[spec.name] = CatalogEntry(spec=spec, state=state)
+        entry.spec.uid, entry.spec.generation = uuid.uuid4().hex, 1
+        entry.spec.created_unix_ms = spec.created_unix_ms or round(self.clock() * 1000)
+        return deepcopy(entry)
+
+    async def listing(self):
+        if self.down:
+            raise Unreachable("control does not answer")
+        return CatalogListing(entries=self.entries.values(), runtime=self.runtime)
+
+    async def get(self, name):
+        return deepcopy(self.entries[name])
+
+    async def create(self, spec):
+        return self.add(spec)
+
+    async def update(self, name, change, *, uid):
+        await self.listing()
+        spec = deepcopy(self.entries[name].spec)
+        assert spec.uid == uid
+        change(spec)
+        free = (n for n in INSTANCE_NAMES if n not in {each.name for each in spec.instances})
+        for each in spec.instances:
+            each.name = each.name or next(free)
+        self.entries[name].spec.CopyFrom(spec)
+        return await self.get(name)
+
+    async def delete(self, name, *, uid, final_snapshot=None):
+        assert self.entries[name].spec.uid == uid
+        if final_snapshot:
+            self.add(final_snapshot)
+        del self.entries[name]
+
+    async def wait(self, spec, done, what):
+        return await self.get(spec.name)
+
+
+class FakeControl:
+    """Remembers each cluster's settings, and refuses changes for those in `refusing`."""
+
+    def __init__(self, clock):
+        self.catalog = FakeCatalog(clock)
+        self.cluster = FIRST
+        self.settings = {}
+        self.refusing = set()
+
+    def of(self, cluster):
+        other = copy(self)
+        other.cluster = cluster
+        return other
+
+    async def cluster_status(self):
+        return ClusterStatus()
+
+    async def pending_restart(self):
+        return ()
+
+    async def change_settings(self, chosen, reset):
+        if self.cluster in self.refusing:
+            raise BadUsage("it can only be raised")
+        before = self.settings.get(self.cluster, {})
+        self.settings[self.cluster] = {k: v for k, v in before.items() if k not in reset} | chosen
+
+
+class FakeRds:
+    """Call it like a boto3 client's `_make_api_call`. The reconciler runs after each call."""
+
+    def __init__(self, directory):
+        self.now = 1_000_000.0
+        self.directory = directory
+        self.control = FakeControl(lambda: self.now)
+        self.catalog = self.control.catalog
+        self.start()
+
+    def start(self):
+        self.records = Records(self.directory / "records.sqlite")
+        self.context = RdsContext(
+            records=self.records,
+            control=self.control,
+            deployment=Deployment(password="", parameters=PostgresParameters(self.directory)),
+            region="us-west-2",
+            clock=lambda: self.now,
+        )
+
+    def __call__(self, operation, **parameters):
+        try:
+            result = asyncio.run(handle(self.context, operation, parameters, None))
+        finally:
+            self.reconcile()
+        responses.answer(service("rds"), operation, result, "id")  # it must fit the model
+        return result
+
+    def reconcile(self):
+        if not self.catalog.down:
+            self.context.watched = asyncio.run(self.context.inventory())
+            assert asyncio.run(reconciler.reconcile(self.context, self.context.watched))
+
+    def refusal(self, operation, **parameters):
+        with pytest.raises(AwsError) as refused:
+            self(operation, **parameters)
+        return refused.value
+
+    def create(self, name, **more):
+        managed = {"MasterUsername": "anna", "ManageMasterUserPassword": True}
+        created = self("CreateDBCluster", DBClusterIdentifier=name, **ENGINE, **managed, **more)
+        return created["DBCluster"]
+
+    def cluster(self, name):
+        return self("DescribeDBClusters", DBClusterIdentifier=name)["DBClusters"][0]
+
+    def instances(self):
+        found = self("DescribeDBInstances")["DBInstances"]
+        return {each["DBInstanceIdentifier"]: each for each in found}
+
+    def snapshots(self):
+        found = self("DescribeDBClusterSnapshots")["DBClusterSnapshots"]
+        return {each["DBClusterSnapshotIdentifier"]: each for each in found}
