@@ -12,21 +12,18 @@ from boreal.types import Lsn
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class History:
-    """What storage keeps of a cluster's past."""
+    """The history that storage keeps of a cluster."""
 
     oldest: Lsn
-    """The oldest state it can go back to; 0: none yet."""
+    """The oldest restorable state; 0 if there is none yet."""
     oldest_at: datetime | None
-    """When that was, in local time."""
+    """Its time, in the local time zone."""
     log_bytes: int
-    """Log that each storage node keeps, at the most."""
+    """The most WAL that any storage node keeps."""
 
 
 def history_of(status: control_pb2.ClusterStatus) -> History:
-    """What the nodes' reports come to. Pure.
-
-    A state can be had once as many nodes have it as acknowledge a commit.
-    """
+    """Combine the nodes' reports. A state is restorable if a write quorum of nodes has it."""
     copies = [
         copy
         for node in status.storage
