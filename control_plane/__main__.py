@@ -17,8 +17,6 @@ import click
 import uvloop
 from grpc import aio
 
-from boreal.engines.postgres.settings import FILE as SETTINGS
-from boreal.engines.postgres.settings import Chosen
 from boreal.errors import BadUsage, BorealError
 from boreal.names import CONTROL, ENVIRONMENT_PREFIX, FIRST
 from boreal.observability import logs
@@ -28,22 +26,24 @@ from boreal.rpc.generated import catalog_pb2_grpc, control_pb2_grpc
 from boreal.rpc.health import add_health
 from boreal.rpc.identity import Identity
 from boreal.rpc.options import identity_options, take_identity
+from boreal.settings_store import FILE as SETTINGS
+from boreal.settings_store import SettingsStore
 from boreal.types import VolumeId
 from control_plane.catalog.service import CatalogService
 from control_plane.catalog.store import STORE, Catalog
 from control_plane.change_signal import ChangeSignal
-from control_plane.cluster.coordinator import Coordinator, Elsewhere
+from control_plane.cluster.coordinator import Coordinator, OtherClusters
 from control_plane.cluster.liveness import (
-    FOLLOWING_UNHEARD_MS,
-    UNHEARD_MS,
-    AttentiveClock,
+    AFTER_ELECTION_TIMEOUT_MS,
+    FIRST_HEARTBEAT_TIMEOUT_MS,
+    StallFreeClock,
 )
-from control_plane.cluster.nodes import Nodes
 from control_plane.cluster.state import ControlState
+from control_plane.cluster.storage_nodes import StorageNodes
 from control_plane.cluster_service import ClusterService
-from control_plane.ha.bring_back import bring_back
 from control_plane.ha.etcd import STATE_HELP, EtcdAddress
-from control_plane.ha.term import stand
+from control_plane.ha.state_export import export_state
+from control_plane.ha.term import await_leadership
 from control_plane.metrics import ClusterMetrics
 from control_plane.runtime import Runtime
 from control_plane.service import ControlService
@@ -56,7 +56,7 @@ _log = logs.Log()
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ControlConfig:
-    """What the process was told."""
+    """The process's options."""
 
     data_dir: Path
     host: str
@@ -65,9 +65,9 @@ class ControlConfig:
     metrics_port: int | None = None
     """HTTP: metrics; None: they are not served."""
     state: EtcdAddress | None = None
-    """What it shares with other control planes; None: it is alone, and has files."""
+    """The state shared with other control planes; None: a single one with local files."""
     founder: str = ""
-    """Who may lead where nothing is kept yet; anybody, unless named."""
+    """The only control plane that may lead while etcd has no state; empty: any."""
 
 
 def new_volume_id() -> VolumeId:
@@ -76,7 +76,7 @@ def new_volume_id() -> VolumeId:
 
 
 async def serve(config: ControlConfig, identity: Identity | None) -> None:
-    """Serve until SIGTERM or SIGINT. Unreachable or Refused: it led, and may not any more."""
+    """Serve until SIGTERM or SIGINT. Unreachable or Refused if the leadership is lost."""
     stopping = asyncio.Event()
     for number in (signal.SIGTERM, signal.SIGINT):
         asyncio.get_running_loop().add_signal_handler(number, stopping.set)
@@ -85,15 +85,19 @@ async def serve(config: ControlConfig, identity: Identity | None) -> None:
         await _serve(config, config.data_dir, LocalBackend(), stopping)
         return
     async with _standing_by(config):
-        term = await stand(config.state, identity, config.data_dir, stopping, config.founder)
+        term = await await_leadership(
+            config.state, identity, config.data_dir, stopping, config.founder
+        )
     if term is not None:
         with term:
-            unheard_ms = FOLLOWING_UNHEARD_MS if term.follows else UNHEARD_MS
-            await _serve(config, term.directory, term.shelf, stopping, unheard_ms)
+            first_heartbeat_ms = (
+                AFTER_ELECTION_TIMEOUT_MS if term.follows else FIRST_HEARTBEAT_TIMEOUT_MS
+            )
+            await _serve(config, term.directory, term.backend, stopping, first_heartbeat_ms)
 
 
 def _standing_by(config: ControlConfig) -> AbstractAsyncContextManager[None]:
-    """Whoever does not lead has only metrics to show. So callers find the one who does."""
+    """A standby serves only metrics, so that callers connect to the leader."""
     return served(
         config.host, config.metrics_port, list, about={"component": "control", "name": CONTROL}
     )
@@ -102,39 +106,39 @@ def _standing_by(config: ControlConfig) -> AbstractAsyncContextManager[None]:
 async def _serve(
     config: ControlConfig,
     directory: Path,
-    shelf: StateBackend,
+    backend: StateBackend,
     stopping: asyncio.Event,
-    unheard_ms: int = UNHEARD_MS,
+    first_heartbeat_ms: int = FIRST_HEARTBEAT_TIMEOUT_MS,
 ) -> None:
-    clock = AttentiveClock(time.monotonic)
+    clock = StallFreeClock(time.monotonic)
     fleet = ChangeSignal()
     runtime = config.runtime
-    nodes = Nodes(clock, partial(runtime.pid_of, FIRST))
+    nodes = StorageNodes(clock, partial(runtime.pid_of, FIRST))
 
-    def open_cluster(store: Path, elsewhere: Callable[[], Elsewhere]) -> ClusterService:
-        pulse = ChangeSignal(fleet)
+    def open_cluster(store: Path, elsewhere: Callable[[], OtherClusters]) -> ClusterService:
+        changes = ChangeSignal(fleet)
 
         def kept(name: str) -> Callable[[bytes], None]:
-            return partial(shelf.put, (store / name).relative_to(directory))
+            return partial(backend.put, (store / name).relative_to(directory))
 
         coordinator = Coordinator(
             ControlState.open(store / STORE, kept(STORE)),
             clock,
             new_volume_id,
             nodes,
-            on_change=pulse.beat,
-            witness=partial(runtime.pid_of, FIRST if store == directory else store.name),
+            on_change=changes.notify,
+            probe=partial(runtime.pid_of, FIRST if store == directory else store.name),
             elsewhere=elsewhere,
-            unheard_ms=unheard_ms,
+            first_heartbeat_ms=first_heartbeat_ms,
         )
-        return ClusterService(coordinator, pulse, Chosen(store, kept(SETTINGS)))
+        return ClusterService(coordinator, changes, SettingsStore(store, kept(SETTINGS)))
 
     async with asyncio.TaskGroup() as tasks:
-        with closing(Catalog(directory, open_cluster, tasks.create_task, shelf)) as catalog:
+        with closing(Catalog(directory, open_cluster, tasks.create_task, backend)) as catalog:
 
             def reconcile_soon(name: str) -> None:
                 if entry := catalog.find(name):
-                    entry.service.changed.beat()
+                    entry.service.changed.notify()
 
             server = make_server()
             add_services(server, catalog, runtime, nodes, fleet)
@@ -154,7 +158,11 @@ async def _serve(
 
 
 def add_services(
-    server: aio.Server, catalog: Catalog, runtime: Runtime, nodes: Nodes, changed: ChangeSignal
+    server: aio.Server,
+    catalog: Catalog,
+    runtime: Runtime,
+    nodes: StorageNodes,
+    changed: ChangeSignal,
 ) -> None:
     """Serve Catalog, Control and health checks, and begin to reconcile."""
     service = CatalogService(catalog, runtime, changed)
@@ -200,14 +208,14 @@ def _runtime(name: str | None, launch: Path | None) -> Runtime:
     "--founder",
     default="",
     metavar="HOST",
-    help="With --state: the only one who may begin where there is no state yet, with what is in "
-    "its --data-dir, if anything is.",
+    help="With --state: the only control plane that may lead while etcd has no state. It "
+    "imports its --data-dir.",
 )
 @click.option(
     "--state-from",
     metavar="URL",
-    help="Without --state: begin with what control planes shared there, and take it away from "
-    "there. They must have been stopped.",
+    help="Without --state: move the shared state from this etcd into --data-dir. All "
+    "control planes must be stopped.",
 )
 @identity_options
 def main(
@@ -240,7 +248,7 @@ def main(
         if state_from:
             if state:
                 raise BadUsage("--state and --state-from are two ways; say one of them")
-            bring_back(EtcdAddress.parse(state_from), identity, data_dir)
+            export_state(EtcdAddress.parse(state_from), identity, data_dir)
         uvloop.run(serve(config, identity))
     except BorealError as error:
         _log.error("control plane cannot run", error=error.message)

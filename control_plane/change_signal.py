@@ -10,19 +10,19 @@ class ChangeSignal:
 
     def __init__(self, wider: ChangeSignal | None = None) -> None:
         """Every change is also signalled on `wider`."""
-        self._beat = asyncio.Event()
+        self._event = asyncio.Event()
         self._wider = wider
         self.count = 0
         """How often it was signalled: tells of a change during an await."""
 
-    def beat(self) -> None:
+    def notify(self) -> None:
         """Wake all current waiters."""
         self.count += 1
-        self._beat.set()
-        self._beat = asyncio.Event()
+        self._event.set()
+        self._event = asyncio.Event()
         if self._wider is not None:
-            self._wider.beat()
+            self._wider.notify()
 
     async def wait(self) -> None:
         """Return at the next change."""
-        await self._beat.wait()
+        await self._event.wait()

@@ -1,7 +1,4 @@
-"""What the Control service does for one cluster: messages in, messages out.
-
-The coordinator does the thinking.
-"""
+"""The Control service for one cluster: translates its calls for the coordinator."""
 
 from __future__ import annotations
 
@@ -12,7 +9,6 @@ from collections.abc import AsyncIterator, Collection, Container, Mapping
 from contextlib import suppress
 from typing import NoReturn
 
-from boreal.engines.postgres.settings import Chosen
 from boreal.errors import BadUsage, BorealError, Failed, MalformedRequest, Refused, UnknownOutcome
 from boreal.load_aware_timeout import LoadAwareTimeout, stretched_s
 from boreal.names import DEFAULT_TIER
@@ -20,58 +16,60 @@ from boreal.observability import logs
 from boreal.rpc.edge import calling, open_channel, volume_ref
 from boreal.rpc.generated import compute_pb2, compute_pb2_grpc, control_pb2
 from boreal.rpc.generated.catalog_pb2 import Origin
+from boreal.settings_store import SettingsStore
 from boreal.types import InstanceName, Lsn, VolumeId, format_lsn, record_end_before
 from control_plane import wire
 from control_plane.change_signal import ChangeSignal
 from control_plane.cluster.coordinator import Coordinator
 from control_plane.cluster.events import Event, EventKind
-from control_plane.cluster.moves import NOTHING_LATER_S
 from control_plane.cluster.state import ControlState, InstanceMember, StorageMember
-from control_plane.cluster.view import MoveView, Wanted
+from control_plane.cluster.view import RecoveryTarget, SwitchView
+from control_plane.cluster.volume_switch import NOTHING_LATER_S
 from control_plane.settings import change_settings
 
 TICK_S = 0.1
 _CALM_TICK_S = 0.2
-_RESTING_S = 600.0
-"""Of a cluster at rest: time changes nothing there, and fifty of them are to cost nothing."""
+_IDLE_TICK_S = 600.0
+"""The tick interval of an idle cluster, so that many paused clusters cost no CPU."""
 _TICK_AGAIN_S = 1.0
 """After a tick that failed: a full disk stays full for a while."""
 _LONGEST_POLL_S = 1.0
-"""Well below the silence after which an instance counts as lost."""
+"""Well below the heartbeat timeout."""
 _FAILOVER_S = 60.0
-_LAST_WORDS_S = 3.0
-"""How long a stopped instance's silence may take to show."""
+_STOP_TIMEOUT_S = 3.0
+"""How long a stopped instance may take to time out."""
 _FAILOVER_ENDS = {EventKind.FAILOVER_COMPLETED, EventKind.FAILOVER_FAILED}
 _BACKTRACK_S = 300.0
 _BUNDLE_S = 3.0
-_LITTLE_LOG = 64 * 1024
-"""So much is replayed sooner than a bundle is taken."""
+_LITTLE_WAL_BYTES = 64 * 1024
+"""Replaying this much WAL is faster than taking a bundle."""
 _BACKTRACK_ENDS = {EventKind.BACKTRACK_COMPLETED, EventKind.BACKTRACK_FAILED}
 
 _log = logs.Log()
 
 
 class ClusterService:
-    """The calls of control.proto that name a cluster. Keeps each member's last report, only to show
-    it.
+    """The calls of control.proto that name a cluster. Keeps each member's last report for status.
 
-    `pulse` is to beat whenever the coordinator's outlook changed.
+    `changes` must be notified whenever the coordinator's output changes.
     """
 
-    def __init__(self, coordinator: Coordinator, pulse: ChangeSignal, chosen: Chosen) -> None:
+    def __init__(
+        self, coordinator: Coordinator, changes: ChangeSignal, chosen: SettingsStore
+    ) -> None:
         self._coordinator = coordinator
         self._chosen = chosen
-        self.changed = pulse
+        self.changed = changes
         self._storage: dict[str, control_pb2.StorageHeartbeatRequest] = {}
         self._compute: dict[str, control_pb2.ComputeHeartbeatRequest] = {}
 
     @property
     def state(self) -> ControlState:
-        """What is known of the cluster durably."""
+        """The cluster's durable state."""
         return self._coordinator.state
 
-    async def keep_watch(self) -> NoReturn:
-        """Let the coordinator notice what time alone changes, until cancelled."""
+    async def run_ticks(self) -> NoReturn:
+        """Tick the coordinator, so that timeouts expire. Runs until cancelled."""
         while True:
             try:
                 self._coordinator.tick_if_due()
@@ -79,37 +77,37 @@ class ClusterService:
                 _log.error("the control plane cannot decide", error=error.message)
                 await asyncio.sleep(_TICK_AGAIN_S)
                 continue
-            if not self._coordinator.rests:
-                await asyncio.sleep(_CALM_TICK_S if self._coordinator.calm else TICK_S)
+            if not self._coordinator.idle:
+                await asyncio.sleep(_CALM_TICK_S if self._coordinator.steady else TICK_S)
                 continue
             with suppress(TimeoutError):
-                async with asyncio.timeout(_RESTING_S):
+                async with asyncio.timeout(_IDLE_TICK_S):
                     await self.changed.wait()
 
     # --- members ---------------------------------------------------------------------------------
 
     def storage_heartbeat(self, report: wire.StorageReport, *, returned: bool) -> None:
-        """A storage node reports, which was lost before or was not."""
+        """Take a storage node's heartbeat. `returned`: it was lost before."""
         name, told = report.member.name, report.told
-        if told is self._storage.get(name) and not returned and self.state.current.move is None:
-            return  # fifty clusters hear of every node
+        if told is self._storage.get(name) and not returned and self.state.current.switch is None:
+            return  # every cluster gets every heartbeat, so this must be cheap
         self._coordinator.storage_reported(report.member, returned=returned, points=report.points)
         self._storage[name] = told
 
     @property
-    def making(self) -> MoveView | None:
-        """What storage nodes are to do besides."""
+    def making(self) -> SwitchView | None:
+        """The branch that the storage nodes must resolve or create."""
         return self._coordinator.making
 
     async def ComputeHeartbeat(
         self, request: control_pb2.ComputeHeartbeatRequest
     ) -> control_pb2.ComputeHeartbeatResponse:
-        """A compute node reports, and waits for news."""
+        """Take an instance's heartbeat, and long-poll for a new order."""
         member, report = wire.instance(request)
         call = self._coordinator.instance_reported(member, report)
         self._compute[member.name] = request
         try:
-            order = await self._news(member.name, request)
+            order = await self._next_order(member.name, request)
         except asyncio.CancelledError:
             # Its process ended, or it calls again in this moment.
             self._coordinator.instance_cut(member.name, call)
@@ -122,10 +120,10 @@ class ClusterService:
             identity=wire.identity(self.state.current),
         )
 
-    async def _news(
+    async def _next_order(
         self, name: InstanceName, request: control_pb2.ComputeHeartbeatRequest
     ) -> control_pb2.Order:
-        """The instance's order: as soon as it is another than the known one, or in the end."""
+        """The instance's order, once it differs from the known one or the wait is over."""
         known = request.known if request.HasField("known") else None
         incarnation = request.status.incarnation
         with suppress(TimeoutError):
@@ -156,24 +154,24 @@ class ClusterService:
     # --- endpoints -------------------------------------------------------------------------------
 
     async def WatchRouting(self) -> AsyncIterator[control_pb2.Routing]:
-        """Who serves clients, now and after each change.
+        """The routing, now and after each change.
 
-        A control plane that has just started says nothing until every instance had the time to
-        report, for what it has not heard of may well serve.
+        After a start of the control plane the first one waits until every instance has reported or
+        timed out, because an instance that has not reported yet may be serving.
         """
         told = None
         while True:
-            outlook = self._coordinator.outlook
-            if outlook.informed and (routing := wire.routing(outlook.routes, outlook.lost)) != told:
+            output = self._coordinator.output
+            if output.informed and (routing := wire.routing(output.routes, output.lost)) != told:
                 told = routing
                 yield routing
             else:
                 await self.changed.wait()
 
-    # --- people ----------------------------------------------------------------------------------
+    # --- users -----------------------------------------------------------------------------------
 
     def status(self) -> control_pb2.ClusterStatus:
-        """Everything known, as of now."""
+        """The cluster's status."""
         durable = self._coordinator.state.current
         volume = durable.volume or (durable.creation.volume if durable.creation else VolumeId(""))
         epoch = durable.writer.epoch if durable.writer else durable.creation_epoch if volume else 0
@@ -206,7 +204,7 @@ class ClusterService:
         )
 
     async def _end_after(self, event_id: int, ends: Collection[EventKind]) -> Event:
-        """The first of these events after that one: of what it ends there is one at a time."""
+        """Wait for the next event of one of these kinds; only one such operation runs at a time."""
         while True:
             for event in self._coordinator.state.events_after(event_id):
                 if event.kind in ends:
@@ -216,13 +214,13 @@ class ClusterService:
     async def Backtrack(
         self, request: control_pb2.BacktrackRequest
     ) -> control_pb2.BacktrackResponse:
-        """Bring the cluster to another state; answer once SQL is served."""
-        wanted = Wanted(lsn=Lsn(request.lsn), unix_us=request.unix_us)
+        """Backtrack the cluster; answer once a writer serves."""
+        wanted = RecoveryTarget(lsn=Lsn(request.lsn), unix_us=request.unix_us)
         if bool(wanted.lsn) == bool(wanted.unix_us):
             raise BadUsage("a backtrack goes to a time or to an LSN")
         await self._check_within_wal(wanted.lsn)
         last = self._coordinator.state.current.last_event
-        move = self._coordinator.begin_move(wanted)
+        switch = self._coordinator.begin_volume_switch(wanted)
         try:
             async with asyncio.timeout(_BACKTRACK_S):
                 end = await self._end_after(last, _BACKTRACK_ENDS)
@@ -234,11 +232,11 @@ class ClusterService:
         if end.kind is EventKind.BACKTRACK_FAILED:
             raise BadUsage(f"the cluster stays as it is: {end.message.removeprefix('given up: ')}")
         durable = self._coordinator.state.current
-        point = durable.branches[move.volume].point
+        point = durable.branches[switch.volume].point
         return control_pb2.BacktrackResponse(
-            volume_id=move.volume,
+            volume_id=switch.volume,
             lsn=point.lsn if point else 0,
-            left_unix_us=dict(durable.reigns)[move.volume] * 1000 - 1,
+            left_unix_us=dict(durable.volume_history)[switch.volume] * 1000 - 1,
             took_ms=end.took_ms,
         )
 
@@ -251,15 +249,15 @@ class ClusterService:
         else:
             await self._take_bundle()
 
-    def begin_as(self, source: ClusterService, origin: Origin) -> None:
+    def begin_branch_of(self, source: ClusterService, origin: Origin) -> None:
         """Have the storage nodes make this new cluster's volume from `source`. BadUsage."""
         # Its settings, too: PostgreSQL replays no WAL of a server that allowed more connections.
         self._chosen.change(source._chosen.settings)
-        wanted = Wanted(lsn=Lsn(origin.lsn), unix_us=origin.unix_us)
-        self._coordinator.begin_as(source.state.current, wanted)
+        wanted = RecoveryTarget(lsn=Lsn(origin.lsn), unix_us=origin.unix_us)
+        self._coordinator.begin_branch_of(source.state.current, wanted)
 
     def branch_failure(self) -> BadUsage:
-        """Why the volume that `begin_as` asked for was not made."""
+        """Why the volume that `begin_branch_of` asked for was not made."""
         events = self.state.events_after(0)
         why = next((e.message for e in events if e.kind is EventKind.BACKTRACK_FAILED), "")
         return BadUsage(f"no cluster was made: {why.removeprefix('given up: ')}")
@@ -270,7 +268,7 @@ class ClusterService:
 
     def serving(self) -> frozenset[str]:
         """The instances that take clients."""
-        return frozenset(route.instance for route in self._coordinator.outlook.routes)
+        return frozenset(route.instance for route in self._coordinator.output.routes)
 
     def is_alive(self, name: InstanceName) -> bool:
         """Whether the instance's heartbeats arrive."""
@@ -287,7 +285,7 @@ class ClusterService:
 
     async def check_stopped(self, names: Container[str]) -> None:
         """Raise BadUsage if one of these may be alive. One that just stopped is waited for."""
-        timeout = LoadAwareTimeout(_LAST_WORDS_S)
+        timeout = LoadAwareTimeout(_STOP_TIMEOUT_S)
         while alive := [name for name in self.maybe_alive() if name in names]:
             if timeout.is_over():
                 raise BadUsage(f"{', '.join(alive)} may be alive; stop it first")
@@ -308,10 +306,10 @@ class ClusterService:
 
         Storage nodes report their position with a delay, so the newest LSNs are waited for.
         """
-        patience = LoadAwareTimeout(NOTHING_LATER_S)
-        # With no report yet the end is unknown, and the move itself waits or fails.
+        timeout = LoadAwareTimeout(NOTHING_LATER_S)
+        # With no report yet the end is unknown, and the volume switch waits or fails.
         while 0 < (end := self._wal_end()) < record_end_before(lsn):
-            if patience.is_over():
+            if timeout.is_over():
                 raise BadUsage(
                     f"{format_lsn(lsn)} is past the end of the WAL, which is at {format_lsn(end)}; "
                     "name an earlier LSN, such as a result of pg_current_wal_flush_lsn(), or a time"
@@ -325,12 +323,12 @@ class ClusterService:
         return Lsn(max((copy.scl for copy in copies if copy.volume_id == volume), default=0))
 
     async def _take_bundle(self) -> None:
-        """Have the writer take a bundle. Whoever begins as the cluster is now replays the log since
-        the last one, which under load takes seconds. Does without if it does not come soon.
+        """Ask the writer for a bundle, on a best-effort basis. A clone replays the WAL since the
+        last bundle, which takes seconds under load.
         """
-        appointed = self.state.current.writer
-        writer = self._compute.get(appointed.instance) if appointed else None
-        if writer is None or writer.status.vdl - writer.status.bundle_end_lsn < _LITTLE_LOG:
+        assigned = self.state.current.writer
+        writer = self._compute.get(assigned.instance) if assigned else None
+        if writer is None or writer.status.vdl - writer.status.bundle_end_lsn < _LITTLE_WAL_BYTES:
             return
         request = compute_pb2.TakeBundleRequest(volume=writer.status.volume)
         try:
@@ -342,16 +340,16 @@ class ClusterService:
             _log.info("a cluster begins with an older bundle", why=error.message)
 
     def summary(self, name: str, homes: Mapping[VolumeId, str]) -> control_pb2.ClusterSummary:
-        """The cluster in a line. `homes` has the cluster of each volume."""
+        """A one-line summary. `homes` maps each volume to its cluster."""
         durable = self.state.current
-        routes = self._coordinator.outlook.routes
+        routes = self._coordinator.output.routes
         summary = control_pb2.ClusterSummary(
             name=name,
             volume_id=durable.volume or "",
             writer=next((route.instance for route in routes if route.writer), ""),
             instances=sum(self._coordinator.instance_silence(n).alive for n in durable.instances),
         )
-        first = durable.reigns[0] if durable.reigns else None
+        first = durable.volume_history[0] if durable.volume_history else None
         if first is not None:
             summary.made_unix_ms = first[1]
             branch = durable.branches.get(first[0])
@@ -366,7 +364,7 @@ class ClusterService:
         """Forget an instance. One that was stopped just now may take a moment to look like it."""
         name = InstanceName(request.instance)
         with suppress(TimeoutError):
-            async with asyncio.timeout(_LAST_WORDS_S):
+            async with asyncio.timeout(_STOP_TIMEOUT_S):
                 while self._falls_silent(name):
                     await self.changed.wait()
         self._coordinator.remove_instance(name)
@@ -379,7 +377,7 @@ class ClusterService:
         return ending and not silence.lost
 
     def ListEvents(self, request: control_pb2.ListEventsRequest) -> control_pb2.ListEventsResponse:
-        """What happened."""
+        """The event log."""
         told = self._coordinator.state.events_after(request.after)
         return control_pb2.ListEventsResponse(events=[wire.event(each) for each in told])
 
@@ -389,7 +387,7 @@ class ClusterService:
         """Change PostgreSQL's settings, if there is anything to change, and list them."""
         return await change_settings(self._chosen, request, self._instances())
 
-    # --- inside ----------------------------------------------------------------------------------
+    # --- internals -------------------------------------------------------------------------------
 
     def members(self) -> list[control_pb2.StorageNode]:
         """Every storage node."""

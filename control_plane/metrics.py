@@ -1,8 +1,7 @@
-"""The control plane's metrics: the cluster as its members report it. See
-boreal.observability.metrics.
+"""The control plane's metrics: the cluster as its members report it.
 
-`node` is a storage node's name, `name` an instance's. (`instance` is Prometheus' own label: whose
-scrape it was.)
+The label `node` is a storage node's name, and `name` an instance's, since `instance` is Prometheus'
+own label.
 """
 
 from __future__ import annotations
@@ -26,10 +25,10 @@ _ROLES = {
 
 
 class ClusterMetrics:
-    """Collects what the control plane knows; keeps count of what happened.
+    """Collects the cluster's status, and counts its events.
 
-    Counted from this process's start, as counters are: the store drops its oldest events, and a
-    count of those it still has would fall, which Prometheus takes for as many new ones.
+    Counts start with this process. The store drops old events, so a count of the stored ones would
+    fall, which Prometheus takes for a counter reset.
     """
 
     def __init__(
@@ -46,14 +45,14 @@ class ClusterMetrics:
         self._failovers = Durations(first=14, last=26)
 
     def collect(self) -> Iterator[Metric]:
-        """All of it. For the event loop."""
+        """All metrics. Runs on the event loop."""
         status = self._status()
         yield gauge(
             "boreal_cluster_volume_ready", "1 once the volume was made.", status.volume_ready
         )
         yield gauge(
             "boreal_cluster_epoch",
-            "The epoch of the last writer that was appointed.",
+            "The epoch of the last writer that was assigned.",
             status.volume.epoch,
         )
         yield from _storage(status)
@@ -68,7 +67,7 @@ class ClusterMetrics:
                 self._failovers.observe(event.took_ms / 1000)
         yield counters(
             "boreal_events_total",
-            "What happened since this process began; `boreal events` tells more.",
+            "Events since this process started; see `boreal events`.",
             ("kind",),
             (((kind.value.replace(" ", "_"),), self._events[kind]) for kind in EventKind),
         )
@@ -111,24 +110,24 @@ def _storage(status: control_pb2.ClusterStatus) -> Iterator[Metric]:
     vdl = max([0, *told, *(segment.vdl for _, segment in segments)])
     yield gauge(
         "boreal_cluster_vdl_bytes",
-        "The log is durable on a write quorum up to this position, by what was reported.",
+        "The VDL, as reported: WAL is on a write quorum up to this position.",
         vdl,
     )
     yield gauges(
         "boreal_cluster_segment_lag_bytes",
-        "Durable log that the storage node lacks.",
+        "Durable WAL that the storage node lacks.",
         labels,
         ((label, max(0, vdl - segment.scl)) for label, segment in segments),
     )
     yield gauges(
         "boreal_cluster_segment_index_lag_bytes",
-        "Log on the storage node that is not in its page index.",
+        "WAL on the storage node that is not in its page index.",
         labels,
         ((label, max(0, segment.scl - segment.indexed_lsn)) for label, segment in segments),
     )
     yield gauges(
         "boreal_cluster_segment_log_kept_bytes",
-        "Log that the storage node keeps.",
+        "WAL that the storage node keeps.",
         labels,
         ((label, max(0, segment.scl - segment.start_lsn)) for label, segment in segments),
     )
@@ -171,6 +170,6 @@ def _instances(status: control_pb2.ClusterStatus) -> Iterator[Metric]:
     )
     yield gauge(
         "boreal_cluster_writer_serves",
-        "1 if the last writer that was appointed reports, and serves clients.",
+        "1 if the last writer that was assigned reports, and serves clients.",
         any(serving),
     )

@@ -1,4 +1,4 @@
-"""The Control service: finds the cluster a call is about, and does what concerns all of them."""
+"""The Control service: dispatches each call to its cluster, and handles storage heartbeats."""
 
 from __future__ import annotations
 
@@ -18,13 +18,13 @@ from boreal.types import VolumeId
 from control_plane import wire
 from control_plane.catalog.service import CatalogService
 from control_plane.change_signal import ChangeSignal
-from control_plane.claims import Claims
-from control_plane.cluster.nodes import Nodes
+from control_plane.cluster.storage_nodes import StorageNodes
 from control_plane.cluster_service import ClusterService
 from control_plane.node_reports import NodeReports
+from control_plane.volume_retention import VolumeRetention
 
 _LONGEST_POLL_S: Final = 1.0
-"""Well below the silence after which a storage node counts as lost."""
+"""Well below the heartbeat timeout."""
 
 _Context = aio.ServicerContext[Any, Any]
 
@@ -32,24 +32,24 @@ _Context = aio.ServicerContext[Any, Any]
 class ControlService(control_pb2_grpc.ControlServicer):
     """Control of control.proto."""
 
-    def __init__(self, catalog: CatalogService, nodes: Nodes, pulse: ChangeSignal) -> None:
-        """`nodes` is what the clusters know of storage nodes; `pulse` beats with that of each."""
+    def __init__(self, catalog: CatalogService, nodes: StorageNodes, changes: ChangeSignal) -> None:
+        """`changes` is notified of the changes of every cluster."""
         self._catalog_service = catalog
         self._catalog = catalog.catalog
         self._nodes = nodes
-        self._pulse = pulse
+        self._signal = changes
         self._reports = NodeReports()
         self._held: dict[str, frozenset[VolumeId]] = {}
-        """What each storage node holds, or makes, or is about to, as far as was said."""
-        self._passed_on: dict[str, tuple[control_pb2.StorageHeartbeatRequest, Claims]] = {}
-        """The last report of each node that every cluster heard, and what they wanted then."""
+        """The volumes that each storage node reports to hold or to be creating."""
+        self._passed_on: dict[str, tuple[control_pb2.StorageHeartbeatRequest, VolumeRetention]] = {}
+        """Each node's last report that went to all clusters, and the retention at that time."""
 
     # --- all clusters ----------------------------------------------------------------------------
 
     async def StorageHeartbeat(
         self, request: control_pb2.StorageHeartbeatRequest, context: _Context
     ) -> control_pb2.StorageHeartbeatResponse:
-        """A storage node reports: every cluster hears it, and says what it wants of it."""
+        """Take a storage node's heartbeat, and answer with the volumes that it must hold."""
         report = self._reports.take(request)
         held = frozenset(volume for volume, _ in report.promised)
         self._held[report.member.name] = held.union(map(VolumeId, request.coming))
@@ -58,36 +58,36 @@ class ControlService(control_pb2_grpc.ControlServicer):
         with suppress(TimeoutError):
             async with asyncio.timeout(min(request.wait_ms / 1000, _until_turn_s())):
                 while request.wait_ms and self._branches() == list(request.known.branches):
-                    await self._pulse.wait()
-        claims = self._catalog.claims
+                    await self._signal.wait()
+        retention = self._catalog.retention
         answer = control_pb2.StorageHeartbeatResponse(
-            branches=self._branches(), volume_ids=claims.wanted, remembers=True
+            branches=self._branches(), volume_ids=retention.wanted, remembers=True
         )
         answer.members.extend(self._catalog.first.members())
         told = (VolumeId(branch.volume_id) for branch in answer.branches)
         self._held[report.member.name] |= frozenset(told)
-        answer.given_up.extend(sorted(held & claims.given_up))
+        answer.given_up.extend(sorted(held & retention.given_up))
         if len(self._held) == len(answer.members):
             self._catalog.forget_dropped(self._held)
         return answer
 
     def _pass_on(self, report: wire.StorageReport, *, returned: bool) -> None:
-        """Have every cluster hear it, unless each would hear the same again."""
-        name, claims = report.member.name, self._catalog.claims
+        """Pass the report to every cluster, unless nothing has changed."""
+        name, retention = report.member.name, self._catalog.retention
         told, wanted = self._passed_on.get(name, (None, None))
-        if told is report.told and wanted is claims and not (returned or claims.moving):
+        if told is report.told and wanted is retention and not (returned or retention.switching):
             return
         try:
             for entry in self._catalog:
                 entry.service.storage_heartbeat(report, returned=returned)
-        except BadUsage:  # one too many
+        except BadUsage:  # a seventh storage node
             self._nodes.forget(name)
             raise
-        self._passed_on[name] = report.told, claims
+        self._passed_on[name] = report.told, retention
 
     def _branches(self) -> list[control_pb2.Branch]:
-        """Those that storage nodes are to make, or to find a beginning for."""
-        if not self._catalog.claims.moving:
+        """The branches that storage nodes must resolve or create."""
+        if not self._catalog.retention.switching:
             return []
         return [wire.branch(made) for each in self._catalog if (made := each.service.making)]
 
@@ -149,27 +149,27 @@ class ControlService(control_pb2_grpc.ControlServicer):
     async def WatchRouting(
         self, request: control_pb2.WatchRoutingRequest, context: _Context
     ) -> AsyncIterator[control_pb2.Routing]:
-        """Who serves clients, now and after each change."""
+        """The routing, now and after each change."""
         async for routing in self._of(request.cluster).WatchRouting():
             yield routing
 
     async def GetStatus(
         self, request: control_pb2.GetClusterStatusRequest, context: _Context
     ) -> control_pb2.ClusterStatus:
-        """Everything known, as of now."""
+        """The cluster's status."""
         return self._of(request.cluster).status()
 
     async def Failover(
         self, request: control_pb2.FailoverRequest, context: _Context
     ) -> control_pb2.FailoverResponse:
-        """Make another instance the writer."""
+        """Switch over to another instance."""
         async with self._catalog_service.held(request.cluster) as entry:
             return await entry.service.Failover(request)
 
     async def Backtrack(
         self, request: control_pb2.BacktrackRequest, context: _Context
     ) -> control_pb2.BacktrackResponse:
-        """Bring the cluster to another state."""
+        """Backtrack the cluster to an earlier state."""
         async with self._catalog_service.held(request.cluster) as entry:
             return await entry.service.Backtrack(request)
 
@@ -182,7 +182,7 @@ class ControlService(control_pb2_grpc.ControlServicer):
     async def ListEvents(
         self, request: control_pb2.ListEventsRequest, context: _Context
     ) -> control_pb2.ListEventsResponse:
-        """What happened."""
+        """The event log."""
         return self._of(request.cluster).ListEvents(request)
 
     async def ChangeSettings(
@@ -196,6 +196,7 @@ class ControlService(control_pb2_grpc.ControlServicer):
 
 
 def _until_turn_s() -> float:
-    """Storage nodes that are answered together call together: that wakes this process once a second
-    and not six times."""
+    """The time to the next common answer. Nodes that are answered together call together, which
+    wakes this process once a second instead of six times.
+    """
     return _LONGEST_POLL_S - time.monotonic() % _LONGEST_POLL_S

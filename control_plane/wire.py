@@ -11,17 +11,17 @@ from boreal.rpc.generated import compute_pb2, control_pb2
 from boreal.types import Epoch, InstanceName, Lsn, NodeName, VolumeId
 from control_plane.cluster.events import Event, EventKind
 from control_plane.cluster.instance_reports import InstanceReport
-from control_plane.cluster.moves import is_inherited
 from control_plane.cluster.routing import Route
 from control_plane.cluster.state import DurableState, InstanceMember, StorageMember
 from control_plane.cluster.view import (
     InstanceState,
-    MoveView,
     Order,
     OrderKind,
     Point,
     PointAnswer,
+    SwitchView,
 )
+from control_plane.cluster.volume_switch import is_inherited
 
 _ORDER_KIND = {
     OrderKind.WAIT: control_pb2.Order.WAIT,
@@ -159,25 +159,25 @@ def instance(
     )
 
 
-def branch(moving: MoveView) -> control_pb2.Branch:
+def branch(switching: SwitchView) -> control_pb2.Branch:
     """The message that asks storage nodes for a volume switch's branch."""
-    move = moving.move
-    wire = control_pb2.Branch(volume_id=move.volume, parent_id=move.parent)
-    if move.point is None:
+    switch = switching.switch
+    wire = control_pb2.Branch(volume_id=switch.volume, parent_id=switch.parent)
+    if switch.point is None:
         wire.wanted.CopyFrom(
             control_pb2.WantedPoint(
-                lsn=move.wanted.lsn,
-                unix_us=move.wanted.unix_us,
-                parent_rests=moving.parent_rests,
+                lsn=switch.wanted.lsn,
+                unix_us=switch.wanted.unix_us,
+                parent_rests=switching.parent_idle,
             )
         )
         return wire
     wire.point.CopyFrom(
         control_pb2.Point(
-            lsn=move.point.lsn,
-            bundle_end_lsn=move.point.bundle_end,
-            lineage=lineage_to_wire(move.point.lineage),
-            system_identifier=move.point.system_identifier,
+            lsn=switch.point.lsn,
+            bundle_end_lsn=switch.point.bundle_end,
+            lineage=lineage_to_wire(switch.point.lineage),
+            system_identifier=switch.point.system_identifier,
         )
     )
     return wire
@@ -211,7 +211,7 @@ def order(standing: Order) -> control_pb2.Order:
 
 def identity(durable: DurableState) -> control_pb2.ClusterIdentity:
     """What distinguishes the cluster from its parent and its clones."""
-    first_volume = durable.reigns[0][0] if durable.reigns else ""
+    first_volume = durable.volume_history[0][0] if durable.volume_history else ""
     return control_pb2.ClusterIdentity(id=first_volume, inherited=is_inherited(durable))
 
 

@@ -96,15 +96,15 @@ class Reconciler:
     def _branch_origin(self) -> None:
         """Begin the volume of a clone or a snapshot; delete the entry if there cannot be one."""
         spec, durable = self._entry.spec, self._service.state.current
-        if not spec.HasField("origin") or spec.deleting or durable.volume or durable.move:
+        if not spec.HasField("origin") or spec.deleting or durable.volume or durable.switch:
             return
         try:
-            if durable.begins_as_another:
+            if durable.starts_as_branch:
                 raise self._service.branch_failure()
             source = self._catalog.get(spec.origin.source)
             if source.spec.uid != spec.origin.source_uid:
                 raise BadUsage(f"the cluster {source.spec.name} was deleted meanwhile")
-            self._service.begin_as(source.service, spec.origin)
+            self._service.begin_branch_of(source.service, spec.origin)
         except BadUsage as error:
             self._refuse(error)
 
@@ -214,14 +214,14 @@ class Reconciler:
         entry = self._entry
         if (placement, generation) != (entry.placement, entry.observed_generation):
             entry.placement, entry.observed_generation = placement, generation
-            self._service.changed.beat()
+            self._service.changed.notify()
 
     def _report(self, error: str) -> None:
         if error != self._entry.error:
             if error:
                 _log.warning("cannot reconcile", cluster=self._entry.spec.name, why=error)
             self._entry.error = error
-            self._service.changed.beat()
+            self._service.changed.notify()
 
 
 def _remove_instance(spec: ClusterSpec, instance: InstanceSpec) -> None:

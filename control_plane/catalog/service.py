@@ -91,7 +91,7 @@ class CatalogService(catalog_pb2_grpc.CatalogServicer):
         validation.check_change(request, before)
         spec = self._completed(request, entry)
         if spec == before:
-            entry.service.changed.beat()  # clients use this to ask for a pass now
+            entry.service.changed.notify()  # clients use this to ask for a pass now
         else:
             entry.save(spec)
         return describe(entry)
@@ -122,7 +122,7 @@ class CatalogService(catalog_pb2_grpc.CatalogServicer):
         """Resume the cluster if it is paused, and keep it from pausing within."""
         entry = self.catalog.get(name)
         entry.holds += 1
-        entry.service.changed.beat()
+        entry.service.changed.notify()
         try:
             if entry.spec.power == ClusterSpec.PAUSED and not entry.spec.deleting:
                 spec = deepcopy(entry.spec)
@@ -134,7 +134,7 @@ class CatalogService(catalog_pb2_grpc.CatalogServicer):
             yield entry
         finally:
             entry.holds -= 1
-            entry.service.changed.beat()
+            entry.service.changed.notify()
 
     async def await_dropped(self, entry: Entry) -> None:
         """Return once an entry that was marked for deletion is gone."""

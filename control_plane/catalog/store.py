@@ -26,18 +26,18 @@ from boreal.names import FIRST
 from boreal.observability import logs
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, Placement
 from boreal.types import VolumeId
-from control_plane.claims import Claims
-from control_plane.cluster.coordinator import Elsewhere
+from control_plane.cluster.coordinator import OtherClusters
 from control_plane.cluster.state import ControlState
 from control_plane.cluster_service import ClusterService
 from control_plane.state_backend import LocalBackend, StateBackend
+from control_plane.volume_retention import VolumeRetention
 
 STORE: Final = "control.db"
 
 _log = logs.Log()
 
 Spawn = Callable[[Coroutine[Any, Any, None]], asyncio.Task[None]]
-Open = Callable[[Path, Callable[[], Elsewhere]], ClusterService]
+Open = Callable[[Path, Callable[[], OtherClusters]], ClusterService]
 """Opens or creates the store of a cluster in a directory."""
 
 
@@ -65,7 +65,7 @@ class Entry:
         spec.generation = self.spec.generation + 1
         self.service.state.save_spec(_encode(spec))
         self.spec = spec
-        self.service.changed.beat()
+        self.service.changed.notify()
 
 
 class Catalog:
@@ -81,11 +81,11 @@ class Catalog:
         self.spawn = spawn
         self._entries: dict[str, Entry] = {}
         self._dropped: dict[Path, ClusterService] = {}
-        self._claims = Claims.of((), ())
+        self._retention = VolumeRetention.of((), ())
         self._open(FIRST, data_dir)
         for directory in sorted(self._others.glob("*")):
             if directory.name.startswith("."):
-                self._dropped[directory] = self._open_one(directory, Elsewhere)
+                self._dropped[directory] = self._open_one(directory, OtherClusters)
             else:
                 self._open(directory.name, directory)
         for entry in self:
@@ -121,7 +121,7 @@ class Catalog:
         directory = draft.rename(self._others / spec.name)
         sync_directory(self._others)
         entry = self._open(spec.name, directory)
-        entry.service.changed.beat()
+        entry.service.changed.notify()
         return entry
 
     def drop(self, entry: Entry) -> None:
@@ -137,7 +137,7 @@ class Catalog:
         entry.dropped = True
         for task in entry.tasks:
             task.cancel()
-        service.changed.beat()
+        service.changed.notify()
         _log.info("cluster dropped", name=name)
 
     def volume_owners(self) -> dict[VolumeId, str]:
@@ -149,13 +149,13 @@ class Catalog:
         }
 
     @property
-    def claims(self) -> Claims:
+    def retention(self) -> VolumeRetention:
         """The volumes that storage nodes must hold. Asked for with each of their heartbeats."""
         living = tuple(entry.service.state.current for entry in self._entries.values())
         dropped = tuple(service.state.current for service in self._dropped.values())
-        if not self._claims.follow_from((*living, *dropped)):
-            self._claims = Claims.of(living, dropped)
-        return self._claims
+        if not self._retention.follow_from((*living, *dropped)):
+            self._retention = VolumeRetention.of(living, dropped)
+        return self._retention
 
     def forget_dropped(self, held: Mapping[str, frozenset[VolumeId]]) -> None:
         """Delete the stores of dropped clusters whose volumes no node in `held` (all) has."""
@@ -183,7 +183,7 @@ class Catalog:
         stored = service.state.spec()
         spec = json_format.Parse(stored, ClusterSpec()) if stored else ClusterSpec(name=name)
         entry = self._entries[name] = Entry(service=service, spec=spec)
-        entry.tasks.append(self.spawn(service.keep_watch()))
+        entry.tasks.append(self.spawn(service.run_ticks()))
         return entry
 
     def _migrate(self, entry: Entry) -> None:
@@ -201,16 +201,16 @@ class Catalog:
             snapshot=(self._others / name / "snapshot").exists(),
             owner=owner.read_text() if owner.exists() else "",
         )
-        if entry.service.state.current.begins_as_another:
+        if entry.service.state.current.starts_as_branch:
             spec.origin.source = summary.source
             spec.origin.lsn = summary.lsn
         entry.service.state.save_spec(_encode(spec))
         entry.spec = spec
 
-    def _elsewhere(self, name: str) -> Elsewhere:
+    def _elsewhere(self, name: str) -> OtherClusters:
         others = [each.service.state.current for each in self if each.spec.name != name]
         dropped = [service.state.current for service in self._dropped.values()]
-        return Elsewhere(
+        return OtherClusters(
             known_volumes=frozenset().union(*(each.known_volumes for each in (*others, *dropped))),
             present_volumes=frozenset(each.volume for each in others if each.volume is not None),
         )

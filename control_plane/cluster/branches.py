@@ -10,11 +10,11 @@ from typing import Final
 
 from boreal.quorum import Lineage
 from boreal.types import Lsn, VolumeId
-from control_plane.cluster.view import Move, MoveStage, Point, Wanted
+from control_plane.cluster.view import Point, RecoveryTarget, SwitchStage, VolumeSwitch
 
-LEFT_KEPT: Final = 3
+FORMER_VOLUMES_KEPT: Final = 3
 """How many former volumes are kept for backtracking, besides the present one's ancestors."""
-DEEPEST: Final = 8
+MAX_ANCESTORS: Final = 8
 """How many ancestors of the present volume are kept."""
 
 SCHEMA = """
@@ -29,13 +29,13 @@ CREATE TABLE branch (
     lineage TEXT  -- JSON: [[epoch, start], ...], its own epoch the last
 ) STRICT;
 
--- On which volume the cluster lived from when on.
+-- The volume history: which volume the cluster used from when on.
 CREATE TABLE reign (
     from_ms INTEGER NOT NULL,
     volume_id TEXT NOT NULL REFERENCES volume (id)
 ) STRICT;
 
--- The way to another volume that is under way, if there is one.
+-- The volume switch in progress, if there is one.
 CREATE TABLE move (
     one INTEGER PRIMARY KEY CHECK (one = 1),
     volume_id TEXT NOT NULL REFERENCES volume (id),
@@ -50,27 +50,27 @@ class Branch:
     """A copy-on-write volume that starts from a state of its parent."""
 
     parent: VolumeId
-    wanted: Wanted
+    wanted: RecoveryTarget
     point: Point | None
 
 
-def insert(db: sqlite3.Connection, move: Move) -> None:
+def insert(db: sqlite3.Connection, switch: VolumeSwitch) -> None:
     """Add the new volume and begin the switch to it."""
     db.execute(
         "INSERT INTO volume (id, status, instance, incarnation) VALUES (?, 'creating', '', '')",
-        (move.volume,),
+        (switch.volume,),
     )
     db.execute(
         "INSERT INTO branch (volume_id, parent_id, wanted_lsn, wanted_us) VALUES (?, ?, ?, ?)",
-        (move.volume, move.parent, move.wanted.lsn, move.wanted.unix_us),
+        (switch.volume, switch.parent, switch.wanted.lsn, switch.wanted.unix_us),
     )
     db.execute(
         "INSERT OR REPLACE INTO move (one, volume_id, stage, started_ms) VALUES (1, ?, ?, ?)",
-        (move.volume, move.stage.value, move.started_ms),
+        (switch.volume, switch.stage.value, switch.started_ms),
     )
 
 
-def aim(db: sqlite3.Connection, volume: VolumeId, lsn: Lsn) -> None:
+def fix_target(db: sqlite3.Connection, volume: VolumeId, lsn: Lsn) -> None:
     """Set the branch's target LSN."""
     db.execute("UPDATE branch SET wanted_lsn = ? WHERE volume_id = ?", (lsn, volume))
 
@@ -92,17 +92,17 @@ def enter(db: sqlite3.Connection, volume: VolumeId, from_ms: int) -> None:
     db.execute("INSERT INTO reign (from_ms, volume_id) VALUES (?, ?)", (from_ms, volume))
 
 
-def advance(db: sqlite3.Connection, stage: MoveStage) -> None:
+def advance(db: sqlite3.Connection, stage: SwitchStage) -> None:
     """Set the stage of the volume switch."""
     db.execute("UPDATE move SET stage = ?", (stage.value,))
 
 
-def end_move(db: sqlite3.Connection) -> None:
+def end_volume_switch(db: sqlite3.Connection) -> None:
     """End the volume switch."""
     db.execute("DELETE FROM move")
 
 
-def forget_left(db: sqlite3.Connection) -> None:
+def abandon_old_volumes(db: sqlite3.Connection) -> None:
     """Abandon old volumes beyond the retention limit.
 
     The storage nodes keep or copy what other branches still need of them.
@@ -115,22 +115,22 @@ def forget_left(db: sqlite3.Connection) -> None:
         )
         if status == "ready"
     ]
-    kept = _beneath(ready[0], read_all(db)) if ready else set()
+    kept = _ancestors(ready[0], read_all(db)) if ready else set()
     left = [volume for volume in ready[1:] if volume not in kept]
-    for volume in left[LEFT_KEPT:]:
+    for volume in left[FORMER_VOLUMES_KEPT:]:
         db.execute("UPDATE volume SET status = 'abandoned' WHERE id = ?", (volume,))
 
 
-def _beneath(volume: VolumeId, branches: Mapping[VolumeId, Branch]) -> set[VolumeId]:
+def _ancestors(volume: VolumeId, branches: Mapping[VolumeId, Branch]) -> set[VolumeId]:
     """The volume's ancestors, up to the retained depth."""
     found: set[VolumeId] = set()
-    while volume in branches and len(found) < DEEPEST:
+    while volume in branches and len(found) < MAX_ANCESTORS:
         volume = branches[volume].parent
         found.add(volume)
     return found
 
 
-def read_reigns(db: sqlite3.Connection) -> tuple[tuple[VolumeId, int], ...]:
+def read_volume_history(db: sqlite3.Connection) -> tuple[tuple[VolumeId, int], ...]:
     """The cluster's volumes, each with the time (Unix ms) it switched to it; oldest first."""
     rows = db.execute("SELECT volume_id, from_ms FROM reign ORDER BY rowid")
     return tuple((VolumeId(volume), from_ms) for volume, from_ms in rows)
@@ -145,7 +145,7 @@ def read_all(db: sqlite3.Connection) -> dict[VolumeId, Branch]:
     return {
         VolumeId(volume): Branch(
             parent=VolumeId(parent),
-            wanted=Wanted(lsn=Lsn(wanted_lsn), unix_us=wanted_us),
+            wanted=RecoveryTarget(lsn=Lsn(wanted_lsn), unix_us=wanted_us),
             point=None
             if lineage is None
             else Point(
@@ -159,18 +159,20 @@ def read_all(db: sqlite3.Connection) -> dict[VolumeId, Branch]:
     }
 
 
-def read_move(db: sqlite3.Connection, branches: dict[VolumeId, Branch]) -> Move | None:
+def read_volume_switch(
+    db: sqlite3.Connection, branches: dict[VolumeId, Branch]
+) -> VolumeSwitch | None:
     """The volume switch in progress."""
     row = db.execute("SELECT volume_id, stage, started_ms FROM move").fetchone()
     if row is None:
         return None
     volume, stage, started_ms = row
     branch = branches[VolumeId(volume)]
-    return Move(
+    return VolumeSwitch(
         volume=VolumeId(volume),
         parent=branch.parent,
         wanted=branch.wanted,
         started_ms=started_ms,
-        stage=MoveStage(stage),
+        stage=SwitchStage(stage),
         point=branch.point,
     )

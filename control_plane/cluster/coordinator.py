@@ -12,13 +12,10 @@ from boreal.quorum import SIX_WAY
 from boreal.types import InstanceName, NodeName, VolumeId
 from control_plane.cluster import switchover
 from control_plane.cluster.decide import decide, order_for
-from control_plane.cluster.event_text import Chronicle, WallClock, still_lost, unix_ms
+from control_plane.cluster.event_recorder import EventRecorder, WallClock, still_lost, unix_ms
 from control_plane.cluster.events import Event
-from control_plane.cluster.instance_reports import InstanceReport, Roll
-from control_plane.cluster.liveness import UNHEARD_MS, Clock, Silence, Witness
-from control_plane.cluster.move_watch import Answers, MoveWatch
-from control_plane.cluster.moves import check_free, parent_of
-from control_plane.cluster.nodes import Nodes
+from control_plane.cluster.instance_reports import InstanceReport, InstanceReports
+from control_plane.cluster.liveness import FIRST_HEARTBEAT_TIMEOUT_MS, Clock, ProcessProbe, Silence
 from control_plane.cluster.routing import Route, routes
 from control_plane.cluster.state import (
     ControlState,
@@ -26,36 +23,39 @@ from control_plane.cluster.state import (
     InstanceMember,
     StorageMember,
 )
+from control_plane.cluster.storage_nodes import StorageNodes
 from control_plane.cluster.view import (
-    Aim,
-    Appointment,
-    AppointWriter,
+    AbortSwitchover,
+    AbortVolumeSwitch,
+    AssignWriter,
     BeginCreation,
     ClusterView,
     Creation,
     Decision,
     EnterVolume,
-    GiveUpMove,
-    GiveUpSwitchover,
+    FixTarget,
     InstanceState,
     LeaveVolume,
-    Move,
-    MoveStage,
-    MoveStep,
-    MoveView,
     Order,
     OrderKind,
-    SettlePoint,
+    RecoveryTarget,
+    SetBranchPoint,
     StorageView,
     Switchover,
-    Wanted,
+    SwitchStage,
+    SwitchStep,
+    SwitchView,
+    VolumeSwitch,
+    WriterAssignment,
     WriterServes,
 )
-from control_plane.cluster.writer_health import Lookout
+from control_plane.cluster.volume_switch import check_free, parent_of
+from control_plane.cluster.volume_switch_progress import Answers, SwitchProgress
+from control_plane.cluster.writer_health import WriterMonitor
 
 MAX_INSTANCES = 16
 """A writer and fifteen readers, as Aurora."""
-YIELD_S = 5.0
+STEP_DOWN_TIMEOUT_S = 5.0
 """How long a writer may take to step down, times its slowdown. Its agent bounds each step more
 tightly.
 """
@@ -68,7 +68,7 @@ _log = logs.Log()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Outlook:
+class CoordinatorOutput:
     """What the coordinator publishes to instances, endpoints and storage nodes.
 
     Orders and routes depend only on committed state.
@@ -79,13 +79,13 @@ class Outlook:
     informed: bool
     """Every instance has reported or timed out, so `routes` is complete."""
     lost: frozenset[InstanceName]
-    making: tuple[Move, bool] | None
+    making: tuple[VolumeSwitch, bool] | None
     """The branch that the storage nodes must resolve or create."""
     last_event: int
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Elsewhere:
+class OtherClusters:
     """The volumes of other clusters on the same storage nodes."""
 
     known_volumes: frozenset[VolumeId] = frozenset()
@@ -97,7 +97,7 @@ class Coordinator:
     """Owns all state of one cluster, durable or not.
 
     `on_change` is called whenever `output` changes. Timeouts change it too, so call `tick` several
-    times a second. `unheard_ms` is the timeout for an instance's first heartbeat.
+    times a second. `first_heartbeat_ms` is the timeout for an instance's first heartbeat.
 
     Invariant: an order that names a volume or an epoch depends only on committed state.
     """
@@ -107,29 +107,29 @@ class Coordinator:
         state: ControlState,
         clock: Clock,
         name_volume: Callable[[], VolumeId],
-        nodes: Nodes,
+        nodes: StorageNodes,
         *,
         wall_ms: WallClock = unix_ms,
         on_change: Callable[[], None] = lambda: None,
-        witness: Witness = lambda _: None,
-        elsewhere: Callable[[], Elsewhere] = Elsewhere,
-        unheard_ms: int = UNHEARD_MS,
+        probe: ProcessProbe = lambda _: None,
+        elsewhere: Callable[[], OtherClusters] = OtherClusters,
+        first_heartbeat_ms: int = FIRST_HEARTBEAT_TIMEOUT_MS,
     ) -> None:
         self._elsewhere = elsewhere
         self._state = state
         self._clock = clock
         self._name_volume = name_volume
-        self._chronicle = Chronicle(wall_ms)
+        self._events = EventRecorder(wall_ms)
         self._on_change = on_change
         self._nodes = nodes
-        self._roll = Roll(clock, witness, unheard_ms)
+        self._instances = InstanceReports(clock, probe, first_heartbeat_ms)
         self._yielding: tuple[Switchover, float] | None = None
-        self._moving = MoveWatch(clock)
-        self._lookout = Lookout(clock)
-        self._told_lost = still_lost(state.events_after(0))
-        self._calm_until = 0.0
+        self._switching = SwitchProgress(clock)
+        self._writer_monitor = WriterMonitor(clock)
+        self._recorded_lost = still_lost(state.events_after(0))
+        self._steady_until = 0.0
         """No timeout can expire before this."""
-        self._outlook = self._look_out(self.view())
+        self._output = self._compute_output(self.view())
 
     @property
     def state(self) -> ControlState:
@@ -137,13 +137,13 @@ class Coordinator:
         return self._state
 
     @property
-    def outlook(self) -> Outlook:
+    def output(self) -> CoordinatorOutput:
         """The published state, as of the last report or tick."""
-        return self._outlook
+        return self._output
 
     def order(self, name: InstanceName) -> Order:
         """The instance's standing order."""
-        return self._outlook.orders.get(name, _UNREGISTERED)
+        return self._output.orders.get(name, _UNREGISTERED)
 
     # --- heartbeats ------------------------------------------------------------------------------
 
@@ -161,8 +161,8 @@ class Coordinator:
         if is_new:
             self._state.register_storage(member)
             _log.info("storage node registered", node=member.name, address=member.log_address)
-        self._moving.answered(member.name, points)
-        if returned or is_new or self._state.current.move is not None:
+        self._switching.answered(member.name, points)
+        if returned or is_new or self._state.current.switch is not None:
             self.tick()
 
     def instance_reported(self, member: InstanceMember, report: InstanceReport) -> int:
@@ -170,23 +170,23 @@ class Coordinator:
 
         Refused if a later incarnation of it has already reported.
         """
-        self._roll.check(member.name, report)
+        self._instances.check(member.name, report)
         self._register(member)
-        call, started_over = self._roll.note(member.name, report)
-        if member.name in self._told_lost:
-            self._state.record(self._chronicle.back(member.name, started_over=started_over))
-            self._told_lost.discard(member.name)
+        call, started_over = self._instances.note(member.name, report)
+        if member.name in self._recorded_lost:
+            self._state.record(self._events.back(member.name, started_over=started_over))
+            self._recorded_lost.discard(member.name)
         self.tick()
         return call
 
     def instance_cut(self, name: InstanceName, call: int) -> None:
         """Record that a heartbeat call broke off. Unless another call follows, the agent died."""
-        self._roll.presence.cut(name, call)
-        self._calm_until = 0.0
+        self._instances.detector.cut(name, call)
+        self._steady_until = 0.0
 
     def volume_created(self, volume: VolumeId, system_identifier: int, maker: InstanceName) -> None:
         """Record that an instance has created the volume. Idempotent."""
-        event = self._chronicle.volume_created(volume, maker)
+        event = self._events.volume_created(volume, maker)
         self._state.finish_creation(volume, system_identifier, event)
         _log.info("volume ready", volume=volume)
         self.tick()
@@ -198,30 +198,32 @@ class Coordinator:
 
         It ends with the next failover event that says completed or failed. BadUsage, NotNow.
         """
-        writer, planned = switchover.plan(self.view(), target, self._chronicle.now_ms())
-        self._state.begin_switchover(planned, self._chronicle.switchover_begins(writer, planned))
+        writer, planned = switchover.plan(self.view(), target, self._events.now_ms())
+        self._state.begin_switchover(planned, self._events.switchover_begins(writer, planned))
         _log.info("switchover begins", epoch=planned.epoch, target=planned.target)
         (event,) = self._state.events_after(self._state.current.last_event - 1)
         self.tick()
         return event
 
-    def begin_move(self, wanted: Wanted) -> Move:
+    def begin_volume_switch(self, wanted: RecoveryTarget) -> VolumeSwitch:
         """Begin a backtrack. BadUsage, NotNow.
 
         It has ended once the state has no such volume switch; `volume` then shows the result.
         """
         check_free(self.view())
-        return self.begin_as(self._state.current, wanted)
+        return self.begin_branch_of(self._state.current, wanted)
 
-    def begin_as(self, source: DurableState, wanted: Wanted) -> Move:
+    def begin_branch_of(self, source: DurableState, wanted: RecoveryTarget) -> VolumeSwitch:
         """Begin a volume switch to a state of `source`. BadUsage."""
-        now_ms = self._chronicle.now_ms()
+        now_ms = self._events.now_ms()
         parent = parent_of(source, wanted, now_ms)
-        move = Move(volume=self._name_volume(), parent=parent, wanted=wanted, started_ms=now_ms)
-        self._state.begin_move(move, self._chronicle.move_begins(move))
-        _log.info("move begins", volume=move.volume, parent=move.parent)
+        switch = VolumeSwitch(
+            volume=self._name_volume(), parent=parent, wanted=wanted, started_ms=now_ms
+        )
+        self._state.begin_volume_switch(switch, self._events.backtrack_started(switch))
+        _log.info("volume switch begins", volume=switch.volume, parent=switch.parent)
         self.tick()
-        return move
+        return switch
 
     def remove_instance(self, name: InstanceName) -> None:
         """Forget a compute node. BadUsage if it is the writer, or may be alive."""
@@ -233,15 +235,15 @@ class Coordinator:
             raise BadUsage(f"{name} is the writer; let `boreal failover` make it another one first")
         if not self.instance_silence(name).lost:
             raise BadUsage(f"{name} is alive; stop it first")
-        self._state.remove_instance(name, self._chronicle.removed(name))
-        self._roll.forget(name)
-        self._told_lost.discard(name)
+        self._state.remove_instance(name, self._events.removed(name))
+        self._instances.forget(name)
+        self._recorded_lost.discard(name)
         _log.info("instance removed", instance=name)
         self.tick()
 
     def stopping(self, name: InstanceName) -> bool:
         """Whether the instance said that it was stopping."""
-        return self._roll.stopping(name)
+        return self._instances.stopping(name)
 
     def node_silence(self, name: NodeName) -> Silence:
         """The time since the storage node's last heartbeat."""
@@ -249,36 +251,40 @@ class Coordinator:
 
     def instance_silence(self, name: InstanceName) -> Silence:
         """The time since the instance's last heartbeat."""
-        return self._roll.presence.silence(name)
+        return self._instances.detector.silence(name)
 
     @property
-    def making(self) -> MoveView | None:
+    def making(self) -> SwitchView | None:
         """The volume switch whose branch the storage nodes must resolve or create."""
-        if self._state.current.move is None:
+        if self._state.current.switch is None:
             return None
-        move = self.view().move
-        return move if move and move.move.stage in {MoveStage.FINDING, MoveStage.MAKING} else None
+        switch = self.view().switch
+        return (
+            switch
+            if switch and switch.switch.stage in {SwitchStage.FINDING, SwitchStage.MAKING}
+            else None
+        )
 
     @property
-    def rests(self) -> bool:
+    def idle(self) -> bool:
         """Whether no instance is alive and nothing is in progress, so that no tick is needed until
         `on_change` is called.
         """
         return (
-            self._outlook.informed
-            and self._state.current.move is None
+            self._output.informed
+            and self._state.current.switch is None
             and not any(self.instance_silence(name).alive for name in self._state.current.instances)
         )
 
     def view(self) -> ClusterView:
         """All inputs of a decision, as of now."""
         durable = self._state.current
-        move, known_volumes, parent_rests = durable.move, durable.known_volumes, False
-        if move is not None or durable.volume is None:
+        switch, known_volumes, parent_idle = durable.switch, durable.known_volumes, False
+        if switch is not None or durable.volume is None:
             others = self._elsewhere()
             known_volumes |= others.known_volumes
             inhabited = {durable.volume, *others.present_volumes}
-            parent_rests = move is not None and move.parent not in inhabited
+            parent_idle = switch is not None and switch.parent not in inhabited
         alive = [name for name in durable.storage if self._nodes.silence(name).alive]
         view = ClusterView(
             storage=tuple(
@@ -291,22 +297,22 @@ class Coordinator:
                 for name in durable.storage
             ),
             instances=tuple(
-                self._roll.view(name, durable.appointments, durable.volume)
+                self._instances.view(name, durable.assignments, durable.volume)
                 for name in durable.instances
             ),
             known_volumes=known_volumes,
             creation=durable.creation,
             volume=durable.volume,
             creation_epoch=durable.creation_epoch,
-            begins_as_another=durable.begins_as_another,
-            move=self._moving.view(move, alive, parent_rests=parent_rests),
+            starts_as_branch=durable.starts_as_branch,
+            switch=self._switching.view(switch, alive, parent_idle=parent_idle),
             maker=durable.maker,
             writer=durable.writer,
-            formers=durable.formers,
+            former_writers=durable.former_writers,
             switchover=durable.switchover,
             switchover_overdue=self._overdue(durable.switchover),
         )
-        return replace(view, stuck=self._lookout.stuck(view))
+        return replace(view, stuck=self._writer_monitor.stuck(view))
 
     # --- internals -------------------------------------------------------------------------------
 
@@ -317,8 +323,8 @@ class Coordinator:
             return
         if known is None and len(members) >= MAX_INSTANCES:
             raise BadUsage(f"this cluster has its {MAX_INSTANCES} instances already")
-        told = () if known else (self._chronicle.added(member.name),)
-        self._state.register_instance(member, *told)
+        recorded = () if known else (self._events.added(member.name),)
+        self._state.register_instance(member, *recorded)
         _log.info("instance registered", instance=member.name, address=member.address)
 
     def _overdue(self, current: Switchover | None) -> bool:
@@ -329,8 +335,8 @@ class Coordinator:
         if self._yielding is None or self._yielding[0] != current:
             self._yielding = current, self._clock()
         writer = self._state.current.writer
-        lateness = self.instance_silence(writer.instance).lateness if writer else 1.0
-        return self._clock() - self._yielding[1] > YIELD_S * lateness
+        slowdown = self.instance_silence(writer.instance).slowdown if writer else 1.0
+        return self._clock() - self._yielding[1] > STEP_DOWN_TIMEOUT_S * slowdown
 
     def tick(self) -> None:
         """Decide and commit until nothing is left to decide; then publish the result."""
@@ -343,67 +349,69 @@ class Coordinator:
             self._carry_out(decision)
         else:
             raise Internal("the control plane's decisions do not come to rest")
-        self._calm_until = self._clock() + self._calm_s(view)
-        outlook = self._look_out(view)
-        if outlook != self._outlook:
-            self._outlook = outlook
+        self._steady_until = self._clock() + self._steady_s(view)
+        output = self._compute_output(view)
+        if output != self._output:
+            self._output = output
             self._on_change()
 
     def tick_if_due(self) -> None:
         """`tick`, unless it can change nothing."""
-        if not self.calm:
+        if not self.steady:
             self.tick()
 
     @property
-    def calm(self) -> bool:
+    def steady(self) -> bool:
         """Whether the cluster is healthy and no timeout can have expired since the last tick."""
-        return self._clock() < self._calm_until
+        return self._clock() < self._steady_until
 
-    def _calm_s(self, view: ClusterView) -> float:
+    def _steady_s(self, view: ClusterView) -> float:
         writer = view.instance(view.writer.instance) if view.writer else None
         if writer is None or writer.state is not InstanceState.WRITER or writer.cut_off:
             return 0.0
-        if view.move or view.switchover or view.creation:
+        if view.switch or view.switchover or view.creation:
             return 0.0
         nodes = (self._nodes.silence(node.name) for node in view.storage)
         instances = (self.instance_silence(each.name) for each in view.instances)
-        return min(each.calm_s for each in (*nodes, *instances))
+        return min(each.steady_s for each in (*nodes, *instances))
 
-    def _look_out(self, view: ClusterView) -> Outlook:
+    def _compute_output(self, view: ClusterView) -> CoordinatorOutput:
         members, making = self._state.current.instances, self.making
         silences = {name: self.instance_silence(name) for name in members}
-        return Outlook(
+        return CoordinatorOutput(
             orders={name: order_for(view, name) for name in members},
-            routes=routes(view, self._roll.places(members.values())),
+            routes=routes(view, self._instances.places(members.values())),
             informed=all(silence.heard or silence.lost for silence in silences.values()),
             lost=frozenset(name for name, silence in silences.items() if silence.lost),
-            making=(making.move, making.parent_rests) if making else None,
+            making=(making.switch, making.parent_idle) if making else None,
             last_event=self._state.current.last_event,
         )
 
     def _note_losses(self) -> None:
         """Record an event for each newly lost instance that was not stopped on purpose."""
-        if not self._roll.presence.anybody:
+        if not self._instances.detector.anybody:
             return
-        for name in sorted(self._state.current.instances.keys() - self._told_lost):
+        for name in sorted(self._state.current.instances.keys() - self._recorded_lost):
             silence = self.instance_silence(name)
-            if silence.lost and not self._roll.stopping(name):
-                self._state.record(self._chronicle.lost(name, silence))
-                self._told_lost.add(name)
+            if silence.lost and not self._instances.stopping(name):
+                self._state.record(self._events.lost(name, silence))
+                self._recorded_lost.add(name)
                 _log.warning("instance lost", instance=name, why=str(silence))
 
     def _carry_out(self, decision: Decision) -> None:
         match decision:
             case BeginCreation():
                 self._begin_creation(decision)
-            case AppointWriter():
-                self._appoint(decision)
+            case AssignWriter():
+                self._assign(decision)
             case WriterServes():
                 self._note_service(decision)
-            case GiveUpSwitchover():
-                self._give_up_switchover(decision)
-            case Aim() | SettlePoint() | LeaveVolume() | EnterVolume() | GiveUpMove():
-                self._go_on_moving(decision)
+            case AbortSwitchover():
+                self._abort_switchover(decision)
+            case (
+                FixTarget() | SetBranchPoint() | LeaveVolume() | EnterVolume() | AbortVolumeSwitch()
+            ):
+                self._advance_volume_switch(decision)
 
     def _begin_creation(self, decision: BeginCreation) -> None:
         creation = Creation(
@@ -414,20 +422,20 @@ class Coordinator:
         self._state.begin_creation(creation)
         _log.info("creation begins", volume=creation.volume, instance=creation.instance)
 
-    def _appoint(self, decision: AppointWriter) -> None:
+    def _assign(self, decision: AssignWriter) -> None:
         durable = self._state.current
         planned = durable.switchover
-        appointment = Appointment(
+        assignment = WriterAssignment(
             epoch=decision.epoch,
             instance=decision.instance,
             incarnation=decision.incarnation,
             cause=decision.cause,
-            started_ms=planned.started_ms if planned else self._chronicle.now_ms(),
+            started_ms=planned.started_ms if planned else self._events.now_ms(),
         )
-        told = self._chronicle.appointed(decision, durable.writer, planned)
-        self._state.appoint_writer(decision.volume, appointment, *told)
+        recorded = self._events.assigned(decision, durable.writer, planned)
+        self._state.assign_writer(decision.volume, assignment, *recorded)
         _log.info(
-            "writer appointed",
+            "writer assigned",
             volume=decision.volume,
             epoch=decision.epoch,
             instance=decision.instance,
@@ -439,33 +447,33 @@ class Coordinator:
         writer = self._state.current.writer
         if writer is None or writer.epoch != decision.epoch:
             raise Internal(f"epoch {decision.epoch} is not the last one: {writer}")
-        move = self._state.current.move
-        arrives = move is not None and move.stage is MoveStage.ARRIVING
-        told = (self._chronicle.moved(move, writer),) if move and arrives else ()
-        self._state.note_service(decision.epoch, *self._chronicle.serves(writer), *told)
+        switch = self._state.current.switch
+        arrives = switch is not None and switch.stage is SwitchStage.ARRIVING
+        recorded = (self._events.moved(switch, writer),) if switch and arrives else ()
+        self._state.note_service(decision.epoch, *self._events.serves(writer), *recorded)
         _log.info("writer serves", epoch=decision.epoch, instance=writer.instance)
 
-    def _go_on_moving(self, decision: MoveStep) -> None:
-        move = self._state.current.move
-        if move is None:
-            raise Internal("there is no move to go on with")
+    def _advance_volume_switch(self, decision: SwitchStep) -> None:
+        switch = self._state.current.switch
+        if switch is None:
+            raise Internal("there is no volume switch to advance")
         match decision:
-            case Aim(lsn=lsn):
-                self._state.aim(lsn)
-            case SettlePoint(point=point):
-                self._state.settle_point(point)
+            case FixTarget(lsn=lsn):
+                self._state.fix_target(lsn)
+            case SetBranchPoint(point=point):
+                self._state.set_branch_point(point)
             case LeaveVolume():
                 self._state.leave_volume()
             case EnterVolume():
-                told = self._chronicle.entered(move, self._state.current.writer)
-                self._state.enter_volume(self._chronicle.now_ms(), *told)
-            case GiveUpMove(why=why):
-                self._state.give_up_move(self._chronicle.move_given_up(move, why))
-        _log.info("move goes on", volume=move.volume, step=str(decision))
+                recorded = self._events.entered(switch, self._state.current.writer)
+                self._state.enter_volume(self._events.now_ms(), *recorded)
+            case AbortVolumeSwitch(why=why):
+                self._state.abort_volume_switch(self._events.backtrack_aborted(switch, why))
+        _log.info("volume switch advances", volume=switch.volume, step=str(decision))
 
-    def _give_up_switchover(self, decision: GiveUpSwitchover) -> None:
+    def _abort_switchover(self, decision: AbortSwitchover) -> None:
         planned = self._state.current.switchover
         if planned is None:
             raise Internal("there is no switchover to give up")
-        self._state.give_up_switchover(self._chronicle.switchover_given_up(planned, decision.why))
-        _log.warning("switchover given up", target=planned.target, why=decision.why)
+        self._state.abort_switchover(self._events.switchover_aborted(planned, decision.why))
+        _log.warning("switchover aborted", target=planned.target, why=decision.why)

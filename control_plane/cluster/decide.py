@@ -32,33 +32,33 @@ from collections import Counter
 from collections.abc import Iterable
 
 from boreal.types import Epoch, InstanceName, VolumeId
-from control_plane.cluster.fate import Fate, fate_of, is_holder
-from control_plane.cluster.moves import pursue_move
+from control_plane.cluster.holder_status import HolderStatus, holder_status, is_holder
 from control_plane.cluster.view import (
-    Appointment,
-    AppointWriter,
+    AbortSwitchover,
+    AssignWriter,
     BeginCreation,
     Cause,
     ClusterView,
     Decision,
-    GiveUpSwitchover,
     InstanceState,
     InstanceView,
     Order,
     OrderKind,
     Outcome,
+    WriterAssignment,
     WriterServes,
 )
+from control_plane.cluster.volume_switch import advance_volume_switch
 
 
 def decide(view: ClusterView) -> Decision | None:
     """The next durable change; None if there is nothing to do."""
     if view.volume is None:
-        return pursue_move(view) or _begin_creation(view)
+        return advance_volume_switch(view) or _begin_creation(view)
     return (
         _note_service(view)
-        or pursue_move(view)
-        or _pursue_switchover(view, view.volume)
+        or advance_volume_switch(view)
+        or _advance_switchover(view, view.volume)
         or _replace(view, view.volume)
     )
 
@@ -74,25 +74,30 @@ def order_for(view: ClusterView, name: InstanceName) -> Order:
     if writer and is_holder(instance, writer):
         return _order_to_writer(view, view.volume, writer)
     # An instance that is already working is not sent back to waiting.
-    if instance.state is InstanceState.WAITING and fate_of(view, writer) is not Fate.LIVES:
+    if (
+        instance.state is InstanceState.WAITING
+        and holder_status(view, writer) is not HolderStatus.ALIVE
+    ):
         reason = no_writer_reason(view) or ("" if writer else "a writer is being chosen")
         if reason:
             return Order(kind=OrderKind.WAIT, reason=reason)
     # A superseded writer becomes a reader in a new incarnation, even if it never served: its
     # present incarnation cannot get a second epoch.
     epoch = writer.epoch if writer else view.creation_epoch
-    superseded = instance.appointed is not None
+    superseded = instance.assigned is not None
     return Order(kind=OrderKind.READ, volume=view.volume, epoch=epoch, start_over=superseded)
 
 
-def _order_to_writer(view: ClusterView, volume: VolumeId, writer: Appointment) -> Order:
+def _order_to_writer(view: ClusterView, volume: VolumeId, writer: WriterAssignment) -> Order:
     if view.yielding:
         return Order(kind=OrderKind.YIELD, volume=volume, epoch=writer.epoch)
     return Order(
         kind=OrderKind.WRITE,
         volume=volume,
         epoch=writer.epoch,
-        former_gone=all(fate_of(view, former) is Fate.GONE for former in view.formers),
+        former_gone=all(
+            holder_status(view, former) is HolderStatus.GONE for former in view.former_writers
+        ),
     )
 
 
@@ -100,7 +105,7 @@ def _order_to_writer(view: ClusterView, volume: VolumeId, writer: Appointment) -
 
 
 def _begin_creation(view: ClusterView) -> BeginCreation | None:
-    if fate_of(view, view.creation) is Fate.LIVES or _no_creation_reason(view):
+    if holder_status(view, view.creation) is HolderStatus.ALIVE or _no_creation_reason(view):
         return None
     chosen = best(each for each in view.instances if each.available)
     if chosen is None or chosen.incarnation is None:
@@ -113,7 +118,7 @@ def _order_without_volume(view: ClusterView, instance: InstanceView) -> Order:
     if creation and is_holder(instance, creation):
         epoch = view.creation_epoch
         return Order(kind=OrderKind.CREATE_VOLUME, volume=creation.volume, epoch=epoch)
-    if creation and fate_of(view, creation) is Fate.LIVES:
+    if creation and holder_status(view, creation) is HolderStatus.ALIVE:
         reason = f"{creation.instance} is creating the volume"
     else:
         reason = _no_creation_reason(view) or "an instance is being chosen to create the volume"
@@ -122,7 +127,7 @@ def _order_without_volume(view: ClusterView, instance: InstanceView) -> Order:
 
 def _no_creation_reason(view: ClusterView) -> str:
     """Why a volume cannot be created now; empty if it can."""
-    if view.begins_as_another:
+    if view.starts_as_branch:
         return "the state that this cluster begins as is not there"
     unknown = {
         volume
@@ -155,62 +160,66 @@ def _note_service(view: ClusterView) -> WriterServes | None:
     return None
 
 
-def _pursue_switchover(view: ClusterView, volume: VolumeId) -> Decision | None:
+def _advance_switchover(view: ClusterView, volume: VolumeId) -> Decision | None:
     switchover, writer = view.switchover, view.writer
     if switchover is None or writer is None:
         return None
     if unfit := unfit_reason(view, switchover.target):
-        return GiveUpSwitchover(why=unfit)
-    fate = fate_of(view, writer)
-    if fate is Fate.LIVES and not view.switchover_overdue:
+        return AbortSwitchover(why=unfit)
+    status = holder_status(view, writer)
+    if status is HolderStatus.ALIVE and not view.switchover_overdue:
         return None
     if reason := no_writer_reason(view):
-        return GiveUpSwitchover(why=reason) if view.switchover_overdue else None
-    return _appointment(view, volume, view.instance(switchover.target), _why(writer, fate))
+        return AbortSwitchover(why=reason) if view.switchover_overdue else None
+    return _assignment(view, volume, view.instance(switchover.target), _why(writer, status))
 
 
-def _replace(view: ClusterView, volume: VolumeId) -> AppointWriter | None:
+def _replace(view: ClusterView, volume: VolumeId) -> AssignWriter | None:
     """Assign a writer if there is none, or if the present one must be replaced."""
-    fate = fate_of(view, view.writer)
-    if view.switchover or (fate is Fate.LIVES and not view.stuck) or no_writer_reason(view):
+    status = holder_status(view, view.writer)
+    if (
+        view.switchover
+        or (status is HolderStatus.ALIVE and not view.stuck)
+        or no_writer_reason(view)
+    ):
         return None
-    if view.writer is None and view.maker and fate_of(view, view.maker) is Fate.LIVES:
+    if view.writer is None and view.maker and holder_status(view, view.maker) is HolderStatus.ALIVE:
         return None  # its next incarnation is about to report
     chosen = best(
         (
             each
             for each in view.instances
             if each.available
-            and each.appointed is None
+            and each.assigned is None
             and not (view.maker and is_holder(each, view.maker))
-            and _may_follow(each, fate)
+            and _may_follow(each, status)
         ),
         view.writer,
-        view.formers,
+        view.former_writers,
     )
     if chosen and not _ready(chosen) and any(each.expected for each in view.instances):
         return None  # after both crashed, the writer may report before a reader does
-    why = view.stuck if fate is Fate.LIVES else _why(view.writer, fate)
-    return _appointment(view, volume, chosen, why)
+    why = view.stuck if status is HolderStatus.ALIVE else _why(view.writer, status)
+    return _assignment(view, volume, chosen, why)
 
 
-def _may_follow(instance: InstanceView, fate: Fate) -> bool:
+def _may_follow(instance: InstanceView, status: HolderStatus) -> bool:
     """Whether the instance may replace a writer with this status."""
-    match fate:
-        case Fate.GONE:
+    match status:
+        case HolderStatus.GONE:
             return True
-        case Fate.LOST:
+        case HolderStatus.LOST:
             return instance.state is InstanceState.READER and not instance.cut_off
-        case Fate.LIVES:
+        case HolderStatus.ALIVE:
             return _ready(instance)
 
 
-def _appointment(
+def _assignment(
     view: ClusterView, volume: VolumeId, chosen: InstanceView | None, why: str
-) -> AppointWriter | None:
+) -> AssignWriter | None:
     if chosen is None or chosen.incarnation is None:
         return None
-    return AppointWriter(
+    return AssignWriter(
         volume=volume,
         epoch=_next_epoch(view, volume),
         instance=chosen.name,
@@ -220,7 +229,7 @@ def _appointment(
     )
 
 
-def _cause(writer: Appointment | None, chosen: InstanceView) -> Cause:
+def _cause(writer: WriterAssignment | None, chosen: InstanceView) -> Cause:
     if writer is None:
         return Cause.FIRST
     if chosen.name != writer.instance:
@@ -229,14 +238,14 @@ def _cause(writer: Appointment | None, chosen: InstanceView) -> Cause:
     return Cause.FAILOVER if unfinished else Cause.RESTART
 
 
-def _why(writer: Appointment | None, fate: Fate) -> str:
+def _why(writer: WriterAssignment | None, status: HolderStatus) -> str:
     if writer is None:
         return "the volume has no writer yet"
     return {
-        Fate.GONE: f"{writer.instance} has ended its life as the writer",
-        Fate.LOST: f"{writer.instance} does not report any more",
-        Fate.LIVES: f"{writer.instance} takes too long to yield",
-    }[fate]
+        HolderStatus.GONE: f"{writer.instance} has stopped being the writer",
+        HolderStatus.LOST: f"{writer.instance} does not report any more",
+        HolderStatus.ALIVE: f"{writer.instance} takes too long to step down",
+    }[status]
 
 
 def no_writer_reason(view: ClusterView) -> str:
@@ -264,20 +273,20 @@ def _next_epoch(view: ClusterView, volume: VolumeId) -> Epoch:
 
 def best(
     candidates: Iterable[InstanceView],
-    writer: Appointment | None = None,
-    formers: Iterable[Appointment] = (),
+    writer: WriterAssignment | None = None,
+    former_writers: Iterable[WriterAssignment] = (),
 ) -> InstanceView | None:
-    """The best candidate to follow `writer` and `formers`; None if there is no candidate."""
-    in_vain = Counter(each.instance for each in formers if each.outcome is Outcome.FAILED)
+    """The best candidate to follow `writer` and `former_writers`; None if there is no candidate."""
+    failures = Counter(each.instance for each in former_writers if each.outcome is Outcome.FAILED)
 
     def rank(each: InstanceView) -> tuple[int, int, int, int, str]:
         readiness = _readiness(each, writer)
-        return readiness, in_vain[each.name], each.tier, -each.replay, each.name
+        return readiness, failures[each.name], each.tier, -each.replay, each.name
 
     return min(candidates, key=rank, default=None)
 
 
-def _readiness(instance: InstanceView, writer: Appointment | None) -> int:
+def _readiness(instance: InstanceView, writer: WriterAssignment | None) -> int:
     """A rank by how soon it could serve; lower is better."""
     if instance.cut_off:
         return 4  # it would fence the few nodes it reaches, and then wait for the others
@@ -304,7 +313,7 @@ def unfit_reason(view: ClusterView, target: InstanceName) -> str:
         return f"{target} does not report"
     if instance.incarnation is None:
         return ""
-    if instance.state is not InstanceState.READER or instance.appointed is not None:
+    if instance.state is not InstanceState.READER or instance.assigned is not None:
         return f"{target} is {instance.state.value}, not a reader"
     if instance.cut_off:
         return f"{target} is cut off from the storage nodes"

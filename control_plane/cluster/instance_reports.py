@@ -9,7 +9,12 @@ from dataclasses import dataclass
 from boreal.errors import MalformedRequest, Refused
 from boreal.observability import logs
 from boreal.types import Epoch, InstanceName, Lsn, VolumeId
-from control_plane.cluster.liveness import UNHEARD_MS, Clock, Presence, Witness
+from control_plane.cluster.liveness import (
+    FIRST_HEARTBEAT_TIMEOUT_MS,
+    Clock,
+    FailureDetector,
+    ProcessProbe,
+)
 from control_plane.cluster.routing import Place
 from control_plane.cluster.state import InstanceMember
 from control_plane.cluster.view import MAX_TIER, InstanceState, InstanceView
@@ -38,14 +43,19 @@ class InstanceReport:
     """The volume that it serves or restores; empty: none."""
 
 
-class Roll:
+class InstanceReports:
     """Each instance's last report and its time.
 
     Invariant: an instance's incarnations follow one another, and none comes back.
     """
 
-    def __init__(self, clock: Clock, witness: Witness, unheard_ms: int = UNHEARD_MS) -> None:
-        self.presence = Presence(clock, witness, unheard_ms=unheard_ms)
+    def __init__(
+        self,
+        clock: Clock,
+        probe: ProcessProbe,
+        first_heartbeat_ms: int = FIRST_HEARTBEAT_TIMEOUT_MS,
+    ) -> None:
+        self.detector = FailureDetector(clock, probe, first_heartbeat_ms=first_heartbeat_ms)
         self._reports: dict[InstanceName, InstanceReport] = {}
         self._former: dict[InstanceName, deque[str]] = {}
 
@@ -76,11 +86,11 @@ class Roll:
         if before is not None and started_over:
             former = self._former.setdefault(name, deque(maxlen=_KEPT_INCARNATIONS))
             former.append(before.incarnation)
-        return self.presence.heard(name, report.pid), started_over
+        return self.detector.heard(name, report.pid), started_over
 
     def forget(self, name: InstanceName) -> None:
         """Remove an instance."""
-        self.presence.forget(name)
+        self.detector.forget(name)
         self._reports.pop(name, None)
         self._former.pop(name, None)
 
@@ -92,19 +102,19 @@ class Roll:
     def view(
         self,
         name: InstanceName,
-        appointments: Mapping[tuple[InstanceName, str], Epoch],
+        assignments: Mapping[tuple[InstanceName, str], Epoch],
         volume: VolumeId | None,
     ) -> InstanceView:
         """The instance at this moment. `volume` is the cluster's volume."""
         report = self._reports.get(name)
-        silence = self.presence.silence(name)
+        silence = self.detector.silence(name)
         if report is None:
             return InstanceView(
                 name=name,
                 incarnation=None,
                 state=InstanceState.WAITING,
                 lost=silence.lost,
-                appointed=None,
+                assigned=None,
                 tier=MAX_TIER,
                 replay=Lsn(0),
                 takes_clients=False,
@@ -115,12 +125,12 @@ class Roll:
             incarnation=report.incarnation,
             state=report.state,
             lost=silence.lost,
-            appointed=appointments.get((name, report.incarnation)),
+            assigned=assignments.get((name, report.incarnation)),
             tier=report.tier,
             replay=report.replay,
             takes_clients=report.takes_clients,
             cut_off=report.cut_off,
-            lateness=silence.lateness,
+            slowdown=silence.slowdown,
             elsewhere=report.volume not in {"", volume},
         )
 

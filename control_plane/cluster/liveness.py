@@ -18,31 +18,31 @@ from dataclasses import dataclass, replace
 Clock = Callable[[], float]
 """Monotonic seconds."""
 
-SILENT_MS = 2_000
+HEARTBEAT_TIMEOUT_MS = 2_000
 """The heartbeat timeout. Members report at least once a second."""
-CUT_MS = 400
+BROKEN_CALL_TIMEOUT_MS = 400
 """The timeout after an instance's call broke off. A live agent calls again at once."""
-UNHEARD_MS = 3_000
+FIRST_HEARTBEAT_TIMEOUT_MS = 3_000
 """The timeout for a first heartbeat, counted from the first of any member of that kind."""
-FOLLOWING_UNHEARD_MS = 1_200
+AFTER_ELECTION_TIMEOUT_MS = 1_200
 """The same after a leader election: members are already trying to connect."""
-MOST_LATENESS = 15.0
+MAX_SLOWDOWN = 15.0
 """The largest timeout factor: 30 s of silence."""
-INSTANCE_IN_TIME_S = 0.7
-NODE_IN_TIME_S = 1.1
+INSTANCE_INTERVAL_S = 0.7
+NODE_INTERVAL_S = 1.1
 """The normal interval between two heartbeats."""
-_PATIENCE_S = 0.5
+_SLOWDOWN_STEP_S = 0.5
 """Each such delay beyond the normal interval adds one more timeout."""
 _SMOOTHING = 1 / 8
 """The weight of the latest interval in the moving average, so one long gap is soon forgotten."""
 
-Witness = Callable[[str], int | None]
+ProcessProbe = Callable[[str], int | None]
 """The pid of a member's process if it is seen to run, neither dead nor frozen; otherwise None.
 Called only after a timeout.
 """
 
 
-class AttentiveClock:
+class StallFreeClock:
     """Monotonic seconds in which a gap between two readings counts for at most `longest_s`.
 
     Heartbeats missed while this process was stopped or starved say nothing about their senders.
@@ -74,17 +74,20 @@ class Silence:
     """
     cut_ms: int | None = None
     """How long ago its last call broke off, if it did."""
-    lateness: float = 1.0
+    slowdown: float = 1.0
     """The factor by which its timeouts are extended."""
-    unheard_ms: int = UNHEARD_MS
+    first_heartbeat_ms: int = FIRST_HEARTBEAT_TIMEOUT_MS
     """The timeout for its first heartbeat."""
 
     @property
     def lost(self) -> bool:
         """Whether it has timed out."""
-        if self.cut_ms is not None and self.cut_ms > CUT_MS * self.lateness:
+        if self.cut_ms is not None and self.cut_ms > BROKEN_CALL_TIMEOUT_MS * self.slowdown:
             return True
-        return self.ms > (SILENT_MS if self.heard else self.unheard_ms) * self.lateness
+        return (
+            self.ms
+            > (HEARTBEAT_TIMEOUT_MS if self.heard else self.first_heartbeat_ms) * self.slowdown
+        )
 
     @property
     def alive(self) -> bool:
@@ -92,11 +95,11 @@ class Silence:
         return self.heard and not self.lost
 
     @property
-    def calm_s(self) -> float:
+    def steady_s(self) -> float:
         """How long it stays alive without a further heartbeat; 0 if it is in doubt."""
         if not self.alive or self.cut_ms is not None:
             return 0.0
-        return (SILENT_MS * self.lateness - self.ms) / 1000
+        return (HEARTBEAT_TIMEOUT_MS * self.slowdown - self.ms) / 1000
 
     def __str__(self) -> str:
         if not self.heard:
@@ -115,25 +118,25 @@ class _Heard:
     """The moving average of the interval between calls."""
     cut_at: float | None = None
 
-    def lateness(self, in_time_s: float) -> float:
-        return min(1.0 + max(self.usual_s - in_time_s, 0.0) / _PATIENCE_S, MOST_LATENESS)
+    def slowdown(self, interval_s: float) -> float:
+        return min(1.0 + max(self.usual_s - interval_s, 0.0) / _SLOWDOWN_STEP_S, MAX_SLOWDOWN)
 
 
-class Presence:
+class FailureDetector:
     """The last heartbeat of each member of one kind, and whether that call broke off."""
 
     def __init__(
         self,
         clock: Clock,
-        witness: Witness = lambda _: None,
+        probe: ProcessProbe = lambda _: None,
         *,
-        in_time_s: float = INSTANCE_IN_TIME_S,
-        unheard_ms: int = UNHEARD_MS,
+        interval_s: float = INSTANCE_INTERVAL_S,
+        first_heartbeat_ms: int = FIRST_HEARTBEAT_TIMEOUT_MS,
     ) -> None:
-        self._unheard_ms = unheard_ms
-        self._in_time_s = in_time_s
+        self._first_heartbeat_ms = first_heartbeat_ms
+        self._interval_s = interval_s
         self._clock = clock
-        self._witness = witness
+        self._probe = probe
         self._since = clock()
         self._heard: dict[str, _Heard] = {}
         self._calls = 0
@@ -169,22 +172,24 @@ class Presence:
         """The time since the member's last heartbeat."""
         silence = self._silence(name)
         if silence.lost and self._runs(name):
-            return replace(silence, cut_ms=None, lateness=MOST_LATENESS)
+            return replace(silence, cut_ms=None, slowdown=MAX_SLOWDOWN)
         return silence
 
     def _runs(self, name: str) -> bool:
         """Whether the process that called last, and not a successor, is seen to run."""
-        last, pid = self._heard.get(name), self._witness(name)
+        last, pid = self._heard.get(name), self._probe(name)
         return pid is not None and (last is None or last.pid == pid)
 
     def _silence(self, name: str) -> Silence:
         now = self._clock()
         last = self._heard.get(name)
         if last is None:
-            return Silence(ms=_ms(now - self._since), heard=False, unheard_ms=self._unheard_ms)
+            return Silence(
+                ms=_ms(now - self._since), heard=False, first_heartbeat_ms=self._first_heartbeat_ms
+            )
         cut_ms = None if last.cut_at is None else _ms(now - last.cut_at)
-        lateness = last.lateness(self._in_time_s)
-        return Silence(ms=_ms(now - last.at), heard=True, cut_ms=cut_ms, lateness=lateness)
+        slowdown = last.slowdown(self._interval_s)
+        return Silence(ms=_ms(now - last.at), heard=True, cut_ms=cut_ms, slowdown=slowdown)
 
 
 def _ms(seconds: float) -> int:

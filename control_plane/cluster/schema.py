@@ -1,4 +1,4 @@
-"""The control plane's store as a file: its tables, and how an older one becomes a newer."""
+"""The schema of a cluster's SQLite store, and its migrations."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ CREATE TABLE instance (
     postgres_port INTEGER NOT NULL
 ) STRICT;
 
--- Who makes, or made, each volume; nobody of one that begins as another one was (see `branch`).
+-- Each volume and the instance that created it; empty for a branch (see `branch`).
 CREATE TABLE volume (
     id TEXT PRIMARY KEY,
     status TEXT NOT NULL CHECK (status IN ('creating', 'ready', 'abandoned')),
@@ -38,7 +38,7 @@ CREATE TABLE volume (
 ) STRICT;
 CREATE UNIQUE INDEX one_volume ON volume ((1)) WHERE status <> 'abandoned';
 
--- The writers there were: one incarnation for an epoch, one epoch for an incarnation.
+-- Writer assignments: one incarnation for an epoch, one epoch for an incarnation.
 CREATE TABLE epoch (
     volume_id TEXT NOT NULL REFERENCES volume (id),
     epoch INTEGER NOT NULL CHECK (epoch > {CREATION_EPOCH}),
@@ -53,7 +53,7 @@ CREATE TABLE epoch (
 ) STRICT;
 CREATE UNIQUE INDEX one_pending ON epoch ((1)) WHERE outcome = 'pending';
 
--- The planned failover whose writer has not made way yet, if there is one.
+-- The planned failover whose writer has not stepped down yet, if there is one.
 CREATE TABLE switchover (
     one INTEGER PRIMARY KEY CHECK (one = 1),
     epoch INTEGER NOT NULL,
@@ -63,7 +63,7 @@ CREATE TABLE switchover (
 {events.SCHEMA}
 PRAGMA user_version = {_FIRST_VERSION};
 """
-"""The store as the first release that must still open made it."""
+"""The schema of the oldest supported release."""
 _STEPS: Final = (
     "DROP INDEX one_volume; "  # noqa: S608 - there is no user's text in here
     "CREATE UNIQUE INDEX one_in_creation ON volume ((1)) WHERE status = 'creating';"
@@ -72,12 +72,12 @@ _STEPS: Final = (
     # The cluster's entry in the catalog: a ClusterSpec of catalog.proto, as JSON.
     "CREATE TABLE spec (one INTEGER PRIMARY KEY CHECK (one = 1), json TEXT NOT NULL) STRICT;",
 )
-"""From each version to the next. A new store takes them too, so an old one is the same as a new."""
+"""From each version to the next. A new store runs them too, so that all stores are alike."""
 _VERSION = _FIRST_VERSION + len(_STEPS)
 
 
 def connect(path: Path) -> sqlite3.Connection:
-    """Open the store, or make it, and keep everybody else out of it.
+    """Open or create the store, and lock it exclusively.
 
     BadUsage if it is in use or of another kind.
     """

@@ -1,4 +1,4 @@
-"""What the control plane must never forget, in SQLite: members, volumes, writers, events."""
+"""A cluster's durable state in SQLite: members, volumes, writer assignments and events."""
 
 from __future__ import annotations
 
@@ -16,18 +16,18 @@ from control_plane.cluster.branches import Branch
 from control_plane.cluster.events import Event
 from control_plane.cluster.view import (
     CREATION_EPOCH,
-    Appointment,
     Cause,
     Creation,
-    Move,
-    MoveStage,
     Outcome,
     Point,
     Switchover,
+    SwitchStage,
+    VolumeSwitch,
+    WriterAssignment,
 )
 
 FAILURES_KEPT = 16
-"""Of each instance: one that never comes to serve may be appointed every few seconds, for days."""
+"""Per instance: one that never serves may be assigned every few seconds, for days."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -59,27 +59,27 @@ class DurableState:
     instances: Mapping[InstanceName, InstanceMember]
     known_volumes: frozenset[VolumeId]
     creation: Creation | None
-    """The one that is under way."""
+    """The creation in progress."""
     volume: VolumeId | None
-    """Where the cluster lives."""
+    """The cluster's present volume."""
     creation_epoch: Epoch
     """The epoch that `volume` began with."""
     maker: Creation | None
     """The creation that made `volume`."""
     complete_volumes: frozenset[VolumeId]
-    """Every storage node is to have a copy of them."""
+    """Every storage node must have a copy of these."""
     given_up_volumes: frozenset[VolumeId]
-    """Nobody will ever want them."""
-    reigns: tuple[tuple[VolumeId, int], ...]
-    """Where the cluster lived, from when (Unix ms) on; oldest first."""
+    """These may be garbage-collected."""
+    volume_history: tuple[tuple[VolumeId, int], ...]
+    """The cluster's volumes, each with the time (Unix ms) it switched to it; oldest first."""
     branches: Mapping[VolumeId, Branch]
-    begins_as_another: bool
-    """The first volume of this cluster is no new one."""
-    move: Move | None
-    appointments: Mapping[tuple[InstanceName, str], Epoch]
-    writer: Appointment | None
-    formers: tuple[Appointment, ...]
-    """The writers of `volume` before the last one, from the last one of them that served on."""
+    starts_as_branch: bool
+    """The cluster's first volume is a branch."""
+    switch: VolumeSwitch | None
+    assignments: Mapping[tuple[InstanceName, str], Epoch]
+    writer: WriterAssignment | None
+    former_writers: tuple[WriterAssignment, ...]
+    """Earlier writers of `volume`, back to the last one that served."""
     switchover: Switchover | None
     last_event: int
     """The newest event's id."""
@@ -88,10 +88,9 @@ class DurableState:
 class ControlState:
     """The store, and its only owner: a second process that opens it is refused.
 
-    Every method that changes something has it on disk when it returns, with the events that tell
-    of it; `current` is what is there.
+    Every method that changes something has committed it, with its events, when it returns.
     Invariants: epochs of a volume are allocated in strictly growing order; at most the last
-    appointment is pending; a switchover is from the last appointment, which served.
+    assignment is pending; a switchover starts from the last assignment, which has served.
     """
 
     def __init__(self, connection: sqlite3.Connection, keep: Callable[[bytes], None]) -> None:
@@ -103,8 +102,8 @@ class ControlState:
     def open(cls, path: Path, keep: Callable[[bytes], None] = lambda _: None) -> Self:
         """Open the store, or make it; BadUsage if it is in use or of another kind.
 
-        `keep` gets the whole file before a change of it counts, and now. What it raises, the change
-        does.
+        `keep` replicates the whole file now and before each commit. If it raises, the change is
+        rolled back.
         """
         connection = schema.connect(path)
         try:
@@ -115,12 +114,12 @@ class ControlState:
             raise
 
     def close(self) -> None:
-        """Let go of the store."""
+        """Close the store."""
         self._connection.close()
 
     @property
     def current(self) -> DurableState:
-        """What is durable."""
+        """The committed state."""
         return self._current
 
     def spec(self) -> str:
@@ -134,7 +133,7 @@ class ControlState:
             db.execute("INSERT OR REPLACE INTO spec VALUES (1, ?)", (json,))
 
     def register_storage(self, member: StorageMember) -> None:
-        """Remember a storage node, or where it is now."""
+        """Add a storage node, or update its addresses."""
         with self._transaction() as db:
             db.execute(
                 "INSERT OR REPLACE INTO storage_node VALUES (?, ?, ?, ?, ?, ?)",
@@ -148,20 +147,20 @@ class ControlState:
                 ),
             )
 
-    def register_instance(self, member: InstanceMember, *told: Event) -> None:
-        """Remember a compute node, or where it is now."""
+    def register_instance(self, member: InstanceMember, *recorded: Event) -> None:
+        """Add an instance, or update its addresses."""
         with self._transaction() as db:
             db.execute(
                 "INSERT OR REPLACE INTO instance VALUES (?, ?, ?)",
                 (member.name, member.address, member.postgres_port),
             )
-            events.append(db, told)
+            events.append(db, recorded)
 
-    def remove_instance(self, name: InstanceName, *told: Event) -> None:
+    def remove_instance(self, name: InstanceName, *recorded: Event) -> None:
         """Forget a compute node. Whatever epochs it had stay on record."""
         with self._transaction() as db:
             db.execute("DELETE FROM instance WHERE name = ?", (name,))
-            events.append(db, told)
+            events.append(db, recorded)
 
     def begin_creation(self, creation: Creation) -> None:
         """Give up the volume that is in creation, if any, and name a new one."""
@@ -175,7 +174,7 @@ class ControlState:
                 (creation.volume, creation.instance, creation.incarnation),
             )
 
-    def finish_creation(self, volume: VolumeId, system_identifier: int, *told: Event) -> None:
+    def finish_creation(self, volume: VolumeId, system_identifier: int, *recorded: Event) -> None:
         """The volume is ready. Idempotent; Refused if it was given up."""
         with self._transaction() as db:
             row = db.execute(
@@ -191,24 +190,25 @@ class ControlState:
                 (str(system_identifier), volume),
             )
             branches.enter(db, volume, 0)
-            events.append(db, told)
+            events.append(db, recorded)
 
-    def appoint_writer(self, volume: VolumeId, appointment: Appointment, *told: Event) -> None:
-        """Allocate an epoch: it must be on disk before anyone hears of it.
+    def assign_writer(
+        self, volume: VolumeId, assignment: WriterAssignment, *recorded: Event
+    ) -> None:
+        """Allocate an epoch: it must be on disk before any order names it.
 
-        An appointment that was pending has failed with this, and a switchover has left the stage in
-        which the writer yields.
+        This marks a pending assignment as failed, and ends a switchover's step-down stage.
         """
         last = self._current.writer
-        if volume != self._current.volume or (last and appointment.epoch <= last.epoch):
-            raise Internal(f"{appointment} of {volume} does not follow {last}")
+        if volume != self._current.volume or (last and assignment.epoch <= last.epoch):
+            raise Internal(f"{assignment} of {volume} does not follow {last}")
         with self._transaction() as db:
             db.execute("UPDATE epoch SET outcome = 'failed' WHERE outcome = 'pending'")
             # Those before were gone when the next one of the same instance reported.
             db.execute(
                 "DELETE FROM epoch WHERE rowid IN (SELECT rowid FROM epoch "
                 "WHERE outcome = 'failed' AND instance = ? ORDER BY rowid DESC LIMIT -1 OFFSET ?)",
-                (appointment.instance, FAILURES_KEPT),
+                (assignment.instance, FAILURES_KEPT),
             )
             db.execute("DELETE FROM switchover")
             db.execute(
@@ -217,30 +217,30 @@ class ControlState:
                 "VALUES (?, ?, ?, ?, ?, 'pending', ?)",
                 (
                     volume,
-                    appointment.epoch,
-                    appointment.instance,
-                    appointment.incarnation,
-                    appointment.cause.value,
-                    appointment.started_ms,
+                    assignment.epoch,
+                    assignment.instance,
+                    assignment.incarnation,
+                    assignment.cause.value,
+                    assignment.started_ms,
                 ),
             )
-            events.append(db, told)
+            events.append(db, recorded)
 
-    def note_service(self, epoch: Epoch, *told: Event) -> None:
+    def note_service(self, epoch: Epoch, *recorded: Event) -> None:
         """The writer of that epoch, the last one, serves."""
         writer = self._current.writer
         if writer is None or (writer.epoch, writer.outcome) != (epoch, Outcome.PENDING):
             raise Internal(f"epoch {epoch} is not the pending one: {writer}")
-        move = self._current.move
+        switch = self._current.switch
         with self._transaction() as db:
             db.execute("UPDATE epoch SET outcome = 'served' WHERE outcome = 'pending'")
-            if move is not None and move.stage is MoveStage.ARRIVING:
-                branches.end_move(db)
-                branches.forget_left(db)
-            events.append(db, told)
+            if switch is not None and switch.stage is SwitchStage.ARRIVING:
+                branches.end_volume_switch(db)
+                branches.abandon_old_volumes(db)
+            events.append(db, recorded)
 
-    def begin_switchover(self, switchover: Switchover, *told: Event) -> None:
-        """The writer of that epoch is to yield to the target."""
+    def begin_switchover(self, switchover: Switchover, *recorded: Event) -> None:
+        """The writer of that epoch must step down for the target."""
         writer = self._current.writer
         if writer is None or (writer.epoch, writer.outcome) != (switchover.epoch, Outcome.SERVED):
             raise Internal(f"{switchover} is not from the writer that serves: {writer}")
@@ -249,82 +249,81 @@ class ControlState:
                 "INSERT INTO switchover (one, epoch, target, started_ms) VALUES (1, ?, ?, ?)",
                 (switchover.epoch, switchover.target, switchover.started_ms),
             )
-            events.append(db, told)
+            events.append(db, recorded)
 
-    def give_up_switchover(self, *told: Event) -> None:
-        """The planned failover does not come about."""
+    def abort_switchover(self, *recorded: Event) -> None:
+        """Abort the switchover."""
         with self._transaction() as db:
             db.execute("DELETE FROM switchover")
-            events.append(db, told)
+            events.append(db, recorded)
 
-    def begin_move(self, move: Move, *told: Event) -> None:
-        """The cluster is to move to a volume that is to be made. A former move has come to its end,
-        or it has nearly."""
-        former = self._current.move
-        if former is not None and former.stage is not MoveStage.ARRIVING:
-            raise Internal(f"{move} begins during {former}")
+    def begin_volume_switch(self, switch: VolumeSwitch, *recorded: Event) -> None:
+        """Begin a volume switch. An earlier one must have entered its volume."""
+        former = self._current.switch
+        if former is not None and former.stage is not SwitchStage.ARRIVING:
+            raise Internal(f"{switch} begins during {former}")
         with self._transaction() as db:
-            branches.insert(db, move)
-            events.append(db, told)
+            branches.insert(db, switch)
+            events.append(db, recorded)
 
-    def aim(self, lsn: Lsn) -> None:
-        """The state that the move goes to is the one of that LSN."""
-        move = self._moving(MoveStage.FINDING)
+    def fix_target(self, lsn: Lsn) -> None:
+        """Fix the volume switch's target to this LSN."""
+        switch = self._switching(SwitchStage.FINDING)
         with self._transaction() as db:
-            branches.aim(db, move.volume, lsn)
+            branches.fix_target(db, switch.volume, lsn)
 
-    def settle_point(self, point: Point) -> None:
-        """The volume of the move begins here."""
-        move = self._moving(MoveStage.FINDING)
+    def set_branch_point(self, point: Point) -> None:
+        """Record the new volume's branch point."""
+        switch = self._switching(SwitchStage.FINDING)
         with self._transaction() as db:
-            branches.settle(db, move.volume, point)
-            branches.advance(db, MoveStage.MAKING)
+            branches.settle(db, switch.volume, point)
+            branches.advance(db, SwitchStage.MAKING)
 
     def leave_volume(self) -> None:
-        """The volume of the move is complete; the writer of the present one is to make way."""
-        move = self._moving(MoveStage.MAKING)
+        """The new volume is complete: the present one's writer must step down."""
+        switch = self._switching(SwitchStage.MAKING)
         with self._transaction() as db:
-            db.execute("UPDATE volume SET status = 'ready' WHERE id = ?", (move.volume,))
-            branches.advance(db, MoveStage.LEAVING)
+            db.execute("UPDATE volume SET status = 'ready' WHERE id = ?", (switch.volume,))
+            branches.advance(db, SwitchStage.LEAVING)
 
-    def enter_volume(self, now_ms: int, *told: Event) -> None:
-        """The cluster lives on the volume of the move from now on; there is no writer yet."""
-        move = self._moving(MoveStage.LEAVING)
+    def enter_volume(self, now_ms: int, *recorded: Event) -> None:
+        """The cluster uses the new volume from now on; it has no writer yet."""
+        switch = self._switching(SwitchStage.LEAVING)
         with self._transaction() as db:
             db.execute("UPDATE epoch SET outcome = 'failed' WHERE outcome = 'pending'")
-            branches.enter(db, move.volume, now_ms)
-            if self._current.volume is None:  # nobody had to leave, so nobody is awaited
-                branches.end_move(db)
+            branches.enter(db, switch.volume, now_ms)
+            if self._current.volume is None:  # a new clone: no writer is awaited
+                branches.end_volume_switch(db)
             else:
-                branches.advance(db, MoveStage.ARRIVING)
-            events.append(db, told)
+                branches.advance(db, SwitchStage.ARRIVING)
+            events.append(db, recorded)
 
-    def give_up_move(self, *told: Event) -> None:
-        """The cluster stays where it is."""
-        move = self._current.move
-        if move is None or move.stage is MoveStage.ARRIVING:
-            raise Internal(f"this move cannot be given up: {move}")
+    def abort_volume_switch(self, *recorded: Event) -> None:
+        """Abort the volume switch."""
+        switch = self._current.switch
+        if switch is None or switch.stage is SwitchStage.ARRIVING:
+            raise Internal(f"this volume switch cannot be aborted: {switch}")
         with self._transaction() as db:
-            db.execute("UPDATE volume SET status = 'abandoned' WHERE id = ?", (move.volume,))
-            branches.end_move(db)
-            events.append(db, told)
+            db.execute("UPDATE volume SET status = 'abandoned' WHERE id = ?", (switch.volume,))
+            branches.end_volume_switch(db)
+            events.append(db, recorded)
 
-    def _moving(self, stage: MoveStage) -> Move:
-        move = self._current.move
-        if move is None or move.stage is not stage:
-            raise Internal(f"no move is {stage.value}: {move}")
-        return move
+    def _switching(self, stage: SwitchStage) -> VolumeSwitch:
+        switch = self._current.switch
+        if switch is None or switch.stage is not stage:
+            raise Internal(f"no volume switch is {stage.value}: {switch}")
+        return switch
 
     def give_up_all(self) -> None:
-        """Nobody wants the cluster any more."""
+        """Abandon all volumes, because the cluster is deleted."""
         with self._transaction() as db:
             db.execute("UPDATE volume SET status = 'abandoned'")
-            branches.end_move(db)
+            branches.end_volume_switch(db)
 
-    def record(self, *told: Event) -> None:
-        """Remember events."""
+    def record(self, *recorded: Event) -> None:
+        """Store events."""
         with self._transaction() as db:
-            events.append(db, told)
+            events.append(db, recorded)
 
     def events_after(self, event_id: int) -> list[Event]:
         """The events with a higher id, oldest first."""
@@ -377,8 +376,8 @@ def _read(db: sqlite3.Connection) -> DurableState:
         )
     }
     in_creation = [each for name, each in creations.items() if statuses[name] == "creating"]
-    reigns, begun = branches.read_reigns(db), branches.read_all(db)
-    volume = reigns[-1][0] if reigns else None
+    volume_history, begun = branches.read_volume_history(db), branches.read_all(db)
+    volume = volume_history[-1][0] if volume_history else None
     branch = begun.get(volume) if volume else None
     point = branch.point if branch else None
     writers = _read_writers(db, volume)
@@ -392,26 +391,26 @@ def _read(db: sqlite3.Connection) -> DurableState:
         maker=creations.get(volume) if volume else None,
         complete_volumes=frozenset(name for name in statuses if statuses[name] == "ready"),
         given_up_volumes=frozenset(name for name in statuses if statuses[name] == "abandoned"),
-        reigns=reigns,
+        volume_history=volume_history,
         branches=begun,
-        begins_as_another=not creations and bool(statuses),
-        move=branches.read_move(db, begun),
-        appointments={
+        starts_as_branch=not creations and bool(statuses),
+        switch=branches.read_volume_switch(db, begun),
+        assignments={
             (InstanceName(instance), incarnation): Epoch(epoch)
             for instance, incarnation, epoch in db.execute(
                 "SELECT instance, incarnation, epoch FROM epoch"
             )
         },
         writer=writers[-1] if writers else None,
-        formers=_from_last_served(writers[:-1]),
+        former_writers=_from_last_served(writers[:-1]),
         switchover=_read_switchover(db),
         last_event=events.last_id(db),
     )
 
 
-def _read_writers(db: sqlite3.Connection, volume: VolumeId | None) -> list[Appointment]:
+def _read_writers(db: sqlite3.Connection, volume: VolumeId | None) -> list[WriterAssignment]:
     return [
-        Appointment(
+        WriterAssignment(
             epoch=Epoch(epoch),
             instance=InstanceName(instance),
             incarnation=incarnation,
@@ -427,7 +426,7 @@ def _read_writers(db: sqlite3.Connection, volume: VolumeId | None) -> list[Appoi
     ]
 
 
-def _from_last_served(writers: list[Appointment]) -> tuple[Appointment, ...]:
+def _from_last_served(writers: list[WriterAssignment]) -> tuple[WriterAssignment, ...]:
     """The last writer that served, which waited for all before it, and those after it."""
     served = [n for n, each in enumerate(writers) if each.outcome is Outcome.SERVED]
     return tuple(writers[served[-1] :] if served else writers)

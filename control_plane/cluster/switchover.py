@@ -20,7 +20,7 @@ def plan(
         raise NotNow("there is no writer yet")
     if target == writer.instance:
         raise BadUsage(f"{target} is the writer already")
-    if view.move is not None:
+    if view.switch is not None:
         raise NotNow("a backtrack is under way")
     if view.switchover is not None:
         raise NotNow(f"a failover to {view.switchover.target} is under way")
@@ -33,7 +33,7 @@ def plan(
         or present.lost
     ):
         raise NotNow(
-            f"{writer.instance}, appointed under epoch {writer.epoch}, does not serve at this "
+            f"{writer.instance}, assigned epoch {writer.epoch}, does not serve at this "
             "moment: there is a failover under way, or about to be"
         )
     if reason := no_writer_reason(view):

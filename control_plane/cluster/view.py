@@ -54,7 +54,7 @@ class InstanceView:
     state: InstanceState
     lost: bool
     """Its heartbeats have timed out. It may still run."""
-    appointed: Epoch | None
+    assigned: Epoch | None
     """The epoch that this incarnation was assigned, if any."""
     tier: int
     replay: Lsn
@@ -62,7 +62,7 @@ class InstanceView:
     """For a reader: it has caught up."""
     cut_off: bool = False
     """It reports that fewer than a write quorum of storage nodes answer it."""
-    lateness: float = 1.0
+    slowdown: float = 1.0
     """The factor by which its timeouts are extended (liveness.py)."""
     elsewhere: bool = False
     """It still serves a volume that the cluster has left."""
@@ -111,7 +111,7 @@ class Outcome(Enum):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Appointment:
+class WriterAssignment:
     """The assignment of an epoch to one incarnation, which may be gone by now."""
 
     epoch: Epoch
@@ -135,7 +135,7 @@ class Switchover:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Wanted:
+class RecoveryTarget:
     """A point-in-time target: an LSN or a time (Unix µs). If both are 0, the present state."""
 
     lsn: Lsn
@@ -164,7 +164,7 @@ class PointAnswer:
     """Why there is no point."""
 
 
-class MoveStage(Enum):
+class SwitchStage(Enum):
     """The stages of a volume switch. The values are stored."""
 
     FINDING = "finding"
@@ -178,29 +178,29 @@ class MoveStage(Enum):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Move:
+class VolumeSwitch:
     """A cluster's switch to a new branch: a backtrack, or the start of a clone."""
 
     volume: VolumeId
     parent: VolumeId
-    wanted: Wanted
+    wanted: RecoveryTarget
     started_ms: int
     """Unix time; only for display."""
-    stage: MoveStage = MoveStage.FINDING
+    stage: SwitchStage = SwitchStage.FINDING
     point: Point | None = None
     """Set once the target is resolved."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class MoveView:
+class SwitchView:
     """A volume switch at this moment."""
 
-    move: Move
+    switch: VolumeSwitch
     answers: Mapping[NodeName, PointAnswer]
     """Of storage nodes that are alive."""
     stage_s: float
     """How long it has been in its stage, as far as this process knows."""
-    parent_rests: bool
+    parent_idle: bool
     """The parent has no writer any more."""
 
 
@@ -216,20 +216,20 @@ class ClusterView:
     """The creation in progress."""
     volume: VolumeId | None
     """The cluster's volume, once it is ready."""
-    writer: Appointment | None
+    writer: WriterAssignment | None
     """The latest assignment."""
     maker: Creation | None = None
     """The creation that made the volume."""
-    formers: tuple[Appointment, ...] = ()
+    former_writers: tuple[WriterAssignment, ...] = ()
     """Earlier writers, back to the last one that served: their leases may not have expired."""
     switchover: Switchover | None = None
     switchover_overdue: bool = False
     """The writer has not stepped down in time."""
-    begins_as_another: bool = False
+    starts_as_branch: bool = False
     """The cluster's first volume must be a branch, never a new one."""
     creation_epoch: Epoch = CREATION_EPOCH
     """The epoch that created the volume."""
-    move: MoveView | None = None
+    switch: SwitchView | None = None
     stuck: str = ""
     """Why the live writer should be replaced; empty if it is healthy."""
     rule: QuorumRule = SIX_WAY
@@ -237,7 +237,7 @@ class ClusterView:
     @property
     def yielding(self) -> bool:
         """Whether the writer must step down."""
-        leaving = self.move is not None and self.move.move.stage is MoveStage.LEAVING
+        leaving = self.switch is not None and self.switch.switch.stage is SwitchStage.LEAVING
         served = self.writer is not None and self.writer.outcome is Outcome.SERVED
         return self.switchover is not None or (leaving and served)
 
@@ -258,7 +258,7 @@ class BeginCreation:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class AppointWriter:
+class AssignWriter:
     """Allocate `epoch` to this incarnation.
 
     The same step marks a pending assignment as failed, and ends a switchover's step-down stage.
@@ -280,21 +280,21 @@ class WriterServes:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class GiveUpSwitchover:
+class AbortSwitchover:
     """Abort the switchover."""
 
     why: str
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Aim:
+class FixTarget:
     """Fix a target of "the present state" to this LSN."""
 
     lsn: Lsn
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class SettlePoint:
+class SetBranchPoint:
     """Record the branch point of the new volume."""
 
     point: Point
@@ -311,14 +311,14 @@ class EnterVolume:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class GiveUpMove:
+class AbortVolumeSwitch:
     """Abort the volume switch; the cluster keeps its volume."""
 
     why: str
 
 
-MoveStep = Aim | SettlePoint | LeaveVolume | EnterVolume | GiveUpMove
-Decision = BeginCreation | AppointWriter | WriterServes | GiveUpSwitchover | MoveStep
+SwitchStep = FixTarget | SetBranchPoint | LeaveVolume | EnterVolume | AbortVolumeSwitch
+Decision = BeginCreation | AssignWriter | WriterServes | AbortSwitchover | SwitchStep
 
 
 # --- orders --------------------------------------------------------------------------------------

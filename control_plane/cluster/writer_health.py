@@ -17,7 +17,7 @@ from enum import Enum
 from boreal.types import Epoch
 from control_plane.cluster.decide import no_writer_reason
 from control_plane.cluster.liveness import Clock
-from control_plane.cluster.view import Appointment, ClusterView, InstanceState, Outcome
+from control_plane.cluster.view import ClusterView, InstanceState, Outcome, WriterAssignment
 
 CUT_OFF_S = 3.0
 """How long a writer may be cut off: twice the time to reconnect (0.5 s of backoff and a 1 s
@@ -25,9 +25,9 @@ attempt). If all six nodes restart at once, the writer reports it after 1.5 s an
 misses them after 2 s. If they are back before that, they have until 4.5 s to reconnect; if later,
 the timer restarts.
 """
-PATIENCE_S = 25.0
+PROMOTION_TIMEOUT_S = 25.0
 """How long an assigned reader may take to serve: ten times what it takes on a busy machine."""
-_MOST_DOUBLINGS = 4
+_MAX_DOUBLINGS = 4
 """Both timeouts double each time they expire in a row. Otherwise the role would rotate forever
 where all instances are slow, or where a firewall cuts off only writers.
 """
@@ -39,17 +39,17 @@ _BEFORE_SERVICE = {
 }
 
 
-class _Trouble(Enum):
+class _Condition(Enum):
     CUT_OFF = "is cut off from the storage nodes"
     NOT_SERVING = "takes too long to become the writer"
 
 
-class Lookout:
+class WriterMonitor:
     """Tracks how long the present writer has been unhealthy."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        self._seen: tuple[Epoch, _Trouble] | None = None
+        self._seen: tuple[Epoch, _Condition] | None = None
         self._since = clock()
         """When the condition began, or when it ended."""
         self._within_s = self._cut_off_s = CUT_OFF_S
@@ -58,37 +58,39 @@ class Lookout:
     def stuck(self, view: ClusterView) -> str:
         """Why the writer of `view` is stuck; empty if it is not. Call it after every change."""
         writer = view.writer
-        trouble = None if writer is None else _trouble(view, writer)
-        now, cut_off = self._clock(), trouble is _Trouble.CUT_OFF
-        if writer is None or trouble is None:
+        condition = None if writer is None else _condition(view, writer)
+        now, cut_off = self._clock(), condition is _Condition.CUT_OFF
+        if writer is None or condition is None:
             if self._seen is not None:
                 self._seen, self._since = None, now
             elif now - self._since > self._cut_off_s:
                 self._cut_off_s = CUT_OFF_S
             return ""
-        if self._seen != (writer.epoch, trouble):
-            self._seen, self._since = (writer.epoch, trouble), now
-            self._within_s = self._cut_off_s if cut_off else patience_s(view.formers)
+        if self._seen != (writer.epoch, condition):
+            self._seen, self._since = (writer.epoch, condition), now
+            self._within_s = (
+                self._cut_off_s if cut_off else promotion_timeout_s(view.former_writers)
+            )
         instance = view.instance(writer.instance)
-        if now - self._since <= self._within_s * (instance.lateness if instance else 1.0):
+        if now - self._since <= self._within_s * (instance.slowdown if instance else 1.0):
             return ""
         if cut_off:
-            self._cut_off_s = min(2 * self._within_s, CUT_OFF_S * 2**_MOST_DOUBLINGS)
-        return f"{writer.instance} {trouble.value}"
+            self._cut_off_s = min(2 * self._within_s, CUT_OFF_S * 2**_MAX_DOUBLINGS)
+        return f"{writer.instance} {condition.value}"
 
 
-def patience_s(formers: tuple[Appointment, ...]) -> float:
+def promotion_timeout_s(former_writers: tuple[WriterAssignment, ...]) -> float:
     """How long an assignment may be pending: doubled per failure since a writer last served."""
-    failed = sum(each.outcome is Outcome.FAILED for each in formers)
-    return PATIENCE_S * float(2 ** min(failed, _MOST_DOUBLINGS))
+    failed = sum(each.outcome is Outcome.FAILED for each in former_writers)
+    return PROMOTION_TIMEOUT_S * float(2 ** min(failed, _MAX_DOUBLINGS))
 
 
-def _trouble(view: ClusterView, writer: Appointment) -> _Trouble | None:
+def _condition(view: ClusterView, writer: WriterAssignment) -> _Condition | None:
     instance = view.instance(writer.instance)
     if instance is None or instance.incarnation != writer.incarnation or instance.lost:
         return None
     if view.switchover is not None or no_writer_reason(view):
         return None
     if instance.state is InstanceState.WRITER:
-        return _Trouble.CUT_OFF if instance.cut_off else None
-    return _Trouble.NOT_SERVING if instance.state in _BEFORE_SERVICE else None
+        return _Condition.CUT_OFF if instance.cut_off else None
+    return _Condition.NOT_SERVING if instance.state in _BEFORE_SERVICE else None

@@ -16,7 +16,7 @@ from boreal.rpc.generated import etcd_pb2
 from boreal.settings_store import FILE as SETTINGS
 from control_plane.ha.etcd import Etcd
 
-MOST_BYTES: Final = 1_400_000
+MAX_BYTES: Final = 1_400_000
 """etcd's default request limit is 1.5 MiB."""
 _MAX_CHANGES: Final = 50
 """Changes per transaction; etcd's default limit is 128."""
@@ -38,7 +38,7 @@ def has_state(etcd: Etcd, prefix: str) -> bool:
     return answer.responses[0].response_range.count > 0
 
 
-class SharedShelf:
+class EtcdBackend:
     """The leader's `StateBackend`.
 
     Invariant: each change is conditional on the leader key and on the previous revision of every
@@ -100,10 +100,10 @@ class SharedShelf:
     def put(self, path: Path, content: bytes) -> None:
         """See `StateBackend`."""
         packed = zlib.compress(content, _ZLIB_LEVEL)
-        if len(packed) > MOST_BYTES:
+        if len(packed) > MAX_BYTES:
             raise OversizeRequest(
-                f"{path} takes {len(packed)} bytes, and etcd takes {MOST_BYTES}",
-                limit_bytes=MOST_BYTES,
+                f"{path} takes {len(packed)} bytes, and etcd takes {MAX_BYTES}",
+                limit_bytes=MAX_BYTES,
             )
         kept = self._files.get(str(path))
         if kept is None or kept[1] != packed:
@@ -133,7 +133,7 @@ class SharedShelf:
         """In one transaction if etcd takes it, else in several. Each step is atomic."""
         batch: dict[str, bytes | None] = {}
         for step in steps:
-            if batch and (len(batch) >= _MAX_CHANGES or _size(batch) + _size(step) > MOST_BYTES):
+            if batch and (len(batch) >= _MAX_CHANGES or _size(batch) + _size(step) > MAX_BYTES):
                 self._change(batch)
                 batch = {}
             batch |= step

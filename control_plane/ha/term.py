@@ -14,7 +14,7 @@ from boreal.errors import BorealError, Unreachable
 from boreal.observability import logs
 from boreal.rpc.identity import Identity
 from control_plane.ha.etcd import Etcd, EtcdAddress
-from control_plane.ha.etcd_backend import SharedShelf
+from control_plane.ha.etcd_backend import EtcdBackend
 from control_plane.ha.leader_election import Leadership, StandBy, attempt, leader_key
 from control_plane.ha.leader_watch import wait_for_change
 
@@ -47,12 +47,12 @@ class Term:
         """Another control plane led a moment ago."""
         self.directory = data_dir / "shared"
         """The local copy of the shared state."""
-        self.shelf = SharedShelf(etcd, prefix, leadership.guard, self._lose)
+        self.backend = EtcdBackend(etcd, prefix, leadership.guard, self._lose)
 
     def __enter__(self) -> Self:
         """Start renewing the lease, and load the state."""
         self._leadership.keep(self._lose)
-        self.shelf.fill(self.directory, self._data_dir)
+        self.backend.fill(self.directory, self._data_dir)
         return self
 
     def __exit__(
@@ -72,7 +72,7 @@ class Term:
         self._loop.call_soon_threadsafe(self._end.set)
 
 
-async def stand(
+async def await_leadership(
     address: EtcdAddress,
     identity: Identity | None,
     data_dir: Path,

@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Awaitable, Callable
-
 from boreal.rpc.edge import calling
 from boreal.rpc.generated import common_pb2, compute_pb2, control_pb2, control_pb2_grpc
 from tests.support.waiting import TIMEOUT_S
@@ -145,9 +142,3 @@ class Members:
 
 async def ordered(instance: Instance, kind: control_pb2.Order.Kind.ValueType) -> bool:
     return (await instance.report()).kind == kind
-
-
-async def until(true: Callable[[], Awaitable[bool]]) -> None:
-    async with asyncio.timeout(TIMEOUT_S):
-        while not await true():
-            await asyncio.sleep(0.01)

@@ -26,8 +26,8 @@ from boreal.types import Epoch, InstanceName, Lsn, NodeName, VolumeId
 from control_plane.cluster.coordinator import Coordinator
 from control_plane.cluster.events import EventKind
 from control_plane.cluster.instance_reports import InstanceReport
-from control_plane.cluster.nodes import Nodes
 from control_plane.cluster.state import ControlState, InstanceMember, StorageMember
+from control_plane.cluster.storage_nodes import StorageNodes
 from control_plane.cluster.view import (
     Cause,
     InstanceState,
@@ -136,7 +136,7 @@ class SimulatedCluster:
 
     def open(self) -> None:
         self.state = FragileState.open(self.directory / "control.db")
-        self.nodes = Nodes(lambda: self.now)
+        self.nodes = StorageNodes(lambda: self.now)
         self.coordinator = Coordinator(
             self.state,
             lambda: self.now,
@@ -190,17 +190,17 @@ class SimulatedCluster:
 
     def nodes_report(self) -> None:
         points = {}
-        move = self.state.current.move
-        if move is not None and move.point is None:
+        switch = self.state.current.switch
+        if switch is not None and switch.point is None:
             found = Point(
                 lsn=Lsn(100),
                 bundle_end=Lsn(90),
                 lineage=Lineage.of([(1, 0)]),
                 system_identifier=2**63 + 1,
             )
-            points[move.volume] = PointAnswer(point=found, log_goes_on=True)
-        elif move is not None and move.point is not None:
-            self.branches[move.volume] = move.point.lineage.last.epoch
+            points[switch.volume] = PointAnswer(point=found, log_goes_on=True)
+        elif switch is not None and switch.point is not None:
+            self.branches[switch.volume] = switch.point.lineage.last.epoch
         for name in NODES[: self.nodes_alive]:
             held = tuple(self.branches.items())
             returned = self.nodes.heard(NodeName(name), held)
@@ -356,7 +356,7 @@ class SimulatedCluster:
             assert self.leases.keys() <= {agent.incarnation}
         if order.start_over:
             assert order.kind is OrderKind.READ
-            assert agent.incarnation in {life for _, life in durable.appointments}
+            assert agent.incarnation in {life for _, life in durable.assignments}
         if order.kind is OrderKind.CREATE_VOLUME:
             assert order.volume is not None
             assert durable.volume is None
@@ -365,8 +365,8 @@ class SimulatedCluster:
     def check_store(self) -> None:
         """What is durable agrees with itself and with every order given."""
         durable = self.state.current
-        allocated = {life: epoch for (_, life), epoch in durable.appointments.items()}
-        assert len(allocated) == len(durable.appointments)
+        allocated = {life: epoch for (_, life), epoch in durable.assignments.items()}
+        assert len(allocated) == len(durable.assignments)
         assert {(life, epoch) for life, (_, epoch) in self.epoch_of.items()} <= allocated.items()
         told = Counter(event.kind for event in self.state.events_after(0))
         ended = told[EventKind.FAILOVER_COMPLETED] + told[EventKind.FAILOVER_FAILED]
@@ -379,7 +379,7 @@ class SimulatedCluster:
         assert not (taking_over and durable.switchover)
         under_way = taking_over or durable.switchover is not None
         assert told[EventKind.FAILOVER_STARTED] - ended == under_way
-        routes = self.coordinator.outlook.routes
+        routes = self.coordinator.output.routes
         assert sum(route.writer for route in routes) <= 1
         if durable.switchover:
             assert not any(route.writer for route in routes)
@@ -389,13 +389,13 @@ class SimulatedCluster:
         durable = self.state.current
         states = Counter(agent.state for agent in self.agents.values())
         return (
-            durable.move is None
+            durable.switch is None
             and durable.switchover is None
             and durable.writer is not None
             and durable.writer.outcome is Outcome.SERVED
             and states[InstanceState.WRITER] == 1
             and states[InstanceState.READER] == len(self.agents) - 1
-            and len(self.coordinator.outlook.routes) == len(self.agents)
+            and len(self.coordinator.output.routes) == len(self.agents)
         )
 
     def recover(self, rounds: int = 60) -> None:

@@ -15,7 +15,6 @@ from typing import Any
 
 import pytest
 
-from boreal.engines.postgres.settings import Chosen
 from boreal.errors import BadUsage, BorealError
 from boreal.rpc.edge import calling, error_to_wire, make_server, open_channel
 from boreal.rpc.generated import (
@@ -25,12 +24,13 @@ from boreal.rpc.generated import (
     control_pb2,
     control_pb2_grpc,
 )
+from boreal.settings_store import SettingsStore
 from control_plane.__main__ import add_services, new_volume_id
 from control_plane.catalog.store import Catalog
 from control_plane.change_signal import ChangeSignal
-from control_plane.cluster.coordinator import Coordinator, Elsewhere
-from control_plane.cluster.nodes import Nodes
+from control_plane.cluster.coordinator import Coordinator, OtherClusters
 from control_plane.cluster.state import ControlState
+from control_plane.cluster.storage_nodes import StorageNodes
 from control_plane.cluster_service import ClusterService
 from control_plane.runtime import Runtime
 from tests.cli.kit import Agent
@@ -52,7 +52,7 @@ class Storage:
         self.deleted: list[str] = []
         self.late: set[str] = set()
         """What sn-1 is still making."""
-        self._beneath: dict[str, str] = {}
+        self._ancestors: dict[str, str] = {}
         """What each branch begins with."""
         self._points: dict[str, control_pb2.PointAnswer] = {}
 
@@ -84,7 +84,7 @@ class Storage:
         for branch in answer.branches:
             if branch.HasField("point"):
                 self.held.add(branch.volume_id)
-                self._beneath[branch.volume_id] = branch.parent_id
+                self._ancestors[branch.volume_id] = branch.parent_id
                 continue
             self.asked.append(branch.wanted)
             found = control_pb2.PointAnswer(volume_id=branch.volume_id)
@@ -97,7 +97,7 @@ class Storage:
                 found.point.CopyFrom(point)
                 found.log_goes_on = bool(branch.wanted.lsn)
             self._points[branch.volume_id] = found
-        needed = {self._beneath.get(volume) for volume in self.held}
+        needed = {self._ancestors.get(volume) for volume in self.held}
         gone = [volume for volume in answer.given_up if volume not in needed]
         self.held -= set(gone)
         self.deleted += gone
@@ -150,19 +150,19 @@ class Fleet:
 @asynccontextmanager
 async def control_plane(data_dir: Path) -> AsyncIterator[control_pb2_grpc.ControlAsyncStub]:
     fleet = ChangeSignal()
-    nodes = Nodes(time.monotonic)
+    nodes = StorageNodes(time.monotonic)
 
-    def open_cluster(directory: Path, elsewhere: Callable[[], Elsewhere]) -> ClusterService:
-        pulse = ChangeSignal(fleet)
+    def open_cluster(directory: Path, elsewhere: Callable[[], OtherClusters]) -> ClusterService:
+        changes = ChangeSignal(fleet)
         coordinator = Coordinator(
             ControlState.open(directory / "control.db"),
             time.monotonic,
             new_volume_id,
             nodes,
-            on_change=pulse.beat,
+            on_change=changes.notify,
             elsewhere=elsewhere,
         )
-        return ClusterService(coordinator, pulse, Chosen(directory))
+        return ClusterService(coordinator, changes, SettingsStore(directory))
 
     with closing(Catalog(data_dir, open_cluster, asyncio.create_task)) as clusters:
         server = make_server()
@@ -348,7 +348,7 @@ async def test_all_are_there_after_a_restart(tmp_path: Path) -> None:
         }
 
 
-async def test_a_storage_node_that_waits_is_told_of_a_branch_at_once(fleet: Fleet) -> None:
+async def test_a_waiting_storage_node_learns_of_a_branch_at_once(fleet: Fleet) -> None:
     """Were it told when its time is over, there would be nothing left to make."""
     waiting = asyncio.create_task(fleet.storage.beat(1, wait_ms=1000))
     made = await fleet.create("dev")

@@ -12,7 +12,7 @@ from boreal.types import Epoch, InstanceName, Lsn, VolumeId
 from control_plane.cluster.coordinator import MAX_INSTANCES
 from control_plane.cluster.events import EventKind
 from control_plane.cluster.instance_reports import InstanceReport
-from control_plane.cluster.liveness import AttentiveClock
+from control_plane.cluster.liveness import StallFreeClock
 from control_plane.cluster.state import InstanceMember
 from control_plane.cluster.view import InstanceState, OrderKind
 from tests.control_plane.simulated import NAMES, SimulatedCluster, kinds
@@ -79,7 +79,7 @@ def test_a_switchover_has_a_start_and_an_end_event(cluster: SimulatedCluster) ->
     started = cluster.coordinator.begin_failover(None)
     assert (started.kind, started.instance) == (EventKind.FAILOVER_STARTED, "db-3")
     # From here on clients wait for the next writer rather than find one that is about to end.
-    assert [route.writer for route in cluster.coordinator.outlook.routes] == [False, False]
+    assert [route.writer for route in cluster.coordinator.output.routes] == [False, False]
     with pytest.raises(NotNow, match="under way"):
         cluster.coordinator.begin_failover(NAMES[1])
     cluster.go_on(8)
@@ -230,16 +230,16 @@ def test_a_failed_assignment_is_followed_by_another(
     for agent in cluster.agents.values():
         agent.hangs = True
     cluster.postgres_dies(cluster.agents[NAMES[0]])
-    appointed: list[tuple[InstanceName, float]] = []
+    assigned: list[tuple[InstanceName, float]] = []
     for _ in range(1000):
         cluster.go_on(1)
         writer = cluster.state.current.writer
         assert writer is not None
-        if writer.epoch > 2 + len(appointed):
-            appointed.append((writer.instance, cluster.now))
-    names = [name for name, _ in appointed]
+        if writer.epoch > 2 + len(assigned):
+            assigned.append((writer.instance, cluster.now))
+    names = [name for name, _ in assigned]
     assert names == ["db-2", "db-1", "db-3", "db-1"]
-    times = [at for _, at in appointed]
+    times = [at for _, at in assigned]
     waits = [after - before for before, after in itertools.pairwise(times)]
     assert waits == pytest.approx([25, 50, 100], abs=1)
     assert failovers(cluster)[:3] == [("started", "db-2"), ("failed", "db-2"), ("started", "db-1")]
@@ -351,10 +351,10 @@ def test_a_restarted_control_plane_says_nothing_of_routes_it_cannot_know(
     cluster.agent_dies(cluster.agents[NAMES[1]])
     cluster.kill_control()
     cluster.go_on(1)
-    assert not cluster.coordinator.outlook.informed
+    assert not cluster.coordinator.output.informed
     cluster.go_on(12)
-    assert cluster.coordinator.outlook.informed
-    assert [route.instance for route in cluster.coordinator.outlook.routes] == ["db-1", "db-3"]
+    assert cluster.coordinator.output.informed
+    assert [route.instance for route in cluster.coordinator.output.routes] == ["db-1", "db-3"]
 
 
 def test_reports_that_cannot_be(cluster: SimulatedCluster) -> None:
@@ -396,7 +396,7 @@ def test_an_instance_whose_creation_was_given_up_reads_what_another_made(
 
 def test_a_stall_of_the_control_plane_hardly_counts() -> None:
     now = [100.0]
-    clock = AttentiveClock(lambda: now[0], longest_s=0.2)
+    clock = StallFreeClock(lambda: now[0], longest_s=0.2)
     for step, expected in ((0.1, 0.1), (0.15, 0.25), (30.0, 0.45), (0.05, 0.5)):
         now[0] += step
         assert clock() == pytest.approx(expected)

@@ -15,19 +15,19 @@ from boreal.types import Epoch, InstanceName, Lsn, NodeName, VolumeId
 from control_plane.cluster.decide import decide, order_for, unfit_reason
 from control_plane.cluster.view import (
     CREATION_EPOCH,
-    Appointment,
-    AppointWriter,
+    AbortSwitchover,
+    AssignWriter,
     BeginCreation,
     Cause,
     ClusterView,
     Creation,
-    GiveUpSwitchover,
     InstanceState,
     InstanceView,
     OrderKind,
     Outcome,
     StorageView,
     Switchover,
+    WriterAssignment,
     WriterServes,
 )
 
@@ -42,14 +42,14 @@ instances = st.builds(
     incarnation=st.sampled_from([None, *INCARNATIONS]),
     state=st.sampled_from(InstanceState),
     lost=st.booleans(),
-    appointed=st.none() | epochs,
+    assigned=st.none() | epochs,
     tier=st.integers(0, 2),
     replay=st.integers(0, 3).map(Lsn),
     takes_clients=st.booleans(),
     cut_off=st.booleans(),
 )
-appointments = st.builds(
-    Appointment,
+assignments = st.builds(
+    WriterAssignment,
     epoch=epochs,
     instance=st.sampled_from(NAMES),
     incarnation=st.sampled_from(INCARNATIONS),
@@ -85,8 +85,8 @@ views = st.builds(
         incarnation=st.sampled_from(INCARNATIONS),
     ),
     volume=st.sampled_from([None, VOLUME]),
-    writer=st.none() | appointments,
-    formers=st.lists(appointments, max_size=2).map(tuple),
+    writer=st.none() | assignments,
+    former_writers=st.lists(assignments, max_size=2).map(tuple),
     switchover=st.none() | st.builds(Switchover, epoch=epochs, target=st.sampled_from(NAMES)),
     switchover_overdue=st.booleans(),
     stuck=st.sampled_from(["", "it is of no use"]),
@@ -113,7 +113,7 @@ def instance(name: str = "db-1", incarnation: str = "x") -> InstanceView:
         incarnation=incarnation,
         state=InstanceState.WAITING,
         lost=False,
-        appointed=None,
+        assigned=None,
         tier=1,
         replay=Lsn(0),
         takes_clients=False,
@@ -132,7 +132,7 @@ def reader(name: str, *, tier: int = 1, replay: int = 0, caught_up: bool = True)
 
 def serving(*readers: InstanceView) -> ClusterView:
     """db-1 serves under epoch 2, beside readers."""
-    view = appointed(healthy(instance("db-1")))
+    view = assigned(healthy(instance("db-1")))
     assert view.writer is not None
     writer = replace(view.instances[0], state=InstanceState.WRITER, takes_clients=True)
     return replace(
@@ -157,13 +157,13 @@ def switching(view: ClusterView, target: str) -> ClusterView:
     )
 
 
-def appointed(view: ClusterView) -> ClusterView:
+def assigned(view: ClusterView) -> ClusterView:
     """The view once the decision to appoint has been carried out."""
     decision = decide(view)
-    assert isinstance(decision, AppointWriter)
+    assert isinstance(decision, AssignWriter)
     return replace(
         view,
-        writer=Appointment(
+        writer=WriterAssignment(
             epoch=decision.epoch,
             instance=decision.instance,
             incarnation=decision.incarnation,
@@ -172,7 +172,7 @@ def appointed(view: ClusterView) -> ClusterView:
         switchover=None,
         stuck="",
         instances=tuple(
-            replace(each, appointed=decision.epoch) if each.name == decision.instance else each
+            replace(each, assigned=decision.epoch) if each.name == decision.instance else each
             for each in view.instances
         ),
     )
@@ -185,12 +185,12 @@ def alive(view: ClusterView) -> int:
 @given(views)
 def test_an_assigned_writer_is_fresh_and_its_epoch_the_highest_ever(view: ClusterView) -> None:
     decision = decide(view)
-    if not isinstance(decision, AppointWriter):
+    if not isinstance(decision, AssignWriter):
         return
     chosen = view.instance(decision.instance)
     assert chosen is not None
     assert chosen.available
-    assert chosen.appointed is None
+    assert chosen.assigned is None
     assert chosen.incarnation == decision.incarnation
     assert decision.epoch > max(CREATION_EPOCH, view.writer.epoch if view.writer else 0)
     for node in view.storage:
@@ -222,9 +222,9 @@ def test_a_task_is_not_taken_from_one_that_may_be_at_it(view: ClusterView) -> No
     if at_it and not at_it.lost and at_it.incarnation in {None, holder.incarnation}:
         decision = decide(view)
         assert not isinstance(decision, BeginCreation)
-        if isinstance(decision, AppointWriter) and view.switchover is not None:
+        if isinstance(decision, AssignWriter) and view.switchover is not None:
             assert view.switchover_overdue
-        elif isinstance(decision, AppointWriter):
+        elif isinstance(decision, AssignWriter):
             chosen = view.instance(decision.instance)
             assert view.stuck
             assert chosen is not None
@@ -262,8 +262,8 @@ def test_orders_rest_on_what_is_durable(view: ClusterView) -> None:
 
 @given(views)
 def test_nothing_more_is_decided_after_an_assignment(view: ClusterView) -> None:
-    if isinstance(decide(view), AppointWriter):
-        after = appointed(view)
+    if isinstance(decide(view), AssignWriter):
+        after = assigned(view)
         assert after.writer is not None
         chosen = after.instance(after.writer.instance)
         if chosen is not None and chosen.state is InstanceState.WRITER:
@@ -279,7 +279,7 @@ def test_an_unknown_instance_waits() -> None:
 
 
 def test_the_first_writer_has_the_epoch_after_the_creation() -> None:
-    view = appointed(healthy(instance()))
+    view = assigned(healthy(instance()))
     assert view.writer is not None
     assert view.writer.epoch == CREATION_EPOCH + 1
 
@@ -287,7 +287,7 @@ def test_the_first_writer_has_the_epoch_after_the_creation() -> None:
 @given(views)
 def test_a_silent_writer_is_replaced_by_readers_only(view: ClusterView) -> None:
     decision = decide(view)
-    if not isinstance(decision, AppointWriter) or view.writer is None:
+    if not isinstance(decision, AssignWriter) or view.writer is None:
         return
     former = view.instance(view.writer.instance)
     gone = former and former.incarnation not in {None, view.writer.incarnation}
@@ -304,10 +304,10 @@ def test_a_switchover_ends_with_its_target_or_is_given_up(view: ClusterView) -> 
     unfit = unfit_reason(view, view.switchover.target)
     if isinstance(decision, WriterServes):
         return
-    assert isinstance(decision, GiveUpSwitchover) == bool(
+    assert isinstance(decision, AbortSwitchover) == bool(
         unfit or (view.switchover_overdue and alive(view) < view.rule.write)
     )
-    if isinstance(decision, AppointWriter):
+    if isinstance(decision, AssignWriter):
         assert decision.instance == view.switchover.target
     target = view.instance(view.switchover.target)
     if view.switchover_overdue and target and target.incarnation:
@@ -318,7 +318,7 @@ def test_a_switchover_ends_with_its_target_or_is_given_up(view: ClusterView) -> 
 def test_the_lease_wait_is_skipped_only_if_all_former_writers_are_gone(view: ClusterView) -> None:
     for each in view.instances:
         if order_for(view, each.name).former_gone:
-            for former in view.formers:
+            for former in view.former_writers:
                 now = view.instance(former.instance)
                 assert now is not None
                 assert now.incarnation not in {None, former.incarnation}
@@ -329,19 +329,19 @@ def test_a_restarted_writer_gives_readers_a_moment_to_report() -> None:
     unheard = replace(
         instance("db-2"), incarnation=None, state=InstanceState.WAITING, expected=True
     )
-    view = with_writer(serving(unheard), incarnation="y", appointed=None)
+    view = with_writer(serving(unheard), incarnation="y", assigned=None)
     assert decide(view) is None
     ready = replace(view, instances=(view.instances[0], reader("db-2")))
-    assert isinstance(chosen := decide(ready), AppointWriter)
+    assert isinstance(chosen := decide(ready), AssignWriter)
     assert chosen.instance == "db-2"
     alone = replace(view, instances=(view.instances[0], replace(unheard, expected=False)))
-    assert isinstance(chosen := decide(alone), AppointWriter)
+    assert isinstance(chosen := decide(alone), AssignWriter)
     assert chosen.instance == "db-1"
 
 
 def test_the_ranking_of_candidates() -> None:
     """Readiness, then the tier, then replay, then the name; the writer itself before it moves."""
-    view = with_writer(serving(), incarnation="y", appointed=None, tier=9)
+    view = with_writer(serving(), incarnation="y", assigned=None, tier=9)
     own = replace(view.instances[0], state=InstanceState.WAITING)
     candidates = [
         own,
@@ -356,7 +356,7 @@ def test_the_ranking_of_candidates() -> None:
     order = []
     for _ in range(len(candidates)):
         decision = decide(replace(view, instances=tuple(reversed(candidates))))
-        assert isinstance(decision, AppointWriter)
+        assert isinstance(decision, AssignWriter)
         assert decision.epoch == 3
         restart = decision.instance == own.name
         assert decision.cause is (Cause.RESTART if restart else Cause.FAILOVER)
@@ -372,20 +372,20 @@ def test_a_silent_writer_keeps_its_volume_while_all_readers_are_cut_off() -> Non
     """Whoever hears too few nodes to write could only take those few from the one that writes."""
     cut_off = replace(reader("db-2"), cut_off=True)
     assert decide(with_writer(serving(cut_off), lost=True)) is None
-    assert isinstance(decide(with_writer(serving(reader("db-2")), lost=True)), AppointWriter)
+    assert isinstance(decide(with_writer(serving(reader("db-2")), lost=True)), AssignWriter)
 
 
 def test_a_failover_that_does_not_come_to_rest_stays_one() -> None:
-    view = appointed(with_writer(serving(reader("db-2")), lost=True))
+    view = assigned(with_writer(serving(reader("db-2")), lost=True))
     assert view.writer is not None
-    again = replace(view.instances[1], incarnation="db-2-again", appointed=None)
+    again = replace(view.instances[1], incarnation="db-2-again", assigned=None)
     decision = decide(replace(view, instances=(view.instances[0], again)))
-    assert isinstance(decision, AppointWriter)
+    assert isinstance(decision, AssignWriter)
     assert (decision.instance, decision.cause) == ("db-2", Cause.FAILOVER)
 
 
 def test_service_is_noted_once() -> None:
-    view = appointed(healthy(instance("db-1")))
+    view = assigned(healthy(instance("db-1")))
     writing = with_writer(view, state=InstanceState.WRITER)
     assert decide(writing) == WriterServes(epoch=view.writer.epoch if view.writer else Epoch(0))
     assert decide(serving()) is None
@@ -394,10 +394,10 @@ def test_service_is_noted_once() -> None:
 def test_the_former_is_gone_when_all_are_that_may_hold_a_lease() -> None:
     view = serving(reader("db-2"), reader("db-3"))
     assert view.writer is not None
-    second = appointed(with_writer(view, lost=True))
-    second = replace(second, formers=(view.writer,))
+    second = assigned(with_writer(view, lost=True))
+    second = replace(second, former_writers=(view.writer,))
     assert not order_for(second, NAMES[1]).former_gone
-    third = appointed(
+    third = assigned(
         replace(
             second,
             instances=(
@@ -408,13 +408,13 @@ def test_the_former_is_gone_when_all_are_that_may_hold_a_lease() -> None:
         )
     )
     assert second.writer is not None
-    third = replace(third, formers=(view.writer, second.writer))
+    third = replace(third, former_writers=(view.writer, second.writer))
     assert not order_for(third, NAMES[2]).former_gone
     # The one that was appointed and never served started over: the one before may still run.
     restarted = replace(third.instances[1], incarnation="again", lost=False)
     half = replace(third, instances=(third.instances[0], restarted, third.instances[2]))
     assert not order_for(half, NAMES[2]).former_gone
-    whole = with_writer(half, incarnation="again too", lost=False, appointed=None)
+    whole = with_writer(half, incarnation="again too", lost=False, assigned=None)
     assert order_for(whole, NAMES[2]).former_gone
     assert decide(whole) is None
 
@@ -426,12 +426,12 @@ def test_a_planned_failover_step_by_step() -> None:
     assert decide(view) is None
     yielding = with_writer(view, state=InstanceState.YIELDING)
     assert decide(yielding) is None
-    made_way = with_writer(view, state=InstanceState.WAITING, incarnation="y", appointed=None)
+    made_way = with_writer(view, state=InstanceState.WAITING, incarnation="y", assigned=None)
     decision = decide(made_way)
-    assert isinstance(decision, AppointWriter)
+    assert isinstance(decision, AssignWriter)
     assert (decision.instance, decision.cause) == ("db-3", Cause.FAILOVER)
     assert view.writer is not None
-    after = replace(appointed(made_way), formers=(view.writer,))
+    after = replace(assigned(made_way), former_writers=(view.writer,))
     assert order_for(after, NAMES[2]).former_gone
     assert order_for(after, NAMES[0]).kind is OrderKind.READ
 
@@ -440,7 +440,7 @@ def test_a_writer_that_dies_or_dawdles_while_it_yields_is_followed_by_the_target
     view = switching(serving(reader("db-2", replay=9), reader("db-3")), "db-3")
     for stuck in (with_writer(view, lost=True), replace(view, switchover_overdue=True)):
         decision = decide(stuck)
-        assert isinstance(decision, AppointWriter)
+        assert isinstance(decision, AssignWriter)
         assert decision.instance == "db-3"
 
 
@@ -459,13 +459,13 @@ def test_a_switchover_waits_for_a_target_that_may_yet_report() -> None:
 
 def test_a_switchover_whose_target_is_gone_is_given_up_and_the_best_other_follows() -> None:
     view = switching(serving(reader("db-2"), replace(reader("db-3"), lost=True)), "db-3")
-    assert isinstance(decide(view), GiveUpSwitchover)
+    assert isinstance(decide(view), AbortSwitchover)
     back = replace(view, switchover=None)
     assert decide(back) is None
     assert order_for(back, NAMES[0]).kind is OrderKind.WRITE
-    made_way = with_writer(back, state=InstanceState.WAITING, incarnation="y", appointed=None)
+    made_way = with_writer(back, state=InstanceState.WAITING, incarnation="y", assigned=None)
     decision = decide(made_way)
-    assert isinstance(decision, AppointWriter)
+    assert isinstance(decision, AssignWriter)
     assert decision.instance == "db-2"
 
 
@@ -478,20 +478,18 @@ def test_the_instance_that_made_the_volume_gets_its_moment() -> None:
     assert order_for(view, NAMES[1]).kind is OrderKind.WAIT
     for later, chosen in (({"lost": True}, "db-2"), ({"incarnation": "y"}, "db-1")):
         decision = decide(with_writer(view, **later))
-        assert isinstance(decision, AppointWriter)
+        assert isinstance(decision, AssignWriter)
         assert (decision.instance, decision.cause) == (chosen, Cause.FIRST)
 
 
 def test_an_incarnation_gets_at_most_one_epoch() -> None:
-    view = with_writer(serving(reader("db-2")), incarnation="y", appointed=None, lost=True)
+    view = with_writer(serving(reader("db-2")), incarnation="y", assigned=None, lost=True)
     for spent in (
-        replace(
-            view, instances=(view.instances[0], replace(view.instances[1], appointed=Epoch(1)))
-        ),
+        replace(view, instances=(view.instances[0], replace(view.instances[1], assigned=Epoch(1)))),
         replace(view, maker=Creation(volume=VOLUME, instance=NAMES[1], incarnation="db-2-r")),
     ):
         assert decide(spent) is None
-    assert isinstance(decide(view), AppointWriter)
+    assert isinstance(decide(view), AssignWriter)
 
 
 def test_an_instance_that_waits_reads_though_the_writer_is_silent() -> None:
@@ -503,7 +501,7 @@ def test_an_instance_that_waits_reads_though_the_writer_is_silent() -> None:
 def test_a_superseded_writer_is_told_to_read_and_not_chosen_again() -> None:
     first = serving()
     old = replace(first.instances[0], lost=True)
-    second = appointed(replace(first, instances=(old, reader("db-2"))))
+    second = assigned(replace(first, instances=(old, reader("db-2"))))
     back = replace(second, instances=(replace(old, lost=False), second.instances[1]))
     order = order_for(back, InstanceName("db-1"))
     assert (order.kind, order.epoch) == (OrderKind.READ, 3)
@@ -514,10 +512,10 @@ def test_a_superseded_writer_is_told_to_read_and_not_chosen_again() -> None:
 def test_a_stuck_writer_is_replaced_by_a_reader_that_is_ready_and_waited_out() -> None:
     view = replace(serving(reader("db-2"), reader("db-3", tier=0)), stuck="db-1 is of no use")
     decision = decide(view)
-    assert isinstance(decision, AppointWriter)
+    assert isinstance(decision, AssignWriter)
     assert (decision.instance, decision.cause) == ("db-3", Cause.FAILOVER)
     assert decision.why == "db-1 is of no use"
-    after = replace(appointed(view), formers=(view.writer,) if view.writer else ())
+    after = replace(assigned(view), former_writers=(view.writer,) if view.writer else ())
     assert not order_for(after, NAMES[2]).former_gone
     order = order_for(after, NAMES[0])
     assert (order.kind, order.epoch) == (OrderKind.READ, 3)
@@ -529,7 +527,7 @@ def test_a_stuck_writer_stays_without_a_better_candidate() -> None:
         reader("db-2", caught_up=False),
         replace(reader("db-2"), cut_off=True),
         replace(reader("db-2"), lost=True),
-        replace(reader("db-2"), appointed=Epoch(2)),
+        replace(reader("db-2"), assigned=Epoch(2)),
     ):
         assert decide(replace(serving(rival), stuck="db-1 is of no use")) is None
     few = replace(serving(reader("db-2")), stuck="db-1 is of no use")
@@ -540,12 +538,12 @@ def test_a_stuck_writer_stays_without_a_better_candidate() -> None:
 def test_a_reader_that_is_cut_off_is_no_target() -> None:
     view = switching(serving(replace(reader("db-2"), cut_off=True)), "db-2")
     decision = decide(view)
-    assert isinstance(decision, GiveUpSwitchover)
+    assert isinstance(decision, AbortSwitchover)
     assert "cut off" in decision.why
 
 
 def test_a_silent_writer_without_rival_keeps_its_order() -> None:
-    view = appointed(healthy(instance()))
+    view = assigned(healthy(instance()))
     silent = replace(view, instances=(replace(view.instances[0], lost=True),))
     assert decide(silent) is None
     assert order_for(silent, NAMES[0]).kind is OrderKind.WRITE
@@ -560,12 +558,12 @@ def test_storage_of_an_unknown_volume_stops_a_creation() -> None:
 
 
 def test_after_a_restart_the_writer_gets_time_to_report() -> None:
-    view = appointed(healthy(instance("db-1")))
-    unheard = replace(view.instances[0], incarnation=None, appointed=None)
+    view = assigned(healthy(instance("db-1")))
+    unheard = replace(view.instances[0], incarnation=None, assigned=None)
     restarted = replace(view, instances=(unheard, reader("db-2")))
     assert decide(restarted) is None
     assert order_for(restarted, NAMES[1]).kind is OrderKind.READ
     lost = replace(unheard, lost=True)
     assert isinstance(
-        decide(replace(restarted, instances=(lost, restarted.instances[1]))), AppointWriter
+        decide(replace(restarted, instances=(lost, restarted.instances[1]))), AssignWriter
     )

@@ -15,9 +15,9 @@ from pathlib import Path
 from boreal.errors import UnknownOutcome, Unreachable
 from boreal.rpc.edge import open_channel
 from boreal.rpc.generated import compute_pb2, control_pb2, control_pb2_grpc
-from tests.control_plane.members import Instance, Members, ordered, until
+from tests.control_plane.members import Instance, Members, ordered
 from tests.support.ports import free_ports
-from tests.support.waiting import TIMEOUT_S
+from tests.support.waiting import TIMEOUT_S, until_async
 
 Order = control_pb2.Order
 Event = control_pb2.Event
@@ -91,7 +91,7 @@ async def test_a_planned_failover_goes_on_though_the_control_plane_is_killed_at_
     async with next_life() as members:
         await members.serving()
         asked = asyncio.create_task(members.failover("db-3"))
-        await until(lambda: ordered(members.one, Order.YIELD))
+        await until_async(lambda: ordered(members.one, Order.YIELD))
     (outcome,) = await asyncio.gather(asked, return_exceptions=True)
     assert isinstance(outcome, BaseException)  # whoever asked does not know
     async with next_life() as members:
@@ -128,5 +128,5 @@ async def test_a_writer_lost_while_the_control_plane_was_down_is_replaced(tmp_pa
             await members.all_storage()
             return await ordered(members.two, Order.WRITE)
 
-        await until(taken_over)
+        await until_async(taken_over)
         assert (await members.failover_events())[-1] == (Event.FAILOVER_STARTED, "db-2")

@@ -13,7 +13,6 @@ from pathlib import Path
 
 import pytest
 
-from boreal.engines.postgres.settings import Chosen
 from boreal.errors import (
     BadUsage,
     Failed,
@@ -23,18 +22,19 @@ from boreal.errors import (
 )
 from boreal.rpc.edge import calling, make_server, open_channel
 from boreal.rpc.generated import compute_pb2, control_pb2, control_pb2_grpc
+from boreal.settings_store import SettingsStore
 from boreal.types import VolumeId
 from control_plane import cluster_service as service_module
 from control_plane.__main__ import add_services
 from control_plane.catalog.store import Catalog
 from control_plane.change_signal import ChangeSignal
 from control_plane.cluster.coordinator import Coordinator
-from control_plane.cluster.nodes import Nodes
 from control_plane.cluster.state import ControlState
+from control_plane.cluster.storage_nodes import StorageNodes
 from control_plane.cluster_service import ClusterService
 from control_plane.runtime import Runtime
-from tests.control_plane.members import Instance, Members, ordered, until
-from tests.support.waiting import TIMEOUT_S
+from tests.control_plane.members import Instance, Members, ordered
+from tests.support.waiting import TIMEOUT_S, until_async
 
 Order = control_pb2.Order
 Event = control_pb2.Event
@@ -63,31 +63,31 @@ def state(tmp_path: Path) -> Iterator[ControlState]:
 
 
 @pytest.fixture
-def pulse() -> ChangeSignal:
+def changes() -> ChangeSignal:
     return ChangeSignal()
 
 
 @pytest.fixture
-def nodes(clock: ManualClock) -> Nodes:
-    return Nodes(clock)
+def nodes(clock: ManualClock) -> StorageNodes:
+    return StorageNodes(clock)
 
 
 @pytest.fixture
 def coordinator(
-    state: ControlState, clock: ManualClock, nodes: Nodes, pulse: ChangeSignal
+    state: ControlState, clock: ManualClock, nodes: StorageNodes, changes: ChangeSignal
 ) -> Coordinator:
     names = iter(["vol-1", "vol-2", "vol-3"])
-    return Coordinator(state, clock, lambda: VolumeId(next(names)), nodes, on_change=pulse.beat)
+    return Coordinator(state, clock, lambda: VolumeId(next(names)), nodes, on_change=changes.notify)
 
 
 @pytest.fixture
 async def address(
-    coordinator: Coordinator, nodes: Nodes, pulse: ChangeSignal, tmp_path: Path
+    coordinator: Coordinator, nodes: StorageNodes, changes: ChangeSignal, tmp_path: Path
 ) -> AsyncIterator[str]:
-    service = ClusterService(coordinator, pulse, Chosen(tmp_path))
+    service = ClusterService(coordinator, changes, SettingsStore(tmp_path))
     clusters = Catalog(tmp_path, lambda _, __: service, asyncio.create_task)
     server = make_server()
-    add_services(server, clusters, Runtime(), nodes, pulse)
+    add_services(server, clusters, Runtime(), nodes, changes)
     port = server.add_insecure_port("127.0.0.1:0")
     await server.start()
     yield f"127.0.0.1:{port}"
@@ -132,7 +132,7 @@ async def test_a_creation_cut_short_starts_over_with_another_volume(members: Mem
         await members.created(first.volume)
 
 
-async def test_status_tells_who_is_silent(members: Members, clock: ManualClock) -> None:
+async def test_status_shows_silent_members(members: Members, clock: ManualClock) -> None:
     await members.all_storage()
     order = await members.one.report()
     clock.now += 1.5
@@ -164,7 +164,7 @@ async def test_no_epoch_without_a_write_quorum(members: Members, clock: ManualCl
     assert (await members.one.report()).kind == Order.WRITE
 
 
-async def test_members_are_told_and_there_are_six(members: Members) -> None:
+async def test_storage_nodes_learn_their_peers_and_are_limited_to_six(members: Members) -> None:
     assert await members.storage(2) == ["sn-2"]
     assert await members.storage(1) == ["sn-1", "sn-2"]
     await members.all_storage()
@@ -219,7 +219,7 @@ async def test_an_order_that_stays_is_said_again_in_the_end(members: Members) ->
     assert (writer.address, writer.status.state) == ("host-1:1", compute_pb2.WRITER)
 
 
-async def test_a_call_that_waits_is_told_if_another_life_follows(members: Members) -> None:
+async def test_a_waiting_call_is_answered_when_a_new_incarnation_reports(members: Members) -> None:
     await members.serving()
     await members.two.report()
     former = Instance(members.stub, "db-2")
@@ -268,11 +268,11 @@ async def test_a_killed_agent_is_noticed_by_its_call(
     async def cut() -> bool:
         return name is not None and coordinator.instance_silence(name.instance).cut_ms is not None
 
-    await until(called)
+    await until_async(called)
     assert not await cut()
     agent.kill()
     await agent.wait()
-    await until(cut)
+    await until_async(cut)
     assert (await members.two.report()).kind == Order.READ
     clock.now += 0.5
     assert (await members.two.report()).kind == Order.WRITE
@@ -340,7 +340,7 @@ async def test_a_planned_failover_is_answered_when_the_new_writer_serves(
 ) -> None:
     await members.serving()
     asked = asyncio.create_task(members.failover("db-3"))
-    await until(lambda: ordered(members.one, Order.YIELD))
+    await until_async(lambda: ordered(members.one, Order.YIELD))
     with pytest.raises(NotNow, match="under way"):
         await members.failover("db-2")
     await members.one.report(compute_pb2.YIELDING)
@@ -366,7 +366,7 @@ async def test_a_failover_that_fails_says_why(members: Members, clock: ManualClo
         with pytest.raises(BadUsage):
             await members.failover(target)
     asked = asyncio.create_task(members.failover())  # db-2 by its tier
-    await until(lambda: ordered(members.one, Order.YIELD))
+    await until_async(lambda: ordered(members.one, Order.YIELD))
     await members.two.start_over()
     with pytest.raises(Failed, match="db-2 is waiting, not a reader"):
         await asked
@@ -393,7 +393,7 @@ async def test_a_stopped_reader_is_removed_once_it_is_known_to_be_gone(
         clock.now += 0.1
         return removing.done()
 
-    await until(removed)
+    await until_async(removed)
     await removing
     assert [each.status.instance for each in (await members.status()).instances] == [
         "db-1",

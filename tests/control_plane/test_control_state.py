@@ -20,19 +20,19 @@ from boreal.rpc.generated.control_pb2 import ClusterIdentity
 from boreal.types import Epoch, InstanceName, Lsn, NodeName, VolumeId
 from control_plane import wire
 from control_plane.cluster import events, schema
-from control_plane.cluster.branches import DEEPEST, LEFT_KEPT
+from control_plane.cluster.branches import FORMER_VOLUMES_KEPT, MAX_ANCESTORS
 from control_plane.cluster.events import Event, EventKind
 from control_plane.cluster.state import FAILURES_KEPT, ControlState, InstanceMember, StorageMember
 from control_plane.cluster.view import (
-    Appointment,
     Cause,
     Creation,
-    Move,
-    MoveStage,
     Outcome,
     Point,
+    RecoveryTarget,
     Switchover,
-    Wanted,
+    SwitchStage,
+    VolumeSwitch,
+    WriterAssignment,
 )
 from tests.support.waiting import TIMEOUT_S
 
@@ -49,8 +49,8 @@ NODE = StorageMember(
 INSTANCE = InstanceMember(name=InstanceName("db-1"), address="h:4", postgres_port=5)
 
 
-def appointment(epoch: int, incarnation: str) -> Appointment:
-    return Appointment(
+def assignment(epoch: int, incarnation: str) -> WriterAssignment:
+    return WriterAssignment(
         epoch=Epoch(epoch),
         instance=InstanceName("db-1"),
         incarnation=incarnation,
@@ -87,7 +87,7 @@ def writing(state: ControlState) -> ControlState:
     """A store with a volume and a writer that serves under epoch 2."""
     state.begin_creation(CREATION)
     state.finish_creation(VOLUME, 7)
-    state.appoint_writer(VOLUME, appointment(2, "x"))
+    state.assign_writer(VOLUME, assignment(2, "x"))
     state.note_service(Epoch(2))
     return state
 
@@ -97,7 +97,7 @@ def test_all_is_there_again(state: ControlState, path: Path) -> None:
     state.register_instance(INSTANCE, happened(EventKind.INSTANCE_ADDED))
     state.begin_creation(CREATION)
     state.finish_creation(VOLUME, 2**64 - 1, happened(EventKind.VOLUME_CREATED))
-    state.appoint_writer(VOLUME, appointment(2, "x"), happened(EventKind.FAILOVER_STARTED))
+    state.assign_writer(VOLUME, assignment(2, "x"), happened(EventKind.FAILOVER_STARTED))
     state.note_service(Epoch(2), happened(EventKind.FAILOVER_COMPLETED, took_ms=812))
     switchover = Switchover(epoch=Epoch(2), target=InstanceName("db-2"), started_ms=5)
     state.begin_switchover(switchover, happened(EventKind.FAILOVER_STARTED))
@@ -110,7 +110,7 @@ def test_all_is_there_again(state: ControlState, path: Path) -> None:
         assert again.current.storage == {"sn-1": NODE}
         assert again.current.instances == {"db-1": INSTANCE}
         assert again.current.volume == VOLUME
-        assert again.current.writer == replace(appointment(2, "x"), outcome=Outcome.SERVED)
+        assert again.current.writer == replace(assignment(2, "x"), outcome=Outcome.SERVED)
         assert again.current.switchover == switchover
         assert again.events_after(0) == told
         assert [event.id for event in told] == [1, 2, 3, 4, 5]
@@ -164,17 +164,17 @@ def test_the_store_of_an_earlier_release_is_brought_up(path: Path) -> None:
         state.close()
         assert durable.volume == VOLUME
         assert durable.maker == CREATION
-        assert durable.reigns == ((VOLUME, 0),)
+        assert durable.volume_history == ((VOLUME, 0),)
         assert durable.writer is not None
         assert (durable.writer.epoch, durable.writer.outcome) == (2, Outcome.SERVED)
         assert durable.given_up_volumes == {"vol-0"}
 
 
-def move(number: int, parent: str = VOLUME) -> Move:
-    return Move(
+def switch(number: int, parent: str = VOLUME) -> VolumeSwitch:
+    return VolumeSwitch(
         volume=VolumeId(f"branch-{number}"),
         parent=VolumeId(parent),
-        wanted=Wanted(lsn=Lsn(0), unix_us=number),
+        wanted=RecoveryTarget(lsn=Lsn(0), unix_us=number),
         started_ms=number,
     )
 
@@ -189,32 +189,32 @@ POINT = Point(
 
 def enter(state: ControlState, number: int, parent: str = VOLUME) -> None:
     """The whole of a move."""
-    state.begin_move(move(number, parent))
-    state.settle_point(POINT)
+    state.begin_volume_switch(switch(number, parent))
+    state.set_branch_point(POINT)
     state.leave_volume()
     state.enter_volume(1000 * number)
-    state.appoint_writer(VolumeId(f"branch-{number}"), appointment(4, f"life {number}"))
+    state.assign_writer(VolumeId(f"branch-{number}"), assignment(4, f"life {number}"))
     state.note_service(Epoch(4))
 
 
-def test_a_move_step_by_step(writing: ControlState, path: Path) -> None:
+def test_a_volume_switch_step_by_step(writing: ControlState, path: Path) -> None:
     stages = []
-    writing.begin_move(move(1))
+    writing.begin_volume_switch(switch(1))
     steps: tuple[Callable[[], None], ...] = (
-        lambda: writing.settle_point(POINT),
+        lambda: writing.set_branch_point(POINT),
         writing.leave_volume,
         lambda: writing.enter_volume(5),
     )
     for step in steps:
         with pytest.raises(Internal):
-            writing.begin_move(move(2))
+            writing.begin_volume_switch(switch(2))
         assert writing.current.volume == VOLUME
-        stages.append(writing.current.move)
+        stages.append(writing.current.switch)
         step()
     assert stages == [
-        move(1),
-        replace(move(1), stage=MoveStage.MAKING, point=POINT),
-        replace(move(1), stage=MoveStage.LEAVING, point=POINT),
+        switch(1),
+        replace(switch(1), stage=SwitchStage.MAKING, point=POINT),
+        replace(switch(1), stage=SwitchStage.LEAVING, point=POINT),
     ]
     assert writing.current.volume == "branch-1"
     assert writing.current.creation_epoch == 3
@@ -232,14 +232,14 @@ def test_a_clone_inherits_until_it_served_and_after_a_backtrack_to_its_parents_s
 ) -> None:
     enter(state, 1, "another cluster's")
     assert wire.identity(state.current) == ClusterIdentity(id="branch-1", inherited=True)
-    state.appoint_writer(VolumeId("branch-1"), appointment(5, "second"))
+    state.assign_writer(VolumeId("branch-1"), assignment(5, "second"))
     assert not wire.identity(state.current).inherited
-    state.begin_move(move(2, "branch-1"))
-    state.settle_point(replace(POINT, lsn=Lsn(lsn)))
+    state.begin_volume_switch(switch(2, "branch-1"))
+    state.set_branch_point(replace(POINT, lsn=Lsn(lsn)))
     state.leave_volume()
     state.enter_volume(2000)
     for epoch in (4, 5):  # the first one is killed before it serves
-        state.appoint_writer(VolumeId("branch-2"), appointment(epoch, f"after {epoch}"))
+        state.assign_writer(VolumeId("branch-2"), assignment(epoch, f"after {epoch}"))
         assert wire.identity(state.current) == ClusterIdentity(id="branch-1", inherited=inherited)
 
 
@@ -248,10 +248,10 @@ def test_a_backtrack_inherits_nothing(writing: ControlState) -> None:
     assert wire.identity(writing.current) == ClusterIdentity(id=VOLUME)
 
 
-def test_a_move_that_is_given_up_leaves_all_as_it_was(writing: ControlState) -> None:
+def test_an_aborted_volume_switch_changes_nothing(writing: ControlState) -> None:
     before = writing.current
-    writing.begin_move(move(1))
-    writing.give_up_move()
+    writing.begin_volume_switch(switch(1))
+    writing.abort_volume_switch()
     assert writing.current.given_up_volumes == {"branch-1"}
     assert (writing.current.volume, writing.current.writer) == (before.volume, before.writer)
     enter(writing, 2)
@@ -263,16 +263,16 @@ def test_volumes_left_long_ago_are_given_up_but_for_what_the_present_one_begins_
     for number in range(1, 8):
         enter(writing, number)
     durable = writing.current
-    kept = {VOLUME, *(f"branch-{number}" for number in range(7 - LEFT_KEPT, 8))}
+    kept = {VOLUME, *(f"branch-{number}" for number in range(7 - FORMER_VOLUMES_KEPT, 8))}
     assert durable.complete_volumes == kept
-    assert len(durable.reigns) == 8
+    assert len(durable.volume_history) == 8
 
 
 def test_what_the_present_volume_begins_with_is_kept_some_deep(writing: ControlState) -> None:
     enter(writing, 1)
     for number in range(2, 15):
         enter(writing, number, f"branch-{number - 1}")
-    first = 14 - DEEPEST - LEFT_KEPT
+    first = 14 - MAX_ANCESTORS - FORMER_VOLUMES_KEPT
     assert writing.current.complete_volumes == {f"branch-{n}" for n in range(first, 15)}
 
 
@@ -285,16 +285,16 @@ def test_something_else_is_refused(path: Path) -> None:
 def test_epochs_only_grow_and_incarnations_get_one(state: ControlState) -> None:
     state.begin_creation(CREATION)
     with pytest.raises(Internal):
-        state.appoint_writer(VOLUME, appointment(2, "x"))
+        state.assign_writer(VOLUME, assignment(2, "x"))
     state.finish_creation(VOLUME, 7)
     with pytest.raises(Internal):
-        state.appoint_writer(VOLUME, appointment(1, "x"))
-    state.appoint_writer(VOLUME, appointment(4, "x"))
-    for refused in (appointment(4, "y"), appointment(3, "y"), appointment(5, "x")):
+        state.assign_writer(VOLUME, assignment(1, "x"))
+    state.assign_writer(VOLUME, assignment(4, "x"))
+    for refused in (assignment(4, "y"), assignment(3, "y"), assignment(5, "x")):
         with pytest.raises(Internal):
-            state.appoint_writer(VOLUME, refused)
-    state.appoint_writer(VOLUME, appointment(5, "y"))
-    assert state.current.writer == appointment(5, "y")
+            state.assign_writer(VOLUME, refused)
+    state.assign_writer(VOLUME, assignment(5, "y"))
+    assert state.current.writer == assignment(5, "y")
 
 
 def test_a_creation_that_was_given_up_cannot_end(state: ControlState) -> None:
@@ -316,33 +316,33 @@ def test_a_creation_that_was_given_up_cannot_end(state: ControlState) -> None:
     assert state.current.volume == second.volume
 
 
-def test_one_appointment_at_most_is_pending(writing: ControlState) -> None:
+def test_at_most_one_assignment_is_pending(writing: ControlState) -> None:
     with pytest.raises(Internal):
         writing.note_service(Epoch(2))
-    writing.appoint_writer(VOLUME, appointment(3, "y"))
-    writing.appoint_writer(VOLUME, appointment(4, "z"))
+    writing.assign_writer(VOLUME, assignment(3, "y"))
+    writing.assign_writer(VOLUME, assignment(4, "z"))
     with pytest.raises(Internal):
         writing.note_service(Epoch(3))
     current = writing.current
-    assert current.writer == appointment(4, "z")
+    assert current.writer == assignment(4, "z")
     # Whose lease may not have ended: from the last one on that served.
-    assert [(each.epoch, each.outcome) for each in current.formers] == [
+    assert [(each.epoch, each.outcome) for each in current.former_writers] == [
         (2, Outcome.SERVED),
         (3, Outcome.FAILED),
     ]
     writing.note_service(Epoch(4))
-    writing.appoint_writer(VOLUME, appointment(5, "w"))
-    assert [each.epoch for each in writing.current.formers] == [4]
+    writing.assign_writer(VOLUME, assignment(5, "w"))
+    assert [each.epoch for each in writing.current.former_writers] == [4]
 
 
 def test_of_an_instance_that_never_serves_a_few_failures_are_remembered(
     writing: ControlState,
 ) -> None:
     for number in range(3, 40):
-        writing.appoint_writer(VOLUME, appointment(number, f"life {number}"))
-    formers = writing.current.formers
-    assert (formers[0].epoch, formers[0].outcome) == (2, Outcome.SERVED)
-    assert [each.epoch for each in formers[1:]] == list(range(39 - FAILURES_KEPT, 39))
+        writing.assign_writer(VOLUME, assignment(number, f"life {number}"))
+    former_writers = writing.current.former_writers
+    assert (former_writers[0].epoch, former_writers[0].outcome) == (2, Outcome.SERVED)
+    assert [each.epoch for each in former_writers[1:]] == list(range(39 - FAILURES_KEPT, 39))
 
 
 def test_a_switchover_is_from_the_writer_that_serves_and_ends_with_the_next(
@@ -354,10 +354,10 @@ def test_a_switchover_is_from_the_writer_that_serves_and_ends_with_the_next(
     writing.begin_switchover(Switchover(epoch=Epoch(2), target=target))
     with pytest.raises(Internal):  # there is one
         writing.begin_switchover(Switchover(epoch=Epoch(2), target=target))
-    writing.give_up_switchover()
+    writing.abort_switchover()
     assert writing.current.switchover is None
     writing.begin_switchover(Switchover(epoch=Epoch(2), target=target))
-    writing.appoint_writer(VOLUME, appointment(3, "y"))
+    writing.assign_writer(VOLUME, assignment(3, "y"))
     assert writing.current.switchover is None
     with pytest.raises(Internal):  # it does not serve yet
         writing.begin_switchover(Switchover(epoch=Epoch(3), target=target))
@@ -368,12 +368,12 @@ def test_an_instance_is_forgotten_but_not_the_epochs_it_had(writing: ControlStat
     writing.remove_instance(INSTANCE.name)
     assert not writing.current.instances
     with pytest.raises(Internal):
-        writing.appoint_writer(VOLUME, appointment(3, "x"))
+        writing.assign_writer(VOLUME, assignment(3, "x"))
 
 
 def test_a_refused_change_leaves_no_event(writing: ControlState) -> None:
     with pytest.raises(Internal):
-        writing.appoint_writer(VOLUME, appointment(3, "x"), happened(EventKind.FAILOVER_STARTED))
+        writing.assign_writer(VOLUME, assignment(3, "x"), happened(EventKind.FAILOVER_STARTED))
     assert writing.events_after(0) == []
 
 

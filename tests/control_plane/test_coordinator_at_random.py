@@ -11,7 +11,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, ru
 
 from boreal.errors import BadUsage, NotNow
 from boreal.types import InstanceName, Lsn, VolumeId
-from control_plane.cluster.view import Wanted
+from control_plane.cluster.view import RecoveryTarget
 from tests.control_plane.simulated import NAMES, Agent, SimulatedCluster
 
 INSTANCES = st.sampled_from(NAMES)
@@ -104,7 +104,9 @@ class ControlPlaneLife(RuleBasedStateMachine):
     def backtrack_is_asked_for(self, lsn: int) -> None:
         def ask() -> None:
             try:
-                self.cluster.coordinator.begin_move(Wanted(lsn=Lsn(lsn), unix_us=0))
+                self.cluster.coordinator.begin_volume_switch(
+                    RecoveryTarget(lsn=Lsn(lsn), unix_us=0)
+                )
             except NotNow:
                 return
 

@@ -12,7 +12,7 @@ import pytest
 
 from boreal.types import InstanceName, Lsn
 from control_plane.cluster.events import EventKind
-from control_plane.cluster.view import Wanted
+from control_plane.cluster.view import RecoveryTarget
 from tests.control_plane.simulated import NAMES, SimulatedCluster, kinds, settled_cluster
 
 
@@ -48,7 +48,7 @@ def planned(cluster: SimulatedCluster) -> None:
 
 def backtracked(cluster: SimulatedCluster) -> None:
     def ask() -> None:
-        cluster.coordinator.begin_move(Wanted(lsn=Lsn(100), unix_us=0))
+        cluster.coordinator.begin_volume_switch(RecoveryTarget(lsn=Lsn(100), unix_us=0))
 
     cluster.surviving(ask)
 

@@ -86,8 +86,8 @@ async def test_a_waiting_connection_still_gets_tls(
 async def test_a_refusal_reaches_clients_that_require_tls(
     identity: Identity, tmp_path: Path
 ) -> None:
-    patience = ("--patience", "0.2")
-    async with endpoints(tmp_path, arguments=patience, identity=identity) as (process, _routings):
+    timeout = ("--patience", "0.2")
+    async with endpoints(tmp_path, arguments=timeout, identity=identity) as (process, _routings):
         for options in (verified(identity), {"sslmode": "prefer"}, {"sslmode": "disable"}):
             with pytest.raises(psycopg.OperationalError, match="has had no writer") as refused:
                 await process.connect(**options)
@@ -97,8 +97,8 @@ async def test_a_refusal_reaches_clients_that_require_tls(
 async def test_a_broken_handshake_during_a_refusal_is_harmless(
     identity: Identity, instance: HandedOver, tmp_path: Path
 ) -> None:
-    patience = ("--patience", "0.2")
-    async with endpoints(tmp_path, arguments=patience, identity=identity) as (process, routings):
+    timeout = ("--patience", "0.2")
+    async with endpoints(tmp_path, arguments=timeout, identity=identity) as (process, routings):
 
         def break_off() -> bytes:
             with socket.create_connection((HOST, process.writer_port), timeout=TIMEOUT_S) as client:

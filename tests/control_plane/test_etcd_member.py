@@ -20,10 +20,9 @@ from boreal.errors import Unreachable
 from boreal.rpc.generated import etcd_pb2
 from control_plane.ha.etcd import Etcd, EtcdAddress
 from control_plane.ha.member import MemberStatus, member_status
-from tests.control_plane.members import until
 from tests.support.ports import free_ports
 from tests.support.services import needs
-from tests.support.waiting import TIMEOUT_S
+from tests.support.waiting import TIMEOUT_S, until_async
 
 needs_etcd = needs("etcd")
 
@@ -98,17 +97,17 @@ async def test_a_member_without_its_disk_joins_again(trio: Trio) -> None:
         async def all_started() -> bool:
             return sum(bool(each.clientURLs) for each in await answered(etcd.members)) == 3
 
-        await until(all_started)
+        await until_async(all_started)
         numbers = {each.ID for each in await answered(etcd.members)}
         await trio.kill(1)
         trio.lose_disk(1)
         await trio.start(1)
-        await until(all_started)
+        await until_async(all_started)
         assert len({each.ID for each in await answered(etcd.members)} - numbers) == 1
         await trio.kill(0)  # so that the new one's vote is needed
         assert await answered(lambda: etcd.grant(60))
         await trio.start(0)  # with its disk: as the one it was
-        await until(all_started)
+        await until_async(all_started)
         assert len({each.ID for each in await answered(etcd.members)} - numbers) == 1
         etcd.close()
 

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from enum import Enum
 
-from control_plane.cluster.view import Appointment, ClusterView, Creation, InstanceView
+from control_plane.cluster.view import ClusterView, Creation, InstanceView, WriterAssignment
 
 
-class Fate(Enum):
+class HolderStatus(Enum):
     """Whether the incarnation that holds a task still runs."""
 
-    LIVES = "lives"
+    ALIVE = "lives"
     """It sends heartbeats, or still has time to send its first since the control plane started."""
     LOST = "lost"
     """Its heartbeats stopped. It may still run."""
@@ -18,21 +18,21 @@ class Fate(Enum):
     """None of its processes run any more."""
 
 
-def is_holder(instance: InstanceView, holder: Creation | Appointment) -> bool:
+def is_holder(instance: InstanceView, holder: Creation | WriterAssignment) -> bool:
     """Whether this incarnation holds the task."""
     return (instance.name, instance.incarnation) == (holder.instance, holder.incarnation)
 
 
-def fate_of(view: ClusterView, holder: Creation | Appointment | None) -> Fate:
+def holder_status(view: ClusterView, holder: Creation | WriterAssignment | None) -> HolderStatus:
     """The status of the task's holder; GONE if there is none.
 
     An instance that was removed while lost stays lost, because its end was never observed.
     """
     if holder is None:
-        return Fate.GONE
+        return HolderStatus.GONE
     instance = view.instance(holder.instance)
     if instance is None:
-        return Fate.LOST
+        return HolderStatus.LOST
     if instance.incarnation not in {None, holder.incarnation}:
-        return Fate.GONE
-    return Fate.LOST if instance.lost else Fate.LIVES
+        return HolderStatus.GONE
+    return HolderStatus.LOST if instance.lost else HolderStatus.ALIVE

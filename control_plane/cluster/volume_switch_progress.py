@@ -6,19 +6,19 @@ from collections.abc import Iterable, Mapping
 
 from boreal.types import NodeName, VolumeId
 from control_plane.cluster.liveness import Clock
-from control_plane.cluster.view import Move, MoveStage, MoveView, PointAnswer
+from control_plane.cluster.view import PointAnswer, SwitchStage, SwitchView, VolumeSwitch
 
 Answers = Mapping[VolumeId, PointAnswer]
 """One node's answers, by the new volume."""
 
 
-class MoveWatch:
+class SwitchProgress:
     """Not durable: after a restart of the control plane each stage gets its full timeout again."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
         self._answers: dict[NodeName, Answers] = {}
-        self._stage: tuple[VolumeId, MoveStage] | None = None
+        self._stage: tuple[VolumeId, SwitchStage] | None = None
         self._since = 0.0
 
     def answered(self, node: NodeName, answers: Answers) -> None:
@@ -26,19 +26,19 @@ class MoveWatch:
         self._answers[node] = answers
 
     def view(
-        self, move: Move | None, alive: Iterable[NodeName], *, parent_rests: bool
-    ) -> MoveView | None:
+        self, switch: VolumeSwitch | None, alive: Iterable[NodeName], *, parent_idle: bool
+    ) -> SwitchView | None:
         """The volume switch at this moment."""
-        if move is None:
+        if switch is None:
             self._stage = None
             return None
-        if self._stage != (move.volume, move.stage):
-            self._stage = move.volume, move.stage
+        if self._stage != (switch.volume, switch.stage):
+            self._stage = switch.volume, switch.stage
             self._since = self._clock()
-        told = {name: self._answers.get(name, {}).get(move.volume) for name in alive}
-        return MoveView(
-            move=move,
+        told = {name: self._answers.get(name, {}).get(switch.volume) for name in alive}
+        return SwitchView(
+            switch=switch,
             answers={name: answer for name, answer in told.items() if answer is not None},
             stage_s=self._clock() - self._since,
-            parent_rests=parent_rests,
+            parent_idle=parent_idle,
         )

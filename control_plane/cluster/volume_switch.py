@@ -20,22 +20,22 @@ from boreal.errors import BadUsage, NotNow
 from boreal.quorum import EpochStart, Lineage
 from boreal.types import Epoch, Lsn, VolumeId
 from control_plane.cluster.branches import Branch
-from control_plane.cluster.fate import Fate, fate_of
+from control_plane.cluster.holder_status import HolderStatus, holder_status
 from control_plane.cluster.state import DurableState
 from control_plane.cluster.view import (
-    Aim,
+    AbortVolumeSwitch,
     ClusterView,
     Decision,
     EnterVolume,
-    GiveUpMove,
+    FixTarget,
     LeaveVolume,
-    MoveStage,
-    MoveView,
     Outcome,
     Point,
     PointAnswer,
-    SettlePoint,
-    Wanted,
+    RecoveryTarget,
+    SetBranchPoint,
+    SwitchStage,
+    SwitchView,
 )
 
 NOTHING_LATER_S: Final = 3.0
@@ -52,11 +52,11 @@ def check_free(view: ClusterView) -> None:
         raise NotNow("there is no volume yet")
     if view.switchover is not None:
         raise NotNow(f"a failover to {view.switchover.target} is under way")
-    if view.move is not None and view.move.move.stage is not MoveStage.ARRIVING:
+    if view.switch is not None and view.switch.switch.stage is not SwitchStage.ARRIVING:
         raise NotNow("a backtrack is under way")
 
 
-def parent_of(durable: DurableState, wanted: Wanted, now_ms: int) -> VolumeId:
+def parent_of(durable: DurableState, wanted: RecoveryTarget, now_ms: int) -> VolumeId:
     """The volume that the cluster used at the target. BadUsage if there is none."""
     if durable.volume is None:
         raise BadUsage("there is no volume yet")
@@ -64,9 +64,9 @@ def parent_of(durable: DurableState, wanted: Wanted, now_ms: int) -> VolumeId:
         raise BadUsage("that time is still to come")
     parent, branches = durable.volume, durable.branches
     if wanted.unix_us:
-        reigns = durable.reigns
-        earlier = [each for each, from_ms in reigns if from_ms * 1000 <= wanted.unix_us]
-        parent = earlier[-1] if earlier else reigns[0][0]
+        volume_history = durable.volume_history
+        earlier = [each for each, from_ms in volume_history if from_ms * 1000 <= wanted.unix_us]
+        parent = earlier[-1] if earlier else volume_history[0][0]
     while wanted.lsn and parent in branches and _begins_after(branches[parent], wanted.lsn):
         parent = branches[parent].parent
     if parent not in durable.complete_volumes:
@@ -80,10 +80,12 @@ def is_inherited(durable: DurableState) -> bool:
     That is so on a clone's first volume, and after a backtrack to before the clone was made, until
     a writer has served there.
     """
-    if durable.volume is None or any(each.outcome is Outcome.SERVED for each in durable.formers):
+    if durable.volume is None or any(
+        each.outcome is Outcome.SERVED for each in durable.former_writers
+    ):
         return False
     first, present = (
-        durable.branches.get(durable.reigns[0][0]),
+        durable.branches.get(durable.volume_history[0][0]),
         durable.branches.get(durable.volume),
     )
     if first is None or first.point is None or present is None:
@@ -95,75 +97,77 @@ def _begins_after(branch: Branch, lsn: Lsn) -> bool:
     return branch.point is not None and lsn < branch.point.lsn
 
 
-def pursue_move(view: ClusterView) -> Decision | None:
+def advance_volume_switch(view: ClusterView) -> Decision | None:
     """The next step of the volume switch; None if there is none, or it has to wait."""
-    moving = view.move
-    if moving is None:
+    switching = view.switch
+    if switching is None:
         return None
-    match moving.move.stage:
-        case MoveStage.FINDING:
-            return _find(view, moving)
-        case MoveStage.MAKING:
-            return _make(view, moving)
-        case MoveStage.LEAVING:
-            if _nobody_writes(view):
+    match switching.switch.stage:
+        case SwitchStage.FINDING:
+            return _find(view, switching)
+        case SwitchStage.MAKING:
+            return _make(view, switching)
+        case SwitchStage.LEAVING:
+            if _has_no_writer(view):
                 return EnterVolume()
-            if moving.stage_s > LEAVE_S:
-                return GiveUpMove(why="the writer does not make way")
-        case MoveStage.ARRIVING:
+            if switching.stage_s > LEAVE_S:
+                return AbortVolumeSwitch(why="the writer does not step down")
+        case SwitchStage.ARRIVING:
             pass  # it ends when a writer serves
     return None
 
 
-def _nobody_writes(view: ClusterView) -> bool:
+def _has_no_writer(view: ClusterView) -> bool:
     """Whether no process is left that could acknowledge a commit on the present volume.
 
     A writer that served had fenced all its predecessors. One that ended earlier may not have.
     """
     writer = view.writer
-    if fate_of(view, writer) is not Fate.GONE:
+    if holder_status(view, writer) is not HolderStatus.GONE:
         return False
     fenced = writer is None or writer.outcome is Outcome.SERVED
-    return fenced or all(fate_of(view, former) is Fate.GONE for former in view.formers)
+    return fenced or all(
+        holder_status(view, former) is HolderStatus.GONE for former in view.former_writers
+    )
 
 
-def _find(view: ClusterView, moving: MoveView) -> Decision | None:
+def _find(view: ClusterView, switching: SwitchView) -> Decision | None:
     """Fix the branch point once a write quorum knows it, since that many must create the branch."""
-    wanted, answers = moving.move.wanted, tuple(moving.answers.values())
+    wanted, answers = switching.switch.wanted, tuple(switching.answers.values())
     found = [answer.point for answer in answers if answer.point is not None]
-    if not (wanted.lsn or wanted.unix_us or moving.parent_rests):
+    if not (wanted.lsn or wanted.unix_us or switching.parent_idle):
         # The present state: any write quorum includes a node with the last acknowledged commit, and
         # learns in a moment that it is durable.
         ends = [point.lsn for point in found]
-        return Aim(lsn=max(ends)) if len(ends) >= view.rule.write else None
+        return FixTarget(lsn=max(ends)) if len(ends) >= view.rule.write else None
     final = [
         answer.point
         for answer in answers
-        if answer.point is not None and (answer.log_goes_on or moving.parent_rests)
+        if answer.point is not None and (answer.log_goes_on or switching.parent_idle)
     ]
     if len(final) >= view.rule.write:
-        return SettlePoint(point=_settled(final, view.rule.write))
+        return SetBranchPoint(point=_settled(final, view.rule.write))
     if len(answers) == sum(node.alive for node in view.storage) >= view.rule.write:
-        return _judge(view, moving, answers, found)
-    if moving.stage_s > FIND_S:
-        return GiveUpMove(why="too few storage nodes say where that state ends")
+        return _decide_unresolved(view, switching, answers, found)
+    if switching.stage_s > FIND_S:
+        return AbortVolumeSwitch(why="too few storage nodes say where that state ends")
     return None
 
 
-def _judge(
+def _decide_unresolved(
     view: ClusterView,
-    moving: MoveView,
+    switching: SwitchView,
     answers: Sequence[PointAnswer],
     found: Sequence[Point],
 ) -> Decision | None:
     """Decide when every node has answered, and too few know the point for certain."""
     if len(found) < view.rule.write:
-        return GiveUpMove(why=_most_common([each for each in answers if each.point is None]))
-    if moving.stage_s <= NOTHING_LATER_S:
+        return AbortVolumeSwitch(why=_most_common([each for each in answers if each.point is None]))
+    if switching.stage_s <= NOTHING_LATER_S:
         return None
     if view.volume is None:  # nothing changed since the target, which is fine for a new cluster
-        return SettlePoint(point=_settled(found, view.rule.write))
-    return GiveUpMove(why="nothing follows that state, so there is nothing to undo")
+        return SetBranchPoint(point=_settled(found, view.rule.write))
+    return AbortVolumeSwitch(why="nothing follows that state, so there is nothing to undo")
 
 
 def _settled(points: Sequence[Point], write: int) -> Point:
@@ -182,16 +186,16 @@ def _settled(points: Sequence[Point], write: int) -> Point:
     )
 
 
-def _make(view: ClusterView, moving: MoveView) -> Decision | None:
-    volume = moving.move.volume
+def _make(view: ClusterView, switching: SwitchView) -> Decision | None:
+    volume = switching.switch.volume
     made = sum(
         node.alive and any(held == volume and epoch for held, epoch in node.promised)
         for node in view.storage
     )
     if made >= view.rule.write:
         return LeaveVolume()
-    if moving.stage_s > MAKE_S:
-        return GiveUpMove(why=f"only {made} storage nodes could make that state")
+    if switching.stage_s > MAKE_S:
+        return AbortVolumeSwitch(why=f"only {made} storage nodes could make that state")
     return None
 
 

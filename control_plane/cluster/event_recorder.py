@@ -10,20 +10,20 @@ from boreal.types import Epoch, InstanceName, VolumeId, format_lsn
 from control_plane.cluster.events import Event, EventKind
 from control_plane.cluster.liveness import Silence
 from control_plane.cluster.view import (
-    Appointment,
-    AppointWriter,
+    AssignWriter,
     Cause,
-    Move,
     Outcome,
+    RecoveryTarget,
     Switchover,
-    Wanted,
+    VolumeSwitch,
+    WriterAssignment,
 )
 
 WallClock = Callable[[], int]
 """Unix milliseconds, for display."""
 
 
-_NOBODY = InstanceName("")
+_NO_INSTANCE = InstanceName("")
 
 
 def unix_ms() -> int:
@@ -31,7 +31,7 @@ def unix_ms() -> int:
     return time.time_ns() // 1_000_000
 
 
-class Chronicle:
+class EventRecorder:
     """Creates events with their message and the current time."""
 
     def __init__(self, wall_ms: WallClock) -> None:
@@ -57,7 +57,7 @@ class Chronicle:
 
     def back(self, name: InstanceName, *, started_over: bool) -> Event:
         """A lost instance reports again."""
-        how = "it started over" if started_over else "it was only out of sight"
+        how = "it restarted" if started_over else "it was only unreachable"
         return self._event(EventKind.INSTANCE_RESTARTED, name, f"{name} is back: {how}")
 
     def volume_created(self, volume: VolumeId, maker: InstanceName) -> Event:
@@ -66,29 +66,32 @@ class Chronicle:
 
     # --- volume switches -------------------------------------------------------------------------
 
-    def move_begins(self, move: Move) -> Event:
+    def backtrack_started(self, switch: VolumeSwitch) -> Event:
         """A backtrack begins."""
-        return self._event(EventKind.BACKTRACK_STARTED, _NOBODY, f"to {_state(move.wanted)}")
+        return self._event(EventKind.BACKTRACK_STARTED, _NO_INSTANCE, f"to {_state(switch.wanted)}")
 
-    def entered(self, move: Move, last: Appointment | None) -> Iterable[Event]:
+    def entered(self, switch: VolumeSwitch, last: WriterAssignment | None) -> Iterable[Event]:
         """The cluster uses the new volume; `last` is the old volume's last writer."""
         yield from self._cut_short(last, "the cluster went to another state")
-        what = f"volume {move.volume} begins as {move.parent} was"
-        yield self._event(EventKind.VOLUME_CREATED, _NOBODY, what)
+        what = f"volume {switch.volume} begins as {switch.parent} was"
+        yield self._event(EventKind.VOLUME_CREATED, _NO_INSTANCE, what)
 
-    def move_given_up(self, move: Move, why: str) -> Event:
+    def backtrack_aborted(self, switch: VolumeSwitch, why: str) -> Event:
         """A backtrack was aborted."""
         return self._event(
-            EventKind.BACKTRACK_FAILED, _NOBODY, f"given up: {why}", started_ms=move.started_ms
+            EventKind.BACKTRACK_FAILED,
+            _NO_INSTANCE,
+            f"given up: {why}",
+            started_ms=switch.started_ms,
         )
 
-    def moved(self, move: Move, writer: Appointment) -> Event:
+    def moved(self, switch: VolumeSwitch, writer: WriterAssignment) -> Event:
         """The new volume has a writer that serves."""
         return self._event(
             EventKind.BACKTRACK_COMPLETED,
             writer.instance,
-            f"{writer.instance} is the writer of volume {move.volume}",
-            started_ms=move.started_ms,
+            f"{writer.instance} is the writer of volume {switch.volume}",
+            started_ms=switch.started_ms,
             epoch=writer.epoch,
         )
 
@@ -99,7 +102,7 @@ class Chronicle:
         message = f"planned: {writer} yields to {planned.target}"
         return self._event(EventKind.FAILOVER_STARTED, planned.target, message)
 
-    def switchover_given_up(self, planned: Switchover, why: str) -> Event:
+    def switchover_aborted(self, planned: Switchover, why: str) -> Event:
         """A switchover was aborted."""
         return self._event(
             EventKind.FAILOVER_FAILED,
@@ -108,8 +111,8 @@ class Chronicle:
             started_ms=planned.started_ms,
         )
 
-    def appointed(
-        self, decision: AppointWriter, last: Appointment | None, planned: Switchover | None
+    def assigned(
+        self, decision: AssignWriter, last: WriterAssignment | None, planned: Switchover | None
     ) -> Iterable[Event]:
         """A writer is assigned after `last`, which may end one failover and begin another."""
         yield from self._cut_short(last, decision.why)
@@ -121,7 +124,7 @@ class Chronicle:
                 epoch=decision.epoch,
             )
 
-    def _cut_short(self, last: Appointment | None, why: str) -> Iterable[Event]:
+    def _cut_short(self, last: WriterAssignment | None, why: str) -> Iterable[Event]:
         """The failover in progress, if any, has failed."""
         if last and last.outcome is Outcome.PENDING and last.cause is Cause.FAILOVER:
             yield self._event(
@@ -132,7 +135,7 @@ class Chronicle:
                 epoch=last.epoch,
             )
 
-    def serves(self, writer: Appointment) -> Iterable[Event]:
+    def serves(self, writer: WriterAssignment) -> Iterable[Event]:
         """The assigned writer serves. A volume's first writer causes no event."""
         kind = {
             Cause.FAILOVER: EventKind.FAILOVER_COMPLETED,
@@ -168,7 +171,7 @@ class Chronicle:
         )
 
 
-def _state(wanted: Wanted) -> str:
+def _state(wanted: RecoveryTarget) -> str:
     if not wanted.unix_us:
         return f"the state of {format_lsn(wanted.lsn)}"
     at = datetime.fromtimestamp(wanted.unix_us / 1e6, UTC)

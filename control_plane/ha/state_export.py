@@ -13,7 +13,7 @@ from boreal.files import sync_directory
 from boreal.observability import logs
 from boreal.rpc.identity import Identity
 from control_plane.ha.etcd import Etcd, EtcdAddress
-from control_plane.ha.etcd_backend import STORE, SharedShelf
+from control_plane.ha.etcd_backend import STORE, EtcdBackend
 from control_plane.ha.leader_election import Leadership, attempt
 
 _FETCHED: Final = "fetched"
@@ -22,7 +22,7 @@ _FETCHED: Final = "fetched"
 _log = logs.Log()
 
 
-def bring_back(address: EtcdAddress, identity: Identity | None, data_dir: Path) -> None:
+def export_state(address: EtcdAddress, identity: Identity | None, data_dir: Path) -> None:
     """Move the state from etcd into `data_dir`, and delete it in etcd.
 
     Safe to repeat after an interruption. BadUsage if a control plane leads, or there is no state.
@@ -37,16 +37,16 @@ def bring_back(address: EtcdAddress, identity: Identity | None, data_dir: Path) 
     lost: list[str] = []
     led.keep(lost.append)
     try:
-        shelf = SharedShelf(etcd, address.prefix, led.guard, lost.append)
+        backend = EtcdBackend(etcd, address.prefix, led.guard, lost.append)
         fetched, scratch = data_dir / _FETCHED, data_dir / f"{_FETCHED}.new"
-        shelf.fill(scratch, scratch / "nothing of its own")
+        backend.fill(scratch, scratch / "nothing of its own")
         if not fetched.exists():
             if not (scratch / STORE).exists():
                 raise BadUsage("no control plane has kept a state there")
             _sync(scratch)
             scratch.rename(fetched)
             sync_directory(data_dir)
-        shelf.clear()
+        backend.clear()
     finally:
         led.resign()
         etcd.close()

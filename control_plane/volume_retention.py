@@ -12,7 +12,7 @@ from control_plane.cluster.state import DurableState
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Claims:
+class VolumeRetention:
     """Derived from durable state only."""
 
     states: tuple[DurableState, ...]
@@ -21,7 +21,7 @@ class Claims:
     """Every storage node must have a copy of these."""
     given_up: frozenset[VolumeId]
     """These may be garbage-collected."""
-    moving: bool
+    switching: bool
     """A volume switch is in progress."""
 
     @classmethod
@@ -29,11 +29,11 @@ class Claims:
         """Derive it from the existing clusters, and from dropped ones that left volumes behind."""
         present = tuple(living)
         states = (*present, *dropped)
-        needed = {state.move.parent for state in present if state.move}
+        needed = {state.switch.parent for state in present if state.switch}
         return cls(
             states=states,
             wanted=tuple(volume for state in present for volume in sorted(state.complete_volumes)),
-            moving=any(state.move for state in present),
+            switching=any(state.switch for state in present),
             given_up=frozenset().union(*(state.given_up_volumes for state in states)) - needed,
         )
 

@@ -24,15 +24,15 @@ from boreal.rpc.edge import open_channel
 from boreal.rpc.generated import compute_pb2, control_pb2, control_pb2_grpc, etcd_pb2, etcd_pb2_grpc
 from boreal.waiting import wait_until
 from control_plane.ha import etcd as etcd_client
-from control_plane.ha.bring_back import bring_back
 from control_plane.ha.etcd import EtcdAddress
-from control_plane.ha.etcd_backend import MOST_BYTES, STORE, SharedShelf
+from control_plane.ha.etcd_backend import MAX_BYTES, STORE, EtcdBackend
 from control_plane.ha.leader_election import Leadership, attempt
-from tests.control_plane.members import Members, ordered, until
+from control_plane.ha.state_export import export_state
+from tests.control_plane.members import Members, ordered
 from tests.control_plane.test_control_process import answers, control_process
 from tests.support.ports import free_ports
 from tests.support.services import needs
-from tests.support.waiting import TIMEOUT_S
+from tests.support.waiting import TIMEOUT_S, until_async
 
 Process = asyncio.subprocess.Process
 
@@ -129,24 +129,24 @@ async def test_a_shared_state_comes_back_to_a_file(tmp_path: Path, etcd: Etcd) -
         before = await members.status()
         address = EtcdAddress.parse(f"etcd://127.0.0.1:{etcd.client}/test")
         with pytest.raises(BadUsage, match="leads; stop all"):
-            await asyncio.to_thread(bring_back, address, None, tmp_path)
+            await asyncio.to_thread(export_state, address, None, tmp_path)
     home = tmp_path / "2"
 
-    def fail_half_way(shelf: SharedShelf) -> None:
-        shelf.remove(Path("clusters"))
+    def fail_half_way(backend: EtcdBackend) -> None:
+        backend.remove(Path("clusters"))
         raise InterruptedError
 
     with pytest.MonkeyPatch.context() as patched:
-        patched.setattr(SharedShelf, "clear", fail_half_way)
+        patched.setattr(EtcdBackend, "clear", fail_half_way)
         with pytest.raises(InterruptedError):
             await asyncio.to_thread(_once_nobody_leads, address, home)
-    await asyncio.to_thread(bring_back, address, None, home)
+    await asyncio.to_thread(export_state, address, None, home)
     async with control_process(home, alone, signal.SIGTERM) as after:
         assert (await after.status()).volume == before.volume
         listed = await after.stub.ListClusters(control_pb2.ListClustersRequest())
         assert [each.name for each in listed.clusters] == ["main", "dev"]
     with pytest.raises(BadUsage, match="no control plane has kept"):
-        await asyncio.to_thread(bring_back, address, None, tmp_path / "3")
+        await asyncio.to_thread(export_state, address, None, tmp_path / "3")
 
 
 def _once_nobody_leads(address: EtcdAddress, home: Path) -> None:
@@ -154,7 +154,7 @@ def _once_nobody_leads(address: EtcdAddress, home: Path) -> None:
 
     def tried() -> bool:
         try:
-            bring_back(address, None, home)
+            export_state(address, None, home)
         except BadUsage:
             return False
         return True
@@ -175,7 +175,7 @@ async def test_a_leader_that_slept_decides_nothing_and_ends(tmp_path: Path, etcd
             await members.all_storage()
             members.one.incarnation = "db-1 last"
             await members.one.report(compute_pb2.WAITING)
-            await until(lambda: ordered(members.one, control_pb2.Order.WRITE))
+            await until_async(lambda: ordered(members.one, control_pb2.Order.WRITE))
             order = await members.one.report()
             assert order.volume.epoch == 3
             first.send_signal(signal.SIGCONT)
@@ -243,22 +243,22 @@ async def test_a_change_that_is_asked_for_twice_is_made_once(tmp_path: Path, etc
     lost: list[str] = []
     leader = await asyncio.to_thread(attempt, address, connect, connect(), "me", "")
     assert isinstance(leader, Leadership)
-    shelf = SharedShelf(connect(), address.prefix, leader.guard, lost.append)
-    shelf.fill(tmp_path / "one", tmp_path / "nothing")
+    backend = EtcdBackend(connect(), address.prefix, leader.guard, lost.append)
+    backend.fill(tmp_path / "one", tmp_path / "nothing")
     for content in (b"1", b"2"):
-        shelf.put(Path("a/b"), content)
-    shelf.put(Path("a/c"), b"3")
-    shelf.move(Path("a"), Path("d"))
-    shelf.put(Path("e/f"), b"4")
-    shelf.remove(Path("e"))
-    again = SharedShelf(connect(), address.prefix, leader.guard, lost.append)
+        backend.put(Path("a/b"), content)
+    backend.put(Path("a/c"), b"3")
+    backend.move(Path("a"), Path("d"))
+    backend.put(Path("e/f"), b"4")
+    backend.remove(Path("e"))
+    again = EtcdBackend(connect(), address.prefix, leader.guard, lost.append)
     again.fill(tmp_path / "two", tmp_path / "nothing")
     found = {path.name: path.read_bytes() for path in (tmp_path / "two").glob("*/*")}
     assert found == {"b": b"2", "c": b"3"}
     assert not lost
     again.put(Path("d/b"), b"6")
     with pytest.raises(Refused, match="another control plane leads"):
-        shelf.put(Path("d/b"), b"5")
+        backend.put(Path("d/b"), b"5")
     assert lost
     leader.resign()
 
@@ -278,16 +278,16 @@ def client_of(etcd: Etcd) -> etcd_client.Etcd:
 
 
 @contextmanager
-def leading(etcd: Etcd, directory: Path, former: Path | None = None) -> Iterator[SharedShelf]:
+def leading(etcd: Etcd, directory: Path, former: Path | None = None) -> Iterator[EtcdBackend]:
     address, client = EtcdAddress.parse(f"etcd://127.0.0.1:{etcd.client}"), client_of(etcd)
     leader = attempt(address, lambda: client_of(etcd), client, "me", "")
     assert isinstance(leader, Leadership)
     lost: list[str] = []
     leader.keep(lost.append)
     try:
-        shelf = SharedShelf(client, address.prefix, leader.guard, lost.append)
-        shelf.fill(directory, former or directory / "nothing")
-        yield shelf
+        backend = EtcdBackend(client, address.prefix, leader.guard, lost.append)
+        backend.fill(directory, former or directory / "nothing")
+        yield backend
     finally:
         leader.resign()
     assert not lost
@@ -300,12 +300,12 @@ def put(key: bytes, value: bytes) -> etcd_pb2.TxnRequest:
 
 @needs_etcd
 async def test_a_state_beyond_one_reply_and_one_transaction(tmp_path: Path, etcd: Etcd) -> None:
-    files = {f"big-{number}": os.urandom(MOST_BYTES - 1000) for number in range(4)}
+    files = {f"big-{number}": os.urandom(MAX_BYTES - 1000) for number in range(4)}
     files |= {f"small-{number}": b"%d" % number for number in range(70)}
-    with leading(etcd, tmp_path / "one") as shelf:
+    with leading(etcd, tmp_path / "one") as backend:
         for name, content in files.items():
-            shelf.put(Path("a", name), content)
-        shelf.move(Path("a"), Path("b"))
+            backend.put(Path("a", name), content)
+        backend.move(Path("a"), Path("b"))
     with leading(etcd, tmp_path / "two"):
         assert {name: (tmp_path / "two/b" / name).read_bytes() for name in files} == files
         assert not (tmp_path / "two/a").exists()
@@ -313,9 +313,9 @@ async def test_a_state_beyond_one_reply_and_one_transaction(tmp_path: Path, etcd
 
 @needs_etcd
 async def test_old_versions_are_compacted(tmp_path: Path, etcd: Etcd) -> None:
-    with leading(etcd, tmp_path / "one") as shelf:
+    with leading(etcd, tmp_path / "one") as backend:
         for _ in range(8):
-            shelf.put(Path(STORE), os.urandom(1 << 20))
+            backend.put(Path(STORE), os.urandom(1 << 20))
     early = etcd_pb2.RequestOp(request_range=etcd_pb2.RangeRequest(key=b"any", revision=4))
     with pytest.raises(BadUsage, match="has been compacted"):
         client_of(etcd).transact(etcd_pb2.TxnRequest(success=[early]))
@@ -326,16 +326,16 @@ async def test_a_full_etcd_is_freed_or_the_remedy_is_named(tmp_path: Path) -> No
     etcd = Etcd(tmp_path / "etcd", *free_ports(2))
     await etcd.start(f"--quota-backend-bytes={4 << 20}", "--backend-batch-limit=1")
     try:
-        with leading(etcd, tmp_path / "one") as shelf:
-            shelf.put(Path(STORE), b"kept")
+        with leading(etcd, tmp_path / "one") as backend:
+            backend.put(Path(STORE), b"kept")
         with grpc.insecure_channel(f"127.0.0.1:{etcd.client}") as channel:
             never_compacts = etcd_pb2_grpc.KVStub(channel)
             with pytest.raises(grpc.RpcError, match="space exceeded"):
                 [never_compacts.Txn(put(b"other", bytes(1 << 18))) for _ in range(100)]
-        with leading(etcd, tmp_path / "two") as shelf:
+        with leading(etcd, tmp_path / "two") as backend:
             assert (tmp_path / "two" / STORE).read_bytes() == b"kept"
             for _ in range(12):
-                shelf.put(Path(STORE), os.urandom(1 << 19))
+                backend.put(Path(STORE), os.urandom(1 << 19))
         client = client_of(etcd)
         with pytest.raises(BadUsage, match=r"is full.*--quota-backend-bytes.*alarm disarm"):
             [client.transact(put(b"%d" % number, bytes(1 << 20))) for number in range(100)]
@@ -349,8 +349,8 @@ async def test_an_interrupted_move_into_etcd_is_completed(tmp_path: Path, etcd: 
     former.mkdir()
     with closing(sqlite3.connect(former / STORE)) as store:
         store.execute("CREATE TABLE kept (one)")
-    with leading(etcd, tmp_path / "one") as shelf:
-        shelf.put(Path("clusters/dev/snapshot"), b"")
+    with leading(etcd, tmp_path / "one") as backend:
+        backend.put(Path("clusters/dev/snapshot"), b"")
     with leading(etcd, tmp_path / "two", former):
         assert (tmp_path / "two" / STORE).exists()
 
