@@ -235,7 +235,7 @@ async def test_a_waiting_call_is_answered_when_a_new_incarnation_reports(members
 
 CALLER = """
 import asyncio, sys
-from boreal.rpc import control_pb2, control_pb2_grpc
+from boreal.rpc.generated import control_pb2, control_pb2_grpc
 from boreal.rpc.edge import open_channel
 
 async def main():
