@@ -1,65 +1,168 @@
-"""For tests of yours: each gets a PostgreSQL that begins as one you prepared.
+"""Databases for your own tests. This module is public API.
 
-It is a clone, gone afterwards; how large the prepared one is does not matter. In `conftest.py`:
+`Cluster` starts a throwaway cluster, and deletes it afterwards:
 
-    pytest_plugins = ["boreal.testing"]
+    with Cluster(readers=1) as cluster:
+        psycopg.connect(cluster.dsn)
+        cluster.fail_over()
 
-Then a test that takes `boreal_dsn` gets a connection string. `boreal_session_dsn` is one for all
-tests of a process. What to clone is said by `pytest --boreal-data-dir` and `--boreal-from`.
+`cloned` gives a copy of a cluster that is running already, in about a second whatever its size.
+With `pytest_plugins = ["boreal.testing"]` in `conftest.py`, the fixture `boreal_dsn` is such a
+clone for one test, and `boreal_session_dsn` one for all tests of a process. `--boreal-data-dir` and
+`--boreal-from` say what is cloned.
 """
 
 from __future__ import annotations
 
 import asyncio
+import importlib.util
 import os
 import secrets
-from collections.abc import Iterator
-from contextlib import contextmanager
+import shutil
+import tempfile
+from collections.abc import Iterator, Mapping
+from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
+from typing import TYPE_CHECKING, Self
 
-import pytest
-
+from boreal.client.control import connect
 from boreal.client.recovery_target import RecoveryTarget
+from boreal.errors import BadUsage
 from boreal.local import cluster
-from boreal_cli.clusters import create, drop, new_spec
+from boreal.local.command_lines import check_name
+from boreal.local.ports import free_ports
+from boreal.local.processes import LocalProcesses
+from boreal.names import DEFAULT_TIER
+from boreal_cli import clusters, instances, lifecycle
+from boreal_cli.prepare import UpOptions
 from boreal_cli.reporter import Silent
+
+__all__ = ["Cluster", "cloned"]
+
+
+class Cluster:
+    """A throwaway cluster on free ports, with storage nodes of its own.
+
+    It starts on entering the `with` block, and is deleted with all its data on leaving it. The
+    methods block, and raise `boreal.errors.BorealError`; in a coroutine use `asyncio.to_thread`.
+    """
+
+    def __init__(self, *, readers: int = 0, settings: Mapping[str, str] | None = None) -> None:
+        """`settings` are PostgreSQL's, for all instances."""
+        self._readers = readers
+        self._settings = dict(settings or {})
+        self._data_dir: Path | None = None
+
+    def __enter__(self) -> Self:
+        if self._data_dir is not None:
+            raise BadUsage("this cluster is running already")
+        self._data_dir = Path(tempfile.mkdtemp(prefix="boreal-"))
+        try:
+            self._data_dir.chmod(0o755)  # under root, PostgreSQL has an account of its own
+            port, reader_port = free_ports(2)
+            options = UpOptions(
+                data_dir=self._data_dir,
+                postgres_port=port,
+                reader_port=reader_port,
+                readers=self._readers,
+                settings=self._settings,
+            )
+            lifecycle.bring_up(options)
+        except BaseException:
+            self.__exit__()
+            raise
+        return self
+
+    def __exit__(self, *exception: object) -> None:
+        lifecycle.take_down(self.data_dir)
+        shutil.rmtree(self.data_dir)
+        self._data_dir = None
+
+    @property
+    def data_dir(self) -> Path:
+        """For `boreal --data-dir`; the logs are in its `logs` directory."""
+        if self._data_dir is None:
+            raise BadUsage("the cluster is not running; use it as `with Cluster() as cluster:`")
+        return self._data_dir
+
+    @property
+    def dsn(self) -> str:
+        """The connection string of the writer endpoint. It follows a failover."""
+        return self._config().dsn
+
+    @property
+    def reader_dsn(self) -> str:
+        """The connection string of the reader endpoint."""
+        return self._config().reader_dsn
+
+    def writer(self) -> str:
+        """The name of the instance that is the writer, such as `db-1`."""
+
+        async def ask() -> str:
+            async with connect(self._config()) as control:
+                return (await control.cluster_status()).writer
+
+        return asyncio.run(ask())
+
+    def add_reader(self) -> str:
+        """Add an instance; return its own connection string once it takes clients."""
+        return instances.add_reader(self._config(), DEFAULT_TIER, Silent())
+
+    def fail_over(self, target: str = "") -> str:
+        """Make a reader the writer, losing nothing; return its name once it serves."""
+        return asyncio.run(instances.fail_over(self._config(), target)).writer
+
+    def kill(self, process: str) -> None:
+        """Kill a process as a crash would. An instance comes back; `sn-1` to `sn-6` do not."""
+        LocalProcesses(self.data_dir).kill(check_name(self._config(), process))
+
+    def restart(self, process: str) -> None:
+        """Stop a process if it runs, start it, and return once it works."""
+        lifecycle.restart(self._config(), check_name(self._config(), process))
+
+    def clone(self) -> AbstractContextManager[str]:
+        """`cloned` for this cluster."""
+        return cloned(self.data_dir)
+
+    def _config(self) -> cluster.ClusterConfig:
+        return cluster.load(self.data_dir)
 
 
 @contextmanager
 def cloned(data_dir: Path | None = None, source: str = "") -> Iterator[str]:
-    """Within it there is a clone of that cluster or snapshot; yields how to connect.
+    """Yield the connection string of a new clone of a cluster or snapshot, and drop it afterwards.
 
     `data_dir` is as for the `boreal` command, and that cluster must be up. BadUsage.
     """
-    told = os.environ.get("BOREAL_DATA_DIR")
-    first = cluster.load(data_dir or (Path(told) if told else cluster.default_data_dir()))
-    name = f"test-{secrets.token_hex(6)}"
-    dsn = create(first, new_spec(name, source, RecoveryTarget()), None, 0, Silent())
+    named = os.environ.get("BOREAL_DATA_DIR")
+    first = cluster.load(data_dir or (Path(named) if named else cluster.default_data_dir()))
+    spec = clusters.new_spec(f"test-{secrets.token_hex(6)}", source, RecoveryTarget())
     try:
-        yield dsn
+        yield clusters.create(first, spec, None, 0, Silent())
     finally:
-        asyncio.run(drop(first, name, Silent()))
+        if cluster.directory_of(first.fleet, spec.name).exists():
+            asyncio.run(clusters.drop(first, spec.name, Silent()))
 
 
-def pytest_addoption(parser: pytest.Parser) -> None:
-    """Say what is cloned."""
-    group = parser.getgroup("boreal")
-    group.addoption("--boreal-data-dir", type=Path, help="The cluster, as of the boreal command.")
-    group.addoption("--boreal-from", default="", help="Its clone or snapshot.  [default: itself]")
+if TYPE_CHECKING or importlib.util.find_spec("pytest"):
+    import pytest
 
+    def pytest_addoption(parser: pytest.Parser) -> None:
+        """Add the options that say what is cloned."""
+        group = parser.getgroup("boreal")
+        group.addoption("--boreal-data-dir", type=Path, help="The cluster's --data-dir.")
+        group.addoption("--boreal-from", default="", help="Its clone or snapshot.  [default: main]")
 
-def _cloned(config: pytest.Config) -> Iterator[str]:
-    with cloned(config.getoption("boreal_data_dir"), config.getoption("boreal_from")) as dsn:
-        yield dsn
+    def _cloned(config: pytest.Config) -> Iterator[str]:
+        with cloned(config.getoption("boreal_data_dir"), config.getoption("boreal_from")) as dsn:
+            yield dsn
 
+    @pytest.fixture
+    def boreal_dsn(pytestconfig: pytest.Config) -> Iterator[str]:
+        """A database for this test."""
+        yield from _cloned(pytestconfig)
 
-@pytest.fixture
-def boreal_dsn(pytestconfig: pytest.Config) -> Iterator[str]:
-    """A database for this test."""
-    yield from _cloned(pytestconfig)
-
-
-@pytest.fixture(scope="session")
-def boreal_session_dsn(pytestconfig: pytest.Config) -> Iterator[str]:
-    """A database for all tests of this process."""
-    yield from _cloned(pytestconfig)
+    @pytest.fixture(scope="session")
+    def boreal_session_dsn(pytestconfig: pytest.Config) -> Iterator[str]:
+        """A database for all tests of this process."""
+        yield from _cloned(pytestconfig)

@@ -1,4 +1,4 @@
-"""The `boreal` command. verbs_*.py have the verbs; what they do is in the other modules.
+"""The `boreal` command. `verbs/` defines the options; the other modules do the work.
 
 A verb imports what it needs when it runs: `boreal dsn` must not wait for gRPC to load.
 """

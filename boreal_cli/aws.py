@@ -1,4 +1,4 @@
-"""`boreal aws-env`, and the AWS service as a part of the cluster."""
+"""Starts the AWS API of a local fleet, for `boreal aws-env` and `boreal up`."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _POLL_S = 0.05
 
 
 def serve(config: ClusterConfig) -> AwsService:
-    """Have the service run, from now on whenever the cluster does; return once it listens."""
+    """Start the AWS API unless it runs; return once it listens."""
     processes = LocalProcesses(config.fleet)
     service = aws.settle(config, runs=processes.status(aws.NAME).alive)
     processes.start(aws.NAME, aws.command_line(config, service))
@@ -32,7 +32,7 @@ def serve(config: ClusterConfig) -> AwsService:
 
 
 def serve_if_used(config: ClusterConfig) -> AwsService | None:
-    """The same, for a cluster of which somebody used it before."""
+    """`serve`, if the fleet's AWS API has been started before."""
     return serve(config) if aws.find(config.fleet) else None
 
 

@@ -11,7 +11,7 @@ from boreal.types import format_lsn
 
 
 async def run(place: Place, moment: str) -> Sequence[str]:
-    """Bring the cluster there; what to tell of it."""
+    """Backtrack the cluster; return the lines to print."""
     wanted = parse(moment, datetime.now(UTC).astimezone())
     async with connect(place) as remote:
         done = await of_control_plane(remote.backtrack(wanted), place)

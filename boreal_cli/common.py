@@ -1,4 +1,4 @@
-"""What all verbs share: which cluster is meant, how errors are shown, how the verbs are listed."""
+"""Shared by all verbs: the options that select a cluster, error display, and the help listing."""
 
 from __future__ import annotations
 
@@ -26,21 +26,21 @@ _CLUSTER = "boreal.cluster"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Told:
-    """What was said before the verb: of a cluster that runs elsewhere."""
+    """The options before the verb, which select a remote control plane."""
 
     control: str | None
     tls_dir: Path | None
     insecure: bool
 
     def identity(self) -> Identity | None:
-        """Who the command is to it. BadUsage if that was not said, or cannot be."""
+        """The client certificate. BadUsage if it was not given, or is unusable."""
         from boreal.rpc.options import identity_of
 
         return identity_of(self.tls_dir, insecure=self.insecure)
 
 
 class _Refusal(click.ClickException):
-    """A BorealError, as people see it: what happened and what to do, and no traceback."""
+    """A BorealError, shown as its message without a traceback."""
 
     def __init__(self, error: BorealError) -> None:
         super().__init__(error.message)
@@ -52,13 +52,13 @@ class _Refusal(click.ClickException):
 
 
 class _Misuse(_Refusal):
-    """One that another command line would have avoided."""
+    """A usage error: exit code 2."""
 
     exit_code = click.UsageError.exit_code
 
 
 class Verbs(click.Group):
-    """Prints errors of ours without a traceback, and lists the verbs in the order of a day."""
+    """Prints Boreal's errors without a traceback, and lists the verbs in the order of use."""
 
     def invoke(self, ctx: click.Context) -> Any:
         """Run the verb."""
@@ -69,7 +69,7 @@ class Verbs(click.Group):
         except BorealError as error:
             raise _Refusal(error) from error
         except OSError as error:
-            if error.errno == errno.EPIPE:  # click's to handle: nobody reads on
+            if error.errno == errno.EPIPE:  # click handles a closed pipe
                 raise
             what = f"{error.filename}: {error.strerror}" if error.filename else str(error)
             raise _Refusal(Internal(what)) from error
@@ -109,8 +109,9 @@ def not_empty(context: click.Context, option: click.Parameter, value: str | None
 
 
 def place_of(data_dir: Path) -> Place:
-    """The cluster that is meant: one elsewhere if its control plane was named. A --data-dir on the
-    command line counts more than what the environment says.
+    """The selected cluster: a remote one if --control is given.
+
+    A --data-dir on the command line overrides $BOREAL_CONTROL.
     """
     told = _elsewhere()
     if told and told.control:
@@ -146,7 +147,7 @@ def cluster_option(verb: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def _elsewhere() -> Told | None:
-    """What was said of the cluster that is meant, if that runs elsewhere."""
+    """The global options, if they select a remote control plane."""
     context = click.get_current_context()
     parent = context.find_root()
     told: Told = parent.obj
@@ -168,7 +169,7 @@ def data_dir_option(verb: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def agrees(question: str) -> bool:
-    """Ask whoever is at the terminal; nobody is no."""
+    """Ask for confirmation. End of input means no."""
     try:
         return click.confirm(question)
     except click.Abort:

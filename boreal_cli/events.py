@@ -25,7 +25,7 @@ _STYLES = {
 
 
 async def show(place: Place, print_one: Callable[[control_pb2.Event], None]) -> int:
-    """Pass on all there is; return the id of the last, 0 if there is none."""
+    """Emit all events; return the id of the last one, or 0."""
     async with connect(place) as remote:
         events = await of_control_plane(remote.events(), place)
     for event in events:
@@ -34,9 +34,7 @@ async def show(place: Place, print_one: Callable[[control_pb2.Event], None]) -> 
 
 
 async def follow(place: Place, after: int, print_one: Callable[[control_pb2.Event], None]) -> None:
-    """Pass on what comes after the event of that id, until cancelled, the control plane's absences
-    included.
-    """
+    """Emit later events until cancelled, across restarts of the control plane."""
     async with connect(place) as remote:
         while True:
             for event in await if_reachable(remote.events(after)) or ():

@@ -1,4 +1,4 @@
-"""Instances come and go, and the writer's role moves: `add-reader`, `remove-reader`, `failover`."""
+"""`add-reader`, `remove-reader` and `failover`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Ctrl-C: whoever is interrupted says what became of what was under way."""
+"""Ctrl-C handling: an interrupted verb reports the state that it leaves."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ EXIT_CODE = 130
 
 
 class Interrupted(KeyboardInterrupt):
-    """Ctrl-C, and how things are now."""
+    """Ctrl-C, with a message about the resulting state."""
 
     def __init__(self, message: str) -> None:
         super().__init__(message)
@@ -19,7 +19,7 @@ class Interrupted(KeyboardInterrupt):
 
 @contextmanager
 def telling(what_became: Callable[[], str]) -> Iterator[None]:
-    """When interrupted, raise Interrupted with what `what_became` finds, which may mend first."""
+    """Turn Ctrl-C into Interrupted with the message of `what_became`, which may clean up first."""
     try:
         yield
     except Interrupted:

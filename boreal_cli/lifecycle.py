@@ -1,7 +1,4 @@
-"""Start a whole local cluster, stop it, restart one process: what `up`, `down` and `restart` do.
-
-Programs (tests, the bench) use `bring_up` and `take_down` as the command does.
-"""
+"""`up`, `down`, `delete` and `restart` of a local fleet."""
 
 from __future__ import annotations
 
@@ -64,7 +61,7 @@ def bring_up(options: UpOptions, reporter: Reporter | None = None) -> ClusterCon
 
 
 def _undo(started: Sequence[str], processes: LocalProcesses, reporter: Reporter, where: str) -> str:
-    """Stop what an interrupted start had started; what to tell of it."""
+    """Stop what an interrupted start had started; return the message for the user."""
     if not started:
         return "interrupted. Nothing had been started"
     reporter.notice(f"interrupted: stopping what was started, {listed(started)}")
@@ -116,8 +113,9 @@ def _stop_all(data_dir: Path, processes: LocalProcesses, reporter: Reporter) -> 
 def _stop_in_order(
     processes: LocalProcesses, present: Sequence[str], reporter: Reporter, of: str = ""
 ) -> None:
-    """The control plane goes first: it must not take the end of the writer for a failure and
-    appoint another one. The writer takes its last bundle, so storage goes last.
+    """Stop the control plane first, or it would fail over when the writer stops.
+
+    The storage nodes stop last, because the writer stores a last bundle.
     """
     instances = sorted(filter(is_instance, present), key=lambda name: (len(name), name))
     for group in ((CONTROL, ENDPOINTS, AWS), instances, storage_names()):

@@ -1,4 +1,4 @@
-"""The `boreal` command: what is said before a verb, and which verbs there are."""
+"""The `boreal` command's global options and its list of verbs."""
 
 from __future__ import annotations
 
@@ -18,7 +18,11 @@ _ELSEWHERE = (
     "failover",
     "backtrack",
     "history",
+    "add-reader",
+    "remove-reader",
+    "create",
     "clone",
+    "restore",
     "snapshot",
     "clusters",
     "drop",
@@ -26,7 +30,7 @@ _ELSEWHERE = (
     "settings",
     "health",
 )
-"""The verbs that need no more of a cluster than its control plane's address, or not even that."""
+"""The verbs that work with --control."""
 
 
 @click.group(cls=Verbs, context_settings={"help_option_names": ["-h", "--help"]})

@@ -1,4 +1,4 @@
-"""Who hears how a start or stop goes on."""
+"""Progress reporting for long operations."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from typing import Protocol
 
 
 class Reporter(Protocol):
-    """Hears how a start goes on."""
+    """Receives progress messages."""
 
     def phase(self, text: str, seconds: float) -> None:
         """A phase is over, and took so long."""

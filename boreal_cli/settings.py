@@ -33,7 +33,7 @@ async def pending_restart(place: Place) -> frozenset[str]:
 
 
 def look_at(data_dir: Path, postgres: str, chosen: Mapping[str, str]) -> None:
-    """BadUsage if these settings cannot be, before anything is started."""
+    """Raise BadUsage for invalid settings, before anything is started."""
     engine_dir = data_dir / ENGINE
     engine_dir.mkdir(exist_ok=True)
     check(find_binaries(engine_dir, postgres), chosen)
@@ -42,9 +42,9 @@ def look_at(data_dir: Path, postgres: str, chosen: Mapping[str, str]) -> None:
 def choose(
     config: ClusterConfig, processes: LocalProcesses, chosen: Mapping[str, str]
 ) -> Mapping[str, str]:
-    """Take what `up` was given; return what a control plane that runs has yet to be told.
+    """Store the settings of `up`; return those that must be sent to a running control plane.
 
-    One that does not run finds it in its directory, so that already the first PostgreSQL has it.
+    A stopped one reads them from its directory, so that the first PostgreSQL already has them.
     """
     if not chosen or processes.status(CONTROL).alive:
         return chosen

@@ -1,4 +1,4 @@
-"""One start of a cluster, phase by phase: what is started when, and what is waited for."""
+"""Starts a local cluster and reports each phase."""
 
 from __future__ import annotations
 
@@ -25,9 +25,7 @@ from boreal_cli.reporter import Reporter
 
 _T = TypeVar("_T")
 
-# How long they may do nothing, on a machine that has time (boreal/load_aware_timeout.py); while
-# they work
-# they are waited for.
+# How long a process may use no CPU while it is waited for (boreal.load_aware_timeout).
 CONTROL_BOUND_S = 30.0
 STORAGE_BOUND_S = 60.0
 VOLUME_BOUND_S = 180.0
@@ -40,18 +38,18 @@ _PINNED = (
     "-c default_transaction_isolation=read\\ committed -c local_preload_libraries= "
     "-c search_path=pg_catalog -c statement_timeout=0 -c idle_session_timeout=0"
 )
-"""What a user may have set for all his sessions, and readers would refuse or any would end of."""
+"""Overrides role-level settings that a reader would refuse, or that would end the session."""
 _SHUT_OUT = (
     *("password authentication failed", "is not permitted to log in", "too many connections for"),
     *("is not currently accepting connections", "permission denied for database"),
 )
-"""What PostgreSQL says when it serves, but users changed what the master user may."""
+"""Errors that show that PostgreSQL serves, although the master user may not log in."""
 _FIRST_TOLD_S = 10.0
-"""After so long a wait is told of; then after three times as long, and so on."""
+"""The first progress notice comes after this long, each further one after three times as long."""
 _TOLERATED_DEATHS = 3
-"""How often what is brought back may die while it starts before that is the failure to report."""
+"""How often a supervised process may die during a start before the start fails."""
 _TOLERATED_LIVES = 6
-"""How often its PostgreSQL may."""
+"""The same for its PostgreSQL."""
 _SILENT = "does not report to the control plane"
 
 
@@ -284,7 +282,7 @@ class Start:
 
         return await self._until(reported, _SILENT, [name], STORAGE_BOUND_S)
 
-    # --- how waiting fails ---------------------------------------------------------------------
+    # --- timeouts and failures -------------------------------------------------------------------
 
     async def _until(
         self,
@@ -295,9 +293,9 @@ class Start:
         *,
         culprit: Callable[[], str] | None = None,
     ) -> _T:
-        """Wait for `condition` as long as the processes that are involved live and work.
+        """Wait for `condition` as long as the `involved` processes use CPU.
 
-        `what` the culprit does not do yet is told; without one named, it is the first involved.
+        Messages say that the `culprit`, by default the first process involved, does `what`.
         """
         patience = LoadAwareTimeout(bound_s, lambda: self._processes.worked_s(involved))
         told_s = _FIRST_TOLD_S
@@ -318,7 +316,7 @@ class Start:
             raise self._failure(name, "ended")
 
     def _check_revived(self, name: str) -> None:
-        """The control plane's launcher brings it back, but not without end."""
+        """Fail if the supervisor has had to restart the process too often."""
         self._check_alive(CONTROL)
         record = read(self._config.home_of(name), name)
         if record and record.pid:
@@ -343,7 +341,7 @@ class Start:
 
 
 async def _is_true(dsn: str, query: str) -> bool:
-    """Whether a client gets this answer through the front door, or is told that he may not ask."""
+    """Whether the query returns true, or the server is up but refuses the master user."""
     import psycopg  # takes a tenth of a second, and is only needed once all else is well
 
     within_s = stretched_s(_CONNECT_S)

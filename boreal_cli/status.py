@@ -1,4 +1,4 @@
-"""`boreal status`: what is gathered, and its JSON form. (status_view.py shows it to people.)"""
+"""`boreal status`: gathers the data and builds its JSON form, which status_view.py renders."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ _ROLES = {
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class InstancePlace:
-    """An instance, wherever it is."""
+    """An instance's name, address and tier."""
 
     name: str
     tier: int
@@ -42,7 +42,7 @@ class InstancePlace:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Gathered:
-    """What was found out, raw."""
+    """The raw data of one status report."""
 
     place: Place
     nodes: Mapping[str, str]
@@ -181,7 +181,7 @@ def _endpoints(found: Gathered) -> Json:
 
 
 def _writer_at_work(found: Gathered) -> str | None:
-    """Of those that say they are, the one with the newest epoch: the others were deposed."""
+    """The instance that claims to be the writer with the newest epoch; others were deposed."""
     writers = [each for each in found.instances.values() if _ROLES.get(each.state) == "writer"]
     newest = max(writers, key=lambda status: status.volume.epoch, default=None)
     return newest.instance if newest else None
@@ -342,7 +342,7 @@ def _epoch(found: Gathered) -> int | None:
 
 
 def _vdl(found: Gathered) -> int:
-    """The highest anybody knows: the writer's, else what it had told the storage nodes."""
+    """The highest known VDL: the writer's, else the one that the storage nodes last heard."""
     told = [
         segment.vdl
         for node in (found.cluster.storage if found.cluster else ())

@@ -10,6 +10,13 @@ from boreal_cli.table import Cell, Column, Line, line, table
 
 _PROCESS_STYLES = {"running": "green", "paused": "yellow", "dead": "bold red"}
 _PROCESS = (Column("name"), Column("process"), Column("pid", spare=2))
+_LEGEND = (
+    "LSN    a position in the WAL: flushed on the writer, replayed on a reader",
+    "VDL    volume durable LSN: four of the six storage nodes have the WAL up to here",
+    "SCL    segment complete LSN: this node has the WAL up to here, without a gap",
+    "epoch  grows with every new writer; storage nodes refuse older ones",
+    "tier   failover priority; 0 is promoted first",
+)
 _QUICK_MS, _SLOW_MS = 50.0, 1000.0
 """A reader's lag that is as good as none, and one that is worth a look."""
 
@@ -20,6 +27,7 @@ def to_lines(report: Json, width: int) -> list[Line]:
         services(report, width),
         [*instances(report, width), *engines(report, width)],
         storage(report, width),
+        [line(Cell(text, "dim")) for text in _LEGEND],
     )
     return [*headline(report, width), *(each for part in parts for each in (line(), *part))]
 
@@ -84,7 +92,7 @@ def services(report: Json, width: int) -> list[Line]:
 def _leads(endpoint: Json, role: str) -> tuple[str, Cell]:
     names = listed(endpoint["instances"])
     at = f"{endpoint['address']}  " if endpoint["address"] else ""
-    to = Cell(f"→ {names}", "bold") if names else Cell("→ nobody: clients wait", "yellow")
+    to = Cell(f"→ {names}", "bold") if names else Cell("→ none: clients wait", "yellow")
     return f"{at}{role}", to
 
 
@@ -149,7 +157,7 @@ def storage(report: Json, width: int) -> list[Line]:
         Column("SCL"),
         Column("lag", right=True),
         Column("not indexed", right=True),
-        Column("log kept", spare=4, right=True),
+        Column("WAL kept", spare=4, right=True),
         Column("ack ms", spare=1, right=True),
     )
     links = {

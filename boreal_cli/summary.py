@@ -1,19 +1,18 @@
-"""What `boreal up` says: a line for each phase, and the card at the end."""
+"""The output of `boreal up`: a line for each phase, and a summary at the end."""
 
 from __future__ import annotations
 
 import shlex
 import time
-from pathlib import Path
 
 import click
 
-from boreal.engines.postgres.installation import bundled
+from boreal.engines.postgres.installation import client_program
 from boreal.local.cluster import ClusterConfig, where_option
 
 
 class Terminal:
-    """Reports the phases of a start or stop to whoever sits there."""
+    """Prints progress to the terminal."""
 
     def __init__(self) -> None:
         self._began = time.monotonic()
@@ -32,25 +31,15 @@ class Terminal:
         click.secho(f"  note: {text}", fg="yellow")
 
 
-def client_program(name: str) -> Path:
-    """One of the client programs of the pinned engine: psql, pg_dump, ..."""
-    return bundled().home / "bin" / name
-
-
-def psql_program() -> Path:
-    """The psql of the pinned engine."""
-    return client_program("psql")
-
-
 def card(config: ClusterConfig) -> str:
-    """All one needs to go on, in lines that can be copied whole."""
+    """Connection strings and next steps, in lines that can be copied whole."""
     where = where_option(config.data_dir)
     readers = len(config.compute) > 1
     name = config.instance_names[0]
     rows = (
         ("DSN", config.dsn),
         *((("readers", config.reader_dsn),) if readers else ()),
-        ("psql", f"{shlex.quote(str(psql_program()))} '{config.dsn}'"),
+        ("psql", f"{shlex.quote(str(client_program('psql')))} '{config.dsn}'"),
         ("", f"boreal psql{where}"),
         ("dump", f"boreal pg_dump{where} > FILE   (also pg_restore and pgbench)"),
         ("status", f"boreal status{where} --watch"),

@@ -1,7 +1,6 @@
-"""Lines of styled words, and tables of them that fit the terminal: names are never cut.
+"""Styled lines, and tables that fit the terminal without cutting names.
 
-Small, because `status` is asked most where a processor is hard to get: to import a library for it
-would cost as much as the answer.
+Importing a library for this would take as long as `boreal status` itself.
 """
 
 from __future__ import annotations

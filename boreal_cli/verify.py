@@ -121,6 +121,6 @@ def verify_offline(data_dir: Path, place: str, master_key: Path | None = None) -
     if not key and (data_dir / "cluster.json").exists():
         key = key_option(load(data_dir))
     directory = data_dir / place if place in storage_names() else Path(place)
-    # A process of its own: what a storage node's files look like is that service's knowledge.
+    # A separate process, because only the storage node's code knows its file formats.
     checking = (sys.executable, "-P", "-m", "storage_node.check", str(directory), *key)
     return subprocess.run(checking, check=False).returncode

@@ -1,4 +1,4 @@
-"""What the command asks of the running services, each call with a deadline."""
+"""The client of the control plane and of the instances' agents. Every call has a deadline."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from boreal.rpc.generated import compute_pb2, compute_pb2_grpc, control_pb2, con
 from boreal.rpc.identity import Identity
 
 _T = TypeVar("_T")
-# For a machine that has time: see `stretched_s`.
+# Deadlines on an idle machine: see `stretched_s`.
 _DEADLINE_S = 2.0
 _FAILOVER_DEADLINE_S = 90.0
 _BACKTRACK_DEADLINE_S = 330.0
@@ -38,11 +38,11 @@ class RemoteCluster:
     control_address: str
     """HOST:PORT."""
     name: str = ""
-    """By which the control plane knows it; empty: it is the first one there."""
+    """Its name in the catalog; empty for the first cluster."""
     agent_addresses: Mapping[str, str] = field(default_factory=dict)
-    """None: only the control plane is asked."""
+    """Empty: only the control plane is asked."""
     identity: Identity | None = None
-    """Who the command is to it; None: it talks unencrypted."""
+    """The client's certificate; None: no TLS."""
 
 
 Place = ClusterConfig | RemoteCluster
@@ -57,7 +57,7 @@ class ControlClient:
 
     def __init__(self, place: Place, identity: Identity | None, stack: AsyncExitStack) -> None:
         self.cluster = place.name
-        """Which one is asked about."""
+        """The cluster that calls refer to."""
         self._agent_addresses = place.agent_addresses
         self._identity = identity
         self._stack = stack
@@ -75,13 +75,13 @@ class ControlClient:
     # --- the control plane -----------------------------------------------------------------------
 
     async def cluster_status(self) -> control_pb2.ClusterStatus:
-        """What the control plane knows."""
+        """The cluster's members and their last heartbeats."""
         with calling(CONTROL, "GetStatus"):
             request = control_pb2.GetClusterStatusRequest(cluster=self.cluster)
             return await self._control.GetStatus(request, timeout=stretched_s(_DEADLINE_S))
 
     async def failover(self, target: str) -> control_pb2.FailoverResponse:
-        """Make `target` the writer (empty: whoever is next); returns once it serves."""
+        """Switch over to `target`, or to the best reader; returns once it serves."""
         request = control_pb2.FailoverRequest(target=target, cluster=self.cluster)
         with calling(CONTROL, "Failover"):
             return await self._control.Failover(request, timeout=stretched_s(_FAILOVER_DEADLINE_S))
@@ -97,7 +97,7 @@ class ControlClient:
             )
 
     async def remove_instance(self, name: str) -> None:
-        """Have an instance that was stopped for good forgotten."""
+        """Forget an external instance that was stopped for good."""
         request = control_pb2.RemoveInstanceRequest(instance=name, cluster=self.cluster)
         with calling(CONTROL, "RemoveInstance"):
             await self._control.RemoveInstance(request, timeout=stretched_s(_DEADLINE_S))
@@ -173,7 +173,7 @@ class ControlClient:
     # --- instances -------------------------------------------------------------------------------
 
     async def instance_status(self, name: str) -> compute_pb2.ComputeStatus:
-        """What an instance says of itself."""
+        """An instance's status, from its agent."""
         stub = self._agent(name)
         with calling(name, "GetStatus"):
             return await stub.GetStatus(
@@ -181,16 +181,16 @@ class ControlClient:
             )
 
     async def instances(self, names: Sequence[str]) -> dict[str, compute_pb2.ComputeStatus]:
-        """What each instance that answers says of itself."""
+        """The status of each instance that answers."""
         answers = await asyncio.gather(*(if_reachable(self.instance_status(n)) for n in names))
         pairs = zip(names, answers, strict=True)
         return {name: status for name, status in pairs if status is not None}
 
     async def writer(self) -> compute_pb2.ComputeStatus:
-        """What the instance that is the writer at work says of itself; NotWriter if none is.
+        """The status of the current writer; NotWriter if there is none.
 
-        The instances are asked, not the control plane: it need not be up. One that was deposed and
-        has not noticed has an older epoch.
+        The agents are asked, so the control plane need not be up. A deposed writer that has not
+        noticed yet has an older epoch.
         """
         found = await self.instances(list(self._agent_addresses))
         writers = [each for each in found.values() if each.state == compute_pb2.WRITER]
@@ -239,10 +239,7 @@ async def connect(place: Place) -> AsyncIterator[ControlClient]:
 
 
 def command_identity(place: Place) -> Identity | None:
-    """Who the command is to the cluster's processes; None: they talk unencrypted.
-
-    BadUsage if it has no certificates.
-    """
+    """The client's certificate for this cluster; None without TLS. BadUsage if it is missing."""
     if isinstance(place, RemoteCluster):
         return place.identity
     if place.insecure:
@@ -256,7 +253,7 @@ def command_identity(place: Place) -> Identity | None:
 
 
 async def if_reachable(call: Awaitable[_T]) -> _T | None:
-    """The answer, or None if nobody is there (yet)."""
+    """The answer, or None if the peer is unreachable."""
     try:
         return await call
     except (Unreachable, UnknownOutcome):

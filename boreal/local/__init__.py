@@ -1,1 +1,1 @@
-"""A cluster on this machine: where it is kept, and its processes."""
+"""Directories and processes of a fleet on this machine, for the CLI and the local runtime."""

@@ -1,7 +1,6 @@
-"""The AWS service: where it listens, and who may call it.
+"""The AWS API process of a local fleet: its port and its access keys.
 
-That of a local cluster is there once somebody asked for it (`boreal aws-env`), and from then on
-comes with the cluster.
+It first starts with `boreal aws-env`, and from then on with every `boreal up`.
 """
 
 from __future__ import annotations
@@ -24,7 +23,7 @@ from boreal.local.ports import free_ports, is_free
 from boreal.names import HOST
 
 NAME: Final = "aws"
-"""The process, and its directory in that of the cluster."""
+"""The name of the process and of its directory."""
 REGION: Final = "us-west-2"
 _SERVICE: Final = "service.json"
 _STRICT: Final = "strict"
@@ -35,7 +34,7 @@ _LETTERS: Final = string.ascii_uppercase + "234567"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AwsService:
-    """How to reach it."""
+    """The port and the credentials of the AWS API."""
 
     port: int
     access_key: str
@@ -43,12 +42,12 @@ class AwsService:
 
     @property
     def environment(self) -> dict[str, str]:
-        """What AWS's command line and SDKs go by."""
+        """The environment variables for AWS's command line and SDKs."""
         return environment(f"http://{HOST}:{self.port}", self.access_key, self.secret_key)
 
 
 def environment(url: str, access_key: str, secret_key: str) -> dict[str, str]:
-    """What AWS's command line and SDKs go by."""
+    """The environment variables for AWS's command line and SDKs."""
     return {
         "AWS_ENDPOINT_URL": url,
         "AWS_ACCESS_KEY_ID": access_key,
@@ -59,7 +58,7 @@ def environment(url: str, access_key: str, secret_key: str) -> dict[str, str]:
 
 
 def exports(variables: Mapping[str, str]) -> str:
-    """Lines for a shell."""
+    """`export` lines for a shell."""
     return "".join(f"export {name}={shlex.quote(value)}\n" for name, value in variables.items())
 
 
@@ -80,7 +79,7 @@ def first_key(path: Path) -> tuple[str, str]:
 
 
 def keys_file(fleet: Path) -> Path:
-    """Those of a local cluster."""
+    """The access keys of a local fleet."""
     return fleet / NAME / KEYS
 
 
@@ -99,7 +98,7 @@ def set_strict(fleet: Path, *, strict: bool) -> None:
 
 
 def find(fleet: Path) -> AwsService | None:
-    """The service of the cluster in `fleet`; None if nobody has asked for one. BadUsage."""
+    """The fleet's AWS API; None if it has never been started. BadUsage."""
     try:
         port = json.loads((fleet / NAME / _SERVICE).read_text())["port"]
         access_key, secret_key = first_key(keys_file(fleet))
@@ -111,7 +110,7 @@ def find(fleet: Path) -> AwsService | None:
 
 
 def settle(config: ClusterConfig, *, runs: bool) -> AwsService:
-    """The service as it is to be: with a port that nobody else has, unless it runs on it."""
+    """Create its keys if necessary, and give it a free port unless it `runs`."""
     found = find(config.fleet)
     if found is not None and (runs or is_free(found.port)):
         return found
@@ -128,7 +127,7 @@ def settle(config: ClusterConfig, *, runs: bool) -> AwsService:
 
 
 def command_line(config: ClusterConfig, service: AwsService) -> tuple[str, ...]:
-    """How to start it."""
+    """The command that starts it."""
     return (
         *(sys.executable, "-P", "-m", "aws_api"),
         f"--data-dir={config.fleet}",

@@ -1,4 +1,4 @@
-"""Which processes a local cluster is made of: their command lines, their ports."""
+"""The command lines and ports of a local cluster's processes."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from boreal.local.process_record import look
 from boreal.names import CONTROL, ENDPOINTS, HOST, ZONES
 
 _AS_MODULE = ("-P", "-m")
-"""-P: what happens to lie in the working directory must not be imported."""
+"""-P: files in the working directory must not be imported."""
 _PROGRAMS = frozenset(
     {"control_plane", "control_plane.endpoints", "storage_node", "compute_node", "aws_api"}
 )
@@ -36,7 +36,7 @@ def is_instance(name: str) -> bool:
 
 
 def control_plane_runs(config: ClusterConfig) -> bool:
-    """Whether there is somebody to tell the cluster's processes what to do."""
+    """Whether the control plane's process exists."""
     return look(config.home_of(CONTROL), CONTROL).alive
 
 
@@ -60,7 +60,7 @@ def listed(names: Sequence[str]) -> str:
 
 
 def lacking(name: str, extensions: Sequence[str]) -> str:
-    """What to tell of an instance without extensions that others have."""
+    """The warning about an instance that lacks extensions which others have."""
     return (
         f"{name} lacks extensions that other instances have: {', '.join(extensions)}. What uses "
         f"them fails there. Install them for its PostgreSQL, then `boreal restart {name}`"
@@ -146,7 +146,7 @@ def _storage_options(config: ClusterConfig, entry: StorageEntry) -> tuple[str, .
 
 
 def key_option(config: ClusterConfig) -> tuple[str, ...]:
-    """How whatever opens a storage node's files is told the master key, if there is one."""
+    """The option that passes the master key to a storage node's tools, if there is a key."""
     has_key = config.encrypted or config.master_key_file.exists()
     return (f"--master-key={config.master_key_file}",) if has_key else ()
 
@@ -183,7 +183,7 @@ def _compute_options(config: ClusterConfig, entry: InstanceEntry) -> tuple[str, 
 
 
 def _addresses(config: ClusterConfig, entry: InstanceEntry) -> list[str]:
-    """All by which clients may know the instance: a token is for one of them."""
+    """Every address at which clients can reach the instance. An IAM token names one of them."""
     own = config.hosts
     # In another network than 0, localhost at these ports is another cluster.
     hosts = (

@@ -1,4 +1,4 @@
-"""The directory of a cluster: what may lie where one is to be, and what goes when it is deleted."""
+"""A cluster's data directory: the check that it is usable, and its deletion."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _LOCKS = "run"
 _BEGINNINGS = frozenset(
     {_LOCKS, ENGINE, "logs", "tls", "master-password", MASTER_KEY, "prometheus-targets.json"}
 )
-"""What an `up` writes before there is a cluster. With it alone, a directory is as good as empty."""
+"""Files that `up` writes before cluster.json. A directory with only these counts as empty."""
 _DATA = frozenset(
     {CONTROL, "endpoints", AWS, _CUSTOM_ENDPOINTS, cluster.CLUSTERS, *ZONES, *INSTANCE_NAMES}
 )
@@ -29,7 +29,7 @@ _SHOWN = 3
 
 
 def has_cluster(data_dir: Path) -> bool:
-    """Whether there is one, whatever its state."""
+    """Whether the directory holds a cluster, running or not."""
     return (data_dir / _CLUSTER_FILE).exists()
 
 
@@ -39,21 +39,21 @@ def is_vacant(data_dir: Path) -> bool:
 
 
 def _others(data_dir: Path, ours: frozenset[str]) -> list[str]:
-    """Names of what lies there and is not `ours`."""
+    """The names of the entries that are not in `ours`."""
     names = sorted(path.name for path in data_dir.iterdir())
     return [name for name in names if not _is_of(name, ours | _OF_FILE_SYSTEMS)]
 
 
 def _is_of(name: str, known: frozenset[str]) -> bool:
-    # .NAME.1a2b3c4d is what a write that was killed leaves (files.py).
+    # An interrupted atomic write leaves .NAME.1a2b3c4d (files.py).
     return name in known or name.removeprefix(".").rpartition(".")[0] in known | {_CLUSTER_FILE}
 
 
 @contextmanager
 def prepared(data_dir: Path) -> Iterator[None]:
-    """Make the directory if need be; if no cluster comes of it, it is gone again afterwards.
+    """Create the directory if necessary, and remove it again unless a cluster was created.
 
-    BadUsage if PostgreSQL could not work there, or if it belongs to something else.
+    BadUsage if PostgreSQL could not work there, or if it holds other files.
     """
     made = [each for each in (data_dir, *data_dir.parents) if not each.exists()]
     try:
@@ -62,7 +62,7 @@ def prepared(data_dir: Path) -> Iterator[None]:
         yield
     finally:
         if not has_cluster(data_dir):
-            with suppress(OSError):  # somebody else has put something there
+            with suppress(OSError):  # it is not empty
                 for directory in made:
                     directory.rmdir()
 
@@ -83,19 +83,16 @@ def _check_vacant(data_dir: Path) -> None:
 
 
 def clear_beginnings(data_dir: Path) -> None:
-    """Remove what an `up` wrote that ended before there was a cluster. To be called under the lock,
-    which goes, too.
-    """
+    """Remove the files of an `up` that failed before cluster.json. The caller holds the lock."""
     if not has_cluster(data_dir):
         _remove(data_dir, _BEGINNINGS - {_LOCKS})
         _remove(data_dir, frozenset({_LOCKS}))
 
 
 def demolish(data_dir: Path) -> list[str]:
-    """Delete a cluster's files, and the directory if nothing else is in it; what else there is.
+    """Delete a stopped cluster's files, and the directory if that empties it; return what is left.
 
-    To be called under the lock, once all is stopped. What was interrupted can be repeated: the file
-    that makes it a cluster goes last, but for the lock.
+    cluster.json is deleted last, so an interrupted deletion can be repeated.
     """
     _remove(data_dir, _DATA | _BEGINNINGS - {_LOCKS})
     _remove(data_dir, frozenset({_CLUSTER_FILE}))

@@ -1,15 +1,14 @@
-"""Start a program that belongs to nobody: `python -I -S detach.py LOCK RECORD REST LOG PROGRAM...`.
+"""Starts a daemon: `python -I -S detach.py LOCK RECORD REST LOG PROGRAM...`.
 
-Prints the program's process id. The program is in a session of its own, reads nothing, appends
-what it says to LOG, and is a child of init, not of its starter: else whoever kills the starter with
-its children would kill the program too.
+Prints the program's pid. The program gets a session of its own, appends its output to LOG, and is a
+child of init, so that killing the starter's process tree does not kill it.
 
-Before it runs it writes itself down: RECORD becomes its pid and its birth, followed by REST, the
-other fields in JSON. Until then the descriptor LOCK stays open, and so the process locked, even if
-its starter was killed meanwhile: who gets the lock finds the record complete.
+It first writes its pid and start time to RECORD, followed by REST, the record's other JSON fields.
+Until then the descriptor LOCK stays open, even if the starter was killed: the next holder of the
+lock therefore finds a complete record.
 
-A file of its own because it must not import anything: it runs in a fresh interpreter without
-site-packages, in about 10 ms. (A process with gRPC's threads must not fork by itself.)
+This file imports nothing of Boreal and runs in a fresh interpreter in about 10 ms. A process with
+gRPC's threads must not fork by itself.
 """
 
 import os

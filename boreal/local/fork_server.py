@@ -1,10 +1,9 @@
-"""Starts a local cluster's processes by fork: imports, half a second of processor time, are done.
+"""A fork server, which saves each local process half a second of imports and shares their memory.
 
-The control plane of a local cluster has it beside it as a child, from before its first thread. It
-has imported all programs, and becomes one for whoever asks at `run/forks`. What was asked is as in
-detach.py: the program belongs to nobody. The memory of the imports is shared, too.
+The control plane forks it before it has a thread. It imports all programs, and for each request at
+`run/forks` forks a daemon as detach.py does.
 
-It may be absent, busy or out of date at any time; then a program is executed as usual.
+If it is absent, busy or out of date, the program is executed as usual.
 """
 
 from __future__ import annotations
@@ -33,29 +32,29 @@ from boreal.names import CONTROL
 from boreal.observability.process_title import retitle
 
 PROGRAMS: Final = ("storage_node", "compute_node", "control_plane.endpoints")
-"""What it can become: `python -P -m` one of these."""
+"""The modules that it can run."""
 _AS_MODULE = [sys.executable, "-P", "-m"]
 _PR_SET_PDEATHSIG = 1
 _GREETING = b"+"
 _REFUSAL = b"-"
 _GREETED_S = 0.5
-"""A server that does not greet so soon is paused, or late: an execution is quicker."""
+"""If the server does not answer this soon, an exec is faster."""
 _READY_S = 5.0
 _ANSWERED_S = 30.0
 _MAX_REQUEST = 1 << 20
 _OF_THE_INTERPRETER = ("PYTHON", "LD_", "MALLOC_", "GLIBC_")
-"""Variables that a process reads before its first line: a fork has its parent's."""
+"""Variables that take effect at process start, so a fork keeps its parent's values."""
 
 
 def _socket_path(directory: Path) -> Path:
     return fleet_of(directory) / "run" / "forks"
 
 
-# --- who asks ------------------------------------------------------------------------------------
+# --- the client ----------------------------------------------------------------------------------
 
 
 def is_there(directory: Path) -> bool:
-    """Whether the cluster in `directory` has one that takes requests."""
+    """Whether the fleet's fork server accepts connections."""
     try:
         _connect(directory).close()
     except OSError:
@@ -121,7 +120,7 @@ def _connect(directory: Path) -> socket.socket:
 
 
 def _read(peer: socket.socket) -> bytes:
-    """All it says; at most `_MAX_REQUEST`."""
+    """Read until the end of the stream, or `_MAX_REQUEST` bytes."""
     parts: list[bytes] = []
     while (part := peer.recv(1 << 16)) and sum(map(len, parts)) < _MAX_REQUEST:
         parts.append(part)
@@ -132,10 +131,10 @@ def _read(peer: socket.socket) -> bytes:
 
 
 def begin(directory: Path) -> None:
-    """Have a fork server beside this process, for the cluster in `directory`; ends with it.
+    """Fork the fleet's fork server, which ends with this process.
 
-    To be called before there is any thread. In a process that the server starts this does not
-    return: it raises SystemExit once the program has ended.
+    Call it before there is any thread. In a process that the server starts this does not return: it
+    raises SystemExit once the program has ended.
     """
     parent = os.getpid()
     if os.fork():
@@ -163,7 +162,7 @@ def begin(directory: Path) -> None:
     except OSError as error:  # too long a path, say: then there is none
         sys.stderr.write(f"no fork server at {path}: {error}\n")
         os._exit(1)
-    signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # so that nobody has to reap
+    signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # the kernel reaps the children
     connection, _ = listener.accept()
     while os.fork():
         connection.close()
@@ -196,13 +195,13 @@ def _same_interpreter(environment: Mapping[str, str]) -> bool:
 
 
 def _obey(connection: socket.socket, versions: Mapping[str, int]) -> NoReturn:
-    """Do what one peer asks, in a process of its own."""
+    """Handle one request, in a forked process."""
     connection.settimeout(stretched_s(_ANSWERED_S))
     descriptors: list[int] = []
     with suppress(OSError):
         connection.sendall(_GREETING)
         _, descriptors, _, _ = socket.recv_fds(connection, 1, 1)
-    if not descriptors:  # it only looked whether we are there, or did not wait for us
+    if not descriptors:  # a probe, or the client timed out
         os._exit(0)
     request: dict[str, Any] = json.loads(_read(connection))
     environment: dict[str, str] = request["environment"]
@@ -222,7 +221,7 @@ def _obey(connection: socket.socket, versions: Mapping[str, int]) -> NoReturn:
 
 
 def _run(program: list[str]) -> NoReturn:
-    """Be `program`, in place of an execution."""
+    """Run `program` in this process."""
     retitle(program)
     _, _, _, module, *arguments = program
     sys.argv = [module, *arguments]

@@ -1,6 +1,6 @@
-"""What was started under which name, and what has become of it: run/NAME.json and the kernel.
+"""Reads the state of a local process from its record, run/NAME.json, and from /proc.
 
-Here are only looks. Starting and signalling are in processes.py, which needs much more.
+Starting and signalling are in processes.py, which is slower to import.
 """
 
 from __future__ import annotations
@@ -15,12 +15,12 @@ _ENDED = frozenset("ZX")
 
 
 class ProcessState(Enum):
-    """What became of a process."""
+    """The state of a process."""
 
     RUNNING = "running"
     PAUSED = "paused"
     DEAD = "dead"
-    """It was started, nobody stopped it, and it is gone."""
+    """It ended without having been stopped."""
     STOPPED = "stopped"
     """Never started, or stopped on purpose."""
 
@@ -44,8 +44,8 @@ class ProcessStatus:
 class Record:
     """The content of run/NAME.json.
 
-    It is written before the start, without a pid, and by the started process itself once it has
-    one (detach.py): whoever is killed meanwhile leaves nothing that nobody knows.
+    It is written before the start without a pid, and completed by the started process (detach.py),
+    so that no crash leaves a process without a record.
     """
 
     pid: int = 0
@@ -59,7 +59,7 @@ class Record:
 
     @classmethod
     def from_json(cls, text: str) -> Record | None:
-        """None for what is not a record of ours: a torn or foreign file heals like a stale one."""
+        """None for a torn or foreign file, which is then treated like a stale record."""
         try:
             raw = json.loads(text)
             return cls(
@@ -91,7 +91,7 @@ def read(directory: Path, name: str) -> Record | None:
 
 
 def look(directory: Path, name: str) -> ProcessStatus:
-    """What has become of process `name` of the cluster in `directory`."""
+    """The state of process `name` of the cluster in `directory`."""
     record = read(directory, name)
     if record is None or not record.lives:
         wanted = record is not None and record.wanted
@@ -119,7 +119,7 @@ def _stat(pid: int) -> list[str]:
 
 
 def birth(pid: int) -> str | None:
-    """What tells this process from any other that ever had its pid; None if it is dead."""
+    """The boot id and start time, which tell it from others with its pid; None if it is dead."""
     fields = _stat(pid)
     if not fields or fields[0] in _ENDED:
         return None
@@ -132,5 +132,5 @@ def kernel_state(pid: int) -> str:
 
 
 def ended(pid: int) -> bool:
-    """Whether there is no such process, or only what its parent has to reap."""
+    """Whether there is no such process, or only a zombie."""
     return kernel_state(pid) in _ENDED

@@ -1,4 +1,4 @@
-"""A process with all below it, as the Linux kernel tells of them."""
+"""Finds and signals a process with all its descendants."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def exists(process: psutil.Process) -> bool:
 
 
 def tree(root: psutil.Process) -> list[psutil.Process]:
-    """The process and all below it, parents first."""
+    """The process and its descendants, parents first."""
     try:
         return [root, *root.children(recursive=True)]
     except psutil.NoSuchProcess:
@@ -33,7 +33,7 @@ def tree(root: psutil.Process) -> list[psutil.Process]:
 
 
 def worked_s(root: psutil.Process) -> float:
-    """The processor time that the process and all below it have used, ended children included."""
+    """The CPU time of the process and its descendants, ended children included."""
     total = 0.0
     for process in tree(root):
         with suppress(psutil.NoSuchProcess):

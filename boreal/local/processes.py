@@ -1,15 +1,15 @@
-"""The processes of one local cluster: start them detached, find them again, signal them safely.
+"""Starts, finds and signals the processes of one local cluster.
 
-Every process has a name (`sn-1`, `db-1`, `control`) and two files in the cluster's directory:
-`run/NAME.json`, which says what was started, and `logs/NAME.log`, its standard output and error.
+Every process has a name (`sn-1`, `db-1`, `control`) and two files in the cluster's directory: its
+record `run/NAME.json`, and `logs/NAME.log` with its standard output and error.
 
-A process is known by its pid *and* its birth (the kernel's boot id and the start time in clock
-ticks since boot), so a stale file heals by itself and a recycled pid is never signalled. Wall time
-would not do: it shifts when the clock is set.
+A process is identified by its pid, the kernel's boot id and its start time in clock ticks, so a
+stale record is harmless and a recycled pid is never signalled. Wall time would not do, because it
+shifts when the clock is set.
 
-A process is *wanted* from its start until somebody begins to stop it. Wanted but not alive means
-that it died; `revive` starts it again. The record is there before the process and goes after it:
-a start or a stop that was interrupted, even by SIGKILL, leaves nothing that `stop` does not find.
+A process is *wanted* from its start until a stop begins. If it is wanted but not alive it has died,
+and `revive` starts it again. The record is written before the start and removed after the stop, so
+`stop` finds whatever an interrupted start or stop has left.
 """
 
 from __future__ import annotations
@@ -42,8 +42,7 @@ from boreal.observability import log_files
 __all__ = ["LocalProcesses", "ProcessState", "ProcessStatus"]
 
 STOP_TIMEOUT_S = 30.0
-"""How long a clean stop may take: a compute node takes its last bundle in it. (This and the other
-bounds here are for a machine that has time; see lateness.py.)"""
+"""How long a clean stop may take on an idle machine; the writer stores a last bundle in it."""
 
 _ORPHANS_TIMEOUT_S = 2.0
 """How long the children may outlive a process that stopped."""
@@ -55,12 +54,11 @@ _DETACH = Path(__file__).with_name("detach.py")
 class LocalProcesses:
     """The processes of the cluster in `directory`.
 
-    Changes of one process are serialized by a lock file, between commands and the control plane's
-    launcher alike; a lock is waited for with a bound.
+    A lock file for each process serializes changes by commands and by the control plane.
     """
 
     def __init__(self, directory: Path, tell: Callable[[str], None] = lambda _: None) -> None:
-        """`tell` hears why a change has to wait, if it does."""
+        """`tell` receives a message when a change has to wait for a lock."""
         self._directory = directory
         self._tell = tell
         self._run = directory / "run"
@@ -146,14 +144,14 @@ class LocalProcesses:
         return len(tree)
 
     def worked_s(self, names: Iterable[str]) -> float:
-        """The processor time that those of them that live have used, with their children."""
+        """The CPU time that those of them that run have used, with their children."""
         living = filter(None, (_find(self._record(name)) for name in names))
         return sum(map(process_tree.worked_s, living))
 
     def strays(self, is_ours: Callable[[Sequence[str]], bool]) -> list[psutil.Process]:
-        """Processes of this directory that no record names, for somebody deleted it under them.
+        """Processes of this directory that have no record, because the directory was deleted.
 
-        `is_ours` tells their command lines from those of people who work in that directory.
+        `is_ours` tells Boreal's command lines from those of users who work in that directory.
         """
         found = [
             process
@@ -193,7 +191,7 @@ class LocalProcesses:
     def one_command_at_a_time(self, *, patient: bool = False) -> Iterator[None]:
         """Hold the cluster's lock, so that no two `up` or `down` mix; BadUsage if it is held.
 
-        `patient`: only if it is held for long, for an instance may be about to rest or to wake.
+        With `patient`, wait for it first.
         """
         within_s = _LOCK_TIMEOUT_S if patient else 0.0
         with locks.held(self._run / "command.lock", within_s=within_s, otherwise=self._busy):
@@ -248,10 +246,10 @@ class LocalProcesses:
         return pid
 
     def _detach(self, name: str, command: Sequence[str], lock: int) -> int:
-        """Start it by the fork server or by detach.py, which
-        complete the record and inherit the lock until then.
+        """Start it by the fork server or detach.py. Both hold the lock until the record is
+        complete.
         """
-        # The command line has it all; what the caller's environment says is of another cluster.
+        # The caller's BOREAL_* variables may describe another cluster.
         environment = {
             key: value
             for key, value in os.environ.items()
@@ -303,7 +301,7 @@ class LocalProcesses:
             with suppress(OSError):  # a full disk must not keep anything running
                 self._save(name, replace(record, wanted=False))
             process = _find(record)
-            # The children are noted first: once their parent is gone, nobody can name them.
+            # List the children first: they cannot be found once their parent is gone.
             trees[name] = process_tree.tree(process) if process else []
         killed = _end(list(trees.values()), timeout_s)
         for name in trees:
@@ -316,7 +314,7 @@ def _end(trees: Sequence[list[psutil.Process]], timeout_s: float) -> list[list[p
     trees = [tree for tree in trees if tree]
     for tree in trees:
         process_tree.send(tree[0], signal.SIGTERM)
-        for member in tree:  # a paused process hears SIGTERM when it goes on
+        for member in tree:  # a stopped process handles SIGTERM only after SIGCONT
             process_tree.send(member, signal.SIGCONT)
     everyone = [process for tree in trees for process in tree]
     _await_end([tree[0] for tree in trees], timeout_s)

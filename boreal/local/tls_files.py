@@ -10,10 +10,10 @@ from boreal.names import COMMAND
 
 
 def certify(config: ClusterConfig, more: Sequence[str] = ()) -> None:
-    """See to it that every process has a certificate with some time left, and the command too.
+    """Issue missing or expiring certificates for the cluster's processes and for `more` names.
 
-    Those that run go on with the one they started with. Without ca.key what is valid will do: it is
-    `boreal certificates` that asks for the key in time, not a restart at night.
+    Running processes keep the one they started with. Without ca.key any valid certificate is
+    accepted, so that a restart does not fail merely because a renewal is due.
     """
     if config.insecure:
         return

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator
 from contextlib import contextmanager
+from pathlib import Path
 
 from boreal.local.cluster import directory_of
 from tests.cluster.local import LocalCluster
@@ -20,12 +21,9 @@ def clone(cluster: LocalCluster, name: str, *options: str) -> Iterator[LocalClus
         cluster.boreal("drop", name, "--yes", timeout_s=TIMEOUT_S)
 
 
-def volumes(cluster: LocalCluster) -> list[int]:
-    """How many each storage node keeps."""
-    return [
-        len(list((cluster.directory / node.name / "volumes").glob("[!.]*")))
-        for node in cluster.config.storage
-    ]
+def volumes(cluster: LocalCluster) -> set[Path]:
+    """The copies that the storage nodes keep, also of what was dropped a moment ago."""
+    return set(cluster.directory.glob("sn-*/volumes/[!.]*"))
 
 
 def writers(cluster: LocalCluster) -> dict[str, str | None]:

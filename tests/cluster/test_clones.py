@@ -42,7 +42,7 @@ def test_clones_go_their_own_ways(cluster: LocalCluster) -> None:
     assert client.violations() == []
     assert cluster.query("select count(*) from ledger where client = 'dev'") == [(0,)]
     assert names(cluster) == ["main"]
-    until(lambda: volumes(cluster) == before, TIMEOUT_S, "what was dropped to be deleted")
+    until(lambda: volumes(cluster) <= before, TIMEOUT_S, "what was dropped to be deleted")
 
 
 _TESTS_OF_A_USER = """
@@ -141,14 +141,13 @@ def test_what_a_dropped_original_held_is_freed(cluster: LocalCluster) -> None:
         )
         cluster.boreal("clone", "twig", "--from=twig-to-be", timeout_s=TIMEOUT_S)
     twig = LocalCluster(directory_of(cluster.directory, "twig"))
-    alone = [count + 1 for count in before]
-    until(lambda: volumes(cluster) == alone, TIMEOUT_S, "the clone to need no other volume")
+    until(lambda: len(volumes(cluster) - before) == 6, TIMEOUT_S, "the clone to need no other volume")
     assert twig.query("select count(*), max(n) from kept") == [(1000, 1000)]
     assert "0  pages differ" in cluster.boreal("verify", "--cluster=twig")
     twig.boreal("restart", "--cold", "db-1")
     assert twig.query("select count(*) from kept") == [(1000,)]
     cluster.boreal("drop", "twig", "--yes", timeout_s=TIMEOUT_S)
-    until(lambda: volumes(cluster) == before, TIMEOUT_S, "what was dropped to be deleted")
+    until(lambda: volumes(cluster) <= before, TIMEOUT_S, "what was dropped to be deleted")
 
 
 @pytest.mark.timeout(900)

@@ -21,7 +21,7 @@ from typing import Any
 import psycopg
 
 from boreal.names import HOST
-from boreal_cli.summary import psql_program
+from boreal_cli.summary import client_program
 from tests.cluster.local import BOREAL, until
 from tests.deploy.docker_engine import compose, docker, run
 from tests.support.ports import free_ports
@@ -239,7 +239,7 @@ class ComposedCluster:
     def pgbench(self, *arguments: str) -> subprocess.Popen[str]:
         """Start pgbench at the writer endpoint."""
         return subprocess.Popen(
-            [str(psql_program().with_name("pgbench")), *arguments, self.dsn],
+            [str(client_program("pgbench")), *arguments, self.dsn],
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,

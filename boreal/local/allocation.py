@@ -1,0 +1,223 @@
+"""Chooses the ports and the loopback network of new local clusters and instances."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import secrets
+import shlex
+import zlib
+from collections.abc import Collection, Iterator
+from contextlib import AbstractContextManager, contextmanager
+from dataclasses import asdict, dataclass, fields, replace
+from pathlib import Path
+from typing import Any, TypeVar
+
+from boreal import locks
+from boreal.engines.postgres.installation import BUNDLED
+from boreal.errors import BadUsage, NotNow
+from boreal.files import write_atomic
+from boreal.local import prometheus
+from boreal.local.ports import HIGHEST_PORT, free_ports, is_free
+from boreal.loopback import OWN_NETWORKS, Hosts
+from boreal.names import (
+    COMMAND,
+    CONTROL,
+    DATABASE,
+    DEFAULT_TIER,
+    ENDPOINTS,
+    HOST,
+    INSTANCE_NAMES,
+    MASTER_USER,
+    MAX_INSTANCES,
+    ZONES,
+    check_name,
+)
+from boreal.types import InstanceName, NodeName
+
+from boreal.local.cluster import ClusterConfig, InstanceEntry, StorageEntry, directory_of, load, others, port_names, with_changed
+
+_FIRST_OF_ZONE = frozenset({"sn-1", "sn-3", "sn-5"})
+_Entry = TypeVar("_Entry", "StorageEntry", "InstanceEntry")
+
+
+def create(
+    data_dir: Path, *, postgres_port: int, reader_port: int | None = None, page_copies: int = 6
+) -> ClusterConfig:
+    """Choose names, ports and a password for a new fleet with one instance. Writes nothing.
+
+    The reader port defaults to the one after `postgres_port`. With `page_copies` 3 instead of 6,
+    one storage node in each zone materializes pages.
+    """
+    reader_port = reader_port or reader_port_for(postgres_port)
+    ports = iter(free_ports(3 + 6 * len(ZONES), avoid=(postgres_port, reader_port)))
+    storage = tuple(
+        StorageEntry(
+            name=NodeName(name),
+            zone=zone,
+            log_port=next(ports),
+            frames_port=next(ports),
+            pages_port=next(ports),
+            page_frames_port=next(ports),
+            metrics_port=next(ports),
+            pages_metrics_port=next(ports),
+            keeps_pages=page_copies == len(ZONES) or name in _FIRST_OF_ZONE,
+        )
+        for name, zone in ZONES.items()
+    )
+    config = ClusterConfig(
+        data_dir=data_dir,
+        postgres_port=postgres_port,
+        reader_port=reader_port,
+        control_port=next(ports),
+        control_metrics_port=next(ports),
+        endpoints_metrics_port=next(ports),
+        storage=storage,
+        compute=(),
+        master_password=secrets.token_hex(16),
+    )
+    return with_instance(config)
+
+
+def reader_port_for(postgres_port: int, avoid: Collection[int] = ()) -> int:
+    """The reader endpoint's port next to that of the writer endpoint; any where it is taken."""
+    following = postgres_port + 1
+    if following <= HIGHEST_PORT and following not in avoid and is_free(following):
+        return following
+    return free_ports(1, avoid=[postgres_port, *avoid])[0]
+
+
+def network_for(first: ClusterConfig, port: int) -> int:
+    """A loopback network, 0 if possible, where a new cluster can have `port`. BadUsage."""
+    there = [first, *(load(path) for path in others(first.fleet))]
+    taken = {each.network for each in there if port in {each.postgres_port, each.reader_port}}
+    if any(port in internal_ports(each) for each in there):
+        taken.add(0)
+    # Each fleet begins elsewhere, or it would take the addresses of another fleet that is down.
+    start = zlib.crc32(os.fsencode(first.fleet)) % len(OWN_NETWORKS)
+    candidates: list[int] = [0, *OWN_NETWORKS[start:], *OWN_NETWORKS[:start]]
+    for network in candidates:
+        if network not in taken and is_free(port, Hosts(network).writer):
+            return network
+    raise BadUsage(
+        f"port {port} cannot be had at any loopback address: another program listens there on all "
+        "of them, or it is a privileged port. Choose another one"
+    )
+
+
+def another(
+    first: ClusterConfig,
+    name: str,
+    postgres_port: int | None = None,
+    *,
+    encrypt: bool = False,
+) -> ClusterConfig:
+    """Choose ports for another cluster of the fleet, without instances. Writes nothing."""
+    taken = _ports_here(first)
+    if postgres_port is None:
+        candidates = range(first.postgres_port + 2, HIGHEST_PORT, 2)
+        postgres_port = next(
+            port
+            for port in candidates
+            if not taken & {port, port + 1} and is_free(port) and is_free(port + 1)
+        )
+    network = network_for(first, postgres_port)
+    return replace(
+        first,
+        data_dir=directory_of(first.data_dir, name),
+        fleet_dir=first.data_dir,
+        name=name,
+        postgres_port=postgres_port,
+        reader_port=reader_port_for(postgres_port, avoid=taken),
+        network=network,
+        encrypt=encrypt,
+        pause_after_s=0,
+        stopped=False,
+        compute=(),
+    )
+
+
+def with_instance(config: ClusterConfig, tier: int = DEFAULT_TIER, name: str = "") -> ClusterConfig:
+    """Add an instance with free ports, by default under the first free name. BadUsage."""
+    if name in config.instance_names:
+        return with_changed(config, name, tier=tier)
+    taken = config.instance_names
+    free = [each for each in INSTANCE_NAMES if each not in taken and name in {"", each}]
+    if not free:
+        raise BadUsage(
+            f"a cluster has at most {MAX_INSTANCES} instances, a writer and "
+            f"{MAX_INSTANCES - 1} readers; `boreal remove-reader` makes room"
+        )
+    agent_port, postgres_port, metrics_port = free_ports(3, avoid=_ports_here(config))
+    entry = InstanceEntry(
+        name=free[0],
+        tier=tier,
+        agent_port=agent_port,
+        postgres_port=postgres_port,
+        metrics_port=metrics_port,
+    )
+    compute = sorted((*config.compute, entry), key=lambda each: INSTANCE_NAMES.index(each.name))
+    return replace(config, compute=tuple(compute))
+
+
+def with_readers(config: ClusterConfig, readers: int) -> ClusterConfig:
+    """Add instances until there is one more than `readers`; takes none away."""
+    while len(config.compute) < readers + 1:
+        config = with_instance(config)
+    return config
+
+
+def internal_ports(config: ClusterConfig) -> tuple[int, ...]:
+    """All of the cluster's ports except those that clients connect to."""
+    instances = tuple(port for instance in config.compute for port in instance.ports)
+    if config.fleet_dir:
+        return instances
+    return (
+        config.control_port,
+        config.control_metrics_port,
+        config.endpoints_metrics_port,
+        *(port for node in config.storage for port in node.ports),
+        *instances,
+    )
+
+
+def _ports_here(config: ClusterConfig) -> set[int]:
+    """The ports of all clusters of the fleet, running or not."""
+    there = [load(path) for path in others(config.fleet)]
+    if config.fleet_dir:
+        there.append(load(config.fleet_dir))
+    return {
+        port
+        for each in (config, *there)
+        for port in (each.postgres_port, each.reader_port, *internal_ports(each))
+    }
+
+
+def with_free_ports(config: ClusterConfig) -> tuple[ClusterConfig, dict[int, int]]:
+    """Replace the internal ports that other programs took; also return old → new.
+
+    Only for a stopped cluster, because its own ports would count as taken.
+    """
+    taken = [port for port in internal_ports(config) if not is_free(port)]
+    fresh = free_ports(len(taken), avoid=_ports_here(config))
+    moved = dict(zip(taken, fresh, strict=True))
+
+    def now(port: int) -> int:
+        return moved.get(port, port)
+
+    def settled(entry: _Entry) -> _Entry:
+        ports: Any = {name: now(getattr(entry, name)) for name in port_names(entry)}
+        return replace(entry, **ports)
+
+    config = replace(
+        config,
+        control_port=now(config.control_port),
+        control_metrics_port=now(config.control_metrics_port),
+        endpoints_metrics_port=now(config.endpoints_metrics_port),
+        storage=tuple(map(settled, config.storage)),
+        compute=tuple(map(settled, config.compute)),
+    )
+    return config, moved
+
+
