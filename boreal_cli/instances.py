@@ -8,7 +8,7 @@ import time
 from boreal.client.catalog import is_serving
 from boreal.client.control import Place, connect, of_control_plane
 from boreal.errors import BadUsage
-from boreal.local import cluster
+from boreal.local import allocation, cluster
 from boreal.local.cluster import ClusterConfig
 from boreal.local.command_lines import control_plane_runs, lacking
 from boreal.local.processes import LocalProcesses
@@ -42,7 +42,7 @@ def add_reader(place: Place, tier: int, reporter: Reporter) -> str:
 def _add_while_down(config: ClusterConfig, tier: int, reporter: Reporter) -> str:
     """The control plane imports the instance from cluster.json when it starts."""
     with cluster.editing(config.data_dir) as before:
-        config = cluster.with_instance(before, tier)
+        config = allocation.with_instance(before, tier)
         certify(config)
         config.save()
     (entry,) = set(config.compute) - set(before.compute)

@@ -11,7 +11,7 @@ from boreal import libraries
 from boreal.engines.postgres.binaries import Account
 from boreal.engines.postgres.installation import obtain, resolve
 from boreal.errors import BadUsage
-from boreal.local import cluster, ports
+from boreal.local import allocation, cluster, ports
 from boreal.local.cluster import ClusterConfig
 from boreal.local.command_lines import ports_of
 from boreal.local.master_key import ensure_master_key
@@ -71,7 +71,7 @@ def settle_config(
     postgres = postgres_of(options, before)
     check_prerequisites(postgres, before.engine_dir if before else options.data_dir)
     config = _with_ports(before, options, processes) if before else _new(options)
-    config = cluster.with_readers(config, options.readers or 0)
+    config = allocation.with_readers(config, options.readers or 0)
     config = replace(config, retain_log_mib=options.retain_log_mib or config.retain_log_mib)
     asked = {name: getattr(options, name) for name in _AS_ASKED}
     config = replace(config, **{name: value for name, value in asked.items() if value is not None})
@@ -91,7 +91,7 @@ def settle_config(
         # The records of dead processes would restart them with their old command lines.
         processes.stop(*processes.names())
         _await_ports(config, config.names)
-        config, moved = cluster.with_free_ports(config)
+        config, moved = allocation.with_free_ports(config)
         for old, new in moved.items():
             reporter.notice(
                 f"internal port {old} was taken by another program; using {new} instead"
@@ -146,7 +146,7 @@ def _new(options: UpOptions) -> ClusterConfig:
     _check_endpoint_free(options.data_dir, port, "--port")
     if options.reader_port:
         _check_endpoint_free(options.data_dir, options.reader_port, "--reader-port")
-    return cluster.create(
+    return allocation.create(
         options.data_dir,
         postgres_port=port,
         reader_port=options.reader_port,
@@ -160,7 +160,7 @@ def _with_ports(
     """Apply --port and --reader-port. By default the reader endpoint moves with the writer's."""
     port = options.postgres_port or config.postgres_port
     moves = port != config.postgres_port
-    follows = cluster.reader_port_for(port) if moves else config.reader_port
+    follows = allocation.reader_port_for(port) if moves else config.reader_port
     reader_port = options.reader_port or follows
     _check_distinct(port, reader_port)
     if (port, reader_port) == (config.postgres_port, config.reader_port):

@@ -18,7 +18,7 @@ from pathlib import Path
 import pytest
 
 from boreal.errors import BadUsage
-from boreal.local import cluster, ports, prometheus
+from boreal.local import allocation, cluster, ports, prometheus
 from boreal.names import HOST, ZONES
 
 as_root = pytest.mark.skipif(os.geteuid() != 0, reason="about what root may not do")
@@ -26,7 +26,7 @@ as_root = pytest.mark.skipif(os.geteuid() != 0, reason="about what root may not 
 
 @pytest.fixture
 def config(tmp_path: Path) -> cluster.ClusterConfig:
-    return cluster.create(tmp_path, postgres_port=5)
+    return allocation.create(tmp_path, postgres_port=5)
 
 
 @pytest.fixture
@@ -50,13 +50,13 @@ def test_a_directory_may_be_moved(config: cluster.ClusterConfig, tmp_path: Path)
 
 
 def test_every_port_and_password_is_its_own(config: cluster.ClusterConfig) -> None:
-    ports = cluster.internal_ports(config)
+    ports = allocation.internal_ports(config)
     assert len(ports) == len(set(ports)) == 42
     ephemeral_from = int(Path("/proc/sys/net/ipv4/ip_local_port_range").read_text().split()[0])
     assert max(ports) < max(ephemeral_from, 11_000)
     assert [(entry.name, entry.zone) for entry in config.storage] == list(ZONES.items())
     assert {config.postgres_port, config.reader_port}.isdisjoint(ports)
-    other = cluster.create(config.data_dir, postgres_port=5)
+    other = allocation.create(config.data_dir, postgres_port=5)
     assert other.master_password != config.master_password
     assert len(config.master_password) >= 20
 
@@ -94,16 +94,16 @@ def test_no_cluster_says_how_to_get_one(tmp_path: Path) -> None:
 def test_only_taken_ports_move(config: cluster.ClusterConfig, taken: int) -> None:
     first = replace(config.storage[0], pages_port=taken)
     config = replace(config, storage=(first, *config.storage[1:]))
-    fresh, moved = cluster.with_free_ports(config)
+    fresh, moved = allocation.with_free_ports(config)
     assert list(moved) == [taken]
     assert fresh.storage[0] == replace(first, pages_port=moved[taken])
     assert replace(fresh, storage=config.storage) == config
-    assert len(set(cluster.internal_ports(fresh))) == 42
+    assert len(set(allocation.internal_ports(fresh))) == 42
 
 
 def test_an_instances_port_moves_only_if_taken(config: cluster.ClusterConfig, taken: int) -> None:
     first = replace(config.compute[0], postgres_port=taken)
-    fresh, moved = cluster.with_free_ports(replace(config, compute=(first,)))
+    fresh, moved = allocation.with_free_ports(replace(config, compute=(first,)))
     assert fresh.compute == (replace(first, postgres_port=moved[taken]),)
 
 
@@ -112,31 +112,31 @@ def test_an_instances_port_moves_only_if_taken(config: cluster.ClusterConfig, ta
 
 def test_the_reader_endpoint_is_next_to_the_writer_endpoint(tmp_path: Path) -> None:
     port = next(port for port in ports.free_ports(50) if ports.is_free(port + 1))
-    config = cluster.create(tmp_path, postgres_port=port)
+    config = allocation.create(tmp_path, postgres_port=port)
     assert (config.postgres_port, config.reader_port) == (port, port + 1)
     assert f":{port}/" in config.dsn
     assert f":{port + 1}/" in config.reader_dsn
     with socket.create_server((HOST, port + 1)):
-        assert ports.is_free(cluster.create(tmp_path, postgres_port=port).reader_port)
-    assert cluster.reader_port_for(65_535) < 65_535
-    assert cluster.create(tmp_path, postgres_port=port, reader_port=7).reader_port == 7
+        assert ports.is_free(allocation.create(tmp_path, postgres_port=port).reader_port)
+    assert allocation.reader_port_for(65_535) < 65_535
+    assert allocation.create(tmp_path, postgres_port=port, reader_port=7).reader_port == 7
 
 
 def test_readers_are_added_up_to_fifteen(config: cluster.ClusterConfig) -> None:
     assert config.instance_names == ("db-1",)
-    full = cluster.with_readers(config, 15)
+    full = allocation.with_readers(config, 15)
     assert full.instance_names == tuple(f"db-{n}" for n in range(1, 17))
     assert full.compute[0] == config.compute[0]
-    assert len(set(cluster.internal_ports(full))) == 42 + 3 * 15
-    assert cluster.with_readers(full, 3) == full
+    assert len(set(allocation.internal_ports(full))) == 42 + 3 * 15
+    assert allocation.with_readers(full, 3) == full
     with pytest.raises(BadUsage, match=r"at most 16 instances.*remove-reader"):
-        cluster.with_instance(full)
+        allocation.with_instance(full)
     full.save()
     assert cluster.load(full.data_dir) == full
 
 
 def test_prometheus_is_told_of_every_process(config: cluster.ClusterConfig) -> None:
-    cluster.with_readers(config, 2).save()
+    allocation.with_readers(config, 2).save()
     path = config.data_dir / "prometheus-targets.json"
     assert stat.S_IMODE(path.stat().st_mode) & 0o044  # it runs as another user
     groups = json.loads(path.read_text())
@@ -146,22 +146,22 @@ def test_prometheus_is_told_of_every_process(config: cluster.ClusterConfig) -> N
     ports = {int(address.removeprefix(f"{HOST}:")) for address in addresses}
     assert len(ports) == len(who)
     assert {each["labels"].get("zone") for each in groups} == {None, "a", "b", "c"}
-    cluster.with_readers(config, 3).save()
+    allocation.with_readers(config, 3).save()
     assert len(json.loads(path.read_text())) == len(groups) + 1
 
 
 def test_a_freed_name_is_given_again(config: cluster.ClusterConfig) -> None:
-    three = cluster.with_readers(config, 2)
+    three = allocation.with_readers(config, 2)
     two = cluster.without_instance(three, "db-2")
     assert two.instance_names == ("db-1", "db-3")
-    again = cluster.with_instance(two, tier=0)
+    again = allocation.with_instance(two, tier=0)
     assert again.instance_names == ("db-1", "db-2", "db-3")
     assert again.instance("db-2").tier == 0
     assert again.instance("db-3") == three.instance("db-3")
 
 
 def test_who_is_who(config: cluster.ClusterConfig) -> None:
-    config = cluster.with_readers(config, 1)
+    config = allocation.with_readers(config, 1)
     assert config.names == (
         "control", "endpoints", "sn-1", "sn-2", "sn-3", "sn-4", "sn-5", "sn-6", "db-1", "db-2"
     )  # fmt: skip
@@ -223,7 +223,7 @@ def test_an_impossible_directory_is_refused(tmp_path: Path) -> None:
 
 def test_prometheus_looks_at_a_clone_while_it_runs(config: cluster.ClusterConfig) -> None:
     config.save()
-    dev = cluster.with_instance(cluster.another(config, "dev"))
+    dev = allocation.with_instance(allocation.another(config, "dev"))
     dev.data_dir.mkdir(parents=True)
     dev.save()
     assert list(config.data_dir.glob("clusters/*.json")) == []

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Awaitable, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from copy import copy
 from dataclasses import dataclass, field
-from typing import TypeVar
+from typing import TYPE_CHECKING, TypeAlias, TypeVar
 
 from grpc import aio
 
@@ -15,11 +15,13 @@ from boreal.client.catalog import CatalogClient
 from boreal.client.recovery_target import RecoveryTarget
 from boreal.errors import BadUsage, NotWriter, UnknownOutcome, Unreachable
 from boreal.load_aware_timeout import stretched_s
-from boreal.local.cluster import ClusterConfig
 from boreal.names import CONTROL, FIRST
 from boreal.rpc.edge import calling, open_channel
 from boreal.rpc.generated import compute_pb2, compute_pb2_grpc, control_pb2, control_pb2_grpc
 from boreal.rpc.identity import Identity
+
+if TYPE_CHECKING:  # services use this module, and must not load boreal.local
+    from boreal.local.cluster import ClusterConfig
 
 _T = TypeVar("_T")
 # Deadlines on an idle machine: see `stretched_s`.
@@ -45,7 +47,7 @@ class RemoteCluster:
     """The client's certificate; None: no TLS."""
 
 
-Place = ClusterConfig | RemoteCluster
+Place: TypeAlias = "ClusterConfig | RemoteCluster"
 """Where a cluster is."""
 
 

@@ -2,41 +2,34 @@
 
 from __future__ import annotations
 
-import json
 import os
-import re
 import secrets
-import shlex
 import zlib
-from collections.abc import Collection, Iterator
-from contextlib import AbstractContextManager, contextmanager
-from dataclasses import asdict, dataclass, fields, replace
+from collections.abc import Collection
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, TypeVar
 
-from boreal import locks
-from boreal.engines.postgres.installation import BUNDLED
-from boreal.errors import BadUsage, NotNow
-from boreal.files import write_atomic
-from boreal.local import prometheus
+from boreal.errors import BadUsage
+from boreal.local.cluster import (
+    ClusterConfig,
+    InstanceEntry,
+    StorageEntry,
+    directory_of,
+    load,
+    others,
+    port_names,
+    with_changed,
+)
 from boreal.local.ports import HIGHEST_PORT, free_ports, is_free
 from boreal.loopback import OWN_NETWORKS, Hosts
 from boreal.names import (
-    COMMAND,
-    CONTROL,
-    DATABASE,
     DEFAULT_TIER,
-    ENDPOINTS,
-    HOST,
     INSTANCE_NAMES,
-    MASTER_USER,
     MAX_INSTANCES,
     ZONES,
-    check_name,
 )
-from boreal.types import InstanceName, NodeName
-
-from boreal.local.cluster import ClusterConfig, InstanceEntry, StorageEntry, directory_of, load, others, port_names, with_changed
+from boreal.types import NodeName
 
 _FIRST_OF_ZONE = frozenset({"sn-1", "sn-3", "sn-5"})
 _Entry = TypeVar("_Entry", "StorageEntry", "InstanceEntry")
@@ -219,5 +212,3 @@ def with_free_ports(config: ClusterConfig) -> tuple[ClusterConfig, dict[int, int
         compute=tuple(map(settled, config.compute)),
     )
     return config, moved
-
-

@@ -5,32 +5,26 @@ from __future__ import annotations
 import json
 import os
 import re
-import secrets
 import shlex
-import zlib
-from collections.abc import Collection, Iterator
+from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import asdict, dataclass, fields, replace
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from boreal import locks
 from boreal.engines.postgres.installation import BUNDLED
 from boreal.errors import BadUsage, NotNow
 from boreal.files import write_atomic
 from boreal.local import prometheus
-from boreal.local.ports import HIGHEST_PORT, free_ports, is_free
-from boreal.loopback import OWN_NETWORKS, Hosts
+from boreal.loopback import Hosts
 from boreal.names import (
     COMMAND,
     CONTROL,
     DATABASE,
-    DEFAULT_TIER,
     ENDPOINTS,
     HOST,
-    INSTANCE_NAMES,
     MASTER_USER,
-    MAX_INSTANCES,
     ZONES,
     check_name,
 )
@@ -59,7 +53,6 @@ _OWN = (
 """The fields in another cluster's file. It inherits the rest from the first cluster."""
 _NOT_IN_PATHS = re.compile(r"""[\s:,'"\\]""")
 """LD_PRELOAD ends a path at a space or a colon; libpq's strings have more of the kind."""
-
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -16,7 +16,7 @@ from typing import Final, TypeVar
 
 from boreal.errors import BadUsage
 from boreal.instance_size import Size, read_size, write_size
-from boreal.local import cluster, data_dir, fork_server, prometheus
+from boreal.local import allocation, cluster, data_dir, fork_server, prometheus
 from boreal.local.aws import NAME as AWS
 from boreal.local.cluster import ClusterConfig
 from boreal.local.command_lines import command_line
@@ -156,7 +156,7 @@ class LocalRuntime(Runtime):
         with cluster.editing(self._fleet) as first:
             if spec.encrypted:
                 ensure_master_key(first.master_key_file, first.fleet)
-            config = cluster.another(first, spec.name, spec.port or None, encrypt=spec.encrypted)
+            config = allocation.another(first, spec.name, spec.port or None, encrypt=spec.encrypted)
             if config.network and spec.port_at_localhost:
                 raise BadUsage(f"port {spec.port} is taken; choose another --port, or leave it out")
             cluster.prepare_directory(config.data_dir)
@@ -170,7 +170,7 @@ class LocalRuntime(Runtime):
         if not spec.deleting and any(tiers.get(each.name) != each.tier for each in wanted):
             with cluster.editing(config.data_dir) as current:
                 for each in wanted:
-                    current = cluster.with_instance(current, each.tier, each.name)  # noqa: PLW2901
+                    current = allocation.with_instance(current, each.tier, each.name)  # noqa: PLW2901
                 certify(current)
                 (config := current).save()
         for each in wanted:
@@ -191,7 +191,7 @@ class LocalRuntime(Runtime):
         if config.fleet_dir and not processes.names():
             # Other programs may have taken its ports while it was paused.
             with cluster.editing(config.data_dir) as current:
-                config, moved = cluster.with_free_ports(current)
+                config, moved = allocation.with_free_ports(current)
                 if moved:
                     config.save()
         if not restart:

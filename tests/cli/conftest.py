@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from boreal.local import cluster, ports
+from boreal.local import allocation, cluster, ports
 from boreal_cli.lifecycle import take_down
 
 
@@ -29,6 +29,6 @@ def config(directory: Path) -> cluster.ClusterConfig:
     """A cluster of which nothing was ever started."""
     (port,) = ports.free_ports(1)
     # What the tests put in the place of its processes has no certificates.
-    config = replace(cluster.create(directory, postgres_port=port), insecure=True)
+    config = replace(allocation.create(directory, postgres_port=port), insecure=True)
     config.save()
     return config

@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from boreal.local import cluster
+from boreal.local import allocation, cluster
 from boreal.local.cluster import ClusterConfig
 from boreal.local.processes import LocalProcesses
 from boreal.names import CONTROL
@@ -32,7 +32,7 @@ async def control(config: ClusterConfig) -> AsyncIterator[Control]:
 def another(config: ClusterConfig, name: str) -> ClusterConfig:
     directory = cluster.directory_of(config.data_dir, name)
     cluster.prepare_directory(directory)
-    made = cluster.with_instance(cluster.another(config, name))
+    made = allocation.with_instance(allocation.another(config, name))
     made.save()
     return made
 

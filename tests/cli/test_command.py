@@ -23,7 +23,7 @@ from click.testing import CliRunner
 
 from boreal.engines.postgres.installation import BUNDLED, bundled
 from boreal.errors import BadUsage, ProcessFailed
-from boreal.local import cluster, ports
+from boreal.local import allocation, cluster, ports
 from boreal.local.command_lines import command_line, listed, ports_of
 from boreal.local.processes import LocalProcesses
 from boreal.names import HOST
@@ -156,7 +156,7 @@ def test_command_lines_carry_every_port_once(config: cluster.ClusterConfig) -> N
 def test_each_instance_is_told_its_tier_and_the_endpoints_theirs(
     config: cluster.ClusterConfig,
 ) -> None:
-    config = cluster.with_instance(config, tier=3)
+    config = allocation.with_instance(config, tier=3)
     assert "--tier=1" in command_line(config, "db-1")
     words = command_line(config, "db-2")
     assert "--tier=3" in words
@@ -168,7 +168,7 @@ def test_each_instance_is_told_its_tier_and_the_endpoints_theirs(
 
 
 def test_names_in_few_words(config: cluster.ClusterConfig) -> None:
-    full = cluster.with_readers(config, 11)
+    full = allocation.with_readers(config, 11)
     assert listed(full.names) == "control, endpoints, sn-1 to sn-6, db-1 to db-12"
     assert listed(["db-2", "db-4", "db-5"]) == "db-2, db-4, db-5"
     assert listed(["endpoints"]) == "endpoints"
@@ -223,7 +223,7 @@ def test_kill_pause_resume_act_on_the_process(
     again = boreal(config.data_dir, "kill", "sn-1")
     assert again.exit_code == 2
     assert "a new epoch" in boreal(config.data_dir, "kill", "db-1").output
-    cluster.with_instance(config).save()
+    allocation.with_instance(config).save()
     processes.restart("db-1", SLEEPER)
     assert "another instance takes over" in boreal(config.data_dir, "kill", "db-1").output
 

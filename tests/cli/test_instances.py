@@ -13,7 +13,7 @@ from collections.abc import AsyncIterator
 import pytest
 
 from boreal.errors import NotNow
-from boreal.local import cluster
+from boreal.local import allocation, cluster
 from boreal.local.cluster import ClusterConfig
 from boreal.local.processes import LocalProcesses
 from boreal.rpc.generated import compute_pb2, control_pb2
@@ -27,7 +27,7 @@ Event = control_pb2.Event
 @pytest.fixture
 def config(config: ClusterConfig) -> ClusterConfig:
     """A cluster of three instances."""
-    config = cluster.with_readers(config, 2)
+    config = allocation.with_readers(config, 2)
     config.save()
     return config
 

@@ -9,7 +9,7 @@ import pytest
 from click.testing import Result
 
 from boreal.client.control import connect
-from boreal.local import cluster
+from boreal.local import allocation, cluster
 from boreal.rpc.generated import compute_pb2
 from tests.cli.kit import VOLUME, Agent, boreal, boreal_meanwhile, serving
 
@@ -17,7 +17,7 @@ from tests.cli.kit import VOLUME, Agent, boreal, boreal_meanwhile, serving
 @pytest.fixture
 async def agents(config: cluster.ClusterConfig) -> AsyncIterator[list[Agent]]:
     """Of two instances; the second is the writer."""
-    config = cluster.with_readers(config, 1)
+    config = allocation.with_readers(config, 1)
     config.save()
     agents = [Agent("db-1"), Agent("db-2")]
     agents[1].status.state = compute_pb2.WRITER

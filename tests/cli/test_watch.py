@@ -9,7 +9,7 @@ from typing import Any
 import click
 import pytest
 
-from boreal.local import cluster
+from boreal.local import allocation, cluster
 from boreal.rpc.generated import control_pb2
 from boreal.types import format_lsn
 from boreal_cli.status import gather, to_json
@@ -86,7 +86,7 @@ def test_a_page_has_it_all(config: cluster.ClusterConfig) -> None:
 def test_the_newest_events_are_on_every_page(
     config: cluster.ClusterConfig, readers: int, height: int
 ) -> None:
-    found = to_json(asyncio.run(gather(cluster.with_readers(config, readers))))
+    found = to_json(asyncio.run(gather(allocation.with_readers(config, readers))))
     history = History()
     history.events.extend(map(event, range(20)))
     lines = shown(page(found, history, 80, height))
@@ -97,7 +97,7 @@ def test_the_newest_events_are_on_every_page(
 
 
 def test_a_loaded_cluster_keeps_its_names_on_80_columns(config: cluster.ClusterConfig) -> None:
-    found = to_json(asyncio.run(gather(cluster.with_readers(config, 15))))
+    found = to_json(asyncio.run(gather(allocation.with_readers(config, 15))))
     for number, row in enumerate([*found["storage"], *found["compute"]]):
         row |= {"process": "running", "pid": 4_194_000 + number, "alive": True, "cut_off": True}
         row |= {"state": "reader", "role": "reader", "lag_bytes": 9999, "lag_ms": 123_456.7}
@@ -123,7 +123,7 @@ async def test_watching_goes_on_until_it_is_stopped(config: cluster.ClusterConfi
         assert watcher.stdout is not None
         async with asyncio.timeout(TIMEOUT_S):
             await watcher.stdout.readuntil(b"sn-6")
-            cluster.with_instance(config).save()
+            allocation.with_instance(config).save()
             await watcher.stdout.readuntil(b"db-2")
     finally:
         watcher.terminate()

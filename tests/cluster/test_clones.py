@@ -141,7 +141,9 @@ def test_what_a_dropped_original_held_is_freed(cluster: LocalCluster) -> None:
         )
         cluster.boreal("clone", "twig", "--from=twig-to-be", timeout_s=TIMEOUT_S)
     twig = LocalCluster(directory_of(cluster.directory, "twig"))
-    until(lambda: len(volumes(cluster) - before) == 6, TIMEOUT_S, "the clone to need no other volume")
+    until(
+        lambda: len(volumes(cluster) - before) == 6, TIMEOUT_S, "the clone to need no other volume"
+    )
     assert twig.query("select count(*), max(n) from kept") == [(1000, 1000)]
     assert "0  pages differ" in cluster.boreal("verify", "--cluster=twig")
     twig.boreal("restart", "--cold", "db-1")
