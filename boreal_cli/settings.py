@@ -26,12 +26,6 @@ async def change(
         return await of_control_plane(remote.change_settings(chosen, reset), place)
 
 
-async def pending_restart(place: Place) -> frozenset[str]:
-    """The instances whose settings a restart would change. A paused cluster stays paused."""
-    async with connect(place) as remote:
-        return frozenset(await remote.pending_restart())
-
-
 def look_at(data_dir: Path, postgres: str, chosen: Mapping[str, str]) -> None:
     """Raise BadUsage for invalid settings, before anything is started."""
     engine_dir = data_dir / ENGINE

@@ -1,7 +1,7 @@
 """Goal: any PostgreSQL 16 runs, wherever its packagers put its parts; other versions are refused.
 
-Method: the PyPI package's server as Debian packages it (`tests.support.packaged`) is run; for the rest
-directories in miniature, whose `postgres` is a shell script.
+Method: the PyPI package's server as Debian packages it (`tests.support.packaged`) is run; for
+the rest directories in miniature, whose `postgres` is a shell script.
 """
 
 from __future__ import annotations

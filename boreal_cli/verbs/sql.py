@@ -44,7 +44,7 @@ def _client(name: str, does: str) -> click.Command:
     """The verb that becomes PostgreSQL's client program `name`, connected to the cluster."""
 
     def run(data_dir: Path, reader: bool, instance: str | None, arguments: tuple[str, ...]) -> None:
-        from boreal_cli.summary import client_program
+        from boreal.engines.postgres.installation import client_program
 
         config = cluster.load(data_dir)
         port, _ = _target(config, reader, instance)

@@ -15,7 +15,7 @@ from pathlib import Path
 
 from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
-from boreal_cli.summary import client_program
+from boreal.engines.postgres.installation import client_program
 from lab.history import Operation, Outcome
 from lab.workloads.script import Script
 

@@ -12,8 +12,8 @@ from typing import LiteralString
 import psycopg
 import pytest
 
+from boreal.engines.postgres.installation import client_program
 from boreal.errors import BorealError
-from boreal_cli.summary import client_program
 from compute_node.config import ADMIN, SLOT
 from tests.cluster.local import LocalCluster, until
 from tests.support.prepared_postgres import prepared_postgres

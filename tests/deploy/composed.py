@@ -20,8 +20,8 @@ from typing import Any
 
 import psycopg
 
+from boreal.engines.postgres.installation import client_program
 from boreal.names import HOST
-from boreal_cli.summary import client_program
 from tests.cluster.local import BOREAL, until
 from tests.deploy.docker_engine import compose, docker, run
 from tests.support.ports import free_ports
