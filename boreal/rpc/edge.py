@@ -33,7 +33,7 @@ from boreal.rpc.via import address_for
 from boreal.types import Epoch, Fork, RelationFork, VolumeId
 
 MAX_MESSAGE_BYTES = 8 * 1024 * 1024
-"""No message of ours comes near it: pages and log travel in chunks of about 1 MiB."""
+"""Never reached: pages and WAL travel in chunks of about 1 MiB."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -389,7 +389,7 @@ class Coordinator:
 
     def _note_losses(self) -> None:
         """Record an event for each newly lost instance that was not stopped on purpose."""
-        if not self._instances.detector.anybody:
+        if not self._instances.detector.any_heard:
             return
         for name in sorted(self._state.current.instances.keys() - self._recorded_lost):
             silence = self.instance_silence(name)

@@ -142,14 +142,14 @@ class FailureDetector:
         self._calls = 0
 
     @property
-    def anybody(self) -> bool:
+    def any_heard(self) -> bool:
         """Whether any member has reported."""
         return self._calls > 0
 
     def heard(self, name: str, pid: int = 0) -> int:
         """Record a heartbeat of `name`, from process `pid`; return a number for this call."""
         now = self._clock()
-        if not self.anybody:
+        if not self.any_heard:
             self._since = now
         self._calls += 1
         last = self._heard.get(name)

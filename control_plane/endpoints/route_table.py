@@ -20,7 +20,7 @@ from control_plane.endpoints.load_balancing import (
 )
 
 _MAX_OFFERS = 16
-"""To one instance. Far fewer than its backlog holds, so that an offer is answered soon."""
+"""Concurrent offers to one instance: well below its backlog, so that each is answered soon."""
 _MAX_KNOWN = 64
 
 _log = logs.Log()

@@ -10,7 +10,6 @@ import re
 from collections.abc import Callable, Iterable, Mapping
 from types import MappingProxyType
 
-from boreal import settings_store
 from boreal.engines.postgres import formulas
 from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.engines.postgres.trial_start import Setting, trial_start
@@ -20,7 +19,6 @@ from boreal.memory import memory_limit_bytes
 from boreal.settings_store import SettingsStore
 
 Chosen = SettingsStore  # TEMPORARY
-FILE = settings_store.FILE  # TEMPORARY
 PRELOADED = "shared_preload_libraries"
 """Users' libraries are loaded after Boreal's."""
 _MAX_CHARACTERS = 8192
