@@ -46,14 +46,14 @@ from storage_node.log.volumes import Volumes
 _GRACE_SECONDS = 0.5
 
 _OPEN_FILES = 65_536
-"""Each volume keeps several open; the usual soft limit of 1,024 is too low for hundreds."""
+"""Each volume keeps several files open; the usual soft limit of 1,024 is too low for hundreds."""
 
 _log = logs.Log()
 
 
 @contextmanager
 def only_process_of(data_dir: Path) -> Iterator[None]:
-    """Hold the directory; BadUsage if another node's process does."""
+    """Lock the data directory. BadUsage if another storage node holds it."""
     data_dir.mkdir(parents=True, exist_ok=True)
     descriptor = os.open(data_dir / "lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     try:
@@ -91,8 +91,8 @@ async def serve(config: StorageConfig, start_pages: Callable[[], PageProcess] | 
     storage_pb2_grpc.add_BundlesServicer_to_server(BundlesService(volumes), server)
 
     def ready() -> bool:
-        # Others may be taken down on the strength of this. An empty disk has no unsound copy, and
-        # only the control plane knows which volumes it lacks.
+        # A rolling restart stops the next node once this one is ready. An empty disk has no
+        # unhealthy copy, so ask the control plane which volumes should be here.
         complete = membership.known and set(membership.volumes) <= dict(volumes).keys()
         return pages.running and complete and volumes.healthy
 
@@ -138,7 +138,7 @@ async def serve(config: StorageConfig, start_pages: Callable[[], PageProcess] | 
 def run(
     config: StorageConfig, start_pages: Callable[[], PageProcess] | None, *, insecure: bool
 ) -> None:
-    """Be the log process of a node; exits with a message if it cannot."""
+    """Run the log process; exit with a message if it cannot start."""
     logs.configure(config.name)
     try:
         take_identity(config.tls_dir, insecure=insecure)

@@ -1,4 +1,4 @@
-"""Back-pressure: how the writer is kept from running away from the page index."""
+"""Backpressure: throttles the writer when the page index falls behind the WAL."""
 
 from __future__ import annotations
 
@@ -9,15 +9,14 @@ _MIB = 1024 * 1024
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Backpressure:
-    """When and how much a node delays the acks of appends. Pure.
+    """How long a node delays its acknowledgements. Pure.
 
-    What an ack tells is durable before; only the writer learns of it later. It counts four acks of
-    six, so one node whose index lags slows nobody, and three that lag slow the writer.
+    The WAL is already durable; only the acknowledgement waits. A commit needs four of six, so the
+    writer is throttled only when three or more nodes lag.
 
-    The delay grows with the lag from none at `soft_bytes` to its most at twice that. At its most a
-    commit waits for `max_delay_s`, and a writer that fills its batches is let through at
-    `min_bytes_per_s`: bounded, so that a page process that is dead slows a volume but never
-    stops it.
+    The delay grows linearly from zero at a lag of `soft_bytes` to its maximum at twice that. At the
+    maximum a commit waits `max_delay_s` and bulk writes proceed at `min_bytes_per_s`, so a dead
+    page process slows a volume but never stops it.
     """
 
     soft_bytes: int = 32 * _MIB
@@ -25,7 +24,7 @@ class Backpressure:
     min_bytes_per_s: int = 2 * _MIB
 
     def delay_s(self, lag_bytes: int, append_bytes: int) -> float:
-        """How long to hold back the ack of `append_bytes`, by a node whose index lags so much."""
+        """The delay for an append of `append_bytes` when the index lags by `lag_bytes`."""
         excess = lag_bytes - self.soft_bytes
         if excess <= 0:
             return 0.0

@@ -1,4 +1,4 @@
-"""What a storage node is told at its start, and where it keeps things. Parsed once, passed down."""
+"""A storage node's configuration and directory layout."""
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ from storage_node.backpressure import Backpressure
 from storage_node.encryption import NO_CIPHER, Keys, VolumeCipher
 
 RETAIN_LOG_BYTES = 256 * 1024 * 1024
-"""How much log below the floor a volume keeps before its pages are stored instead."""
+"""WAL kept below the GC horizon before garbage collection replaces it with page images."""
 
 HISTORY_BYTES = 512 * 1024 * 1024
-"""How much log before its newest bundle a volume can go back to."""
+"""The point-in-time restore window: WAL kept before a volume's newest bundle."""
 
 CHAIN_RECORDS = 32
-"""How many records may lie between a page and its newest base."""
+"""The longest redo chain: records between a page and its newest image."""
 
 _SCRATCH = ".new-"
 _VOLUME_ID = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,62}")
@@ -34,7 +34,7 @@ class VolumeLayout:
 
     root: Path
     keys: Keys = field(default_factory=Keys)
-    """The node's."""
+    """The node's master key."""
 
     @property
     def volume(self) -> str:
@@ -42,11 +42,11 @@ class VolumeLayout:
         return self.root.name.removeprefix(_SCRATCH)
 
     def new_cipher(self, *, required: bool = False) -> VolumeCipher:
-        """For a volume about to be made: encrypted if it or the node requires that."""
+        """The cipher of a new volume, which is encrypted if it or the node requires that."""
         return self.keys.new_cipher(self.root, self.volume, required=required)
 
     def cipher(self, *, encrypted: bool) -> VolumeCipher:
-        """What opens its files, by what its state file says. VolumeLocked, CorruptData."""
+        """The cipher of an existing volume. VolumeLocked, CorruptData."""
         return self.keys.cipher(self.root, self.volume) if encrypted else NO_CIPHER
 
     @property
@@ -56,27 +56,27 @@ class VolumeLayout:
 
     @property
     def state(self) -> Path:
-        """What the segment promised."""
+        """The state file (storage_node.log.state_file)."""
         return self.root / "state"
 
     @property
     def shared(self) -> Path:
-        """Where the two processes tell each other how far they are (storage_node.shared_state)."""
+        """State shared by the two processes (storage_node.shared_state)."""
         return self.root / "shared"
 
     @property
     def bundles(self) -> Path:
-        """Contents and manifests."""
+        """Bundle contents and manifests."""
         return self.root / "bundles"
 
     @property
     def pages(self) -> Path:
-        """All that is derived from the log."""
+        """The page store: imported pages, index and page images."""
         return self.root / "pages"
 
     @property
     def scratch(self) -> VolumeLayout:
-        """Where a volume is made before it counts: all of it comes to be by one rename."""
+        """Where a new volume is built before one rename publishes it."""
         return replace(self, root=self.root.with_name(f"{_SCRATCH}{self.root.name}"))
 
 
@@ -88,37 +88,37 @@ class StorageConfig:
     zone: str
     data_dir: Path
     host: str
-    """To listen on."""
+    """The address to listen on."""
     control: str
     """host:port of the control plane."""
     log_port: int
     """gRPC: StorageLog and Bundles."""
     frames_port: int
-    """The framed lane of Append."""
+    """The framed stream for Append."""
     pages_port: int
     """gRPC: StoragePages, served by the page process."""
     page_frames_port: int
-    """The framed lane of GetPages, served by the page process."""
+    """The framed stream for GetPages, served by the page process."""
     keeps_pages: bool = True
-    """Whether it makes pages of the log. False: it has no page process, and others do."""
+    """False for a log-only node, which has no page process."""
     advertise: str | None = None
-    """The host by which others reach this node; None: that it listens on."""
+    """The host name that others connect to; None means `host`."""
     metrics_port: int | None = None
     """HTTP: metrics of the log process; None: they are not served."""
     pages_metrics_port: int | None = None
     """HTTP: metrics of the page process; None: they are not served."""
     retain_log_bytes: int = RETAIN_LOG_BYTES
-    """Log a volume keeps below the floor; more than that is turned into stored pages."""
+    """See RETAIN_LOG_BYTES."""
     history_bytes: int = HISTORY_BYTES
-    """The cluster can go back to any state of so much log, at the least."""
+    """See HISTORY_BYTES."""
     history_s: float = math.inf
-    """Unless that is older."""
+    """The maximum age of that history."""
     chain_records: int = CHAIN_RECORDS
-    """A page as many records behind its newest stored version gets another."""
+    """See CHAIN_RECORDS."""
     pressure: Backpressure = field(default_factory=Backpressure)
     """When the writer is slowed because the page index lags."""
     tls_dir: Path | None = None
-    """Who the node's processes are (boreal.rpc.identity); None: unencrypted."""
+    """The node's TLS identity (boreal.rpc.identity); None means no TLS."""
     keys: Keys = field(default_factory=Keys)
     """The master key, and which new volumes are encrypted under it."""
 
@@ -128,7 +128,7 @@ class StorageConfig:
 
     @property
     def volumes_dir(self) -> Path:
-        """One directory for each volume, named by its id; a leading dot means it is not one."""
+        """One directory per volume, named by its id. Names with a leading dot are temporary."""
         return self.data_dir / "volumes"
 
     def volume(self, volume: VolumeId) -> VolumeLayout:

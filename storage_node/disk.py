@@ -1,11 +1,11 @@
-"""What durable files need: names that are synced, whole replacement, "no room" as an error.
+"""Durable file operations: directory syncs, atomic replacement, and ENOSPC as DiskFull.
 
-A sync that fails is told of once. The kernel then takes the pages for written: they can be read,
-and the next sync succeeds without writing them (PostgreSQL's `data_sync_retry` is about the same).
-So nothing here is ever synced a second time to make up for a first. What was not made durable is
-written again: a small file from its beginning, under another name (`write_durably`); the log from
-where it is known to be durable (storage_node.log.segment_file). Names are different: they are in
-the file system's journal, and one that cannot write its journal takes no further change.
+A failed fsync is reported only once. The kernel then marks the pages clean: they can be read, and
+the next fsync succeeds without writing them (see PostgreSQL's `data_sync_retry`). So fsync is never
+retried. Instead the data is written again: a small file under another name (`write_durably`), the
+WAL from its last durable position (storage_node.log.segment_file). Directory entries need no such
+care: they are journaled, and a file system that cannot write its journal accepts no further
+changes.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ _NO_SPACE = {errno.ENOSPC, errno.EDQUOT, errno.EFBIG}
 
 
 def disk_error(error: OSError) -> OSError | DiskFull:
-    """What to raise for an OSError of a write: DiskFull if it says that there is no room."""
+    """Translate an out-of-space OSError to DiskFull; return any other unchanged."""
     if error.errno in _NO_SPACE:
         return DiskFull(f"no room on this node's disk ({error}); nothing was done")
     return error
@@ -30,7 +30,7 @@ def disk_error(error: OSError) -> OSError | DiskFull:
 
 @contextmanager
 def raising_disk_full() -> Iterator[None]:
-    """Raise DiskFull for an OSError that says there is no room."""
+    """Raise DiskFull in place of an out-of-space OSError."""
     try:
         yield
     except OSError as error:
@@ -38,14 +38,14 @@ def raising_disk_full() -> Iterator[None]:
 
 
 def write_all(descriptor: int, data: bytes, offset: int) -> None:
-    """Write bytes to a place in a file, all of them."""
+    """Write all of `data` at `offset`."""
     written = os.pwrite(descriptor, data, offset)
     while written < len(data):
         written += os.pwrite(descriptor, data[written:], offset + written)
 
 
 def sync_directory(path: Path) -> None:
-    """Make names that were made, changed or removed in a directory durable."""
+    """Fsync a directory, which makes created, renamed and removed entries durable."""
     descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         os.fsync(descriptor)
@@ -54,7 +54,7 @@ def sync_directory(path: Path) -> None:
 
 
 def write_durably(path: Path, data: bytes) -> None:
-    """Replace a file's content as a whole; durable on return."""
+    """Replace a file atomically and durably."""
     scratch = path.with_name(path.name + ".new")
     with raising_disk_full(), scratch.open("wb") as file:
         file.write(data)

@@ -1,30 +1,29 @@
-"""Encryption at rest: what a volume's files hold of its users is sealed under a key of that volume.
+"""Encryption at rest: user data in a volume's files is encrypted under that volume's key.
 
-    master key    of the node, or of all of them; kept elsewhere (`Keys`)
-      data key    of one volume on one node, random; beside the volume, wrapped by the master key
-        sealing   of one process's life; derived from the data key and a salt, never stored
+There are three levels of keys:
+- The master key belongs to a node, or to all of them, and is stored elsewhere (`Keys`).
+- The data key is random, one per volume and node, and is stored beside the volume, wrapped by the
+  master key.
+- The session key is derived from the data key and a random salt for one process, and is never
+  stored.
 
-A block is sealed by AES-256-GCM together with its place, which is not stored: what was altered or
-lies elsewhere does not open. A sealing key counts its nonces from zero, and a process that begins
-anew, after whatever end, draws another salt: so no nonce is ever used twice, however often the same
-place is written.
+A block is salt (16 bytes), nonce counter (8), AES-256-GCM ciphertext and tag (16). Its location is
+the associated data (AAD), so a block that was altered or moved does not decrypt. Each session key
+counts nonces from zero and every process draws a new salt, so no nonce is reused, however often a
+location is rewritten.
 
-    block    salt (16 bytes), number (8), the data encrypted, tag (16)
+**Encrypted:** the WAL (storage_node.log.encrypted_file), imported pages and page images
+(storage_node.index), bundle contents and manifests, and replication slots.
 
-**Sealed** are the log (storage_node.log.encrypted_file), the pages a volume began with and the
-stored versions (storage_node.index), the bundles' contents and manifests, and replication slots.
+**Not encrypted:** the state file (epochs, LSNs, system identifier), file sizes and times, database,
+relation and block numbers, relation sizes, which record changed which page (`*.layer`), the length
+of a page without its hole, and the end of the WAL. These reveal activity but no row contents.
+Process memory, swap and the instances' own files are out of scope.
 
-**In clear** is what tells nothing of a row's content, but something of the work done: the state
-file (epochs, LSNs, the system identifier), the sizes and times of files, LSNs, the numbers of
-databases, relations and blocks with their sizes, which record changed which page (`*.layer`), how
-long a page is without its hole, and how far the log reaches. A process's memory, what the system
-swaps out of it, and instances' own files are not this module's matter.
-
-**Not found out** is what only a counter outside the disk could tell: that a file or the whole disk
-was put back as it once was. What is put back alone, without all that came after, mostly is: a page
-of log is sealed together with the tag of the one before it, and a stored page with its LSN. What is
-in clear has checksums against accidents, none against malice. So whoever can write to the disk can
-take away, but not forge a page or a byte of log.
+**Not detected:** rollback of a whole file or disk, which would need a counter outside the disk.
+Partial rollback mostly is: a WAL page is authenticated with the previous page's tag, and a page
+image with its LSN. Unencrypted data has checksums against accidents only. An attacker who can write
+to the disk can remove data, but cannot forge a page or a byte of WAL.
 """
 
 from __future__ import annotations
@@ -56,18 +55,18 @@ TAG_BYTES: Final = 16
 _NUMBER_BYTES: Final = 8
 _HEAD_BYTES: Final = SALT_BYTES + _NUMBER_BYTES
 OVERHEAD_BYTES: Final = _HEAD_BYTES + TAG_BYTES
-"""By so much a sealed block is longer than its data."""
+"""How much longer an encrypted block is than its plaintext."""
 _NONCE_BYTES: Final = 12
 _NONCE_START: Final = bytes(_NONCE_BYTES - _NUMBER_BYTES)
 _CIPHERS: Final = 256
-"""One for each process that wrote what is read: more are derived again."""
+"""The number of cached session keys, one per process that wrote the data."""
 _FORMAT: Final = 1
-"""Of the key file."""
+"""The key file's format number."""
 _COMMAND_S: Final = 60.0
 
 
 class VolumeCipher:
-    """Seals and opens the blocks of one volume, from any thread of the process that made it."""
+    """Encrypts and decrypts one volume's blocks. Thread-safe, but not usable across a fork."""
 
     encrypted = True
 
@@ -81,21 +80,21 @@ class VolumeCipher:
         self._pid = os.getpid()
 
     def encrypt(self, data: bytes, aad: bytes) -> bytes:
-        """The block to be stored at `aad`, which no other kind of block may share."""
+        """Encrypt a block for the location `aad`, which no other kind of block may share."""
         if os.getpid() != self._pid:
             raise RuntimeError("a vault is not to be used on both sides of a fork")
         number = next(self._numbers).to_bytes(_NUMBER_BYTES, "big")
         return self._salt + number + self._cipher.encrypt(_NONCE_START + number, data, aad)
 
     def decrypt(self, block: bytes, aad: bytes) -> bytes:
-        """What was sealed for `aad`. CorruptData if the block is anything else."""
+        """Decrypt a block. CorruptData if it was altered or belongs to another location."""
         data = self.try_decrypt(block, aad)
         if data is None:
             raise CorruptData("a sealed block was altered, or belongs elsewhere")
         return data
 
     def try_decrypt(self, block: bytes, aad: bytes) -> bytes | None:
-        """As `decrypt`; None if the block is anything else."""
+        """Like `decrypt`, but return None on failure."""
         if len(block) < OVERHEAD_BYTES:
             return None
         salt = block[:SALT_BYTES]
@@ -107,7 +106,7 @@ class VolumeCipher:
             return None
 
     def name(self, digest: bytes) -> str:
-        """A file's name for a content with this hash, of which it tells nothing."""
+        """A file name for the content with this hash that does not reveal the hash."""
         return hmac_digest(self._name_key, digest, "sha256").hex()
 
     def _cipher_of(self, salt: bytes) -> AESGCM:
@@ -119,7 +118,7 @@ class VolumeCipher:
 
 
 class NoCipher(VolumeCipher):
-    """Of a volume that is not encrypted: everything is stored as it is."""
+    """The identity cipher of an unencrypted volume."""
 
     encrypted = False
 
@@ -148,15 +147,15 @@ NO_CIPHER: Final = NoCipher()
 
 @dataclass(frozen=True)
 class Keys:
-    """Where a node's master key comes from, if it has one, and the data keys that it wraps.
+    """The source of a node's master key, if any, and the data keys that it wraps.
 
-    The key is asked for once in each process, when it is first needed.
+    Each process reads the master key once, on first use.
     """
 
     file: Path | None = None
     """Holds 32 bytes as hex or base64."""
     command: str | None = None
-    """Prints them. It is run as it is, without a shell."""
+    """Prints the key. It is run without a shell."""
     on_request: bool = False
     """Encrypt only the volumes that require it. The key need not exist before the first one."""
 
@@ -176,17 +175,17 @@ class Keys:
         return parse_key(_run_key_command(self.command or ""), "what --master-key-command prints")
 
     def check(self) -> None:
-        """Raise BadUsage if there should be a master key, and it cannot be had."""
+        """Raise BadUsage if a master key is needed now and cannot be read."""
         if self and not self.on_request:
             _ = self._master
 
     @property
     def name(self) -> str:
-        """By which people can tell one master key from another."""
+        """A short fingerprint of the master key, for messages."""
         return _derive(self._master, b"name")[:4].hex()
 
     def new_cipher(self, directory: Path, volume: str, *, required: bool = False) -> VolumeCipher:
-        """For a volume to be made in `directory`: it gets a key file there if it is encrypted.
+        """Create the cipher of a new volume, with a key file in `directory` if it is encrypted.
 
         VolumeLocked if encryption is `required` and the node has no master key.
         """
@@ -205,7 +204,8 @@ class Keys:
         return VolumeCipher(data_key)
 
     def cipher(self, directory: Path, volume: str) -> VolumeCipher:
-        """Of an encrypted volume. VolumeLocked without the right key, CorruptData."""
+        """Load the cipher of an encrypted volume. VolumeLocked without the right key, CorruptData.
+        """
         path = directory / "key"
         try:
             content = json.loads(path.read_bytes())
@@ -242,7 +242,7 @@ class Keys:
 
 
 def parse_key(text: bytes, source: str) -> bytes:
-    """The key in a text; BadUsage, which names the source and nothing of the text, without one."""
+    """Parse a hex or base64 key. BadUsage names the source and never quotes the text."""
     text = text.strip()
     try:
         key = bytes.fromhex(text.decode()) if len(text) == 2 * KEY_BYTES else _from_base64(text)

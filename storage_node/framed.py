@@ -1,4 +1,4 @@
-"""What the framed lanes (boreal.frames) have in common at this end: a listener, its connections."""
+"""The server side of framed streams (boreal.frames), shared by Append and GetPages."""
 
 from __future__ import annotations
 
@@ -23,23 +23,23 @@ _Request = TypeVar("_Request")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StreamSpec(Generic[_Request]):
-    """What is spoken on a lane, and how much of it is held for a peer."""
+    """A framed stream's request type and buffer limits."""
 
     name: str
-    """For people: the call it carries."""
+    """The call that it carries, for messages."""
     decode: Callable[[bytes], _Request]
-    """Reads one message; DecodeError if it is none."""
+    """Parses one message; raises DecodeError."""
     limit_bytes: int = MAX_FRAME_BYTES
-    """Of one request."""
+    """The maximum size of a request."""
     write_buffer_bytes: int = 64 * 1024
-    """Of answers the peer does not take; with more than that no request of his is read."""
+    """With more unsent response bytes than this, no further requests are read."""
 
 
 class FramedServer:
-    """Listens for the connections of a lane and knows the open ones."""
+    """Accepts the connections of one stream and tracks the open ones."""
 
     def __init__(self, connect: Callable[[FramedServer], FramedConnection[Any]]) -> None:
-        """`connect` makes the connection of a new peer."""
+        """`connect` creates the protocol object for a new connection."""
         self._connect = connect
         self._listener: framed_streams.Listener | None = None
         self.open: set[FramedConnection[Any]] = set()
@@ -48,7 +48,7 @@ class FramedServer:
     async def start(
         self, host: str, port: int, ticket_clients: framed_streams.Guests | None = None
     ) -> int:
-        """Listen, on any port if it is 0; the port. BadUsage if it is taken."""
+        """Listen and return the port; 0 picks a free one. BadUsage if it is in use."""
         try:
             self._listener = await framed_streams.listen(
                 self.connection, host, port, ticket_clients
@@ -58,7 +58,7 @@ class FramedServer:
         return self._listener.port
 
     def connection(self) -> FramedConnection[Any]:
-        """That of a new peer."""
+        """Create the protocol object for a new connection."""
         return self._connect(self)
 
     async def stop(self) -> None:
@@ -72,11 +72,11 @@ class FramedServer:
 
 
 class FramedConnection(asyncio.Protocol, ABC, Generic[_Request]):
-    """One peer.
+    """One client connection.
 
-    Bounded: an unfinished frame by the lane's limit, answers by not reading on while the peer does
-    not take them. A peer that sends what is no request is told so, and its connection is closed:
-    the stream cannot be followed any further.
+    Bounded: a partial frame by the stream's limit, responses by pausing reads while the client does
+    not read. A malformed frame gets an error response and closes the connection, because the
+    framing is lost.
     """
 
     transport: asyncio.Transport
@@ -89,11 +89,14 @@ class FramedConnection(asyncio.Protocol, ABC, Generic[_Request]):
 
     @abstractmethod
     def received(self, requests: Sequence[_Request], refusal: BorealError | None) -> None:
-        """These requests arrived together, in order. After them came what earns a `refusal`; the
-        connection is closed once what is written here is sent. Must not raise."""
+        """Handle requests that arrived together, in order. Must not raise.
+
+        `refusal` is the error for the malformed input that followed them. The connection then
+        closes once the responses are sent.
+        """
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """A peer has come."""
+        """Admit the connection, or abort it."""
         self.transport = cast("asyncio.Transport", transport)
         if self._server.stopped or not framed_streams.admit(
             transport
@@ -112,7 +115,7 @@ class FramedConnection(asyncio.Protocol, ABC, Generic[_Request]):
         self._connections.add(self)
 
     def data_received(self, data: bytes) -> None:
-        """A piece of the stream. All frames that arrive together are handled together."""
+        """Parse frames, and handle all complete ones as a batch."""
         if self.transport.is_closing():
             return
         requests = []
@@ -129,18 +132,18 @@ class FramedConnection(asyncio.Protocol, ABC, Generic[_Request]):
             self.transport.close()
 
     def pause_writing(self) -> None:
-        """The peer does not take its answers."""
+        """Stop reading while the client does not read its responses."""
         self.transport.pause_reading()
 
     def resume_writing(self) -> None:
-        """It took them."""
+        """Resume reading."""
         if not self.transport.is_closing():
             self.transport.resume_reading()
 
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 - the peer left
-        """The peer is gone."""
+        """Forget the connection."""
         self._connections.discard(self)
 
     def close(self) -> None:
-        """Close it once its answers are sent."""
+        """Close the connection once its responses are sent."""
         self.transport.close()

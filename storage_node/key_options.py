@@ -1,4 +1,4 @@
-"""How whatever opens a storage node's files is told the master key (storage_node.encryption)."""
+"""The command-line options for the master key (storage_node.encryption)."""
 
 from __future__ import annotations
 
@@ -32,6 +32,6 @@ def key_options(command: Callable[..., Any]) -> Callable[..., Any]:
 def keys_of(
     master_key: Path | None, master_key_command: str | None, *, on_request: bool = False
 ) -> Keys:
-    """The keys that the options lead to."""
+    """Build `Keys` from the option values."""
     file = master_key.absolute() if master_key else None
     return Keys(file=file, command=master_key_command, on_request=on_request)

@@ -1,11 +1,10 @@
-"""How far each of a node's two processes has come with a volume: a small file both have mapped.
+"""A volume's shared state: a small file that the log process and the page process both map.
 
-The log process publishes what the log holds, the page process what it has indexed. Every field is
-one aligned 8-byte word with a single writer, stored and loaded whole (a memoryview of format `Q`
-copies a word at a time), so a reader sees an old value or a new one, never a mixture. Two fields
-read one after the other may be of different moments: `vdl` may be ahead of an `scl` read before it.
+The log process publishes the extent of the WAL, the page process that of the index. Each field is
+one aligned 8-byte word with a single writer, and a memoryview of format `Q` accesses it atomically.
+Two fields are not read atomically: `vdl` may be ahead of an `scl` read before it.
 
-The file holds nothing that must survive: after a crash each process writes its fields anew.
+Nothing in the file is durable: after a crash each process rewrites its fields.
 """
 
 from __future__ import annotations
@@ -40,11 +39,11 @@ def mapped_address(file: mmap.mmap) -> int:
 class SharedState:
     """The mapped file of one volume.
 
-    Use the setters only in the process the section names; whoever opens it may read everything.
+    Each process may read all fields, and may set only those in its own section.
     """
 
     def __init__(self, path: Path) -> None:
-        """Map an existing file; CorruptData if it is none of ours."""
+        """Map an existing file. CorruptData if it is not a shared state file."""
         descriptor = os.open(path, os.O_RDWR | os.O_CLOEXEC)
         try:
             if os.fstat(descriptor).st_size != _FILE_BYTES:
@@ -53,7 +52,7 @@ class SharedState:
         finally:
             os.close(descriptor)
         self.address = mapped_address(self._map)
-        """For C, while this is open."""
+        """The mapping's address, for C."""
         self._bytes = memoryview(self._map)
         self._words = self._bytes.cast("Q")
         if self._words[_MAGIC_WORD] != _MAGIC:
@@ -62,7 +61,7 @@ class SharedState:
 
     @classmethod
     def create(cls, path: Path) -> Self:
-        """Make the file anew, all fields zero. Those who still map an older one keep that one."""
+        """Replace the file with a zeroed one. Existing mappings keep the old file."""
         scratch = path.with_name(path.name + ".new")
         scratch.write_bytes(_MAGIC.to_bytes(8, "little") + bytes(_FILE_BYTES - 8))
         scratch.replace(path)
@@ -87,7 +86,7 @@ class SharedState:
 
     @property
     def lineage_epoch(self) -> Epoch:
-        """The last epoch of the adopted lineage; raised once the log is cut to that lineage."""
+        """The last epoch of the adopted lineage; set once the WAL is truncated to match it."""
         return Epoch(self._words[_LINEAGE_EPOCH])
 
     @lineage_epoch.setter
@@ -105,7 +104,7 @@ class SharedState:
 
     @property
     def scl(self) -> Lsn:
-        """Every byte in [start, scl) is here, durably. Shrinks when the log is cut."""
+        """Every byte in [start, scl) is durable here. A truncation lowers it."""
         return Lsn(self._words[_SCL])
 
     @scl.setter
@@ -114,7 +113,7 @@ class SharedState:
 
     @property
     def vdl(self) -> Lsn:
-        """The highest VDL told to this segment, at most its SCL."""
+        """The highest VDL that this segment has received, at most its SCL."""
         return Lsn(self._words[_VDL])
 
     @vdl.setter
@@ -132,9 +131,9 @@ class SharedState:
 
     @property
     def gc_horizon(self) -> Lsn:
-        """Nobody asks for a page as of an LSN below it, and no bundle starts below it; 0: unknown.
+        """The GC horizon: no page is read and no bundle starts below it; 0 if unknown.
 
-        Only ever grows. The page process may forget what only older states of pages need.
+        It only grows. The page process may delete whatever only older page states need.
         """
         return Lsn(self._words[_GC_HORIZON])
 
@@ -144,10 +143,10 @@ class SharedState:
 
     @property
     def generation(self) -> int:
-        """Grows whenever bytes of the log were discarded, after `scl` was lowered.
+        """Incremented by each truncation of the WAL, after `scl` was lowered.
 
-        Complete records at or below a VDL always stay. Whoever holds other bytes read under an
-        older generation (the beginning of an unfinished record) must drop them and read again.
+        Complete records at or below a VDL are never truncated. Any other bytes read under an older
+        generation, such as the start of an unfinished record, must be read again.
         """
         return self._words[_GENERATION]
 
@@ -166,7 +165,7 @@ class SharedState:
 
     @property
     def joining(self) -> bool:
-        """The segment is no copy yet: it is being made again."""
+        """Whether the segment is being rebuilt."""
         return bool(self._words[_JOINING])
 
     @joining.setter
@@ -186,9 +185,9 @@ class SharedState:
 
     @property
     def gc_cutoff(self) -> Lsn:
-        """The page process needs no byte of the log below it, durably; 0: it may need every one.
+        """The GC cutoff: the page process durably needs no WAL below it; 0 if it may need all.
 
-        The log process makes it 0 before a page process starts.
+        The log process resets it to 0 before a page process starts.
         """
         return Lsn(self._words[_GC_CUTOFF])
 
@@ -198,9 +197,9 @@ class SharedState:
 
     @property
     def failure(self) -> str:
-        """Why the index does not go on; empty in health."""
-        # A seqlock: the writer makes the sequence odd while it is at it. One that died half-way
-        # leaves it odd; its successor's first write heals that.
+        """Why ingest has stopped; empty if it has not."""
+        # A seqlock: the sequence is odd during a write. If the writer dies halfway, its successor's
+        # first write makes it even again.
         for _ in range(100):
             before = self._words[_FAILURE_SEQUENCE]
             length = min(self._words[_FAILURE_BYTES], _FAILURE_LIMIT_BYTES)

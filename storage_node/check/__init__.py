@@ -1,1 +1,1 @@
-"""`python -m storage_node.check DIR`: is everything a stopped node keeps what was stored there?"""
+"""`python -m storage_node.check DIR`: offline integrity check of a stopped storage node."""

@@ -1,4 +1,4 @@
-"""The offline check of a log: every page, every record, and whose they are."""
+"""Offline check of the WAL: page checksums, page addresses, timelines and records."""
 
 from __future__ import annotations
 
@@ -27,15 +27,15 @@ _PAGE_START = struct.Struct("<HHIQ")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CheckedLog:
-    """What there is of a log."""
+    """The extent and the records of a checked WAL."""
 
     start: Lsn
     end: Lsn
-    """The first byte that no checksum counts."""
+    """The first byte not covered by a checksum."""
     records: array[int]
-    """Where each whole record begins, ascending."""
+    """The start of each complete record, ascending."""
     whole: bool
-    """Whether `records` are all there are: no damage interrupted the decoding."""
+    """Whether `records` is complete, that is, no damage interrupted decoding."""
 
 
 def check_log(
@@ -45,12 +45,12 @@ def check_log(
     report: Report,
     cipher: VolumeCipher = NO_CIPHER,
 ) -> CheckedLog:
-    """Check the log kept from `start` on, which the writers of `lineage` wrote, durable to `vdl`.
+    """Check a volume's WAL against its state file.
 
-    Each page against its checksum, its place and its timeline; the records from `start` to the end
-    without a break, each with its CRC and its link to the one before. After a damage the records
-    are taken up again at the next page that is sound. Where the log ends is judged as the node does
-    when it starts: after a power failure the last checksums may be older than their pages.
+    Each page must match its checksum, address and timeline. Records must follow each other without
+    a gap, each with a valid CRC and back link; after damage, decoding resumes at the next intact
+    page. The end of the WAL is found as at startup, because after a power failure the last
+    checksums may be older than their pages.
     """
     start, vdl, lineage = stored.kept_from, stored.vdl, stored.lineage
     segments = {at: path for at, path in find_segments(directory).items() if at >= start}
@@ -87,7 +87,7 @@ def check_log(
 
 
 def _prove(segments: Mapping[Lsn, Path], last: Lsn, log_format: LogFormat) -> ProvenTail | None:
-    """The end of the log, from its last two files; None if there are no checksums to begin with."""
+    """Find the end of the WAL from its last two files; None if they have no checksums."""
     images = []
     for at in (Lsn(last - WAL_SEGMENT_BYTES), last):
         path = segments.get(at)
@@ -112,12 +112,12 @@ class _Segment:
         self._lineage = lineage
         self._report = report
         self._unjudged = start
-        """From here on the records alone tell what is right."""
+        """From this LSN on, only the record CRCs apply."""
 
     def check(self, records: _Records, end: ProvenTail | None) -> int:
-        """Check it and hand its bytes to `records`; how far the file is filled.
+        """Check the file, feed its bytes to `records`, and return how many bytes it holds.
 
-        `end`: what is known of the log's end, if that is near.
+        `end` is the proven end of the WAL, given for the last two files.
         """
         try:
             sidecar = Sidecar(
@@ -137,7 +137,7 @@ class _Segment:
             sidecar.close()
 
     def check_encrypted(self, records: _Records, cipher: VolumeCipher) -> int:
-        """As `check`, of an encrypted volume."""
+        """`check` for an encrypted volume."""
         with self._path.open("rb") as file:
             try:
                 pages = EncryptedPages(file.fileno(), self._start, cipher)
@@ -204,7 +204,7 @@ class _Segment:
         return self._displacement(page, lsn)
 
     def _displacement(self, page: bytes, lsn: Lsn) -> str:
-        """What a sound page says that is not so; empty if nothing is wrong."""
+        """What is wrong with an intact page's address or timeline; empty if nothing is."""
         if len(page) < _PAGE_START.size:
             return ""
         magic, _, timeline, address = _PAGE_START.unpack_from(page)
@@ -218,7 +218,7 @@ class _Segment:
 
 
 class _Records:
-    """Decodes what is sound of the log; after an interruption it begins anew."""
+    """Decodes the intact parts of the WAL, restarting after each gap."""
 
     def __init__(self, start: Lsn, log_format: LogFormat, report: Report) -> None:
         self._format = log_format
@@ -229,16 +229,16 @@ class _Records:
         self.interrupted = False
 
     def interrupt(self, at: Lsn) -> None:
-        """The next bytes to come are those from the page `at` on."""
+        """Restart decoding at the WAL page `at`."""
         self._next = at
         self._decoder = self._format.decoder(at)
         self.interrupted = True
 
     def feed(self, data: bytes) -> None:
-        """Take the next bytes."""
+        """Decode the next bytes."""
         self._next = Lsn(self._next + len(data))
         if self._decoder is None:
-            # Behind a record that is wrong: any page will do to begin at.
+            # After a bad record, decoding can restart at any page.
             self._decoder = self._format.decoder(Lsn(self._next - len(data)))
         try:
             before = len(self.starts)

@@ -1,10 +1,10 @@
-"""The check of everything a stopped node keeps: is it what was stored there?
+"""Offline check of a stopped node's data directory.
 
-Of each volume the state file, every page and record of the log (storage_node.check.log), every
-content of every bundle, and what the page process keeps (storage_node.check.pages). Nothing is
-changed. The directory is held meanwhile, so that the node cannot start under the check.
+For each volume it checks the state file, the WAL (storage_node.check.log), the bundles and the page
+store (storage_node.check.pages). It changes nothing, and holds the directory's lock so that the
+node cannot start meanwhile.
 
-Exit codes: 0 sound, 1 damaged, 2 not checked.
+Exit codes: 0 intact, 1 damaged, 2 not checked.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ _MAX_SHOWN = 100
 
 @contextmanager
 def stopped(data_dir: Path) -> Iterator[None]:
-    """Hold a node's directory; BadUsage if it is none, or its node runs."""
+    """Lock a node's data directory. BadUsage if it is not one, or the node is running."""
     if not (data_dir / "volumes").is_dir():
         raise BadUsage(f"{data_dir} is not the directory of a storage node: it has no volumes/")
     try:
@@ -65,7 +65,7 @@ def stopped(data_dir: Path) -> Iterator[None]:
 
 
 def check_volume(layout: VolumeLayout, watcher: Watcher) -> Report:
-    """Check all that is kept of one volume. VolumeLocked: it is encrypted, and the key not here."""
+    """Check one volume. VolumeLocked without its key, MalformedRequest for an unknown engine."""
     report = Report(layout.root, watcher)
     try:
         stored = read_state(layout.state)
@@ -92,7 +92,7 @@ def check_volume(layout: VolumeLayout, watcher: Watcher) -> Report:
 def check_bundles(
     directory: Path, log_start: Lsn, report: Report, cipher: VolumeCipher = NO_CIPHER
 ) -> None:
-    """Check that each bundle has all its contents, as they were, and its log."""
+    """Check that each bundle's contents are intact and that its WAL is still there."""
     store = BundleStore(directory, cipher)
     try:
         store.slots()
@@ -137,7 +137,7 @@ def _check_content(
 
 
 class _Screen:
-    """Shows progress and damages as they come."""
+    """Prints progress and damage as they are reported."""
 
     def __init__(self, progress: Progress, total_bytes: int) -> None:
         self._progress = progress
@@ -145,7 +145,7 @@ class _Screen:
         self._shown = 0
 
     def found(self, damage: Damage) -> None:
-        """Something is damaged."""
+        """Print one finding."""
         self._shown += 1
         if self._shown > _MAX_SHOWN:
             return
@@ -156,12 +156,12 @@ class _Screen:
             console.print("... and so on; only counted from here")
 
     def advanced(self, size_bytes: int) -> None:
-        """So much more was read."""
+        """Advance the progress bar."""
         self._progress.update(self._task, advance=size_bytes)
 
 
 def check_node(data_dir: Path, console: Console, keys: Keys) -> int:
-    """Check a stopped node's directory and tell of it; the number of damages."""
+    """Check a stopped node's directory, print a summary, and return the number of findings."""
     began = time.monotonic()
     with stopped(data_dir), _progress(console) as progress:
         roots = sorted((data_dir / "volumes").glob("[!.]*"))

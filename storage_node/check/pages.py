@@ -1,4 +1,4 @@
-"""The offline check of what a page process keeps: imported pages, index layers, stored versions."""
+"""Offline check of the page store: imported pages, index layers and page images."""
 
 from __future__ import annotations
 
@@ -35,14 +35,14 @@ def check_pages(
     page_format: PageFormat,
     cipher: VolumeCipher = NO_CIPHER,
 ) -> None:
-    """Check all that is kept below pages/ against its checksums, and what of it names the log.
+    """Check everything below pages/ against its checksums and against the WAL.
 
-    Every entry of every layer must point at the beginning of a record. That the record touches the
-    page is not looked at: `boreal verify` compares the pages themselves. Pages that are another
-    volume's, the `base`, are checked there.
+    Every index entry must point at the start of a record. Whether that record references the page
+    is not checked: `boreal verify` compares the pages themselves. A branch's `base` pages are
+    checked with the parent volume.
     """
     if not layout.pages.exists():
-        return  # no import has come here yet
+        return  # nothing was imported yet
     try:
         store = PageStore(layout.pages, page_format, cipher)
     except BorealError as error:
@@ -79,7 +79,7 @@ def _check_index(
     path: Path, imported: Lsn, log: CheckedLog, report: Report, cipher: VolumeCipher
 ) -> None:
     if not path.exists() and log.start <= imported:
-        return  # it is made from the log at the next start
+        return  # it is rebuilt from the WAL at the next start
     try:
         with stored_index(path, cipher) as index:
             _check_layers(path, index, log, report)
@@ -90,7 +90,7 @@ def _check_index(
 
 
 def _check_layers(path: Path, index: StoredIndex, log: CheckedLog, report: Report) -> None:
-    """Each layer is whole, they follow each other, and each entry names a record of the log."""
+    """Check that the layers are intact and contiguous, and that each entry points at a record."""
     reaches = index.layers[0][0] if index.layers else index.sealed_to
     if reaches < log.start:
         report.damage(
@@ -141,7 +141,7 @@ def _contains(ascending: array[int], number: int) -> bool:
 
 
 def _check_images(index: StoredIndex, log: CheckedLog, report: Report) -> None:
-    """Each version is what was stored, and none is ahead of the log."""
+    """Check that each page image is intact and not ahead of the WAL."""
     pages = size_bytes = 0
     for image in index.images():
         pages += 1

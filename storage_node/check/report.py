@@ -1,4 +1,4 @@
-"""What an offline check finds and how it tells of it."""
+"""The findings of an offline check."""
 
 from __future__ import annotations
 
@@ -10,27 +10,27 @@ from typing import Protocol
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Damage:
-    """A thing that is not what was stored."""
+    """One finding: something on disk differs from what was stored."""
 
     volume: str
     what: str
     """Which thing, and what is wrong with it."""
     remedy: str
-    """What the owner of the node can do."""
+    """What the operator can do."""
 
 
 class Watcher(Protocol):
-    """Hears how a check goes on."""
+    """Receives the progress of a check."""
 
     def found(self, damage: Damage) -> None:
-        """Something is damaged."""
+        """Report a finding."""
 
     def advanced(self, size_bytes: int) -> None:
-        """So much more was read."""
+        """Report that `size_bytes` more were read."""
 
 
 class Report:
-    """The findings of one volume's check, as they come."""
+    """Collects the findings and counts of one volume's check."""
 
     def __init__(self, root: Path, watcher: Watcher) -> None:
         """`root` is the volume's directory."""
@@ -41,16 +41,16 @@ class Report:
         )
         self.damages: list[Damage] = []
         self.counts: Counter[str] = Counter()
-        """Of what was checked, by its name for people."""
+        """Checked items, by display name."""
         self._watcher = watcher
 
     def damage(self, what: str, remedy: str = "") -> None:
-        """Note a damage. Without a `remedy` of its own, the copy is to be made again."""
+        """Record a finding. The default remedy is to rebuild this copy from the peers."""
         found = Damage(volume=self.volume, what=what, remedy=remedy or self._again)
         self.damages.append(found)
         self._watcher.found(found)
 
     def count(self, what: str, number: int = 1, *, size_bytes: int = 0) -> None:
-        """Note what was checked, and how much was read for it."""
+        """Count checked items and the bytes read for them."""
         self.counts[what] += number
         self._watcher.advanced(size_bytes)

@@ -1,1 +1,1 @@
-"""The page index: which records made each page, and where they are."""
+"""The page index: for each page, the WAL records that changed it and its stored images."""

@@ -1,7 +1,7 @@
-"""What the page store knows of a page's history: entries, and the keys they are found under.
+"""Index entries and their keys.
 
-An entry is one number, `start of the record | kind`: records begin at multiples of 8, so the low
-three bits are free. All else about it is read from the record itself when it is applied.
+An entry is one integer, `record start | EntryKind`: records are 8-byte aligned, so the low three
+bits are free. Everything else is read from the record when it is applied.
 
 Keys are big-endian, so that byte order is page order.
 """
@@ -16,7 +16,7 @@ from boreal.types import BlockNumber, Fork, Lsn, PageKey, RelationFork
 
 FORK_KEY_BYTES: Final = 13
 PAGE_KEY_BYTES: Final = 17
-"""Of a page's key: its fork's, then the block."""
+"""A page key is the fork key followed by the block number."""
 DATABASE_KEY_BYTES: Final = 8
 
 _FORK_KEY = struct.Struct(">IIIB")
@@ -61,7 +61,7 @@ def fork_of_key(key: bytes) -> RelationFork:
 
 
 def database_key(tablespace: int, database: int) -> bytes:
-    """A database's key: what it has in one tablespace."""
+    """The key of one database in one tablespace."""
     return _DATABASE_KEY.pack(tablespace, database)
 
 

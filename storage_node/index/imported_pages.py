@@ -1,9 +1,8 @@
-"""The pages a volume began with.
+"""The imported pages: a volume's initial contents.
 
-Kept in an LMDB of its own. While an import runs it is scratch; the import counts from the moment a
-small seal file is durable beside it, and nothing is written there afterwards. Each page is stored
-under a CRC-32C of its key and its bytes, which every read checks. Of an encrypted volume they are
-sealed (storage_node.encryption).
+They have their own LMDB. An import is valid once its marker file, `imports.seal`, is durable; after
+that nothing is written. Each page is stored with a CRC-32C of its key and contents, checked on
+every read. In an encrypted volume the pages are encrypted (storage_node.encryption).
 """
 
 from __future__ import annotations
@@ -37,16 +36,17 @@ _MARKER = struct.Struct("<IQQQ")
 
 
 _LEFT_OUT = b"-"
-"""In place of a page."""
+"""Stored in place of a page that the source could not materialize."""
 _ADDRESS_SPACE_BYTES = 120 << 40
-"""Of Linux's 128 TiB a process, less what mappings of others leave unusable."""
+"""Linux gives a process 128 TiB; other mappings make some of it unusable."""
 
 
 def map_bytes(directory: Path) -> int:
-    """How much address space an LMDB file there gets: it cannot outgrow its disk.
+    """The LMDB map size for a directory, at most the size of its disk.
 
-    A process opens one or two for each of hundreds of volumes. So each gets a 128th of the address
-    space that is left (960 GiB the first, 40 GiB the 400th), and at least room to double.
+    A process opens one or two maps for each of hundreds of volumes. So each gets 1/128 of the
+    remaining address space (960 GiB for the first, 40 GiB for the 400th), and at least twice its
+    current size.
     """
     left = _ADDRESS_SPACE_BYTES - psutil.Process().memory_info().vms
     present = sum(file.stat().st_size for file in directory.glob("data.mdb"))
@@ -56,7 +56,7 @@ def map_bytes(directory: Path) -> int:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Imported:
-    """What the volume began with: indexing starts at `lsn`, with forks of these sizes."""
+    """A complete import: indexing starts at `lsn`, with forks of these sizes."""
 
     lsn: Lsn
     forks: tuple[tuple[RelationFork, int], ...]
@@ -65,13 +65,13 @@ class Imported:
 class PageStore:
     """The imported pages of one volume, in `directory`.
 
-    Invariant: `imported` is None until `finish` made the import durable; from then on it is fixed.
+    Invariant: `imported` is None until `finish` has made the import durable, and fixed afterwards.
     """
 
     def __init__(
         self, directory: Path, page_format: PageFormat, cipher: VolumeCipher = NO_CIPHER
     ) -> None:
-        """Open the store; whatever an unfinished import left behind is dropped."""
+        """Open the store. An unfinished import is ignored."""
         self._cipher = cipher
         self.page_bytes, self._free_space = page_format
         self.directory = directory
@@ -88,12 +88,12 @@ class PageStore:
 
     @property
     def imported(self) -> Imported | None:
-        """What the volume began with, once the import is complete."""
+        """The import, once it is complete."""
         return self._imported
 
     @property
     def open(self) -> bool:
-        """Whether it can be read. A store of no pages yet is, too."""
+        """Whether it has not been closed."""
         return not self._closed
 
     @property
@@ -111,7 +111,7 @@ class PageStore:
         self._open_environment()
 
     def add(self, fork: RelationFork, first_block: int, pages: bytes) -> None:
-        """Take whole pages of a fork. No page at all still makes the fork exist."""
+        """Add whole pages to a fork. With no pages, this still creates the fork."""
         rows = []
         for n in range(len(pages) // self.page_bytes):
             key = page_key(PageKey(fork, BlockNumber(first_block + n)))
@@ -120,7 +120,7 @@ class PageStore:
         self._add(fork, first_block, rows)
 
     def leave_out(self, fork: RelationFork, block: int) -> None:
-        """Note a page that nobody can make."""
+        """Mark a page as not materializable."""
         self._add(fork, block, [(page_key(PageKey(fork, BlockNumber(block))), _LEFT_OUT)])
 
     def _add(
@@ -175,7 +175,7 @@ class PageStore:
         return unpack_page(key, stored, f"the imported page {page}")
 
     def close(self) -> None:
-        """Release the files, for good."""
+        """Close the files."""
         self._closed = True
         self._close_environment()
 
@@ -187,7 +187,7 @@ class PageStore:
     def _open_environment(self) -> None:
         self._path.mkdir(parents=True, exist_ok=True)
         try:
-            # Synced once, by `finish`: before that a crash loses nothing that counts.
+            # `finish` syncs once; a crash before that discards the import anyway.
             self._environment = lmdb.open(
                 str(self._path),
                 map_size=map_bytes(self._path),
@@ -216,7 +216,7 @@ class PageStore:
 
 
 def _aad(key: bytes) -> bytes:
-    """Where an imported page is, for the vault."""
+    """The associated data under which an imported page is encrypted."""
     return b"imports/" + key
 
 
@@ -233,9 +233,10 @@ def _crc(key: bytes, blocks: int) -> int:
 
 
 def pack_page(key: bytes, page: bytes, free_space: tuple[int, int] = (0, 0)) -> bytes:
-    """How a page is stored under `key`: behind a CRC of both, without the zeros of its hole.
+    """Encode a page for storage: a CRC of key and page, then the page without its hole.
 
-    Most pages then fit into two LMDB pages instead of three.
+    `free_space` is left out only if it is all zeros. Most 8 KiB pages then fit into two LMDB pages
+    instead of three.
     """
     crc = google_crc32c.value(key + page)
     if page == bytes(len(page)):
@@ -247,7 +248,7 @@ def pack_page(key: bytes, page: bytes, free_space: tuple[int, int] = (0, 0)) -> 
 
 
 def unpack_page(key: bytes, stored: bytes, what: str) -> bytes:
-    """The page `pack_page` stored; CorruptData, which calls it `what`, if it is not that."""
+    """Decode `pack_page`'s output. CorruptData, which names `what`, if it is damaged."""
     page = try_unpack_page(key, stored)
     if page is None:
         raise CorruptData(f"{what} does not match its checksum")
@@ -255,7 +256,7 @@ def unpack_page(key: bytes, stored: bytes, what: str) -> bytes:
 
 
 def try_unpack_page(key: bytes, stored: bytes) -> bytes | None:
-    """The page `pack_page` stored; None if it is not that."""
+    """Decode `pack_page`'s output; None if it is damaged. The CRC also covers the length."""
     if len(stored) < _PAGE_HEAD.size:
         return None
     crc, hole_offset, hole_length = _PAGE_HEAD.unpack_from(stored)

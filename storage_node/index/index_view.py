@@ -1,4 +1,4 @@
-"""What the page index answers, at one moment."""
+"""A consistent read view of the page index."""
 
 from __future__ import annotations
 
@@ -31,19 +31,19 @@ _begin, _end = attrgetter("begin"), attrgetter("end")
 
 
 class ForkAt(NamedTuple):
-    """What all pages of a fork have in common as of one LSN."""
+    """A fork's state at one LSN, shared by all its pages."""
 
     blocks: int
-    """0 also where it does not exist."""
+    """0 also if the fork does not exist."""
     origin: int
-    """No version from this LSN on is void."""
+    """No truncation, drop or copy invalidates images at or after this LSN."""
     key: bytes
 
 
 class IndexView:
-    """The index at one moment. Answers for any LSN from `PageIndex.lowest` to `indexed`.
+    """A snapshot of the index, valid for any LSN from `PageIndex.lowest` to `indexed`.
 
-    Use it within the turn of the event loop that made it.
+    Do not keep it across an `await`.
     """
 
     def __init__(self, transaction: Any, index: PageIndex) -> None:
@@ -70,7 +70,7 @@ class IndexView:
 
     @property
     def metadata(self) -> MetadataView:
-        """What happened to whole forks. Made on demand: it costs more than a stored page does."""
+        """The relation metadata. Built on demand, because that costs more than reading an image."""
         if self._metadata is None:
             tables = self._index.tables
             cursors = [self._transaction.cursor(getattr(tables, name)) for name in METADATA_TABLES]
@@ -79,7 +79,7 @@ class IndexView:
         return self._metadata
 
     def fork_at(self, fork: RelationFork, lsn: int) -> ForkAt:
-        """A fork as of `lsn`. Quick from the second time on: readers stay at an LSN for a while."""
+        """A fork's state at `lsn`. Cached, since readers stay at one LSN for a while."""
         known = self._index.forks_at
         found = known.get((fork, lsn))
         if found is None:
@@ -96,9 +96,10 @@ class IndexView:
         return self.metadata.size(fork, lsn)
 
     def origin(self, page: PageKey, lsn: int) -> PageOrigin:
-        """The newest thing at or below `lsn` that made all the page's earlier history void."""
+        """The start of the page's history as of `lsn`: its import, or a truncation, drop or copy.
+        """
         imported = self._index.imported_lsn
-        if self.fork_at(page.relation, lsn).origin == imported:  # never cut, nor copied
+        if self.fork_at(page.relation, lsn).origin == imported:  # never truncated or copied
             return PageOrigin(imported, imported=True)
         return self.metadata.origin(page, lsn)
 
@@ -111,12 +112,11 @@ class IndexView:
         return lsn == self.indexed or any(layer.end == lsn for layer in self._layers)
 
     def image(self, key: bytes, lsn: int) -> PageImage | None:
-        """The newest version at or below `lsn` of the page `key` (storage_node.index.entries)."""
+        """The newest image of the page `key` at or below `lsn`."""
         return last_image(self._images, key, lsn, self._cipher)
 
     def stored_page(self, fork: ForkAt, block: int, lsn: int) -> bytes | None:
-        """The page, if a version is all there is to know of it as of `lsn`: no record came after
-        it, nor what voids it. None: look closer."""
+        """Fast path: the page, if its newest image is still current at `lsn`. None: use redo."""
         if block >= fork.blocks:
             return None
         key = fork.key + block.to_bytes(4, "big")
@@ -131,7 +131,7 @@ class IndexView:
         return image.intact()
 
     def stored(self, fork: RelationFork, blocks: range, lsn: int) -> StoredRun:
-        """The same of many pages, but for some that it may lack. CorruptData as `entries`."""
+        """`stored_page` for a range of blocks; may miss some. CorruptData as `entries`."""
         at = self.fork_at(fork, lsn)
         within = range(blocks.start, min(blocks.stop, at.blocks))
         rows = newest_images(self._images, at.key, within, lsn)
@@ -144,10 +144,10 @@ class IndexView:
     def _still_newest(
         self, fork: ForkAt, blocks: range, rows: list[bytes], lsn: int
     ) -> list[bytes]:
-        """Those of the versions, given by their keys, after which no record came up to `lsn`."""
+        """Filter image keys to those whose page has no later record up to `lsn`."""
         places = list(positions_of_rows(rows))
         bounds, first = self._last_written.bounds(fork.key, blocks), blocks.start
-        newest: dict[bytes, int] = {}  # the oldest layer first: what stays is the newest of all
+        newest: dict[bytes, int] = {}  # oldest layer first, so the newest entry wins
         doubted = {
             row[:PAGE_KEY_BYTES]: since
             for row, (block, since) in zip(rows, places, strict=True)
@@ -164,7 +164,7 @@ class IndexView:
         return [row for row in rows if newest.get(row[:PAGE_KEY_BYTES], 0) < lsn_of_row(row)]
 
     def _layers_within(self, since: int, until: int) -> Sequence[SealedLayer]:
-        """Those that may have entries in [since, until)."""
+        """The sealed layers that may have entries in [since, until)."""
         if until <= since:
             return ()
         layers = self._layers
@@ -189,6 +189,7 @@ class IndexView:
         return found
 
     def clears(self, page: PageKey, since: int = 0) -> tuple[MapClears, ...]:
-        """What the layers in memory know of the page's MAP_CLEAR entries; no need to be all."""
+        """The cached bits of the page's MAP_CLEAR entries in the in-memory layers; may be partial.
+        """
         known = (memory.pages.clears(page_key(page), since) for memory in self._memory)
         return tuple(MapClears(starts, cleared) for starts, cleared in known if starts)

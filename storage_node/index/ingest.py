@@ -1,7 +1,7 @@
-"""Follows a volume's log and notes it in the index's open layer: one task for each volume.
+"""WAL ingest: one task per volume follows the WAL and adds it to the index's open layer.
 
-Only complete records that end at or below both the SCL and the VDL are indexed. No lineage that a
-segment may ever adopt parts below such a record's end, so nothing in the index is ever taken back.
+Only complete records that end at or below both the SCL and the VDL are indexed. Recovery never
+truncates the WAL below such a record, so nothing in the index is ever undone.
 """
 
 from __future__ import annotations
@@ -21,9 +21,9 @@ from storage_node.index.page_index import PageIndex
 from storage_node.shared_state import SharedState
 
 SLICE_S = 0.005
-"""How long a batch may hold up the page reads that share the loop."""
+"""How long ingest may block page reads, which share the event loop."""
 READ_BYTES = 256 * 1024
-"""What is read at a time: less than a millisecond's work, if its records are plain."""
+"""The read size: under a millisecond of work if the C scanner handles the records."""
 _RETRY_S = 1.0
 _TRUNCATION_PAUSE_S = 0.01
 
@@ -31,23 +31,23 @@ _log = logs.Log()
 
 
 class Log(Protocol):
-    """The volume's log: storage_node.log.volume_log.LogReader."""
+    """The volume's WAL: storage_node.log.volume_log.LogReader."""
 
     def read(self, start: Lsn, end: Lsn) -> bytes:
         """The verified bytes [start, end). CorruptWal or BeyondLog."""
 
 
 class Ingest:
-    """Brings one index forward, in slices, whenever it is woken.
+    """Advances one index, in time slices, whenever it is woken.
 
-    Invariant: every record that ends at or below `reached` is in the index. `reached` may lie
-    inside a record, as the VDL may; the index itself always ends at a record's end.
+    Invariant: every record that ends at or below `reached` is indexed. Like the VDL, `reached` may
+    lie inside a record; the index itself always ends at a record end.
 
-    Memory is bounded: when the open layer is full while the one before it is still being sealed,
-    it waits for that (and the log process slows the writer down when the lag gets long).
+    Memory is bounded: if the open layer is full while the previous one is being sealed, ingest
+    waits, and backpressure eventually throttles the writer.
 
-    It stops for good at a record it must not pass: `failure` says which, everything below it stays
-    readable, and the next start of the process tries again.
+    It stops permanently at a record that it cannot index. `failure` names the record, everything
+    below stays readable, and the next process start tries again.
     """
 
     def __init__(
@@ -69,7 +69,7 @@ class Ingest:
         self._log_format = log_format
         self._redo = redo
         self.on_work: Callable[[], None] = lambda: None
-        """Called when a layer was frozen, to be sealed by somebody else."""
+        """Called when a layer is frozen and needs sealing."""
         self._awake = asyncio.Event()
         self._waiters: list[tuple[Lsn, asyncio.Future[None]]] = []
         self._failure: IngestStopped | None = None
@@ -78,24 +78,25 @@ class Ingest:
 
     @property
     def reached(self) -> Lsn:
-        """Pages can be had as of any LSN up to here."""
+        """Pages can be read at any LSN up to this one."""
         return max(self._index.indexed, self._covered)
 
     @property
     def failure(self) -> IngestStopped | None:
-        """Why it stopped; None in health."""
+        """Why it stopped; None if healthy."""
         return self._failure
 
     def wake(self) -> None:
-        """There may be something to do. Cheap; call it as often as you like."""
+        """Check for new WAL. Cheap."""
         self._awake.set()
 
     def note_durable(self, lsn: Lsn) -> None:
-        """A reader knows that the log is durable up to `lsn`."""
+        """Accept a reader's statement that the WAL is durable up to `lsn`."""
         self._reader_vdl = max(self._reader_vdl, lsn)
 
     async def wait_for(self, lsn: Lsn, timeout_s: float) -> None:
-        """Return once `lsn` is reached. NotIndexedYet: not in time; IngestStopped: never."""
+        """Wait until `lsn` is reached. NotIndexedYet on timeout, IngestStopped if ingest stopped.
+        """
         if lsn <= self.reached:
             return
         if self._failure is not None:
@@ -117,7 +118,7 @@ class Ingest:
                 self._waiters.remove(waiter)
 
     async def run(self) -> None:
-        """Follow the log until cancelled, or until it must not go on."""
+        """Follow the WAL until cancelled or stopped."""
         self._shared.failure = ""
         self._restart()
         self._publish()
@@ -141,7 +142,7 @@ class Ingest:
             await self._awake.wait()
 
     def abandon(self) -> None:
-        """The volume is closed: those who wait need wait no longer."""
+        """Fail all waiters, because the volume is being closed."""
         for _, waiter in self._waiters:
             if not waiter.done():
                 waiter.set_exception(UnknownVolume(f"{self._volume} was closed"))
@@ -157,7 +158,7 @@ class Ingest:
         self._index.layer.take(batch)  # the open layer changes with each freeze
 
     async def _catch_up(self) -> None:
-        """Index all there is now."""
+        """Index all available WAL."""
         while self._failure is None:
             if self._shared.generation != self._generation:
                 self._restart()
@@ -176,14 +177,14 @@ class Ingest:
             try:
                 data = self._log.read(self._covered, Lsn(bound))
             except BeyondLog:
-                # The log is being cut; where it ends now is published in a moment.
+                # The WAL is being truncated; its new end is published in a moment.
                 await asyncio.sleep(_TRUNCATION_PAUSE_S)
                 continue
             except BorealError as error:
                 self._stop(error.message, Lsn(error.details.get("lsn", self._covered)))
                 break
             if self._shared.generation != self._generation:
-                continue  # what was read may be what has just been discarded
+                continue  # the bytes just read may have been truncated away
             if await self._index_chunk(data):
                 self._covered = Lsn(bound)
                 self._publish()
@@ -191,17 +192,17 @@ class Ingest:
         self._publish()
 
     def _ensure_capacity(self) -> bool:
-        """Whether the open layer takes more; a full one is frozen if it can be."""
+        """Whether the open layer accepts more. A full one is frozen if possible."""
         if not self._index.layer.full:
             return True
         if self._index.frozen is not None:
-            return False  # whoever seals it wakes us
+            return False  # ingest is woken once it is sealed
         self._index.freeze()
         self.on_work()
         return True
 
     async def _index_chunk(self, data: bytes) -> bool:
-        """Note the records that `data` completes, in slices; False if it must not go on."""
+        """Index the records that `data` completes, in time slices; False if ingest must stop."""
         until = self._clock() + SLICE_S
         try:
             for record in self._decoder.feed(data):
@@ -227,7 +228,7 @@ class Ingest:
         _log.error("index stopped", volume=self._volume, lsn=format_lsn(lsn), why=why)
 
     def _publish(self) -> None:
-        """Tell the log process and those who wait."""
+        """Publish progress to the log process and wake the waiters."""
         self._shared.indexed = self._index.indexed
         failure = self._failure
         if failure is not None:

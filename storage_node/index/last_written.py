@@ -1,11 +1,11 @@
-"""Up to where sealed layers may tell of a page: most pages have a version that is newer than that.
+"""Last-written LSNs: an upper bound on each page's entries in the sealed layers.
 
-A table in memory has a mark for each page. Pages that share a slot are looked for in vain, and
-never missed. Without it each read of a page would cost a probe of every layer since the page's last
-version, and what `--history-size` keeps is many.
+Most pages have an image newer than this bound, so a read skips the layers. Without it, each read
+would probe every layer since the page's last image, and `--history-size` keeps many. Pages that
+share a slot get a bound that is too high, which costs a probe and never misses an entry.
 
-An extent of 256 blocks is found by its hash, and its marks lie side by side. So a scan reads them
-as one slice, and a small volume touches little of the table.
+Slots are hashed by extents of 256 blocks and are contiguous within one. A scan reads them as one
+slice, and a small volume touches little of the table.
 """
 
 from __future__ import annotations
@@ -22,29 +22,29 @@ from storage_node.index.page_table import LISTED
 from storage_node.shared_state import mapped_address
 
 _EXTENT_BLOCKS: Final = 256
-"""Their keys differ in the last byte only."""
+"""The keys of an extent differ only in their last byte."""
 _EXTENTS: Final = 4093
-"""A prime. Eight mebibytes a volume, of which only what is written to takes memory."""
+"""A prime. The table takes 8 MiB of address space per volume; untouched parts use no memory."""
 
 
 def _slot_of(key: bytes) -> int:
-    """Where the mark is of the page with this key; as in boreal/engines/postgres/native/layer.c."""
+    """The slot of a page key; must match boreal/engines/postgres/native/layer.c."""
     crc: int = google_crc32c.value(key[:-1])
     return crc % _EXTENTS * _EXTENT_BLOCKS + key[-1]
 
 
 class LastWrittenLsns:
-    """For one volume."""
+    """The table of one volume."""
 
     def __init__(self, unmarked_to: Lsn) -> None:
-        """Nothing is known yet of layers that end at or below `unmarked_to`."""
+        """Layers that end at or below `unmarked_to` are not in the table yet."""
         table = mmap.mmap(-1, 8 * _EXTENTS * _EXTENT_BLOCKS, mmap.MAP_PRIVATE)
         self._marks = memoryview(table).cast("Q")
         self._address = ctypes.c_void_p(mapped_address(table))
         self.unmarked_to = unmarked_to
 
     def mark(self, listed: bytes) -> None:
-        """A layer has these pages, each LISTED. Before it is read from, and by one thread only."""
+        """Add a layer's pages (LISTED) before the layer is read. One thread only."""
         count = ctypes.c_size_t(len(listed) // LISTED.size)
         libraries.load("boreal_native").boreal_mark(
             self._address, ctypes.c_uint32(_EXTENTS), listed, count
@@ -55,7 +55,7 @@ class LastWrittenLsns:
         return max(self._marks[_slot_of(key)], self.unmarked_to)
 
     def bounds(self, fork: bytes, blocks: range) -> list[int]:
-        """The same for each of these blocks of the fork with this key."""
+        """`bound` for each of these blocks. `fork` is a fork key."""
         found: list[int] = []
         while (block := blocks.start + len(found)) < blocks.stop:
             slot = _slot_of(fork + block.to_bytes(4, "big"))

@@ -1,6 +1,6 @@
-"""The open layer: what the log since the last sealed layer did, in memory.
+"""The open layer: the in-memory index of the WAL since the last sealed layer.
 
-It can be made again from the log at any time, so it is kept nowhere else until it is sealed
+It can be rebuilt from the WAL, so it is not stored until it is sealed
 (storage_node.index.layer_file).
 """
 
@@ -17,22 +17,23 @@ from storage_node.index.relation_metadata import RelationMetadata
 
 LAYER_LOG_BYTES: Final = 16 * 1024 * 1024
 LAYER_PAGES: Final = 65_536
-"""A layer is full at so much log (or less: see PageIndex) or so many pages.
+"""A layer is full at this much WAL (PageIndex may choose less) or this many pages.
 
-In memory a page takes about 50 bytes and an entry 16, and a record is hardly ever smaller than 50
-bytes: 16 MiB at most. Of one volume two layers are in memory at a time, an open and a frozen one.
+A page takes about 50 bytes of memory and an entry 16, and few records are under 50 bytes: 16 MiB at
+most. Each volume has up to two layers in memory, one open and one frozen.
 """
 _ABSENT: Final = -1
 
 SizeOf = Callable[[RelationFork, int], int | None]
-"""The size of a fork as of an LSN, from everything that is indexed."""
+"""Returns the size of a fork at an LSN, from the whole index."""
 
 
 class OpenLayer:
-    """Only grows; one task writes it.
+    """An append-only layer with one writing task. Implements
+    `boreal.engines.interface.IndexWriter`.
 
-    Invariant: `end` is a record's end; every record in [begin, end) is in here, once. While records
-    are being noted there are some past `end`; `roll_back` takes them out if that is interrupted.
+    Invariant: `end` is a record end, and every record in [begin, end) is indexed here once. During
+    indexing there are entries past `end`; `roll_back` removes them after an error.
     """
 
     def __init__(self, begin: Lsn, size_of: SizeOf, *, log_bytes: int, hot_at: int) -> None:
@@ -43,7 +44,7 @@ class OpenLayer:
         self.pages = PageTable(hot_at)
         self.metadata = RelationMetadata()
         self._sizes: dict[RelationFork, int] = {}
-        """The present ones, of the forks this layer has met."""
+        """The current sizes of the forks that this layer has seen."""
         self._size_of = size_of
 
     @property
@@ -52,54 +53,54 @@ class OpenLayer:
         return len(self.pages) >= LAYER_PAGES or self.end - self.begin >= self._log_bytes
 
     def take(self, found: ScanBatch) -> None:
-        """Note a run of plain records."""
+        """Add a batch of records from the C scanner."""
         self.pages.take(found)
         for tablespace, database, relation, fork, block, _, end in SCANNED_PAGE.iter_unpack(
             found.extensions
         ):
             self._extend(RelationFork(tablespace, database, relation, Fork(fork)), block, end)
 
-    # --- records that were taken apart ---------------------------------------------------------
+    # --- IndexWriter ---------------------------------------------------------------------------
 
     def add(self, page: PageKey, start: int, kind: EntryKind) -> None:
-        """The record at `start` does something to `page`."""
+        """See `IndexWriter.add`."""
         self.pages.add(page_key(page), start | kind)
 
     def extend(self, page: PageKey, lsn: int) -> None:
-        """From `lsn` on the page's fork reaches at least to the page."""
+        """See `IndexWriter.extend`."""
         self._extend(*page, lsn)
 
     def create(self, fork: RelationFork, lsn: int) -> None:
-        """From `lsn` on the fork exists."""
+        """See `IndexWriter.create`."""
         if self._size(fork, lsn) == _ABSENT:
             self._resize(fork, lsn, 0)
 
     def truncate(self, fork: RelationFork, lsn: int, blocks: int) -> None:
-        """The fork is cut to `blocks` blocks if it is longer."""
+        """See `IndexWriter.truncate`."""
         if self._size(fork, lsn) > blocks:
             self.metadata.truncate(fork, lsn, blocks)
             self._resize(fork, lsn, blocks)
 
     def drop(self, fork: RelationFork, lsn: int) -> None:
-        """The fork is gone, if it was there."""
+        """See `IndexWriter.drop`."""
         if self._size(fork, lsn) != _ABSENT:
             self.metadata.truncate(fork, lsn, 0)
             self._resize(fork, lsn, _ABSENT)
 
     def drop_database(self, tablespace: int, database: int, lsn: int) -> None:
-        """All the database has in the tablespace is gone."""
+        """See `IndexWriter.drop_database`."""
         self.metadata.drop_database(tablespace, database, lsn)
         self._sizes.clear()
 
     def copy_database(
         self, source: tuple[int, int], tablespace: int, database: int, lsn: int
     ) -> None:
-        """The database has in the tablespace what `source` has."""
+        """See `IndexWriter.copy_database`."""
         self.metadata.copy_database(source, tablespace, database, lsn)
         self._sizes.clear()
 
     def roll_back(self) -> None:
-        """Take out what was noted of records past `end`. They may be noted again then."""
+        """Remove everything past `end`, so that those records can be indexed again."""
         self.pages.roll_back(self.end)
         self.metadata.roll_back(self.end)
         self._sizes.clear()

@@ -36,7 +36,7 @@ _BLOCK_HEAD = struct.Struct("<II")
 """CRC of what follows, pages."""
 _ENTRY = struct.Struct("<Q")
 _MIN_RANGE_KEYS: Final = 4
-"""So many pages are found sooner by where they would be than by asking the filter for each."""
+"""From this many keys on, a range scan beats probing the filter for each."""
 _PAGES_PER_BLOCK: Final = 64  # as in boreal/engines/postgres/native/layer.c
 _FILTER_BITS_PER_PAGE = 8
 SUFFIX: Final = ".layer"
@@ -56,7 +56,8 @@ def layer_path(directory: Path, begin: Lsn, end: Lsn) -> Path:
 
 
 class LayerImage:
-    """A frozen layer as its file. Made by C, in any thread, while others read the layer."""
+    """The file contents of a frozen layer. Built by C in any thread, while others read the layer.
+    """
 
     def __init__(self, layer: OpenLayer) -> None:
         self._layer = layer
@@ -64,7 +65,7 @@ class LayerImage:
         """Its pages, as `PageTable.listed` gives them."""
         self._pages = len(self.listed) // LISTED.size
         self._count = -(-self._pages // _PAGES_PER_BLOCK)
-        """Of blocks."""
+        """The number of blocks."""
         self._blocks = bytearray(
             self._count * _BLOCK_HEAD.size
             + self._pages * (PAGE_KEY_BYTES + 4)
@@ -75,7 +76,8 @@ class LayerImage:
         layer.pages.lay_out(self.listed, self._blocks, self._index)
 
     def write(self, directory: Path) -> Path:
-        """Write it durably. OSError: it is not there, or not complete; nobody knows of it yet."""
+        """Write the file durably. After an OSError it may be incomplete, but is not yet referenced.
+        """
         layer = self._layer
         head = _HEAD.pack(
             _MAGIC,
@@ -117,9 +119,9 @@ class SealedLayer:
             raise
 
     def entries(self, key: bytes, crc: int) -> tuple[int, ...]:
-        """A page's entries, ascending; none if it has none. `crc`: CRC-32C of the key.
+        """A page's entries, ascending. `crc` is the CRC-32C of the key.
 
-        CorruptData if the part of the file that would tell is damaged.
+        CorruptData if the block that holds them is damaged.
         """
         bit = crc & self._filter_mask
         if not self._filter[bit >> 3] >> (bit & 7) & 1:
@@ -138,9 +140,9 @@ class SealedLayer:
         return _entries_of(block, count, (at - _BLOCK_HEAD.size) // PAGE_KEY_BYTES)
 
     def newest(self, keys: Sequence[bytes]) -> Iterator[tuple[bytes, int]]:
-        """The newest entry of each page that has any, of pages side by side, in order.
+        """The newest entry of each of these adjacent pages that has one, in key order.
 
-        For many of them at a fraction of what `entries` costs for each. CorruptData as there.
+        Much cheaper than calling `entries` for each. CorruptData as there.
         """
         if len(keys) < _MIN_RANGE_KEYS:
             for key in keys:

@@ -1,8 +1,8 @@
-"""Which bits of a visibility map page were cleared by which record, for the log in memory.
+"""A cache of the visibility map bits that each record clears, for the in-memory layers.
 
-Nearly every update of a freshly vacuumed table clears some, so map pages have the longest chains of
-all. To fetch and parse each of those records again, for two bits of it, was half of a busy page
-process's work.
+Nearly every update of a freshly vacuumed table clears bits, so map pages have the longest redo
+chains. Reading and parsing each record again for two bits would be half of a busy page process's
+work.
 """
 
 from __future__ import annotations
@@ -15,30 +15,32 @@ from storage_node.index.entries import start_of
 
 
 class MapClears:
-    """Plain records (boreal.engines.postgres.wal.block_refs) that clear bits of one map page.
+    """The scanned records (`ScanBatch`) that clear bits on one visibility map page.
 
-    Invariant: whatever a record that is in here clears on this page is in here. One that is not has
-    to be read from the log.
+    Invariant: if a record is here, so are all bits that it clears on this page. Other records must
+    be read from the WAL.
     """
 
     __slots__ = ("_cleared", "_starts")
 
     def __init__(self, starts: Sequence[int], cleared: Sequence[int]) -> None:
-        """The records' starts, ascending; of each the heap block times four, and the bits."""
+        """`starts` are record starts, ascending; `cleared` their values for `Redo.clear_map_bits`.
+        """
         self._starts = starts
         self._cleared = cleared
 
     def apply(
         self, redo: Redo, content: bytearray, entries: Sequence[int], begin: int, end: int
     ) -> int:
-        """Do to the map page what its entries from `begin` on do, short of `end`, as far as they
-        are in here; return the first that is not done."""
+        """Apply `entries[begin:end]` while they are cached; return the index of the first that is
+        not.
+        """
         if begin >= end:
             return begin
         starts, count = self._starts, len(self._starts)
         at = bisect_left(starts, start_of(entries[begin]))
         for number in range(begin, end):
-            start = entries[number] ^ EntryKind.MAP_CLEAR  # of any other kind it is no start at all
+            start = entries[number] ^ EntryKind.MAP_CLEAR  # any other kind leaves low bits set and never matches
             if at == count or starts[at] != start:
                 return number
             while at < count and starts[at] == start:  # an update may clear bits of two blocks

@@ -1,4 +1,4 @@
-"""What a retirement does to facts and to versions of pages that are gone, in LMDB transactions."""
+"""Garbage collection of relation metadata and of the images of dropped or truncated pages."""
 
 from __future__ import annotations
 
@@ -29,9 +29,9 @@ _BLOCKS = struct.Struct(">I")
 async def finish_copy(
     index: PageIndex, lsn: int, copy: tuple[int, int], sizes: Mapping[RelationFork, int]
 ) -> None:
-    """The pages copied at `lsn` are stored: from now on the copy stands on its own.
+    """Detach a database copied at `lsn` from its source, now that its pages are stored.
 
-    What is left is a database whose past is void from `lsn` on, and forks of these sizes.
+    The copy event becomes a drop event at `lsn` plus the sizes of the copied forks.
     """
 
     def work(transaction: Any, tables: Tables) -> None:
@@ -45,14 +45,13 @@ async def finish_copy(
 
 
 async def trim(index: PageIndex, imported: Collection[RelationFork]) -> None:
-    """Delete what only states without log needed, but the kept points. Every copy up to there must
-    be finished.
+    """Delete what is only needed below the GC cutoff. All copies up to there must be finished.
 
-    Of facts all that came after the first kept point stays: they are small.
+    Metadata after the first pinned branch point is kept: it is small.
 
-    What came after stays, be it below the floor: a fact that hides something must, as long as a
-    layer tells of what it hides; and where a damaged layer is made again from the log, the sizes
-    forks had then are asked for.
+    Metadata after the cutoff is kept even below the GC horizon. A truncation must stay while a
+    layer has entries that it hides, and rebuilding a damaged layer needs the fork sizes of that
+    time.
     """
     done = False
     gc_cutoff, branch_points = index.gc_cutoff, index.pinned_lsns
@@ -77,7 +76,7 @@ async def trim(index: PageIndex, imported: Collection[RelationFork]) -> None:
 def _delete_dead_images(
     transaction: Any, tables: Tables, gc_cutoff: int, branch_points: Sequence[int]
 ) -> bool:
-    """Delete versions that a cut or a database's drop has made void; whether all are."""
+    """Delete images made obsolete by a truncation or a dropped database; True when none is left."""
     images = transaction.cursor(tables.images)
     left = DELETIONS_PER_COMMIT
     for key, value in transaction.cursor(tables.truncations):
@@ -94,7 +93,8 @@ def _delete_dead_images(
 def _delete_range(
     images: Any, prefix: bytes, first: bytes, lsn: int, most: int, branch_points: Sequence[int]
 ) -> int:
-    """Delete versions below `lsn` of the pages from `prefix + first` on, about `most`; how many."""
+    """Delete about `most` images below `lsn`, from the page `prefix + first` on; return how many.
+    """
     deleted = 0
     found = most > 0 and images.set_range(prefix + first)
     while found and deleted < most:
@@ -104,7 +104,7 @@ def _delete_range(
         page = key[:PAGE_KEY_BYTES]
         if lsn_of_row(key) < lsn:
             deleted += delete_older(images, page, lsn, branch_points)
-        # On to the next page: what is left of this one stays.
+        # Skip this page's remaining images.
         found = images.set_range(page + b"\xff" * 8)
     return deleted
 
@@ -112,7 +112,7 @@ def _delete_range(
 def _trim_databases(
     transaction: Any, tables: Tables, gc_cutoff: int, imported: Collection[tuple[int, int]]
 ) -> dict[bytes, int]:
-    """Keep the newest event of a database that was imported; return where each one's past ends."""
+    """Delete old database events but the newest of an imported one; return each newest LSN."""
     dropped: dict[bytes, int] = {}
     for key, rows in _by_prefix(transaction, tables.databases, DATABASE_KEY_BYTES, gc_cutoff):
         dropped[key] = _lsn(rows[-1])
@@ -128,7 +128,7 @@ def _trim_sizes(
     imported: Collection[RelationFork],
     dropped: Mapping[bytes, int],
 ) -> None:
-    """Keep each fork's newest size, unless it says that there is no such fork."""
+    """Delete all but each fork's newest size, and that too if the fork no longer exists."""
     for key, rows in _by_prefix(transaction, tables.sizes, FORK_KEY_BYTES, gc_cutoff):
         (blocks,) = _BLOCKS.unpack(transaction.get(rows[-1], db=tables.sizes))
         gone = blocks == ABSENT and fork_of_key(key) not in imported
@@ -144,7 +144,7 @@ def _trim_truncations(
     imported: Collection[RelationFork],
     dropped: Mapping[bytes, int],
 ) -> None:
-    """Keep of a fork's cuts those that still hide something: imported pages."""
+    """Delete truncations, except those that still hide imported pages."""
     for key, rows in _by_prefix(transaction, tables.truncations, FORK_KEY_BYTES, gc_cutoff):
         void_below = dropped.get(key[:DATABASE_KEY_BYTES], 0)
         hides_import = fork_of_key(key) in imported

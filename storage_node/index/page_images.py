@@ -1,15 +1,15 @@
-"""Stored versions: pages as of the end of a record, made in the background.
+"""Page images: pages materialized in the background, as of the end of a record.
 
-In LMDB under `page key, LSN` (big-endian): "the newest version at or below this LSN" is one seek.
-A version holds every record of the page that ends at or below its LSN. Once the log it was made
-from is dropped it is the only copy, so each is stored with a CRC-32C of its key and its bytes,
-checked by every read.
+They are stored in LMDB under `page key, LSN` (big-endian), so finding the newest image at or below
+an LSN is one seek. An image includes every record of the page that ends at or below its LSN. After
+garbage collection it is the only copy, so it carries a CRC-32C of key and page, checked on every
+read.
 
-Where a page cannot be made (a record nobody here can redo, or damage) there is a refusal instead of
-a version: what rests on it is refused for the same reason, until the page's next base.
+If a page cannot be materialized (an unsupported record, or damage), a refusal is stored instead.
+Reads then fail for that reason until the page's next base record.
 
-Of an encrypted volume the values are sealed for their keys (storage_node.encryption): `store` and
-`PageImage` see to that, and a row as `image_row` makes it never gets to the disk as it is.
+In an encrypted volume, `store` encrypts the values and `PageImage` decrypts them; the output of
+`image_row` never reaches the disk directly.
 """
 
 from __future__ import annotations
@@ -34,20 +34,21 @@ from storage_node.index.relation_metadata import seek_last
 _LSN = struct.Struct(">Q")
 _PLACE = struct.Struct(f">{FORK_KEY_BYTES}xIQ")
 _REFUSAL = struct.Struct("<IHHQ")
-"""CRC of key and the rest, 0xFFFF where a page has its hole, the reason, the LSN it is about."""
+"""CRC of the key and the rest; 0xFFFF in place of the hole offset; the reason; the LSN concerned.
+"""
 _NO_PAGE = 0xFFFF
 _IMAGES_PER_PAGE = 8
 
 
 class Refusal(IntEnum):
-    """Why there is no page. Stored."""
+    """Why a page has no image. The values are stored."""
 
     UNKNOWN_RECORD = 1
     DAMAGED = 2
 
 
 class PageImage(NamedTuple):
-    """A version as it is stored."""
+    """A stored page image, or a refusal."""
 
     key: bytes
     lsn: Lsn
@@ -56,18 +57,18 @@ class PageImage(NamedTuple):
 
     @property
     def valid(self) -> bool:
-        """Whether it is what was stored, be it a page or a refusal."""
+        """Whether its checksum holds, be it a page or a refusal."""
         return self.intact() is not None or self._refusal() is not None
 
     def intact(self) -> bytes | None:
-        """The page; None if there is none, for which `content` has the reason."""
+        """The page, or None; `content` raises the reason."""
         stored = self.cipher.try_decrypt(self.stored, image_aad(self.key))
         return None if stored is None else try_unpack_page(self.key, stored)
 
     def content(self, page: PageKey) -> bytes:
-        """The page. CorruptData if it is damaged, or if it was when the version was made.
+        """The page. CorruptData if the image is damaged or was made from damaged data.
 
-        NotMaterializable if it rests on a record that cannot be redone.
+        NotMaterializable if it depends on a record that cannot be redone.
         """
         content = self.intact()
         if content is not None:
@@ -100,19 +101,19 @@ class PageImage(NamedTuple):
 
 
 def image_aad(key: bytes) -> bytes:
-    """Where a version is, for the vault."""
+    """The associated data under which an image is encrypted."""
     return b"versions/" + key
 
 
 def store(cursor: Any, rows: Sequence[tuple[bytes, bytes]], cipher: VolumeCipher) -> None:
-    """Put versions and refusals into the table."""
+    """Write images and refusals, encrypting them if needed."""
     if cipher.encrypted:
         rows = [(key, cipher.encrypt(value, image_aad(key))) for key, value in rows]
     cursor.putmulti(rows)
 
 
 def opened(rows: list[tuple[bytes, bytes]], cipher: VolumeCipher) -> list[tuple[bytes, bytes]]:
-    """Rows of the table as they were given to `store`; empty where that cannot be."""
+    """Decrypt rows read from the table. A value that fails becomes empty."""
     if not cipher.encrypted:
         return rows
     return [(key, cipher.try_decrypt(value, image_aad(key)) or b"") for key, value in rows]
@@ -121,7 +122,7 @@ def opened(rows: list[tuple[bytes, bytes]], cipher: VolumeCipher) -> list[tuple[
 def image_row(
     page_key: bytes, lsn: int, content: bytes, page_format: PageFormat
 ) -> tuple[bytes, bytes]:
-    """Key and value of a version."""
+    """The key and value of an image."""
     key = page_key + _LSN.pack(lsn)
     return key, pack_page(key, content, page_format.free_space(content))
 
@@ -136,7 +137,7 @@ def refusal_row(page_key: bytes, lsn: int, reason: Refusal, about: int) -> tuple
 def last_image(
     cursor: Any, page_key: bytes, lsn: int, cipher: VolumeCipher = NO_CIPHER
 ) -> PageImage | None:
-    """The page's newest version at or below `lsn`."""
+    """The page's newest image at or below `lsn`."""
     found = seek_last(cursor, page_key + _LSN.pack(lsn), PAGE_KEY_BYTES)
     if found is None:
         return None
@@ -145,9 +146,9 @@ def last_image(
 
 
 def newest_images(cursor: Any, fork_key: bytes, blocks: range, lsn: int) -> list[bytes]:
-    """The keys of the newest versions at or below `lsn` of a fork's blocks, in order.
+    """The keys of the newest images at or below `lsn` of a fork's blocks, in order.
 
-    Looks at so many versions at most, and so lacks some where pages have many.
+    The scan is bounded, so it misses some blocks if pages have many images.
     """
     if not blocks or not cursor.set_range(fork_key + blocks.start.to_bytes(4, "big")):
         return []
@@ -162,7 +163,7 @@ def newest_images(cursor: Any, fork_key: bytes, blocks: range, lsn: int) -> list
 
 
 def lsn_of_row(key: bytes) -> int:
-    """The LSN in the key of a version."""
+    """The LSN in an image's key."""
     lsn: int = _LSN.unpack_from(key, PAGE_KEY_BYTES)[0]
     return lsn
 
@@ -173,16 +174,16 @@ def positions_of_rows(keys: Sequence[bytes]) -> Iterator[tuple[int, int]]:
 
 
 def is_needed(lsn: int, until: int, branch_points: Sequence[int]) -> bool:
-    """Whether a version is the newest at or below one of the kept points, which are ascending.
+    """Whether an image is the newest at or below one of the pinned LSNs, which are ascending.
 
-    `until` is where it ends to be the newest: there is another one, or the page began anew.
+    `until` is where it is superseded by another image, a truncation or a drop.
     """
     at = bisect_left(branch_points, lsn)
     return at < len(branch_points) and branch_points[at] < until
 
 
 def delete_older(cursor: Any, page_key: bytes, lsn: int, branch_points: Sequence[int] = ()) -> int:
-    """Delete a page's versions below `lsn` that no kept point needs; how many."""
+    """Delete a page's images below `lsn` that no branch point needs; return how many."""
     older = []
     found = cursor.set_range(page_key)
     while found and cursor.key()[:PAGE_KEY_BYTES] == page_key and lsn_of_row(cursor.key()) < lsn:

@@ -1,23 +1,20 @@
-"""The page index of one volume: which records touch which page, how large each fork is, by LSN,
-and the stored versions of pages.
+"""The page index of one volume: WAL records by page, fork sizes by LSN, and page images.
 
-A small log-structured store. What the log did since the last sealed layer is in memory
-(storage_node.index.layer) and is made again from the log after a restart; older log is covered by
-sealed layers (storage_node.index.layer_file), the oldest of which go when their pages have been
-stored (storage_node.pages.garbage_collection). In LMDB, synced with every commit:
+A small log-structured store. The WAL since the last sealed layer is indexed in memory
+(storage_node.index.layer) and indexed again after a restart. Older WAL is covered by sealed layers
+(storage_node.index.layer_file), until garbage collection replaces the oldest with page images
+(storage_node.pages.garbage_collection). The rest is in LMDB, synced on every commit:
+- `sizes`, `truncations`, `databases`: relation metadata (storage_node.index.relation_metadata)
+- `images`: page images (storage_node.index.page_images)
+- `layers`: end -> begin of each sealed layer; a layer file is valid once it is listed here
+- `branch_points`: branch -> the LSN whose pages are pinned for it
+- the header, and how far idle materialization has come
 
-    sizes, cuts, databases   what happened to whole forks (storage_node.index.relation_metadata)
-    versions                 pages (storage_node.index.page_images)
-    layers                   end -> begin: a layer counts once it is here
-    points                   branch -> LSN: pages from there on are kept for that volume
-    meta                     how far the layers reach, from which LSN on pages can be had, how far
-                             they are settled
+In an encrypted volume only the images are encrypted. The rest says where something changed, not
+what.
 
-Of an encrypted volume the versions are sealed. All the rest tells where something changed, not
-what, and is stored as it is.
-
-Every write is made by one thread of its own, so that no page read waits for the disk; everything in
-memory belongs to the event loop's thread.
+One dedicated thread does all writes, so that no page read waits for the disk. All in-memory state
+belongs to the event loop's thread.
 """
 
 from __future__ import annotations
@@ -55,7 +52,7 @@ _LAYERS_RETAINED = 16
 _MARKED_PER_SLICE = 1024
 _FORMAT = 2
 _HEADER = struct.Struct(">IQQQ")
-"""Format, import LSN, end of the last sealed layer, lowest LSN of which pages can be had."""
+"""Format, import LSN, end of the last sealed layer, lowest readable LSN."""
 _HEADER_KEY = b"meta"
 _MATERIALIZED_KEY = b"settled"
 _U64 = struct.Struct(">Q")
@@ -80,13 +77,13 @@ _TABLE_NAMES = Tables(b"sizes", b"cuts", b"databases", b"versions", b"layers", b
 
 
 class PageIndex:
-    """The index on disk and in memory. One process opens it; one task adds to its open layer.
+    """The index on disk and in memory. One process opens it, and one task adds to its open layer.
 
-    Besides every LSN from `lowest` on, it answers for the kept points.
+    Pages are readable at every LSN from `lowest` on, and at the pinned branch points.
 
-    Invariant: the sealed layers, the frozen one and the open one follow each other without a gap
-    from `gc_cutoff` to `indexed`. Every page that existed at any LSN from `lowest` on can be made
-    from its versions, those layers, and the log from `gc_cutoff` on.
+    Invariant: the sealed layers, the frozen one and the open one cover `gc_cutoff` to `indexed`
+    without a gap. Every page that existed at an LSN from `lowest` on can be materialized from its
+    images, those layers, and the WAL from `gc_cutoff` on.
     """
 
     def __init__(
@@ -101,7 +98,7 @@ class PageIndex:
     ) -> None:
         self._path = path
         self.cipher = cipher
-        """What opens the versions."""
+        """Encrypts the images."""
         self._environment = environment
         self.imported = imported
         self.page_format = page_format
@@ -116,13 +113,13 @@ class PageIndex:
         self.layers: Sequence[SealedLayer] = ()
         """Oldest first. Replaced, never changed."""
         self.last_written = LastWrittenLsns(Lsn(0))
-        """Which of them may have a page."""
+        """Bounds which sealed layers may hold a page."""
         self.forks_at: dict[tuple[RelationFork, int], ForkAt] = {}
-        """What views found out lately, for the next ones: the past does not change."""
+        """A cache shared by all views; the past does not change."""
         self.frozen: OpenLayer | None = None
-        """On its way to being sealed."""
+        """The full layer that is being sealed."""
         self.layer = self._new_layer(imported.lsn)
-        """The open one."""
+        """The open layer."""
         with environment.begin() as transaction:
             header = transaction.get(_HEADER_KEY)
             settled = transaction.get(_MATERIALIZED_KEY)
@@ -130,15 +127,15 @@ class PageIndex:
             _, _, sealed_to, lowest = _HEADER.unpack(header)
             self._sealed_to, self._lowest = Lsn(sealed_to), Lsn(lowest)
         self.materialized_to = Lsn(0) if settled is None else Lsn(_U64.unpack(settled)[0])
-        """As `set_materialized_to` was told last."""
+        """See `set_materialized_to`."""
         self._pending_lowest = self._lowest
-        """Where `lowest` will be once that is durable."""
+        """The value of `lowest` once the current write is durable."""
         with environment.begin(db=self.tables.branch_points) as transaction:
             self.branch_points = {
                 VolumeId(branch.decode()): Lsn(_U64.unpack(lsn)[0])
                 for branch, lsn in transaction.cursor()
             }
-        """The branches that rest on these pages, and from where on. To read."""
+        """Branch -> the LSN whose pages it reads. Read only."""
 
     @classmethod
     def open(
@@ -152,10 +149,10 @@ class PageIndex:
         chain_records: int = CHAIN_RECORDS,
         cipher: VolumeCipher = NO_CIPHER,
     ) -> PageIndex:
-        """Open the index at `path`, or begin a new one.
+        """Open the index at `path`, or create it.
 
-        What is damaged is made again from the log, which begins at `log_start`; CorruptData if that
-        part of the log is gone.
+        Damaged parts are rebuilt from the WAL, which begins at `log_start`. CorruptData if the WAL
+        needed for that is gone.
         """
         environment = _open(path)
         if environment is not None:
@@ -185,7 +182,7 @@ class PageIndex:
         index._open_layers(log_start)
         return index
 
-    # --- how far it reaches --------------------------------------------------------------------
+    # --- extent --------------------------------------------------------------------------------
 
     @property
     def imported_lsn(self) -> Lsn:
@@ -194,12 +191,12 @@ class PageIndex:
 
     @property
     def lowest(self) -> Lsn:
-        """The lowest LSN as of which pages can be had."""
+        """The lowest LSN at which pages are readable."""
         return self._lowest
 
     @property
     def gc_cutoff(self) -> Lsn:
-        """No byte of the log below it is needed any more; durably so."""
+        """Garbage collection has durably replaced all WAL below this LSN."""
         return self.layers[0].begin if self.layers else self._sealed_to
 
     @property
@@ -219,19 +216,19 @@ class PageIndex:
 
     @property
     def image_count(self) -> int:
-        """Stored versions."""
+        """The number of page images."""
         with self._environment.begin() as transaction:
             return int(transaction.stat(self.tables.images)["entries"])
 
     # --- reading -------------------------------------------------------------------------------
 
     def view(self) -> IndexView:
-        """A consistent look, for a `with` within this turn of the event loop."""
+        """A consistent snapshot, for a `with` block that contains no `await`."""
         return IndexView(self._environment.begin(), self)
 
     @contextmanager
     def images_in_place(self, keys: Sequence[bytes]) -> Iterator[list[tuple[bytes, bytes]]]:
-        """The rows with these keys that are still there. Uncopied, so good within this only."""
+        """The images with these keys that still exist. Not copied: valid only inside the block."""
         with self._environment.begin(buffers=not self.cipher.encrypted) as transaction:
             yield opened(transaction.cursor(self.tables.images).getmulti(keys), self.cipher)
 
@@ -266,9 +263,9 @@ class PageIndex:
         self.frozen = None
 
     async def mark_layers(self) -> None:
-        """Learn which pages the layers have that were there when the index was opened.
+        """Load the last-written LSNs of the layers that existed at startup.
 
-        CorruptData if one is damaged; it is asked for every page, as all are until then.
+        Until then those layers are probed for every page. CorruptData if one is damaged.
         """
         for layer in reversed(self.layers):
             pages = (LISTED.pack(page.key, page.entries[-1]) for page in layer.all())
@@ -284,8 +281,9 @@ class PageIndex:
         superseded: Sequence[tuple[bytes, int]] = (),
         redundant: Sequence[bytes] = (),
     ) -> None:
-        """Make versions durable; delete those of `superseded` pages below an LSN, and those whose
-        keys are `redundant`."""
+        """Store images durably. In the same transaction, delete the older images of the
+        `superseded` pages and the images with the `redundant` keys.
+        """
 
         branch_points = self.pinned_lsns
 
@@ -301,15 +299,14 @@ class PageIndex:
         await self._write(work)
 
     async def pin_branch_point(self, branch: VolumeId, lsn: Lsn) -> None:
-        """Keep pages as of `lsn` and later ones until `unpin_branch_point`. BelowLogStart: some may
-        be gone."""
+        """Pin the pages at `lsn` until `unpin_branch_point`. BelowLogStart if they may be gone."""
         if lsn < self._pending_lowest and lsn not in self.branch_points.values():
             raise BelowLogStart(
                 f"pages are kept as of {format_lsn(self._pending_lowest)} and later, not as of "
                 f"{format_lsn(lsn)}",
                 start_lsn=self._pending_lowest,
             )
-        self.branch_points[branch] = lsn  # at once: a retirement may begin in the next moment
+        self.branch_points[branch] = lsn  # before the write: garbage collection may start now
         await self.change(
             lambda transaction, tables: transaction.put(
                 branch.encode(), _U64.pack(lsn), db=tables.branch_points
@@ -318,18 +315,18 @@ class PageIndex:
 
     @property
     def pinned_lsns(self) -> tuple[Lsn, ...]:
-        """As of them, too, pages can be had. Ascending."""
+        """The pinned branch points, ascending."""
         return tuple(sorted({*self.branch_points.values()}))
 
     async def unpin_branch_point(self, branch: VolumeId) -> None:
-        """The branch needs nothing any more."""
+        """Release the pages that were pinned for a branch."""
         await self.change(
             lambda transaction, tables: transaction.delete(branch.encode(), db=tables.branch_points)
         )
         self.branch_points.pop(branch, None)
 
     async def raise_lowest(self, lsn: Lsn) -> None:
-        """From now on nobody gets a page as of an LSN below `lsn`; before anything is deleted."""
+        """Refuse reads below `lsn` from now on. Call it before deleting anything."""
         if lsn <= self._lowest:
             return
         self._pending_lowest = lsn
@@ -342,8 +339,7 @@ class PageIndex:
         self._lowest = lsn
 
     async def set_materialized_to(self, lsn: Lsn) -> None:
-        """Pages are settled up to here (storage_node.pages.idle_materialization): remember it over
-        a restart."""
+        """Store the progress of storage_node.pages.idle_materialization."""
 
         def work() -> None:
             with self._environment.begin(write=True) as transaction:
@@ -353,7 +349,7 @@ class PageIndex:
         self.materialized_to = lsn
 
     async def change(self, work: Callable[[Any, Tables], None]) -> None:
-        """Do something else to the tables, in one transaction."""
+        """Run `work` on the tables in one write transaction."""
 
         def inside() -> None:
             with self._environment.begin(write=True) as transaction:
@@ -362,7 +358,7 @@ class PageIndex:
         await self._write(inside)
 
     async def drop_layers(self, count: int) -> None:
-        """Forget the oldest layers. Whatever is still to be read needs none of their log."""
+        """Delete the oldest `count` layers. No readable page may depend on their WAL."""
         dropped = self.layers[:count]
 
         def work() -> None:
@@ -371,13 +367,13 @@ class PageIndex:
                     transaction.delete(_U64.pack(layer.end), db=self.tables.layers)
 
         await self._write(work)
-        self.layers = self.layers[count:]  # there may be another at the end by now
+        self.layers = self.layers[count:]  # another layer may have been appended meanwhile
         for layer in dropped:
             layer.close()
             layer.path.unlink(missing_ok=True)
 
     def close(self) -> None:
-        """Release everything, once a write under way has ended."""
+        """Wait for the current write, then close everything."""
         self._thread.shutdown()
         for layer in self.layers:
             layer.close()
@@ -390,7 +386,7 @@ class PageIndex:
         return await asyncio.get_running_loop().run_in_executor(self._thread, work)
 
     def _put_metadata(self, transaction: Any, metadata: RelationMetadata) -> None:
-        # What is there stays: found again it is the same, or was brought to its end since.
+        # Existing rows stay: they are identical, or `finish_copy` has replaced them since.
         for name, rows in metadata.rows():
             last = dict(rows).items()  # a record may resize a fork twice
             transaction.cursor(getattr(self.tables, name)).putmulti(last, overwrite=False)
@@ -398,7 +394,9 @@ class PageIndex:
     def _put_header(
         self, transaction: Any, *, sealed_to: Lsn | None = None, lowest: Lsn | None = None
     ) -> None:
-        """Change what is given. In a transaction, for several tasks have something to write."""
+        """Update the given fields. It reads within the transaction, as several tasks write the
+        header.
+        """
         stored = transaction.get(_HEADER_KEY)
         before = (0, 0) if stored is None else _HEADER.unpack(stored)[2:]
         header = _HEADER.pack(
@@ -417,7 +415,7 @@ class PageIndex:
             return view.size(fork, lsn)
 
     def _open_layers(self, log_start: Lsn) -> None:
-        """Open the layers that count, up to the first damaged one; remove all other files."""
+        """Open the listed layers up to the first damaged one, and delete all other layer files."""
         with self._environment.begin() as transaction:
             rows = _layer_rows(transaction, self.tables.layers)
         opened: list[SealedLayer] = []
@@ -445,24 +443,24 @@ class PageIndex:
         self.layer = self._new_layer(self._sealed_to)
 
     def _rewind(self, sealed_to: Lsn, ends: Sequence[Lsn]) -> None:
-        # Facts past it stay: they are the same when they are found again.
+        # Later metadata stays: indexing the WAL again yields the same rows.
         with self._environment.begin(write=True) as transaction:
             for end in ends:
                 transaction.delete(_U64.pack(end), db=self.tables.layers)
             self._put_header(transaction, sealed_to=sealed_to)
-            # What was damaged kept its pages from being settled.
+            # Idle materialization skipped the damaged layer.
             self.materialized_to = min(self.materialized_to, sealed_to)
             transaction.put(_MATERIALIZED_KEY, _U64.pack(self.materialized_to))
         self._sealed_to = sealed_to
 
 
 class StoredIndex:
-    """What the index of a stopped node says of itself, true or not. For the offline check."""
+    """The unverified contents of a stopped node's index, for the offline check."""
 
     def __init__(
         self, path: Path, cipher: VolumeCipher, transaction: Any, *, layers: Any, images: Any
     ) -> None:
-        """CorruptData if it does not say how far it reaches."""
+        """CorruptData if the header is missing."""
         header = transaction.get(_HEADER_KEY)
         if header is None or len(header) != _HEADER.size:
             raise CorruptData(f"the page index in {path} does not say what it is")
@@ -474,7 +472,7 @@ class StoredIndex:
         self._images = transaction.cursor(images)
 
     def images(self) -> Iterator[PageImage]:
-        """Every stored version, damaged ones too."""
+        """Every page image, including damaged ones."""
         for key, stored in self._images:
             yield PageImage(key, Lsn(lsn_of_row(key)), stored, self._cipher)
 
@@ -498,7 +496,7 @@ def stored_index(path: Path, cipher: VolumeCipher = NO_CIPHER) -> Iterator[Store
 
 
 def _layer_rows(transaction: Any, table: Any) -> list[tuple[Lsn, Lsn]]:
-    """Begin and end of each layer that counts, ascending."""
+    """The begin and end of each sealed layer, ascending."""
     return [
         (Lsn(_U64.unpack(begin)[0]), Lsn(_U64.unpack(end)[0]))
         for end, begin in transaction.cursor(table)
@@ -506,11 +504,11 @@ def _layer_rows(transaction: Any, table: Any) -> list[tuple[Lsn, Lsn]]:
 
 
 def _open(path: Path) -> Any:
-    """The environment at `path`; None if LMDB finds no sense in what is there."""
+    """Open the LMDB environment at `path`; None if it is damaged."""
     path.mkdir(parents=True, exist_ok=True)
     try:
         return lmdb.open(str(path), map_size=map_bytes(path), max_dbs=8)
-    except lmdb.MemoryError as error:  # no fault of the file, which must not be made anew for it
+    except lmdb.MemoryError as error:  # the file is fine and must not be rebuilt
         raise OSError(errno.ENOMEM, f"no address space for the page index in {path}") from error
     except lmdb.Error as error:
         _log.warning("page index does not open", path=str(path), error=str(error))

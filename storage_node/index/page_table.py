@@ -1,7 +1,7 @@
-"""The entries of an open layer by page, kept by C (boreal/engines/postgres/native/table.c).
+"""The open layer's hash table from page to entries (boreal/engines/postgres/native/table.c).
 
-Plain records get here without Python's seeing them. Keys and entries are those of
-storage_node.index.entries.
+Scanned records are added without passing through Python. See storage_node.index.entries for keys
+and entries.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from storage_node.index.entries import PAGE_KEY_BYTES
 LISTED: Final = struct.Struct(f"<{PAGE_KEY_BYTES}s7xQ")
 """A page's key and its newest entry."""
 _FIRST_CAPACITY: Final = 64
-"""Most pages have no more entries. The others are gone through twice."""
+"""Enough for most pages; the others take a second pass."""
 _MAX_HOT_AT: Final = 1 << 31
 
 _HOLDING_GIL: Final[dict[str, tuple[Any, ...]]] = {
@@ -35,7 +35,7 @@ _HOLDING_GIL: Final[dict[str, tuple[Any, ...]]] = {
     "newest_of": (c_bool, c_void_p, c_char_p, c_uint32, c_uint32, c_void_p),
     "entries": (c_size_t, c_void_p, c_char_p, c_uint64, c_size_t, c_void_p, c_void_p),
 }
-"""These keep the GIL: to get it back may take a thousand times as long as they do."""
+"""These calls keep the GIL: getting it back could take a thousand times longer than the call."""
 _RELEASING_GIL: Final[dict[str, tuple[Any, ...]]] = {
     "take": (c_bool, c_void_p, c_void_p),
     "list": (c_size_t, c_void_p, c_void_p, c_void_p),
@@ -44,7 +44,7 @@ _RELEASING_GIL: Final[dict[str, tuple[Any, ...]]] = {
 
 
 class _Counts(ctypes.Structure):
-    """How table.h's struct table begins."""
+    """The first fields of `struct table` (table.h)."""
 
     _fields_ = (("pages", c_uint32), ("entries", c_uint32), ("hots", c_uint32))
 
@@ -64,9 +64,9 @@ def _functions() -> SimpleNamespace:
 
 
 class PageTable:
-    """One thread changes it. Once that has ended, any threads may read it.
+    """One thread writes the table. Once it has finished, any thread may read it.
 
-    Whatever adds to it raises MemoryError, and has added nothing then.
+    Methods that add raise MemoryError, and then have added nothing.
     """
 
     def __init__(self, hot_at: int) -> None:
@@ -84,7 +84,7 @@ class PageTable:
 
     @property
     def entry_count(self) -> int:
-        """Of all pages."""
+        """The number of entries of all pages."""
         return int(self._counts.entries)
 
     @property
@@ -93,17 +93,17 @@ class PageTable:
         return bool(self._counts.hots)
 
     def add(self, key: bytes, entry: int) -> None:
-        """The page's newest entry; nothing if it has that one."""
+        """Append an entry to a page, unless it is already the newest."""
         if not self._c.add(self._table, key, entry):
             raise MemoryError("no room for an entry of the page index")
 
     def take(self, found: ScanBatch) -> None:
-        """Add the entries of a run of plain records."""
+        """Add the entries of a scanned batch."""
         if not self._c.take(self._table, found.address):
             raise MemoryError("no room for entries of the page index")
 
     def roll_back(self, end: int) -> None:
-        """Take out the entries from `end` on."""
+        """Remove the entries from `end` on."""
         self._c.roll_back(self._table, end)
 
     def take_hot(self) -> list[bytes]:
@@ -119,7 +119,8 @@ class PageTable:
         return entry
 
     def newest_of(self, fork: bytes, blocks: range) -> dict[bytes, int]:
-        """The same, by key, of those of these blocks that have one. `fork` is the fork's key."""
+        """`newest` by page key, for those of the blocks that have an entry. `fork` is a fork key.
+        """
         newest = _words(len(blocks))
         if not self._c.newest_of(self._table, fork, blocks.start, len(blocks), _at(newest)):
             return {}
@@ -137,8 +138,9 @@ class PageTable:
             capacity = count
 
     def clears(self, key: bytes, since: int = 0) -> tuple[array[int], array[int]]:
-        """Of the plain records from `since` on that clear bits of this map page: their starts,
-        ascending, and what each clears (boreal.engines.postgres.wal.block_refs.TOUCH)."""
+        """The scanned records from `since` on that clear bits on this visibility map page: their
+        starts, ascending, and their values for `Redo.clear_map_bits`.
+        """
         count = self._c.entries(self._table, key, since, 0, None, (c_uint64 * 1)())
         starts, cleared = _words(count), _words(count)
         if count:
@@ -151,7 +153,8 @@ class PageTable:
         return ctypes.string_at(listed, self._c.list(self._table, listed, spare) * LISTED.size)
 
     def lay_out(self, listed: bytes, blocks: bytearray, index: bytearray) -> None:
-        """Fill these parts of a layer's file, zeros of the sizes that `LayerImage` knows."""
+        """Fill the block and index parts of a layer file, which `LayerImage` has sized and zeroed.
+        """
         into = [(ctypes.c_char * len(part)).from_buffer(part) for part in (blocks, index)]
         self._c.lay_out(self._table, listed, len(listed) // LISTED.size, *into, len(index))
 

@@ -1,11 +1,11 @@
-"""What happened to whole forks and databases, by LSN: sizes, cuts, drops, copies.
+"""Relation metadata by LSN: fork sizes, truncations, and dropped or copied databases.
 
-Three histories, each of (key, LSN) -> value: sizes and cuts by fork, databases by (tablespace,
-database). What is not sealed yet is in memory (`RelationMetadata`), the rest in LMDB tables under
-`key + LSN`, big-endian, so that "the newest at or below this LSN" is one seek. A view looks at the
-memory first: what is there is newer than anything on disk, or the same.
+There are three histories of (key, LSN) -> value: sizes and truncations by fork, and database events
+by (tablespace, database). Unsealed changes are in memory (`RelationMetadata`). The rest is in LMDB
+under `key + LSN`, big-endian, so finding the newest at or below an LSN is one seek. A view reads
+memory first, because it is never older than the disk.
 
-Whatever happens at an LSN is part of every state at or past it.
+An event at an LSN applies to every state at or after it.
 """
 
 from __future__ import annotations
@@ -40,10 +40,10 @@ History = dict[bytes, list[tuple[int, bytes]]]
 
 
 class PageOrigin(NamedTuple):
-    """What lies beneath a page's history: only what is at or past `since` counts.
+    """Where a page's history starts: records and images before `since` do not apply.
 
-    `source` is the page this one was copied from (as of `since`); if there is none the page began
-    as zeros, or, with `imported`, as the imported page.
+    At `since` the page is a copy of `source` if there is one, the imported page if `imported`, and
+    otherwise zeros.
     """
 
     since: Lsn
@@ -53,23 +53,23 @@ class PageOrigin(NamedTuple):
 
 @dataclass(slots=True)
 class RelationMetadata:
-    """What a stretch of log adds to the three histories."""
+    """The changes that one layer adds to the three histories."""
 
     sizes: History = field(default_factory=dict)
     truncations: History = field(default_factory=dict)
     databases: History = field(default_factory=dict)
 
     def resize(self, fork: RelationFork, lsn: int, blocks: int | None) -> None:
-        """From `lsn` on the fork has so many blocks; None: it does not exist."""
+        """Set the fork's size from `lsn` on; None means that it does not exist."""
         value = _BLOCKS.pack(ABSENT if blocks is None else blocks)
         self.sizes.setdefault(fork_key(fork), []).append((lsn, value))
 
     def truncate(self, fork: RelationFork, lsn: int, blocks: int) -> None:
-        """Whatever the fork held at or past `blocks` before `lsn` is gone for good."""
+        """Invalidate the history before `lsn` of the fork's blocks from `blocks` on."""
         self.truncations.setdefault(fork_key(fork), []).append((lsn, _BLOCKS.pack(blocks)))
 
     def drop_database(self, tablespace: int, database: int, lsn: int) -> None:
-        """From `lsn` on nothing of the database's past is left in the tablespace."""
+        """Invalidate the history before `lsn` of the database in this tablespace."""
         self.databases.setdefault(database_key(tablespace, database), []).append((lsn, b""))
 
     def copy_database(
@@ -80,7 +80,7 @@ class RelationMetadata:
         self.databases.setdefault(key, []).append((lsn, _SOURCE.pack(*source)))
 
     def roll_back(self, end: int) -> None:
-        """Take out what happened after `end`."""
+        """Remove the events after `end`."""
         for name in METADATA_TABLES:
             history: History = getattr(self, name)
             for key, items in list(history.items()):
@@ -90,7 +90,7 @@ class RelationMetadata:
                     del history[key]
 
     def rows(self) -> Iterator[tuple[str, list[tuple[bytes, bytes]]]]:
-        """What goes into each table."""
+        """The rows for each table."""
         for name in METADATA_TABLES:
             history: History = getattr(self, name)
             yield (
@@ -107,13 +107,13 @@ METADATA_TABLES: Final = ("sizes", "truncations", "databases")
 
 
 class _Table:
-    """One history over all its parts, at one moment."""
+    """One history, in memory and on disk, within one transaction."""
 
     def __init__(self, cursor: Any, memory: Sequence[History]) -> None:
         self._cursor = cursor
         self._memory = [history for history in memory if history]
         self._known: dict[tuple[bytes, int], tuple[int, bytes] | None] = {}
-        """What `last` said: most is asked of a fork, for many of its pages."""
+        """A cache for `last`: the pages of a fork repeat the same lookups."""
 
     def last(self, key: bytes, lsn: int) -> tuple[int, bytes] | None:
         """The newest (LSN, value) at or below `lsn`."""
@@ -141,7 +141,7 @@ class _Table:
 
 
 class MetadataView:
-    """All facts as of one LMDB transaction, for any LSN from the trimmed one to the indexed."""
+    """The relation metadata within one LMDB transaction, for any LSN that is still readable."""
 
     def __init__(
         self, cursors: Sequence[Any], memory: Sequence[RelationMetadata], imported_lsn: Lsn
@@ -163,7 +163,8 @@ class MetadataView:
         return None if source is None else self.size(_moved(fork, source), at - 1)
 
     def origin(self, page: PageKey, lsn: int) -> PageOrigin:
-        """The newest thing at or below `lsn` that made all the page's earlier history void."""
+        """The start of the page's history as of `lsn`: its import, or a truncation, drop or copy.
+        """
         fork, block = page
         truncate = self._last_truncation(fork, block, lsn)
         event = self._database_event(fork.tablespace, fork.database, lsn)
@@ -177,7 +178,7 @@ class MetadataView:
         )
 
     def latest_origin(self, fork: RelationFork, lsn: int) -> int:
-        """No page of the fork has a newer ground as of `lsn` than one at this LSN."""
+        """An upper bound on `origin(...).since` for all pages of the fork."""
         truncate = self._truncations.last(fork_key(fork), lsn)
         event = self._database_event(fork.tablespace, fork.database, lsn)
         return max(
@@ -197,7 +198,7 @@ class MetadataView:
         return found
 
     def relations_of(self, tablespace: int, database: int, lsn: int) -> dict[RelationFork, int]:
-        """... of what a database has in one tablespace."""
+        """Like `relations`, for one database in one tablespace."""
         event = self._database_event(tablespace, database, lsn)
         found: dict[RelationFork, int] = {}
         if event is not None and event[1] is not None:
@@ -215,9 +216,9 @@ class MetadataView:
         return found
 
     def copies(self, lsn: int) -> list[tuple[int, tuple[int, int], tuple[int, int]]]:
-        """Copies made at or below `lsn` that are still to be carried out, oldest first.
+        """The database copies at or below `lsn` that still read from their source, oldest first.
 
-        (LSN, source, copy), each database with its tablespace first.
+        Each is (LSN, source, copy); a database is (tablespace, database).
         """
         found = []
         for key in self._databases.keys(b"", DATABASE_KEY_BYTES):
@@ -244,7 +245,8 @@ class MetadataView:
         return found[0], _SOURCE.unpack(found[1]) if found[1] else None
 
     def _last_truncation(self, fork: RelationFork, block: int, lsn: int) -> int:
-        """The newest cut at or below `lsn` that took `block`; 0 if none did."""
+        """The LSN of the newest truncation at or below `lsn` that removed `block`; 0 if none did.
+        """
         key = fork_key(fork)
         found = self._truncations.last(key, lsn)
         while found is not None:

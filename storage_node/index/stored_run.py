@@ -1,7 +1,6 @@
-"""Consecutive pages that are stored as they are wanted: found, checked and put together by C.
+"""A run of consecutive pages, decoded and checked from their images in C.
 
-That is what a scan of settled pages asks for. In Python a page took 12 µs, most of it with cold
-caches, and a scan waited for that.
+This is the path of a sequential scan over materialized pages. Python would take 12 µs per page.
 """
 
 from __future__ import annotations
@@ -15,7 +14,8 @@ from boreal.types import PAGE_BYTES
 
 
 class StoredRun:
-    """Pages back to back, with zeros where there is none; and which there are."""
+    """Consecutive pages in one buffer, with zeros for missing ones, and a presence flag for each.
+    """
 
     __slots__ = ("_page_bytes", "pages", "present")
 
@@ -25,9 +25,9 @@ class StoredRun:
         self.present = bytearray(blocks)
 
     def take(self, rows: Sequence[tuple[bytes, bytes]], *, first: int, since: int) -> None:
-        """Take the pages of these versions, one a block, unless they are older than `since`.
+        """Fill in these images, at most one per block, skipping those older than `since`.
 
-        The first page of the run is block `first`.
+        The run begins at block `first`.
         """
         keys, values = zip(*rows, strict=True) if rows else ((), ())
         libraries.load("boreal_native").boreal_stored_pages(
@@ -44,13 +44,13 @@ class StoredRun:
         )
 
     def put(self, at: int, page: bytes | None) -> None:
-        """Page number `at` is this one, made in another way; None: there is none."""
+        """Set page `at` of the run; None marks it as missing."""
         if page is not None:
             self.pages[at * self._page_bytes : (at + 1) * self._page_bytes] = page
         self.present[at] = page is not None
 
     def page(self, at: int) -> bytes | None:
-        """Page number `at`; None: there is none."""
+        """Page `at` of the run; None if it is missing."""
         if not self.present[at]:
             return None
         return memoryview(self.pages)[at * self._page_bytes : (at + 1) * self._page_bytes].tobytes()

@@ -1,1 +1,1 @@
-"""A volume's log on a storage node: taken from the writer, kept on disk, completed from peers."""
+"""The log process: receives a volume's WAL, keeps it durable, and fills gaps from peers."""

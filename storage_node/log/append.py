@@ -1,4 +1,4 @@
-"""Append, whichever lane it comes by: requests in, responses out, one disk sync for all of them."""
+"""Append handling for gRPC and the framed stream, with group commit: one fsync per batch."""
 
 from __future__ import annotations
 
@@ -22,18 +22,18 @@ class Answers(NamedTuple):
 
     responses: list[storage_pb2.AppendResponse]
     delay_s: float
-    """The writer is to be told after so long (storage_node.backpressure)."""
+    """How long to delay the responses (storage_node.backpressure)."""
     segment: Segment | None
     """The last one appended to."""
 
 
 class AppendHandler:
-    """Answers appends in order. What it acknowledges is durable."""
+    """Answers appends in order, and acknowledges only what is durable."""
 
     def __init__(
         self, volumes: Volumes, on_advance: Callable[[], None], pressure: Backpressure
     ) -> None:
-        """`on_advance` is called when there is more to make pages of; it must not wait."""
+        """`on_advance` is called when there is more WAL to index; it must not block."""
         self._volumes = volumes
         self._on_advance = on_advance
         self._pressure = pressure
@@ -56,23 +56,24 @@ class AppendHandler:
                 advanced = advanced or outcome.state != before
                 delay_s = max(delay_s, outcome.ack_delay_s(self._pressure, appended))
             responses.append(response)
-        if advanced:  # a writer with nothing to write calls all the same
+        if advanced:  # an idle writer's empty appends change nothing
             self._on_advance()
         return Answers(responses, delay_s, next(reversed(flushed), None))
 
     def append_frame(self, segment: Segment, frame: bytes) -> bytes | None:
-        """The framed answer to a frame with an ordinary append to `segment`; None: `handle` it."""
+        """Try the C fast path and return the framed response. None: pass the request to `handle`.
+        """
         answer = segment.append_frame(frame, self._pressure.soft_bytes)
         if answer is not None:
             self._on_advance()
         return answer
 
     def attach_thread(self, segment: Segment, thread: AppendThread) -> bool:
-        """Have its thread take ordinary appends; False: not now. Call `grown` as it does."""
+        """Hand fast-path appends to the thread; False if not possible now. See `grown`."""
         return segment.attach_thread(thread, self._pressure.soft_bytes)
 
     def grown(self) -> None:
-        """Somebody else has appended."""
+        """Report that the append thread has added WAL."""
         self._on_advance()
 
     def _stage(self, request: storage_pb2.AppendRequest) -> Segment | BorealError:

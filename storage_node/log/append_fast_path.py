@@ -1,6 +1,6 @@
-"""The append that nearly all appends are, in C (quick_append.c): a fifth of the time it takes here.
+"""The C fast path for appends (append_fast_path.c), five times faster than Python.
 
-It decides nothing. What is in any way special it leaves alone, and `Segment.stage` takes it.
+It handles only the common case and leaves everything else to `Segment.stage`.
 """
 
 from __future__ import annotations
@@ -16,28 +16,28 @@ from storage_node.log.segment_file import SegmentFile
 from storage_node.shared_state import SharedState
 
 _APPEND_STATE: Final = struct.Struct("=qQQQQQQQQQQQQ32sQQ")
-"""quick_append.h: struct place."""
+"""`struct append_state` (append_fast_path.h)."""
 _DISK_FAILED: Final = -1
 
 
 class AppendResult(NamedTuple):
-    """An append that is durable."""
+    """The result of a durable append."""
 
     answer: bytes
-    """Framed."""
+    """The framed response."""
     vdl: Lsn
-    """What the segment knows of it now."""
+    """The segment's new VDL."""
     writer_vdl: Lsn
-    """The writer's own, which may be ahead of the segment's log."""
+    """The VDL in the request, which may be ahead of the segment's SCL."""
     sync_s: float
 
 
 class FastAppend:
-    """The compiled function with its memory. One call at a time."""
+    """Calls the C fast path. Not reentrant."""
 
     def __init__(self, library: ctypes.CDLL) -> None:
         self.library = library
-        """For who lends (storage_node.log.append_thread)."""
+        """Also used by storage_node.log.append_thread."""
         self._append = library.boreal_append
         self._parse = library.boreal_parse_append
         for function in (self._append, self._parse):
@@ -56,11 +56,11 @@ class FastAppend:
         vdl: Lsn,
         max_lag_bytes: int,
     ) -> AppendResult | None:
-        """Append what a framed AppendRequest brings to `file`, where the log ends. Durable, and
-        told to `shared`.
+        """Durably append a framed AppendRequest to `file`, the last of the WAL, and update
+        `shared`.
 
-        None if it asks for anything but that, or the index lags by more than `max_lag_bytes`, or
-        the disk failed it: then nothing was done that counts.
+        None if the request is not the common case, the index lags by more than `max_lag_bytes`, or
+        the disk failed. Nothing is acknowledged then.
         """
         state, before = self._state, file.progress
         _APPEND_STATE.pack_into(
@@ -91,10 +91,10 @@ class FastAppend:
         vdl: Lsn,
         max_lag_bytes: int,
     ) -> tuple[bytes, AppendResult] | None:
-        """The log that a framed AppendRequest brings, and what there is to say once it is durable.
+        """Parse a framed AppendRequest; return its WAL and the result for when that is durable.
 
-        For an encrypted volume, whose log ends at `scl` in the file that begins at `begin`. None if
-        it asks for anything but that, or the index lags by more than `max_lag_bytes`.
+        For an encrypted volume whose WAL ends at `scl`, in the file that starts at `begin`. None if
+        the request is not the common case, or the index lags by more than `max_lag_bytes`.
         """
         state = self._state
         _APPEND_STATE.pack_into(

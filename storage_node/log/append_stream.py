@@ -1,4 +1,4 @@
-"""The framed lane of Append (boreal.frames): what a commit waits for, so nothing is in its way."""
+"""The framed stream for Append (boreal.frames), which is on the critical path of every commit."""
 
 from __future__ import annotations
 
@@ -21,33 +21,33 @@ from storage_node.log.segment import Segment
 
 _STREAM: Final = StreamSpec(name="Append", decode=storage_pb2.AppendRequest.FromString)
 _ATTACH_AFTER: Final = 4
-"""So many ordinary appends in a row: then it is worth a thread."""
+"""The append thread is attached after this many fast-path appends."""
 _POLL_S: Final = 0.25
-"""Between two looks at what the thread has appended, while it does."""
+"""How often the append thread's progress is polled while it is busy."""
 
 
 def append_server(handler: AppendHandler) -> FramedServer:
-    """The lane's server, to be started."""
+    """Create the server of the append stream."""
     return FramedServer(lambda server: _Connection(handler, server))
 
 
 class _Connection(FramedConnection[storage_pb2.AppendRequest]):
-    """One peer. All requests that arrive together are handled together, with one disk sync.
+    """One writer's connection. Requests that arrive together share one fsync (group commit).
 
-    By a Unix socket the ordinary ones are taken by a thread in C (storage_node.log.append_thread):
-    it has
-    the socket then, and nothing is read or written here.
+    On a Unix socket, a C thread takes over the common case (storage_node.log.append_thread). While
+    it is attached it owns the socket, and nothing is read or written here.
     """
 
     def __init__(self, handler: AppendHandler, server: FramedServer) -> None:
         super().__init__(_STREAM, server)
         self._handler = handler
         self._delayed: list[bytes] = []
-        """Answers in order, all of which `_release` sends: those to be delayed, and what followed.
+        """Responses delayed by backpressure, and those after them, in order. `_release` sends them.
 
-        As many as a peer can send in the little while; the writer has one append under way."""
+        The list stays short, because a writer has one append in flight.
+        """
         self._segment: Segment | None = None
-        """What the peer appended to last: nearly always what it appends to next."""
+        """The segment of the last append, which is almost always that of the next."""
         self._fast_appends = 0
         self._thread: AppendThread | None = None
         self._attached: Segment | None = None
@@ -86,7 +86,7 @@ class _Connection(FramedConnection[storage_pb2.AppendRequest]):
         if answers and not self.transport.is_closing():
             self.transport.write(b"".join(answers))
 
-    # --- lent to a thread ------------------------------------------------------------------------
+    # --- the append thread -----------------------------------------------------------------------
 
     def _attach_thread(self, segment: Segment) -> None:
         self._fast_appends = 0
@@ -107,7 +107,8 @@ class _Connection(FramedConnection[storage_pb2.AppendRequest]):
             self.transport.resume_reading()
 
     def _on_detach(self, data: bytes) -> None:
-        """Whoever wanted it back goes first: it may be about to refuse what comes next."""
+        """Resume reading only after the caller has finished: it may be about to fence the writer.
+        """
         self._attached = None
         self._handler.grown()
         asyncio.get_running_loop().call_soon(self._resume, data)
@@ -119,7 +120,9 @@ class _Connection(FramedConnection[storage_pb2.AppendRequest]):
                 self.data_received(data)
 
     def _on_wakeup(self, thread: AppendThread) -> None:
-        """The thread has appended, for the first time in a while, or met what it cannot answer."""
+        """Handle the thread's wakeup: its first append after a pause, or a request it cannot
+        handle.
+        """
         with suppress(BlockingIOError):
             os.eventfd_read(thread.wakeup)
         if self._attached is not None and thread.ended:
@@ -128,7 +131,7 @@ class _Connection(FramedConnection[storage_pb2.AppendRequest]):
             self._follow(thread)
 
     def _follow(self, thread: AppendThread) -> None:
-        """Tell of the log's growth for as long as it grows."""
+        """Poll the thread and report new WAL for as long as it keeps appending."""
         grows = self._attached is not None and (
             self._attached.poll_thread() or not thread.arm_wakeup()
         )

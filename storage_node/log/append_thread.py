@@ -1,8 +1,8 @@
-"""Lends a writer's connection and the end of its log to a thread in C (lent_lane.c).
+"""The append thread (append_thread.c): serves a writer's connection without the interpreter.
 
-There an append costs a system call for each thing that has to be done, and nothing else. It stays
-there until something comes that is not ordinary, or somebody here is to change the segment:
-`Segment` has everything back before it does. Nothing is decided there, and nothing depends on it.
+While attached, it owns the socket and the last WAL file, and an append costs only its system calls.
+It is detached when a request is not the common case, and by `Segment` before any other change. It
+is an optimization only: Python can do everything that it does.
 """
 
 from __future__ import annotations
@@ -18,11 +18,11 @@ from storage_node.log.segment_file import Progress, SegmentFile
 from storage_node.shared_state import SharedState
 
 _BUCKETS: Final = 65
-"""Of boreal.observability.histogram's counts."""
+"""The number of buckets in boreal.observability.histogram."""
 
 
 class _AppendState(ctypes.Structure):
-    """quick_append.h: struct place."""
+    """`struct append_state` (append_fast_path.h)."""
 
     _fields_ = (
         ("file", ctypes.c_int64),
@@ -45,7 +45,7 @@ class _AppendState(ctypes.Structure):
 
 
 class _ThreadState(ctypes.Structure):
-    """lent_lane.c: struct lane."""
+    """`struct thread_state` (append_thread.c)."""
 
     _fields_ = (
         ("append", _AppendState),
@@ -69,23 +69,24 @@ class _ThreadState(ctypes.Structure):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AppendStats:
-    """What was appended since the last look."""
+    """The thread's activity since the last poll."""
 
     appends: int
     writer_vdl: Lsn
-    """The writer's own, which may be ahead of the segment's log."""
+    """The writer's VDL, which may be ahead of the segment's SCL."""
     heard_at: float
-    """When the writer was heard last, monotonic."""
+    """The monotonic time of the last request."""
     syncs: tuple[int, ...]
     sync_us: int
 
 
 class AppendThread:
-    """One connection, lent again and again. Used by the event loop's thread alone."""
+    """The append thread of one connection; can be attached repeatedly. Event loop thread only."""
 
     def __init__(self, library: ctypes.CDLL, connection: int, on_detach: Callable[[bytes], None]):
-        """`on_detach` is called when the connection is here again, with what was received and not
-        dealt with. It must not wait."""
+        """`on_detach` receives the bytes that the thread read but did not handle; it must not
+        block.
+        """
         self._start, self._stop = library.boreal_thread_start, library.boreal_thread_stop
         self._start.restype = ctypes.c_bool
         self._release = library.boreal_thread_release
@@ -93,7 +94,7 @@ class AppendThread:
             function.argtypes = (ctypes.POINTER(_ThreadState),)
         self.on_detach = on_detach
         self.wakeup = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
-        """Readable when there is something to look at."""
+        """An eventfd that is readable when the thread needs to be polled."""
         self._stop_event = os.eventfd(0, os.EFD_CLOEXEC)
         self._state = _ThreadState(connection=connection, stop=self._stop_event, wakeup=self.wakeup)
         self._seen = (0, 0)
@@ -110,7 +111,7 @@ class AppendThread:
         vdl: Lsn,
         max_lag_bytes: int,
     ) -> bool:
-        """Lend the end of a volume's log, with the connection. False: it cannot be."""
+        """Start the thread on the connection and on `file`. False if it cannot be started."""
         state, append, progress = self._state, self._state.append, file.progress
         state.volume, state.volume_bytes = volume, len(volume)
         state.ended = state.watched = 0
@@ -121,7 +122,7 @@ class AppendThread:
         return bool(self._start(ctypes.byref(state)))
 
     def detach(self) -> tuple[Progress, bytes]:
-        """Have both back: how far the file is written, and what the connection still brought."""
+        """Stop the thread; return the file's progress and the unhandled bytes."""
         state, append = self._state, self._state.append
         self._stop(ctypes.byref(state))
         received = ctypes.string_at(state.received, state.received_bytes)
@@ -129,7 +130,7 @@ class AppendThread:
         return Progress(append.filled, append.written, append.zeroed, append.crc), received
 
     def new_stats(self) -> AppendStats | None:
-        """What was taken since this was asked last; None: nothing."""
+        """The activity since the last call; None if there was none."""
         state = self._state
         seen = state.appends, state.heard_ns
         if seen == self._seen:
@@ -146,7 +147,7 @@ class AppendThread:
         return stats
 
     def arm_wakeup(self) -> bool:
-        """Have `wakeup` tell of the next append. False: there was one already, so look again."""
+        """Ask for a wakeup on the next append. False if one already happened: poll again."""
         self._state.watched = 0
         if self._state.appends != self._seen[0]:
             self._state.watched = 1
@@ -155,10 +156,10 @@ class AppendThread:
 
     @property
     def ended(self) -> bool:
-        """Whether something came that is for others to answer."""
+        """Whether the thread stopped at a request that it cannot handle."""
         return bool(self._state.ended)
 
     def close(self) -> None:
-        """For good; it must not be lent."""
+        """Close the eventfds. The thread must be detached."""
         os.close(self.wakeup)
         os.close(self._stop_event)

@@ -1,13 +1,12 @@
-"""Makes this node's copy of a volume that begins as another one here was: nothing large is copied.
+"""Creates this node's copy of a branch (a clone or point-in-time restore), copy-on-write.
 
-A branch begins with the pages of its parent as of the start of a bundle, and has the log from there
-to its point. The pages stay where they are; the bundle's contents and the full files of the log are
-shared by hard links, for none of them ever changes. So it is an ordinary volume, made as one that
-is copied from another node, but at no cost (`storage_node.log.rebuild`).
+A branch starts with its parent's pages as of the start of a bundle, plus the WAL from there to its
+branch point. The pages stay with the parent. Bundle contents and full WAL files never change, so
+they are shared by hard links. The result is an ordinary volume, like a rebuilt copy
+(`storage_node.log.rebuild`).
 
-An encrypted branch has a data key of its own. What would be shared is copied then, under that key:
-a bundle, and as much log as lies between it and the point. The parent's pages are read by the
-parent's key.
+An encrypted branch has its own data key, so the bundle and the WAL are copied and encrypted again.
+The parent's pages are read with the parent's key.
 """
 
 from __future__ import annotations
@@ -39,26 +38,28 @@ _COPIED_BYTES: Final = 1024 * 1024
 
 
 class BranchDirectory:
-    """A branch on its way in. Its methods block on the disk: for a thread, in this order.
+    """A branch being created. Call `begin`, then `complete`, in a thread: both block on the disk.
 
-    Invariant: nothing of it counts before `complete`; a crash leaves a directory that is removed.
+    Invariant: the branch does not exist before `complete`. A crash leaves a scratch directory,
+    which the next start removes.
     """
 
     def __init__(
         self, parent_id: VolumeId, parent: Segment, layout: VolumeLayout, lineage: Lineage
     ) -> None:
-        """`lineage` ends with the branch's own epoch, which starts at its point."""
+        """`lineage` ends with the branch's own epoch, which starts at the branch point."""
         self._parent_id = parent_id
         self._parent = parent
         self._layout = layout
         self._lineage = lineage
         self._cipher: VolumeCipher = NO_CIPHER
-        """The branch's own, once it has begun."""
+        """The branch's cipher, set by `begin`."""
 
     def begin(self, bundle_end: Lsn) -> Lsn:
-        """Take the bundle; return the LSN as of which the parent's pages are needed.
+        """Share the bundle, and return the LSN at which the parent's pages are needed.
 
-        From now on there is a directory: it is what the parent's page process looks for.
+        This creates the scratch directory. The parent's page process keeps a branch point pinned
+        only while that or the final directory exists.
         """
         scratch = self._layout.scratch
         with raising_disk_full():
@@ -69,7 +70,8 @@ class BranchDirectory:
         return _needed_from(manifest)
 
     def complete(self, pages_from: Lsn) -> Segment:
-        """Take the log, make it count, and open it. BelowLogStart: the log is gone meanwhile."""
+        """Share the WAL, publish the branch and open it. BelowLogStart if the WAL is gone by now.
+        """
         parent, lineage, scratch = self._parent, self._lineage, self._layout.scratch
         start = wal_segment_start(pages_from)
         with raising_disk_full():
@@ -84,7 +86,7 @@ class BranchDirectory:
         return Segment(self._layout)
 
     def _take_log(self, start: Lsn) -> None:
-        """Link the full files below the point, and copy what the last one has below it."""
+        """Hard-link the full WAL files below the branch point, and copy the partial last one."""
         source, target = self._parent.layout.log, self._layout.scratch.log
         end = self._lineage.last.start
         partial = wal_segment_start(end)
@@ -103,7 +105,7 @@ class BranchDirectory:
             self._copy(partial, end)
 
     def _copy(self, begin: Lsn, end: Lsn) -> None:
-        """Copy what the file that begins at `begin` has below `end`."""
+        """Copy the WAL [begin, end) into a new file; `begin` is a segment boundary."""
         timeline = timeline_of(self._lineage, begin)
         file = create_file(self._layout.scratch.log, timeline, begin, self._cipher)
         try:
@@ -121,5 +123,5 @@ class BranchDirectory:
 
 
 def _needed_from(manifest: storage_pb2.BundleManifest) -> Lsn:
-    """PostgreSQL asks for no page as of an older LSN than where it begins to replay."""
+    """The oldest LSN at which PostgreSQL reads pages: where its replay begins."""
     return record_end_before(manifest.redo_lsn)

@@ -1,4 +1,4 @@
-"""Finds the point of a volume's log at which another volume is to begin."""
+"""Resolves a recovery target to a branch point, for clones and point-in-time restore."""
 
 from __future__ import annotations
 
@@ -17,32 +17,32 @@ _TAIL_BYTES: Final = 64 * 1024
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RecoveryTarget:
-    """Which state of a volume is wanted: that of an LSN, of a time, or without either the last."""
+    """An LSN or a time; with neither, the latest state."""
 
     lsn: int = 0
     unix_us: int = 0
     at_rest: bool = False
-    """Nobody writes to the volume any more: its log is what it is, durable by count or not."""
+    """The volume has no writer any more, so all of its WAL counts, even above the known VDL."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BranchPoint:
-    """Where a state ends, and what it takes to begin there."""
+    """A position in the WAL at which a branch can start."""
 
     lsn: Lsn
     """A record's end."""
     bundle_end: Lsn
-    """Of the newest bundle at or below it."""
+    """The end of the newest bundle at or below `lsn`."""
     lineage: Lineage
-    """The history up to there."""
+    """The lineage up to `lsn`."""
     log_goes_on: bool
-    """Something follows that does not belong to the state: no later look would find it longer."""
+    """Whether WAL past the target follows, so that asking again cannot move the point."""
 
 
 def find_point(segment: Segment, wanted: RecoveryTarget) -> BranchPoint:
-    """Find a point in the log of this node. Reads much: for a thread.
+    """Find the branch point in this node's WAL. Reads a lot: call it in a thread.
 
-    BelowLogStart: the history that is kept does not reach back so far. CorruptWal.
+    BelowLogStart if the retained history does not reach back that far. CorruptWal.
     """
     state, bundles = segment.state, segment.bundles
     log = segment.open_reader()
@@ -71,8 +71,7 @@ def find_point(segment: Segment, wanted: RecoveryTarget) -> BranchPoint:
 
 
 def _record_end(log_format: LogFormat, read: ReadWal, start: Lsn, upto: Lsn) -> Lsn:
-    """The end of the last record at or below `upto`; BelowLogStart if there is none from `start`
-    on."""
+    """The last record end in [start, upto]. BelowLogStart if there is none."""
     tail = _TAIL_BYTES
     while upto > start:
         begin = Lsn(max(start, upto - tail) // PAGE_BYTES * PAGE_BYTES)

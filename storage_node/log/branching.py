@@ -1,9 +1,8 @@
-"""Branches on this node: finds where they begin, makes them, deletes what was given up.
+"""Branch management on one node: resolves branch points, creates branches, deletes old volumes.
 
-The control plane names them in its answers to heartbeats, and takes each next step by what the
-heartbeats tell it (proto/control.proto). A node that is away meanwhile, or cannot share its
-parent's pages, makes its copy from the others once the branch is complete
-(`storage_node.log.rebuild`).
+The control plane lists branches in its heartbeat responses and advances them from the heartbeats
+(proto/control.proto). A node that is down meanwhile, or cannot share the parent's pages, rebuilds
+its copy from its peers once the branch is complete (`storage_node.log.rebuild`).
 """
 
 from __future__ import annotations
@@ -35,7 +34,7 @@ from storage_node.log.segment import Segment
 from storage_node.log.volumes import Volumes
 
 _AGAIN_S: Final = 0.1
-"""What a branch lacks here, log say, comes by itself."""
+"""The retry interval. What a branch is waiting for, such as WAL, arrives by itself."""
 _DELETE_AGAIN_S: Final = 5.0
 _KEEP_POINT_S: Final = 10.0
 
@@ -43,7 +42,7 @@ _log = logs.Log()
 
 
 class Branching:
-    """Does what the membership says of branches, one after the other."""
+    """Carries out the control plane's branch orders, one at a time."""
 
     def __init__(
         self,
@@ -53,8 +52,9 @@ class Branching:
         on_made: Callable[[], None],
         on_news: Callable[[], None],
     ) -> None:
-        """`on_made` is called when there is a new volume or one less, `on_news` also when
-        `branch_points` are others; they must not wait."""
+        """`on_made` is called when a volume is added or removed; `on_news` then and when
+        `branch_points` changes. Neither may block.
+        """
         self._volumes = volumes
         self._membership = membership
         self._config = config
@@ -65,7 +65,7 @@ class Branching:
 
     @property
     def branch_points(self) -> Iterable[control_pb2.PointAnswer]:
-        """Where the branches begin that were asked about."""
+        """The resolved branch points, for the next heartbeat."""
         return self._answers.values()
 
     async def run(self) -> NoReturn:
@@ -90,7 +90,7 @@ class Branching:
                 async with asyncio.timeout(_AGAIN_S if branches else again_s):
                     await membership.changed.wait()
 
-    # --- where it begins -------------------------------------------------------------------------
+    # --- resolving branch points -----------------------------------------------------------------
 
     async def _answer(self, branch: control_pb2.Branch) -> control_pb2.PointAnswer:
         answer = control_pb2.PointAnswer(volume_id=branch.volume_id)
@@ -116,7 +116,7 @@ class Branching:
         answer.log_goes_on = point.log_goes_on
         return answer
 
-    # --- making it -------------------------------------------------------------------------------
+    # --- creating --------------------------------------------------------------------------------
 
     async def _attempt_to_make(self, volume: VolumeId, branch: control_pb2.Branch) -> None:
         if not self._volumes.lost((volume,)):
@@ -154,7 +154,7 @@ class Branching:
     async def _pin_branch_point(
         self, parent_id: VolumeId, parent: Segment, lsn: Lsn, branch: VolumeId
     ) -> None:
-        """Have the page process keep what the branch rests on."""
+        """Ask the page process to pin the parent's pages at `lsn`."""
         request = storage_pb2.KeepPointRequest(
             volume=volume_ref(parent_id, parent.state.promised), lsn=lsn, branch_id=branch
         )
@@ -168,7 +168,7 @@ class Branching:
     # --- deleting --------------------------------------------------------------------------------
 
     async def _delete(self, volume: VolumeId) -> bool:
-        """Whether it is gone."""
+        """Delete an abandoned volume; return whether it is gone."""
         try:
             rest = self._volumes.discard(volume)
             if rest is not None:
@@ -183,7 +183,7 @@ class Branching:
 
 
 def _check_holds(parent: Segment, lineage: Lineage) -> None:
-    """Raise unless the parent's copy here is sound and holds the branch's history."""
+    """Raise unless the parent's copy here is healthy and holds the branch's history."""
     point = lineage.last.start
     if parent.state.scl < point:
         raise LogGap(f"the log here ends before {format_lsn(point)}", scl=parent.state.scl)

@@ -1,13 +1,12 @@
-"""What a compute node needs besides pages and log, kept by content.
+"""The bundle store: the files that an instance needs besides pages and WAL, content-addressed.
 
-`contents/<sha256>` holds a file's bytes under their hash, `manifests/<end LSN>-<epoch>` names the
-contents of one bundle. `slots/newest` are the writer's replication slots, which come by themselves.
-Everything is synced before it is acknowledged and verified when it is read. Methods block on the
-disk: call them from a worker thread, never on the loop that acknowledges appends.
+`contents/<sha256>` holds one file, `manifests/<end LSN>-<epoch>` lists the files of one bundle, and
+`slots/newest` holds the writer's replication slots. Everything is synced before it is acknowledged
+and verified when it is read. Methods block on the disk: call them from a worker thread, never on
+the event loop that acknowledges appends.
 
-Of an encrypted volume all of it is sealed, each file as one block (storage_node.encryption), and
-the
-contents' names tell nothing of their hashes.
+In an encrypted volume each file is one encrypted block (storage_node.encryption), and content names
+do not reveal their hashes.
 """
 
 from __future__ import annotations
@@ -33,10 +32,9 @@ from storage_node.disk import sync_directory, write_durably
 from storage_node.encryption import NO_CIPHER, VolumeCipher
 
 MAX_CONTENT_BYTES = 64 * 1024 * 1024
-"""A content is held in memory on its way in and out. Larger files come in pieces."""
+"""A content is held in memory while it is stored or read. Larger files are sent in pieces."""
 THINNED_BYTES = 64 * 1024 * 1024
-"""Of log: of older bundles one for each such stretch is kept, the first. Whoever goes back in time
-replays no more than that."""
+"""Older bundles are thinned to one per this much WAL, which bounds the replay of a restore."""
 _HASH_BYTES = 32
 _CRC_BYTES = 4
 _MANIFEST = re.compile(r"([0-9A-F]{16})-([0-9A-F]{16})")
@@ -44,14 +42,14 @@ _MANIFEST = re.compile(r"([0-9A-F]{16})-([0-9A-F]{16})")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OldestBundle:
-    """How far back bundles reach. Zeros: there are none, or one is damaged."""
+    """The start of the restore window. All zeros if there is no bundle, or one is damaged."""
 
     redo: Lsn
-    """The lowest LSN that one is replayed from."""
+    """The lowest redo LSN of any bundle."""
     end: Lsn
-    """Where the first one ends: no older state can be had."""
+    """The end of the oldest bundle: the earliest restorable LSN."""
     unix_s: float
-    """A time as of which there is a state, at most a second after the first; 0: nobody knows."""
+    """The earliest restorable time, rounded up to a second; 0 if unknown."""
 
 
 _NOTHING = OldestBundle(redo=Lsn(0), end=Lsn(0), unix_s=0.0)
@@ -60,9 +58,8 @@ _NOTHING = OldestBundle(redo=Lsn(0), end=Lsn(0), unix_s=0.0)
 class BundleStore:
     """The bundles of one volume.
 
-    Invariant: every content that a kept manifest names is stored. Contents that none names are
-    removed when a manifest is put; so whoever takes bundles of a volume does one at a time, which a
-    volume's only writer does.
+    Invariant: every content that a kept manifest lists is stored. Putting a manifest deletes
+    unlisted contents, so bundles must be stored one at a time, as a volume's only writer does.
     """
 
     def __init__(self, directory: Path, cipher: VolumeCipher = NO_CIPHER) -> None:
@@ -71,12 +68,13 @@ class BundleStore:
         self._manifests = directory / "manifests"
         self._slots = directory / "slots" / "newest"
         self.history_bytes = 0
-        """Besides the newest few, bundles are kept that end in so much log before the last."""
+        """Besides the newest few, keep the bundles within this much WAL of the last one."""
         self.history_s = math.inf
-        """Unless they are older than that, and not needed to go back so far."""
+        """The maximum age of those, except for the one needed to restore to that age."""
         self._oldest: OldestBundle | None = None
         self._changing = threading.Lock()
-        """Calls come from worker threads; what one collects another may be about to name."""
+        """Calls come from worker threads: one may delete a content that another is about to list.
+        """
 
     @classmethod
     def create(cls, directory: Path, cipher: VolumeCipher = NO_CIPHER) -> Self:
@@ -88,7 +86,7 @@ class BundleStore:
 
     @property
     def oldest(self) -> OldestBundle:
-        """How far back the kept bundles reach. Cheap: looked up once, then kept up to date."""
+        """The start of the restore window. Cached."""
         if self._oldest is None:
             try:
                 manifests = [self.read_manifest(path) for path in self.manifest_files()]
@@ -102,7 +100,7 @@ class BundleStore:
         return [path for _, path in self._newest_first()]
 
     def missing(self, hashes: Iterable[bytes]) -> list[bytes]:
-        """Those of the hashes whose content is not stored."""
+        """The hashes whose content is not stored."""
         return [digest for digest in hashes if not self._content(digest).exists()]
 
     def receive(self, digest: bytes) -> IncomingContent:
@@ -121,7 +119,7 @@ class BundleStore:
         return data
 
     def put_manifest(self, manifest: storage_pb2.BundleManifest) -> None:
-        """Make a bundle known, then forget what is older than the newest few. Durable."""
+        """Publish a bundle durably, then garbage-collect old ones."""
         with self._changing:
             missing = self.missing(file.sha256 for file in manifest.files if file.sha256)
             if missing:
@@ -147,10 +145,9 @@ class BundleStore:
     def share(
         self, end: Lsn, directory: Path, cipher: VolumeCipher = NO_CIPHER
     ) -> storage_pb2.BundleManifest:
-        """Make another store that has the bundle which ends at `end` too, and nothing else.
+        """Create a store in `directory` that holds only the bundle which ends at `end`.
 
-        Its contents are those of here, by another name; copied if one of the two is encrypted.
-        NoBundle, CorruptData.
+        Contents are hard-linked, or copied if either store is encrypted. NoBundle, CorruptData.
         """
         with self._changing:
             manifest = self.manifest(end)
@@ -169,14 +166,14 @@ class BundleStore:
         return manifest
 
     def link(self, manifest: storage_pb2.BundleManifest, contents: Mapping[bytes, Path]) -> None:
-        """Take a bundle whose contents are files on this disk already. Durable."""
+        """Durably add a bundle whose contents are hard links to existing files."""
         for digest, file in contents.items():
             os.link(file, self._content(digest))
         sync_directory(self._contents)
         self.put_manifest(manifest)
 
     def put_slots(self, slots: storage_pb2.ReplicationSlots) -> None:
-        """Keep a writer's replication slots, unless newer ones are. Durable."""
+        """Durably store a writer's replication slots, unless newer ones are stored."""
         with self._changing:
             kept = self.slots()
             if (slots.epoch, slots.revision) > (kept.epoch, kept.revision):
@@ -187,7 +184,8 @@ class BundleStore:
                 write_durably(self._slots, self._checked(body, self._slots.name))
 
     def slots(self) -> storage_pb2.ReplicationSlots:
-        """The newest ones; empty if there never were any. CorruptData if they are damaged."""
+        """The stored replication slots; empty if there are none. CorruptData if they are damaged.
+        """
         try:
             body = self._body(self._slots)
         except FileNotFoundError:
@@ -228,14 +226,14 @@ class BundleStore:
         return [(end, path) for end, _, path in sorted(found, reverse=True)]
 
     def _collect(self) -> None:
-        """Remove old manifests, then the contents that no kept one names."""
+        """Delete old manifests, then the contents that no remaining manifest lists."""
         found = self._newest_first()
         wanted = bundles_to_keep([end for end, _ in found], self.history_bytes)
         try:
             kept = [self.read_manifest(path) for end, path in found if end in wanted]
         except CorruptData:
             self._oldest = _NOTHING
-            return  # what it names cannot be known, so nothing may go until it is out of the way
+            return  # a damaged manifest could list any content, so delete nothing
         kept = kept[: count_within_age([_taken(manifest) for manifest in kept], self.history_s)]
         wanted = {manifest.end_lsn for manifest in kept}
         for end, path in found:
@@ -251,7 +249,7 @@ class BundleStore:
 
 
 class IncomingContent:
-    """One content on its way in. Nothing of it is seen before `finish`."""
+    """A content being received. It is invisible until `finish`."""
 
     def __init__(self, path: Path, digest: bytes, cipher: VolumeCipher) -> None:
         self._path = path
@@ -270,7 +268,7 @@ class IncomingContent:
         self._chunks.append(data)
 
     def finish(self) -> None:
-        """Store it. Durable. MalformedRequest if the bytes are not those of the hash."""
+        """Store it durably. MalformedRequest if it does not match its hash."""
         whole = hashlib.sha256()
         for chunk in self._chunks:
             whole.update(chunk)
@@ -283,7 +281,7 @@ class IncomingContent:
 
 
 def bundles_to_keep(ends: Sequence[int], history_bytes: int) -> set[int]:
-    """Which bundles to keep, by their ends, of which there are some, the newest first. Pure."""
+    """Choose the bundles to keep from their end LSNs, newest first and not empty. Pure."""
     kept = set(ends[:KEPT_BUNDLES])
     oldest = ends[0] - history_bytes
     first_of = {end // THINNED_BYTES: end for end in ends if end >= oldest}
@@ -291,16 +289,13 @@ def bundles_to_keep(ends: Sequence[int], history_bytes: int) -> set[int]:
 
 
 def count_within_age(taken: Sequence[float], history_s: float) -> int:
-    """How many of some bundles to keep, by when they were taken, the newest first. Pure.
-
-    With the last of them one can go back by `history_s`, or as far as there are any.
-    """
+    """How many bundles, given their times newest first, a restore by `history_s` needs. Pure."""
     within = sum(each >= taken[0] - history_s for each in taken)
     return max(KEPT_BUNDLES, within + 1)
 
 
 def _taken(manifest: storage_pb2.BundleManifest) -> float:
-    """When, in Unix seconds; 0: nobody knows."""
+    """When the bundle was taken, in Unix seconds; 0 if unknown."""
     return datetime.fromisoformat(manifest.taken_at).timestamp() if manifest.taken_at else 0.0
 
 
@@ -311,7 +306,7 @@ def _oldest(manifests: Sequence[storage_pb2.BundleManifest]) -> OldestBundle:
     return OldestBundle(
         redo=Lsn(min(manifest.redo_lsn for manifest in manifests)),
         end=Lsn(first.end_lsn),
-        # It is told in whole seconds, rounded down: the state of that second may be an older one.
+        # `taken_at` is rounded down to a second, so that second may precede the bundle.
         unix_s=_taken(first) + 1 if first.taken_at else 0.0,
     )
 

@@ -1,10 +1,8 @@
-"""How a segment that fell behind gets the rest of the log, from its peers, without the writer.
+"""Catch-up (Aurora's gossip): a segment that fell behind fetches the missing WAL from its peers.
 
-Two things may be missing: log (the writer went on while this node was away, or sent less to it),
-and history (whole epochs passed; no writer greeted this node). A lineage that a peer follows is as
-good as one the writer brings: only the writer of an epoch makes a lineage that ends with it, and it
-makes one; the peer took it from there. So adopting it from a peer is that writer's Adopt, come by
-post.
+It may lack WAL, because the writer went on without it, or whole epochs, because no writer has
+contacted it. Adopting a peer's lineage is safe: each epoch's writer makes exactly one lineage, and
+the peer got it from that writer. So it is the same as receiving the writer's Adopt.
 """
 
 from __future__ import annotations
@@ -27,18 +25,19 @@ from storage_node.log.volumes import Volumes
 
 TICK_SECONDS = 0.25
 _IDLE_TICK_SECONDS = 1.0
-"""Where nothing is written and nothing is missing."""
+"""The tick when nothing is written and nothing is missing."""
 _IDLE_CHECK_SECONDS = 2.0
-"""How soon a segment that nothing is heard of asks around: then ever more rarely, for volumes that
-nobody uses are to cost nothing."""
+"""When a segment without a writer first polls its peers. It then backs off, so that unused volumes
+cost nothing.
+"""
 _BACKOFF_DIVISOR = 4
 _MAX_CHECK_SECONDS = 300.0
 _BATCH_URGENCY = 0.5
-"""Whoever asks for one volume asks for those, too, for which half the time has passed."""
+"""A poll for one volume also covers those that are halfway to their own."""
 _CONTACT_CHECK_SECONDS = 30.0
-"""... one that is in contact with a writer that has nothing to write: there may be a newer one."""
+"""The poll interval while the writer is idle: there may be a newer writer."""
 MAX_PULL_BYTES = 64 * 1024 * 1024
-"""In one turn; then the other volumes have theirs."""
+"""Per volume and tick, so that other volumes are not starved."""
 
 _log = logs.Log()
 
@@ -62,7 +61,7 @@ class TakeLineage:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Stranded:
-    """Those that have more log keep it from `start` on only: what comes next here is nowhere."""
+    """Every peer that is ahead has dropped the WAL below `start`, including what is needed next."""
 
     start: Lsn
 
@@ -72,15 +71,14 @@ def decide(
     peers: Mapping[NodeName, SegmentState],
     avoid: Collection[NodeName] = (),
 ) -> Pull | TakeLineage | Stranded | None:
-    """What to do next about being behind. Pure.
+    """Choose the next catch-up step. Pure.
 
-    A newer lineage first. It must end with an epoch at or past the promised one: what was answered
-    to a fence stays true until that fence's writer, or a later one, has its lineage followed.
+    First adopt a newer lineage. It must end at or after the promised epoch, because the answer to a
+    fence must stay true until that writer's lineage, or a later one, is adopted.
 
-    Then log, from a peer of the same lineage, if neither is fenced: a fenced peer may adopt another
-    lineage, under the epoch it promised already, between its telling where it stands and its
-    sending the bytes; one that is not fenced can't without promising a newer epoch, which it then
-    holds against the reader.
+    Then pull WAL from a peer with the same lineage, if neither is fenced. A fenced peer could adopt
+    another lineage between reporting its position and sending the bytes. An unfenced one must first
+    promise a newer epoch, and then refuses the read.
     """
     followed = max(
         (
@@ -116,14 +114,14 @@ def decide(
 
 @dataclass(slots=True)
 class _Watch:
-    """What is remembered about one segment between ticks."""
+    """One segment's polling state."""
 
     checked_at: float = float("-inf")
     appends: int = -1
     avoid: set[NodeName] = field(default_factory=set)
 
     def urgency(self, segment: Segment, now: float) -> float:
-        """From 1 on the peers are to be asked: never while the writer feeds the segment."""
+        """Poll the peers when this reaches 1. It is 0 while the writer appends to the segment."""
         fed = segment.appends != self.appends and self.appends >= 0
         self.appends = segment.appends
         if fed:
@@ -143,7 +141,7 @@ class CatchUp:
     def __init__(
         self, volumes: Volumes, membership: Membership, on_advance: Callable[[], None]
     ) -> None:
-        """`on_advance` is called when log was appended; it must not wait."""
+        """`on_advance` is called when WAL was appended; it must not block."""
         self._volumes = volumes
         self._peers = Peers(membership)
         self._on_advance = on_advance
@@ -151,7 +149,7 @@ class CatchUp:
         self._awake = asyncio.Event()
 
     def wake(self) -> None:
-        """Look at once: a lineage was adopted, a volume made."""
+        """Poll at once, because a lineage was adopted or a volume created."""
         self._awake.set()
 
     async def run(self) -> None:
@@ -194,7 +192,7 @@ class CatchUp:
             await self._catch_up(volume, segment, self._watches[volume])
 
     async def _needing_work(self, due: dict[VolumeId, Segment]) -> dict[VolumeId, Segment]:
-        """Of several segments those that may have something to do: one question for all of them."""
+        """Filter the segments to those that may need a step, with one call per peer."""
         if len(due) < 2:
             return due
         try:
@@ -238,14 +236,14 @@ class CatchUp:
     async def _pull(
         self, volume: VolumeId, segment: Segment, pull: Pull, peer: SegmentState
     ) -> None:
-        """Append what the peer sends, for as long as this segment is still the one to append to."""
+        """Append the peer's WAL until the writer takes over again."""
         appends = segment.appends
         async with aclosing(
             self._peers.log(pull.peer, volume, peer.promised, pull.start, pull.end)
         ) as chunks:
             async for chunk in chunks:
                 if segment.appends != appends or segment.closed:
-                    return  # the writer is back at it, or the volume is gone
+                    return  # the writer is appending again, or the volume is gone
                 segment.fill(peer.lineage, Lsn(chunk.start_lsn), chunk.data, peer.vdl)
                 self._on_advance()
         if segment.behind:
@@ -253,6 +251,6 @@ class CatchUp:
 
 
 def _note_caught_up(segment: Segment, positions: Mapping[NodeName, SegmentState]) -> None:
-    """Nothing is to be done, as the peers stand."""
+    """Record that no peer has more WAL."""
     if any(peer.lineage == segment.state.lineage for peer in positions.values()):
         segment.note_caught_up()

@@ -1,8 +1,8 @@
-"""Frees the room of volumes that are only kept because another one here begins with them.
+"""Detaches a branch from an abandoned parent, so that the parent's disk space can be freed.
 
-A volume that was given up stays for as long as branches rest on it. Once there is one left, that
-one takes over the pages it still reads there, if this makes room: the copy is as large as the
-database. Each node does so for itself (`storage_node.log.branching` deletes what nobody rests on).
+An abandoned volume is kept while branches read its pages. When only one is left, that branch copies
+the pages, provided this frees space: the copy is as large as the database. Each node decides for
+itself. `storage_node.log.branching` then deletes the parent.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ _log = logs.Log()
 
 
 class ParentDetacher:
-    """Has the page process copy for one branch after the other."""
+    """Asks the page process to detach branches, one at a time."""
 
     def __init__(
         self,
@@ -44,7 +44,7 @@ class ParentDetacher:
         self._membership = membership
         self._poll_s = poll_s
         self._declined: dict[VolumeId, tuple[VolumeId, ...]] = {}
-        """What rested beneath each branch when it was not worth it."""
+        """Each branch's ancestors at the time when detaching was not worth it."""
 
     async def run(self) -> NoReturn:
         """Work until cancelled. What fails is tried again."""
@@ -78,14 +78,14 @@ class ParentDetacher:
             _log.info("a branch rests on what was given up", branch=branch, held_bytes=held_bytes)
         elif not segment.closed:
             segment.detach_parent()
-            self._membership.changed.set()  # there is something to delete
+            self._membership.changed.set()  # the parent can be deleted now
             _log.info("a branch has its own pages now", branch=branch, makes_room=held_bytes)
 
 
 def detachable_branches(
     volumes: Volumes, abandoned: Collection[VolumeId]
 ) -> dict[VolumeId, tuple[VolumeId, ...]]:
-    """The branches for whose sake alone volumes are kept that were given up, and which are."""
+    """Map each branch to the abandoned ancestors that are kept only for it."""
     segments = dict(volumes)
     found = {}
     for branch in segments.keys() - set(abandoned):
@@ -106,11 +106,11 @@ def detachable_branches(
 
 
 def _own_bytes(directory: Path) -> int:
-    """What a directory takes up on the disk; of a file that others have too, its share."""
+    """A directory's disk usage. A hard-linked file counts for its share."""
     total = 0
     for folder, _, names in os.walk(directory):
         for name in names:
-            with suppress(FileNotFoundError):  # the volume's own work goes on
+            with suppress(FileNotFoundError):  # the volume is still in use
                 found = Path(folder, name).stat()
                 total += found.st_blocks * _STAT_BLOCK_BYTES // found.st_nlink
     return total

@@ -1,20 +1,20 @@
-"""One 16 MiB segment of the log of an encrypted volume (storage_node.encryption).
+"""One 16 MiB WAL segment file of an encrypted volume (storage_node.encryption).
 
-    head       magic, the segment's first LSN; 4 KiB
-    two tails  how far the segment is filled, and what the last, partial page holds; 12 KiB each
-    seed       16 random bytes
-    pages      each full 8 KiB page of the log, sealed by itself: a page is found by its number
+The file holds, in this order:
+- a header: magic and the segment's first LSN; 4 KiB
+- two tail slots: the fill level and the last, partial page; 12 KiB each
+- a seed: 16 random bytes
+- the full 8 KiB WAL pages, each encrypted separately at a fixed offset
 
-Each page and each tail is sealed together with the tag of the page before it, the first one with
-the seed. So a page opens only behind the very page it was written behind: what a crash or a hand
-mixed of two histories does not hold together.
+Each page and tail is authenticated together with the previous page's tag, the first with the seed.
+So a mixture of two histories, from a crash or from tampering, does not decrypt.
 
-An append seals the pages that it fills, and the partial page anew, into the tail that is not the
-newest durable one. One sync makes both durable. A stop in the middle leaves that tail torn, or
-ahead of its pages, and then the other one counts. Nothing is ever written over what counts.
+An append encrypts the pages that it fills, and writes the partial page to the slot that does not
+hold the newest durable tail. One fsync covers both. A crash leaves the new tail torn or ahead of
+its pages, and then the other slot applies. Acknowledged data is never overwritten.
 
-A sync that fails is told of once (storage_node.disk). Of two sound tails the newer may be in the
-kernel's memory alone, with its pages. Whoever opens the file writes those again.
+After a failed fsync (storage_node.disk), the newer of two valid tails and its pages may exist only
+in the page cache. So opening the file writes them again.
 """
 
 from __future__ import annotations
@@ -39,36 +39,36 @@ _FILE_BYTES: Final = PAGES_AT + SEGMENT_PAGES * ENCRYPTED_PAGE_BYTES
 _HEAD: Final = struct.Struct("<8sQ")
 _MAGIC: Final = b"BORSEAL1"
 _TAIL_HEAD: Final = struct.Struct("<QQ")
-"""Which one it is since the file was made, and how far the segment is filled. In clear."""
+"""A tail's sequence number and the segment's fill level. Not encrypted."""
 _PAGE_AAD: Final = struct.Struct("<8sQQ16s")
-"""Which kind, the segment, the page's number, the tag before."""
+"""Kind, segment start, page number, previous tag."""
 _TAIL_AAD: Final = struct.Struct("<8sQ16s16s")
-"""Which kind, the segment, the tail's head, the tag before."""
+"""Kind, segment start, tail header, previous tag."""
 
 
 def offset_of(number: int) -> int:
-    """Where page `number` is in the file."""
+    """The file offset of page `number`."""
     return PAGES_AT + number * ENCRYPTED_PAGE_BYTES
 
 
 class Tail(NamedTuple):
-    """How far the segment is filled, with the page that is not full."""
+    """A decrypted tail slot: the fill level and the partial page."""
 
     sequence: int
     filled_bytes: int
     rest: bytes
-    """What there is of the last page."""
+    """The partial last page."""
     tag: bytes
-    """Of the page before it."""
+    """The previous page's tag."""
     stored: bytes
-    """As it is in the file."""
+    """The slot's bytes on disk."""
 
 
 class EncryptedPages:
-    """What is in a segment file, for whoever has it open. It keeps nothing in memory."""
+    """Decrypts pages and tails from an open segment file. It caches nothing."""
 
     def __init__(self, descriptor: int, start: Lsn, cipher: VolumeCipher) -> None:
-        """CorruptData if it is not the sealed segment at `start`."""
+        """CorruptData if the file is not the encrypted segment at `start`."""
         if os.pread(descriptor, _HEAD.size, 0) != _HEAD.pack(_MAGIC, start):
             raise CorruptData(f"the log file of {format_lsn(start)} is not a sealed one")
         self.start = start
@@ -76,7 +76,7 @@ class EncryptedPages:
         self._cipher = cipher
 
     def pages(self, first: int, count: int) -> list[bytes]:
-        """Full pages. CorruptWal names the first that is not what was written there."""
+        """Decrypt full pages. CorruptWal names the first damaged one."""
         data = os.pread(
             self._descriptor, TAG_BYTES + count * ENCRYPTED_PAGE_BYTES, offset_of(first) - TAG_BYTES
         )
@@ -96,19 +96,19 @@ class EncryptedPages:
         return pages
 
     def tag_before(self, number: int) -> bytes:
-        """What page `number` is sealed together with."""
+        """The tag with which page `number` is authenticated."""
         return os.pread(self._descriptor, TAG_BYTES, offset_of(number) - TAG_BYTES)
 
     def page_aad(self, number: int, tag: bytes) -> bytes:
-        """The place of a page, for the vault."""
+        """The associated data of a page."""
         return _PAGE_AAD.pack(b"log page", self.start, number, tag)
 
     def tail_aad(self, head: bytes, tag: bytes) -> bytes:
-        """The place of a tail, for the vault."""
+        """The associated data of a tail."""
         return _TAIL_AAD.pack(b"log tail", self.start, head, tag)
 
     def tails(self) -> Iterator[Tail]:
-        """The sound ones, the newest first."""
+        """The valid tails, newest first."""
         data = os.pread(self._descriptor, 2 * TAIL_SLOT_BYTES, TAILS_AT)
         slots = [data[at : at + TAIL_SLOT_BYTES] for at in (0, TAIL_SLOT_BYTES)]
         found = [(*_TAIL_HEAD.unpack_from(s), s) for s in slots if len(s) == TAIL_SLOT_BYTES]
@@ -124,7 +124,7 @@ class EncryptedPages:
                 yield Tail(sequence, filled_bytes, rest, tag, stored)
 
     def newest(self) -> tuple[Tail, Tail]:
-        """The tail that counts, and one that is known to be durable; they may be the same.
+        """The current tail, and one that is known to be durable; they may be the same.
 
         CorruptData if there is none.
         """
@@ -147,23 +147,23 @@ class EncryptedPages:
 
 
 class WritePosition(NamedTuple):
-    """Where writing stands."""
+    """The state needed to continue writing."""
 
     filled_bytes: int
     rest: bytes
-    """What there is of the last page."""
+    """The partial last page."""
     tag: bytes
-    """Of the page before it."""
+    """The previous page's tag."""
 
 
 class EncryptedSegmentFile:
-    """A segment file being written, by the one owner of the log. As `SegmentFile`, but sealed.
+    """The encrypted counterpart of `SegmentFile`. Implements `LogFile`.
 
-    Invariant: `durable` is what the tail of the last sync says; a later one goes where that is not.
+    Invariant: `durable` is the tail of the last successful sync; the next goes to the other slot.
     """
 
     def __init__(self, path: Path, start: Lsn, cipher: VolumeCipher) -> None:
-        """Open an existing file. CorruptData if it cannot be told how far it is filled."""
+        """Open an existing file. CorruptData if it has no valid tail."""
         self.path = path
         self.start = start
         self._cipher = cipher
@@ -184,8 +184,7 @@ class EncryptedSegmentFile:
 
     @classmethod
     def create(cls, directory: Path, timeline: Timeline, start: Lsn, cipher: VolumeCipher) -> Self:
-        """Make an empty segment, its room reserved. OSError if there is none: then nothing is left
-        of it."""
+        """Create an empty, preallocated segment. After an OSError nothing is left of it."""
         path = directory / wal_file_name(timeline, start)
         scratch = path.with_suffix(".new")
         try:
@@ -210,10 +209,7 @@ class EncryptedSegmentFile:
         return cls(path, start, cipher)
 
     def write(self, data: bytes) -> None:
-        """Append bytes that fit. They count once `sync` and then `publish` have returned.
-
-        OSError: nothing was appended.
-        """
+        """See `LogFile.write`."""
         self._synced = False
         rest = self._rest + data
         full = len(rest) // PAGE_BYTES
@@ -233,7 +229,7 @@ class EncryptedSegmentFile:
         self.filled_bytes += len(data)
 
     def _zero_ahead(self, end: int, appended_bytes: int) -> None:
-        """Have zeros written ahead of small appends: see ZEROS_AHEAD_BYTES."""
+        """Write zeros ahead of small appends: see ZEROS_AHEAD_BYTES."""
         if end > self._zeroed_to and appended_bytes < ZEROS_AHEAD_BYTES:
             self._zeroed_to = min(end + ZEROS_AHEAD_BYTES, _FILE_BYTES)
             write_all(self.descriptor, bytes(self._zeroed_to - end), end)
@@ -246,29 +242,26 @@ class EncryptedSegmentFile:
         os.fdatasync(self.descriptor)
 
     def publish(self) -> None:
-        """Count the synced bytes as held."""
+        """See `LogFile.publish`."""
         self._sequence += 1
         self.durable = self.mark()
         self._synced = True
 
     def mark(self) -> WritePosition:
-        """Where writing stands, for `reset`."""
+        """See `LogFile.mark`."""
         return WritePosition(self.filled_bytes, self._rest, self._tag)
 
     def reset(self, mark: WritePosition) -> None:
-        """Forget what was written since `mark`; the next bytes overwrite it."""
+        """See `LogFile.reset`."""
         self.filled_bytes, self._rest, self._tag = mark
 
     def withdraw(self, mark: WritePosition) -> None:
-        """Count no more than `mark`, an earlier one: what came after was not made durable."""
+        """See `LogFile.withdraw`."""
         self.durable = mark
         self.reset(mark)
 
     def truncate(self, filled_bytes: int) -> None:
-        """Discard everything from `filled_bytes` on. Durable; does nothing if there is nothing.
-
-        OSError: it is discarded, but may come back after a power failure. Cut again.
-        """
+        """See `LogFile.truncate`."""
         if self._synced and self.filled_bytes <= filled_bytes:
             return
         number, rest_bytes = divmod(filled_bytes, PAGE_BYTES)
@@ -288,14 +281,14 @@ class EncryptedSegmentFile:
         self.close()
 
     def finish(self) -> None:
-        """Everything is durable as it is."""
+        """Nothing to do: `sync` leaves nothing unsynced."""
 
     def close(self) -> None:
         """Close the file."""
         os.close(self.descriptor)
 
     def _write_again(self, newest: Tail, durable: Tail) -> None:
-        """Have the disk take what it may have failed to. The same bytes: nothing is sealed anew."""
+        """Rewrite what a failed fsync may have lost. The bytes are reused, not encrypted again."""
         first, last = (offset_of(t.filled_bytes // PAGE_BYTES) for t in (durable, newest))
         if first < last:
             write_all(self.descriptor, os.pread(self.descriptor, last - first, first), first)

@@ -1,8 +1,8 @@
-"""Reads the log of an encrypted volume; `open_log` reads that of any.
+"""The WAL reader for encrypted volumes; `open_log` picks the right reader for any volume.
 
-What is redone in C is read there from the log's files, and C has no key. So it is given a file in
-memory instead, where pages lie as in PostgreSQL's segment. The records it is about to read are
-brought there first. What is not there reads as zeros, which are no record: Python takes that one.
+The C redo reads records from a file descriptor and has no key. So it gets a memfd with the layout
+of a plain segment, into which the needed pages are decrypted first. Missing pages read as zeros,
+which makes C leave the record to Python.
 """
 
 from __future__ import annotations
@@ -24,20 +24,20 @@ from storage_node.log.volume_log import LogReader, ReadSegment
 from storage_node.shared_state import SharedState
 
 _ATTEMPTS: Final = 100
-"""At a tail that is being written: each time another append was quicker."""
+"""Attempts to read a tail that concurrent appends keep replacing."""
 _OPENED_SEGMENTS: Final = 2
-"""So many are in memory, as far as they are read: 32 MiB a volume at the most."""
+"""The number of segments with a memfd: at most 32 MiB per volume."""
 
 
 def open_log(layout: VolumeLayout, log_format: LogFormat, cipher: VolumeCipher) -> LogReader:
-    """What reads the volume's log."""
+    """Open a reader of the volume's WAL."""
     if cipher.encrypted:
         return EncryptedLogReader(layout.root, log_format, cipher)
     return LogReader(layout.root, log_format)
 
 
 class _EncryptedSegment:
-    """A segment file open for reading, and what C has been given of it."""
+    """An encrypted segment file open for reading, and its decrypted copy for C."""
 
     def __init__(self, path: Path, start: Lsn, cipher: VolumeCipher, shared: SharedState) -> None:
         self.start = start
@@ -49,14 +49,14 @@ class _EncryptedSegment:
             os.close(self._file)
             raise
         self.descriptor = -1
-        """Of the file in memory, once there is one."""
+        """The memfd, once there is one."""
         self._memory: mmap.mmap | None = None
         self._there = bytearray(SEGMENT_PAGES)
-        """Which pages are in it, whole."""
+        """Which pages the memfd holds in full."""
 
     def pages(self, first: int, count: int) -> list[bytes]:
-        """Verified pages, the last one as far as it is filled. CorruptWal names the bad one."""
-        # The end before the bytes: what lies below it does not change any more, short of a cut.
+        """See `ReadSegment.pages`."""
+        # Read the SCL before the bytes: below it, only a truncation changes them.
         filled_bytes = min(self._shared.scl - self.start, WAL_SEGMENT_BYTES)
         full = max(min(filled_bytes // PAGE_BYTES - first, count), 0)
         pages = self._encrypted.pages(first, full) if full else []
@@ -65,7 +65,7 @@ class _EncryptedSegment:
         return pages
 
     def bring(self, starts: Sequence[int]) -> None:
-        """Have the file in memory hold these records, as far as they are in the segment."""
+        """Decrypt the pages of these records into the memfd, as far as they lie in this segment."""
         if self._memory is None:
             self.descriptor = os.memfd_create("boreal-log", os.MFD_CLOEXEC)
             os.ftruncate(self.descriptor, WAL_SEGMENT_BYTES)
@@ -86,7 +86,7 @@ class _EncryptedSegment:
                     self._bring_page(memory, number)
 
     def forget(self) -> None:
-        """Give the memory back."""
+        """Free the memfd."""
         if self._memory is not None:
             self._memory.close()
             os.close(self.descriptor)
@@ -105,7 +105,7 @@ class _EncryptedSegment:
         self._there[number] = len(page) == PAGE_BYTES
 
     def _last(self, number: int, wanted_bytes: int) -> bytes:
-        """So much of a page that was not full a moment ago."""
+        """The first `wanted_bytes` of a page that was partial a moment ago."""
         for _ in range(_ATTEMPTS if wanted_bytes > 0 else 0):
             for tail in self._encrypted.tails():
                 if tail.filled_bytes // PAGE_BYTES > number:
@@ -127,7 +127,7 @@ class EncryptedLogReader(LogReader):
         super().__init__(volume_dir, log_format)
         self._cipher = cipher
         self._in_memory: list[_EncryptedSegment] = []
-        """Those that C was given lately, the last one last."""
+        """The segments with a memfd, least recently used first."""
 
     def record(self, start: Lsn, limit: Lsn) -> Record:
         """See LogReader."""
@@ -136,7 +136,7 @@ class EncryptedLogReader(LogReader):
         return found or self._format.record_at(self.read, start, limit)
 
     def segment_at(self, starts: Sequence[int]) -> tuple[Lsn, int] | None:
-        """See LogReader. The descriptor is that of a file in memory."""
+        """See LogReader. The descriptor is a memfd."""
         if super().segment_at(starts) is None:
             return None
         segment = self._segment(starts[0])

@@ -1,4 +1,4 @@
-"""Garbage collection of the log: whole segment files that nobody needs any more are deleted."""
+"""Garbage collection of the WAL: deletes the segment files that are no longer needed."""
 
 from __future__ import annotations
 
@@ -14,18 +14,18 @@ from storage_node.log.volumes import Volumes
 
 INTERVAL_SECONDS = 0.5
 _CALM_INTERVAL_SECONDS = 2.0
-"""Where no log comes."""
+"""The interval while no WAL arrives."""
 _PAUSE_SECONDS = 0.05
-"""Between two files: freeing their room is work for the disk that appends are synced to."""
+"""The pause between two deletions, which compete with the fsyncs of appends."""
 
 _log = logs.Log()
 
 
 class LogTrimmer:
-    """Keeps every volume's floor up to date and its log no longer than it has to be.
+    """Advances each volume's GC horizon and deletes the WAL below its GC cutoff.
 
-    What is decided and made durable takes one small write, on the loop, every so many megabytes of
-    log; the files are deleted by a worker thread, one by one, so that no append waits for that.
+    The new start is made durable by one small write on the event loop. A worker thread deletes the
+    files one by one, so that no append waits for it.
     """
 
     def __init__(self, volumes: Volumes) -> None:

@@ -1,4 +1,4 @@
-"""The node's reports to the control plane, and what it learns back: who its peers are."""
+"""Heartbeats to the control plane, and the cluster membership learned from its responses."""
 
 from __future__ import annotations
 
@@ -20,9 +20,9 @@ from storage_node.log.heartbeat_delta import HeartbeatDelta
 from storage_node.log.volumes import Volumes
 
 INTERVAL_SECONDS = 1.0
-"""Half of what makes the control plane doubt that the node lives."""
+"""Half the silence after which the control plane suspects the node."""
 _SHORT_PAUSE_SECONDS = 0.05
-"""After an answer. It came with something new, or when the control plane's patience was over."""
+"""The pause after a response, which the control plane holds until it has news or times out."""
 _TIMEOUT_SECONDS = 5.0
 
 _log = logs.Log()
@@ -35,28 +35,28 @@ class Peer:
     name: NodeName
     log_address: str
     pages_address: str
-    """Empty: it keeps only log."""
+    """Empty for a log-only node."""
 
 
 class Membership:
-    """The fleet as last heard of. The control plane may be down: then what it said last stands."""
+    """The last known storage nodes and volumes. It stays valid while the control plane is down."""
 
     def __init__(self) -> None:
         self.known = False
         """Whether the control plane has answered since this process started."""
         self.peers: tuple[Peer, ...] = ()
-        """Every other storage node. To read only, as is `volumes`."""
+        """Every other storage node. Read only, as is `volumes`."""
         self.volumes: tuple[VolumeId, ...] = ()
-        """Those that every storage node is to have a copy of."""
+        """The volumes of which every storage node must hold a copy."""
         self.branches: tuple[control_pb2.Branch, ...] = ()
-        """Those to be made, or asked about."""
+        """The branches to create or to resolve a branch point for."""
         self.abandoned: tuple[VolumeId, ...] = ()
-        """Those that are here, and nobody will ever want."""
+        """Local volumes that will never be used again."""
         self.changed = asyncio.Event()
-        """Set when branches or given up volumes became others; to be cleared by who minds them."""
+        """Set when `branches` or `abandoned` changes; the consumer clears it."""
 
     def learn(self, own: NodeName, answer: control_pb2.StorageHeartbeatResponse) -> None:
-        """Take the control plane's answer."""
+        """Apply a heartbeat response."""
         self.known = True
         self.peers = tuple(
             Peer(
@@ -77,8 +77,8 @@ class Membership:
 
 
 class Heartbeat:
-    """Reports every `INTERVAL_SECONDS` until cancelled, and whenever there is news: the control
-    plane waits for it. A control plane that is away is normal."""
+    """Reports every `INTERVAL_SECONDS` and on every change. An unreachable control plane is normal.
+    """
 
     def __init__(
         self,
@@ -89,8 +89,9 @@ class Heartbeat:
         branch_points: Callable[[], Iterable[control_pb2.PointAnswer]],
         news: asyncio.Event,
     ) -> None:
-        """`pages_served` tells whether the node has its page process, `branch_points` what it found
-        where branches are to begin; `news` is set when either or the volumes are others."""
+        """`pages_served` says whether the page process runs, and `branch_points` returns the
+        resolved branch points. `news` is set when these or the volumes change.
+        """
         self._branch_points = branch_points
         self._pages_served = pages_served
         self._config = config
@@ -103,7 +104,7 @@ class Heartbeat:
         self._heard = True
 
     async def run(self) -> NoReturn:
-        """Report for ever."""
+        """Send heartbeats until cancelled."""
         async with open_channel(self._config.control) as channel:
             await self._beat_on(control_pb2_grpc.ControlStub(channel))
 
@@ -113,13 +114,13 @@ class Heartbeat:
                 self._news.clear()
                 beat = tasks.create_task(self._beat(control))
                 news = tasks.create_task(self._news.wait())
-                # An answer that is still waited for would be one to the report before.
+                # On news, cancel the pending call: it carries an outdated report.
                 await asyncio.wait({beat, news}, return_when=asyncio.FIRST_COMPLETED)
                 beat.cancel()
                 news.cancel()
 
     async def _beat(self, control: control_pb2_grpc.ControlAsyncStub) -> None:
-        """Report, hear the answer, and pause."""
+        """Send one heartbeat, apply the response, and pause."""
         again_at = time.monotonic() + INTERVAL_SECONDS
         about = self._volumes.names, self._pages_served()
         report = self._report(full=self._delta.full_due(about))
@@ -129,7 +130,7 @@ class Heartbeat:
         except BorealError as error:
             self._delta.reset()
             if report.rest_as_told:
-                return  # it may be another one that answers now, to which all is to be told
+                return  # another control plane may lead now: send a full report at once
             self._changed(heard=False, why=error.message)
             await asyncio.sleep(max(0.0, again_at - time.monotonic()))
         else:
@@ -174,7 +175,7 @@ class Heartbeat:
         )
 
     def _segments(self, *, full: bool) -> list[control_pb2.SegmentReport]:
-        """All, or those that may have something new to tell."""
+        """Reports of all segments if `full`, else of those that may have changed."""
         no_pages = "" if self._pages_served() else "its page process is not running"
         self._turns += 1
         looked_at = self._volumes if full else self._volumes.due_for_tick(self._turns)
@@ -195,7 +196,7 @@ class Heartbeat:
         ]
 
     def _coming(self) -> set[str]:
-        """Of a volume that is given up while it is made here, the control plane must still know."""
+        """The volumes being created here. The control plane must know of them even if abandoned."""
         announced = {each.volume_id for each in self._membership.branches if each.HasField("point")}
         return announced | self._volumes.coming
 

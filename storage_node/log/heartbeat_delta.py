@@ -1,4 +1,4 @@
-"""What the control plane remembers of a node's reports, so that the next one need not repeat it."""
+"""Delta heartbeats: segment reports that the control plane already has are left out."""
 
 from __future__ import annotations
 
@@ -8,13 +8,13 @@ from typing import Final
 from boreal.rpc.generated.control_pb2 import SegmentReport
 
 FULL_EVERY: Final = 60
-"""So many reports after a whole one there is another, whatever is remembered."""
+"""Every 60th heartbeat is a full one regardless."""
 
 
 class HeartbeatDelta:
-    """Keeps what was told and answered. Pure.
+    """Tracks which segment reports the control plane has acknowledged. Pure.
 
-    Invariant: a segment is only left out if the last report of it was answered, and said the same.
+    Invariant: a segment is left out only if its last report was acknowledged and is unchanged.
     """
 
     def __init__(self) -> None:
@@ -23,25 +23,27 @@ class HeartbeatDelta:
         self._known: dict[str, SegmentReport] = {}
 
     def full_due(self, about: Hashable) -> bool:
-        """Whether the next report is to tell everything. `about` is what reports have in common."""
+        """Whether the next heartbeat must be full. `about` is the state that deltas cannot express.
+        """
         if about != self._about:
-            self._left = 0  # for good: what comes now may be heard and not answered
+            self._left = 0  # stays due: the next heartbeat may arrive but get no response
         return self._left <= 0
 
     def changes(self, segments: Iterable[SegmentReport]) -> list[SegmentReport]:
-        """Those to be told. They count as unknown until `answered`."""
+        """The changed reports. They count as unknown until `answered`."""
         changed = [each for each in segments if each != self._known.get(each.volume_id)]
         for each in changed:
             self._known.pop(each.volume_id, None)
         return changed
 
     def answered(self, sent: Iterable[SegmentReport], *, full_about: Hashable = None) -> None:
-        """The control plane remembers these; with `full_about` they were everything."""
+        """Record that these reports were acknowledged; `full_about` is given for a full heartbeat.
+        """
         if full_about is not None:
             self._about, self._left, self._known = full_about, FULL_EVERY, {}
         self._left -= 1
         self._known.update((each.volume_id, each) for each in sent)
 
     def reset(self) -> None:
-        """Tell everything next time."""
+        """Make the next heartbeat a full one."""
         self._left = 0

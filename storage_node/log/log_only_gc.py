@@ -1,4 +1,4 @@
-"""On a node that keeps only log: how much of it the nodes that make pages can do without."""
+"""Garbage collection on a log-only node, driven by the nodes that materialize pages."""
 
 from __future__ import annotations
 
@@ -19,10 +19,10 @@ _log = logs.Log()
 
 
 class LogOnlyGc:
-    """Says `SharedState.gc_cutoff` in place of a page process.
+    """Sets `SharedState.gc_cutoff` in place of a page process, to the minimum of the page nodes.
 
-    A node that lost its pages takes another one's, and the log from there on. So log stays here
-    until each node that makes pages has what replaces it, and for as long as one of them is away.
+    A node that lost its pages copies a peer's and needs the WAL from there on. So WAL is kept until
+    every page node has replaced it with images, and while any of them is down.
     """
 
     def __init__(self, volumes: Volumes, membership: Membership) -> None:
@@ -39,7 +39,7 @@ class LogOnlyGc:
             await self._peers.close()
 
     async def poll(self) -> None:
-        """Ask the others, if that may free anything."""
+        """Ask the peers for their cutoffs, if that could free any WAL."""
         held = {volume: segment for volume, segment in self._volumes if _holds_more(segment)}
         if not held:
             return
@@ -54,6 +54,6 @@ class LogOnlyGc:
 
 
 def _holds_more(segment: Segment) -> bool:
-    """Whether it has files of log that nobody asks for any more."""
+    """Whether the segment has WAL files below its GC horizon."""
     wanted = min(segment.shared.gc_horizon, segment.state.vdl)
     return not segment.closed and wal_segment_start(wanted) > segment.state.start

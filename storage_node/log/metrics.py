@@ -1,7 +1,7 @@
 """The metrics of a storage node's log process. See boreal.observability.metrics.
 
-`volume` is the volume's id: a node holds few, most often one. The page process, which shares next
-to nothing with this one, has its own: storage_node.pages.metrics.
+The `volume` label is the volume's id. The page process has its own metrics
+(storage_node.pages.metrics).
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ _VOLUME = ("volume",)
 
 
 def log_metrics(config: StorageConfig, volumes: Volumes, pages: PageSupervisor) -> Iterator[Metric]:
-    """What the log process knows. For its event loop."""
+    """Collect the metrics. Call it on the log process's event loop."""
     open_volumes = [((volume,), segment) for volume, segment in volumes if not segment.closed]
 
     def each(name: str, text: str, values: Iterable[float]) -> Metric:

@@ -1,4 +1,4 @@
-"""Keeps the node's page process running and tells it when there is something to index."""
+"""Keeps the page process running, and wakes it when there is WAL to index."""
 
 from __future__ import annotations
 
@@ -12,17 +12,16 @@ from boreal.types import NodeName
 _FIRST_PAUSE_SECONDS = 0.5
 _LONGEST_PAUSE_SECONDS = 10.0
 _HEALTHY_SECONDS = 30.0
-"""One that lived so long did not fail at its start: begin with the short pause again."""
+"""After a process has run this long, the restart backoff is reset."""
 WAKE_INTERVAL_SECONDS = 0.2
-"""Appends within it wake the page process once. The index may be that much behind: whoever waits
-for a page asks for it there, which wakes it, too."""
+"""Appends within this interval wake the page process once. A page read wakes it at once."""
 _GOLDEN_RATIO = 0.618034
 
 _log = logs.Log()
 
 
 class PageProcess(Protocol):
-    """storage_node.pages.process.PageProcess, as much of it as is used here."""
+    """The part of storage_node.pages.process.PageProcess that is used here."""
 
     @property
     def pid(self) -> int:
@@ -30,7 +29,7 @@ class PageProcess(Protocol):
         ...
 
     async def ended(self) -> int:
-        """Wait for its end; its exit status."""
+        """Wait for it to exit and return its status."""
         ...
 
     def notify(self) -> None:
@@ -38,40 +37,40 @@ class PageProcess(Protocol):
         ...
 
     def stop(self) -> None:
-        """End it."""
+        """Terminate it."""
         ...
 
 
 def until_wake_up(name: NodeName, now: float) -> float:
-    """Seconds until the node's page process may be woken, `now` being the machine's clock.
+    """Seconds until the node's next wake-up slot; `now` is the machine's monotonic clock.
 
-    All nodes get an append at the same moment. Where they share a machine they would all index it
-    at the same moment too, and commits would wait for six processes at once. So each has its turn;
-    the golden ratio keeps the turns of names in sequence apart, however many there are.
+    All nodes get an append at the same moment. On a shared machine they would all index it at once,
+    and commits would wait for six processes. So the slots are staggered; the golden ratio spreads
+    consecutive names evenly.
     """
     share = sum(name.encode()) * _GOLDEN_RATIO % 1
     return WAKE_INTERVAL_SECONDS - (now - share * WAKE_INTERVAL_SECONDS) % WAKE_INTERVAL_SECONDS
 
 
 class PageSupervisor:
-    """The one owner of the page process: starts it, and again when it died, ever more slowly."""
+    """The owner of the page process: starts it, and restarts it with exponential backoff."""
 
     def __init__(self, name: NodeName, start: Callable[[], PageProcess] | None) -> None:
-        """`start` is None on a node that keeps only log: there is nothing to look after."""
+        """`start` is None on a log-only node."""
         self._name = name
         self._start = start
         self._process: PageProcess | None = None
         self._notifying = False
         self.starts = 0
-        """How often one was started; only ever grows."""
+        """The number of starts so far."""
 
     @property
     def running(self) -> bool:
-        """Whether there is one now, if there is to be one."""
+        """Whether the page process runs, or none is needed."""
         return self._process is not None or self._start is None
 
     def notify(self) -> None:
-        """The log grew, or volumes came or went. Cheap."""
+        """Schedule a wake-up, because the WAL grew or the volumes changed. Cheap."""
         if not self._notifying:
             self._notifying = True
             loop = asyncio.get_running_loop()

@@ -1,4 +1,4 @@
-"""The other storage nodes: connections to them, and what is asked of them about a volume's log."""
+"""The client for the other storage nodes."""
 
 from __future__ import annotations
 
@@ -27,14 +27,14 @@ _BUNDLE_TIMEOUT_SECONDS = 30.0
 
 
 class Peers:
-    """Follows the membership: a connection to each of the others, and to no one else."""
+    """Keeps one connection to each other node in the membership."""
 
     def __init__(self, membership: Membership) -> None:
         self._membership = membership
         self._addresses: dict[NodeName, str] = {}
         self._channels: dict[NodeName, aio.Channel] = {}
         self._read: dict[tuple[NodeName, str], tuple[storage_pb2.Position, SegmentState]] = {}
-        """What `all_positions` found last: volumes at rest need not be read again."""
+        """The last result of `all_positions`, so that unchanged positions are not parsed again."""
 
     def __bool__(self) -> bool:
         """Whether there are any."""
@@ -42,11 +42,11 @@ class Peers:
 
     @property
     def with_pages(self) -> frozenset[NodeName]:
-        """Those that make pages."""
+        """The peers that materialize pages."""
         return frozenset(peer.name for peer in self._membership.peers if peer.pages_address)
 
     def pages_address(self, name: NodeName) -> str:
-        """Where a peer serves pages; Unreachable if it is none any more."""
+        """The address of a peer's page service. Unreachable if it has none."""
         for peer in self._membership.peers:
             if peer.name == name and peer.pages_address:
                 return peer.pages_address
@@ -58,7 +58,7 @@ class Peers:
             await self._channels.popitem()[1].close(None)
 
     async def positions(self, volume: VolumeId, epoch: Epoch) -> dict[NodeName, SegmentState]:
-        """Where those stand that answer and hold the volume."""
+        """The positions of the peers that respond and hold the volume."""
         await self._connect()
         names = list(self._channels)
         answers = await asyncio.gather(*(self._state(name, volume, epoch) for name in names))
@@ -67,8 +67,8 @@ class Peers:
     async def all_positions(
         self, volumes: Collection[VolumeId]
     ) -> dict[VolumeId, dict[NodeName, SegmentState]]:
-        """The same for several volumes, by one call to each node. UnknownCall: one of them is of a
-        version without it."""
+        """`positions` for several volumes, with one call per peer. UnknownCall from an old release.
+        """
         await self._connect()
         names = list(self._channels)
         answers = await asyncio.gather(*(self._positions(name, volumes) for name in names))
@@ -87,8 +87,7 @@ class Peers:
         }
 
     async def gc_cutoff(self, volumes: Collection[VolumeId]) -> dict[VolumeId, Lsn]:
-        """Below what no page of any node takes log, of the volumes of which all nodes tell that
-        make pages."""
+        """The lowest GC cutoff among the page nodes, for each volume that all of them report."""
         await self._connect()
         names = self.with_pages
         answers = await asyncio.gather(*(self._positions(name, volumes) for name in names))
@@ -116,7 +115,7 @@ class Peers:
     async def log(
         self, name: NodeName, volume: VolumeId, epoch: Epoch, start: Lsn, end: Lsn
     ) -> AsyncGenerator[storage_pb2.LogChunk]:
-        """The bytes [start, end) of a peer's log, in order."""
+        """The bytes [start, end) of a peer's WAL, in order."""
         request = storage_pb2.GetLogRequest(
             volume=volume_ref(volume, epoch), start_lsn=start, end_lsn=end
         )
@@ -141,7 +140,7 @@ class Peers:
     async def slots(
         self, name: NodeName, volume: VolumeId, epoch: Epoch
     ) -> storage_pb2.ReplicationSlots:
-        """The replication slots that a peer keeps: none if its version had none."""
+        """A peer's replication slots; empty if its release does not store them."""
         request = storage_pb2.GetSlotsRequest(volume=volume_ref(volume, epoch))
         try:
             with calling(name, "GetSlots"):
@@ -178,12 +177,12 @@ class Peers:
             try:
                 position = await self.position(name, volume, epoch)
             except StaleEpoch as stale:
-                # Epochs this node has missed: a question may be asked under the newer one.
+                # This node has missed epochs: ask again under the newer one.
                 newer = Epoch(stale.details.get("promised_epoch", epoch))
                 position = await self.position(name, volume, newer)
             return _state_of(position)
         except BorealError:
-            return None  # away, or without the volume: not one to ask now
+            return None  # down, or without the volume
 
     async def position(
         self, name: NodeName, volume: VolumeId, epoch: Epoch
@@ -208,10 +207,10 @@ def _state_of(position: storage_pb2.Position) -> SegmentState:
 
 
 def oldest_needed_lsn(state: storage_pb2.IndexState) -> Lsn:
-    """The oldest LSN as of which anybody may ask for pages that this node has.
+    """The oldest LSN at which pages may still be read from the node with this index.
 
-    It stays while a copy is away: then no floor rises. NotIndexedYet or IngestStopped if a copy
-    cannot be made of this index.
+    It does not move while a copy is missing, because no GC horizon advances then. NotIndexedYet or
+    IngestStopped if the index cannot be copied.
     """
     if not state.indexed_lsn:
         raise NotIndexedYet("there are no pages yet", indexed_lsn=0)

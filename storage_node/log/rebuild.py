@@ -1,12 +1,12 @@
-"""How a node that lost its copy of a volume makes it again, from the other nodes.
+"""Rebuilds a lost copy of a volume from the other storage nodes (segment repair).
 
-A node with an empty disk learns from the control plane which volumes it should have. For each it
-takes from its peers every page as of the oldest LSN that anybody may ask for, as if the volume
-began there, the log from there on, and the bundles. Until the copy holds all that its former self
-may have been counted for (boreal.quorum.rejoin) the node refuses everybody. So the writer knows
-that it is away, and raises no floor: what the copy is made of stays where it is.
+A node with an empty disk learns from the control plane which volumes it should hold. For each it
+copies from its peers all pages as of the oldest readable LSN, the WAL from there on, and the
+bundles. It refuses all requests until the copy holds everything that the lost one may have
+acknowledged (boreal.quorum.rejoin). The writer therefore sees it as down and does not advance the
+GC horizon, so the source data stays available.
 
-A node that is stopped in between goes on with the log, and begins with the pages anew.
+After a restart in between, the WAL copy continues and the page copy starts over.
 """
 
 from __future__ import annotations
@@ -34,10 +34,11 @@ from storage_node.log.volumes import Volumes
 
 TICK_SECONDS: Final = 1.0
 PAUSE_SECONDS: Final = 5.0
-"""After a failure: the next attempt may begin with all pages again."""
+"""The pause after a failure; the next attempt may copy all pages again."""
 QUARANTINE_SECONDS: Final = 3.0
-"""So long the node has refused everybody before it asks for anything. By then no message of its
-former self is on its way, and every writer that counted on it was told."""
+"""How long the node refuses requests before it starts to rebuild. By then no message from the lost
+copy is in flight, and every writer that counted on it has seen the refusal.
+"""
 _FIRST_EPOCH: Final = Epoch(1)
 _STATE_TIMEOUT_SECONDS: Final = 5.0
 
@@ -47,7 +48,7 @@ Others = Mapping[NodeName, SegmentState]
 
 
 class Rebuild:
-    """Makes the copies that this node should have and has not, one after the other."""
+    """Rebuilds this node's missing copies, one at a time."""
 
     def __init__(self, config: StorageConfig, volumes: Volumes, membership: Membership) -> None:
         self._volumes = volumes
@@ -56,11 +57,11 @@ class Rebuild:
         self._own_pages = config.address(config.pages_port)
         self._barriers: dict[VolumeId, RejoinBarrier] = {}
         self._quarantined_since: dict[VolumeId, float] = {}
-        """Since when, at the latest, everybody is refused."""
+        """Since when, at the latest, each volume has been refused."""
         self._sources: dict[VolumeId, NodeName] = {}
-        """Whose pages are taken."""
+        """The peer whose pages are copied."""
         self._asked: set[NodeName] = set()
-        """Who was a source lately: the next one is another."""
+        """Recent sources, so that a retry picks another."""
         self._why = ""
 
     async def run(self) -> None:
@@ -95,9 +96,9 @@ class Rebuild:
             await asyncio.sleep(PAUSE_SECONDS)
 
     async def _begin(self, volume: VolumeId) -> None:
-        """Make the empty segment, its log to begin where the pages of a peer will."""
+        """Create the empty segment, with its WAL starting where the source's pages will."""
         others = await self._peers.positions(volume, _FIRST_EPOCH)
-        RejoinBarrier.of(SIX_WAY, others.values())  # fewer could not tell what it must hold
+        RejoinBarrier.of(SIX_WAY, others.values())  # raises if too few peers respond
         source = self._source(volume, others)
         epoch = max(other.promised for other in others.values())
         async with open_channel(self._peers.pages_address(source)) as channel:
@@ -123,9 +124,9 @@ class Rebuild:
         _log.info("a lost copy is made again", volume=volume, log_from=format_lsn(start))
 
     async def _resume(self, volume: VolumeId, segment: Segment) -> None:
-        """Get its pages and bundles, then be a copy as soon as its log allows; CatchUp brings that.
+        """Copy pages and bundles, and rejoin once `CatchUp` has fetched enough WAL.
 
-        What cannot be gone on with is begun anew, with another peer.
+        A copy that cannot be completed is discarded and restarted from another peer.
         """
         if segment.is_stranded:
             await self._discard(volume, segment)
@@ -138,12 +139,12 @@ class Rebuild:
                 try:
                     await self._copy_pages(volume, segment, others)
                 except (Unreachable, UnknownOutcome):
-                    raise  # a process is away: what is here stays
+                    raise  # a process is down: keep what was copied
                 except BorealError:
                     await self._discard(volume, segment)
                     raise
             await self._copy_bundles(volume, segment, others)
-            for name, other in others.items():  # the lost copy may have counted for the newest ones
+            for name, other in others.items():  # the lost copy may have acknowledged the newest
                 slots = await self._peers.slots(name, volume, other.promised)
                 await asyncio.to_thread(segment.bundles.put_slots, slots)
             others = await self._peers.positions(volume, segment.state.promised)
@@ -153,7 +154,7 @@ class Rebuild:
             scl = format_lsn(segment.state.scl)
             _log.info("a lost copy is whole again", volume=volume, scl=scl)
             return
-        # Any bar of after the loss will do, and what only one node had may be gone with it.
+        # Any barrier taken after the loss is valid, and WAL that only one node had may be gone.
         others = await self._peers.positions(volume, segment.state.promised)
         fresh = RejoinBarrier.of(SIX_WAY, others.values())
         if fresh.position < barrier.position:
@@ -179,7 +180,7 @@ class Rebuild:
         return source
 
     async def _copy_pages(self, volume: VolumeId, segment: Segment, others: Others) -> None:
-        """Have the page process take them, unless it has."""
+        """Ask the page process to copy the pages. Idempotent."""
         source = self._source(volume, others)
         request = storage_pb2.CopyPagesRequest(
             volume=volume_ref(volume, max(segment.state.promised, others[source].promised)),
@@ -194,7 +195,7 @@ class Rebuild:
         _log.info("pages copied", volume=volume, pages=copied.pages, source=source)
 
     async def _copy_bundles(self, volume: VolumeId, segment: Segment, others: Others) -> None:
-        """Take those that the peer with the newest one keeps."""
+        """Copy the bundles of the peer that has the newest one."""
         newest = {}
         for name, other in others.items():
             with suppress(BorealError):  # it has none, or a damaged one

@@ -1,7 +1,7 @@
-"""One segment (replica) of one volume: the pure rules of boreal.quorum over the log on disk.
+"""One segment (replica) of one volume: applies the rules of boreal.quorum to the WAL on disk.
 
-The one owner of everything in the volume's directory but the pages. Synchronous: the log process
-does nothing else but make bytes durable, and a disk that answers in 70 µs is not worth a thread.
+It owns everything in the volume's directory except the pages. Disk I/O is synchronous: the log
+process does little else, and an fsync of 70 µs is not worth a thread switch.
 """
 
 from __future__ import annotations
@@ -49,9 +49,9 @@ _WAL_PAGE_START = struct.Struct("<HHIQ")
 """xlp_magic, xlp_info, xlp_tli, xlp_pageaddr (access/xlog_internal.h)."""
 _WAL_PAGE_MAGIC = 0xD113
 _HEALTHY_LAG_BYTES = WAL_SEGMENT_BYTES
-"""Of log: so much comes from a peer in a fraction of a second."""
+"""A lag that catch-up closes in a fraction of a second."""
 _MAX_START = 1 << 62
-"""No PostgreSQL comes near it, and every position of such a log fits in a signed word."""
+"""Far above any real LSN, and low enough that all positions fit a signed 64-bit word."""
 
 
 def check_wal_pages(at: Lsn, data: bytes) -> None:
@@ -73,35 +73,35 @@ def check_wal_pages(at: Lsn, data: bytes) -> None:
 
 
 def sync_names(layout: VolumeLayout) -> None:
-    """Make durable what files there are of a volume, before anyone is told of what they say.
+    """Fsync a volume's directories before anything read from them is reported.
 
-    A node that was killed after it named a file, and before it synced the name, left one that is
-    there until the next power failure.
+    A node killed between creating a file and syncing its directory leaves a file that a power
+    failure can still remove.
     """
     for directory in (layout.root.parent, layout.root, layout.log, *layout.bundles.iterdir()):
         sync_directory(directory)
 
 
 class Segment:
-    """The durable shell around a SegmentState.
+    """The durable form of a SegmentState.
 
-    Invariant: what `state` says is durable, except its `vdl`, which is a hint that costs nothing to
-    lose; `state.scl` is the log's end; `shared` says the same to the page process.
+    Invariant: `state` is durable, except for its `vdl`, which is only a hint; `state.scl` is the
+    end of the WAL; and `shared` shows the same to the page process.
     """
 
     def __init__(
         self, layout: VolumeLayout, *, clock: Callable[[], float] = time.monotonic
     ) -> None:
-        """Open what is on disk. CorruptData if its state cannot be trusted, VolumeLocked."""
+        """Open a volume. CorruptData, VolumeLocked, or MalformedRequest for an unknown engine."""
         self._clock = clock
-        # What was heard before this process began is not known: it may have been a moment ago.
+        # The previous process may have heard from the writer a moment ago.
         self._heard_at = clock()
         self.layout = layout
         self._volume = layout.root.name.encode()
         stored = read_state(layout.state)
         self.log_format = engines.lookup(stored.metadata.engine).log
         self.cipher = layout.cipher(encrypted=stored.encrypted)
-        """What opens its files."""
+        """Encrypts its files."""
         self._fast_append = fast_append()
         sync_names(layout)
         self.metadata, lineage = stored.metadata, stored.lineage
@@ -114,39 +114,39 @@ class Segment:
             vdl=min(stored.vdl, self._log.end),
         )
         self._staged = self._state
-        """The state once what is written is durable."""
+        """The state once the staged appends are durable."""
         self._thread: AppendThread | None = None
         self.joining = stored.joining
-        """Whether it is no copy yet, but being made again (boreal.quorum.rejoin): to be refused to
-        everyone but the node itself."""
+        """True while it is being rebuilt (boreal.quorum.rejoin); other nodes' requests are refused.
+        """
         self.known_end = max(self._log.end, lineage.last.start)
-        """The furthest the volume's log is known to reach, by all that was heard of it."""
+        """The highest LSN that the volume's WAL is known to reach."""
         self._stranded_below = Lsn(0)
         self.appends = 0
-        """How many of the writer's appends with data were taken; only ever grows."""
+        """A counter of the writer's non-empty appends."""
         self.appended_bytes = 0
-        """Of log that became durable here, be it the writer's or a peer's; only ever grows."""
+        """A counter of the WAL made durable here, from the writer or from peers."""
         self.dropped_bytes = 0
-        """Of log that nobody needed any more; only ever grows."""
+        """A counter of the WAL deleted by garbage collection."""
         self.syncs = Durations(first=5)
-        """What the disk took to make log durable."""
+        """Fsync latencies."""
         self.closed = False
         try:
             self.shared = SharedState(layout.shared)
         except (FileNotFoundError, CorruptData):
             self.shared = SharedState.create(layout.shared)
-        # What log may be dropped is to be said anew: the file may be older than what it tells of.
+        # The shared file is not synced and may be stale, so the GC positions start from zero.
         self.shared.pgmrpl = self.shared.gc_horizon = self.shared.gc_cutoff = Lsn(0)
         self.shared.generation = (self.shared.generation | 1) + 1
         if not self.metadata.pages:
-            self.shared.indexed = Lsn(_MAX_START)  # nobody is to wait for an index that is not
+            self.shared.indexed = Lsn(_MAX_START)  # no index: never apply backpressure
         self._publish()
         self.reader = self.open_reader()
         self.bundles = BundleStore(layout.bundles, self.cipher)
 
     @classmethod
     def create(cls, layout: VolumeLayout, epoch: Epoch, metadata: VolumeMetadata) -> Self:
-        """Make the empty segment of a new volume. Durable; a crash leaves all of it or nothing."""
+        """Create the empty segment of a new volume, atomically and durably."""
         if not 0 < metadata.start < _MAX_START or metadata.start % WAL_SEGMENT_BYTES:
             raise MalformedRequest(
                 f"a log starts at a WAL segment boundary, not at {format_lsn(metadata.start)}"
@@ -159,7 +159,7 @@ class Segment:
     def create_joining(
         cls, layout: VolumeLayout, metadata: VolumeMetadata, state: SegmentState
     ) -> Self:
-        """Begin to make a lost segment again, its log empty at `state.start`. Durable, as above."""
+        """Like `create`, for a rebuild: the WAL starts out empty at `state.start`."""
         empty = replace(state, scl=state.start, vdl=state.start)
         return cls._make(layout, metadata, empty, joining=True)
 
@@ -184,16 +184,17 @@ class Segment:
         """Open another reader of the WAL, for use in another thread. The caller closes it."""
         return open_log(self.layout, self.log_format, self.cipher)
 
-    # --- lending -------------------------------------------------------------------------------
+    # --- the append thread ---------------------------------------------------------------------
 
     @property
     def state(self) -> SegmentState:
-        """Where it stands."""
+        """The current state, including the append thread's progress."""
         self.poll_thread()
         return self._state
 
     def attach_thread(self, thread: AppendThread, max_lag_bytes: int) -> bool:
-        """Have a thread in C take the writer's appends until `detach_thread`. False: not now."""
+        """Hand the writer's appends to a C thread until `detach_thread`. False if not possible now.
+        """
         file, state = self._log.last_file, self.state
         if file is None or self._thread or self.closed or self.joining or state.fenced:
             return False
@@ -210,11 +211,11 @@ class Segment:
         return True
 
     def poll_thread(self) -> bool:
-        """Note what was appended by the one it is lent to; whether there was anything."""
+        """Take over the append thread's progress; return whether there was any."""
         result = self._thread.new_stats() if self._thread else None
         if result is None:
             return False
-        # The VDL first: it is told last, and never lies past the log.
+        # Read the VDL first: the thread writes it last, so it cannot be past the SCL read next.
         state, vdl, scl = self._state, self.shared.vdl, self.shared.scl
         self._state = self._staged = replace(state, vdl=vdl, scl=scl)
         self.known_end = max(self.known_end, result.writer_vdl)
@@ -225,19 +226,19 @@ class Segment:
         return True
 
     def detach_thread(self) -> None:
-        """Have back what is lent, to change it. Before anything else of the kind."""
+        """Stop the append thread, if attached. Call it before any other change to the segment."""
         if (thread := self._thread) is None:
             return
         file = self._log.last_file
         progress, received = thread.detach()
         self.poll_thread()
         self._thread = None
-        if file is not None:  # it was there when it was lent, and nobody has touched it
+        if file is not None:  # unchanged since the thread was attached
             file.progress = progress
         self._log.grown(self._state.scl)
         thread.on_detach(received)
 
-    # --- the calls of the contract -------------------------------------------------------------
+    # --- the calls of proto/storage.proto ------------------------------------------------------
 
     def check_epoch(self, epoch: int) -> None:
         """Raise StaleEpoch for a caller that was superseded."""
@@ -251,7 +252,7 @@ class Segment:
             self._make_durable(fenced)
 
     def adopt(self, epoch: Epoch, lineage: Lineage) -> None:
-        """Take a lineage, discarding what parts from it; durable on return."""
+        """Adopt a lineage and truncate the WAL that diverges from it; durable on return."""
         if lineage.last.epoch != epoch:
             raise MalformedRequest(
                 f"the lineage ends with epoch {lineage.last.epoch}; the caller has epoch {epoch}"
@@ -260,12 +261,12 @@ class Segment:
         adopted = self.state.adopt(epoch, lineage)
         if (adopted.promised, adopted.lineage) == (self.state.promised, self.state.lineage):
             return
-        # The log first: were the state durable before it, a crash in between would present another
-        # writer's bytes under this lineage. An odd generation keeps readers out meanwhile.
+        # Truncate first: if the state were durable earlier, a crash could present another writer's
+        # bytes under this lineage. An odd generation keeps readers out meanwhile.
         self.shared.scl = adopted.scl
         self.shared.generation |= 1
         try:
-            # Said first: of a cut that the disk fails, nobody knows how far it came.
+            # Lower the SCL first: a truncation that fails may be partly done.
             self._state = self._staged = replace(self.state, scl=adopted.scl, vdl=adopted.vdl)
             self._log.truncate(adopted.scl)
             self._make_durable(adopted)
@@ -275,7 +276,7 @@ class Segment:
         self.known_end = max(adopted.scl, lineage.last.start)
 
     def rejoin(self, barrier: RejoinBarrier) -> bool:
-        """Be a copy again if all that is required is here; durable on return."""
+        """Finish a rebuild if the copy has passed the barrier; durable on return."""
         self.detach_thread()
         cleared = barrier.clear(self.state)
         if cleared is None:
@@ -290,13 +291,13 @@ class Segment:
 
     @property
     def is_stranded(self) -> bool:
-        """Whether no peer keeps the log that follows."""
+        """Whether no peer still has the WAL that this segment needs next."""
         return self._stranded_below > self.state.scl
 
     def stage(self, epoch: int, at: int, data: bytes, vdl: int) -> None:
-        """Take an append; it counts once `flush` has returned. See SegmentState.append for errors.
+        """Write an append, which is durable after `flush`. See SegmentState.append for errors.
 
-        Besides: OversizeRequest, MalformedRequest for bytes that are not WAL, DiskFull.
+        Also raises OversizeRequest, DiskFull, and MalformedRequest for bytes that are not WAL.
         """
         if len(data) > MAX_APPEND_BYTES:
             raise OversizeRequest(
@@ -315,7 +316,8 @@ class Segment:
         self._staged = accepted.state
 
     def flush(self) -> Lsn:
-        """Make what is staged durable; return the SCL. DiskFull or OSError: none of it counts."""
+        """Fsync the staged appends and return the SCL. After DiskFull or OSError all are discarded.
+        """
         began, before = self._clock(), self.state.scl
         try:
             self._log.sync()
@@ -330,10 +332,10 @@ class Segment:
         return state.scl
 
     def append_frame(self, frame: bytes, max_lag_bytes: int) -> bytes | None:
-        """Do what a framed AppendRequest of the writer's asks; the framed answer. Durable.
+        """Durably apply a framed AppendRequest by the C fast path; return the framed response.
 
-        None: it is not an ordinary one, or the index lags by more than `max_lag_bytes`. Nothing
-        was done, so `stage` it.
+        None if it is not the common case or the index lags by more than `max_lag_bytes`. Nothing
+        was done then: use `stage`.
         """
         self.detach_thread()
         state, file = self._state, self._log.last_file
@@ -361,7 +363,7 @@ class Segment:
         return self._record_append(scl, result)
 
     def _append_frame_encrypted(self, frame: bytes, max_lag_bytes: int) -> bytes | None:
-        """As `append_frame`: C does all but what there is to encrypt, and the writing of it."""
+        """`append_frame` for an encrypted volume: C parses, Python encrypts and writes."""
         state, log, shared = self.state, self._log, self.shared
         if log.written != state.scl:
             return None
@@ -383,12 +385,12 @@ class Segment:
             log.write(data)
             log.sync()
         except OSError:
-            return None  # nothing of it counts: whoever stages it again tells why
+            return None  # `stage` will retry it and report the error
         shared.scl, shared.vdl = log.end, result.vdl
         return self._record_append(log.end, result._replace(sync_s=self._clock() - began))
 
     def _record_append(self, scl: Lsn, result: AppendResult) -> bytes:
-        """Note that a quick append has made the log durable up to `scl`; the answer."""
+        """Record that a fast-path append made the WAL durable up to `scl`; return its response."""
         state = self.state
         self._state = self._staged = SegmentState(
             promised=state.promised,
@@ -412,40 +414,40 @@ class Segment:
 
     @property
     def writer_silent_s(self) -> float:
-        """How long ago, at the least, something was last taken from a writer (quorum.lease)."""
+        """A lower bound on the time since the last accepted append (boreal.quorum.lease)."""
         self.poll_thread()
         return self._clock() - self._heard_at
 
     def note_writer_append(self, *, with_data: bool, pgmrpl: int) -> None:
-        """Note that an append of the writer's was taken, and pass its PGMRPL on (0: unknown)."""
+        """Record an accepted append from the writer, and publish its PGMRPL (0: unknown)."""
         self._heard_at = self._clock()
         self.appends += with_data
         if pgmrpl > self.shared.pgmrpl:
             self.shared.pgmrpl = Lsn(pgmrpl)
 
     def detach_parent(self) -> None:
-        """Need the volume no more that this one began with; durable on return."""
+        """Record durably that this branch no longer reads its parent's pages."""
         self.detach_thread()
         metadata = replace(self.metadata, base=None)
         write_durably(self.layout.state, self._encode_state(metadata, self.state))
         self.metadata = metadata
 
-    # --- what is kept of the log ---------------------------------------------------------------
+    # --- garbage collection --------------------------------------------------------------------
 
     def raise_gc_horizon(self) -> None:
-        """Tell the page process below what nobody will ask for anything here (SharedState.floor).
+        """Advance `SharedState.gc_horizon`.
 
-        The writer speaks for all instances and nodes; the oldest bundle kept here must have what it
-        is replayed from.
+        The writer's PGMRPL covers all instances and nodes. The oldest local bundle also needs the
+        WAL from its redo LSN on.
         """
         gc_horizon = min(self.shared.pgmrpl, self.bundles.oldest.redo, self.state.vdl)
         self.shared.gc_horizon = max(self.shared.gc_horizon, gc_horizon)
 
     def trim(self) -> list[Path]:
-        """Drop the whole segments of the log that nobody needs; return their files, to be deleted.
+        """Drop the WAL segments that are no longer needed, and return their files for deletion.
 
-        That the log begins later is durable on return, and readers are told; a segment that a kept
-        bundle is replayed from stays whole, for PostgreSQL asks for WAL from a segment's start.
+        The new start is durable and published on return. The segment with a kept bundle's redo LSN
+        stays whole, because PostgreSQL requests WAL from a segment boundary.
         """
         start = wal_segment_start(
             min(self.shared.gc_horizon, self.shared.gc_cutoff, self.state.vdl)
@@ -460,35 +462,35 @@ class Segment:
 
     @property
     def index_lag_bytes(self) -> int:
-        """Log that is here and not yet in the page index."""
+        """The WAL on this node that is not indexed yet."""
         return max(0, self.state.scl - max(self.shared.indexed, self.state.start))
 
     def ack_delay_s(self, pressure: Backpressure, append_bytes: int) -> float:
-        """How long the ack of so many bytes is to be held back now."""
+        """The current backpressure delay for an append of this size."""
         if not append_bytes:
             return 0.0
         lag_bytes = self.index_lag_bytes
-        # An index that stopped for good does not come nearer for being waited for.
+        # Waiting does not help an index that has stopped.
         if lag_bytes <= pressure.soft_bytes or self.shared.failure:
             return 0.0
         return pressure.delay_s(lag_bytes, append_bytes)
 
-    # --- its own matters -----------------------------------------------------------------------
+    # --- health --------------------------------------------------------------------------------
 
     @property
     def behind(self) -> bool:
-        """Whether the volume's log is known to go on past this segment's SCL."""
+        """Whether the volume's WAL is known to extend past this segment's SCL."""
         return self.known_end > self.state.scl
 
     @property
     def healthy(self) -> bool:
-        """Whether the volume may lose another copy rather than this one: nothing is wrong with it,
-        and of the log it lacks no more than a busy moment's."""
+        """Whether it has no failure and is nearly caught up, so that another copy may be stopped.
+        """
         return not self.failure and self.known_end - self.state.scl <= _HEALTHY_LAG_BYTES
 
     @property
     def failure(self) -> str:
-        """What an operator should know; empty in health."""
+        """The failure to show to an operator; empty if healthy."""
         if self.joining:
             return f"lost, and being made again: {self.shared.failure or 'log is missing'}"
         if self.is_stranded:
@@ -504,11 +506,11 @@ class Segment:
         return self.shared.failure
 
     def note_caught_up(self) -> None:
-        """The peers were asked, and none of them has more."""
+        """Record that no peer has more WAL."""
         self.known_end = max(self.state.scl, self.state.lineage.last.start)
 
     def stranded(self, start: Lsn) -> None:
-        """The peers were asked, and those that have more keep it from `start` on only."""
+        """Record that the peers with more WAL keep it only from `start` on."""
         self._stranded_below = start
         self.note_caught_up()
 
@@ -516,7 +518,7 @@ class Segment:
         """Close everything. `dropped`: tell the page process to do so too."""
         self.detach_thread()
         if not dropped:
-            with suppress(DiskFull):  # only the VDL is news, and that is a hint
+            with suppress(DiskFull):  # only the VDL has changed, and it is a hint
                 self._make_durable(self.state)
         self.closed = True
         self.shared.dropped = dropped

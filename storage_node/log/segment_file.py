@@ -1,19 +1,17 @@
-"""One 16 MiB segment file of the log, and the checksums that prove it.
+"""One 16 MiB WAL segment file and its checksums.
 
-The file is PostgreSQL's own WAL segment, byte for byte. Beside it lies a *sidecar*,
-`<segment>.crc`, mapped into memory: one CRC-32C for each full 8 KiB page, and one *tail word* that
-says how far the file is filled and the CRC-32C of the last, partial page. The tail word is a single
-aligned 8-byte store, so whoever maps the sidecar sees a fill and the checksum that belongs to it.
+The file is PostgreSQL's own WAL segment, byte for byte. Its *sidecar*, `<segment>.crc`, is
+memory-mapped and holds one CRC-32C per full 8 KiB page and one *tail word*: the fill level and the
+CRC-32C of the partial last page. The tail word is a single aligned 8-byte store, so a reader always
+sees a matching pair.
 
-The order that makes the sidecar a proof: bytes are written and synced first, the tail word moves
-after. A process that is killed leaves exactly what it acknowledged. The sidecar itself is synced
-only when the segment is full, so after a power failure it may lag behind the bytes, but never lead
-them; what lies beyond it is then proven by the WAL's own record checksums (storage_node.log.tail).
+Bytes are written and synced first, and the tail word moves afterwards. So a killed process leaves
+exactly what it acknowledged. The sidecar is synced only when the segment is full. After a power
+failure it may lag behind the bytes but never lead them, and the WAL beyond it is verified by its
+record CRCs (storage_node.log.tail).
 
-So the tail word also says how far the bytes are known to be on the disk. Past it they may be in the
-kernel's memory alone, and look as if they were written: a sync that fails is told of once, and the
-next one succeeds without writing anything (storage_node.disk). Whoever opens the file writes what
-it keeps of them again, and gives what follows new room.
+Bytes past the tail word may exist only in the page cache, after a failed fsync (storage_node.disk).
+So opening the file rewrites those that are kept and reallocates the rest.
 """
 
 from __future__ import annotations
@@ -35,10 +33,10 @@ from storage_node.shared_state import mapped_address
 
 SEGMENT_PAGES = WAL_SEGMENT_BYTES // PAGE_BYTES
 ZEROS_AHEAD_BYTES = 128 * 1024
-"""Blocks that were only reserved cost the file system a change of metadata when they are first
-written, and a sync twice the time. So zeros go before, and of the syncs of small appends but one in
-dozens finds such blocks. (PostgreSQL fills a whole segment first, see `wal_init_zero`; 16 MiB at
-once, on six nodes, would hold up commits.)"""
+"""The first write to a preallocated block changes file system metadata and doubles the fsync time.
+So zeros are written ahead, and only one small append in dozens pays that cost. (PostgreSQL zeroes a
+whole segment, see `wal_init_zero`; 16 MiB at once on six nodes would stall commits.)
+"""
 
 _MAGIC = int.from_bytes(b"BOREALC1", "little")
 _HEADER_BYTES = 64
@@ -73,7 +71,7 @@ def sidecar_path(directory: Path, start: Lsn) -> Path:
 
 
 def page_is_intact(page: bytes, number: int, crcs: Sequence[int], tail: Tail) -> bool:
-    """Whether page `number` is what its sidecar says; bytes past the tail don't count."""
+    """Whether page `number` matches its checksum. Bytes past the tail are ignored."""
     filled = tail.filled_bytes - number * PAGE_BYTES
     if filled >= PAGE_BYTES:
         return int(value(page)) == crcs[number]
@@ -94,7 +92,7 @@ class Sidecar:
         finally:
             os.close(descriptor)
         self.address = mapped_address(self._map) if writable else 0
-        """For C, while this is open."""
+        """The mapping's address, for C."""
         self._bytes = memoryview(self._map)
         self._words = self._bytes[:_HEADER_BYTES].cast("Q")
         self.crcs = self._bytes[_HEADER_BYTES:].cast("I")
@@ -103,7 +101,7 @@ class Sidecar:
             self.close()
             raise CorruptData(f"{path} does not hold the checksums of {format_lsn(start)}")
         if writable:
-            self._mark_dirty()  # whoever had it open before may have failed to sync it
+            self._mark_dirty()  # the previous process may have failed to sync it
 
     @classmethod
     def create(cls, directory: Path, start: Lsn) -> Self:
@@ -120,7 +118,7 @@ class Sidecar:
 
     @property
     def tail(self) -> Tail:
-        """The current tail, both halves of one moment. Nonsense if the file is damaged."""
+        """The current tail, read atomically. Meaningless if the file is damaged."""
         word = self._words[_TAIL_WORD]
         return Tail(word >> 32, word & 0xFFFFFFFF)
 
@@ -129,7 +127,7 @@ class Sidecar:
         self._words[_TAIL_WORD] = tail.filled_bytes << 32 | tail.crc
 
     def sync(self) -> None:
-        """Make it durable. OSError: it is not, and the next sync writes all of it."""
+        """Sync the sidecar. After an OSError, the next sync writes all of it."""
         try:
             self._map.flush()
         except OSError:
@@ -137,7 +135,7 @@ class Sidecar:
             raise
 
     def _mark_dirty(self) -> None:
-        """Have the next sync write every page: a store is what tells the kernel that it must."""
+        """Dirty every page of the mapping, so that the next sync writes them all."""
         self._map[:] = self._map[:]
 
     def close(self) -> None:
@@ -148,10 +146,10 @@ class Sidecar:
 
 
 class SegmentFile:
-    """A segment file being written, by the one owner of the log.
+    """A WAL segment file open for writing. Implements `LogFile`.
 
-    Invariant: `sidecar.tail.filled_bytes <= filled_bytes <= _written_bytes`: the first counts what
-    is durable, the bytes past the last are zeros, written as such up to `_zeroed_bytes`.
+    Invariant: `sidecar.tail.filled_bytes <= filled_bytes <= _written_bytes`. The first is durable.
+    The bytes past the last are zeros, explicitly written up to `_zeroed_bytes`.
     """
 
     def __init__(self, path: Path, start: Lsn, sidecar: Sidecar) -> None:
@@ -164,9 +162,9 @@ class SegmentFile:
 
     @classmethod
     def create(cls, directory: Path, timeline: Timeline, start: Lsn) -> Self:
-        """Make an empty segment, its room reserved: appending to it changes no file metadata.
+        """Create an empty, preallocated segment.
 
-        OSError if there is no room; then nothing of it is left but a checksum file.
+        After an OSError, such as a full disk, only its sidecar is left.
         """
         path = directory / wal_file_name(timeline, start)
         scratch = path.with_suffix(".new")
@@ -188,7 +186,7 @@ class SegmentFile:
 
     @classmethod
     def open(cls, path: Path, start: Lsn) -> Self:
-        """Open an existing file. A missing or foreign sidecar becomes one that proves nothing."""
+        """Open an existing file. A missing or foreign sidecar is replaced by an empty one."""
         try:
             sidecar = Sidecar(sidecar_path(path.parent, start), start, writable=True)
         except (FileNotFoundError, CorruptData):
@@ -204,7 +202,7 @@ class SegmentFile:
 
     @property
     def progress(self) -> Progress:
-        """What `fast_append` begins with, and changes."""
+        """The write position, which the C fast path reads and updates."""
         return Progress(self.filled_bytes, self._written_bytes, self._zeroed_bytes, self._crc)
 
     @progress.setter
@@ -217,11 +215,8 @@ class SegmentFile:
         return data.ljust(WAL_SEGMENT_BYTES, b"\0")
 
     def write(self, data: bytes) -> None:
-        """Append bytes that fit. They count once `sync` and then `publish` have returned.
-
-        OSError: nothing was appended.
-        """
-        # Said first: what a write that fails half-way left behind must be known too.
+        """See `LogFile.write`."""
+        # Before the write: one that fails halfway still leaves bytes behind.
         end = self.filled_bytes + len(data)
         self._written_bytes = max(self._written_bytes, end)
         write_all(self.descriptor, data, self.filled_bytes)
@@ -233,7 +228,7 @@ class SegmentFile:
         self._update_checksums(data)
 
     def _update_checksums(self, data: bytes) -> None:
-        """Take bytes that are in the file into the checksums."""
+        """Add written bytes to the checksums."""
         filled, crc, offset = self.filled_bytes, self._crc, 0
         if filled % PAGE_BYTES + len(data) < PAGE_BYTES:  # as most commits do
             self.filled_bytes, self._crc = filled + len(data), extend(crc, data)
@@ -244,7 +239,7 @@ class SegmentFile:
             offset += len(piece)
             filled += len(piece)
             if filled % PAGE_BYTES == 0:
-                # Not looked at by anyone before the tail says that this page is full.
+                # Readers ignore this CRC until the tail says that the page is full.
                 self.sidecar.crcs[filled // PAGE_BYTES - 1] = crc
                 crc = 0
         self.filled_bytes, self._crc = filled, crc
@@ -254,35 +249,35 @@ class SegmentFile:
         os.fdatasync(self.descriptor)
 
     def publish(self) -> None:
-        """Count the synced bytes as held. OSError: `withdraw` them."""
+        """See `LogFile.publish`."""
         self.sidecar.tail = self.mark()
         if self.filled_bytes == WAL_SEGMENT_BYTES:
             self.sidecar.sync()
 
     @property
     def durable(self) -> Tail:
-        """What was published last."""
+        """See `LogFile.durable`."""
         return self.sidecar.tail
 
     def mark(self) -> Tail:
-        """Where writing stands, for `reset`."""
+        """See `LogFile.mark`."""
         return Tail(self.filled_bytes, self._crc)
 
     def reset(self, mark: Tail) -> None:
-        """Forget what was written since `mark`; the next bytes overwrite it."""
+        """See `LogFile.reset`."""
         self.filled_bytes, self._crc = mark
         self._zeroed_bytes = self.filled_bytes
 
     def withdraw(self, tail: Tail) -> None:
-        """Count no more than `tail`, an earlier one: what came after was not made durable."""
+        """See `LogFile.withdraw`."""
         self.sidecar.tail = tail
         self.reset(tail)
 
     def repair(self, data: bytes, sound_bytes: int, filled_bytes: int) -> None:
-        """Make the file and its sidecar say `filled_bytes`, now that it is known. Durable.
+        """Durably set the file and its sidecar to the fill level that crash recovery has proven.
 
-        `data` is the whole file. Checksums of the pages below `sound_bytes` stay as they are, those
-        of the others are made from `data`; every byte past `filled_bytes` becomes zero.
+        `data` is the whole file. Checksums below `sound_bytes` are kept, later ones are computed
+        from `data`, and every byte past `filled_bytes` becomes zero.
         """
         filled_bytes = max(0, min(filled_bytes, WAL_SEGMENT_BYTES))
         first = max(0, min(sound_bytes, filled_bytes - filled_bytes % PAGE_BYTES))
@@ -298,23 +293,22 @@ class SegmentFile:
         self._written_bytes = self._zeroed_bytes = self.filled_bytes
 
     def _reallocate_tail(self, filled_bytes: int) -> None:
-        """Have zeros past `filled_bytes`, whatever the disk holds there and the kernel believes."""
+        """Replace everything past `filled_bytes` with new zero blocks, on disk and in the page
+        cache.
+        """
         os.ftruncate(self.descriptor, filled_bytes)
-        with suppress(OSError):  # without room the file is short, and the next append is refused
+        with suppress(OSError):  # on a full disk the file stays short, and appends fail
             os.posix_fallocate(self.descriptor, 0, WAL_SEGMENT_BYTES)
 
     def truncate(self, filled_bytes: int) -> None:
-        """Discard everything from `filled_bytes` on. Durable; does nothing if there is nothing.
-
-        OSError: it is discarded, but may come back after a power failure. Cut again.
-        """
+        """See `LogFile.truncate`."""
         if self._written_bytes <= filled_bytes:
             return
         number, kept_bytes = divmod(filled_bytes, PAGE_BYTES)
         page = os.pread(self.descriptor, PAGE_BYTES, number * PAGE_BYTES)
         crc = value(page[:kept_bytes])
         if kept_bytes and not page_is_intact(page, number, self.sidecar.crcs, self.sidecar.tail):
-            crc ^= 0xFFFFFFFF  # a page that was damaged before must not look sound after
+            crc ^= 0xFFFFFFFF  # a damaged page must not look intact afterwards
         self.withdraw(Tail(filled_bytes, crc))
         write_all(self.descriptor, bytes(self._written_bytes - filled_bytes), filled_bytes)
         os.fdatasync(self.descriptor)

@@ -1,4 +1,4 @@
-"""The gRPC services of the log process: StorageLog and Bundles. Protobuf stops here."""
+"""The gRPC services of the log process: StorageLog and Bundles (proto/storage.proto)."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from storage_node.log.state_file import VolumeMetadata
 from storage_node.log.volumes import Volumes
 
 LOG_CHUNK_BYTES = 256 * 1024
-"""Small enough that reading one holds up an append by a fraction of a millisecond."""
+"""Small enough that reading one chunk delays an append by a fraction of a millisecond."""
 _CONTENT_CHUNK_BYTES = 1024 * 1024
 _MAX_HASHES = 65536
 
@@ -33,7 +33,7 @@ Context = aio.ServicerContext[Any, Any]
 
 
 def position_of(node: NodeName, segment: Segment) -> storage_pb2.Position:
-    """Where a segment stands."""
+    """A segment's position."""
     state = segment.state
     return storage_pb2.Position(
         node=node,
@@ -50,14 +50,14 @@ def position_of(node: NodeName, segment: Segment) -> storage_pb2.Position:
 
 
 def _find(volumes: Volumes, ref: VolumeRef) -> Segment:
-    """The segment a call is about, for a caller that was not superseded."""
+    """The segment that a call refers to. StaleEpoch for a superseded caller."""
     segment = volumes.find(ref.volume_id)
     segment.check_epoch(ref.epoch)
     return segment
 
 
 class StorageLogService(storage_pb2_grpc.StorageLogServicer):
-    """The log of every volume on this node."""
+    """The WAL of every volume on this node."""
 
     def __init__(
         self,
@@ -66,7 +66,7 @@ class StorageLogService(storage_pb2_grpc.StorageLogServicer):
         appends: AppendHandler,
         on_change: Callable[[], None],
     ) -> None:
-        """`on_change` is called when volumes or lineages changed; it must not wait."""
+        """`on_change` is called when volumes or lineages change; it must not block."""
         self._node = node
         self._volumes = volumes
         self._appends = appends
@@ -75,7 +75,7 @@ class StorageLogService(storage_pb2_grpc.StorageLogServicer):
     async def CreateVolume(
         self, request: storage_pb2.CreateVolumeRequest, _context: Context
     ) -> storage_pb2.Position:
-        """Make a volume's segment."""
+        """Create a volume's segment."""
         metadata = VolumeMetadata(
             system_identifier=request.system_identifier,
             start=Lsn(request.start_lsn),
@@ -111,7 +111,7 @@ class StorageLogService(storage_pb2_grpc.StorageLogServicer):
     async def Adopt(
         self, request: storage_pb2.AdoptRequest, _context: Context
     ) -> storage_pb2.Position:
-        """Take a lineage."""
+        """Adopt a lineage."""
         segment = self._volumes.find(request.volume.volume_id)
         segment.adopt(epoch_of(request.volume), lineage_from_wire(request.lineage))
         self._on_change()
@@ -120,7 +120,7 @@ class StorageLogService(storage_pb2_grpc.StorageLogServicer):
     async def Append(
         self, request_iterator: AsyncIterator[storage_pb2.AppendRequest], _context: Context
     ) -> AsyncIterator[storage_pb2.AppendResponse]:
-        """Append redo."""
+        """Append WAL."""
         async for request in request_iterator:
             answers = self._appends.handle([request])
             if answers.delay_s:
@@ -131,13 +131,13 @@ class StorageLogService(storage_pb2_grpc.StorageLogServicer):
     async def GetPosition(
         self, request: storage_pb2.GetPositionRequest, _context: Context
     ) -> storage_pb2.Position:
-        """Where this segment stands."""
+        """Report a segment's position."""
         return position_of(self._node, _find(self._volumes, request.volume))
 
     async def GetPositions(
         self, request: storage_pb2.GetPositionsRequest, _context: Context
     ) -> storage_pb2.GetPositionsResponse:
-        """Where several segments stand."""
+        """Report the positions of several segments."""
         answer = storage_pb2.GetPositionsResponse()
         for volume in request.volume_ids:
             with suppress(BorealError):
@@ -203,7 +203,7 @@ class BundlesService(storage_pb2_grpc.BundlesServicer):
     async def PutManifest(
         self, request: storage_pb2.PutManifestRequest, _context: Context
     ) -> storage_pb2.PutManifestResponse:
-        """Make a bundle known."""
+        """Publish a bundle."""
         store = _find(self._volumes, request.volume).bundles
         await asyncio.to_thread(store.put_manifest, request.manifest)
         return storage_pb2.PutManifestResponse()
@@ -218,7 +218,7 @@ class BundlesService(storage_pb2_grpc.BundlesServicer):
     async def PutSlots(
         self, request: storage_pb2.PutSlotsRequest, _context: Context
     ) -> storage_pb2.PutSlotsResponse:
-        """Keep the writer's replication slots."""
+        """Store the writer's replication slots."""
         store = _find(self._volumes, request.volume).bundles
         await asyncio.to_thread(store.put_slots, request.slots)
         return storage_pb2.PutSlotsResponse()
@@ -226,7 +226,7 @@ class BundlesService(storage_pb2_grpc.BundlesServicer):
     async def GetSlots(
         self, request: storage_pb2.GetSlotsRequest, _context: Context
     ) -> storage_pb2.ReplicationSlots:
-        """Those that are kept."""
+        """Return the stored replication slots."""
         store = _find(self._volumes, request.volume).bundles
         return await asyncio.to_thread(store.slots)
 

@@ -1,6 +1,6 @@
-"""What a node keeps of a volume in one small file: its origin, its promise, its lineage.
+"""A volume's state file: its metadata, promised epoch and lineage.
 
-Replaced as a whole at each change, with a checksum.
+The file has a checksum and is replaced atomically on each change.
 """
 
 from __future__ import annotations
@@ -18,13 +18,13 @@ from boreal.quorum import Lineage, SegmentState
 from boreal.types import Epoch, Lsn, VolumeId
 
 _ENCRYPTED_FORMAT = 2
-"""Of an encrypted volume's: an older Boreal must not take its log for damaged."""
+"""An encrypted volume: an older release must not mistake its WAL for damaged."""
 _ENGINE_FORMAT = 3
 """A volume of another engine than PostgreSQL: an older release must not apply its own redo."""
 
 
 class Base(NamedTuple):
-    """The pages a copy begins with, where they are those of another volume on this node."""
+    """The parent volume on this node, and the LSN, from which a branch reads its initial pages."""
 
     volume: VolumeId
     lsn: Lsn
@@ -32,15 +32,15 @@ class Base(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class VolumeMetadata:
-    """What is settled about a volume, or this node's copy of it, at its creation."""
+    """The properties of a volume, and of this node's copy, that are set at its creation."""
 
     system_identifier: int
     start: Lsn
-    """Where its log began. What is kept of it may begin later: SegmentState.start."""
+    """Where its WAL began. After garbage collection it begins at SegmentState.start."""
     base: Base | None = None
-    """None: it has all its pages itself."""
+    """None unless it is a branch that still depends on its parent."""
     pages: bool = True
-    """False: it has none, only log."""
+    """False for a log-only copy."""
     must_encrypt: bool = False
     """Whether every copy must be encrypted. A node may also encrypt a copy that need not be."""
     engine: str = POSTGRES
@@ -48,7 +48,7 @@ class VolumeMetadata:
 
 
 class StoredState(NamedTuple):
-    """What the state file says. Where the log ends, the log itself says."""
+    """The contents of a state file. The end of the WAL is found from the WAL itself."""
 
     metadata: VolumeMetadata
     promised: Epoch
@@ -56,15 +56,15 @@ class StoredState(NamedTuple):
     kept_from: Lsn
     vdl: Lsn
     joining: bool
-    """What was here was lost, and is not made up for yet."""
+    """Whether the copy is still being rebuilt."""
     encrypted: bool
-    """Whether it is encrypted."""
+    """Whether this copy is encrypted."""
 
 
 def encode_state(
     metadata: VolumeMetadata, state: SegmentState, *, joining: bool, encrypted: bool
 ) -> bytes:
-    """The content of a state file."""
+    """Serialize a state file."""
     fields = {
         "system_identifier": metadata.system_identifier,
         "start": metadata.start,
@@ -85,7 +85,7 @@ def encode_state(
 
 
 def read_state(path: Path) -> StoredState:
-    """What a state file says. CorruptData if it cannot be trusted or understood, OSError."""
+    """Read a state file. CorruptData if it is damaged or of an unknown format, OSError."""
     crc, _, body = path.read_bytes().rstrip(b"\n").partition(b" ")
     if crc != b"%08x" % value(body):
         raise CorruptData(

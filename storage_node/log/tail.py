@@ -1,10 +1,10 @@
-"""Where the log ends: what of its last segment files can be proven after a stop of any kind.
+"""Crash recovery of the WAL tail: finds how much of the last segment files is valid. Pure.
 
-Pure. Three witnesses: the sidecar's page checksums (never ahead of the synced bytes, so after a
-kill they say exactly what was acknowledged), the checksums of the WAL records themselves (which
-speak for bytes a stale sidecar does not know of, after a power failure), and order: appends go to
-the end, so what a stop tore is at the end, and a page that does not match *before* one that does
-was damaged.
+It uses three kinds of evidence:
+- The sidecar's page checksums. They are never ahead of the synced bytes, so after a kill they cover
+  exactly what was acknowledged.
+- The record CRCs, for the bytes that a stale sidecar does not cover after a power failure.
+- Order. A torn write is always at the end, so a bad page *before* a good one is damage.
 """
 
 from __future__ import annotations
@@ -38,20 +38,20 @@ class SegmentImage:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ProvenTail:
-    """What is to be kept of the last segment files."""
+    """The valid part of the last segment files."""
 
     end: Lsn
-    """The log ends here: the SCL."""
+    """The end of the WAL: the SCL."""
     sound: Lsn
-    """A page start: the checksums below it stay, those from it on are to be made from the bytes."""
+    """A page boundary. Checksums below it are kept; those from it on must be recomputed."""
     torn: bool
-    """Bytes that a sidecar counted could not be proven and are given up."""
+    """Whether bytes that a sidecar covered were invalid and are discarded."""
     damaged: tuple[Lsn, ...]
-    """Pages below `end` that do not match their checksums and never will be served."""
+    """Pages below `end` that do not match their checksums and will never be served."""
 
 
 def prove_tail(images: Sequence[SegmentImage], last_record_end: LastRecordEnd) -> ProvenTail:
-    """Judge the last segment files, one or more, contiguous, oldest first."""
+    """Examine the last segment files: one or more, contiguous, oldest first."""
     origin = images[0].start
     verdicts = _verdicts(images)
     sound_pages = _first_without_checksum(images, verdicts)
@@ -77,11 +77,11 @@ def prove_tail(images: Sequence[SegmentImage], last_record_end: LastRecordEnd) -
 
 
 def _verdicts(images: Sequence[SegmentImage]) -> list[bool]:
-    """For each page, up to the last one any sidecar counts: does it match its checksum?"""
+    """Whether each page matches its checksum, up to the last page that a sidecar covers."""
     counted = max((n for n, image in enumerate(images) if image.tail.filled_bytes), default=-1)
     verdicts: list[bool] = []
     for n, image in enumerate(images[: counted + 1]):
-        # A segment is only begun when the one before is full: there, uncounted pages are damage.
+        # A segment starts only when the previous one is full, so uncovered pages there are damage.
         pages = SEGMENT_PAGES if n < counted else -(-image.tail.filled_bytes // PAGE_BYTES)
         for number in range(pages):
             at = number * PAGE_BYTES
@@ -92,10 +92,10 @@ def _verdicts(images: Sequence[SegmentImage]) -> list[bool]:
 
 
 def _first_without_checksum(images: Sequence[SegmentImage], verdicts: Sequence[bool]) -> int:
-    """The first page that is counted though its checksum was never written; or how many there are.
+    """The first covered page whose checksum was never written, or the number of pages.
 
-    A sidecar takes several blocks on the disk. After a power failure the one that counts may be
-    there, and one with checksums not yet: that is no damage, and the records have to tell.
+    A sidecar spans several disk blocks. After a power failure its tail word may be on disk while a
+    block of checksums is not. That is not damage: the record CRCs decide.
     """
     for number, sound in enumerate(verdicts):
         image = images[number // SEGMENT_PAGES]
@@ -123,11 +123,11 @@ def _goes_on(images: Sequence[SegmentImage], end: int) -> bool:
 
 
 def _page_with_record_start(data: bytes, page: int, damaged: set[int]) -> int | None:
-    """The nearest page at or before `page` from which records can be followed.
+    """The nearest page at or before `page` from which records can be decoded.
 
-    A record may only be believed if its beginning is looked at too: `page` itself will do only if
-    it begins with a record; a page before it is sound and will do if some record begins in it.
-    None if the record that runs into `page` began before `data`, or in a damaged page.
+    A record can be verified only from its start. So `page` itself qualifies only if it begins with
+    a record, and an earlier, intact page if any record starts on it. None if the record that
+    continues into `page` started before `data` or on a damaged page.
     """
     for number in range(page, -1, -1):
         if number in damaged:

@@ -1,8 +1,7 @@
-"""A volume's log on disk: written by one owner (`VolumeLog`), read by anyone (`LogReader`).
+"""A volume's WAL on disk, with one writer (`VolumeLog`) and any number of readers (`LogReader`).
 
-The log is a directory of WAL segment files (storage_node.log.segment_file) that PostgreSQL's own
-tools read. A file's name carries the newest timeline that begins before the segment's end, as
-PostgreSQL's do: there a new timeline's first file starts as a copy of the old one's.
+It is a directory of segment files (storage_node.log.segment_file) that `pg_waldump` can read. As in
+PostgreSQL, a file is named after the newest timeline that begins before its end.
 """
 
 from __future__ import annotations
@@ -38,9 +37,9 @@ _SIDECAR = re.compile(r"[0-9A-F]{16}\.crc")
 _SEGMENTS_PER_ID = 0x1_0000_0000 // WAL_SEGMENT_BYTES
 _CACHED_PAGES = 1024
 _OPEN_SEGMENTS = 64
-"""More than are kept ordinarily: a page's records lie all over them, and to open one is dear."""
+"""More than are normally kept: a page's records are spread over them, and opening one is slow."""
 _BULK_PAGES = 8
-"""Longer reads go past the cache: they are of log that is read once."""
+"""Longer reads bypass the cache, because they are not repeated."""
 _READ_ATTEMPTS = 3
 
 _log = logs.Log()
@@ -66,13 +65,13 @@ def find_segments(directory: Path) -> dict[Lsn, Path]:
 
 
 def _start_of(suffix: str) -> Lsn:
-    """Where the segment begins that segment_suffix names so."""
+    """The inverse of `segment_suffix`."""
     number = int(suffix[:8], 16) * _SEGMENTS_PER_ID + int(suffix[8:16], 16)
     return Lsn(number * WAL_SEGMENT_BYTES)
 
 
 def _remove_below(directory: Path, start: Lsn) -> None:
-    """Finish what a crash left of `VolumeLog.forget_below`."""
+    """Delete the files that a crash left behind after `VolumeLog.forget_below`."""
     found = [path for at, path in find_segments(directory).items() if at < start]
     found += [
         path
@@ -86,10 +85,7 @@ def _remove_below(directory: Path, start: Lsn) -> None:
 
 
 class LogFile(Protocol):
-    """A segment file being written: a SegmentFile, or a EncryptedSegmentFile of an encrypted
-    volume.
-
-    What its marks are is its own business.
+    """A segment file open for writing: a SegmentFile or an EncryptedSegmentFile. Marks are opaque.
     """
 
     path: Path
@@ -97,52 +93,56 @@ class LogFile(Protocol):
 
     @property
     def durable(self) -> Any:
-        """The mark of what was published last."""
+        """The mark of the last `publish`."""
 
     def write(self, data: bytes) -> None:
-        """Append bytes that fit. OSError: nothing was appended."""
+        """Append bytes that fit; they count after `sync` and `publish`. OSError: none was appended.
+        """
 
     def sync(self) -> None:
         """Make the written bytes durable."""
 
     def publish(self) -> None:
-        """Count the synced bytes as held."""
+        """Make the synced bytes visible. After an OSError, `withdraw` them."""
 
     def mark(self) -> Any:
-        """Where writing stands."""
+        """The current write position."""
 
     def reset(self, mark: Any) -> None:
-        """Forget what was written since."""
+        """Move the write position back to `mark`; the next write overwrites what follows."""
 
     def withdraw(self, mark: Any) -> None:
-        """... and what was published."""
+        """Like `reset`, and also unpublish what follows `mark`, because it is not durable."""
 
     def truncate(self, filled_bytes: int) -> None:
-        """Discard everything from there on, durably."""
+        """Durably discard everything from `filled_bytes` on.
+
+        After an OSError it is discarded but may reappear after a power failure: call it again.
+        """
 
     def remove(self) -> None:
         """Delete it."""
 
     def finish(self) -> None:
-        """Make durable what may wait until the log is closed."""
+        """Sync what may wait until the WAL is closed."""
 
     def close(self) -> None:
         """Close it."""
 
 
 def create_file(directory: Path, timeline: Timeline, start: Lsn, cipher: VolumeCipher) -> LogFile:
-    """An empty segment file. OSError if there is no room."""
+    """Create an empty segment file. OSError if the disk is full."""
     if cipher.encrypted:
         return EncryptedSegmentFile.create(directory, timeline, start, cipher)
     return SegmentFile.create(directory, timeline, start)
 
 
 class VolumeLog:
-    """The log's one writer. Synchronous: a call returns when the disk has answered.
+    """The single writer of a volume's WAL. Every call blocks until the disk is done.
 
-    Invariant: `end` is the first byte that is not durable, `written >= end` the first one not
-    written; in the files there are zeros past whatever was ever written. What a sync failed to make
-    durable does not count, and is written again before any sync that makes it count.
+    Invariant: `end` is the first byte that is not durable, and `written >= end` the first that is
+    not written. Past anything ever written, the files hold zeros. Bytes whose fsync failed are
+    discarded, and are written again before a later fsync covers them.
     """
 
     def __init__(
@@ -153,9 +153,9 @@ class VolumeLog:
         log_format: LogFormat,
         cipher: VolumeCipher = NO_CIPHER,
     ) -> None:
-        """Open the log of [start, ...); what cannot be proven at its end is cut off.
+        """Open the WAL from the segment boundary `start` on.
 
-        `start` is a WAL segment's. Files below it are removed.
+        An invalid tail is truncated, and files below `start` are deleted.
         """
         self._directory = directory
         self._lineage = lineage
@@ -163,12 +163,13 @@ class VolumeLog:
         self._paths = find_segments(directory)
         self._cipher = cipher
         self._files: dict[Lsn, LogFile] = {}
-        """Open for writing: what was written since the last sync, and the file it ended in."""
+        """The files open for writing: those written since the last sync, and the one it ended in.
+        """
         self.damaged: tuple[Lsn, ...] = ()
         """Pages found damaged at open."""
         self.end = self.written = start
         self._truncating = False
-        """A cut was begun, and the disk failed it."""
+        """True while a truncation that the disk failed is unfinished."""
         if self._paths and cipher.encrypted:
             self._find_end()
         elif self._paths:
@@ -176,7 +177,7 @@ class VolumeLog:
         self.rename(lineage)
 
     def write(self, data: bytes) -> None:
-        """Append bytes; durable after `sync`. OSError, e.g. without room: nothing was appended."""
+        """Append bytes, which are durable after `sync`. After an OSError nothing was appended."""
         if self._truncating:
             self.truncate(self.end)
         begin = wal_segment_start(self.written)
@@ -190,7 +191,7 @@ class VolumeLog:
 
     def _write_across(self, begin: Lsn, end: Lsn, data: bytes) -> None:
         """Write bytes that need files which are not open, or more than one."""
-        # Room first: a write that can be refused is refused before any of it is done.
+        # Allocate first, so that a full disk fails the write before any of it is done.
         files = [self._writable(Lsn(at)) for at in range(begin, end, WAL_SEGMENT_BYTES)]
         marks = [file.mark() for file in files]
         offset = 0
@@ -206,9 +207,9 @@ class VolumeLog:
 
     @property
     def last_file(self) -> SegmentFile | None:
-        """The open file that the next bytes go to; None unless all that was written is durable.
+        """The open file for the next append, for the C fast path.
 
-        None of an encrypted volume, too: what may be written there is not for others to say.
+        None unless everything written is durable, and always None for an encrypted volume.
         """
         if self.written != self.end or self._truncating or len(self._files) != 1:
             return None
@@ -216,7 +217,7 @@ class VolumeLog:
         return file if isinstance(file, SegmentFile) else None
 
     def grown(self, end: Lsn) -> None:
-        """`last_file` was appended to up to `end`, durably."""
+        """Record that the C fast path durably extended `last_file` to `end`."""
         self.end = self.written = end
 
     def sync(self) -> None:
@@ -241,15 +242,16 @@ class VolumeLog:
             self._close_full()
 
     def _close_full(self) -> None:
-        # One that is not full was left behind by a sync that failed, and is written to next.
+        # A file that is not full was left by a failed sync and is written to next.
         for start in sorted(self._files)[:-1]:
             if self._files[start].filled_bytes == WAL_SEGMENT_BYTES:
                 self._files.pop(start).close()
 
     def truncate(self, end: Lsn) -> None:
-        """Discard every byte from `end` on, also those written and never synced. Durable.
+        """Durably discard every byte from `end` on, synced or not.
 
-        OSError: they are discarded, but not durably; cut again. The next write does, too.
+        After an OSError they are discarded but not durably: call it again. The next write also
+        does.
         """
         self.end = self.written = end
         self._truncating = True
@@ -263,9 +265,9 @@ class VolumeLog:
         self._truncating = False
 
     def forget_below(self, start: Lsn) -> list[Path]:
-        """Let go of the segments that end at or below `start`; return their files.
+        """Forget the segments that end at or below `start`, and return their files.
 
-        The caller deletes those, in its own time; the next open does it if that was interrupted.
+        The caller deletes them; if it is interrupted, the next open does.
         """
         files = []
         for at in [at for at in self._paths if at < start]:
@@ -277,7 +279,9 @@ class VolumeLog:
         return files
 
     def rename(self, lineage: Lineage) -> None:
-        """Name the files by this history. Heals at the next open if interrupted."""
+        """Rename the files after this lineage's timelines. The next open completes it after a
+        crash.
+        """
         self._lineage = lineage
         before = dict(self._paths)
         for start, path in before.items():
@@ -313,8 +317,10 @@ class VolumeLog:
         return file
 
     def _find_end(self) -> None:
-        """The log ends in the first file that is not full: of several only the last may be that,
-        but for an append that a power failure took in part."""
+        """Find the end of an encrypted WAL: in the first file that is not full.
+
+        That is the last file, or the one before it if a power failure tore an append across both.
+        """
         last = max(self._paths)
         for at in (Lsn(last - WAL_SEGMENT_BYTES), last):
             if at in self._paths:
@@ -383,7 +389,7 @@ class _ReadSegment:
 
     def pages(self, first: int, count: int) -> list[bytes]:
         """Verified pages, the last one as far as it is filled. CorruptWal names the bad one."""
-        # The tail before the bytes: what it counts does not change any more, short of a cut.
+        # Read the tail before the bytes: below it, only a truncation changes them.
         tail = self.sidecar.tail
         data = os.pread(self.descriptor, count * PAGE_BYTES, first * PAGE_BYTES)
         pages = []
@@ -407,10 +413,10 @@ class _ReadSegment:
 
 
 class LogReader:
-    """Reads a volume's log, every byte checked, in any process. One thread at a time.
+    """Reads and verifies a volume's WAL, from any process. Not thread-safe.
 
-    What it returns was in the log, whole, at one moment between call and return. It keeps the most
-    recent pages and a few open files, so that small reads are cheap.
+    The bytes returned were all in the WAL at one moment during the call. Recent pages and open
+    files are cached, so small reads are cheap.
     """
 
     def __init__(self, volume_dir: Path, log_format: LogFormat) -> None:
@@ -423,19 +429,19 @@ class LogReader:
         self._start = self._shared.start
         self._segments: dict[Lsn, ReadSegment] = {}
         self._pages: dict[int, bytes] = {}
-        """Full pages, by number since LSN 0: they only change when the log is cut."""
+        """Full pages by number since LSN 0. Only a truncation changes them."""
 
     def read(self, start: Lsn, end: Lsn) -> bytes:
         """The bytes [start, end).
 
-        BelowLogStart or BeyondLog outside the log (BeyondLog also while it is being cut: ask
-        again); CorruptWal if they don't match their checksums, then they are never returned.
+        BelowLogStart or BeyondLog outside the WAL; BeyondLog also during a truncation (retry).
+        CorruptWal if they do not match their checksums.
         """
         shared = self._shared
         page = self._pages.get(start // PAGE_BYTES)
         if page is not None:
-            # As most records are read: out of a page that was checked before. The generation last:
-            # if no cut has been completed by then, what `scl` said of these bytes was true.
+            # Fast path: a cached, verified page. Check the generation last: if no truncation has
+            # completed by then, the check against `scl` was valid.
             skip = start % PAGE_BYTES
             stop = skip + end - start
             if (
@@ -463,10 +469,10 @@ class LogReader:
         raise BeyondLog("the log is being cut; ask again", scl=self._shared.scl)
 
     def record(self, start: Lsn, limit: Lsn) -> Record:
-        """The record known to begin at `start`; the log is complete to `limit`, which lies past it.
+        """The record at `start`. The WAL must be complete up to `limit`, which lies past it.
 
-        Its own CRC proves most records, so the page around it need not be read and checked. Raises
-        as `read`, and CorruptWal if there is no such record.
+        Most records are verified by their own CRC, without reading the whole page. Raises as `read`
+        does, and CorruptWal if there is no such record.
         """
         if self._start != self._shared.start:
             self.release_dropped()
@@ -479,10 +485,9 @@ class LogReader:
         return self._format.record_at(self.read, start, limit)
 
     def segment_at(self, starts: Sequence[int]) -> tuple[Lsn, int] | None:
-        """Where the segment file begins that has the first of some records, and its descriptor,
-        good until the next call; None if it does not open: `record` says why.
+        """Implements `boreal.engines.interface.SegmentAt`. On None, `record` raises the reason.
 
-        What is read there is proven by the records' own CRCs alone.
+        What is read through the descriptor is verified by the record CRCs alone.
         """
         self.release_dropped()
         generation = self._shared.generation
@@ -495,7 +500,7 @@ class LogReader:
         return segment.start, segment.descriptor
 
     def release_dropped(self) -> None:
-        """Close the files of log that is dropped: until then they take up room on the disk."""
+        """Close the files of deleted WAL, which take disk space while they are open."""
         start = self._shared.start
         if start != self._start:
             self._start = start

@@ -31,10 +31,10 @@ _log = logs.Log()
 
 
 class Volumes:
-    """Every segment of this node, opened at its start.
+    """All segments of this node, opened at startup.
 
-    A volume whose state cannot be trusted is listed in `broken` and refused with that error; the
-    others are served.
+    A volume that does not open is listed in `broken` and refused with that error; the others are
+    served.
     """
 
     def __init__(self, config: StorageConfig) -> None:
@@ -43,9 +43,9 @@ class Volumes:
         self._active: set[VolumeId] = set()
         self.broken: dict[str, BorealError] = {}
         self.absent: dict[str, str] = {}
-        """Why lost volumes cannot be made again yet."""
+        """For each lost volume, why it is not rebuilt yet."""
         self.coming: set[VolumeId] = set()
-        """Being made from another one here: not lost."""
+        """Branches that are being created; they do not count as lost."""
         config.volumes_dir.mkdir(parents=True, exist_ok=True)
         for path in sorted(config.volumes_dir.iterdir()):
             if path.name.startswith("."):
@@ -85,11 +85,10 @@ class Volumes:
         return iter([(VolumeId(volume), segment) for volume, segment in self._segments.items()])
 
     def due_for_tick(self, tick: int) -> Iterator[tuple[VolumeId, Segment]]:
-        """What work that goes on for ever has to look at in its so-manieth turn.
+        """The segments that a periodic task must visit on this tick.
 
-        Volumes that nobody has written to for a while, and that miss nothing, only every eighth
-        time, or as rarely as there are volumes: fifty clones at rest are to cost no more than one.
-        Whether they still rest is seen every eighth time.
+        Idle volumes are included only every eighth tick, and less often if there are many, so that
+        fifty idle clones cost no more than one. Idleness is rechecked every eighth tick.
         """
         present = self._segments
         if tick % 8 == 0:
@@ -100,17 +99,17 @@ class Volumes:
 
     @property
     def appends(self) -> int:
-        """How many there were so far, of all writers."""
+        """The total number of appends so far."""
         return sum(segment.appends for segment in self._segments.values())
 
     @property
     def names(self) -> frozenset[str]:
-        """Of all that there is something to say of."""
+        """The ids of all served, broken and lost volumes."""
         return frozenset((*self._segments, *self.broken, *self.absent))
 
     @property
     def healthy(self) -> bool:
-        """Whether every copy this node keeps is."""
+        """Whether every copy on this node is healthy."""
         return not self.broken and all(segment.healthy for segment in self._segments.values())
 
     def find(self, volume: str) -> Segment:
@@ -125,25 +124,26 @@ class Volumes:
         return segment
 
     def lost(self, wanted: Iterable[VolumeId]) -> list[VolumeId]:
-        """Those of the volumes this node should hold of which it has nothing, good or bad."""
+        """The wanted volumes of which this node has no copy, not even a broken one."""
         present = self._segments.keys() | self.broken.keys() | self.coming
         return [volume for volume in wanted if volume not in present]
 
     @property
     def joining(self) -> list[tuple[VolumeId, Segment]]:
-        """Segments that are being made again."""
+        """The segments that are being rebuilt."""
         return [(volume, segment) for volume, segment in self if segment.joining]
 
     def begin_rebuild(
         self, volume: VolumeId, metadata: VolumeMetadata, state: SegmentState
     ) -> None:
-        """Begin to make the segment of a lost volume."""
+        """Create the empty segment for a rebuild."""
         layout = self._config.volume(volume)
         metadata = replace(metadata, pages=self._config.keeps_pages)
         self.add(volume, Segment.create_joining(layout, metadata, state))
 
     def create(self, volume: VolumeId, epoch: Epoch, metadata: VolumeMetadata) -> Segment:
-        """Make a volume's segment, or find it made; VolumeMismatch if it was made differently."""
+        """Create a volume's segment. Idempotent; VolumeMismatch if it exists with other metadata.
+        """
         layout = self._config.volume(volume)
         metadata = replace(metadata, pages=self._config.keeps_pages)
         if volume in self.broken:
@@ -161,7 +161,7 @@ class Volumes:
         return segment
 
     def drop(self, volume: VolumeId, epoch: Epoch) -> Path | None:
-        """Remove a volume; return what is left to be deleted, None if there was nothing."""
+        """Remove a volume, and return the directory for the caller to delete, if there is one."""
         layout = self._config.volume(volume)
         segment = self._segments.get(volume)
         if branches := self.branches_of(volume):
@@ -180,7 +180,7 @@ class Volumes:
         return gone
 
     def branches_of(self, volume: VolumeId) -> list[VolumeId]:
-        """The branches here that begin with pages of that volume."""
+        """The local branches that read pages of `volume`."""
         return [
             name
             for name, each in self
@@ -188,7 +188,7 @@ class Volumes:
         ]
 
     def discard(self, volume: VolumeId) -> Path | None:
-        """`drop`, for the control plane, whose word needs no epoch."""
+        """`drop` on behalf of the control plane, which needs no epoch."""
         segment = self._segments.get(volume)
         return self.drop(volume, segment.state.promised if segment else Epoch(0))
 
@@ -200,6 +200,6 @@ class Volumes:
 
 
 def _is_idle(segment: Segment) -> bool:
-    """Whether nobody has written to it for a while, and it misses nothing."""
+    """Whether the segment is caught up and has had no writer for a while."""
     silent = segment.writer_silent_s > _IDLE_AFTER_S
     return silent and not segment.behind and not segment.joining

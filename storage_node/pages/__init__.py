@@ -1,1 +1,1 @@
-"""Pages made from the log, at any LSN that is kept, and the work that keeps that quick."""
+"""The page process: materializes pages from the WAL, serves them, and collects garbage."""

@@ -1,12 +1,10 @@
-"""A volume's work in the background: layers are sealed, long chains shortened, old log retired,
-and pages settled once the log is quiet (storage_node.pages.idle_materialization).
+"""A volume's background work: sealing layers, shortening redo chains, garbage collection, and idle
+materialization.
 
-One task seals, for the ingest may be waiting for that; another does the rest. They give way every
-two milliseconds or so to page reads and to the ingest. What they write goes to the disk in few,
-large commits.
+One task seals, because ingest may be waiting for it; another does the rest. Both yield to page
+reads and ingest about every two milliseconds, and write in few, large commits.
 
-In memory: a mebibyte of counters and the keys of at most 100,000 pages a volume, and what one
-commit takes.
+Memory per volume: 1 MiB of counters, at most 100,000 page keys, and one commit's images.
 """
 
 from __future__ import annotations
@@ -33,25 +31,28 @@ from storage_node.shared_state import SharedState
 
 RECORDS_PER_SLICE: Final = 32
 IMAGES_PER_COMMIT: Final = 256
-"""2 MiB at most."""
+"""2 MiB of 8 KiB pages."""
 CANDIDATES: Final = 100_000
-"""Pages waiting for a look at their chains; more than that are met again."""
+"""The most pages queued for a chain check. Others are dropped and come up again."""
 BUSY_HITS: Final = 16
-"""So often a page comes up before it gets a version while the log grows: with chains of 32 it is
-256 records behind then, some ten milliseconds for whoever reads it."""
+"""While WAL is arriving, a page gets an image only after being a candidate this often. With chains
+of 32 it is then 256 records behind, which costs a reader about 10 ms.
+"""
 UNCOUNTED_LAYERS: Final = 32
-"""Sealed layers are gone through for pages with long chains only once there are so many. Ordinarily
-the oldest half of sixteen is retired before, and all are settled when the log is quiet."""
+"""Sealed layers are scanned for long chains only when there are more than this. Normally garbage
+collection or idle materialization handles them first.
+"""
 BUSY_PAUSE_S: Final = 1.0
-"""Between two rounds of giving versions while the log grows. A page that is hot comes up in each,
-and what a round stores is a commit of its own."""
+"""The pause between two rounds of chain shortening while WAL is arriving. Each round is a commit,
+and a hot page is in every round.
+"""
 _RETRY_S = 1.0
 _BLOCKED_RETRY_S = 30.0
-"""Before retirement that met what it must not pass tries again."""
+"""The pause before a blocked garbage collection tries again."""
 _IDLE_S = 1.0
-"""The floor moves without anybody telling."""
+"""The poll interval: the GC horizon moves without a notification."""
 _MAX_BACKOFF: Final = 512
-"""Times that where nothing happens: there may be a hundred such volumes."""
+"""The interval grows to this multiple on an idle volume, of which there may be a hundred."""
 _TASKS: Final = 2
 _UNWRITTEN: Final = "the index cannot be written"
 
@@ -59,10 +60,10 @@ _log = logs.Log()
 
 
 class ChainCounts:
-    """Roughly how many records lie behind each page's newest version in the sealed layers.
+    """Estimates how many records the sealed layers hold after each page's newest image.
 
-    A mebibyte of counters at the most, found by the page's hash. Pages that share one are looked at
-    too early; what a look finds is taken off again, so that the others' records stay counted.
+    At most 1 MiB of counters, indexed by page hash. Pages that share a counter are checked too
+    early; only the records found are subtracted, so the others stay counted.
     """
 
     _SLOTS: Final = 1 << 20
@@ -73,30 +74,29 @@ class ChainCounts:
         self._counts = mmap.mmap(-1, self._SLOTS)
 
     def add(self, key: bytes, count: int) -> bool:
-        """A sealed layer has `count` records of a page; whether its chain should be looked at."""
+        """Count a sealed layer's records of a page; return whether to check its chain."""
         slot = hash(key) & (self._SLOTS - 1)
         total = self._counts[slot] + count
         self._counts[slot] = min(total, 255)
         return total >= self._limit
 
     def take(self, key: bytes, count: int) -> None:
-        """`count` records are behind the page's newest version no more."""
+        """Subtract the records that a new image covers."""
         slot = hash(key) & (self._SLOTS - 1)
         self._counts[slot] = max(self._counts[slot] - count, 0)
 
     def clear(self) -> None:
-        """Count anew."""
+        """Reset all counters."""
         self._counts = mmap.mmap(-1, self._SLOTS)
 
 
 class Compaction:
-    """The work in the background of one volume.
+    """The background work of one volume.
 
-    No chain grows past `chain_records`, except for the moments until this task gets to it: a page
-    is looked at whenever the open layer has half as many new records of it, and when the sealed
-    ones may have, and gets a version if it is that many behind its last. While the log keeps
-    growing commits come first, so that is put off until the page is `BUSY_HITS` times as far, and
-    done every `BUSY_PAUSE_S`.
+    It keeps redo chains within `chain_records`, apart from short delays. A page is checked whenever
+    it has half that many new records in the open layer, or may have in the sealed ones, and gets an
+    image if its chain is that long. While WAL is arriving, commits have priority: a page must be
+    `BUSY_HITS` times as far behind, and rounds are `BUSY_PAUSE_S` apart.
     """
 
     def __init__(
@@ -111,8 +111,7 @@ class Compaction:
         on_sealed: Callable[[], None],
         quiet_s: float = QUIET_S,
     ) -> None:
-        """`on_sealed` is called when another layer may be frozen. The log is quiet after
-        `quiet_s`."""
+        """`on_sealed` is called when another layer may be frozen. See `QUIET_S` for `quiet_s`."""
         self._volume = volume
         self._index = index
         self._materializer = materializer
@@ -129,19 +128,19 @@ class Compaction:
         self._counted_to = Lsn(0)
         """The sealed layers up to here are in `_counts`."""
         self._candidates: dict[bytes, int] = {}
-        """Pages to look at, and how often they came up."""
+        """The pages to check, and how often each was added."""
         self._urgent: list[bytes] = []
-        """Those that came up `BUSY_HITS` times."""
+        """The candidates that were added `BUSY_HITS` times."""
         self._awake = asyncio.Event()
         self._frozen = asyncio.Event()
         self._waiting = 0
         self._shorten_chains_at = 0.0
         self._collect_at = 0.0
         self.held = ""
-        """Why no log is retired; empty in health."""
+        """Why garbage collection is blocked; empty if it is not."""
 
     def wake(self) -> None:
-        """There may be something to do."""
+        """Check for work now."""
         self._awake.set()
         self._frozen.set()
 
@@ -160,7 +159,7 @@ class Compaction:
             _log.error("layer cannot be read", volume=self._volume, error=error.message)
 
     async def _repeat(self, work: Callable[[], Awaitable[bool]], awake: asyncio.Event) -> None:
-        """Do the work whenever it is time; it tells whether there is more of it at once."""
+        """Run `work` when woken or on a timer. It returns whether to run again at once."""
         pause_s = self._idle_s
         while True:
             awake.clear()
@@ -201,8 +200,7 @@ class Compaction:
 
     @property
     def pending_layers(self) -> int:
-        """Layers with pages that wait for the log to be quiet
-        (storage_node.pages.idle_materialization)."""
+        """The layers that wait for idle materialization."""
         return self._idle_materializer.pending_layers
 
     async def _seal(self) -> bool:
@@ -217,7 +215,8 @@ class Compaction:
 
     async def _maintain(self) -> bool:
         await self._count()
-        # A frozen layer still has what spares map pages the log (storage_node.index.map_clears).
+        # Use a frozen layer's cached visibility map bits (storage_node.index.map_clears) before it
+        # goes.
         due = self._index.frozen is not None or time.monotonic() >= self._shorten_chains_at
         if due or self._idle_materializer.quiet:
             await self._shorten_chains()
@@ -231,11 +230,11 @@ class Compaction:
             hits = candidates.get(key, 0) + 1
             if hits > 1 or len(candidates) < CANDIDATES:
                 candidates[key] = hits
-                if hits % BUSY_HITS == 0:  # again and again: a look may have come to nothing
+                if hits % BUSY_HITS == 0:  # every time: an earlier check may have stored nothing
                     self._urgent.append(key)
 
     async def _shorten_chains(self) -> None:
-        """Give a version to every page far behind its last."""
+        """Store an image of each candidate page whose redo chain is long."""
         self._add_candidates(self._index.layer.pages.take_hot())
         self._materializer.longest_chain = 0
         quiet = self._idle_materializer.quiet
@@ -247,10 +246,10 @@ class Compaction:
         throttle = Throttle(self._materializer.demand)
         for key in keys:
             if quiet and not self._idle_materializer.quiet:
-                self._urgent += urgent  # the others have come up too seldom
+                self._urgent += urgent  # WAL is arriving again: keep only the urgent ones
                 break
             if self._candidates.pop(key, None) is None:
-                continue  # it had its turn when the log was quiet
+                continue  # already handled while the volume was idle
             if (chain := await self._replay_in_slices(key, throttle, may_sleep=quiet)) is not None:
                 rows.append(image_row(chain.key, chain.end, chain.content, self._index.page_format))
                 self._counts.take(key, chain.length)
@@ -264,7 +263,7 @@ class Compaction:
     async def _replay_in_slices(
         self, key: bytes, throttle: Throttle, *, may_sleep: bool
     ) -> RedoChain | None:
-        """The page's long way, gone to its end in turns. A look that finds none takes time, too."""
+        """Replay a page's chain if it is long, yielding between slices, also after a short one."""
         chain = self._long_chain(key)
         while True:
             if throttle.slice_expired:
@@ -274,7 +273,7 @@ class Compaction:
             chain = self._replay(chain)
 
     def _long_chain(self, key: bytes) -> RedoChain | None:
-        """The way to the page as it is now, if it is long."""
+        """The redo chain to the page's current state, if it is long."""
         page = page_of_key(key)
         try:
             with self._index.view() as view:
@@ -283,7 +282,7 @@ class Compaction:
                     return None
                 chain = self._materializer.chain(view, page, view.indexed, cached=False)
         except (NotMaterializable, CorruptData):
-            return None  # whoever asks for the page is told
+            return None  # a reader of the page gets the error
         return chain if chain.length >= self._long else None
 
     def _replay(self, chain: RedoChain) -> RedoChain | None:
@@ -305,14 +304,14 @@ class Compaction:
             self.held = error.message
             _log.error("log cannot be retired", volume=self._volume, error=error.message)
             return
-        finally:  # whatever came in between: no byte below it is needed
+        finally:  # even after an error, some layers may have been dropped
             self._shared.gc_cutoff = self._index.gc_cutoff
         self.held = ""
         self._counts.clear()
         self._counted_to = Lsn(0)
 
     async def _count(self) -> None:
-        """Find the pages of which the sealed layers have many records."""
+        """Find the pages that have many records in the sealed layers."""
         while layers := [layer for layer in self._index.layers if layer.end > self._counted_to]:
             if len(layers) <= UNCOUNTED_LAYERS:
                 return

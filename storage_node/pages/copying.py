@@ -1,4 +1,4 @@
-"""What a volume begins with: pages that travel from where they are to where they are kept."""
+"""Bulk page transfer: a volume's initial import, export to a peer, and detaching a branch."""
 
 from __future__ import annotations
 
@@ -30,11 +30,11 @@ from storage_node.pages.throttle import Throttle
 from storage_node.pages.volume import PageVolume
 
 _MIN_GAIN: Final = 1.5
-"""So many times what the copy takes up must what it makes room for have."""
+"""Detaching must free at least this multiple of the space that the copy takes."""
 
 
 async def exported(volume: PageVolume, lsn: Lsn) -> AsyncIterator[storage_pb2.ImportPagesRequest]:
-    """All pages as of an LSN that the index has come to, as an import takes them, but its end."""
+    """All pages at an indexed LSN, as import messages, without the final message."""
     forks = [(fork, range(blocks)) for fork, blocks in volume.relations(lsn).items()]
     for fork, run in split_runs(forks, volume.page_bytes):
         async for message in _run(volume, fork, run, lsn):
@@ -42,9 +42,9 @@ async def exported(volume: PageVolume, lsn: Lsn) -> AsyncIterator[storage_pb2.Im
 
 
 async def copy_parent_pages(branch: PageVolume, base: PageVolume, held_bytes: int) -> bool:
-    """Copy the pages that the branch begins with; return whether it has its own now.
+    """Copy a branch's initial pages from its parent; return whether it is independent now.
 
-    `held_bytes` is what goes once nobody rests on the base any more.
+    `held_bytes` is the space that is freed once the parent can be deleted.
     """
     if branch.base is None or branch.reads is None:
         raise NotIndexedYet(f"{branch.volume} has not begun yet", indexed_lsn=0)
@@ -74,13 +74,13 @@ async def copy_parent_pages(branch: PageVolume, base: PageVolume, held_bytes: in
 async def _run(
     volume: PageVolume, fork: RelationFork, blocks: range, lsn: Lsn
 ) -> AsyncIterator[storage_pb2.ImportPagesRequest]:
-    """These pages: in one message, or each in its own if there are some that cannot be made."""
+    """Export pages in one message, or one by one if some cannot be materialized."""
     message = storage_pb2.ImportPagesRequest(
         lsn=lsn, fork=fork_to_wire(fork), first_block=blocks.start
     )
     try:
         pages = await read_pages(volume, fork, blocks, lsn)
-    except (NotMaterializable, RedoFailed):  # as on every node
+    except (NotMaterializable, RedoFailed):  # it fails on every node
         if len(blocks) > 1:
             for block in blocks:
                 async for single in _run(volume, fork, range(block, block + 1), lsn):
@@ -97,7 +97,7 @@ async def take_import(
     message: storage_pb2.ImportPagesRequest | None,
     rest: AsyncIterator[storage_pb2.ImportPagesRequest],
 ) -> None:
-    """Store the stream's pages, seal them at the last message."""
+    """Store a stream of pages, and finish the import at the last message."""
     first = message
     if volume.base is not None:
         raise MalformedRequest(f"{volume.volume} begins with the pages of {volume.base.volume}")
@@ -115,7 +115,7 @@ async def take_import(
 
 
 async def copy_from_peer(volume: PageVolume, request: storage_pb2.CopyPagesRequest) -> None:
-    """Import all pages that the peer has now; how far that is, `boreal status` shows."""
+    """Import all pages from a peer. `boreal status` shows the progress."""
     ref, source = request.volume, request.source
     async with open_channel(source) as channel:
         peer: storage_pb2_grpc.StoragePagesAsyncStub = storage_pb2_grpc.StoragePagesStub(channel)
@@ -138,7 +138,7 @@ async def copy_from_peer(volume: PageVolume, request: storage_pb2.CopyPagesReque
             async for message in peer.ExportPages(
                 storage_pb2.ExportPagesRequest(volume=ref, lsn=lsn)
             ):
-                # Checked where they come from; here a newer epoch may have been promised meanwhile.
+                # The source checked the epoch; this node may have promised a newer one since.
                 message.volume.epoch = volume.shared.promised
                 volume.shared.failure = f"{volume.store.page_count:,} of {total:,} pages copied"
                 yield message

@@ -1,4 +1,7 @@
-"""A storage node's end of direct lines (`boreal.rpc.direct`): pages at once, or not at all."""
+"""The server side of direct connections (`boreal.rpc.direct`) from PostgreSQL backends.
+
+Reads are best effort: a request that would have to wait is declined.
+"""
 
 from __future__ import annotations
 
@@ -32,8 +35,9 @@ from storage_node.pages.reads import MAX_BLOCKS, PAGES_PER_SLICE
 from storage_node.pages.volume import PageVolumes
 
 MAX_CONNECTIONS: Final = 128
-"""One more displaces the one longest unused: sessions keep theirs when they miss nothing more.
-There are as many places for tickets, and for far lines that have yet to show one."""
+"""The limit for connections, for unused tickets, and for TCP connections that have shown no ticket.
+The least recently used is evicted, because sessions keep idle connections open.
+"""
 TICKET_S: Final = 10.0
 MAX_LINES = MAX_CONNECTIONS  # TEMPORARY
 
@@ -41,21 +45,21 @@ _log = logs.Log()
 
 
 class _Grant(NamedTuple):
-    """What a line may read."""
+    """The volume and epoch that a connection may read."""
 
     volume: str
     epoch: Epoch
 
 
 class Tickets:
-    """Those that were given out and are not used yet."""
+    """The issued tickets that are not used yet."""
 
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
         self._clock = clock
         self._given: dict[bytes, tuple[_Grant, float]] = {}
 
     def grant(self, volume: str, epoch: Epoch) -> bytes:
-        """A new one."""
+        """Issue a ticket."""
         if len(self._given) >= MAX_CONNECTIONS:
             del self._given[next(iter(self._given))]
         ticket = secrets.token_bytes(TICKET_BYTES)
@@ -63,13 +67,13 @@ class Tickets:
         return ticket
 
     def redeem(self, ticket: bytes) -> _Grant | None:
-        """What it was given for; None if it is none, or none any more."""
+        """Use up a ticket; None if it is unknown or expired."""
         grant, until = self._given.pop(ticket, (None, 0.0))
         return grant if self._clock() < until else None
 
 
 class DirectServer:
-    """All lines of a node."""
+    """All direct connections of a node."""
 
     def __init__(self, volumes: PageVolumes, tickets: Tickets) -> None:
         self.volumes = volumes
@@ -77,16 +81,16 @@ class DirectServer:
         self.ticket_clients = framed_streams.Guests(
             PROTOCOL, lambda: _DirectConnection(self, tcp=True)
         )
-        """For the lane of GetPages: far lines come to its port."""
+        """For the GetPages stream's listener, whose port TCP connections share."""
         self.guests = self.ticket_clients  # TEMPORARY
         self.opened: dict[_DirectConnection, None] = {}
         self.unauthenticated: dict[_DirectConnection, None] = {}
-        """Apart, so that who has no ticket displaces nobody who had one."""
+        """Kept apart, so that a client without a ticket cannot evict one that had a ticket."""
         self.closed = False
 
     @asynccontextmanager
     async def serving(self, host: str, port: int) -> AsyncIterator[None]:
-        """Near lines, too, if the lane at HOST:PORT is on loopback. At the end all are hung up."""
+        """Also accept Unix socket connections, if HOST:PORT is on loopback. Close all on exit."""
         server = await framed_streams.listen_near(
             lambda: _DirectConnection(self, tcp=False), host, port, DOOR
         )
@@ -101,7 +105,7 @@ class DirectServer:
 
 
 class _DirectConnection(asyncio.Protocol):
-    """One PostgreSQL process. Bounded: one request and one answer; who sends more is cut off."""
+    """One PostgreSQL backend. Bounded: a second request before the response is read aborts it."""
 
     _transport: asyncio.Transport
 
@@ -120,7 +124,7 @@ class _DirectConnection(asyncio.Protocol):
             self._join(self._server.unauthenticated if self._tcp else self._server.opened)
 
     def _join(self, others: dict[_DirectConnection, None]) -> None:
-        """As the last to be displaced."""
+        """Move this connection to the most recently used end of `others`."""
         self._leave()
         if len(others) >= MAX_CONNECTIONS:
             next(iter(others)).abort()
@@ -138,7 +142,8 @@ class _DirectConnection(asyncio.Protocol):
         self._transport.abort()
 
     def data_received(self, data: bytes) -> None:
-        """Messages this small come whole, by a Unix socket or as a record of TLS."""
+        """Handle one message. Messages this small arrive whole, by Unix socket or as a TLS record.
+        """
         if self._transport.is_closing():
             return
         if self._grant is None:
@@ -154,7 +159,7 @@ class _DirectConnection(asyncio.Protocol):
             self._answer(self._grant, data)
 
     def _authenticate(self, data: bytes) -> tuple[_Grant | None, bytes]:
-        """And what follows the opening."""
+        """Parse the opening message; return its grant and the remaining bytes."""
         if self._tcp:
             return self._server.tickets.redeem(data[:TICKET_BYTES]), data[TICKET_BYTES:]
         if len(data) < OPENING.size:
@@ -175,7 +180,7 @@ class _DirectConnection(asyncio.Protocol):
         self._transport.writelines((DECLINED,) if pages is None else (SERVED, pages))
 
     def _pages(self, grant: _Grant, request: bytes) -> bytes | bytearray | None:
-        """None: they would take a wait, or more than a turn."""
+        """The requested pages; None if they need a wait or more than one slice of redo."""
         if self._transport.get_write_buffer_size():
             raise MalformedRequest("a request came before the last answer was taken")
         fork, blocks, lsn = _read(request)
@@ -193,7 +198,7 @@ class _DirectConnection(asyncio.Protocol):
 
 
 def _read(request: bytes) -> tuple[RelationFork, Sequence[int], Lsn]:
-    """MalformedRequest if it is none."""
+    """Parse a request. MalformedRequest if it is invalid."""
     if len(request) < REQUEST.size:
         raise MalformedRequest(f"{len(request)} bytes are no request")
     tablespace, database, relation, number, first, count, lsn = REQUEST.unpack_from(request)

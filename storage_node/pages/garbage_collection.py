@@ -1,15 +1,16 @@
-"""Retirement: pages are stored as of a floor, so that the log and the layers before it can go.
+"""Garbage collection: replaces old index layers, and the WAL that they cover, with page images.
 
-Nobody asks for a page as of an LSN below the floor. When more log than wanted is kept below it, the
-older half of the layers there goes in bulk: a page they tell of that has no newer base at or below
-the floor gets a version. After that no state of a page from the floor on needs their log. The same
-is done before for each kept point in those layers: a branch begins with the pages as of there.
+No page is read below the GC horizon. When more than the configured amount of WAL lies below it, the
+older half of the layers there is collected. Each page with entries in them gets an image at the
+horizon, unless it already has a newer base. The same is done first for each pinned branch point in
+those layers.
 
-The order is what makes a crash harmless at any moment, and what lets pages be read meanwhile. First
-it is made durable that nothing below the floor is served; then databases that were copied as files
-get their pages, and pages get their versions, each in one transaction with the deletion of those it
-supersedes; then the layers go; only then are the facts trimmed that hid what was in them. What is
-done again is the same again.
+This order makes a crash harmless and lets reads go on meanwhile. Every step is idempotent.
+1. Durably refuse reads below the horizon.
+2. Store the pages of databases created by FILE_COPY.
+3. Store the images, each in one transaction with the deletion of those it supersedes.
+4. Drop the layers.
+5. Delete the truncations and drops that hid entries in those layers.
 """
 
 from __future__ import annotations
@@ -35,13 +36,13 @@ from storage_node.pages.throttle import Throttle
 
 RECORDS_PER_SLICE: Final = 32
 IMAGES_PER_COMMIT: Final = 256
-"""2 MiB at most."""
+"""2 MiB of 8 KiB pages."""
 
 _log = logs.Log()
 
 
 class _Job:
-    """One retirement under way: these layers, as of this floor."""
+    """One pass: these layers, materialized at this LSN."""
 
     def __init__(self, layers: Sequence[SealedLayer], gc_horizon: Lsn) -> None:
         self.layers = layers
@@ -53,7 +54,7 @@ class _Job:
 
 
 class GarbageCollector:
-    """Retires layers of one volume's index. One task uses it."""
+    """The garbage collector of one volume's index. Used by one task."""
 
     def __init__(
         self,
@@ -63,7 +64,7 @@ class GarbageCollector:
         gc_horizon: Callable[[], Lsn],
         retain_bytes: int,
     ) -> None:
-        """`gc_horizon` as in storage_node.shared_state; 0: unknown."""
+        """`gc_horizon` returns `SharedState.gc_horizon`; 0 means unknown."""
         self._index = index
         self._materializer = materializer
         self._gc_horizon = gc_horizon
@@ -72,15 +73,16 @@ class GarbageCollector:
         self._rows: list[tuple[bytes, bytes]] = []
         self._superseded: list[tuple[bytes, int]] = []
         self.may_sleep: Callable[[], bool] = lambda: False
-        """Whether the log is quiet: if not, what is retired must keep up with what comes."""
+        """Whether the volume is idle. If not, garbage collection must keep up and does not sleep.
+        """
         self.refused = 0
-        """Pages that could not be made and are refused from then on, since this process began."""
+        """The pages replaced by a refusal since this process started."""
 
     async def run(self) -> bool:
-        """Retire if it is time; whether layers were dropped.
+        """Collect garbage if it is due; return whether layers were dropped.
 
-        Raises RedoFailed, DamagedIndex, BeyondLog, BelowLogStart where a page cannot be made now
-        but may be one day: nothing it rests on is dropped.
+        Raises RedoFailed, DamagedIndex, BeyondLog or BelowLogStart if a page cannot be materialized
+        now but may be later. Nothing that it depends on is dropped then.
         """
         job = self._begin()
         if job is None:
@@ -93,7 +95,7 @@ class GarbageCollector:
                 await self._store_pages(_Job(job.layers, point))
         await self._store_pages(job)
         await self._index.drop_layers(len(job.layers))
-        # Not before: what a cut hides is in those layers.
+        # Only now: the truncations hid entries in those layers.
         await trim(self._index, {fork for fork, _ in self._index.imported.forks})
         self.refused += job.refused
         _log.info(
@@ -109,16 +111,16 @@ class GarbageCollector:
         gc_horizon = self._gc_horizon()
         if gc_horizon - self._index.gc_cutoff <= self._retain_bytes:
             return None
-        # Layers end where records do: as of such an LSN no record is half in.
+        # Layers end at record ends, so no record straddles the chosen LSN.
         below = [layer for layer in self._index.layers if layer.end <= gc_horizon]
         if not below or below[-1].end < self._index.lowest:
-            return None  # a floor lower than before, after a restart: it will be back there
+            return None  # after a restart the horizon is lower for a while
         return _Job(below[: (len(below) + 1) // 2], below[-1].end)
 
     # --- pages ---------------------------------------------------------------------------------
 
     async def _store_pages(self, job: _Job) -> None:
-        """Store every page that needs it."""
+        """Store an image of every page that needs one."""
         self._throttle.begin()
         while not job.finished:
             chain = self._run_slice(job)
@@ -134,7 +136,7 @@ class GarbageCollector:
             await self._throttle.pause(may_sleep=self.may_sleep())
 
     def _run_slice(self, job: _Job) -> RedoChain | None:
-        """Make pages for a turn; the way to one that takes longer, if one came up."""
+        """Materialize pages for one time slice; return an unfinished chain, if any."""
         with self._index.view() as view:
             for key, entry in job.pages:
                 chain = self._plan(job, view, key, entry)
@@ -150,11 +152,11 @@ class GarbageCollector:
         return None
 
     def _plan(self, job: _Job, view: IndexView, key: bytes, entry: int) -> RedoChain | None:
-        """The way to a page of which `entry` is the last to be dropped, if it needs a version."""
+        """The redo chain of a page that needs an image. `entry` is its last entry to be dropped."""
         page = page_of_key(key)
         size = view.size(page.relation, job.gc_horizon)
         if size is None or page.block >= size:
-            return None  # whatever makes it again will make it anew: a cut lies in between
+            return None  # truncated or dropped: its old history is never needed again
         start = start_of(entry)
         origin = view.origin(page, job.gc_horizon)
         if origin.since > start:
@@ -174,13 +176,13 @@ class GarbageCollector:
         return None
 
     def _replay(self, job: _Job, chain: RedoChain) -> RedoChain | None:
-        """A few records on; None at the end."""
+        """Replay a few records; None once the chain is finished."""
         try:
             self._materializer.replay(chain, RECORDS_PER_SLICE)
         except NotMaterializable as error:
             self._refuse(job, chain.key, Refusal.UNKNOWN_RECORD, error.details.get("lsn", 0))
         except RedoFailed:
-            raise  # the log is sound: a better redo may yet make the page of it
+            raise  # the WAL is intact, and a fixed release may replay it
         except CorruptData as error:
             self._refuse_damaged(job, chain.page, chain.key, error)
         else:
@@ -218,7 +220,7 @@ class GarbageCollector:
     # --- copied databases ----------------------------------------------------------------------
 
     async def _finish_copies(self, gc_horizon: Lsn) -> None:
-        """Carry out every FILE_COPY up to the floor: what they copied is about to be trimmed."""
+        """Store the pages of each FILE_COPY up to the horizon, before its source is collected."""
         with self._index.view() as view:
             copies = view.metadata.copies(gc_horizon)
         for lsn, source, copy in copies:

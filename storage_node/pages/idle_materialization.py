@@ -1,20 +1,16 @@
-"""Settling: once the log is quiet, pages it left behind records get versions.
+"""Idle materialization: when no WAL arrives, changed pages get images so that reads need no redo.
 
-A bulk load leaves every page some dozens of records from its base: too few for its chain to be
-shortened, but whoever reads the page has to wait until they are redone. So when no log has come for
-a while, and there is nothing else to do, the layers are gone through, the oldest first, each in the
-order of its pages. A page that no later layer tells of gets a version; another is left to the last
-layer that tells of it. The open layer is the last, once much has been added to it; until then what
-little it tells does not count.
+A bulk load leaves every page a few dozen records past its base: too few for chain shortening, but
+every reader pays for the redo. So when the volume is idle, the layers are scanned oldest first, in
+page order. A page gets its image with the last layer that has entries for it. The open layer counts
+only once enough WAL has been added to it.
 
-The version a page got when the log was quiet before goes, unless chains would get long without it:
-a load that comes in bursts must not leave a version of each page for every burst.
+A page's image from an earlier idle period is deleted, unless the chain would get long without it.
+Otherwise a load that comes in bursts would leave one image per page and burst.
 
-Pages that came with the copy of a database and were not changed since are in no layer: they wait
-for retirement, which carries out copies.
+Unchanged pages of a copied database are in no layer; garbage collection stores them.
 
-How far this has come is kept with the index: to look for the version of each page of each layer
-took a restarted node minutes.
+Progress is stored in the index, because checking every page again takes a restarted node minutes.
 """
 
 from __future__ import annotations
@@ -36,20 +32,20 @@ from storage_node.pages.materialize import Materializer, RedoChain
 from storage_node.pages.throttle import Throttle
 
 QUIET_S: Final = 1.0
-"""A volume is quiet when no log was indexed for so long."""
+"""A volume is idle when no WAL was indexed for this long."""
 RECORDS_PER_SLICE: Final = 32
 IMAGES_PER_COMMIT: Final = 256
-"""2 MiB at most."""
+"""2 MiB of 8 KiB pages."""
 _PAGES_PER_COMMIT: Final = 65_536
-"""Other work in the background gets its turn when so many pages were looked at."""
+"""After checking this many pages, other background work gets to run."""
 _PARTS: Final = 16
-"""The open layer is settled whenever such a part of what it can hold was added to it."""
+"""The open layer is processed each time it grows by 1/16 of its capacity."""
 
 _log = logs.Log()
 
 
 class _Sweep:
-    """A layer on its way to being settled."""
+    """A scan of one layer."""
 
     __slots__ = ("chain", "end", "layer", "pages")
 
@@ -57,19 +53,19 @@ class _Sweep:
         self, layer: SealedLayer | None, end: Lsn, pages: Iterator[tuple[bytes, int]]
     ) -> None:
         self.layer = layer
-        """None: the open one, as far as `end`."""
+        """None means the open layer, up to `end`."""
         self.end = end
         self.pages = pages
-        """Those still to be looked at, in order: key on disk, last entry in this layer."""
+        """The pages still to check, in order: key, and last entry in this layer."""
         self.chain: RedoChain | None = None
-        """The way to the page being made."""
+        """The redo chain being replayed."""
 
 
 class IdleMaterializer:
-    """Settles the layers of one volume's index. One task uses it.
+    """Idle materialization of one volume. Used by one task.
 
-    Invariant: a page whose last record begins below `materialized_to` has a version that holds it,
-    or is gone, or could not be made.
+    Invariant: a page whose last record begins below `materialized_to` has an image that includes
+    it, or is gone, or could not be materialized.
     """
 
     def __init__(
@@ -80,7 +76,7 @@ class IdleMaterializer:
         chain_records: int,
         quiet_s: float = QUIET_S,
     ) -> None:
-        """Versions that keep a chain below `chain_records` stay."""
+        """Images that keep a chain below `chain_records` are kept."""
         self._index = index
         self._materializer = materializer
         self._chain_records = chain_records
@@ -88,7 +84,7 @@ class IdleMaterializer:
         self._throttle = Throttle(materializer.demand)
         self._indexed = Lsn(0)
         self._since = 0.0
-        """When the index was first seen to reach no further than `_indexed`."""
+        """When the index was first seen at `_indexed`."""
         self._sweep: _Sweep | None = None
         self._rows: list[tuple[bytes, bytes]] = []
         self._redundant: list[bytes] = []
@@ -100,21 +96,21 @@ class IdleMaterializer:
 
     @property
     def pending_layers(self) -> int:
-        """Layers there are to settle, the open one included."""
+        """The number of layers still to process, including the open one."""
         sealed = sum(layer.end > self.materialized_to for layer in self._index.layers)
         return sealed + (self._index.frozen is not None) + self._open_layer_counts()
 
     async def run(self) -> bool:
-        """Settle some pages if the log is quiet; whether there is more to do at once.
+        """Materialize some pages if the volume is idle; return whether to run again at once.
 
-        lmdb.Error, OSError: they could not be made or stored; they will be met again.
+        After lmdb.Error or OSError the same pages are tried again later.
         """
         if not self.quiet:
             return False
         sweep = self._begin()
         if sweep is None:
             return False
-        self._sweep = None  # if this fails the layer is begun again
+        self._sweep = None  # after a failure the layer starts over
         try:
             complete = await self._make_images(sweep)
             if self._rows:
@@ -131,7 +127,7 @@ class IdleMaterializer:
 
     @property
     def quiet(self) -> bool:
-        """Whether no log has come for a while."""
+        """Whether no WAL has arrived for a while."""
         if self._wal_arrived():
             self._indexed, self._since = self._index.indexed, time.monotonic()
         return self._index.frozen is None and time.monotonic() - self._since >= self._quiet_s
@@ -142,7 +138,7 @@ class IdleMaterializer:
     # --- what ----------------------------------------------------------------------------------
 
     def _begin(self) -> _Sweep | None:
-        """The layer to go on with."""
+        """The scan to continue or start."""
         sweep = self._sweep
         if sweep is not None:
             goes_on = (
@@ -173,7 +169,8 @@ class IdleMaterializer:
     # --- how -----------------------------------------------------------------------------------
 
     async def _make_images(self, sweep: _Sweep) -> bool:
-        """Make what one commit takes, unless log comes; whether that was the layer's last."""
+        """Make one commit's images, stopping if WAL arrives; return whether the layer is finished.
+        """
         hits = 0
         self._throttle.begin()
         while len(self._rows) < IMAGES_PER_COMMIT and hits < _PAGES_PER_COMMIT:
@@ -191,7 +188,7 @@ class IdleMaterializer:
         return False
 
     def _run_slice(self, sweep: _Sweep) -> int | None:
-        """Work for one turn, a page at least; the pages looked at, None if there are no more.
+        """Work for one time slice, at least one page. Return the pages checked, None at the end.
 
         CorruptData if the layer is damaged.
         """
@@ -211,7 +208,7 @@ class IdleMaterializer:
         return looked
 
     def _plan(self, sweep: _Sweep, view: IndexView, key: bytes, entry: int) -> RedoChain | None:
-        """The way to a page that needs a version. `entry`: its last one in this layer."""
+        """The redo chain of a page that needs an image. `entry` is its last entry in this layer."""
         start = start_of(entry)
         if start < self.materialized_to:
             return None
@@ -228,11 +225,11 @@ class IdleMaterializer:
                 return None
             chain = self._materializer.chain(view, page, view.indexed, cached=False)
         except (NotMaterializable, CorruptData):
-            return None  # whoever asks for the page is told
-        return chain if chain.length else None  # without: it was cut off and is there again
+            return None  # a reader of the page gets the error
+        return chain if chain.length else None  # empty: truncated, then extended again
 
     def _replay(self, view: IndexView, chain: RedoChain) -> RedoChain | None:
-        """A few records on; None at the end."""
+        """Replay a few records; None once the chain is finished."""
         try:
             self._materializer.replay(chain, RECORDS_PER_SLICE)
         except BorealError as error:
@@ -247,16 +244,16 @@ class IdleMaterializer:
         return None
 
     def _is_redundant(self, view: IndexView, page: PageKey, last: PageImage) -> bool:
-        """Whether the page's last version may go once it has a newer one.
+        """Whether the page's last image can be deleted once it has a newer one.
 
-        Above the lowest LSN that is served, a version only saves work: what it was made from is
-        there (see PageIndex).
+        Above the lowest readable LSN an image is only an optimization: its inputs still exist (see
+        PageIndex).
         """
         if last.lsn <= self._index.lowest:
             return False
         origin = view.origin(page, view.indexed)
         if last.lsn <= origin.since:
-            return False  # of the page's former life
+            return False  # from before a truncation, drop or copy
         before = view.image(page_key(page), last.lsn - 1)
         since = origin.since if before is None else max(before.lsn, origin.since)
         return len(view.entries(page, since, view.indexed)) <= self._chain_records

@@ -1,4 +1,4 @@
-"""A page at an LSN: back to its newest base at or below it, then forward record by record."""
+"""Page materialization: find a page's newest base at or below an LSN, then redo its records."""
 
 from __future__ import annotations
 
@@ -26,13 +26,14 @@ from storage_node.index.relation_metadata import PageOrigin
 from storage_node.index.stored_run import StoredRun
 
 CACHED_PAGES = 1024
-"""8 MiB a volume."""
+"""8 MiB per volume with 8 KiB pages."""
 _FIRST_RUN = 1024
 _SHORTEST_RUN = 8
-"""Records offered to `RedoRun` at once, at first and after one that it refused: a page may have
-tens of thousands, each of a kind that it leaves alone."""
+"""The batch sizes for `BatchRedo`: at first, and after a record that it declined. A page may have
+tens of thousands of records that it declines.
+"""
 _CHAIN_STARTS = frozenset((int(EntryKind.BASE), int(EntryKind.UNKNOWN)))
-"""Before an entry of these kinds nothing counts."""
+"""History before an entry of these kinds is irrelevant."""
 _CACHED_RECORDS = 256
 _CACHED_RECORD_BYTES = 4 * 1024 * 1024
 
@@ -40,9 +41,9 @@ _log = logs.Log()
 
 
 class RedoChain:
-    """The way to one page at one LSN: what it starts from and the records still to be applied.
+    """The base of one page and the records still to apply to reach one LSN.
 
-    Holds all it takes but the log, so that it may be walked in several turns of the event loop.
+    It needs no index view, so it can be replayed across several time slices.
     """
 
     __slots__ = ("clears", "content", "end", "entries", "key", "limit", "lsn", "next", "page")
@@ -66,7 +67,7 @@ class RedoChain:
         self.limit = limit
         """How far the log may be read."""
         self.content = content
-        """The page at `end`: after every record of it that ends at or below."""
+        """The page after all its records that end at or below `end`."""
         self.end = end
         self.entries = entries
         self.clears = clears
@@ -85,10 +86,10 @@ class RedoChain:
 
 
 class Materializer:
-    """Makes pages of one volume.
+    """Materializes the pages of one volume.
 
-    Invariant of the cache: a page under (key, entry) is its state after that entry, and every
-    entry before it, so it never goes stale.
+    Cache invariant: the page under (key, entry) includes that entry and all before it, so it never
+    goes stale.
     """
 
     def __init__(
@@ -101,7 +102,7 @@ class Materializer:
         redo_run: BatchRedo | None = None,
         cached_pages: int = CACHED_PAGES,
     ) -> None:
-        """`redo_run` does what `redo` does, for as many records as it can."""
+        """`redo_run` is a faster equivalent of `redo` for the records that it supports."""
         self.imported_page = imported_page
         self._record_at = record_at
         self._page_bytes = page_bytes
@@ -110,41 +111,40 @@ class Materializer:
         self._cache: OrderedDict[tuple[bytes, int], tuple[bytes, Lsn]] = OrderedDict()
         self._cached_pages = cached_pages
         self._records: dict[Lsn, Record] = {}
-        """By their start, the oldest first: those that are wanted again soon, as those of several
-        pages are when pages are read in order. What is indexed never changes."""
+        """Recent records by start, oldest first. A record of several pages is needed again when
+        pages are read in order. Indexed WAL never changes.
+        """
         self._record_bytes = 0
         self.reads = 0
-        """Calls of `pages`, by which readers come; the node's own work uses `page`. Grows."""
+        """A counter of client reads. Background work uses `page` and is not counted."""
         self.read_nearby_until = 0.0
-        """So long (monotonic) pages count as being read from another node of this machine."""
+        """Until this monotonic time, another node on this machine counts as serving reads."""
         self.longest_chain = 0
-        """The most records that lay between a page asked for and its base. Set it back at will."""
+        """The longest redo chain since the caller last reset this."""
         self.stored = 0
-        """Pages asked for that took no more than their stored version. Grows, as `cached` does."""
+        """A counter of the reads served from an image without redo."""
         self.cached = 0
-        """Times a page in memory spared some of the way from the base."""
+        """A counter of page cache hits."""
         self.chains = Sizes(0, 10)
-        """Records applied to make a page that was asked for."""
+        """The lengths of the redo chains of reads."""
         self.redone = Durations(first=5)
-        """What making such a page took."""
+        """The durations of reads that needed redo."""
 
     def demand(self) -> int:
-        """A number that keeps changing while pages are read, here or nearby (`Throttle`)."""
+        """A counter that advances while pages are read on this machine, for `Throttle`."""
         self.reads += monotonic() < self.read_nearby_until
         return self.reads
 
     def pages(
         self, view: IndexView, fork: RelationFork, blocks: range, lsn: Lsn
     ) -> list[bytes | None]:
-        """Several pages of a fork as of `lsn`. Raises as `page` does.
-
-        Quick where a stored version is all it takes.
+        """Consecutive pages of a fork at `lsn`, from images where possible. Raises as `page` does.
         """
         run = self.run(view, fork, blocks, lsn)
         return [run.page(at) for at in range(len(blocks))]
 
     def one(self, view: IndexView, fork: RelationFork, block: int, lsn: Lsn) -> bytes | None:
-        """As `pages`, of one."""
+        """Like `pages`, for one block."""
         self.reads += 1
         page = view.stored_page(view.fork_at(fork, lsn), block, lsn)
         if page is None:
@@ -153,7 +153,7 @@ class Materializer:
         return page
 
     def run(self, view: IndexView, fork: RelationFork, blocks: range, lsn: Lsn) -> StoredRun:
-        """As `pages`, back to back."""
+        """Like `pages`, in one buffer."""
         if len(blocks) != 1:
             return self._complete(view.stored(fork, blocks, lsn), view, fork, blocks, lsn)
         run = StoredRun(1, self._page_bytes)
@@ -163,7 +163,7 @@ class Materializer:
     def stored_run(
         self, view: IndexView, fork: RelationFork, blocks: range, lsn: Lsn, *, max_missing: int
     ) -> StoredRun | None:
-        """As `run`, if stored versions are all it takes, but for so many pages."""
+        """Like `run`, but None if more than `max_missing` pages need redo."""
         run = view.stored(fork, blocks, lsn)
         if run.present.count(0) > max_missing:
             return None
@@ -172,7 +172,7 @@ class Materializer:
     def _complete(
         self, run: StoredRun, view: IndexView, fork: RelationFork, blocks: range, lsn: Lsn
     ) -> StoredRun:
-        """Make the pages that the run lacks."""
+        """Materialize the pages that the run lacks."""
         self.reads += 1
         self.stored += run.present.count(1)
         at = -1
@@ -181,10 +181,10 @@ class Materializer:
         return run
 
     def page(self, view: IndexView, page: PageKey, lsn: Lsn) -> bytes | None:
-        """The page as of `lsn`; None if its fork is absent or shorter then.
+        """The page at `lsn`, which must be indexed; None if the block does not exist then.
 
-        Raises NotMaterializable where redo does not know a record on its path, CorruptData or
-        CorruptWal where something it rests on is damaged. `lsn` must be within what is indexed.
+        Raises NotMaterializable if a record in its chain cannot be redone, and CorruptData or
+        CorruptWal if an input is damaged.
         """
         if page.block >= view.fork_at(page.relation, lsn).blocks:
             return None
@@ -196,9 +196,9 @@ class Materializer:
         return chain.content
 
     def chain(self, view: IndexView, page: PageKey, lsn: Lsn, *, cached: bool = True) -> RedoChain:
-        """How to make a page that exists at `lsn`. Raises as `page` does.
+        """The redo chain of a page that exists at `lsn`. Raises as `page` does.
 
-        With `cached` false it starts from what is stored, not from what is in the cache.
+        With `cached` false it starts from a stored base and ignores the page cache.
         """
         key = page_key(page)
         origin = view.origin(page, lsn)
@@ -234,9 +234,10 @@ class Materializer:
         lsn: Lsn,
         cached: bool,
     ) -> tuple[bytes | None, Lsn, int]:
-        """The newest page among `entries` to start from, its LSN, and the first entry after it.
+        """The newest cached page or base record in `entries`, its LSN, and the first entry to
+        apply.
 
-        Takes entries whose record ends past `lsn` off the end of the list.
+        Removes a last entry whose record ends past `lsn`.
         """
         for number in range(len(entries) - 1, -1, -1):
             entry = entries[number]
@@ -263,9 +264,9 @@ class Materializer:
         return self._record(start, view.indexed, again=True).end > lsn
 
     def replay(self, chain: RedoChain, count: int) -> None:
-        """Apply the next `count` records at most. CorruptWal, RedoFailed, NotMaterializable.
+        """Apply at most `count` more records. CorruptWal, RedoFailed, NotMaterializable.
 
-        Whatever it raises, the path stays where it was: it may be gone on with.
+        After an exception the chain is unchanged and can be retried.
         """
         until = min(chain.next + count, len(chain.entries))
         if chain.next >= until:
@@ -299,13 +300,13 @@ class Materializer:
     def _base_page(
         self, view: IndexView, page: PageKey, image: PageImage | None, origin: PageOrigin
     ) -> tuple[bytes, Lsn]:
-        """The content the page's entries start from, and the LSN it is of."""
+        """The page to which the entries apply, and its LSN."""
         if image is not None:
             try:
                 return image.content(page), image.lsn
             except CorruptData as error:
-                # The log may still reach back to what was before it. But what has the LSN of its
-                # ground is the ground: a page of a copied database.
+                # Fall back to an older image if the WAL reaches back to it. An image at the
+                # origin's LSN has no fallback: it is a page of a copied database.
                 older = view.image(page_key(page), image.lsn - 1)
                 if older is not None and older.lsn < origin.since:
                     older = None
@@ -318,11 +319,11 @@ class Materializer:
             copied = self.page(view, origin.source, Lsn(origin.since - 1))
         else:
             copied = self.imported_page(page) if origin.imported else None
-        # No history at all: PostgreSQL does not log that it extends a fork by empty pages.
+        # No history: PostgreSQL does not WAL-log extending a fork with empty pages.
         return copied if copied is not None else bytes(self._page_bytes), origin.since
 
     def _apply(self, content: bytearray, chain: RedoChain, entry: int) -> Lsn:
-        """Apply one record unless it ends past the path's LSN; its end."""
+        """Apply one record unless it ends past the chain's LSN, and return its end."""
         record = self._record(start_of(entry), chain.limit)
         if record.end > chain.lsn:
             return record.end
@@ -330,10 +331,7 @@ class Materializer:
         return record.end
 
     def _record(self, start: Lsn, limit: Lsn, *, again: bool = False) -> Record:
-        """The record that begins at `start`, its CRC checked when it was read.
-
-        `again`: it will be asked for again even if it is of one page.
-        """
+        """The verified record at `start`. `again` caches it even if it references one page only."""
         record = self._records.get(start)
         if record is not None:
             return record
@@ -354,10 +352,10 @@ class Materializer:
 
 
 def _apply_cached_clears(redo: Redo, content: bytearray, chain: RedoChain, until: int) -> bool:
-    """Apply entries, short of `until`, that can be without the log; whether there were any.
+    """Apply cached MAP_CLEAR entries before `until` without the WAL; return whether there were any.
 
-    Where their records end is not known then, but they do before the page's next one begins. So the
-    last entry is not among them: only the log tells whether its record ends below the LSN wanted.
+    Their record ends are unknown, but lie before the page's next record. So the last entry is
+    excluded: only the WAL says whether it ends below the requested LSN.
     """
     begin = chain.next
     until = min(until, len(chain.entries) - 1)

@@ -20,7 +20,7 @@ _BLOCK_BYTES = 512
 
 
 def page_metrics(volumes: Iterable[PageVolume]) -> Iterator[Metric]:
-    """What the page process knows. For its event loop."""
+    """Collect the metrics. Call it on the page process's event loop."""
     known = [(each, gauges_now) for each in volumes if (gauges_now := each.gauges) is not None]
     yield from _index_metrics(known)
     made = [((each.volume,), each.reads) for each, _ in known if each.reads is not None]
@@ -120,7 +120,7 @@ def _index_metrics(known: list[tuple[PageVolume, IndexGauges]]) -> Iterator[Metr
 
 
 def disk_metrics(config: StorageConfig) -> Iterator[Metric]:
-    """What the node's volumes take on disk. Looks at every file: not for an event loop."""
+    """The disk usage of the node's volumes. Stats every file: do not call it on an event loop."""
     rows = []
     for root in sorted(config.volumes_dir.glob("[!.]*")):
         taken = {"log": 0, "bundles": 0, "layers": 0, "pages": 0}

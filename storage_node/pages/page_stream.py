@@ -1,6 +1,6 @@
-"""The framed lane of GetPages (proto/storage.proto): what a query waits for.
+"""The framed stream for GetPages (proto/storage.proto), on the critical path of a cache miss.
 
-By gRPC a page cost its reader 577 µs of CPU and took 985 µs; by a lane, 45 and 79.
+By gRPC a page costs its reader 577 µs of CPU and takes 985 µs; by this stream, 45 and 79.
 """
 
 from __future__ import annotations
@@ -21,19 +21,19 @@ from storage_node.pages.reads import PAGES_PER_SLICE, requested_runs, split_runs
 from storage_node.pages.volume import PageVolume, PageVolumes, Runs
 
 MAX_CALLS: Final = 256
-"""Under way on one connection."""
+"""The most calls in flight on one connection."""
 MAX_REQUEST_BYTES: Final = 4096
 _STREAM: Final = StreamSpec(
     name="GetPages",
     decode=storage_pb2.PageCall.FromString,
     limit_bytes=MAX_REQUEST_BYTES,
-    # One answer of the largest keeps nobody from asking.
+    # One response of the maximum size must not stop the reading of requests.
     write_buffer_bytes=MAX_FRAME_BYTES,
 )
 
 
 def page_server(volumes: PageVolumes, tasks: asyncio.TaskGroup) -> FramedServer:
-    """The lane's server, to be started; its calls run in `tasks`."""
+    """Create the server of the page stream; its calls run in `tasks`."""
     return FramedServer(lambda server: _Connection(volumes, tasks, server))
 
 
@@ -41,11 +41,10 @@ page_lane = page_server  # TEMPORARY
 
 
 class _Connection(FramedConnection[storage_pb2.PageCall]):
-    """One peer and its calls.
+    """One client connection and its calls, which end with it.
 
-    Bounded: MAX_CALLS, each of which waits for its index no longer than its caller does, and begins
-    no message while the peer does not take those there are; so of those it does not take there is
-    one for each call at the most. The calls end with the connection.
+    Bounded: at most MAX_CALLS calls, each waiting no longer than its caller. A call builds no
+    message while the client is not reading, so at most one message per call is buffered.
     """
 
     def __init__(
@@ -78,7 +77,8 @@ class _Connection(FramedConnection[storage_pb2.PageCall]):
             self.transport.close()
 
     def _begin(self, call: storage_pb2.PageCall) -> None:
-        """Answer at once what is little and need not wait: a task costs more than a page."""
+        """Answer a small request that needs no wait inline, because a task costs more than a page.
+        """
         number, request = call.call, call.get
         try:
             asked = [(request.fork, request.first_block, request.count)]
@@ -96,7 +96,7 @@ class _Connection(FramedConnection[storage_pb2.PageCall]):
             self._fail(number, expected(error))
             return
         task = self._calls[number] = self._tasks.create_task(self._serve_call(call, runs))
-        # Not by the task itself: one that is cancelled before its first step does nothing.
+        # A callback, because a task that is cancelled before it starts runs no code.
         task.add_done_callback(lambda _task: self._calls.pop(number))
 
     async def _serve_call(self, call: storage_pb2.PageCall, runs: Runs) -> None:
@@ -104,12 +104,12 @@ class _Connection(FramedConnection[storage_pb2.PageCall]):
         try:
             await self._get(call, runs)
         except TimeoutError:
-            pass  # the peer took no answers for as long as it wanted to wait for one
+            pass  # the client read nothing until its own deadline
         except Exception as error:  # noqa: BLE001 - the edge: everything becomes an answer
             self._fail(call.call, expected(error))
 
     async def _get(self, call: storage_pb2.PageCall, runs: Runs) -> None:
-        """Pages of a fork as of an LSN, waiting for the index to get there."""
+        """Wait for the index, then send the requested pages."""
         request, within_s = call.get, call.within_ms / 1000
         lsn = Lsn(request.lsn)
         volume = await self._volumes.get(request.volume.volume_id, epoch_of(request.volume))
@@ -157,7 +157,7 @@ class _Connection(FramedConnection[storage_pb2.PageCall]):
 
 
 async def _make(volume: PageVolume, fork: RelationFork, blocks: range, lsn: Lsn) -> list[StoredRun]:
-    """The pages of one message. Others have their turns in between, unless most are stored."""
+    """Materialize one message's pages, yielding between slices unless most come from images."""
     if len(blocks) > PAGES_PER_SLICE and (
         stored := volume.stored(fork, blocks, lsn, PAGES_PER_SLICE)
     ):

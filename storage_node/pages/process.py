@@ -1,14 +1,13 @@
-"""A storage node's page process: `make_starter` gives the log process what starts it.
+"""The page process, and how the log process starts it (`make_starter`).
 
 It is a child of the log process and never outlives it: the kernel kills it with its parent, and it
-reads from a pipe whose other end the parent holds, which also carries the wake-ups.
+exits when the parent's wake-up pipe closes.
 
-The first one is a fork from before the log process had threads. It has its imports done, half a
-second of processor time, and shares their memory. Later ones are executed.
+The first one is forked before the log process has threads, which saves half a second of imports and
+shares their memory. Replacements are spawned.
 
-It runs at the priority of its parent. Queries, starts and failovers wait for its pages and for its
-index, and a process that gave up its priority could not take it back for them. What nobody waits
-for gives way by pausing (`storage_node.pages.throttle`, `storage_node.pages.compaction`).
+It runs at its parent's priority. Queries, starts and failovers wait for it, and a process cannot
+undo `nice`. Background work is throttled instead (`storage_node.pages.throttle`).
 """
 
 from __future__ import annotations
@@ -46,8 +45,9 @@ from storage_node.pages.volume import PageVolumes
 _STOP_S = 5.0
 _GRACE_S = 0.5
 _COLLECT_AFTER = 50_000
-"""Objects. What is kept here has no cycles; at Python's own threshold it is gone through again and
-again."""
+"""The threshold of Python's cycle collector. The long-lived objects here have no cycles, and the
+default would scan them repeatedly.
+"""
 _AS_MODULE = ("-P", "-m", "storage_node.pages.process")
 _PR_SET_PDEATHSIG = 1
 _WAKE_UP = b"\1"
@@ -56,7 +56,7 @@ _PRELOADED = engines.lookup().log, engines.lookup().redo
 
 
 class PageProcess:
-    """The parent's handle. Not for several threads."""
+    """The parent's handle on the page process. Not thread-safe."""
 
     def __init__(self, pid: int, pipe: int) -> None:
         """`pipe` is the end to write to."""
@@ -66,20 +66,20 @@ class PageProcess:
         os.set_blocking(pipe, False)
 
     async def ended(self) -> int:
-        """Wait for its end; its exit status."""
+        """Wait for it to exit and return its status."""
         await process_end(self.pid)
         return self._reap()
 
     def notify(self) -> None:
-        """Say that a log grew, or that volumes came or went. Never blocks."""
-        # A full pipe wakes it as well as one byte more; a closed one is for `ended` to tell.
+        """Wake it, because the WAL grew or the volumes changed. Never blocks."""
+        # A full pipe already wakes it, and `ended` reports a closed one.
         if self._pipe >= 0:
             with suppress(BlockingIOError, BrokenPipeError):
                 os.write(self._pipe, _WAKE_UP)
 
     def stop(self) -> None:
-        """End it, gently first. Returns when it is gone, in a few seconds at most."""
-        if self._status is None:  # else its pid may be another's
+        """Terminate it, with SIGKILL after a few seconds, and wait for it."""
+        if self._status is None:  # otherwise the pid may have been reused
             os.kill(self.pid, signal.SIGTERM)
             if not ends_within(self.pid, _STOP_S):
                 os.kill(self.pid, signal.SIGKILL)
@@ -96,17 +96,16 @@ class PageProcess:
 
 
 def make_starter(config: StorageConfig) -> Callable[[], PageProcess]:
-    """What starts a node's page process, the first time in an instant.
+    """Fork the first page process, and return a function that starts it or a replacement.
 
-    To be called before there is any thread, from the main one. It returns a second time, by
-    SystemExit, in the process that it made.
+    Call it from the main thread, before any other thread exists. In the child it raises SystemExit.
     """
     reads, writes = os.pipe()
     pid = os.fork()
     if not pid:
         os.close(writes)
         retitle([sys.executable, *_AS_MODULE, str(config.data_dir)])
-        # It touches nothing before it is told to: the directory may be another node's.
+        # Wait for the first wake-up: the parent has not locked the data directory yet.
         if os.read(reads, 1):
             _work(config, reads)
         sys.exit()
@@ -171,8 +170,7 @@ def _parse(text: str) -> StorageConfig:
 
 
 async def serve(config: StorageConfig, wake_ups: int) -> None:
-    """Serve StoragePages and the lane of GetPages, until SIGTERM comes or `wake_ups`, a pipe's
-    descriptor, closes."""
+    """Serve StoragePages and the page stream until SIGTERM, or until the pipe `wake_ups` closes."""
     loop = asyncio.get_running_loop()
     finished, awake = asyncio.Event(), asyncio.Event()
     loop.add_signal_handler(signal.SIGTERM, finished.set)
@@ -221,9 +219,9 @@ async def _wake(volumes: PageVolumes, awake: asyncio.Event) -> None:
 
 
 def _work(config: StorageConfig, wake_ups: int) -> None:
-    """Be the page process."""
+    """Run the page process."""
     ctypes.CDLL(None, use_errno=True).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
-    signal.signal(signal.SIGINT, signal.SIG_IGN)  # the parent's to handle
+    signal.signal(signal.SIGINT, signal.SIG_IGN)  # the parent handles it
     gc.set_threshold(_COLLECT_AFTER)
     logs.configure(f"{config.name}/pages")
     take_identity(config.tls_dir, insecure=config.tls_dir is None)

@@ -1,4 +1,4 @@
-"""What reads of pages have in common, however they come: their limits, their waits, their turns."""
+"""Limits and helpers shared by all page read paths."""
 
 from __future__ import annotations
 
@@ -14,16 +14,16 @@ from storage_node.pages.volume import PageVolume, Runs
 
 MAX_PAGES_PER_CALL: Final = 1024
 MAX_MESSAGE_BYTES: Final = 1024 * 1024
-"""Of pages in one message."""
+"""The most page data in one message."""
 MAX_BLOCKS: Final = 0xFFFFFFFE
 MAX_WAIT_S: Final = 30.0
 PAGES_PER_SLICE: Final = 32
-"""Pages made before other calls and the ingest get their turn."""
+"""The pages materialized before yielding to other calls and to ingest."""
 _ANSWER_S = 0.2
 
 
 def wait_budget_s(remaining_s: float) -> float:
-    """How long a call may wait, so that a typed refusal still gets back before its deadline."""
+    """How long a call may wait, leaving time for an error response before its deadline."""
     return min(remaining_s - min(remaining_s / 4, _ANSWER_S), MAX_WAIT_S)
 
 
@@ -64,7 +64,7 @@ def split_runs(runs: Runs, page_bytes: int) -> Iterator[tuple[RelationFork, rang
 async def read_pages(
     volume: PageVolume, fork: RelationFork, blocks: range, lsn: Lsn
 ) -> list[bytes | None]:
-    """Pages of a volume whose index has come to `lsn`; other calls get their turns in between."""
+    """Read pages at an indexed LSN, yielding between slices."""
     pages: list[bytes | None] = []
     for turn in range(blocks.start, blocks.stop, PAGES_PER_SLICE):
         if pages:

@@ -1,5 +1,4 @@
-"""gRPC StoragePages: all but reads of pages, which come by a lane
-(storage_node.pages.page_stream)."""
+"""The gRPC service StoragePages. Page reads use storage_node.pages.page_stream instead."""
 
 from __future__ import annotations
 
@@ -43,7 +42,7 @@ class PageService(storage_pb2_grpc.StoragePagesServicer):
         request_iterator: AsyncIterator[storage_pb2.ImportPagesRequest],
         context: _Context,
     ) -> storage_pb2.ImportPagesResponse:
-        """Take the pages a volume begins with. Repeating a complete import changes nothing."""
+        """Import a volume's initial pages. Idempotent."""
         first = await anext(aiter(request_iterator), None)
         if first is None:
             raise MalformedRequest("the import names no volume")
@@ -57,7 +56,7 @@ class PageService(storage_pb2_grpc.StoragePagesServicer):
     async def CopyPages(
         self, request: storage_pb2.CopyPagesRequest, context: _Context
     ) -> storage_pb2.ImportPagesResponse:
-        """Begin with the pages of a peer. Repeating it changes nothing."""
+        """Import the pages from a peer. Idempotent."""
         volume = await self._volumes.get(request.volume.volume_id, epoch_of(request.volume))
         async with volume.importing:
             if volume.store.imported is None:
@@ -67,7 +66,7 @@ class PageService(storage_pb2_grpc.StoragePagesServicer):
     async def TakeOverPages(
         self, request: storage_pb2.TakeOverPagesRequest, context: _Context
     ) -> storage_pb2.TakeOverPagesResponse:
-        """Begin with pages of its own. Repeating it changes nothing."""
+        """Copy a branch's initial pages from its parent. Idempotent."""
         volume = await self._volumes.get(request.volume.volume_id, epoch_of(request.volume))
         async with volume.importing:
             taken = volume.base is None or await copy_parent_pages(
@@ -78,7 +77,7 @@ class PageService(storage_pb2_grpc.StoragePagesServicer):
     async def ExportPages(
         self, request: storage_pb2.ExportPagesRequest, context: _Context
     ) -> AsyncIterator[storage_pb2.ImportPagesRequest]:
-        """All pages as of an LSN, as an import takes them."""
+        """Export all pages at an LSN, as import messages."""
         lsn = Lsn(request.lsn)
         volume = await self._volumes.get(request.volume.volume_id, epoch_of(request.volume))
         await volume.wait_for(lsn, Epoch(0), MAX_WAIT_S)
@@ -116,7 +115,7 @@ class PageService(storage_pb2_grpc.StoragePagesServicer):
     async def KeepPoint(
         self, request: storage_pb2.KeepPointRequest, context: _Context
     ) -> storage_pb2.KeepPointResponse:
-        """Keep pages for a branch."""
+        """Pin a branch point."""
         volume = await self._volumes.get(request.volume.volume_id, epoch_of(request.volume))
         await volume.pin_branch_point(check_volume_id(request.branch_id), Lsn(request.lsn))
         return storage_pb2.KeepPointResponse()
@@ -124,7 +123,7 @@ class PageService(storage_pb2_grpc.StoragePagesServicer):
     async def GrantLine(
         self, request: storage_pb2.GrantLineRequest, context: _Context
     ) -> storage_pb2.LineTicket:
-        """A ticket for a far line."""
+        """Issue a ticket for a direct connection over TCP."""
         epoch = epoch_of(request.volume)
         volume = await self._volumes.get(request.volume.volume_id, epoch)
         return storage_pb2.LineTicket(ticket=self._tickets.grant(volume.volume, epoch))

@@ -1,13 +1,12 @@
-"""Turns for work that has time: short, and rarer while others want the processor.
+"""Throttling of background work: short time slices, with sleeps when the CPU is contended.
 
-Page reads and the ingest share the process with it, and get in between two turns. The other
-processes of the machine, maybe five more storage nodes among them, share its processors. A turn
-that took longer than it was at work had to wait for them, and is followed by a rest that many times
-as long. So six nodes with pages to settle leave most of a processor to whoever reads one, and a
-node that is alone works on without a rest. A turn during which pages were read is followed by a
-longer one: who read a page may well read another.
+Page reads and ingest share the process and run between two slices. Other processes, perhaps five
+more storage nodes, share the CPUs. If a slice's wall time exceeds its CPU time, the task sleeps for
+a multiple of the difference. So six nodes with background work leave most of a CPU to readers, and
+a node on its own never sleeps. After a page read the sleep is longer, because more reads are
+likely.
 
-While log comes, work that must keep up with it does not rest: it would fall behind just then.
+Work that must keep up with arriving WAL does not sleep.
 """
 
 from __future__ import annotations
@@ -19,15 +18,15 @@ from typing import Final
 
 SLICE_S: Final = 0.002
 _SLICE_DURING_READS_S: Final = 0.0005
-"""A read that comes during a turn waits for its end."""
+"""Shorter, because a read waits for the end of the current slice."""
 _SLEEP_PER_WAIT: Final = 4.0
-"""Rest for each second waited for a processor, or for the disk."""
+"""Seconds of sleep per second spent waiting for a CPU or the disk."""
 _MAX_SLEEP_S: Final = 0.1
 _SLEEP_AFTER_READS_S: Final = 0.05
 
 
 class Throttle:
-    """The turns of one task; each begins where the rest before it ended."""
+    """The time slices of one task."""
 
     def __init__(
         self,
@@ -35,7 +34,7 @@ class Throttle:
         wall: Callable[[], float] = time.monotonic,
         worked: Callable[[], float] = time.thread_time,
     ) -> None:
-        """`reads` counts calls that read pages. Clocks (s): of all time; of work here."""
+        """`reads` counts page reads. `wall` and `worked` are wall and CPU clocks, in seconds."""
         self._reads = reads
         self._reads_before = reads()
         self._wall = wall
@@ -44,28 +43,28 @@ class Throttle:
         self.begin()
 
     def begin(self) -> None:
-        """A turn begins now: there was something else to do before."""
+        """Start a new slice, after the task has awaited something else."""
         self._began = self._due = self._wall()
         self._worked_before = self._worked()
 
     @property
     def slice_expired(self) -> bool:
-        """Whether it is time to give way."""
+        """Whether it is time to call `pause`."""
         return self._wall() - self._began >= self._slice_s
 
     @property
     def sleep_s(self) -> float:
-        """How long to rest after this turn.
+        """How long to sleep after this slice.
 
-        What it waited for is counted from when it was due: a turn is short enough to be left in
-        peace once it has begun.
+        Waiting is counted from when the slice was due, because a slice is too short to be preempted
+        once it runs.
         """
         waited = (self._wall() - self._due) - (self._worked() - self._worked_before)
         least = 0.0 if self._reads() == self._reads_before else _SLEEP_AFTER_READS_S
         return min(max(_SLEEP_PER_WAIT * waited, least), _MAX_SLEEP_S)
 
     async def pause(self, *, may_sleep: bool = True) -> None:
-        """End the turn, and rest if there is time; return when the next turn begins."""
+        """End the slice, sleep if allowed, and start the next one."""
         sleep_s = self.sleep_s if may_sleep else 0.0
         self._due = self._wall() + sleep_s
         self._worked_before = self._worked()

@@ -1,4 +1,4 @@
-"""Everything the page process keeps of one volume, and the collection of all of them."""
+"""The page process's state of one volume, and the set of all its volumes."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ Runs = Sequence[tuple[RelationFork, range]]
 
 @dataclass(frozen=True, slots=True)
 class _Materialization:
-    """What a volume has once its import is complete."""
+    """The components that exist once a volume's import is complete."""
 
     index: PageIndex
     ingest: Ingest
@@ -57,28 +57,28 @@ class _Materialization:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class IndexGauges:
-    """How the page index of a volume is doing."""
+    """The status of a volume's page index."""
 
     indexed: Lsn
     """The end of the last indexed record."""
     lag_bytes: int
     """Durable log that is not indexed yet."""
     gc_cutoff: Lsn
-    """No log below it is needed."""
+    """See `PageIndex.gc_cutoff`."""
     lowest: Lsn
-    """Pages can be had as of this LSN and later ones."""
+    """The lowest readable LSN."""
     layers: int
-    """Sealed ones."""
+    """The number of sealed layers."""
     pending_layers: int
-    """Layers with pages to be stored once the log is quiet, the open one included."""
+    """The layers that wait for idle materialization, including the open one."""
     images: int
-    """Stored pages, besides the imported ones."""
+    """The number of page images, not counting imported pages."""
     longest_chain: int
-    """The most records that lately had to be applied to make a page."""
+    """The longest recent redo chain."""
     refused_pages: int
-    """Pages given up when log was retired, since the process began: unknown records, damage."""
+    """The pages that garbage collection replaced with a refusal since the process started."""
     held: str
-    """Why no log is retired though it is time; empty in health."""
+    """Why garbage collection is blocked; empty if it is not."""
 
 
 class PageVolume:
@@ -97,7 +97,7 @@ class PageVolume:
         retain_log_bytes: int,
         chain_records: int,
     ) -> None:
-        """`parent_of` finds the volume that a branch begins with; it raises what opening does."""
+        """`parent_of` opens a branch's parent volume."""
         self.volume = volume
         self.importing = asyncio.Lock()
         """Held by the one import that runs."""
@@ -127,7 +127,7 @@ class PageVolume:
         self._materialization: _Materialization | None = None
         self._imported = asyncio.Event()
         self.base = stored.metadata.base
-        """Where the pages come from that this volume begins with; None: from `store`."""
+        """A branch's parent; None if the initial pages are in `store`."""
         self._starting: asyncio.Task[None] | None = None
         if self.store.imported is not None:
             self._begin(self.store.imported, self.store.page)
@@ -137,9 +137,9 @@ class PageVolume:
 
     @property
     def gone(self) -> bool:
-        """Whether the volume was dropped, and perhaps made anew.
+        """Whether the volume was dropped, and perhaps created again.
 
-        The file number tells: it is not used again as long as the file is mapped here.
+        It compares inode numbers: the old one cannot be reused while the file is mapped here.
         """
         try:
             replaced = self._shared_file.stat().st_ino != self._file_number
@@ -157,7 +157,7 @@ class PageVolume:
             )
 
     async def finish_import(self, lsn: Lsn) -> None:
-        """All pages are here: make them durable and start indexing at `lsn`."""
+        """Make the imported pages durable and start indexing at `lsn`."""
         if lsn < self.shared.start:
             raise MalformedRequest(
                 f"pages as of {format_lsn(lsn)} are older than the log, which starts at "
@@ -166,7 +166,7 @@ class PageVolume:
         try:
             await in_thread(self.store.finish, lsn)
         finally:
-            # Also if the caller is gone by now: what is sealed counts.
+            # Also after cancellation: a durable import counts.
             if self.store.imported is not None and self._materialization is None:
                 self._begin(self.store.imported, self.store.page)
 
@@ -180,7 +180,7 @@ class PageVolume:
             )
 
     def detach_parent(self) -> None:
-        """Read what the volume begins with from `store`, which has it all by now."""
+        """Read the initial pages from `store` instead of the parent from now on."""
         self._made().materializer.imported_page = self.store.page
 
     def wake(self) -> None:
@@ -192,7 +192,7 @@ class PageVolume:
             self._materialization.ingest.wake()
 
     def hold_back(self, for_s: float) -> None:
-        """Have work that has time give way for so long, as if pages were being read."""
+        """Throttle background work for `for_s` seconds, as if pages were being read."""
         if self._materialization is not None:
             self._materialization.materializer.read_nearby_until = time.monotonic() + for_s
 
@@ -202,10 +202,10 @@ class PageVolume:
         return made is not None and lsn <= made.ingest.reached and not self.shared.joining
 
     async def wait_for(self, lsn: Lsn, lineage_epoch: Epoch, timeout_s: float) -> None:
-        """Return once pages can be had as of `lsn`, durable under the lineage of `lineage_epoch`.
+        """Wait until pages are readable at `lsn`, which is durable under `lineage_epoch`'s lineage.
 
-        NotIndexedYet after `timeout_s`, IngestStopped if it will never be, BelowLogStart before the
-        import.
+        NotIndexedYet after `timeout_s`, IngestStopped if ingest has stopped, BelowLogStart if `lsn`
+        is too old.
         """
         if self.shared.joining:
             raise NotIndexedYet(f"{self.volume} is only being copied here", indexed_lsn=0)
@@ -218,31 +218,31 @@ class PageVolume:
                     await self._imported.wait()
         made = self._readable(lsn)
         if 0 < lineage_epoch <= self.shared.lineage_epoch:
-            # The log here is that lineage's, or one that took over all of it that was durable.
+            # The local WAL is of that lineage, or of a successor that kept all its durable WAL.
             made.ingest.note_durable(lsn)
         await made.ingest.wait_for(lsn, max(deadline - loop.time(), 0.0))
         self.waits.observe(loop.time() - began)
 
     def pages(self, fork: RelationFork, blocks: range, lsn: Lsn) -> list[bytes | None]:
-        """Pages as of `lsn`, which `wait_for` has seen reached; None where there is no block."""
+        """Consecutive pages at `lsn`, after `wait_for`. None for a block that does not exist."""
         made = self._readable(lsn)
         with made.index.view() as view:
             return made.materializer.pages(view, fork, blocks, lsn)
 
     def runs(self, runs: Runs, lsn: Lsn) -> list[StoredRun]:
-        """The same of several runs, the pages of each back to back."""
+        """Like `pages`, for several runs, each in one buffer."""
         made = self._readable(lsn)
         with made.index.view() as view:
             return [made.materializer.run(view, fork, blocks, lsn) for fork, blocks in runs]
 
     def page(self, fork: RelationFork, block: int, lsn: Lsn) -> bytes | None:
-        """The same of one page."""
+        """Like `pages`, for one block."""
         made = self._readable(lsn)
         with made.index.view() as view:
             return made.materializer.one(view, fork, block, lsn)
 
     def each(self, fork: RelationFork, blocks: Sequence[int], lsn: Lsn) -> list[bytes | None]:
-        """The same of pages from all over a fork."""
+        """Like `pages`, for scattered blocks."""
         made = self._readable(lsn)
         with made.index.view() as view:
             return [made.materializer.one(view, fork, block, lsn) for block in blocks]
@@ -250,17 +250,18 @@ class PageVolume:
     def stored(
         self, fork: RelationFork, blocks: range, lsn: Lsn, max_missing: int
     ) -> StoredRun | None:
-        """The same of one run, if that takes no redo but for so many pages."""
+        """Like `runs`, for one run; None if more than `max_missing` pages need redo."""
         made = self._readable(lsn)
         with made.index.view() as view:
             return made.materializer.stored_run(view, fork, blocks, lsn, max_missing=max_missing)
 
     async def pin_branch_point(self, branch: VolumeId, lsn: Lsn) -> None:
-        """Keep what a branch rests on, while it is on this node. BelowLogStart: it is gone."""
+        """Pin the pages at `lsn` while the branch is on this node. BelowLogStart if they are gone.
+        """
         await self._made().index.pin_branch_point(branch, lsn)
 
     async def unpin_branch_points(self, is_here: Callable[[VolumeId], bool]) -> None:
-        """Keep nothing any more for branches that are not on this node."""
+        """Unpin the branch points of branches that are no longer on this node."""
         made = self._materialization
         if made is not None:
             for branch in [branch for branch in made.index.branch_points if not is_here(branch)]:
@@ -279,18 +280,18 @@ class PageVolume:
 
     @property
     def failure(self) -> str:
-        """Why the index does not go on; empty in health."""
+        """Why ingest has stopped; empty if it has not."""
         made = self._materialization
         return "" if made is None or made.ingest.failure is None else made.ingest.failure.message
 
     @property
     def reads(self) -> Materializer | None:
-        """Who makes the pages and counts what it took; to read only. None before the import."""
+        """The materializer, for its counters. None before the import."""
         return None if self._materialization is None else self._materialization.materializer
 
     @property
     def gauges(self) -> IndexGauges | None:
-        """How the index is doing; None before the import."""
+        """The index's status; None before the import."""
         made = self._materialization
         if made is None:
             return None
@@ -325,10 +326,10 @@ class PageVolume:
         self.shared.close()
 
     async def _begin_with(self, parent: PageVolume, lsn: Lsn) -> None:
-        """Begin with the parent's pages as of `lsn`, once its index has come there again."""
+        """Start a branch from its parent's pages at `lsn`, once the parent has indexed that far."""
         while True:
             try:
-                # All of the log here was durable, so what it begins with was.
+                # A branch point is always durable, so the parent may index up to it.
                 await parent.wait_for(lsn, parent.shared.lineage_epoch, _PARENT_S)
                 forks = parent.relations(lsn)
                 break
@@ -405,7 +406,7 @@ class PageVolume:
         return self._materialization
 
     def _readable(self, lsn: Lsn) -> _Materialization:
-        """As `_made`; BelowLogStart if pages as of `lsn` are kept no more."""
+        """Like `_made`; BelowLogStart if pages at `lsn` are no longer kept."""
         made = self._made()
         index = made.index
         if lsn < index.lowest and lsn not in index.branch_points.values():
@@ -418,7 +419,7 @@ class PageVolume:
 
 
 def _report_failure(layout: VolumeLayout, failure: str) -> None:
-    """Have the log process report a failure, if anything can."""
+    """Publish a failure for the log process to report, if the shared state opens."""
     with suppress(BorealError, OSError):
         shared = SharedState(layout.shared)
         shared.failure = failure
@@ -426,14 +427,14 @@ def _report_failure(layout: VolumeLayout, failure: str) -> None:
 
 
 class PageVolumes:
-    """The node's volumes as they come and go. Owner of all `PageVolume`s."""
+    """The owner of all `PageVolume`s, which it opens and closes as volumes come and go."""
 
     def __init__(self, config: StorageConfig, tasks: asyncio.TaskGroup) -> None:
         self._config = config
         self._tasks = tasks
         self._open: dict[VolumeId, PageVolume] = {}
         self._failed: set[VolumeId] = set()
-        """Those that did not open, and are only opened on use."""
+        """Volumes that failed to open. They are retried only on use."""
 
     def __iter__(self) -> Iterator[PageVolume]:
         """Those that are open at this moment."""
@@ -446,14 +447,14 @@ class PageVolumes:
         if known is not None and known.gone:
             del self._open[known.volume]
             await known.close()
-            known = self._open.get(VolumeId(volume))  # somebody may have been quicker
+            known = self._open.get(VolumeId(volume))  # another call may have reopened it
         if known is None:
             known = self._open_volume(VolumeId(volume), layout)
         known.check_epoch(epoch)
         return known
 
     def ready(self, volume: str, epoch: Epoch, lsn: Lsn) -> PageVolume | None:
-        """The volume, if it has pages as of `lsn` without a wait. StaleEpoch."""
+        """The volume, if pages at `lsn` are readable without waiting. StaleEpoch."""
         known = self._open.get(VolumeId(volume))
         if known is None or known.gone or not known.has_reached(lsn):
             return None
@@ -462,7 +463,7 @@ class PageVolumes:
         return known
 
     async def wake(self) -> None:
-        """The log process says that something changed in a volume, or that they are others."""
+        """Handle a wake-up from the log process: new WAL, or a change in the set of volumes."""
         present = {VolumeId(path.name) for path in self._config.volumes_dir.glob("[!.]*")}
         for volume in list(self._open.values()):
             if volume.shared.dropped:
@@ -478,13 +479,13 @@ class PageVolumes:
             self._discover(volume_id)
 
     def _discover(self, volume_id: VolumeId) -> None:
-        """Open a volume that nobody asked for yet, so that its index goes on."""
+        """Open a volume before its first read, so that its WAL is indexed."""
         if volume_id in self._open:
-            return  # a branch was met before it
+            return  # already opened as a branch's parent
         try:
             self._open_volume(volume_id, self._config.volume(volume_id))
         except UnknownVolume:
-            return  # on its way in or out
+            return  # being created or dropped
         except (BorealError, OSError) as error:
             self._failed.add(volume_id)
             _log.error("volume does not open", volume=volume_id, error=str(error))
@@ -497,12 +498,12 @@ class PageVolumes:
         self._open.clear()
 
     def _is_here(self, volume: VolumeId) -> bool:
-        # In this order: what is being made exists under one name or the other at any moment.
+        # Scratch first: a volume being created is renamed from there, so one check always sees it.
         layout = self._config.volume(volume)
         return layout.scratch.root.exists() or layout.root.exists()
 
     def opened(self, volume: VolumeId) -> PageVolume:
-        """The volume, whatever its epoch: for others on this node that rest on it."""
+        """The volume, without an epoch check: for its local branches."""
         return self._open.get(volume) or self._open_volume(volume, self._config.volume(volume))
 
     def _open_volume(self, volume_id: VolumeId, layout: VolumeLayout) -> PageVolume:

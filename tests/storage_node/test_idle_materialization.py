@@ -224,7 +224,7 @@ async def test_it_waits_while_log_comes_and_goes_on_after(tmp_path: Path, histor
 async def test_it_stops_when_log_comes(
     parts: Indexed, history: History, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(throttle, "TURN_S", 0)  # a page each
+    monkeypatch.setattr(throttle, "SLICE_S", 0)  # a page each
     idle_materializer = parts.compaction._idle_materializer
     async with running(parts) as ingest:
         await ingest.wait_for(history.wal.end, TIMEOUT_S)
