@@ -14,15 +14,16 @@ from boreal.types import Lsn
 
 # touches.h
 _HEAD = struct.Struct("<QQQQIIIII4x")
-"""Offset, LSN there, start of the record before; end of the last record noted; timeline; pages,
-reaches, touches, whether there was no room for more."""
+"""The head of `struct scan`: offset, LSN, previous record, end of the last scanned record,
+timeline; the counts of pages, extensions and references; the `full` flag.
+"""
 _MOST_PAGES: Final = 4096
 _REACHES_AT: Final = _HEAD.size + _MOST_PAGES * SCANNED_PAGE.size
 _TOUCHES_AT: Final = _REACHES_AT + 2 * _MOST_PAGES * SCANNED_PAGE.size
 
 
 class NativeScanner:
-    """Implements `Scanner`. Has 550 KiB of its own, which take no memory before they are used."""
+    """Implements `Scanner`. Its 550 KiB buffer takes memory only as it is used."""
 
     def __init__(self, library: ctypes.CDLL) -> None:
         self._scan = library.boreal_scan

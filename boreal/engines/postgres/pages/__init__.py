@@ -1,8 +1,7 @@
-"""What pages look like inside, as far as storage must know. Pure.
+"""PostgreSQL's page format, as far as storage needs it. Pure.
 
-`layout` is what all pages share, `visibility` the visibility map, `masks` what may differ between
-copies of a page that are the same to PostgreSQL, `compare` what `boreal verify` asks, `digest` what
-it compares the storage nodes by.
+`layout` is the page header, `visibility` the visibility map, `masks` the bits that may differ
+between equivalent pages, and `compare` the comparison that `boreal verify` uses.
 """
 
 from boreal.engines.page_digest import PagesDigest, digest_pages

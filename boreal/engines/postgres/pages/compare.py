@@ -1,7 +1,7 @@
-"""Whether storage's copy of a page and the engine's own file hold the same.
+"""Compares a page materialized by storage with the one in PostgreSQL's own file.
 
-The masks compare two copies at one point of the log. A file at rest may differ from the log's view
-of it in a few more ways, all of which the engine itself has between a primary and its standby.
+The masks compare two copies at one LSN. A file on disk may differ from replayed WAL in a few more
+ways, all of which also occur between a primary and its standby.
 """
 
 from __future__ import annotations
@@ -16,9 +16,9 @@ _SEQUENCE_COUNTERS_BYTES = 16  # FormData_pg_sequence_data: last_value, log_cnt
 
 
 def same_page(stored: bytes, engine: bytes, kind: PageKind, block: int) -> bool:
-    """Whether the page storage materializes is as good as the one in the engine's file.
+    """Whether the page from storage is equivalent to the one in PostgreSQL's file.
 
-    Raises CorruptData if either is not laid out as its kind is.
+    Raises CorruptData if either does not have the layout of its kind.
     """
     if kind is PageKind.VISIBILITY_MAP:
         return _claims_no_more(stored, engine)
@@ -32,16 +32,16 @@ def same_page(stored: bytes, engine: bytes, kind: PageKind, block: int) -> bool:
         if kind is PageKind.SEQUENCE:
             _blank_counters(page)
         if kind is PageKind.SPGIST and block == _SPGIST_META_BLOCK:
-            # Where there may be room, kept without log (SpGistUpdateMetaPage, spgutils.c).
+            # Free-space hints, which are not WAL-logged (SpGistUpdateMetaPage, spgutils.c).
             page[_SPGIST_LAST_USED_PAGES] = bytes(64)
     return one == other
 
 
 def is_spare_spgist_page(stored: bytes, engine: bytes) -> bool:
-    """Whether both are empty, and the engine has initialized its own without a record.
+    """Whether both pages are empty, and PostgreSQL has initialized its own without a record.
 
-    It does that before it knows whether the page suits it (allocNewBuffer, spgutils.c). Whoever
-    takes an empty page initializes it again, and logs that.
+    It does so before it knows whether the page is suitable (allocNewBuffer, spgutils.c). An empty
+    page is initialized again, with a record, when it is used.
     """
     return page_lsn(engine) == 0 and _has_no_tuples(engine) and _has_no_tuples(stored)
 

@@ -1,8 +1,8 @@
-"""What may differ between two copies of a page that are the same to PostgreSQL.
+"""Page masks: blank the bits that may differ between two equivalent pages.
 
-Hint bits, free space and a few fields that are set without a WAL record. The rules are those its
-own consistency check applies to after-images: access/common/bufmask.c and the `*_mask` function of
-each resource manager. Mask both copies, then compare bytes.
+These are hint bits, free space and a few fields that are set without a WAL record. The rules are
+those of `wal_consistency_checking`: access/common/bufmask.c and each resource manager's `*_mask`
+function. Mask both copies, then compare bytes.
 """
 
 from __future__ import annotations
@@ -221,9 +221,9 @@ _F_FOLLOW_RIGHT_OR_HAS_GARBAGE = 1 << 3 | 1 << 4
 
 
 def _gist(page: bytearray, _block: int) -> None:
-    """gistxlog.c. F_FOLLOW_RIGHT and the NSN change after the record that tells of the split.
+    """gistxlog.c. F_FOLLOW_RIGHT and the NSN change after the split record.
 
-    F_TUPLES_DELETED, which nobody reads, is set by redo of a DELETE (gistRedoDeleteRecord), but not
+    F_TUPLES_DELETED, which is never read, is set by redo of a DELETE (gistRedoDeleteRecord) but not
     by the session that logs it (gistprunepage).
     """
     _standard(page)

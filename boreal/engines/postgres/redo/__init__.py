@@ -1,8 +1,7 @@
-"""From records to pages: what a record does to each page it names.
+"""A reimplementation of PostgreSQL 16's redo, one block reference at a time. No I/O.
 
-`BlockRedo.step` is called for every block reference when the record is indexed;
-materialization later calls `apply` for the records on a page's path. Values in, values out: nothing
-here does I/O.
+`BlockRedo.step` classifies each block reference when its record is indexed. Materialization later
+calls `apply` for each record in a page's redo chain.
 """
 
 from __future__ import annotations
@@ -14,26 +13,26 @@ from boreal.engines.postgres.wal import BlockRef, WalRecord
 
 
 class Step(Enum):
-    """What a record does to one page it names."""
+    """What a record does to one page that it references."""
 
     BASE = auto()
     """The whole page is in the record; whatever was there before does not matter."""
     CHANGE = auto()
-    """The page after is the page before, changed."""
+    """Redo needs the previous page."""
     NOTHING = auto()
     """The page stays as it is."""
     UNKNOWN = auto()
-    """This redo cannot tell the page after; the page is refused until its next base."""
+    """Redo is impossible: the page is refused until its next base."""
 
 
 class BlockRedo(Protocol):
-    """Knows PostgreSQL's records."""
+    """Redo of a single block reference."""
 
     def step(self, record: WalRecord, block: BlockRef) -> Step:
-        """Say what `record` does to `block`.
+        """Classify what `record` does to `block`.
 
-        Raises IngestStopped for a record that breaks what writer and storage agreed on: to index
-        past it would make every later answer a guess.
+        Raises IngestStopped for a record that a Boreal writer must not produce: indexing past it
+        could yield wrong pages.
         """
 
     def apply(self, page: bytearray, record: WalRecord, block: BlockRef) -> None:

@@ -97,7 +97,7 @@ def halve_parent(page: bytearray, record: WalRecord, _block: BlockRef) -> None:
 def unlink_target(page: bytearray, record: WalRecord, _block: BlockRef) -> None:
     """The page itself becomes a tombstone (btree_xlog_unlink_page, BTPageSetDeleted).
 
-    The transaction it holds tells from when on no scan can still come here.
+    Its `safexid` says when no scan can reach it any more.
     """
     left, right, level, safe_xid, *_ = _UNLINK.unpack_from(record.main_data)
     flags = Flag.DELETED | Flag.HAS_FULL_XID | (Flag.LEAF if level == 0 else 0)

@@ -1,9 +1,8 @@
-"""Redo as PostgreSQL does it: the resource manager's own rules, or the image the record carries.
+"""Dispatches a block reference to its full-page image or to its resource manager's redo.
 
-No image of a page after the change is needed. Earlier writers added one to each record of GIN and
-SP-GiST: it is still taken, for volumes remember that the record is all they need to make the page.
-For all others an after-image is what it is to PostgreSQL, a means to check the result, and is not
-looked at.
+After-images are not needed. Earlier releases added one to each GIN and SP-GiST record, and those
+are still applied, because existing indexes list such records as bases. For all other records an
+after-image is only a consistency check, as in PostgreSQL, and is ignored.
 """
 
 from __future__ import annotations
@@ -22,13 +21,13 @@ from boreal.types import PAGE_BYTES, format_lsn
 
 _LSN = struct.Struct("<II")
 _WITH_AFTER_IMAGES: Final = frozenset((Rmgr.GIN, Rmgr.SPGIST))
-"""Whose records' images count even if PostgreSQL means them for checks only."""
+"""The resource managers whose after-images are applied."""
 _MISFITS: Final = (RedoMismatch, struct.error, LookupError, ValueError)
-"""What applying a record to a page it was not made for ends in."""
+"""The exceptions raised when a record does not fit its page."""
 
 
 def _compiled_only(_page: bytearray, record: WalRecord, _block: BlockRef) -> None:
-    """Of some managers all is done in C."""
+    """The Python fallback of resource managers whose redo is entirely in C."""
     raise RedoMismatch(f"there is no {record.rmgr.name} record {record.info:#04x}")
 
 

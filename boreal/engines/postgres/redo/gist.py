@@ -1,8 +1,8 @@
 """GiST (access/gistxlog.h; gistxlog.c).
 
-A split is told in two records: the one that splits marks the left halves F_FOLLOW_RIGHT, the one
-that gives them their downlink clears that and sets their NSN, to its own LSN. The second record
-names the left half as the *left child* of what it changes.
+A split takes two records. The first marks the left halves F_FOLLOW_RIGHT. The second inserts the
+downlink, clears the flag and sets the NSN to its own LSN; it references the left half as its *left
+child*.
 """
 
 from __future__ import annotations
@@ -106,7 +106,8 @@ def _page_update(page: bytearray, record: WalRecord, block: BlockRef) -> None:
 def _delete(page: bytearray, record: WalRecord, _block: BlockRef) -> None:
     """gistRedoDeleteRecord.
 
-    The session that logged it does not set F_TUPLES_DELETED (gistprunepage); nobody reads it.
+    The session that logged it does not set F_TUPLES_DELETED (gistprunepage); the flag is never
+    read.
     """
     (count,) = _DELETE_COUNT.unpack_from(record.main_data)
     delete_items(page, struct.unpack_from(f"<{count}H", record.main_data, _DELETE_COUNT.size))

@@ -1,7 +1,7 @@
-"""The meta page of a hash index (access/hash.h, HashMetaPageData): block 0.
+"""The metapage of a hash index (access/hash.h, HashMetaPageData): block 0.
 
-Buckets come into being in phases; what is allocated for overflow pages and bitmaps before each
-phase's buckets is counted in `spares`, and `maps` says where the bitmaps are.
+Buckets are allocated in splitpoint phases. `spares` counts the overflow and bitmap pages before
+each phase's buckets, and `maps` lists the bitmap pages.
 """
 
 from __future__ import annotations

@@ -1,11 +1,9 @@
 """SP-GiST (access/spgxlog.h; spgxlog.c).
 
-One record tells of up to four pages: where tuples were, where they went, where the inner tuple is
-that leads to them, and its parent. Each page is changed by itself here, from the same main data.
-Which pages are built anew is what `will_init` says of them: the flags in the main data repeat it.
-
-An index build logs no such records, but its pages as they are in the end (spginsert.c): what these
-say of builds is never true.
+One record references up to four pages: source, destination, inner tuple and parent. Each is redone
+separately from the same main data. `will_init` says which pages are reinitialized; the flags in the
+main data repeat it. An index build logs only its final pages (spginsert.c), so `isBuild` is never
+true.
 """
 
 from __future__ import annotations

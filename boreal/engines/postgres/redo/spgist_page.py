@@ -135,7 +135,7 @@ def bury_tuples(
 
 
 def expire_redirects(page: bytearray, numbers: Sequence[int]) -> None:
-    """Nobody follows these redirects any more: they become placeholders, but keep their xid."""
+    """Turn redirects that no scan follows any more into placeholders, keeping their xid."""
     for number in numbers:
         start = _check_state(page, number, State.REDIRECT)
         page[start] |= State.PLACEHOLDER
@@ -190,7 +190,7 @@ def _check_state(page: bytearray, number: int, state: State) -> int:
 
 
 def _count(page: bytearray, *, redirects: int = 0, placeholders: int = 0) -> None:
-    """Keep the page's books. struct.error if there were fewer than go."""
+    """Update the page's counters. struct.error if one would go negative."""
     flags, redirects_before, placeholders_before, page_id = _OPAQUE.unpack_from(page, _OPAQUE_AT)
     counts = (redirects_before + redirects, placeholders_before + placeholders)
     _OPAQUE.pack_into(page, _OPAQUE_AT, flags, *counts, page_id)

@@ -1,8 +1,8 @@
-"""PostgreSQL 16's WAL format: bytes in, records out. Pure.
+"""PostgreSQL 16's WAL format: decodes bytes into records. Pure.
 
-`WalDecoder` follows the log, `whole_record` and `record_at` fetch one record of it,
-`last_record_end` says where a log that broke off ends, `wal.touches` reads which pages the
-log changes. `effects` tells what a record changes beyond the blocks it registers.
+`WalDecoder` decodes a stream, `whole_record` and `record_at` fetch one record, and
+`last_record_end` finds the end of a torn WAL. `block_refs` extracts the pages that records
+reference, and `effects` lists what a record changes beyond those.
 """
 
 from boreal.engines.postgres.wal.decoder import WalDecoder, last_record_end, record_at, whole_record

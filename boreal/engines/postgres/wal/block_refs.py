@@ -1,16 +1,16 @@
-"""Which pages the log's records change, read without taking each record apart.
+"""Extracts the block references of WAL records, without fully decoding most of them.
 
-Nearly every record of a busy database changes one or two pages of main forks and does nothing else.
-All an index wants of such a *plain* record is where it starts and which pages it names. So a
-`Scanner` reads those straight out of the log's bytes, a run of them at a time; every other record
-is handed out parsed, for its reader to judge, and without a scanner all are. The two ways agree: a
-record is plain only if `effects` has nothing to say of it but bits of the visibility map that are
-cleared, and none of its blocks holds an image or lies in another fork. The first may be built anew,
-as GIN's meta page is by every insertion; that is noted with it. One record of another fork is plain
-all the same: VISIBLE, which a load or a vacuum writes for every page.
+Nearly every record of a busy database changes one or two main-fork pages and nothing else. For such
+a *plain* record an index needs only its start and its pages, which a `Scanner` reads in batches
+straight from the bytes. All other records are decoded, as all are without a scanner.
 
-Nothing is checked less than elsewhere: the CRC, the backward link, the page headers, and that a
-plain record's parts add up to its length.
+Both paths agree. A record is plain only if its `effects` are at most cleared visibility map bits,
+and none of its blocks has a full-page image or lies in another fork. Its first block may be
+WILL_INIT, as GIN's metapage is on every insert. One exception is plain although it has another
+fork: VISIBLE, which a load or VACUUM writes for every page.
+
+The scanner checks as much as the decoder: CRC, back link, page headers, and that the record's parts
+add up to its length.
 """
 
 from __future__ import annotations
@@ -34,15 +34,15 @@ from boreal.errors import CorruptWal, IngestStopped
 from boreal.types import Lsn
 
 SCANNED_REFERENCE: Final = struct.Struct("<QII")
-"""A record's start, with how it touches the page in the low bits; the page's place in the run. Of
-CLEARS: the heap block's place on that page of the map, times four, and the bits."""
+"""Record start | EntryKind; the page's index in the batch; and for MAP_CLEAR, the heap block's
+position on the map page times four, plus the bits.
+"""
 CHANGES, BUILDS, CLEARS = 0, 1, 3
-"""How: it is redone on the page; it builds the page anew; it clears visibility bits there."""
+"""TEMPORARY: use EntryKind."""
 
 # What to do with a record, by resource manager and info.
 _PARSE, _PASS, _BLOCKS, _ENDS = range(4)  # as in boreal/engines/postgres/native/touches.c
-"""Hand it out; it changes no page; note its blocks, and what it clears in the visibility map; it
-changes no page unless it names relations."""
+"""Decode it; skip it; record its blocks and cleared map bits; skip it unless it lists relations."""
 
 
 _TRANSACTION_ENDS: Final = (
@@ -84,40 +84,40 @@ _KINDS: Final = _kinds()
 
 
 class Scanner(Protocol):
-    """Finds plain records (boreal.engines.postgres.native.scanner)."""
+    """Scans plain records (boreal.engines.postgres.native.scanner)."""
 
     def scan(
         self, kinds: bytes, data: bytes, offset: int, at: Lsn, previous: Lsn, timeline: int
     ) -> ScanBatch:
-        """Go on from `offset`, where no record is under way, to the first that is not plain, not
-        all there or odd in any way; over page headers, too, of this timeline."""
+        """Scan from the record boundary `offset` up to the first record that is not plain,
+        incomplete or malformed. It crosses the page headers of `timeline`.
+        """
 
 
 Touches = Callable[[ScanBatch], None]
-"""Who is told of plain records."""
+"""Receives the batches of plain records."""
 
 
 class BlockRefDecoder:
-    """Follows the log: tells `into` of plain records, hands out the others.
+    """Decodes a WAL stream: passes plain records to `into` in batches, and yields the others.
 
-    Invariant: `position` is the end of the last record noted or handed out; every record that ends
-    after it has yet to come. `into` may be exchanged between two calls of `feed`.
+    Invariant: `position` is the end of the last record scanned or consumed.
     """
 
     def __init__(self, start: Lsn, into: Touches, scanner: Scanner | None) -> None:
-        """Begin at a record's start or end, or at a WAL page, as `WalDecoder` does."""
+        """Start at a record boundary or a WAL page, as `WalDecoder` does."""
         self._stream = _TouchStream(start, into, scanner)
         self._failure: CorruptWal | IngestStopped | None = None
 
     @property
     def position(self) -> Lsn:
-        """The end of the last record that was noted or handed out."""
+        """The end of the last record scanned or consumed."""
         return self._stream.position
 
     def feed(self, data: bytes) -> Iterator[WalRecord]:
-        """Take the next bytes; iterate to note the plain records and get the others, in order.
+        """Decode the next bytes. Iterating passes on batches and yields records, in WAL order.
 
-        Raises as `WalDecoder.feed` does, after what comes before the error.
+        Raises as `WalDecoder.feed` does, after the records before the error.
         """
         if self._failure is not None:
             raise self._failure
@@ -132,7 +132,7 @@ class BlockRefDecoder:
 
 
 class _TouchStream(RecordStream):
-    """A RecordStream that keeps plain records to itself."""
+    """A RecordStream that diverts plain records to the scanner."""
 
     def __init__(self, start: Lsn, into: Touches, scanner: Scanner | None) -> None:
         super().__init__(start)
@@ -147,8 +147,7 @@ class _TouchStream(RecordStream):
             self._note_plain()
 
     def _note_plain(self) -> None:
-        """Note records up to the first that is left to the base class, which also raises what there
-        is to raise."""
+        """Scan up to the first record that is left to the base class, which raises all errors."""
         more = self._scanner is not None
         while more and self._scanner and self._previous is not None and self._abandoned is None:
             found = self._scanner.scan(

@@ -1,10 +1,9 @@
-"""Where records end, without reading the records.
+"""Finds record boundaries without decoding the records.
 
-Whoever hands the log on must not hand out the beginning of a record alone: recovery may cut it off.
-So a durable LSN is rounded down to a record's end. Most of the log need not be looked at for that:
-each page's header says how much of an earlier record it continues, so the last page is enough
-unless no record ends there. Nothing is verified beyond the page headers: PostgreSQL and the storage
-nodes check each record themselves.
+A WAL sender must not send a partial record, because recovery may truncate it. So a durable LSN is
+rounded down to a record end. Each page header says how much of an earlier record it continues, so
+the last page suffices unless no record ends there. Only page headers are verified: PostgreSQL and
+the storage nodes check the records.
 
 The layout is that of access/xlog_internal.h; the arithmetic of continued records is xlog.c's
 (XLogRecPtrToBytePos, XLogBytePosToEndRecPtr).
@@ -27,41 +26,40 @@ _MAGIC = 0xD113
 _SHORT_BYTES = 24
 _LONG_BYTES = 40
 _OVERWRITES = 0x0008
-"""XLP_FIRST_IS_OVERWRITE_CONTRECORD: the record under way was given up."""
+"""XLP_FIRST_IS_OVERWRITE_CONTRECORD: the continued record was abandoned."""
 _LENGTH = struct.Struct("<I")
 _KIND = struct.Struct("<BB")
 _KIND_OFFSET = 16
 """xl_info and xl_rmid."""
 _LEAST_BYTES = RECORD_HEADER.size
-"""An XLOG_SWITCH has no more; every other record has some data."""
+"""The size of an XLOG_SWITCH; every other record is longer."""
 
 _PAGE_ROOM = PAGE_BYTES - _SHORT_BYTES
 _SEGMENT_ROOM = WAL_SEGMENT_BYTES // PAGE_BYTES * _PAGE_ROOM - (_LONG_BYTES - _SHORT_BYTES)
 
 _REACHES = (PAGE_BYTES, 8 * PAGE_BYTES, 128 * PAGE_BYTES, WAL_SEGMENT_BYTES)
-"""How far back is looked, one after the other. If a whole segment is one record, no end is found in
-it, and an earlier one is as good."""
+"""The successive look-back distances. If a whole segment is one record, an earlier end is used."""
 
 
 class RecordEnds:
-    """The last record's end at or below an LSN, as the log grows.
+    """Tracks the last record end at or below an LSN, as the WAL grows.
 
-    Invariant: `last` is a record's end and never shrinks. An LSN may be rounded to an earlier
-    record's end than the last one (where a segment holds none, or once a record was given up: no
-    compute node does that, see StartupXLOG), never to what is none.
+    Invariant: `last` is a record end and never decreases. It may be earlier than the true last one:
+    if a segment has no record end, or after an abandoned record, which no compute node writes (see
+    StartupXLOG).
     """
 
     def __init__(self, start: Lsn) -> None:
         """`start` is a record's end."""
         self.last = start
-        """The highest one known. Read only."""
+        """The highest known record end. Read only."""
         self._due = start
-        """No record ends between the highest one that was seen and here."""
+        """No record ends between `last` and this LSN."""
 
     def at_most(self, limit: Lsn, read: Callable[[Lsn, Lsn], bytes]) -> Lsn:
-        """`last`, once the log up to `limit` was taken into account.
+        """Examine the WAL up to `limit` and return `last`.
 
-        `read(start, end)` gives the log's bytes. Raises CorruptWal if they are no log, and whatever
+        `read(start, end)` returns WAL bytes. Raises CorruptWal if they are invalid, and whatever
         `read` raises.
         """
         for start in self.looks(limit):
@@ -70,9 +68,9 @@ class RecordEnds:
         return self.last
 
     def looks(self, limit: Lsn) -> Iterator[Lsn]:
-        """From where on the log up to `limit` is wanted, further back each time.
+        """The start LSNs of successively longer reads up to `limit`.
 
-        For those who cannot read at once: give the bytes to `look`, until it returns True.
+        For asynchronous callers: pass each read to `look` until it returns True.
         """
         if limit <= self.last or limit < self._due:
             return
@@ -84,7 +82,7 @@ class RecordEnds:
                 return
 
     def look(self, start: Lsn, data: bytes) -> bool:
-        """Take the log from `start` on into account; False if no record's end is in it."""
+        """Examine the WAL from `start` on; False if no record ends in it."""
         scan = _Scan(start, data)
         scan.run(begins_at_end=start == self.last)
         self._due = max(self._due, scan.at)
@@ -95,10 +93,10 @@ class RecordEnds:
 
 
 class _Scan:
-    """One look at a stretch of the log, record by record.
+    """One pass over a range of WAL, record by record.
 
-    Invariant: `end` is the last record's end up to `at`. `at` is where the next record begins, or
-    such an end; once it is past the data, no record ends between the data's end and there.
+    Invariant: `end` is the last record end up to `at`, and `at` is a record boundary. Once `at` is
+    past the data, no record ends between the end of the data and `at`.
     """
 
     def __init__(self, start: Lsn, data: bytes) -> None:
@@ -109,7 +107,7 @@ class _Scan:
         self._limit = start + len(data)
 
     def run(self, *, begins_at_end: bool) -> None:
-        """Go as far as the data goes. It begins at a record's end, or at any page."""
+        """Scan all the data, which begins at a record end or at any page."""
         if begins_at_end:
             self.end = self._start
         try:
@@ -137,7 +135,7 @@ class _Scan:
         return True
 
     def _pass_records(self) -> None:
-        """Pass the records that lie on this page, and the one that goes on on the next."""
+        """Skip the records on this page, including one that continues on the next."""
         data, offset = self._data, self.at - self._start
         if self.at % PAGE_BYTES == 0:
             header = self._header(self.at)
@@ -167,7 +165,7 @@ class _Scan:
             self._pass_record(offset, length, page_end)
 
     def _pass_record(self, offset: int, length: int, page_end: int) -> None:
-        """Pass a record that is not all here, goes on on the next page, or may be a switch."""
+        """Skip a record that is incomplete, continues on the next page, or may be a switch."""
         room = page_end - offset
         kind_at = offset + _KIND_OFFSET
         if room <= _KIND_OFFSET:
@@ -208,7 +206,7 @@ class _Scan:
             self.end = end
 
     def _header(self, page: Lsn) -> tuple[int, int] | None:
-        """Flags, and how many bytes of an earlier record go on; None: it is not all here."""
+        """A page's flags and xlp_rem_len; None if its header is incomplete."""
         offset = page - self._start
         if len(self._data) - offset < _header_bytes(page):
             return None

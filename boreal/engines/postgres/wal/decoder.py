@@ -1,4 +1,4 @@
-"""Ways to get records out of the log: pushed along a stream, at random, by scanning a tail."""
+"""WAL decoders: for a stream, for a single record, and for a torn tail."""
 
 from __future__ import annotations
 
@@ -15,15 +15,13 @@ from boreal.types import PAGE_BYTES, Lsn, format_lsn
 
 
 class WalDecoder:
-    """Turns the log's contiguous bytes, pushed in chunks of any size, into records.
+    """Decodes contiguous WAL, fed in chunks of any size, into records.
 
-    Invariant: `position` is the end of the last record handed out (at first: where it began), and
-    every record that ends after it has yet to come.
+    Invariant: `position` is the end of the last record yielded, and initially the start.
     """
 
     def __init__(self, start: Lsn) -> None:
-        """Begin at a record's start or end, or at a WAL page or segment, where the rest of a record
-        that began earlier is passed over."""
+        """Start at a record boundary, or at a WAL page, skipping the rest of an earlier record."""
         self._stream = RecordStream(start)
         self._position = start
         self._failure: CorruptWal | IngestStopped | None = None

@@ -44,17 +44,17 @@ class VisibilityCleared:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RelationCreated:
-    """A fork comes into being, empty. (It may be there already: redo does not mind.)"""
+    """An empty fork is created, unless it exists."""
 
     relation: RelationFork
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RelationTruncated:
-    """A relation is cut to `blocks` blocks of its main fork.
+    """A relation is truncated to `blocks` blocks of its main fork.
 
-    `forks` are those cut: MAIN to `blocks`, VM as `pages.visibility.truncated_blocks` says,
-    FSM to whatever serves.
+    `forks` are those affected: MAIN to `blocks`, VM to `pages.visibility.truncated_blocks`, FSM to
+    any matching size.
     """
 
     relation: RelationFork
@@ -65,7 +65,7 @@ class RelationTruncated:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RelationDropped:
-    """All forks of a relation are gone."""
+    """All forks of a relation are dropped."""
 
     tablespace: int
     database: int
@@ -74,7 +74,7 @@ class RelationDropped:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DatabaseCreated:
-    """A database comes into being, empty; its pages follow as ordinary records (WAL_LOG)."""
+    """An empty database is created; its pages follow as ordinary records (WAL_LOG)."""
 
     database: int
     tablespace: int
@@ -82,10 +82,9 @@ class DatabaseCreated:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DatabaseCopied:
-    """A database comes into being with every page its source has at this LSN (FILE_COPY).
+    """A database is created as a copy of its source at this LSN (FILE_COPY).
 
-    What is copied is the source's directory in *one* tablespace; a source that uses several is
-    copied by one record for each.
+    One record copies the source's directory in *one* tablespace.
     """
 
     source_database: int
@@ -96,7 +95,7 @@ class DatabaseCopied:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DatabaseDropped:
-    """Everything a database has in these tablespaces is gone."""
+    """A database is dropped from these tablespaces."""
 
     database: int
     tablespaces: tuple[int, ...]

@@ -52,7 +52,7 @@ class BlockRef(NamedTuple):
     id: int
     page: PageKey
     will_init: bool
-    """Redo builds the page anew: what was there before does not matter."""
+    """REGBUF_WILL_INIT: redo reinitializes the page."""
     data: bytes
     """The resource manager's data for this block; empty if it has none."""
     image: bytes | None
@@ -124,10 +124,9 @@ _BlockHeader = tuple[int, PageKey, bool, int, _Image | None]
 
 
 def parse_record(raw: bytes, start: Lsn, end: Lsn) -> WalRecord:
-    """Take apart the verified bytes of the record at [start, end) (DecodeXLogRecord, xlogreader.c).
+    """Decode the verified bytes of the record at [start, end) (DecodeXLogRecord, xlogreader.c).
 
-    Raises CorruptWal if its parts do not add up, IngestStopped if it belongs to a custom resource
-    manager.
+    Raises CorruptWal if its parts do not add up, IngestStopped for a custom resource manager.
     """
     _, xid, prev, info, rmgr_id, _ = RECORD_HEADER.unpack_from(raw)
     if rmgr_id >= len(_RMGRS):
@@ -203,7 +202,7 @@ def _parse_headers(raw: bytes, start: Lsn) -> tuple[list[_BlockHeader], int, int
 
 
 def _other_part(part_id: int, start: Lsn) -> int:
-    """How many bytes to pass over: a replication origin or a transaction's top level."""
+    """The bytes to skip for a replication origin or a top-level transaction id."""
     if part_id == _ID_ORIGIN:
         return 3
     if part_id == _ID_TOPLEVEL_XID:
@@ -219,7 +218,7 @@ def _same_relation(relation: RelationFork | None, fork: int, start: Lsn) -> Rela
 
 @lru_cache(maxsize=4096)
 def _relation(tablespace: int, database: int, number: int, fork: int) -> RelationFork:
-    """The same few relations come again and again: hand out the same values."""
+    """Interns RelationFork values, because a few relations recur constantly."""
     return RelationFork(tablespace, database, number, _FORKS[fork])
 
 

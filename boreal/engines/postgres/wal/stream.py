@@ -1,7 +1,7 @@
-"""From the log's bytes to the bytes of its records: pages, continuations, CRCs, the backward link.
+"""WAL framing: reassembles records across pages, and checks CRCs and back links.
 
-The layout is that of access/xlog_internal.h; what is refused is what PostgreSQL's own reader
-refuses (access/transam/xlogreader.c).
+The layout is that of access/xlog_internal.h, and the checks are those of
+access/transam/xlogreader.c.
 """
 
 from __future__ import annotations
@@ -61,14 +61,14 @@ class RecordStream:
         self._buffer = b""
         self._offset = 0
         self._begun: Lsn | None = None
-        """Where the record started that is being continued; None while passing one over."""
+        """The start of the record being continued; None while skipping one."""
         self._fragments = bytearray()
         self._missing = 0
         """Bytes of it still to come."""
         self._switch: RawRecord | None = None
         """An XLOG_SWITCH whose segment has not ended yet."""
         self._abandoned: Lsn | None = None
-        """A record that breaks off; the next one must confirm it."""
+        """An aborted continuation record; the next record must confirm it."""
         self._previous: Lsn | None = None
         self._timeline = 0
         self._system_identifier: int | None = None
@@ -79,10 +79,10 @@ class RecordStream:
         return self._began_at_record_end
 
     def feed(self, data: bytes) -> Iterator[RawRecord]:
-        """Take the stream's next bytes; the iterator gives the records they complete.
+        """Feed the next bytes; the iterator yields the records that they complete.
 
-        CorruptWal where PostgreSQL would stop reading. Exhaust the iterator, or let it go: the next
-        call's continues where it stood.
+        CorruptWal where PostgreSQL would stop reading. An abandoned iterator loses nothing: the
+        next call continues there.
         """
         rest = self._buffer[self._offset :]
         self._buffer = rest + data if rest else data
@@ -132,7 +132,7 @@ class RecordStream:
             if record is None:
                 return
             yield record
-            if self._offset != end:  # a subclass has gone further meanwhile, maybe to another page
+            if self._offset != end:  # a subclass has advanced, perhaps to another page
                 page_end = self._offset + -self._at % PAGE_BYTES
             offset = self._offset
 

@@ -1,12 +1,12 @@
-"""From a time to the place in the log that belongs to it, by the times at which transactions ended.
+"""Finds the WAL position of a point in time, from commit timestamps (point-in-time restore).
 
-The state of a time ends right after the last transaction that ended, or was prepared, by then.
-PostgreSQL's `recovery_target_time` goes on until the next one ends, and so replays what that one
-does irrevocably before its commit: DROP DATABASE marks the database invalid and deletes its files.
+The position is right after the last transaction that ended, or was prepared, by that time.
+PostgreSQL's `recovery_target_time` continues up to the next commit, and so replays what that
+transaction does irrevocably before it: DROP DATABASE marks the database invalid and deletes its
+files.
 
-What was acknowledged before that time is in, for whoever writes a later time into the log does so
-later. Transactions are not strictly in the order of their times: each takes its time a moment
-before its record gets its place.
+Every commit acknowledged before the time is included, because a later timestamp is written later.
+Timestamps are not strictly in WAL order: each is taken just before its record is inserted.
 """
 
 from __future__ import annotations
@@ -21,12 +21,13 @@ from boreal.engines.postgres.wal.stream import RawRecord, RecordStream
 from boreal.types import PAGE_BYTES, Lsn
 
 DISORDER_US: Final = 2_000_000
-"""Between a transaction's taking its time and its place in the log: more than it takes, unless the
-process was stopped just then."""
+"""The longest assumed delay between taking a timestamp and inserting its record. Only a stopped
+process exceeds it.
+"""
 _POSTGRES_EPOCH_US: Final = 946_684_800_000_000
 """2000-01-01, from where PostgreSQL counts."""
 _SEARCHED_BYTES: Final = 16 * PAGE_BYTES
-"""So much log is read in order rather than divided further."""
+"""The binary search stops at this range, which is then read sequentially."""
 _READ_BYTES: Final = 32 * PAGE_BYTES
 _TIME_OFFSETS: Final[Mapping[int, int]] = {
     XactInfo.COMMIT: 0,
@@ -49,9 +50,9 @@ def ended_at(record: RawRecord) -> int | None:
 
 
 def before(read: ReadWal, start: Lsn, end: Lsn, unix_us: int) -> TimePoint | None:
-    """Where in the log [start, end) the state of a time ends; None: before this log begins.
+    """Find a point in time in the WAL [start, end); None if it lies before `start`.
 
-    `start` is a WAL page's, `end` a record's end. CorruptWal, and whatever `read` raises.
+    `start` is a page boundary and `end` a record end. CorruptWal, and whatever `read` raises.
     """
     low, high = start, end
     while high - low > _SEARCHED_BYTES:
@@ -74,7 +75,7 @@ def before(read: ReadWal, start: Lsn, end: Lsn, unix_us: int) -> TimePoint | Non
 
 
 def _ended(read: ReadWal, start: Lsn, end: Lsn) -> Iterator[int]:
-    """When the transactions ended that are told of from the page `start` on."""
+    """The transaction end times from the page `start` on."""
     for record in _records(read, start, end):
         time_us = ended_at(record)
         if time_us is not None:

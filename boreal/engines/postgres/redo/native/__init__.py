@@ -1,7 +1,7 @@
-"""Redo in C, of the records that a busy database has most: HEAP, HEAP2, the B-tree's insertions.
+"""Redo in C for the most common records: HEAP, HEAP2 and B-tree inserts.
 
-`redo` applies one record that was taken apart in Python. `RedoRun` applies as many of a page's in a
-row as it can, and reads them from the log itself. What is redone here is redone nowhere else.
+`redo` applies one record that Python has decoded. `RedoRun` applies consecutive records of a page,
+reading them from the WAL itself. These records have no Python implementation.
 """
 
 from __future__ import annotations
@@ -21,14 +21,14 @@ _Page = ctypes.c_char * PAGE_BYTES
 
 
 class Outcome(IntEnum):
-    """What became of a page."""
+    """The result of applying one record."""
 
     MISFIT = 0
     CHANGED = 1
     UNCHANGED = 2
     """It keeps its LSN."""
     NOT_OURS = 3
-    """No such record is redone here."""
+    """The record is not one that C implements."""
 
 
 class _Change(ctypes.Structure):
@@ -89,16 +89,16 @@ def redo(page: bytearray, record: WalRecord, block: BlockRef) -> tuple[Outcome, 
 
 
 class RedoRun:
-    """Applies many records of a page, which it reads from the log's files."""
+    """Implements `boreal.engines.interface.BatchRedo`."""
 
     def __init__(
         self,
         segment_at: Callable[[Sequence[int]], tuple[Lsn, int] | None],
         by: ctypes.CDLL | None = None,
     ) -> None:
-        """`segment_at` tells where the segment file begins that has the first of some records, and
-        a descriptor to read them by, good for this moment; None if that is not to be had. `by`:
-        another library."""
+        """`segment_at` is a `boreal.engines.interface.SegmentAt`. Tests pass another library as
+        `by`.
+        """
         self._segment_at = segment_at
         self._run = (by or library()).boreal_redo_run
         self._run.restype = ctypes.c_size_t
@@ -106,11 +106,8 @@ class RedoRun:
     def __call__(
         self, page: bytearray, key: PageKey, entries: Sequence[int], until: Lsn
     ) -> tuple[int, Lsn]:
-        """Apply entries (storage_node.index.entries) in order, each if its record ends at or below
-        `until`. How many it were, and the end of the last.
-
-        It stops before the first that is not redone here or odd in any way, and where a segment
-        ends.
+        """See `BatchRedo`. It stops at an unsupported or malformed record, and at the end of a
+        segment.
         """
         segment = self._segment_at(entries)
         if segment is None:
