@@ -124,7 +124,7 @@ async def serve(config: StorageConfig, start_pages: Callable[[], PageProcess] | 
             jobs = [tasks.create_task(job.run()) for job in work]
             if not config.keeps_pages:
                 jobs.append(tasks.create_task(LogOnlyGc(volumes, membership).run()))
-            _log.info("storage node serves", volumes=[volume for volume, _ in volumes])
+            _log.info("storage node started", volumes=[volume for volume, _ in volumes])
             await finished.wait()
             for job in jobs:
                 job.cancel()
@@ -152,32 +152,32 @@ def run(
 
 
 @click.command(context_settings={"auto_envvar_prefix": ENVIRONMENT_PREFIX})
-@click.option("--name", required=True, help="Its name in the cluster: sn-1, sn-2, ...")
+@click.option("--name", required=True, help="The node's name: sn-1, sn-2, ...")
 @click.option("--zone", required=True, help="Its availability zone.")
 @click.option(
     "--data-dir",
     required=True,
     type=click.Path(file_okay=False, path_type=Path),
-    help="Everything it keeps is in here.",
+    help="The node's data directory.",
 )
 @click.option("--control", required=True, metavar="HOST:PORT", help="The control plane.")
 @click.option(
-    "--log-port", required=True, type=click.IntRange(1, 65535), help="gRPC: log, bundles."
+    "--log-port", required=True, type=click.IntRange(1, 65535), help="gRPC: WAL, bundles."
 )
 @click.option(
-    "--frames-port", required=True, type=click.IntRange(1, 65535), help="Framed lane of appends."
+    "--frames-port", required=True, type=click.IntRange(1, 65535), help="Framed stream: appends."
 )
 @click.option("--pages-port", required=True, type=click.IntRange(1, 65535), help="gRPC: pages.")
 @click.option(
     "--page-frames-port",
     required=True,
     type=click.IntRange(1, 65535),
-    help="Framed lane of page reads.",
+    help="Framed stream: page reads.",
 )
 @click.option(
     "--log-only",
     is_flag=True,
-    help="Keep the log and make no pages of it: others do. To be said from its first start on.",
+    help="Keep only the WAL; other nodes materialize pages. Must be set from the first start on.",
 )
 @click.option("--metrics-port", type=click.IntRange(1, 65535), help="HTTP: Prometheus metrics.")
 @click.option(
@@ -192,27 +192,27 @@ def run(
     default=RETAIN_LOG_BYTES >> 20,
     show_default=True,
     type=click.IntRange(1),
-    help="Log a volume keeps below what anybody may still ask for, in MiB.",
+    help="WAL that a volume keeps below its GC horizon before garbage collection, in MiB.",
 )
 @click.option(
     "--history-mib",
     default=HISTORY_BYTES >> 20,
     show_default=True,
     type=click.IntRange(0),
-    help="Log the cluster can go back over at the least, in MiB.",
+    help="The minimum point-in-time restore window, in MiB of WAL.",
 )
 @click.option(
     "--history-seconds",
     default=0,
     type=click.IntRange(0),
-    help="How long that log is kept at the most.  [default: without a bound]",
+    help="The maximum age of that window.  [default: unlimited]",
 )
 @click.option(
     "--index-lag-mib",
     default=Backpressure().soft_bytes >> 20,
     show_default=True,
     type=click.IntRange(1),
-    help="Log that may wait for the page index before the writer is slowed, in MiB.",
+    help="Unindexed WAL above which the writer is throttled, in MiB.",
 )
 @key_options
 @click.option(

@@ -24,7 +24,7 @@ _NO_SPACE = {errno.ENOSPC, errno.EDQUOT, errno.EFBIG}
 def disk_error(error: OSError) -> OSError | DiskFull:
     """Translate an out-of-space OSError to DiskFull; return any other unchanged."""
     if error.errno in _NO_SPACE:
-        return DiskFull(f"no room on this node's disk ({error}); nothing was done")
+        return DiskFull(f"no space on this node's disk ({error}); nothing was done")
     return error
 
 

@@ -82,7 +82,7 @@ class VolumeCipher:
     def encrypt(self, data: bytes, aad: bytes) -> bytes:
         """Encrypt a block for the location `aad`, which no other kind of block may share."""
         if os.getpid() != self._pid:
-            raise RuntimeError("a vault is not to be used on both sides of a fork")
+            raise RuntimeError("a cipher must not be used across a fork: its nonces would repeat")
         number = next(self._numbers).to_bytes(_NUMBER_BYTES, "big")
         return self._salt + number + self._cipher.encrypt(_NONCE_START + number, data, aad)
 
@@ -90,7 +90,7 @@ class VolumeCipher:
         """Decrypt a block. CorruptData if it was altered or belongs to another location."""
         data = self.try_decrypt(block, aad)
         if data is None:
-            raise CorruptData("a sealed block was altered, or belongs elsewhere")
+            raise CorruptData("an encrypted block was altered, or belongs elsewhere")
         return data
 
     def try_decrypt(self, block: bytes, aad: bytes) -> bytes | None:
@@ -215,7 +215,7 @@ class Keys:
                 bytes.fromhex(content["wrapped"]),
             )
         except (ValueError, LookupError, TypeError) as error:
-            raise _unusable_key_file(path, "is no key file") from error
+            raise _unusable_key_file(path, "is not a key file") from error
         except FileNotFoundError as error:
             raise _unusable_key_file(path, "is missing") from error
         if number != _FORMAT:
@@ -250,7 +250,7 @@ def parse_key(text: bytes, source: str) -> bytes:
         key = b""
     if len(key) != KEY_BYTES:
         raise BadUsage(
-            f"{source} is no master key: that is {KEY_BYTES} random bytes as hex or base64, as "
+            f"{source} is not a master key: expected {KEY_BYTES} random bytes as hex or base64, as "
             f"`openssl rand -hex {KEY_BYTES}` prints them"
         )
     return key
@@ -281,7 +281,7 @@ def _run_key_command(command: str) -> bytes:
 def _unusable_key_file(path: Path, what: str) -> CorruptData:
     return CorruptData(
         f"{path} {what}, and without it nothing of this copy can be read. Put it back, or delete "
-        f"{path.parent} and start the node again: it makes its copy again from the others"
+        f"{path.parent} and start the node again: it rebuilds its copy from the others"
     )
 
 

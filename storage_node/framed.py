@@ -105,7 +105,7 @@ class FramedConnection(asyncio.Protocol, ABC, Generic[_Request]):
             return
         if len(self._connections) >= MAX_CONNECTIONS:
             _log.warning(
-                "a lane connection over the limit was closed",
+                "connection closed: too many connections",
                 spec=self._spec.name,
                 limit=MAX_CONNECTIONS,
             )
@@ -124,7 +124,7 @@ class FramedConnection(asyncio.Protocol, ABC, Generic[_Request]):
             for body in self._frames.feed(data):
                 requests.append(self._spec.decode(body))  # noqa: PERF401 - what came before a bad frame counts
         except DecodeError:
-            refusal = MalformedRequest(f"a frame on the {self._spec.name} lane is not a request")
+            refusal = MalformedRequest(f"a frame on the {self._spec.name} stream is not a request")
         except BorealError as error:
             refusal = error
         self.received(requests, refusal)

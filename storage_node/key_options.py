@@ -23,8 +23,9 @@ def key_options(command: Callable[..., Any]) -> Callable[..., Any]:
     printed = click.option(
         "--master-key-command",
         metavar="COMMAND",
-        help="Prints them instead, asking a KMS, say. Run without a shell, and by each of a node's "
-        "two processes.",
+        help="Prints the master key instead, from a KMS for example. Run without a shell by both "
+        "of a node's "
+        "processes.",
     )
     return file(printed(command))
 

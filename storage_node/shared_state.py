@@ -95,7 +95,7 @@ class SharedState:
 
     @property
     def start(self) -> Lsn:
-        """The log's first byte."""
+        """The WAL's first byte."""
         return Lsn(self._words[_START])
 
     @start.setter

@@ -61,14 +61,14 @@ def check_log(
     tail = None if cipher.encrypted else _prove(segments, last, log_format)
     if tail is not None and tail.torn:
         report.damage(
-            f"the end of the log does not match its checksums; it is proven up to "
+            f"the end of the WAL does not match its checksums; it is valid up to "
             f"{format_lsn(tail.end)}"
         )
     end = start
     for at in range(start, last + 1, WAL_SEGMENT_BYTES):
         path = segments.get(Lsn(at))
         if path is None:
-            report.damage(f"the log file of {format_lsn(at)} is missing")
+            report.damage(f"the WAL file of {format_lsn(at)} is missing")
             records.interrupt(Lsn(at + WAL_SEGMENT_BYTES))
             continue
         segment = _Segment(path, Lsn(at), lineage, report)
@@ -78,11 +78,11 @@ def check_log(
             filled = segment.check(records, tail if at > last - 2 * WAL_SEGMENT_BYTES else None)
         if filled:
             if end < at:
-                report.damage(f"the log ends at {format_lsn(end)} and goes on at {format_lsn(at)}")
+                report.damage(f"the WAL ends at {format_lsn(end)} and continues at {format_lsn(at)}")
                 records.interrupt(Lsn(at))
             end = Lsn(at + filled)
     if end < vdl:
-        report.damage(f"the log ends at {format_lsn(end)}; it was durable up to {format_lsn(vdl)}")
+        report.damage(f"the WAL ends at {format_lsn(end)}; it was durable up to {format_lsn(vdl)}")
     return CheckedLog(start=start, end=end, records=records.starts, whole=not records.interrupted)
 
 
@@ -155,10 +155,10 @@ class _Segment:
                     page, what = b"", f"is damaged: {error.message}"
                 else:
                     what = self._displacement(page, lsn)
-                self._report.count("log pages", size_bytes=ENCRYPTED_PAGE_BYTES)
+                self._report.count("WAL pages", size_bytes=ENCRYPTED_PAGE_BYTES)
                 if what:
                     self._report.damage(
-                        f"the log page at {format_lsn(lsn)} ({self._path.name}) {what}"
+                        f"the WAL page at {format_lsn(lsn)} ({self._path.name}) {what}"
                     )
                     records.interrupt(Lsn(lsn + PAGE_BYTES))
                 else:
@@ -171,7 +171,7 @@ class _Segment:
             for first in range(0, filled, _CHUNK_PAGES * PAGE_BYTES):
                 chunk = file.read(min(_CHUNK_PAGES * PAGE_BYTES, filled - first))
                 self._check_chunk(chunk, first, crcs, tail, records)
-                self._report.count("log pages", -(-len(chunk) // PAGE_BYTES), size_bytes=len(chunk))
+                self._report.count("WAL pages", -(-len(chunk) // PAGE_BYTES), size_bytes=len(chunk))
                 missing = min(_CHUNK_PAGES * PAGE_BYTES, filled - first) - len(chunk)
                 if missing:
                     self._report.damage(
@@ -190,7 +190,7 @@ class _Segment:
             lsn = Lsn(self._start + first + offset)
             what = self._page_damage(page, lsn, crcs, tail)
             if what:
-                self._report.damage(f"the log page at {format_lsn(lsn)} ({self._path.name}) {what}")
+                self._report.damage(f"the WAL page at {format_lsn(lsn)} ({self._path.name}) {what}")
                 records.feed(chunk[sound_from:offset])
                 records.interrupt(Lsn(lsn + PAGE_BYTES))
                 sound_from = offset + PAGE_BYTES
@@ -211,9 +211,9 @@ class _Segment:
         if not magic and not address:
             return ""  # PostgreSQL leaves zeros behind an XLOG_SWITCH
         if address != lsn:
-            return f"says that it is that of {format_lsn(address)}"
+            return f"has the address of {format_lsn(address)}"
         if timeline != (expected := timeline_at(self._lineage, lsn)):
-            return f"is of timeline {timeline}; by the lineage it is of {expected}"
+            return f"has timeline {timeline}; the lineage says {expected}"
         return ""
 
 
@@ -246,8 +246,8 @@ class _Records:
             self._report.count("records", len(self.starts) - before)
         except (CorruptWal, IngestStopped) as error:
             self._report.damage(
-                f"the log does not decode, though its pages match their checksums: {error.message}",
-                "run `boreal verify` on the running cluster and compare with a peer's log by "
+                f"the WAL does not decode, though its pages match their checksums: {error.message}",
+                "run `boreal verify` on the running cluster and compare with a peer's WAL by "
                 "pg_waldump: if the peers hold the same bytes, PostgreSQL wrote them so",
             )
             self._decoder = None

@@ -48,7 +48,7 @@ def stopped(data_dir: Path) -> Iterator[None]:
         descriptor = os.open(data_dir / "lock", os.O_RDWR | os.O_CLOEXEC)
     except FileNotFoundError:
         raise BadUsage(
-            f"{data_dir} has no lock file, so whether its node runs cannot be told. If it does "
+            f"{data_dir} has no lock file, so its node may be running. If it is "
             f"not: touch {data_dir / 'lock'}"
         ) from None
     try:
@@ -109,7 +109,7 @@ def check_bundles(
         if manifest.redo_lsn < log_start:
             report.damage(
                 f"the bundle {path.name} is replayed from {format_lsn(manifest.redo_lsn)}, but the "
-                f"log begins at {format_lsn(log_start)}",
+                f"WAL begins at {format_lsn(log_start)}",
                 "nothing on this node: a compute node takes that log from its peers, if any has it",
             )
         for file in manifest.files:
@@ -153,7 +153,7 @@ class _Screen:
         console.print(f"{damage.volume}: {damage.what}", style="red", highlight=False)
         console.print(f"    {damage.remedy}", highlight=False)
         if self._shown == _MAX_SHOWN:
-            console.print("... and so on; only counted from here")
+            console.print("... further damage is only counted")
 
     def advanced(self, size_bytes: int) -> None:
         """Advance the progress bar."""

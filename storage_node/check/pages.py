@@ -20,10 +20,10 @@ from storage_node.index.page_index import StoredIndex, stored_index
 from storage_node.log.state_file import Base
 
 _PROGRESS_PAGES = 1024
-_START = "start the node: it makes this layer again from its log"
+_START = "start the node: it rebuilds this layer from its WAL"
 _SERVED_BY_PEERS = (
     "nothing on this node: it refuses the page and its peers serve it, until the page's next base "
-    "or version. Find out what the disk did"
+    "or image. Check the disk"
 )
 
 
@@ -85,7 +85,7 @@ def _check_index(
             _check_layers(path, index, log, report)
             _check_images(index, log, report)
     except CorruptData as error:
-        again = "remove pages/index and start the node: it is made again from the log"
+        again = "remove pages/index and start the node: it is rebuilt from the WAL"
         report.damage(error.message, again if log.start <= imported else "")
 
 
@@ -94,7 +94,7 @@ def _check_layers(path: Path, index: StoredIndex, log: CheckedLog, report: Repor
     reaches = index.layers[0][0] if index.layers else index.sealed_to
     if reaches < log.start:
         report.damage(
-            f"the page index needs the log from {format_lsn(reaches)}, "
+            f"the page index needs the WAL from {format_lsn(reaches)}, "
             f"which begins at {format_lsn(log.start)}",
         )
     for begin, end in index.layers:
@@ -116,7 +116,7 @@ def _check_layers(path: Path, index: StoredIndex, log: CheckedLog, report: Repor
     if reaches != index.sealed_to or index.sealed_to > log.end:
         report.damage(
             f"the page index says that it reaches to {format_lsn(index.sealed_to)}; its layers end "
-            f"at {format_lsn(reaches)}, the log at {format_lsn(log.end)}",
+            f"at {format_lsn(reaches)}, the WAL at {format_lsn(log.end)}",
         )
 
 
@@ -147,13 +147,13 @@ def _check_images(index: StoredIndex, log: CheckedLog, report: Report) -> None:
         pages += 1
         size_bytes += len(image.stored)
         if not image.valid or image.lsn > log.end:
-            what = "is ahead of the log" if image.valid else "does not match its checksum"
+            what = "is ahead of the WAL" if image.valid else "does not match its checksum"
             page = page_of_key(image.key[:PAGE_KEY_BYTES])
             report.damage(
-                f"the stored version of {page} at {format_lsn(image.lsn)} {what}",
+                f"the image of {page} at {format_lsn(image.lsn)} {what}",
                 _SERVED_BY_PEERS,
             )
         if pages % _PROGRESS_PAGES == 0:
-            report.count("versions (pages)", _PROGRESS_PAGES, size_bytes=size_bytes)
+            report.count("materialized pages", _PROGRESS_PAGES, size_bytes=size_bytes)
             size_bytes = 0
-    report.count("versions (pages)", pages % _PROGRESS_PAGES, size_bytes=size_bytes)
+    report.count("materialized pages", pages % _PROGRESS_PAGES, size_bytes=size_bytes)

@@ -104,7 +104,7 @@ class PageStore:
     def begin(self) -> None:
         """Start an import, dropping what an earlier, unfinished one left."""
         if self._imported is not None:
-            raise Internal("a complete import is never begun again")
+            raise Internal("a complete import cannot be restarted")
         self._close_environment()
         shutil.rmtree(self._path, ignore_errors=True)
         self._sizes, self._page_count = {}, 0
@@ -171,7 +171,7 @@ class PageStore:
             raise CorruptData(f"the imported page {page} is missing")
         stored = self._cipher.try_decrypt(stored, _aad(key)) or b""
         if stored == _LEFT_OUT:
-            raise NotMaterializable(f"{page} could not be made where it was copied from", lsn=0)
+            raise NotMaterializable(f"{page} could not be materialized on the node it was copied from", lsn=0)
         return unpack_page(key, stored, f"the imported page {page}")
 
     def close(self) -> None:

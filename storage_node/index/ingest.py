@@ -165,7 +165,7 @@ class Ingest:
             scl = self._shared.scl
             if scl < self._index.indexed != self._index.imported_lsn:
                 self._stop(
-                    f"the log ends at {format_lsn(scl)}, below what is already indexed",
+                    f"the WAL ends at {format_lsn(scl)}, below what is already indexed",
                     self._index.indexed,
                 )
                 break

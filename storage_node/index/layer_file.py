@@ -1,4 +1,4 @@
-"""A sealed layer: the entries of one stretch of log, by page, in an immutable file.
+"""A sealed layer: the entries of one stretch of WAL, by page, in an immutable file.
 
     head     magic, begin, end, counts, where the rest is; CRC
     blocks   up to 64 pages each: CRC, their keys, where each one's entries end, the entries
@@ -244,7 +244,7 @@ class SealedLayer:
     def _damaged(self, what: str) -> DamagedIndex:
         return DamagedIndex(
             f"the page index in {self.path} is damaged at {what}; restart the storage node to have "
-            "it made again from the log"
+            "it rebuilt from the WAL"
         )
 
 

@@ -76,7 +76,7 @@ class PageImage(NamedTuple):
         refusal = self._refusal()
         if refusal is None:
             raise CorruptData(
-                f"the stored version of {page} at {format_lsn(self.lsn)} does not match its "
+                f"the image of {page} at {format_lsn(self.lsn)} does not match its "
                 "checksum"
             )
         reason, lsn = refusal
@@ -86,7 +86,7 @@ class PageImage(NamedTuple):
                 lsn=lsn,
             )
         raise CorruptData(
-            f"{page} could not be stored when log was dropped: it, or the log, was damaged here. "
+            f"{page} was lost in garbage collection: it, or the WAL, was damaged on this node. "
             "Read it from another storage node"
         )
 

@@ -165,7 +165,7 @@ class PageIndex:
                 index._open_layers(log_start)
                 return index
             environment.close()
-            _log.info("page index begins anew", path=str(path), had_content=header is not None)
+            _log.info("creating the page index", path=str(path), had_content=header is not None)
         if log_start > imported.lsn:
             raise CorruptData(
                 f"the page index in {path} cannot be read, and the log it was made from is gone "
@@ -201,7 +201,7 @@ class PageIndex:
 
     @property
     def sealed_to(self) -> Lsn:
-        """The end of the last sealed layer. Later log is indexed again after a restart."""
+        """The end of the last sealed layer. Later WAL is indexed again after a restart."""
         return self._sealed_to
 
     @property
@@ -423,7 +423,7 @@ class PageIndex:
             try:
                 opened.append(SealedLayer(layer_path(self._path, begin, end)))
             except (CorruptData, FileNotFoundError) as error:
-                _log.error("layer is made again from the log", error=str(error))
+                _log.error("rebuilding a layer from the WAL", error=str(error))
                 if begin < log_start:
                     for layer in opened:
                         layer.close()
@@ -463,7 +463,7 @@ class StoredIndex:
         """CorruptData if the header is missing."""
         header = transaction.get(_HEADER_KEY)
         if header is None or len(header) != _HEADER.size:
-            raise CorruptData(f"the page index in {path} does not say what it is")
+            raise CorruptData(f"the page index in {path} has no valid header")
         self.sealed_to = Lsn(_HEADER.unpack(header)[2])
         """Where the last sealed layer ends."""
         self.layers = _layer_rows(transaction, layers)

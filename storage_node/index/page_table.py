@@ -74,7 +74,7 @@ class PageTable:
         self._c = _functions()
         self._table = self._c.new(min(hot_at, _MAX_HOT_AT))
         if not self._table:
-            raise MemoryError("no room for a layer of the page index")
+            raise MemoryError("out of memory for a layer of the page index")
         weakref.finalize(self, self._c.free, self._table).atexit = False
         self._counts = _Counts.from_address(self._table)
 
@@ -95,12 +95,12 @@ class PageTable:
     def add(self, key: bytes, entry: int) -> None:
         """Append an entry to a page, unless it is already the newest."""
         if not self._c.add(self._table, key, entry):
-            raise MemoryError("no room for an entry of the page index")
+            raise MemoryError("out of memory for an entry of the page index")
 
     def take(self, found: ScanBatch) -> None:
         """Add the entries of a scanned batch."""
         if not self._c.take(self._table, found.address):
-            raise MemoryError("no room for entries of the page index")
+            raise MemoryError("out of memory for entries of the page index")
 
     def roll_back(self, end: int) -> None:
         """Remove the entries from `end` on."""

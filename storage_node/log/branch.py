@@ -94,7 +94,7 @@ class BranchDirectory:
         for at in range(start, partial, WAL_SEGMENT_BYTES):
             segment = Lsn(at)
             if segment not in files:
-                raise BelowLogStart("the log the branch begins with is dropped", start_lsn=partial)
+                raise BelowLogStart("the WAL that the branch needs is no longer kept", start_lsn=partial)
             if self._parent.cipher.encrypted or self._cipher.encrypted:
                 self._copy(segment, Lsn(at + WAL_SEGMENT_BYTES))
                 continue

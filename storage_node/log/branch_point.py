@@ -82,7 +82,7 @@ def _record_end(log_format: LogFormat, read: ReadWal, start: Lsn, upto: Lsn) -> 
             break
         tail *= 4
     raise BelowLogStart(
-        f"the log begins at {format_lsn(start)}, and no record ends by {format_lsn(upto)}",
+        f"the WAL begins at {format_lsn(start)}, and no record ends by {format_lsn(upto)}",
         start_lsn=start,
     )
 
@@ -90,7 +90,7 @@ def _record_end(log_format: LogFormat, read: ReadWal, start: Lsn, upto: Lsn) -> 
 def _too_old(segment: Segment) -> BelowLogStart:
     oldest = segment.bundles.oldest
     if not oldest.end:
-        return BelowLogStart("no state can be gone back to yet", start_lsn=0)
+        return BelowLogStart("there is no state to restore yet", start_lsn=0)
     when = datetime.fromtimestamp(oldest.unix_s, UTC).isoformat()
     return BelowLogStart(
         f"the oldest state that is kept is that of {format_lsn(oldest.end)}, {when}",

@@ -126,7 +126,7 @@ class Branching:
             await self._make(volume, branch)
         except (BorealError, OSError) as error:
             if str(error) != self._why:
-                _log.warning("a branch is not made yet", volume=volume, why=str(error))
+                _log.warning("branch cannot be created yet", volume=volume, why=str(error))
             self._why = str(error)
         finally:
             self._volumes.coming.discard(volume)
@@ -144,7 +144,7 @@ class Branching:
         self._on_made()
         self._on_news()
         _log.info(
-            "branch made",
+            "branch created",
             volume=volume,
             parent=parent_id,
             point=format_lsn(lineage.last.start),
@@ -175,9 +175,9 @@ class Branching:
                 self._on_made()
                 self._on_news()
                 await asyncio.to_thread(shutil.rmtree, rest)
-                _log.info("a volume that was given up is deleted", volume=volume)
+                _log.info("abandoned volume deleted", volume=volume)
         except (BorealError, OSError) as error:
-            _log.warning("a volume that was given up stays", volume=volume, why=str(error))
+            _log.warning("abandoned volume cannot be deleted", volume=volume, why=str(error))
             return False
         return True
 
@@ -186,10 +186,10 @@ def _check_holds(parent: Segment, lineage: Lineage) -> None:
     """Raise unless the parent's copy here is healthy and holds the branch's history."""
     point = lineage.last.start
     if parent.state.scl < point:
-        raise LogGap(f"the log here ends before {format_lsn(point)}", scl=parent.state.scl)
+        raise LogGap(f"the WAL here ends before {format_lsn(point)}", scl=parent.state.scl)
     if parent.state.lineage.below(point).entries != lineage.entries[:-1]:
         raise LineageNotAdopted(
-            "the log here is of another history", promised_epoch=parent.state.promised
+            "the WAL on this node has another lineage", promised_epoch=parent.state.promised
         )
     if not parent.healthy:
-        raise LogGap(f"the parent's copy is not sound: {parent.failure}", scl=parent.state.scl)
+        raise LogGap(f"the parent's copy is not healthy: {parent.failure}", scl=parent.state.scl)

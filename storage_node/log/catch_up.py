@@ -44,7 +44,7 @@ _log = logs.Log()
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Pull:
-    """Read [start, end) of the log from `peer`."""
+    """Read [start, end) of the WAL from `peer`."""
 
     peer: NodeName
     start: Lsn
@@ -222,7 +222,7 @@ class CatchUp:
         try:
             if isinstance(step, TakeLineage):
                 segment.adopt(step.lineage.last.epoch, step.lineage)
-                _log.info("lineage taken from a peer", volume=volume, step=str(step))
+                _log.info("lineage adopted from a peer", volume=volume, step=str(step))
                 self.wake()
             else:
                 await self._pull(volume, segment, step, positions[step.peer])

@@ -57,7 +57,7 @@ class ParentDetacher:
                 try:
                     await self._attempt(branch, ancestors)
                 except (BorealError, OSError) as error:
-                    _log.warning("a volume is kept for one branch", branch=branch, why=str(error))
+                    _log.warning("branch cannot be detached", branch=branch, why=str(error))
             await asyncio.sleep(self._poll_s)
 
     async def _attempt(self, branch: VolumeId, ancestors: tuple[VolumeId, ...]) -> None:
@@ -75,11 +75,11 @@ class ParentDetacher:
                 answer = await pages.TakeOverPages(request)
         if not answer.taken:
             self._declined[branch] = ancestors
-            _log.info("a branch rests on what was given up", branch=branch, held_bytes=held_bytes)
+            _log.info("branch not detached: it would free too little space", branch=branch, held_bytes=held_bytes)
         elif not segment.closed:
             segment.detach_parent()
             self._membership.changed.set()  # the parent can be deleted now
-            _log.info("a branch has its own pages now", branch=branch, makes_room=held_bytes)
+            _log.info("branch detached from its parent", branch=branch, freed_bytes=held_bytes)
 
 
 def detachable_branches(

@@ -70,7 +70,7 @@ class EncryptedPages:
     def __init__(self, descriptor: int, start: Lsn, cipher: VolumeCipher) -> None:
         """CorruptData if the file is not the encrypted segment at `start`."""
         if os.pread(descriptor, _HEAD.size, 0) != _HEAD.pack(_MAGIC, start):
-            raise CorruptData(f"the log file of {format_lsn(start)} is not a sealed one")
+            raise CorruptData(f"the WAL file of {format_lsn(start)} is not encrypted")
         self.start = start
         self._descriptor = descriptor
         self._cipher = cipher
@@ -88,7 +88,7 @@ class EncryptedPages:
             if page is None or len(page) != PAGE_BYTES:
                 lsn = Lsn(self.start + (first + number) * PAGE_BYTES)
                 raise CorruptWal(
-                    f"the log page at {format_lsn(lsn)} is not what was written there; it is not "
+                    f"the WAL page at {format_lsn(lsn)} is not what was written there; it is not "
                     "served. Read it from another storage node",
                     lsn=lsn,
                 )
@@ -140,9 +140,9 @@ class EncryptedPages:
                 continue
             return tail, durable
         raise CorruptData(
-            f"how far the log file of {format_lsn(self.start)} is filled cannot be read: it was "
-            "altered. Delete this copy of the volume and start the node again: it makes its copy "
-            "again from the others"
+            f"the tail of the WAL file of {format_lsn(self.start)} cannot be read: it was "
+            "altered. Delete this copy of the volume and start the node again: it rebuilds its "
+            "copy from the others"
         )
 
 

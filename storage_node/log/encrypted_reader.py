@@ -114,7 +114,7 @@ class _EncryptedSegment:
                     return tail.rest[:wanted_bytes]
         lsn = Lsn(self.start + number * PAGE_BYTES)
         raise CorruptWal(
-            f"the last log page, at {format_lsn(lsn)}, is not what was written there; it is not "
+            f"the last WAL page, at {format_lsn(lsn)}, is not what was written there; it is not "
             "served. Read it from another storage node",
             lsn=lsn,
         )

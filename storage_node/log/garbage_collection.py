@@ -50,7 +50,7 @@ class LogTrimmer:
             if not files:
                 return
             _log.info(
-                "log dropped",
+                "garbage collection deleted WAL",
                 volume=volume,
                 start=format_lsn(segment.state.start),
                 size_bytes=segment.state.start - before,
@@ -63,4 +63,4 @@ class LogTrimmer:
                 await asyncio.to_thread(sync_directory, segment.layout.log)
         except (BorealError, OSError) as error:
             # What could not be deleted is deleted at the next open.
-            _log.error("the log cannot be trimmed", volume=volume, exc_info=error)
+            _log.error("garbage collection cannot delete WAL", volume=volume, exc_info=error)

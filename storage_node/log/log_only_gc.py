@@ -46,7 +46,7 @@ class LogOnlyGc:
         try:
             gc_cutoff = await self._peers.gc_cutoff(held)
         except UnknownCall as error:
-            _log.info("log is kept until all nodes are updated", why=error.message)
+            _log.info("WAL is kept until all nodes are upgraded", why=error.message)
             return
         for volume, lsn in gc_cutoff.items():
             if not held[volume].closed:  # it may have been dropped meanwhile

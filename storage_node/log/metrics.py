@@ -31,42 +31,42 @@ def log_metrics(config: StorageConfig, volumes: Volumes, pages: PageSupervisor) 
     states = [segment.state for segment in segments]
     yield each(
         "boreal_segment_scl_bytes",
-        "The log is complete and durable on this node up to this position.",
+        "The WAL is complete and durable on this node up to this position.",
         (state.scl for state in states),
     )
     yield each(
         "boreal_segment_vdl_bytes",
-        "The log is durable on a write quorum up to this position, as this node was told last.",
+        "The WAL is durable on a write quorum up to this position, as last reported to this node.",
         (state.vdl for state in states),
     )
     yield each(
         "boreal_segment_behind_bytes",
-        "Log that the volume is known to have and this node lacks.",
+        "WAL that the volume is known to have and this node lacks.",
         (max(0, segment.known_end - segment.state.scl) for segment in segments),
     )
     yield each(
         "boreal_segment_log_start_bytes",
-        "The log is kept from this position on.",
+        "The WAL is kept from this position on.",
         (state.start for state in states),
     )
     yield each(
         "boreal_segment_log_kept_bytes",
-        "Log kept, from where it is kept to the SCL.",
+        "WAL kept on this node, up to the SCL.",
         (state.scl - state.start for state in states),
     )
     yield each(
         "boreal_segment_floor_bytes",
-        "Nobody asks for a page as of a position below it; 0: not known yet.",
+        "GC horizon: no page is read below this position; 0: not known yet.",
         (segment.shared.gc_horizon for segment in segments),
     )
     yield each(
         "boreal_segment_retired_bytes",
-        "Below this position no log is needed to make pages; 0: not known yet.",
+        "GC cutoff: no WAL below this position is needed to materialize pages; 0: not known yet.",
         (segment.shared.gc_cutoff for segment in segments),
     )
     yield each(
         "boreal_segment_index_lag_bytes",
-        "Log that is on this node and not in its page index.",
+        "WAL that is on this node and not in its page index.",
         (segment.index_lag_bytes for segment in segments),
     )
     yield each(
@@ -76,7 +76,7 @@ def log_metrics(config: StorageConfig, volumes: Volumes, pages: PageSupervisor) 
     )
     yield each(
         "boreal_segment_lineage_epoch",
-        "The last epoch of the history that this node follows.",
+        "The last epoch of the lineage that this node has adopted.",
         (state.lineage.last.epoch for state in states),
     )
     yield each(
@@ -86,35 +86,35 @@ def log_metrics(config: StorageConfig, volumes: Volumes, pages: PageSupervisor) 
     )
     yield each(
         "boreal_segment_ack_delay_seconds",
-        "How long acks are held back at this moment, because the page index lags.",
+        "Current backpressure delay of acknowledgements, because the page index lags.",
         (segment.ack_delay_s(config.pressure, 1) for segment in segments),
     )
     yield each(
         "boreal_segment_writer_silence_seconds",
-        "Since an append of a writer was taken last.",
+        "Time since the last append from a writer.",
         (segment.writer_silent_s for segment in segments),
     )
     yield counters(
         "boreal_segment_appends_total",
-        "Appends with log that were taken from a writer.",
+        "Non-empty appends accepted from a writer.",
         _VOLUME,
         ((label, segment.appends) for label, segment in open_volumes),
     )
     yield counters(
         "boreal_segment_appended_bytes_total",
-        "Log that became durable on this node, from a writer or from a peer.",
+        "WAL that became durable on this node, from a writer or from a peer.",
         _VOLUME,
         ((label, segment.appended_bytes) for label, segment in open_volumes),
     )
     yield counters(
         "boreal_segment_dropped_bytes_total",
-        "Log that this node dropped because nobody needs it any more.",
+        "WAL deleted by garbage collection on this node.",
         _VOLUME,
         ((label, segment.dropped_bytes) for label, segment in open_volumes),
     )
     yield histograms(
         "boreal_segment_sync_seconds",
-        "What the disk took to make log durable, for each round of appends.",
+        "Fsync latency of each batch of appends.",
         _VOLUME,
         ((label, segment.syncs) for label, segment in open_volumes),
     )
@@ -133,11 +133,11 @@ def log_metrics(config: StorageConfig, volumes: Volumes, pages: PageSupervisor) 
     room = os.statvfs(config.data_dir)
     yield gauge(
         "boreal_storage_filesystem_free_bytes",
-        "Room left where this node keeps everything.",
+        "Free space in the file system of the data directory.",
         room.f_bavail * room.f_frsize,
     )
     yield gauge(
         "boreal_storage_filesystem_size_bytes",
-        "Size of the file system where this node keeps everything.",
+        "Size of the file system of the data directory.",
         room.f_blocks * room.f_frsize,
     )

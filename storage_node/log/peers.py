@@ -50,7 +50,7 @@ class Peers:
         for peer in self._membership.peers:
             if peer.name == name and peer.pages_address:
                 return peer.pages_address
-        raise Unreachable(f"{name} is no storage node that makes pages")
+        raise Unreachable(f"{name} is not a storage node with pages")
 
     async def close(self) -> None:
         """Close the connections."""

@@ -69,7 +69,7 @@ class Rebuild:
         try:
             while True:
                 for volume in self._volumes.lost(self._membership.volumes):
-                    self._volumes.absent.setdefault(volume, "it is lost, and will be made again")
+                    self._volumes.absent.setdefault(volume, "it is lost and will be rebuilt")
                     if self._quarantine_over(volume):
                         await self._step(volume, self._begin(volume))
                 for volume, segment in self._volumes.joining:
@@ -88,11 +88,11 @@ class Rebuild:
             await work
         except (BorealError, OSError) as error:
             if str(error) != self._why:
-                _log.warning("a lost copy is not made yet", volume=volume, why=str(error))
+                _log.warning("lost copy cannot be rebuilt yet", volume=volume, why=str(error))
             self._why = str(error)
             if volume in self._volumes.absent:
                 self._sources.pop(volume, None)
-                self._volumes.absent[volume] = f"it is lost, and not made again yet: {error}"
+                self._volumes.absent[volume] = f"it is lost and not rebuilt yet: {error}"
             await asyncio.sleep(PAUSE_SECONDS)
 
     async def _begin(self, volume: VolumeId) -> None:
@@ -121,7 +121,7 @@ class Rebuild:
         )
         own = replace(newest, promised=newest.lineage.last.epoch, start=start, scl=start, vdl=start)
         self._volumes.begin_rebuild(volume, metadata, own)
-        _log.info("a lost copy is made again", volume=volume, log_from=format_lsn(start))
+        _log.info("rebuilding a lost copy", volume=volume, log_from=format_lsn(start))
 
     async def _resume(self, volume: VolumeId, segment: Segment) -> None:
         """Copy pages and bundles, and rejoin once `CatchUp` has fetched enough WAL.
@@ -152,7 +152,7 @@ class Rebuild:
         if segment.rejoin(barrier):
             del self._barriers[volume]
             scl = format_lsn(segment.state.scl)
-            _log.info("a lost copy is whole again", volume=volume, scl=scl)
+            _log.info("lost copy rebuilt", volume=volume, scl=scl)
             return
         # Any barrier taken after the loss is valid, and WAL that only one node had may be gone.
         others = await self._peers.positions(volume, segment.state.promised)
@@ -172,7 +172,7 @@ class Rebuild:
         if source is None or source not in others:
             able = others.keys() & self._peers.with_pages
             if not able:
-                raise Unreachable("no storage node answers that makes pages")
+                raise Unreachable("no storage node with pages responds")
             if self._asked.issuperset(able):
                 self._asked.clear()
             source = self._sources[volume] = min(able - self._asked)

@@ -1,6 +1,6 @@
 """One segment (replica) of one volume: applies the rules of boreal.quorum to the WAL on disk.
 
-It owns everything in the volume's directory except the pages. Disk I/O is synchronous: the log
+It owns everything in the volume's directory except the pages. Disk I/O is synchronous: the WAL
 process does little else, and an fsync of 70 µs is not worth a thread switch.
 """
 
@@ -149,7 +149,7 @@ class Segment:
         """Create the empty segment of a new volume, atomically and durably."""
         if not 0 < metadata.start < _MAX_START or metadata.start % WAL_SEGMENT_BYTES:
             raise MalformedRequest(
-                f"a log starts at a WAL segment boundary, not at {format_lsn(metadata.start)}"
+                f"a WAL starts at a WAL segment boundary, not at {format_lsn(metadata.start)}"
             )
         return cls._make(
             layout, metadata, SegmentState.created(epoch, metadata.start), joining=False
@@ -492,17 +492,17 @@ class Segment:
     def failure(self) -> str:
         """The failure to show to an operator; empty if healthy."""
         if self.joining:
-            return f"lost, and being made again: {self.shared.failure or 'log is missing'}"
+            return f"lost and being rebuilt: {self.shared.failure or 'WAL is missing'}"
         if self.is_stranded:
             gap = f"{format_lsn(self.state.scl)} to {format_lsn(self._stranded_below)}"
             return (
-                f"the log from {gap} is kept by no "
-                "storage node that answers; start those that are away"
+                f"the WAL from {gap} is kept by no "
+                "storage node that responds; start those that are down"
             )
         damaged = self._log.damaged
         if damaged:
             pages = ", ".join(format_lsn(lsn) for lsn in damaged[:8])
-            return f"{len(damaged)} damaged log pages, not served: {pages}"
+            return f"{len(damaged)} damaged WAL pages, not served: {pages}"
         return self.shared.failure
 
     def note_caught_up(self) -> None:

@@ -86,7 +86,7 @@ class Sidecar:
         descriptor = os.open(path, (os.O_RDWR if writable else os.O_RDONLY) | os.O_CLOEXEC)
         try:
             if os.fstat(descriptor).st_size != _SIDECAR_BYTES:
-                raise CorruptData(f"{path} has not the size of a checksum file")
+                raise CorruptData(f"{path} has the wrong size for a checksum file")
             access = mmap.ACCESS_WRITE if writable else mmap.ACCESS_READ
             self._map = mmap.mmap(descriptor, _SIDECAR_BYTES, access=access)
         finally:

@@ -148,7 +148,7 @@ class StorageLogService(storage_pb2_grpc.StorageLogServicer):
     async def GetLog(
         self, request: storage_pb2.GetLogRequest, _context: Context
     ) -> AsyncIterator[storage_pb2.LogChunk]:
-        """Read the log.
+        """Read the WAL.
 
         The epoch is checked before each chunk: once a newer one is promised here, the bytes that
         follow may be another writer's.

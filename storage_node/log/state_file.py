@@ -90,7 +90,7 @@ def read_state(path: Path) -> StoredState:
     if crc != b"%08x" % value(body):
         raise CorruptData(
             f"{path} does not match its checksum; delete {path.parent} and start the node again: "
-            "it makes its copy again from the others"
+            "it rebuilds its copy from the others"
         )
     try:
         content, engine = json.loads(body), POSTGRES
@@ -116,4 +116,4 @@ def read_state(path: Path) -> StoredState:
             encrypted=encrypted,
         )
     except (ValueError, LookupError, TypeError) as error:
-        raise CorruptData(f"{path} is whole, but makes no sense here: {error!r}") from error
+        raise CorruptData(f"{path} is intact, but of an unknown format: {error!r}") from error

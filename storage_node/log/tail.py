@@ -105,7 +105,7 @@ def _first_without_checksum(images: Sequence[SegmentImage], verdicts: Sequence[b
 
 
 def _counted_end(images: Sequence[SegmentImage]) -> int:
-    """Where the sidecars say the log ends."""
+    """Where the sidecars say the WAL ends."""
     return max(
         (image.start + image.tail.filled_bytes for image in images if image.tail.filled_bytes),
         default=images[0].start,

@@ -56,7 +56,7 @@ def timeline_of(lineage: Lineage, start: Lsn) -> Timeline:
 
 
 def find_segments(directory: Path) -> dict[Lsn, Path]:
-    """The segment files in a log directory by their first byte, ascending."""
+    """The segment files in a WAL directory by their first byte, ascending."""
     found = {}
     for path in directory.iterdir():
         if _WAL_FILE.fullmatch(path.name):
@@ -81,7 +81,7 @@ def _remove_below(directory: Path, start: Lsn) -> None:
     for path in found:
         path.unlink()
     if found:
-        _log.info("log removed that was dropped before", files=len(found), start=format_lsn(start))
+        _log.info("leftover WAL files deleted", files=len(found), start=format_lsn(start))
 
 
 class LogFile(Protocol):
@@ -345,7 +345,7 @@ class VolumeLog:
         self.damaged = proven.damaged
         if proven.torn or proven.damaged:
             _log.error(
-                "the log did not match its checksums",
+                "the WAL did not match its checksums",
                 directory=str(self._directory),
                 kept_up_to=format_lsn(proven.end),
                 torn=proven.torn,
@@ -400,7 +400,7 @@ class _ReadSegment:
             if filled <= 0 or not page_is_intact(page, number, self.sidecar.crcs, tail):
                 lsn = self.start + number * PAGE_BYTES
                 raise CorruptWal(
-                    f"the log page at {format_lsn(lsn)} does not match its checksum; it is not "
+                    f"the WAL page at {format_lsn(lsn)} does not match its checksum; it is not "
                     "served. Read it from another storage node",
                     lsn=lsn,
                 )
@@ -466,7 +466,7 @@ class LogReader:
                 continue
             if generation == self._shared.generation:
                 return data
-        raise BeyondLog("the log is being cut; ask again", scl=self._shared.scl)
+        raise BeyondLog("the WAL is being truncated; try again", scl=self._shared.scl)
 
     def record(self, start: Lsn, limit: Lsn) -> Record:
         """The record at `start`. The WAL must be complete up to `limit`, which lies past it.
@@ -515,12 +515,12 @@ class LogReader:
     def _check_bounds(self, start: Lsn, end: Lsn) -> None:
         if start < self._shared.start:
             raise BelowLogStart(
-                f"the log begins at {format_lsn(self._shared.start)}, not at {format_lsn(start)}",
+                f"the WAL begins at {format_lsn(self._shared.start)}, not at {format_lsn(start)}",
                 start_lsn=self._shared.start,
             )
         if end > self._shared.scl:
             raise BeyondLog(
-                f"the log is complete to {format_lsn(self._shared.scl)}, not to {format_lsn(end)}",
+                f"the WAL is complete to {format_lsn(self._shared.scl)}, not to {format_lsn(end)}",
                 scl=self._shared.scl,
             )
 
@@ -546,7 +546,7 @@ class LogReader:
             else b"".join(pages)[skip : skip + end - start]
         )
         if len(data) != end - start:
-            raise CorruptWal(f"the checksums count less of the log than {format_lsn(end)}", lsn=end)
+            raise CorruptWal(f"the WAL checksums end before {format_lsn(end)}", lsn=end)
         return data
 
     def _page(self, number: int) -> bytes:
@@ -578,13 +578,13 @@ class LogReader:
         if segment is None:
             path = find_segments(self._directory).get(start)
             if path is None:
-                raise CorruptWal(f"the log file of {format_lsn(start)} is missing", lsn=start)
+                raise CorruptWal(f"the WAL file of {format_lsn(start)} is missing", lsn=start)
             while len(self._segments) >= _OPEN_SEGMENTS:
                 self._segments.pop(next(iter(self._segments))).close()
             try:
                 segment = self._segments[start] = self._opened(path, start)
             except (CorruptData, FileNotFoundError) as error:
                 raise CorruptWal(
-                    f"the log at {format_lsn(start)} lacks its checksums: {error}", lsn=start
+                    f"the WAL at {format_lsn(start)} lacks its checksums: {error}", lsn=start
                 ) from error
         return segment

@@ -120,7 +120,7 @@ class Volumes:
                 f"this storage node holds nothing of volume {volume[:80]!r}"
             )
         if segment.joining:
-            raise UnknownVolume(f"this storage node only makes its copy of {volume} again")
+            raise UnknownVolume(f"this storage node is still rebuilding its copy of {volume}")
         return segment
 
     def lost(self, wanted: Iterable[VolumeId]) -> list[VolumeId]:
@@ -152,7 +152,7 @@ class Volumes:
         if segment is None:
             segment = self.add(volume, Segment.create(layout, epoch, metadata))
         elif segment.joining:
-            raise UnknownVolume(f"this storage node only makes its copy of {volume} again")
+            raise UnknownVolume(f"this storage node is still rebuilding its copy of {volume}")
         elif segment.metadata != metadata:
             raise VolumeMismatch(
                 f"volume {volume} exists here as {segment.metadata}, not {metadata}; drop it first"

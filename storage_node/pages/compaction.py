@@ -166,7 +166,7 @@ class Compaction:
             try:
                 more = await work()
             except (lmdb.Error, OSError) as error:
-                # Most likely a full disk. What was not committed is still in the log.
+                # Most likely a full disk. What was not committed is still in the WAL.
                 _log.error("index cannot be written", volume=self._volume, error=str(error))
                 before = self._shared.failure
                 self._shared.failure = f"{_UNWRITTEN}: {error}"
@@ -289,7 +289,7 @@ class Compaction:
         try:
             self._materializer.replay(chain, RECORDS_PER_SLICE)
         except BorealError as error:
-            _log.error("page cannot be made", page=str(chain.page), error=error.message)
+            _log.error("page cannot be materialized", page=str(chain.page), error=error.message)
             return None
         return chain
 
@@ -302,7 +302,7 @@ class Compaction:
         except BorealError as error:
             self._collect_at = time.monotonic() + _BLOCKED_RETRY_S
             self.held = error.message
-            _log.error("log cannot be retired", volume=self._volume, error=error.message)
+            _log.error("garbage collection is blocked", volume=self._volume, error=error.message)
             return
         finally:  # even after an error, some layers may have been dropped
             self._shared.gc_cutoff = self._index.gc_cutoff

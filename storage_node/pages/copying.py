@@ -47,7 +47,7 @@ async def copy_parent_pages(branch: PageVolume, base: PageVolume, held_bytes: in
     `held_bytes` is the space that is freed once the parent can be deleted.
     """
     if branch.base is None or branch.reads is None:
-        raise NotIndexedYet(f"{branch.volume} has not begun yet", indexed_lsn=0)
+        raise NotIndexedYet(f"{branch.volume} is not started yet", indexed_lsn=0)
     lsn = branch.base.lsn
     if branch.store.imported is None:
         await base.wait_for(lsn, base.shared.lineage_epoch, MAX_WAIT_S)
@@ -124,7 +124,7 @@ async def copy_from_peer(volume: PageVolume, request: storage_pb2.CopyPagesReque
         lsn = oldest_needed_lsn(state)
         if lsn < volume.shared.start:
             raise BelowLogStart(
-                f"{source} has pages as of {format_lsn(lsn)}, before the log here begins",
+                f"{source} has pages as of {format_lsn(lsn)}, before the WAL here begins",
                 start_lsn=volume.shared.start,
             )
         total = 0

@@ -171,11 +171,11 @@ class _DirectConnection(asyncio.Protocol):
         try:
             pages = self._pages(grant, request)
         except (MalformedRequest, StaleEpoch) as error:
-            _log.debug("a direct line ends", why=error.message)
+            _log.debug("direct connection aborted", why=error.message)
             self.abort()
             return
         except (BorealError, OSError) as error:
-            _log.debug("pages are left to the lane", why=str(error))
+            _log.debug("direct read declined", why=str(error))
             pages = None
         self._transport.writelines((DECLINED,) if pages is None else (SERVED, pages))
 
@@ -200,7 +200,7 @@ class _DirectConnection(asyncio.Protocol):
 def _read(request: bytes) -> tuple[RelationFork, Sequence[int], Lsn]:
     """Parse a request. MalformedRequest if it is invalid."""
     if len(request) < REQUEST.size:
-        raise MalformedRequest(f"{len(request)} bytes are no request")
+        raise MalformedRequest(f"{len(request)} bytes are too few for a request")
     tablespace, database, relation, number, first, count, lsn = REQUEST.unpack_from(request)
     fork = _fork(tablespace, database, relation, number)
     if len(request) == REQUEST.size:

@@ -99,7 +99,7 @@ class GarbageCollector:
         await trim(self._index, {fork for fork, _ in self._index.imported.forks})
         self.refused += job.refused
         _log.info(
-            "log retired",
+            "garbage collection finished",
             up_to=format_lsn(job.layers[-1].end),
             gc_horizon=format_lsn(job.gc_horizon),
             pages=job.pages_made,

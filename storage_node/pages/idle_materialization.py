@@ -179,7 +179,7 @@ class IdleMaterializer:
             try:
                 looked = self._run_slice(sweep)
             except CorruptData as error:
-                _log.error("layer cannot be settled", error=error.message)
+                _log.error("idle materialization cannot read a layer", error=error.message)
                 return True
             if looked is None:
                 return True
@@ -233,7 +233,7 @@ class IdleMaterializer:
         try:
             self._materializer.replay(chain, RECORDS_PER_SLICE)
         except BorealError as error:
-            _log.error("page cannot be made", page=str(chain.page), error=error.message)
+            _log.error("page cannot be materialized", page=str(chain.page), error=error.message)
             return None
         if not chain.complete:
             return chain

@@ -65,7 +65,7 @@ class RedoChain:
         """storage_node.index.entries.page_key."""
         self.lsn = lsn
         self.limit = limit
-        """How far the log may be read."""
+        """How far the WAL may be read."""
         self.content = content
         """The page after all its records that end at or below `end`."""
         self.end = end
@@ -313,7 +313,7 @@ class Materializer:
                 before = origin.since if older is None else older.lsn
                 if before < view.gc_cutoff or before == image.lsn:
                     raise
-                _log.error("stored version is damaged", page=str(page), error=error.message)
+                _log.error("page image is damaged", page=str(page), error=error.message)
                 return self._base_page(view, page, older, origin)
         if origin.source is not None:
             copied = self.page(view, origin.source, Lsn(origin.since - 1))

@@ -26,25 +26,25 @@ def page_metrics(volumes: Iterable[PageVolume]) -> Iterator[Metric]:
     made = [((each.volume,), each.reads) for each, _ in known if each.reads is not None]
     yield counters(
         "boreal_pages_stored_reads_total",
-        "Pages asked for that took no more than reading their stored version.",
+        "Pages read from a page image, without redo.",
         _VOLUME,
         ((label, reads.stored) for label, reads in made),
     )
     yield histograms(
         "boreal_pages_redo_seconds",
-        "What it took to make a page that was asked for and had no stored version of that moment.",
+        "Time to materialize a requested page that had no current image.",
         _VOLUME,
         ((label, reads.redone) for label, reads in made),
     )
     yield histograms(
         "boreal_pages_chain_records",
-        "Records that were applied to make such a page; 0: it was as the volume began with it.",
+        "Records applied to materialize such a page; 0: an imported page.",
         _VOLUME,
         ((label, reads.chains) for label, reads in made),
     )
     yield counters(
         "boreal_pages_cache_hits_total",
-        "Times a page in memory spared some of the way from the stored version.",
+        "Redo chains that started from a cached page.",
         _VOLUME,
         ((label, reads.cached) for label, reads in made),
     )
@@ -64,22 +64,22 @@ def _index_metrics(known: list[tuple[PageVolume, IndexGauges]]) -> Iterator[Metr
     indexes = [index for _, index in known]
     yield each(
         "boreal_pages_indexed_bytes",
-        "The log is in the page index up to this position.",
+        "The WAL is in the page index up to this position.",
         (index.indexed for index in indexes),
     )
     yield each(
         "boreal_pages_index_lag_bytes",
-        "Durable log that is not in the page index.",
+        "Durable WAL that is not in the page index.",
         (index.lag_bytes for index in indexes),
     )
     yield each(
         "boreal_pages_lowest_bytes",
-        "Pages can be had as of this position in the log, and later ones.",
+        "Pages are readable at this WAL position and later ones.",
         (index.lowest for index in indexes),
     )
     yield each(
         "boreal_pages_retired_bytes",
-        "Below this position no log is needed to make pages.",
+        "GC cutoff: no WAL below this position is needed to materialize pages.",
         (index.gc_cutoff for index in indexes),
     )
     yield each(
@@ -89,32 +89,32 @@ def _index_metrics(known: list[tuple[PageVolume, IndexGauges]]) -> Iterator[Metr
     )
     yield each(
         "boreal_pages_unsettled_layers",
-        "Layers with pages that are to be stored once the log is quiet.",
+        "Layers that wait for idle materialization.",
         (index.pending_layers for index in indexes),
     )
     yield each(
         "boreal_pages_versions",
-        "Stored versions of pages, besides those the volume began with.",
+        "Page images, not counting imported pages.",
         (index.images for index in indexes),
     )
     yield each(
         "boreal_pages_longest_chain_records",
-        "The most records that lately lay between a page and its stored version.",
+        "The longest recent redo chain, in records.",
         (index.longest_chain for index in indexes),
     )
     yield each(
         "boreal_pages_refused",
-        "Pages given up when log was retired, since the process began.",
+        "Pages that garbage collection could not materialize, since the process started.",
         (index.refused_pages for index in indexes),
     )
     yield each(
         "boreal_pages_retirement_held",
-        "1 if old log cannot be retired though it is time; `boreal status` or the log says why.",
+        "1 if garbage collection is blocked; `boreal status` or the node's output says why.",
         (bool(index.held) for index in indexes),
     )
     yield each(
         "boreal_pages_failed",
-        "1 if the page index does not go on.",
+        "1 if WAL ingest has stopped.",
         (bool(volume.failure) for volume, _ in known),
     )
 
@@ -133,7 +133,7 @@ def disk_metrics(config: StorageConfig) -> Iterator[Metric]:
         rows += [((root.name, kind), size_bytes) for kind, size_bytes in taken.items()]
     yield gauges(
         "boreal_storage_disk_bytes",
-        "What a volume takes on this node's disk: its log, bundles, the page index's layers, and "
+        "What a volume takes on this node's disk: its WAL, bundles, the page index's layers, and "
         "stored pages.",
         ("volume", "kind"),
         rows,

@@ -66,10 +66,10 @@ class _Connection(FramedConnection[storage_pb2.PageCall]):
                 if (task := self._calls.get(request.call)) is not None:
                     task.cancel()
             elif what is None or request.call == 0 or request.call in self._calls:
-                refusal = MalformedRequest(f"call {request.call} is none, or is under way already")
+                refusal = MalformedRequest(f"call {request.call} is invalid or already in flight")
                 break
             elif len(self._calls) >= MAX_CALLS:
-                self._fail(request.call, NotNow(f"{MAX_CALLS} calls are under way already"))
+                self._fail(request.call, NotNow(f"{MAX_CALLS} calls are already in flight"))
             else:
                 self._begin(request)
         if refusal is not None:

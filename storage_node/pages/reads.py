@@ -46,7 +46,7 @@ def requested_runs(
             )
         end = first + count
         if count == 0 or end - 1 > MAX_BLOCKS:
-            raise MalformedRequest(f"blocks {first} to {end - 1} are no range")
+            raise MalformedRequest(f"blocks {first} to {end - 1} are not a valid range")
         runs.append((fork_from_wire(fork), range(first, end)))
     if not runs:
         raise MalformedRequest("no pages were asked for")

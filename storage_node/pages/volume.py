@@ -62,7 +62,7 @@ class IndexGauges:
     indexed: Lsn
     """The end of the last indexed record."""
     lag_bytes: int
-    """Durable log that is not indexed yet."""
+    """Durable WAL that is not indexed yet."""
     gc_cutoff: Lsn
     """See `PageIndex.gc_cutoff`."""
     lowest: Lsn
@@ -112,7 +112,7 @@ class PageVolume:
         self.shared = SharedState(layout.shared)
         if self.shared.scl == 0:
             self.shared.close()
-            raise UnknownVolume(f"{volume} is only being made")
+            raise UnknownVolume(f"{volume} is still being created")
         stored = read_state(layout.state)
         try:
             self._engine = engines.lookup(stored.metadata.engine)
@@ -160,7 +160,7 @@ class PageVolume:
         """Make the imported pages durable and start indexing at `lsn`."""
         if lsn < self.shared.start:
             raise MalformedRequest(
-                f"pages as of {format_lsn(lsn)} are older than the log, which starts at "
+                f"pages as of {format_lsn(lsn)} are older than the WAL, which starts at "
                 f"{format_lsn(self.shared.start)}"
             )
         try:
@@ -184,7 +184,7 @@ class PageVolume:
         self._made().materializer.imported_page = self.store.page
 
     def wake(self) -> None:
-        """The log has grown, or may have."""
+        """The WAL has grown, or may have."""
         shared = self.shared
         stands = shared.scl, shared.vdl, shared.generation
         if self._materialization is not None and stands != self._woken_at:
@@ -208,7 +208,7 @@ class PageVolume:
         is too old.
         """
         if self.shared.joining:
-            raise NotIndexedYet(f"{self.volume} is only being copied here", indexed_lsn=0)
+            raise NotIndexedYet(f"{self.volume} is still being rebuilt on this node", indexed_lsn=0)
         loop = asyncio.get_running_loop()
         began = loop.time()
         deadline = began + timeout_s
@@ -334,7 +334,7 @@ class PageVolume:
                 forks = parent.relations(lsn)
                 break
             except (NotIndexedYet, IngestStopped) as error:
-                self.shared.failure = f"the volume it begins with is not ready: {error.message}"
+                self.shared.failure = f"its parent volume is not ready: {error.message}"
                 await asyncio.sleep(_PARENT_AGAIN_S)
         self.shared.failure = ""
 

@@ -236,4 +236,4 @@ def _end_of_continued(page: Lsn, missing: int) -> Lsn:
 
 
 def _corrupt(lsn: Lsn, what: str) -> CorruptWal:
-    return CorruptWal(f"the log page at {format_lsn(lsn)} {what}", lsn=lsn)
+    return CorruptWal(f"the WAL page at {format_lsn(lsn)} {what}", lsn=lsn)

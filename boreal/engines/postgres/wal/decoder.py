@@ -56,7 +56,7 @@ class WalDecoder:
 def whole_record(data: bytes, start: Lsn) -> WalRecord | None:
     """The record that `data` begins with, checked by its own CRC.
 
-    `data` is the log's from `start` on, of one WAL page. None if the record is not whole in there,
+    `data` is the WAL's from `start` on, of one WAL page. None if the record is not whole in there,
     or damaged: `record_at` says which.
     """
     if len(data) < RECORD_HEADER.size:
@@ -74,9 +74,9 @@ def whole_record(data: bytes, start: Lsn) -> WalRecord | None:
 
 
 def record_at(read: Callable[[Lsn, Lsn], bytes], start: Lsn, limit: Lsn) -> WalRecord:
-    """The record that begins at `start`; the log is complete to `limit`, which lies past it.
+    """The record that begins at `start`; the WAL is complete to `limit`, which lies past it.
 
-    `read` gives the log's bytes from one LSN to another. Raises CorruptWal if no record begins
+    `read` gives the WAL's bytes from one LSN to another. Raises CorruptWal if no record begins
     there or it does not end by `limit`, and whatever `read` raises.
     """
     decoder, at = WalDecoder(start), start
@@ -93,7 +93,7 @@ def record_at(read: Callable[[Lsn, Lsn], bytes], start: Lsn, limit: Lsn) -> WalR
 
 
 def last_record_end(data: bytes, start: Lsn) -> Lsn | None:
-    """The end of the last complete, valid record in the tail `data` of a log.
+    """The end of the last complete, valid record in the tail `data` of a WAL.
 
     `data` begins at the WAL page `start`; the rest of a record that began on an earlier page is
     passed over. The first byte that does not belong to a valid record ends the scan: a torn write,
@@ -106,7 +106,7 @@ def last_record_end(data: bytes, start: Lsn) -> Lsn | None:
         raise ValueError(f"{format_lsn(start)} is not the start of a WAL page")
     stream = RecordStream(start)
     end: Lsn | None = None
-    with suppress(CorruptWal):  # what the scan is there to find: the log is good up to here
+    with suppress(CorruptWal):  # what the scan is there to find: the WAL is good up to here
         for record in stream.feed(data):
             end = record.end
     if end is None and stream.began_at_record_end:

@@ -1,6 +1,6 @@
 """What a record changes beyond the blocks it registers.
 
-PostgreSQL's redo does these things by name rather than by block reference, so an index of the log
+PostgreSQL's redo does these things by name rather than by block reference, so an index of the WAL
 by page would miss them: visibility-map bits cleared by heap changes, truncations, relations and
 databases that come and go. The struct layouts are those of the headers each parser names.
 """

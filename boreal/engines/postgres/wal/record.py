@@ -1,7 +1,7 @@
 """One WAL record: its parts, parsed from its bytes (access/xlogrecord.h).
 
 The bytes are those of the record alone: page headers already taken out, CRC already verified.
-Records and block references are named tuples, not frozen dataclasses: every byte of the log passes
+Records and block references are named tuples, not frozen dataclasses: every byte of the WAL passes
 here, and a tuple is built about five times faster.
 """
 
@@ -88,7 +88,7 @@ class BlockRef(NamedTuple):
 
 
 class WalRecord(NamedTuple):
-    """A complete, verified record. It occupies [start, end) of the log."""
+    """A complete, verified record. It occupies [start, end) of the WAL."""
 
     start: Lsn
     end: Lsn

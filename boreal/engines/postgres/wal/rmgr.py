@@ -1,7 +1,7 @@
 """Resource managers and the record kinds storage must know by name (access/rmgrlist.h and friends).
 
 A record's kind is `(record.rmgr, record.info)`. Only kinds that matter beyond their own redo are
-named here: those that change pages they do not register, and those the log's framing depends on.
+named here: those that change pages they do not register, and those the WAL's framing depends on.
 """
 
 from __future__ import annotations

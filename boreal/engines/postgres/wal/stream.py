@@ -244,4 +244,4 @@ class RecordStream:
         return CorruptWal(f"the record at {format_lsn(start)} {what}", lsn=start)
 
     def _corrupt_page(self, what: str) -> CorruptWal:
-        return CorruptWal(f"the log page at {format_lsn(self._at)} {what}", lsn=self._at)
+        return CorruptWal(f"the WAL page at {format_lsn(self._at)} {what}", lsn=self._at)
