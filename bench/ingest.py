@@ -146,7 +146,7 @@ def _decode(wal: PgbenchWal, records: int, open_layer: OpenLayer) -> None:
     for at in range(0, len(data), _CHUNK_BYTES):
         for _ in scanning.feed(data[at : at + _CHUNK_BYTES]):
             parsed += 1
-    _show("decode and note plain records", time.thread_time() - begin, records)
+    _show("decode, plain records scanned", time.thread_time() - begin, records)
     print(f"  of which were parsed: {parsed / records:.1%}")
 
 
@@ -178,7 +178,7 @@ async def _index(volume: _Volume, records: int) -> None:
     task.cancel()
     await asyncio.wait([task])
     total = time.process_time() - begin_all
-    _show("index: read, check, note", total - sealing, records)
+    _show("index: read, check, add", total - sealing, records)
     _show("seal", sealing, records)
     _show("index and seal", total, records)
     print(f"  {len(index.layers)} layers of {pages / len(index.layers):,.0f} pages")

@@ -204,8 +204,7 @@ class Keys:
         return VolumeCipher(data_key)
 
     def cipher(self, directory: Path, volume: str) -> VolumeCipher:
-        """Load the cipher of an encrypted volume. VolumeLocked without the right key, CorruptData.
-        """
+        """Load an encrypted volume's cipher. VolumeLocked without the right key, CorruptData."""
         path = directory / "key"
         try:
             content = json.loads(path.read_bytes())

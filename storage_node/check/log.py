@@ -78,7 +78,9 @@ def check_log(
             filled = segment.check(records, tail if at > last - 2 * WAL_SEGMENT_BYTES else None)
         if filled:
             if end < at:
-                report.damage(f"the WAL ends at {format_lsn(end)} and continues at {format_lsn(at)}")
+                report.damage(
+                    f"the WAL ends at {format_lsn(end)} and continues at {format_lsn(at)}"
+                )
                 records.interrupt(Lsn(at))
             end = Lsn(at + filled)
     if end < vdl:

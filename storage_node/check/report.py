@@ -36,8 +36,8 @@ class Report:
         """`root` is the volume's directory."""
         self.volume = root.name
         self._again = (
-            f"with this node stopped and the others running, delete {root} and start it: it rebuilds "
-            "its copy from theirs"
+            f"with this node stopped and the others running, delete {root} and start it: it "
+            "rebuilds its copy from theirs"
         )
         self.damages: list[Damage] = []
         self.counts: Counter[str] = Counter()

@@ -171,7 +171,9 @@ class PageStore:
             raise CorruptData(f"the imported page {page} is missing")
         stored = self._cipher.try_decrypt(stored, _aad(key)) or b""
         if stored == _LEFT_OUT:
-            raise NotMaterializable(f"{page} could not be materialized on the node it was copied from", lsn=0)
+            raise NotMaterializable(
+                f"{page} could not be materialized on the node it was copied from", lsn=0
+            )
         return unpack_page(key, stored, f"the imported page {page}")
 
     def close(self) -> None:

@@ -96,8 +96,7 @@ class IndexView:
         return self.metadata.size(fork, lsn)
 
     def origin(self, page: PageKey, lsn: int) -> PageOrigin:
-        """The start of the page's history as of `lsn`: its import, or a truncation, drop or copy.
-        """
+        """Where the page's history starts as of `lsn`: its import, a truncation, drop or copy."""
         imported = self._index.imported_lsn
         if self.fork_at(page.relation, lsn).origin == imported:  # never truncated or copied
             return PageOrigin(imported, imported=True)
@@ -189,7 +188,6 @@ class IndexView:
         return found
 
     def clears(self, page: PageKey, since: int = 0) -> tuple[MapClears, ...]:
-        """The cached bits of the page's MAP_CLEAR entries in the in-memory layers; may be partial.
-        """
+        """The cached bits of the page's MAP_CLEAR entries, from memory; may be partial."""
         known = (memory.pages.clears(page_key(page), since) for memory in self._memory)
         return tuple(MapClears(starts, cleared) for starts, cleared in known if starts)

@@ -95,8 +95,7 @@ class Ingest:
         self._reader_vdl = max(self._reader_vdl, lsn)
 
     async def wait_for(self, lsn: Lsn, timeout_s: float) -> None:
-        """Wait until `lsn` is reached. NotIndexedYet on timeout, IngestStopped if ingest stopped.
-        """
+        """Wait until `lsn` is reached. NotIndexedYet on timeout, IngestStopped if never."""
         if lsn <= self.reached:
             return
         if self._failure is not None:

@@ -56,8 +56,7 @@ def layer_path(directory: Path, begin: Lsn, end: Lsn) -> Path:
 
 
 class LayerImage:
-    """The file contents of a frozen layer. Built by C in any thread, while others read the layer.
-    """
+    """A frozen layer's file. Built by C in any thread, while others read the layer."""
 
     def __init__(self, layer: OpenLayer) -> None:
         self._layer = layer
@@ -76,8 +75,7 @@ class LayerImage:
         layer.pages.lay_out(self.listed, self._blocks, self._index)
 
     def write(self, directory: Path) -> Path:
-        """Write the file durably. After an OSError it may be incomplete, but is not yet referenced.
-        """
+        """Write the file durably. After an OSError it may be partial, but is unreferenced."""
         layer = self._layer
         head = _HEAD.pack(
             _MAGIC,

@@ -24,8 +24,7 @@ class MapClears:
     __slots__ = ("_cleared", "_starts")
 
     def __init__(self, starts: Sequence[int], cleared: Sequence[int]) -> None:
-        """`starts` are record starts, ascending; `cleared` their values for `Redo.clear_map_bits`.
-        """
+        """Record starts, ascending, and their values for `Redo.clear_map_bits`."""
         self._starts = starts
         self._cleared = cleared
 
@@ -40,7 +39,9 @@ class MapClears:
         starts, count = self._starts, len(self._starts)
         at = bisect_left(starts, start_of(entries[begin]))
         for number in range(begin, end):
-            start = entries[number] ^ EntryKind.MAP_CLEAR  # any other kind leaves low bits set and never matches
+            start = (
+                entries[number] ^ EntryKind.MAP_CLEAR
+            )  # any other kind leaves low bits set and never matches
             if at == count or starts[at] != start:
                 return number
             while at < count and starts[at] == start:  # an update may clear bits of two blocks

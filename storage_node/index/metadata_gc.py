@@ -93,8 +93,7 @@ def _delete_dead_images(
 def _delete_range(
     images: Any, prefix: bytes, first: bytes, lsn: int, most: int, branch_points: Sequence[int]
 ) -> int:
-    """Delete about `most` images below `lsn`, from the page `prefix + first` on; return how many.
-    """
+    """Delete about `most` images below `lsn` from the page `prefix + first` on; count them."""
     deleted = 0
     found = most > 0 and images.set_range(prefix + first)
     while found and deleted < most:

@@ -76,8 +76,7 @@ class PageImage(NamedTuple):
         refusal = self._refusal()
         if refusal is None:
             raise CorruptData(
-                f"the image of {page} at {format_lsn(self.lsn)} does not match its "
-                "checksum"
+                f"the image of {page} at {format_lsn(self.lsn)} does not match its checksum"
             )
         reason, lsn = refusal
         if reason is Refusal.UNKNOWN_RECORD:

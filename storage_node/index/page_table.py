@@ -119,8 +119,7 @@ class PageTable:
         return entry
 
     def newest_of(self, fork: bytes, blocks: range) -> dict[bytes, int]:
-        """`newest` by page key, for those of the blocks that have an entry. `fork` is a fork key.
-        """
+        """`newest` by page key, for the blocks that have an entry. `fork` is a fork key."""
         newest = _words(len(blocks))
         if not self._c.newest_of(self._table, fork, blocks.start, len(blocks), _at(newest)):
             return {}
@@ -153,8 +152,7 @@ class PageTable:
         return ctypes.string_at(listed, self._c.list(self._table, listed, spare) * LISTED.size)
 
     def lay_out(self, listed: bytes, blocks: bytearray, index: bytearray) -> None:
-        """Fill the block and index parts of a layer file, which `LayerImage` has sized and zeroed.
-        """
+        """Fill the block and index parts of a layer file, sized and zeroed by `LayerImage`."""
         into = [(ctypes.c_char * len(part)).from_buffer(part) for part in (blocks, index)]
         self._c.lay_out(self._table, listed, len(listed) // LISTED.size, *into, len(index))
 

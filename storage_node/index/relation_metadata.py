@@ -163,8 +163,7 @@ class MetadataView:
         return None if source is None else self.size(_moved(fork, source), at - 1)
 
     def origin(self, page: PageKey, lsn: int) -> PageOrigin:
-        """The start of the page's history as of `lsn`: its import, or a truncation, drop or copy.
-        """
+        """Where the page's history starts as of `lsn`: its import, a truncation, drop or copy."""
         fork, block = page
         truncate = self._last_truncation(fork, block, lsn)
         event = self._database_event(fork.tablespace, fork.database, lsn)
@@ -245,8 +244,7 @@ class MetadataView:
         return found[0], _SOURCE.unpack(found[1]) if found[1] else None
 
     def _last_truncation(self, fork: RelationFork, block: int, lsn: int) -> int:
-        """The LSN of the newest truncation at or below `lsn` that removed `block`; 0 if none did.
-        """
+        """The LSN of the newest truncation at or below `lsn` that removed `block`, or 0."""
         key = fork_key(fork)
         found = self._truncations.last(key, lsn)
         while found is not None:

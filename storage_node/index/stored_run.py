@@ -14,8 +14,7 @@ from boreal.types import PAGE_BYTES
 
 
 class StoredRun:
-    """Consecutive pages in one buffer, with zeros for missing ones, and a presence flag for each.
-    """
+    """Consecutive pages in one buffer, zeros for missing ones, and a presence flag each."""
 
     __slots__ = ("_page_bytes", "pages", "present")
 

@@ -61,8 +61,7 @@ class AppendHandler:
         return Answers(responses, delay_s, next(reversed(flushed), None))
 
     def append_frame(self, segment: Segment, frame: bytes) -> bytes | None:
-        """Try the C fast path and return the framed response. None: pass the request to `handle`.
-        """
+        """Try the C fast path and return the framed response. None: use `handle`."""
         answer = segment.append_frame(frame, self._pressure.soft_bytes)
         if answer is not None:
             self._on_advance()

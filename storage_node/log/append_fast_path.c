@@ -1,47 +1,70 @@
 /*
- * The append that nearly all appends are: the bytes that come next, for an open file with room.
+ * The fast path of Append: the next WAL bytes, for an open segment file with enough space.
  *
- * Whatever is not that is left to Python (storage_node/log/segment.py), which can do all of it, and
- * finds everything as it was.
+ * Any other request is left untouched for Python (storage_node/log/segment.py).
  */
 #define _GNU_SOURCE
-#define _FILE_OFFSET_BITS 64	/* for the names that the tests' disk goes by */
+#define _FILE_OFFSET_BITS 64 /* the tests' lossy disk intercepts the 64-bit calls */
 #include <time.h>
 #include <unistd.h>
 
 #include "append_fast_path.h"
 
-enum {
-	ZEROS_AHEAD = 128 * 1024,	/* segment_file.py says why */
-	MAX_APPEND_BYTES = 1024 * 1024,		/* in an append (boreal/frames.py) */
-	LENGTH_BYTES = 4,			/* before each message */
-	CHECKSUMS_AT = 64,			/* in a file's sidecar */
+enum
+{
+	ZEROS_AHEAD = 128 * 1024,		/* segment_file.py says why */
+	MAX_APPEND_BYTES = 1024 * 1024, /* boreal/frames.py */
+	LENGTH_BYTES = 4,				/* before each message */
+	CHECKSUMS_AT = 64,				/* in a file's sidecar */
 };
 
-/* Words of a sidecar (segment_file.py) and of the state that both processes map (shared_state.py). */
-enum { TAIL = 2 };
-enum { START = 2, SCL = 3, VDL = 4, PGMRPL = 5, INDEXED = 16 };
+/* Words of a sidecar (segment_file.py) and of the state that both processes map (shared_state.py).
+ */
+enum
+{
+	TAIL = 2
+};
+enum
+{
+	START = 2,
+	SCL = 3,
+	VDL = 4,
+	PGMRPL = 5,
+	INDEXED = 16
+};
 
-struct request {
+struct request
+{
 	const uint8_t *volume, *data;
 	size_t volume_bytes, data_bytes;
 	uint64_t epoch, start, vdl, pgmrpl;
 };
 
 /* Field numbers with their wire types, of proto/storage.proto and proto/common.proto. */
-enum { VARINT = 0, BYTES = 2 };
-enum {
-	REQUEST_VOLUME = 1 << 3 | BYTES, REQUEST_START = 2 << 3 | VARINT, REQUEST_DATA = 3 << 3 | BYTES,
-	REQUEST_VDL = 4 << 3 | VARINT, REQUEST_PGMRPL = 5 << 3 | VARINT,
-	VOLUME_ID = 1 << 3 | BYTES, VOLUME_EPOCH = 2 << 3 | VARINT,
-	RESPONSE_ACK = 1 << 3 | BYTES, ACK_SCL = 1 << 3 | VARINT,
+enum
+{
+	VARINT = 0,
+	BYTES = 2
+};
+enum
+{
+	REQUEST_VOLUME = 1 << 3 | BYTES,
+	REQUEST_START = 2 << 3 | VARINT,
+	REQUEST_DATA = 3 << 3 | BYTES,
+	REQUEST_VDL = 4 << 3 | VARINT,
+	REQUEST_PGMRPL = 5 << 3 | VARINT,
+	VOLUME_ID = 1 << 3 | BYTES,
+	VOLUME_EPOCH = 2 << 3 | VARINT,
+	RESPONSE_ACK = 1 << 3 | BYTES,
+	ACK_SCL = 1 << 3 | VARINT,
 };
 
 static bool
 read_varint(const uint8_t **at, const uint8_t *end, uint64_t *value)
 {
 	*value = 0;
-	for (int shift = 0; shift < 63 && *at < end; shift += 7) {
+	for (int shift = 0; shift < 63 && *at < end; shift += 7)
+	{
 		uint8_t byte = *(*at)++;
 
 		*value |= (uint64_t) (byte & 0x7F) << shift;
@@ -51,12 +74,12 @@ read_varint(const uint8_t **at, const uint8_t *end, uint64_t *value)
 	return false;
 }
 
-/* The next field, of which none may come twice; false if there is none that can be read. */
+/* Read the next field; false if it is malformed or repeated. */
 static bool
 read_field(const uint8_t **at, const uint8_t *end, uint64_t *seen, uint64_t *tag, uint64_t *value)
 {
-	if (!read_varint(at, end, tag) || *tag >= 64 || *seen >> *tag & 1
-		|| !read_varint(at, end, value))
+	if (!read_varint(at, end, tag) || *tag >= 64 || *seen >> *tag & 1 ||
+		!read_varint(at, end, value))
 		return false;
 	*seen |= 1ull << *tag;
 	return (*tag & 7) == VARINT || ((*tag & 7) == BYTES && *value <= (size_t) (end - *at));
@@ -67,14 +90,17 @@ read_volume(const uint8_t *at, const uint8_t *end, struct request *request)
 {
 	uint64_t seen = 0, tag, value;
 
-	while (at < end) {
+	while (at < end)
+	{
 		if (!read_field(&at, end, &seen, &tag, &value))
 			return false;
-		if (tag == VOLUME_ID) {
+		if (tag == VOLUME_ID)
+		{
 			request->volume = at;
 			request->volume_bytes = value;
 			at += value;
-		} else if (tag == VOLUME_EPOCH)
+		}
+		else if (tag == VOLUME_EPOCH)
 			request->epoch = value;
 		else
 			return false;
@@ -87,10 +113,12 @@ read_request(const uint8_t *at, const uint8_t *end, struct request *request)
 {
 	uint64_t seen = 0, tag, value;
 
-	while (at < end) {
+	while (at < end)
+	{
 		if (!read_field(&at, end, &seen, &tag, &value))
 			return false;
-		switch (tag) {
+		switch (tag)
+		{
 			case REQUEST_VOLUME:
 				if (!read_volume(at, at + value, request))
 					return false;
@@ -117,12 +145,12 @@ read_request(const uint8_t *at, const uint8_t *end, struct request *request)
 	return true;
 }
 
-/* Whether every WAL page that begins in the data says that it belongs there, as most do. */
+/* Whether every WAL page that begins in the data has the right magic and address. */
 static bool
 valid_page_headers(const uint8_t *data, size_t bytes, uint64_t at)
 {
 	for (size_t first = -at % PAGE_BYTES; first + 16 <= bytes; first += PAGE_BYTES)
-		if (u16(data + first) != LOG_PAGE_MAGIC || u64(data + first + 8) != at + first)
+		if (u16(data + first) != XLOG_PAGE_MAGIC || u64(data + first + 8) != at + first)
 			return false;
 	return true;
 }
@@ -130,7 +158,8 @@ valid_page_headers(const uint8_t *data, size_t bytes, uint64_t at)
 static bool
 write_all(int file, const uint8_t *data, size_t bytes, off_t at)
 {
-	while (bytes) {
+	while (bytes)
+	{
 		ssize_t done = pwrite(file, data, bytes, at);
 
 		if (done <= 0)
@@ -142,19 +171,21 @@ write_all(int file, const uint8_t *data, size_t bytes, off_t at)
 	return true;
 }
 
-/* Take written bytes into the checksums. */
+/* Add written bytes to the checksums. */
 static void
 update_checksums(struct append_state *append, const uint8_t *data, size_t bytes)
 {
 	uint32_t *checksums = (uint32_t *) ((uint8_t *) append->sidecar + CHECKSUMS_AT);
 
-	while (bytes) {
+	while (bytes)
+	{
 		size_t room = PAGE_BYTES - append->filled % PAGE_BYTES;
 		size_t piece = bytes < room ? bytes : room;
 
 		append->crc = (uint32_t) ~crc32c(~(uint32_t) append->crc, data, piece);
 		append->filled += piece;
-		if (piece == room) {
+		if (piece == room)
+		{
 			checksums[append->filled / PAGE_BYTES - 1] = (uint32_t) append->crc;
 			append->crc = 0;
 		}
@@ -184,7 +215,7 @@ max_u64(uint64_t one, uint64_t other)
 	return one > other ? one : other;
 }
 
-/* The framed AppendResponse; its length. */
+/* Write the framed AppendResponse and return its length. */
 static int
 write_answer(uint8_t *answer, uint64_t scl)
 {
@@ -195,42 +226,44 @@ write_answer(uint8_t *answer, uint64_t scl)
 		*at++ = scl | 0x80;
 	*at++ = scl;
 	length = at - answer;
-	memcpy(answer, (uint8_t[]) {
-		0, 0, 0, length - LENGTH_BYTES, RESPONSE_ACK, length - LENGTH_BYTES - 2, ACK_SCL}, 7);
+	memcpy(answer,
+		   (uint8_t[]) {0, 0, 0, length - LENGTH_BYTES, RESPONSE_ACK, length - LENGTH_BYTES - 2,
+						ACK_SCL},
+		   7);
 	return length;
 }
 
-/* Whether a frame holds one AppendRequest of the present writer, for where the log ends. */
+/* Whether the frame is one AppendRequest of the current writer, starting at the SCL. */
 static bool
 is_next_append(const uint8_t *volume, size_t volume_bytes, const uint8_t *frame, size_t frame_bytes,
-		   const struct append_state *append, struct request *request)
+			   const struct append_state *append, struct request *request)
 {
-	return frame_bytes >= LENGTH_BYTES
-		&& __builtin_bswap32(u32(frame)) == frame_bytes - LENGTH_BYTES
-		&& read_request(frame + LENGTH_BYTES, frame + frame_bytes, request)
-		&& request->volume_bytes == volume_bytes
-		&& memcmp(request->volume, volume, volume_bytes) == 0
-		&& request->epoch == append->epoch && request->start == append->begin + append->filled;
+	return frame_bytes >= LENGTH_BYTES &&
+		   __builtin_bswap32(u32(frame)) == frame_bytes - LENGTH_BYTES &&
+		   read_request(frame + LENGTH_BYTES, frame + frame_bytes, request) &&
+		   request->volume_bytes == volume_bytes &&
+		   memcmp(request->volume, volume, volume_bytes) == 0 && request->epoch == append->epoch &&
+		   request->start == append->begin + append->filled;
 }
 
-/* Whether a frame holds one AppendRequest, with the bytes that come next and nothing unusual. */
+/* Whether the frame is the next append, fits the file, and needs no backpressure. */
 static bool
 is_fast_path(const uint8_t *volume, size_t volume_bytes, const uint8_t *frame, size_t frame_bytes,
-			const struct append_state *append, struct request *request)
+			 const struct append_state *append, struct request *request)
 {
 	uint64_t scl = append->begin + append->filled, end, indexed;
 
-	if (!is_next_append(volume, volume_bytes, frame, frame_bytes, append, request)
-		|| !request->data_bytes || request->data_bytes > MAX_APPEND_BYTES
-		|| append->filled + request->data_bytes >= LOG_SEGMENT_BYTES
-		|| !valid_page_headers(request->data, request->data_bytes, scl))
+	if (!is_next_append(volume, volume_bytes, frame, frame_bytes, append, request) ||
+		!request->data_bytes || request->data_bytes > MAX_APPEND_BYTES ||
+		append->filled + request->data_bytes >= WAL_SEGMENT_BYTES ||
+		!valid_page_headers(request->data, request->data_bytes, scl))
 		return false;
 	end = scl + request->data_bytes;
 	indexed = max_u64(append->shared[INDEXED], append->shared[START]);
 	return end <= indexed || end - indexed <= append->max_lag;
 }
 
-/* Note what the writer told besides its log, which now ends at `end`. */
+/* Record the request's VDL and PGMRPL. The WAL now ends at `end`. */
 static void
 note_positions(struct append_state *append, const struct request *request, uint64_t end)
 {
@@ -242,13 +275,13 @@ note_positions(struct append_state *append, const struct request *request, uint6
 
 int
 keepalive(const uint8_t *volume, size_t volume_bytes, const uint8_t *frame, size_t frame_bytes,
-	  struct append_state *append)
+		  struct append_state *append)
 {
 	struct request request = {0};
 	uint64_t scl = append->begin + append->filled;
 
-	if (!is_next_append(volume, volume_bytes, frame, frame_bytes, append, &request)
-		|| request.data_bytes)
+	if (!is_next_append(volume, volume_bytes, frame, frame_bytes, append, &request) ||
+		request.data_bytes)
 		return 0;
 	note_positions(append, &request, scl);
 	publish(append->shared + VDL, append->vdl);
@@ -256,12 +289,12 @@ keepalive(const uint8_t *volume, size_t volume_bytes, const uint8_t *frame, size
 }
 
 /*
- * Find the log in an ordinary AppendRequest, for somebody who has to encrypt it before it is
- * written: the length of the answer once it is durable. 0: it is not that ordinary.
+ * Parse a fast-path request for a caller that encrypts and writes the WAL itself. Returns the
+ * length of the response to send once it is durable, or 0 if it is not for the fast path.
  */
 EXPORT int
-boreal_parse_append(const uint8_t *volume, size_t volume_bytes, const uint8_t *frame, size_t frame_bytes,
-			struct append_state *append)
+boreal_parse_append(const uint8_t *volume, size_t volume_bytes, const uint8_t *frame,
+					size_t frame_bytes, struct append_state *append)
 {
 	struct request request = {0};
 	uint64_t end;
@@ -276,9 +309,10 @@ boreal_parse_append(const uint8_t *volume, size_t volume_bytes, const uint8_t *f
 }
 
 /*
- * Do what the one AppendRequest asks that a frame holds, and make it durable: the length of the
- * answer. 0: it is not that ordinary, and nothing was done. -1: the disk failed it; nothing of it
- * counts, but in the file there may be bytes up to `written`.
+ * Durably apply the AppendRequest in a frame, and return the length of the response.
+ *
+ * 0: it is not for the fast path, and nothing was done. -1: the disk failed; nothing is
+ * acknowledged, but the file may hold bytes up to `written`.
  */
 EXPORT int
 boreal_append(const uint8_t *volume, size_t volume_bytes, const uint8_t *frame, size_t frame_bytes,
@@ -295,10 +329,11 @@ boreal_append(const uint8_t *volume, size_t volume_bytes, const uint8_t *frame, 
 	append->written = max_u64(append->written, append->filled + request.data_bytes);
 	if (!write_all(append->file, request.data, request.data_bytes, append->filled))
 		return -1;
-	if (end - append->begin > append->zeroed && request.data_bytes < ZEROS_AHEAD) {
+	if (end - append->begin > append->zeroed && request.data_bytes < ZEROS_AHEAD)
+	{
 		uint64_t from = end - append->begin, ahead = -from % ZEROS_AHEAD;
 
-		(void) !write_all(append->file, zeros, ahead, from);	/* it reads as zeros in any case */
+		(void) !write_all(append->file, zeros, ahead, from); /* it reads as zeros in any case */
 		append->zeroed = from + ahead;
 	}
 	update_checksums(append, request.data, request.data_bytes);

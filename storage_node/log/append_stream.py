@@ -107,8 +107,7 @@ class _Connection(FramedConnection[storage_pb2.AppendRequest]):
             self.transport.resume_reading()
 
     def _on_detach(self, data: bytes) -> None:
-        """Resume reading only after the caller has finished: it may be about to fence the writer.
-        """
+        """Resume reading only after the caller returns: it may be about to fence the writer."""
         self._attached = None
         self._handler.grown()
         asyncio.get_running_loop().call_soon(self._resume, data)

@@ -1,9 +1,9 @@
 /*
- * A writer's connection, served by a thread of its own for as long as nothing but ordinary appends
- * and greetings come. A commit waits for four nodes, so it waits for no interpreter here.
+ * The append thread: serves a writer's connection while only fast-path appends and keepalives
+ * arrive, so that a commit does not wait for the Python interpreter.
  *
- * Python lends a segment's file and its writer's connection, and may want both back at any moment:
- * between two appends, then. What is not ordinary comes back by itself, with what was received.
+ * Python hands over the socket and the last WAL file, and can stop the thread between two appends.
+ * On any other request the thread stops by itself and returns the unhandled bytes.
  */
 #define _GNU_SOURCE
 #include <errno.h>
@@ -16,25 +16,27 @@
 
 #include "append_fast_path.h"
 
-enum {
-	BUFFER_BYTES = 1024 * 1024 + 4096,	/* for a frame with the most log there is in one */
+enum
+{
+	BUFFER_BYTES = 1024 * 1024 + 4096, /* holds the largest frame */
 	LENGTH_BYTES = 4,
-	BUCKETS = 65,				/* boreal/observability/histogram.py */
+	BUCKETS = 65, /* boreal/observability/histogram.py */
 };
 
-/* lending.py: _Lane. */
-struct thread_state {
+/* Must match _ThreadState (append_thread.py). */
+struct thread_state
+{
 	struct append_state append;
 	const uint8_t *volume;
 	uint64_t volume_bytes;
 	int64_t connection;
-	int64_t stop;				/* an eventfd: readable once Python wants everything back */
-	int64_t wakeup;				/* another one, which wakes Python */
-	uint64_t watched;			/* Python looks at the log's growth by itself */
-	uint64_t ended;				/* something came that is not ours to answer */
-	uint64_t appends, writer_vdl, heard_ns;	/* all that was taken; the writer's latest */
-	uint64_t sync_us, syncs[BUCKETS];	/* boreal.observability.histogram.Durations */
-	uint8_t *received;			/* what is not dealt with */
+	int64_t stop;							/* eventfd: Python asks the thread to stop */
+	int64_t wakeup;							/* eventfd: the thread wakes Python */
+	uint64_t watched;						/* Python is polling, so no wakeup is needed */
+	uint64_t ended;							/* stopped at a request that Python must handle */
+	uint64_t appends, writer_vdl, heard_ns; /* counter; the writer's latest */
+	uint64_t sync_us, syncs[BUCKETS];		/* boreal.observability.histogram.Durations */
+	uint8_t *received;						/* unhandled bytes */
 	uint64_t received_bytes;
 	pthread_t id;
 };
@@ -44,7 +46,7 @@ wake_python(struct thread_state *thread)
 {
 	uint64_t one = 1;
 
-	(void) !write(thread->wakeup, &one, sizeof one);	/* it is readable already, if that fails */
+	(void) !write(thread->wakeup, &one, sizeof one); /* it is readable already, if that fails */
 }
 
 static void
@@ -59,19 +61,22 @@ count(struct thread_state *thread)
 		wake_python(thread);
 }
 
-/* Answer the frame that was received first. False: Python has to. */
+/* Handle the first buffered frame. False: Python must handle it. */
 static bool
 answer(struct thread_state *thread, size_t frame_bytes)
 {
 	struct append_state before = thread->append;
-	int length = keepalive(thread->volume, thread->volume_bytes, thread->received, frame_bytes, &thread->append);
+	int length = keepalive(thread->volume, thread->volume_bytes, thread->received, frame_bytes,
+						   &thread->append);
 	bool is_keepalive = length > 0;
 
 	if (!is_keepalive)
 		length = boreal_append(thread->volume, thread->volume_bytes, thread->received, frame_bytes,
 							   &thread->append);
-	if (length <= 0) {
-		if (length < 0) {			/* as QuickAppend does when the disk failed */
+	if (length <= 0)
+	{
+		if (length < 0)
+		{ /* the disk failed; as in FastAppend */
 			before.written = thread->append.written;
 			before.zeroed = before.filled;
 		}
@@ -85,8 +90,9 @@ answer(struct thread_state *thread, size_t frame_bytes)
 		count(thread);
 	thread->received_bytes -= frame_bytes;
 	memmove(thread->received, thread->received + frame_bytes, thread->received_bytes);
-	/* It has one append under way, and took every answer before: there is room for a few bytes. */
-	if (send(thread->connection, thread->append.answer, length, MSG_NOSIGNAL | MSG_DONTWAIT) != length)
+	/* The writer has one append in flight and has read all responses, so this cannot block. */
+	if (send(thread->connection, thread->append.answer, length, MSG_NOSIGNAL | MSG_DONTWAIT) !=
+		length)
 		shutdown(thread->connection, SHUT_RDWR);
 	return true;
 }
@@ -95,18 +101,21 @@ static void *
 serve(void *argument)
 {
 	struct thread_state *thread = argument;
-	struct pollfd events[] = {
-		{.fd = thread->connection, .events = POLLIN}, {.fd = thread->stop, .events = POLLIN}};
+	struct pollfd events[] = {{.fd = thread->connection, .events = POLLIN},
+							  {.fd = thread->stop, .events = POLLIN}};
 
-	for (;;) {
+	for (;;)
+	{
 		ssize_t more;
 
-		if (thread->received_bytes >= LENGTH_BYTES) {
+		if (thread->received_bytes >= LENGTH_BYTES)
+		{
 			size_t frame_bytes = LENGTH_BYTES + (size_t) __builtin_bswap32(u32(thread->received));
 
 			if (frame_bytes > BUFFER_BYTES)
 				break;
-			if (thread->received_bytes >= frame_bytes) {
+			if (thread->received_bytes >= frame_bytes)
+			{
 				if (!answer(thread, frame_bytes))
 					break;
 				continue;
@@ -121,14 +130,14 @@ serve(void *argument)
 		if (more > 0)
 			thread->received_bytes += more;
 		else if (more == 0 || (errno != EAGAIN && errno != EINTR))
-			break;					/* the writer has gone: Python sees the same */
+			break; /* disconnected: Python will see that too */
 	}
 	__atomic_store_n(&thread->ended, 1, __ATOMIC_RELEASE);
 	wake_python(thread);
 	return NULL;
 }
 
-/* Begin to serve. False: there is no room for a thread, and nothing was done. */
+/* Start the thread. False if it cannot be created; nothing was changed then. */
 EXPORT bool
 boreal_thread_start(struct thread_state *thread)
 {
@@ -139,7 +148,7 @@ boreal_thread_start(struct thread_state *thread)
 	if (thread->received == NULL)
 		return false;
 	thread->received_bytes = 0;
-	sigfillset(&all);				/* signals are for the threads that know what to do */
+	sigfillset(&all); /* leave signals to the Python threads */
 	pthread_sigmask(SIG_SETMASK, &all, &before);
 	began = pthread_create(&thread->id, NULL, serve, thread) == 0;
 	pthread_sigmask(SIG_SETMASK, &before, NULL);
@@ -148,7 +157,7 @@ boreal_thread_start(struct thread_state *thread)
 	return began;
 }
 
-/* Serve no more. Returns once the append under way is done, and its answer sent. */
+/* Stop the thread. Returns once the current append is done and answered. */
 EXPORT void
 boreal_thread_stop(struct thread_state *thread)
 {
@@ -159,7 +168,7 @@ boreal_thread_stop(struct thread_state *thread)
 	(void) !read(thread->stop, &count, sizeof count);
 }
 
-/* Forget what was received, which the caller has taken over. */
+/* Free the receive buffer, which the caller has copied. */
 EXPORT void
 boreal_thread_release(struct thread_state *thread)
 {

@@ -70,8 +70,7 @@ class BranchDirectory:
         return _needed_from(manifest)
 
     def complete(self, pages_from: Lsn) -> Segment:
-        """Share the WAL, publish the branch and open it. BelowLogStart if the WAL is gone by now.
-        """
+        """Share the WAL, publish the branch and open it. BelowLogStart if the WAL is gone."""
         parent, lineage, scratch = self._parent, self._lineage, self._layout.scratch
         start = wal_segment_start(pages_from)
         with raising_disk_full():
@@ -94,7 +93,9 @@ class BranchDirectory:
         for at in range(start, partial, WAL_SEGMENT_BYTES):
             segment = Lsn(at)
             if segment not in files:
-                raise BelowLogStart("the WAL that the branch needs is no longer kept", start_lsn=partial)
+                raise BelowLogStart(
+                    "the WAL that the branch needs is no longer kept", start_lsn=partial
+                )
             if self._parent.cipher.encrypted or self._cipher.encrypted:
                 self._copy(segment, Lsn(at + WAL_SEGMENT_BYTES))
                 continue

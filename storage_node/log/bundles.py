@@ -184,8 +184,7 @@ class BundleStore:
                 write_durably(self._slots, self._checked(body, self._slots.name))
 
     def slots(self) -> storage_pb2.ReplicationSlots:
-        """The stored replication slots; empty if there are none. CorruptData if they are damaged.
-        """
+        """The stored replication slots; empty if there are none. CorruptData if damaged."""
         try:
             body = self._body(self._slots)
         except FileNotFoundError:

@@ -75,7 +75,11 @@ class ParentDetacher:
                 answer = await pages.TakeOverPages(request)
         if not answer.taken:
             self._declined[branch] = ancestors
-            _log.info("branch not detached: it would free too little space", branch=branch, held_bytes=held_bytes)
+            _log.info(
+                "branch not detached: it would free too little space",
+                branch=branch,
+                held_bytes=held_bytes,
+            )
         elif not segment.closed:
             segment.detach_parent()
             self._membership.changed.set()  # the parent can be deleted now

@@ -77,8 +77,7 @@ class Membership:
 
 
 class Heartbeat:
-    """Reports every `INTERVAL_SECONDS` and on every change. An unreachable control plane is normal.
-    """
+    """Reports every `INTERVAL_SECONDS` and on every change, and tolerates an outage."""
 
     def __init__(
         self,

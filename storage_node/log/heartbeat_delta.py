@@ -23,8 +23,7 @@ class HeartbeatDelta:
         self._known: dict[str, SegmentReport] = {}
 
     def full_due(self, about: Hashable) -> bool:
-        """Whether the next heartbeat must be full. `about` is the state that deltas cannot express.
-        """
+        """Whether the next heartbeat must be full. `about` is what deltas cannot express."""
         if about != self._about:
             self._left = 0  # stays due: the next heartbeat may arrive but get no response
         return self._left <= 0
@@ -37,8 +36,7 @@ class HeartbeatDelta:
         return changed
 
     def answered(self, sent: Iterable[SegmentReport], *, full_about: Hashable = None) -> None:
-        """Record that these reports were acknowledged; `full_about` is given for a full heartbeat.
-        """
+        """Record that these reports were acknowledged; `full_about` marks a full heartbeat."""
         if full_about is not None:
             self._about, self._left, self._known = full_about, FULL_EVERY, {}
         self._left -= 1

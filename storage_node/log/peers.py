@@ -67,8 +67,7 @@ class Peers:
     async def all_positions(
         self, volumes: Collection[VolumeId]
     ) -> dict[VolumeId, dict[NodeName, SegmentState]]:
-        """`positions` for several volumes, with one call per peer. UnknownCall from an old release.
-        """
+        """`positions` for several volumes, one call per peer. UnknownCall from an old release."""
         await self._connect()
         names = list(self._channels)
         answers = await asyncio.gather(*(self._positions(name, volumes) for name in names))

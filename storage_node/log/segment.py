@@ -193,8 +193,7 @@ class Segment:
         return self._state
 
     def attach_thread(self, thread: AppendThread, max_lag_bytes: int) -> bool:
-        """Hand the writer's appends to a C thread until `detach_thread`. False if not possible now.
-        """
+        """Hand the writer's appends to a C thread until `detach_thread`. False: not now."""
         file, state = self._log.last_file, self.state
         if file is None or self._thread or self.closed or self.joining or state.fenced:
             return False
@@ -316,8 +315,7 @@ class Segment:
         self._staged = accepted.state
 
     def flush(self) -> Lsn:
-        """Fsync the staged appends and return the SCL. After DiskFull or OSError all are discarded.
-        """
+        """Fsync the staged appends and return the SCL. DiskFull, OSError: all are discarded."""
         began, before = self._clock(), self.state.scl
         try:
             self._log.sync()
@@ -484,8 +482,7 @@ class Segment:
 
     @property
     def healthy(self) -> bool:
-        """Whether it has no failure and is nearly caught up, so that another copy may be stopped.
-        """
+        """Whether it has no failure and is nearly caught up, so another copy may be stopped."""
         return not self.failure and self.known_end - self.state.scl <= _HEALTHY_LAG_BYTES
 
     @property

@@ -85,8 +85,7 @@ def _remove_below(directory: Path, start: Lsn) -> None:
 
 
 class LogFile(Protocol):
-    """A segment file open for writing: a SegmentFile or an EncryptedSegmentFile. Marks are opaque.
-    """
+    """A SegmentFile or EncryptedSegmentFile open for writing. Marks are opaque."""
 
     path: Path
     filled_bytes: int
@@ -96,8 +95,7 @@ class LogFile(Protocol):
         """The mark of the last `publish`."""
 
     def write(self, data: bytes) -> None:
-        """Append bytes that fit; they count after `sync` and `publish`. OSError: none was appended.
-        """
+        """Append bytes that fit; they count after `sync` and `publish`. OSError: no change."""
 
     def sync(self) -> None:
         """Make the written bytes durable."""

@@ -142,8 +142,7 @@ class Volumes:
         self.add(volume, Segment.create_joining(layout, metadata, state))
 
     def create(self, volume: VolumeId, epoch: Epoch, metadata: VolumeMetadata) -> Segment:
-        """Create a volume's segment. Idempotent; VolumeMismatch if it exists with other metadata.
-        """
+        """Create a volume's segment. Idempotent; VolumeMismatch if its metadata differs."""
         layout = self._config.volume(volume)
         metadata = replace(metadata, pages=self._config.keeps_pages)
         if volume in self.broken:

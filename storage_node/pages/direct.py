@@ -142,8 +142,7 @@ class _DirectConnection(asyncio.Protocol):
         self._transport.abort()
 
     def data_received(self, data: bytes) -> None:
-        """Handle one message. Messages this small arrive whole, by Unix socket or as a TLS record.
-        """
+        """Handle one message. One this small arrives whole, by Unix socket or as a TLS record."""
         if self._transport.is_closing():
             return
         if self._grant is None:

@@ -169,8 +169,7 @@ class IdleMaterializer:
     # --- how -----------------------------------------------------------------------------------
 
     async def _make_images(self, sweep: _Sweep) -> bool:
-        """Make one commit's images, stopping if WAL arrives; return whether the layer is finished.
-        """
+        """Make one commit's images, stopping if WAL arrives; True if the layer is done."""
         hits = 0
         self._throttle.begin()
         while len(self._rows) < IMAGES_PER_COMMIT and hits < _PAGES_PER_COMMIT:

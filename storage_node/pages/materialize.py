@@ -138,8 +138,7 @@ class Materializer:
     def pages(
         self, view: IndexView, fork: RelationFork, blocks: range, lsn: Lsn
     ) -> list[bytes | None]:
-        """Consecutive pages of a fork at `lsn`, from images where possible. Raises as `page` does.
-        """
+        """Consecutive pages at `lsn`, from images where possible. Raises as `page` does."""
         run = self.run(view, fork, blocks, lsn)
         return [run.page(at) for at in range(len(blocks))]
 

@@ -77,8 +77,7 @@ class _Connection(FramedConnection[storage_pb2.PageCall]):
             self.transport.close()
 
     def _begin(self, call: storage_pb2.PageCall) -> None:
-        """Answer a small request that needs no wait inline, because a task costs more than a page.
-        """
+        """Answer a small request that needs no wait inline: a task costs more than a page."""
         number, request = call.call, call.get
         try:
             asked = [(request.fork, request.first_block, request.count)]

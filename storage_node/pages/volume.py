@@ -256,8 +256,7 @@ class PageVolume:
             return made.materializer.stored_run(view, fork, blocks, lsn, max_missing=max_missing)
 
     async def pin_branch_point(self, branch: VolumeId, lsn: Lsn) -> None:
-        """Pin the pages at `lsn` while the branch is on this node. BelowLogStart if they are gone.
-        """
+        """Pin the pages at `lsn` while the branch is on this node. BelowLogStart: too late."""
         await self._made().index.pin_branch_point(branch, lsn)
 
     async def unpin_branch_points(self, is_here: Callable[[VolumeId], bool]) -> None:

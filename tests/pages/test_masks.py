@@ -1,6 +1,6 @@
 """Goal: masks hide what PostgreSQL may change without logging it, and nothing else.
 
-Method: in a log whose records carry after-images, replay by images and effects alone; every page
+Method: in a WAL whose records carry after-images, replay by images and effects alone; every page
 must then equal the file the engine left, masked. Then single bytes of such pages are changed: what
 counts must show, what is a hint must not.
 """

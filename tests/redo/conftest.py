@@ -1,4 +1,4 @@
-"""One judged server for all themes, and the listing of what its log held."""
+"""One judged server for all themes, and the listing of what its WAL held."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Replays a log by our redo, and finds where the result is not PostgreSQL's."""
+"""Replays a WAL by our redo, and finds where the result is not PostgreSQL's."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ class Difference:
 
 
 class Judge:
-    """Replays a log onto pages and collects what is wrong.
+    """Replays a WAL onto pages and collects what is wrong.
 
     After a difference the page goes on as PostgreSQL has it: each fault is told once.
     """

@@ -87,7 +87,7 @@ class OracleRun:
         return found
 
     def _segments(self, end: Lsn) -> Iterator[bytes]:
-        """The log's bytes from where the last call stopped, a segment file at a time."""
+        """The WAL's bytes from where the last call stopped, a segment file at a time."""
         while self._read_to < end:
             number, offset = divmod(self._read_to, WAL_SEGMENT_BYTES)
             length = min(WAL_SEGMENT_BYTES - offset, end - self._read_to)

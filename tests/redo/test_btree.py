@@ -156,7 +156,7 @@ def test_posting_lists_split_together_with_their_pages() -> None:
 
 @pytest.mark.parametrize("which", ["leaf", "inner", "root"])
 def test_a_split_that_a_crash_left_incomplete_is_finished(which: str) -> None:
-    """The log ends with a split; what was to insert the new page's downlink is lost."""
+    """The WAL ends with a split; what was to insert the new page's downlink is lost."""
     with oracle({**_BTREE_ONLY, "bgwriter_lru_maxpages": "0"}) as run:
         run_script(
             run.server,

@@ -109,7 +109,7 @@ def test_what_a_posting_tree_no_longer_holds_is_blank(changes: Changes) -> None:
 
 
 def test_a_split_that_a_crash_left_incomplete_is_finished() -> None:
-    """The log ends with a split; what was to insert the new page's downlink is lost."""
+    """The WAL ends with a split; what was to insert the new page's downlink is lost."""
     with oracle({**_GIN_ONLY, "bgwriter_lru_maxpages": "0", "synchronous_commit": "on"}) as run:
         long_entries(run.server)
         run.server.stop(signal.SIGQUIT)

@@ -1,7 +1,7 @@
 """Goal: pages of hash indexes come out as PostgreSQL has them, whatever its sessions do.
 
 Method: hash records of sessions that work at once cannot carry after-images, so PostgreSQL's files
-are compared with what redo made of its log, at many quiet moments (`oracle`): after SQL that makes
+are compared with what redo made of its WAL, at many quiet moments (`oracle`): after SQL that makes
 it write every kind of record, with images and without, and after sessions that work at once. What
 takes an index of many gigabytes is reached by a smaller bitmap, what no SQL reaches by a record
 made by hand.

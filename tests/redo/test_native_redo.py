@@ -1,7 +1,7 @@
-"""Goal: a run of records, read from the log's file and redone in C, makes the page that the same
+"""Goal: a run of records, read from the WAL's file and redone in C, makes the page that the same
 records make one by one; and no log makes it leave its memory.
 
-Method: PostgreSQL's own log in a file, every page of it; then the same file with bytes changed and
+Method: PostgreSQL's own WAL in a file, every page of it; then the same file with bytes changed and
 the records' CRCs made right again, also under AddressSanitizer.
 """
 

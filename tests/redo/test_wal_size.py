@@ -2,7 +2,7 @@
 logical replication without full-page images: within 2 %.
 
 Method: the same transactions, one client, the same seed, on a stock PostgreSQL without full-page
-writes, and on one with every setting of Boreal's writer that bears on the log.
+writes, and on one with every setting of Boreal's writer that bears on the WAL.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ _OF_THE_LOG = (
 
 
 def _production_settings(directory: Path, engine: PostgresBinaries) -> dict[str, str]:
-    """What the configuration Boreal writes for its PostgreSQL says of the log."""
+    """What the configuration Boreal writes for its PostgreSQL says of the WAL."""
     config = ComputeConfig(
         name=InstanceName("db-1"),
         data_dir=directory,
@@ -47,7 +47,7 @@ def _production_settings(directory: Path, engine: PostgresBinaries) -> dict[str,
 
 
 def _log_written(settings: Mapping[str, str]) -> int:
-    """Bytes of log the load makes."""
+    """Bytes of WAL the load makes."""
     with stock_postgres(settings) as server:
         where = (f"--host={server.socket_directory}", "--username=postgres")
         server.engine.run("pgbench", *where, "--initialize", "--no-vacuum", "--quiet", "postgres")

@@ -1,4 +1,4 @@
-"""Random histories of a volume, by seed: a log, and what every page must be at many LSNs.
+"""Random histories of a volume, by seed: a WAL, and what every page must be at many LSNs.
 
 The records have the form of PostgreSQL's, but their redo is a stand-in: a page's first 32 bytes
 become a hash of what they were and of the record. So a page is right only if exactly the right

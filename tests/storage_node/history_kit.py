@@ -20,7 +20,7 @@ from tests.storage_node.page_volume_kit import EPOCH, VOLUME, Indexed, storage_c
 from tests.support.waiting import TIMEOUT_S
 
 RETAIN_BYTES = 256 * 1024
-"""Layers are 64 KiB of log then."""
+"""Layers are 64 KiB of WAL then."""
 CHAIN_RECORDS = 16
 _RUN_BLOCKS = 6
 
@@ -62,7 +62,7 @@ def open_history(
 
 
 def append_history(segment: Segment, history: History, end: Lsn) -> None:
-    """Append the log up to `end`; all of it is durable."""
+    """Append the WAL up to `end`; all of it is durable."""
     at = segment.state.scl
     data = bytes(history.wal.data[at - history.start : end - history.start])
     for piece in range(0, len(data), 1 << 20):
@@ -113,15 +113,15 @@ def _run_differences(
                 yield f"{page} is wrong in {blocks}"
 
 
-async def settled(parts: Indexed) -> None:
+async def background_idle(parts: Indexed) -> None:
     """Wait until there is nothing to do in the background."""
     async with asyncio.timeout(TIMEOUT_S):
         while True:
             retained = parts.segment.shared.gc_horizon - parts.index.gc_cutoff
             gc_horizon = parts.segment.shared.gc_horizon
             below = any(layer.end <= gc_horizon for layer in parts.index.layers)
-            to_retire = retained > RETAIN_BYTES and below and not parts.compaction.held
-            if parts.compaction.idle and not to_retire:
+            to_collect = retained > RETAIN_BYTES and below and not parts.compaction.held
+            if parts.compaction.idle and not to_collect:
                 return
             parts.compaction.wake()
             await asyncio.sleep(0.005)
@@ -140,6 +140,27 @@ def history_volume(
     append_history(segment, history, history.wal.end if end is None else end)
     history_store(segment, history).close()
     return open_history(segment, redo, quiet_s=quiet_s)
+
+
+class _Killed(BaseException):
+    """The process is gone."""
+
+
+def die_at_write(index, number, *, durable):
+    """Let write `number` be the last, whether it gets to the disk or not."""
+    write = index._write
+    count = 0
+
+    async def dying(work):
+        nonlocal count
+        count += 1
+        if count >= number:
+            if durable and count == number:
+                await write(work)
+            raise _Killed
+        return await write(work)
+
+    index._write = dying
 
 
 async def run_or_die(parts: Indexed, finished: Awaitable[None]) -> bool:

@@ -36,7 +36,7 @@ class LossyDisk:
             flag.unlink()
 
     def lose_power(self, log: Path) -> None:
-        """Leave of the log in a directory what syncs put on the disk. Its node must be stopped."""
+        """Leave of the WAL in a directory what syncs put on the disk. Its node must be stopped."""
         for path in find_segments(log).values():
             on_disk = self._platter / str(path.stat().st_ino)
             path.write_bytes(on_disk.read_bytes().ljust(WAL_SEGMENT_BYTES, b"\0"))

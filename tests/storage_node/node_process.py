@@ -66,7 +66,7 @@ class NodeProcess:
         ]
 
     def start(self) -> None:
-        """Start it and wait until both lanes are open."""
+        """Start it and wait until both streams are open."""
         with self._output.open("ab") as output:
             self._process = subprocess.Popen(self.command(), stdout=output, stderr=output)
         for port in (self.log_port, self.frames_port):
@@ -148,7 +148,7 @@ async def fake_control() -> AsyncIterator[tuple[FakeControl, str]]:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LogClient:
-    """The log's calls, with errors as their own classes."""
+    """The WAL's calls, with errors as their own classes."""
 
     stub: storage_pb2_grpc.StorageLogAsyncStub
     volume: VolumeId = VOLUME
@@ -221,7 +221,7 @@ async def log_client(address: str) -> AsyncIterator[LogClient]:
 
 
 class AppendStreamClient:
-    """The framed lane, one call at a time."""
+    """The framed stream, one call at a time."""
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._reader, self._writer = reader, writer
@@ -251,7 +251,7 @@ class AppendStreamClient:
 
 @asynccontextmanager
 async def append_stream_client(port: int) -> AsyncIterator[AppendStreamClient]:
-    """A connection to a node's framed lane."""
+    """A connection to a node's framed stream."""
     reader, writer = await asyncio.open_connection("127.0.0.1", port)
     try:
         yield AppendStreamClient(reader, writer)

@@ -1,4 +1,4 @@
-"""A client of the lane of GetPages that sends what it is told to, right or wrong."""
+"""A raw client of the GetPages stream, which can also send invalid input."""
 
 from __future__ import annotations
 
@@ -78,7 +78,7 @@ async def _connected(port: int) -> tuple[asyncio.StreamReader, asyncio.StreamWri
 
 @asynccontextmanager
 async def page_stream_client(port: int) -> AsyncIterator[PageStreamClient]:
-    """A connection to a node's lane, once it listens."""
+    """A connection to a node's stream, once it listens."""
     reader, writer = await _connected(port)
     try:
         yield PageStreamClient(reader, writer)

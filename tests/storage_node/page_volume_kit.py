@@ -64,7 +64,7 @@ def append(segment: Segment, run: RecordedRun, end: Lsn, vdl: Lsn | None = None)
         segment.flush()
 
 
-def tell_vdl(segment: Segment, vdl: Lsn) -> None:
+def send_vdl(segment: Segment, vdl: Lsn) -> None:
     """An append without bytes."""
     segment.stage(segment.state.lineage.last.epoch, segment.state.scl, b"", vdl)
     segment.flush()

@@ -1,4 +1,4 @@
-"""A segment on a directory of its own, and a log the engine wrote to put into it."""
+"""A segment on a directory of its own, and a WAL the engine wrote to put into it."""
 
 from __future__ import annotations
 
@@ -70,7 +70,7 @@ def new_segment(home: Path, start: Lsn, keys: Keys | None = None) -> Segment:
 
 
 def append(segment: Segment, wal: Wal, end: int, *, epoch: int = 1, step: int = 1 << 20) -> None:
-    """Append the log up to `end` in pieces of `step`, each made durable."""
+    """Append the WAL up to `end` in pieces of `step`, each made durable."""
     while (at := segment.state.scl) < end:
         segment.stage(epoch, at, wal.at(at, min(end, at + step)), at)
         segment.flush()

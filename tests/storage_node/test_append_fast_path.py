@@ -1,8 +1,8 @@
-"""Goal: an append in C leaves just what one in Python does, and no frame makes it leave its memory.
+"""Goal: the C fast path has the same effect as Python's append, and is memory-safe on any frame.
 
-Method: two segments get the same requests, many of them odd; one of them may use C. Answers, state,
-log and checksums must be the same, also to whoever opens them after a kill. Then frames with bytes
-changed, also under AddressSanitizer.
+Method: two segments get the same requests, many of them unusual; only one may use C. Responses,
+state, WAL and checksums must be equal, also after a kill. Then corrupted frames, also under
+AddressSanitizer.
 """
 
 from __future__ import annotations
@@ -127,7 +127,7 @@ def test_an_append_in_c_leaves_what_one_in_python_does(pair: tuple[Copy, Copy], 
 
 
 @pytest.mark.parametrize("seed", range(4))
-def test_so_does_one_that_c_looks_at_and_python_encrypts(
+def test_so_does_one_that_c_parses_and_python_encrypts(
     encrypted_pair: tuple[Copy, Copy], seed: int
 ) -> None:
     compare(encrypted_pair, seed)

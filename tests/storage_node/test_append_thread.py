@@ -1,8 +1,7 @@
-"""Goal: a log appended to by the thread in C is the one that Python would have made, whoever wants
-the segment back and whenever.
+"""Goal: the append thread writes the same WAL as Python would, whenever it is detached.
 
-Method: two segments get the same requests. One is behind a real lane, whose Unix socket is lent; it
-is fenced, trimmed and looked at meanwhile.
+Method: two segments get the same requests. One is behind a real append stream on a Unix socket, and
+is fenced, trimmed and polled meanwhile.
 """
 
 from __future__ import annotations
@@ -67,7 +66,7 @@ class Writer(asyncio.Protocol):
 
 @asynccontextmanager
 async def writer_of(copy: Copy) -> AsyncIterator[Writer]:
-    """A writer at the lane of a copy."""
+    """A writer at the stream of a copy."""
     server = append_server(copy.handler)
     port = await server.start(HOST, 0)
     writer = await framed_streams.connect(Writer, HOST, port)
@@ -86,7 +85,7 @@ def next_append(copy: Copy, size: int) -> storage_pb2.AppendRequest:
     )
 
 
-async def until_lent(copy: Copy, writer: Writer) -> None:
+async def until_attached(copy: Copy, writer: Writer) -> None:
     async with asyncio.timeout(TIMEOUT_S):
         while copy.segment._thread is None:
             await writer.ask(next_append(copy, 100))
@@ -125,7 +124,7 @@ async def test_a_fence_ends_it_between_two_appends(tmp_path: Path) -> None:
     for number in range(20):
         copy = Copy(tmp_path / f"{number}", START)
         async with writer_of(copy) as writer:
-            await until_lent(copy, writer)
+            await until_attached(copy, writer)
             asked = asyncio.create_task(writer.ask(next_append(copy, 5000)))
             await asyncio.sleep(0)
             copy.segment.fence(Epoch(2))
@@ -141,7 +140,7 @@ async def test_a_fence_ends_it_between_two_appends(tmp_path: Path) -> None:
 async def test_a_writer_that_goes_is_noticed(tmp_path: Path) -> None:
     copy = Copy(tmp_path / "lent", START)
     async with writer_of(copy) as writer:
-        await until_lent(copy, writer)
+        await until_attached(copy, writer)
         assert writer.transport is not None
         writer.transport.abort()
         async with asyncio.timeout(TIMEOUT_S):
@@ -149,12 +148,12 @@ async def test_a_writer_that_goes_is_noticed(tmp_path: Path) -> None:
                 await asyncio.sleep(0.01)
 
 
-async def test_growth_is_told_to_who_makes_pages(tmp_path: Path) -> None:
+async def test_growth_is_reported_to_the_page_process(tmp_path: Path) -> None:
     copy = Copy(tmp_path / "lent", START)
     told: list[Lsn] = []
     copy.handler._on_advance = lambda: told.append(copy.segment.state.scl)
     async with writer_of(copy) as writer:
-        await until_lent(copy, writer)
+        await until_attached(copy, writer)
         for _ in range(3):  # each after a pause in which nobody looked any more
             async with asyncio.timeout(TIMEOUT_S):
                 while copy.segment._thread is not None and told[-1:] != [copy.segment.state.scl]:
@@ -167,10 +166,10 @@ async def test_growth_is_told_to_who_makes_pages(tmp_path: Path) -> None:
                     await asyncio.sleep(0.01)
 
 
-async def test_a_greeting_keeps_the_writer_heard(tmp_path: Path) -> None:
+async def test_a_keepalive_keeps_the_writer_heard(tmp_path: Path) -> None:
     copy = Copy(tmp_path / "lent", START)
     async with writer_of(copy) as writer:
-        await until_lent(copy, writer)
+        await until_attached(copy, writer)
         await asyncio.sleep(0.2)
         assert copy.segment.writer_silent_s >= 0.2
         before, appends = copy.segment.state, copy.segment.appends

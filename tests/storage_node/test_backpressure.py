@@ -31,7 +31,6 @@ from tests.storage_node.node_process import (
     LogClient,
     NodeProcess,
     append_stream_client,
-    fake_control,
     log_client,
 )
 from tests.support.waiting import TIMEOUT_S, until_async
@@ -77,12 +76,6 @@ class LaggingNode(NodeProcess):
     @property
     def shared(self) -> Path:
         return VolumeLayout(root=self.data_dir / "volumes" / VOLUME).shared
-
-
-@pytest_asyncio.fixture
-async def control() -> AsyncIterator[tuple[FakeControl, str]]:
-    async with fake_control() as running:
-        yield running
 
 
 @pytest_asyncio.fixture
@@ -148,7 +141,7 @@ async def test_acks_wait_while_the_index_lags_and_no_longer(
         shared.close()
 
 
-async def test_an_index_that_stopped_for_good_slows_nobody(node: LaggingNode) -> None:
+async def test_an_index_that_stopped_for_good_causes_no_backpressure(node: LaggingNode) -> None:
     async with log_client(node.address) as client, append_stream_client(node.frames_port) as stream:
         await client.create(1, START)
         at = START

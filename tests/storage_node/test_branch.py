@@ -1,8 +1,8 @@
 """Goal: a branch has the pages its parent had, goes on by itself, and loses none to its parent.
 
-Method: the log and the pages of a recorded run in a real segment and a real index; the branch is
+Method: the WAL and the pages of a recorded run in a real segment and a real index; the branch is
 made as the log process makes it. Its pages are compared with the parent's as of the same LSNs, and
-with those of PostgreSQL's own log replayed on it.
+with those of PostgreSQL's own WAL replayed on it.
 """
 
 from __future__ import annotations
@@ -137,7 +137,7 @@ async def test_a_branch_has_what_its_parent_had(
         with pytest.raises(BelowLogStart):
             await pages.wait_for(Lsn(first - 1024), Epoch(0), 0.1)
 
-        # It goes on; here with the log that its parent had, so both come to the same.
+        # It goes on; here with the WAL that its parent had, so both come to the same.
         append(branch, recorded_run, last)
         volumes_told = await content(pages, last)
         assert volumes_told == await content(original, last)
@@ -151,7 +151,7 @@ async def test_a_branch_has_what_its_parent_had(
         segment.close()
 
 
-async def test_the_parent_keeps_what_a_branch_rests_on_while_it_is_there(
+async def test_the_parent_keeps_what_a_branch_depends_on_while_it_is_there(
     config: StorageConfig, parent: Segment, recorded_run: RecordedRun
 ) -> None:
     first, last = recorded_run.snapshots[0].lsn, recorded_run.snapshots[-1].lsn
@@ -182,7 +182,7 @@ async def test_the_parent_keeps_what_a_branch_rests_on_while_it_is_there(
     parent.close()
 
 
-async def test_a_branch_takes_over_what_it_rests_on(
+async def test_a_branch_detaches_from_its_parent(
     config: StorageConfig, parent: Segment, recorded_run: RecordedRun
 ) -> None:
     middle = recorded_run.snapshots[1].lsn
@@ -208,7 +208,7 @@ async def test_a_branch_takes_over_what_it_rests_on(
     branch.close()
 
 
-async def test_the_last_branch_on_what_was_given_up_is_to_take_it_over(
+async def test_the_last_branch_of_an_abandoned_volume_is_detached(
     config: StorageConfig, parent: Segment, recorded_run: RecordedRun
 ) -> None:
     middle, last = recorded_run.snapshots[1].lsn, recorded_run.snapshots[-1].lsn

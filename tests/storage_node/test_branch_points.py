@@ -1,7 +1,7 @@
-"""Goal: a branch finds every page as it was at its point, whatever its parent has retired since.
+"""Goal: pages at a pinned branch point survive the parent's garbage collection.
 
-Method: random histories (history.py). Some of their states are kept, then all log is retired; each
-kept state must still be the model's, and once they are let go nothing of them may stay.
+Method: random histories (history.py). Some states are pinned, then all WAL is collected. Each
+pinned state must still match the model, and nothing of it may remain once it is unpinned.
 """
 
 from __future__ import annotations
@@ -17,10 +17,10 @@ from storage_node.index.page_images import is_needed
 from tests.storage_node.history import History, State, make_history
 from tests.storage_node.history_kit import (
     append_history,
+    background_idle,
     differences,
     history_volume,
     open_history,
-    settled,
 )
 from tests.storage_node.page_volume_kit import Indexed, running
 from tests.support.waiting import TIMEOUT_S
@@ -37,11 +37,11 @@ def test_which_images_points_need() -> None:
             assert is_needed(lsn, until, branch_points) == (lsn in newest)
 
 
-async def retire(parts: Indexed, upto: Lsn) -> None:
+async def collect(parts: Indexed, upto: Lsn) -> None:
     parts.segment.shared.gc_horizon = upto
     async with running(parts) as ingest:
         await ingest.wait_for(parts.segment.state.scl, TIMEOUT_S)
-        await settled(parts)
+        await background_idle(parts)
 
 
 def check(parts: Indexed, history: History, kept: list[State]) -> None:
@@ -51,7 +51,7 @@ def check(parts: Indexed, history: History, kept: list[State]) -> None:
 
 
 @pytest.mark.parametrize("seed", range(6))
-async def test_kept_states_stay_while_all_else_is_retired(tmp_path: Path, seed: int) -> None:
+async def test_kept_states_stay_while_all_else_is_collected(tmp_path: Path, seed: int) -> None:
     history = make_history(100 + seed, 900 * 1024, states=30)
     middle = history.states[len(history.states) // 2].lsn
     parts = history_volume(tmp_path, history, end=middle)
@@ -59,7 +59,7 @@ async def test_kept_states_stay_while_all_else_is_retired(tmp_path: Path, seed: 
     kept = chance.sample(history.states[1:12], 3)
     for number, state in enumerate(kept):
         await parts.index.pin_branch_point(VolumeId(f"branch-{number}"), state.lsn)
-    await retire(parts, middle)
+    await collect(parts, middle)
     check(parts, history, kept)
 
     # Another one, and the next process: some points are behind by now, some are still to come.
@@ -73,25 +73,25 @@ async def test_kept_states_stay_while_all_else_is_retired(tmp_path: Path, seed: 
     parts.store.close()
     append_history(parts.segment, history, history.wal.end)
     parts = open_history(parts.segment)
-    await retire(parts, history.wal.end)
+    await collect(parts, history.wal.end)
     check(parts, history, kept)
     parts.close()
 
 
-async def test_what_was_kept_goes_once_nobody_needs_it(tmp_path: Path) -> None:
+async def test_what_was_kept_goes_once_it_is_unpinned(tmp_path: Path) -> None:
     history = make_history(11, 900 * 1024)
     plain = history_volume(tmp_path / "plain", history)
-    await retire(plain, history.wal.end)
+    await collect(plain, history.wal.end)
     middle = history.states[len(history.states) // 2]
     parts = history_volume(tmp_path / "kept", history, end=middle.lsn)
     for number, state in enumerate(history.states[1:20:3]):
         await parts.index.pin_branch_point(VolumeId(f"branch-{number}"), state.lsn)
-    await retire(parts, middle.lsn)
+    await collect(parts, middle.lsn)
     assert parts.index.image_count > plain.index.image_count
     for branch in list(parts.index.branch_points):
         await parts.index.unpin_branch_point(branch)
     append_history(parts.segment, history, history.wal.end)
-    await retire(parts, history.wal.end)
+    await collect(parts, history.wal.end)
     check(parts, history, [])
     assert parts.index.image_count <= 1.2 * plain.index.image_count
     plain.close()

@@ -164,7 +164,7 @@ def test_the_oldest_kept_bundle_says_where_replay_may_start(
     assert BundleStore(tmp_path / "bundles", cipher).oldest.redo == 0
 
 
-def test_a_time_is_told_that_has_a_state(store: BundleStore) -> None:
+def test_a_time_is_reported_that_has_a_state(store: BundleStore) -> None:
     bundle = manifest(10)
     bundle.taken_at = "2026-12-20T14:05:07+00:00"  # or nearly a second later
     store.put_manifest(bundle)
@@ -191,7 +191,7 @@ def test_a_manifest_needs_its_contents(store: BundleStore) -> None:
         store.put_manifest(manifest(1, digest(b"never sent")))
 
 
-def test_what_does_not_match_is_refused_or_told(
+def test_what_does_not_match_is_refused_or_reported(
     store: BundleStore, tmp_path: Path, cipher: VolumeCipher
 ) -> None:
     incoming = store.receive(digest(b"right"))

@@ -1,4 +1,4 @@
-"""Whom a segment that fell behind asks, and for what; then two and three real nodes that do it."""
+"""Catch-up: which peer a lagging segment asks, and for what; then the same with real nodes."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """Goal: the offline check finds every kind of damage and says what to do; none where there is none.
 
-Method: a node's directory made by the real parts out of a log that a stock PostgreSQL wrote (with a
+Method: a node's directory made by the real parts out of a WAL that a stock PostgreSQL wrote (with a
 change of timeline in it), damaged in the files. The command runs as a process.
 """
 
@@ -28,14 +28,15 @@ from storage_node.index.imported_pages import PageStore
 from storage_node.log.encrypted_file import PAGES_AT, TAILS_AT, offset_of
 from storage_node.log.segment import Segment
 from storage_node.log.segment_file import sidecar_path
-from storage_node.log.volume_log import find_segments
 from tests.storage_node.segment_kit import (
     Wal,
     append,
     change,
     engine_wal,
+    log_file,
     new_keys,
     new_segment,
+    sidecar_file,
 )
 from tests.support.waiting import TIMEOUT_S
 
@@ -134,12 +135,12 @@ def node(made: StoppedNode, tmp_path: Path) -> StoppedNode:
     return made.copied(tmp_path / "sn-1")
 
 
-def test_a_sound_directory(node: StoppedNode, wal: Wal) -> None:
+def test_an_intact_directory(node: StoppedNode, wal: Wal) -> None:
     watcher = _Quiet()
     report = check_volume(node.layout, watcher)
     assert report.damages == watcher.damages == []
-    assert report.counts["log pages"] == -(-(wal.end - wal.start) // PAGE_BYTES)
-    # The last record of a log may be an XLOG_SWITCH whose segment goes on.
+    assert report.counts["WAL pages"] == -(-(wal.end - wal.start) // PAGE_BYTES)
+    # The last record of a WAL may be an XLOG_SWITCH whose segment goes on.
     assert len(wal.record_ends) - report.counts["records"] in (0, 1)
     assert report.counts["imported pages"] == 20
     assert (report.counts["bundles"], report.counts["bundle contents"]) == (1, 1)
@@ -170,14 +171,6 @@ def test_checking_changes_nothing(node: StoppedNode) -> None:
 
 def _flip(path: Path, offset: int) -> None:
     change(path, offset, bytes([path.read_bytes()[offset] ^ 0x40]))
-
-
-def log_file(node: StoppedNode, lsn: int) -> Path:
-    return find_segments(node.layout.log)[wal_segment_start(lsn)]
-
-
-def sidecar_file(node: StoppedNode, lsn: int) -> Path:
-    return sidecar_path(node.layout.log, wal_segment_start(lsn))
 
 
 def _log_page(node: StoppedNode) -> None:
@@ -266,7 +259,7 @@ def test_every_damage_is_found(
 
 
 def test_a_power_failure_is_no_damage(tmp_path: Path, wal: Wal) -> None:
-    """The checksums that were on the disk are older than the log they count."""
+    """The checksums that were on the disk are older than the WAL they count."""
     segment = new_segment(tmp_path, wal.start)
     truncate = Lsn(wal.start + WAL_SEGMENT_BYTES + 5 * PAGE_BYTES + 77)
     append(segment, wal, truncate)
@@ -276,7 +269,7 @@ def test_a_power_failure_is_no_damage(tmp_path: Path, wal: Wal) -> None:
     sidecar.write_bytes(older)
     report = check_volume(segment.layout, _Quiet())
     assert report.damages == []
-    assert report.counts["log pages"] > 2048 + 90
+    assert report.counts["WAL pages"] > 2048 + 90
     segment.close()
 
 
@@ -309,7 +302,7 @@ def test_a_bundle_without_its_log(node: StoppedNode, wal: Wal) -> None:
     segment.bundles.put_manifest(manifest)
     segment.close()
     (found,) = node.damages()
-    assert "the log begins at" in found.what
+    assert "the WAL begins at" in found.what
 
 
 # --- the command ---------------------------------------------------------------------------------
@@ -375,7 +368,7 @@ def encrypted(tmp_path_factory: pytest.TempPathFactory, wal: Wal) -> StoppedNode
 def test_an_encrypted_volume_is_checked_with_its_key(encrypted: StoppedNode, wal: Wal) -> None:
     report = check_volume(encrypted.layout, _Quiet())
     assert report.damages == []
-    assert report.counts["log pages"] == -(-(wal.end - wal.start) // PAGE_BYTES)
+    assert report.counts["WAL pages"] == -(-(wal.end - wal.start) // PAGE_BYTES)
     assert len(wal.record_ends) - report.counts["records"] in (0, 1)
     assert report.counts["imported pages"] == 20
     assert (report.counts["bundles"], report.counts["bundle contents"]) == (1, 1)
@@ -386,11 +379,11 @@ def test_an_encrypted_volume_is_checked_with_its_key(encrypted: StoppedNode, wal
     assert "start it with --master-key" in refused.stderr
 
 
-def _sealed_log_page(node: StoppedNode) -> None:
+def _encrypted_log_page(node: StoppedNode) -> None:
     _flip(log_file(node, node.wal.start), offset_of(100) + 3000)
 
 
-def _sealed_pages_swapped(node: StoppedNode) -> None:
+def _encrypted_pages_swapped(node: StoppedNode) -> None:
     path = log_file(node, node.wal.start)
     data = path.read_bytes()
     change(
@@ -398,11 +391,11 @@ def _sealed_pages_swapped(node: StoppedNode) -> None:
     )
 
 
-def _sealed_tails(node: StoppedNode) -> None:
+def _encrypted_tails(node: StoppedNode) -> None:
     change(log_file(node, node.wal.end), TAILS_AT, bytes(PAGES_AT - TAILS_AT))
 
 
-def _sealed_files(node: StoppedNode) -> None:
+def _encrypted_files(node: StoppedNode) -> None:
     for path in (node.layout.bundles / "contents").iterdir():
         _flip(path, 30)
 
@@ -410,13 +403,13 @@ def _sealed_files(node: StoppedNode) -> None:
 @pytest.mark.parametrize(
     ("damage", "words"),
     [
-        (_sealed_log_page, "is not what was written there"),
-        (_sealed_pages_swapped, "is not what was written there"),
-        (_sealed_tails, "was altered"),
+        (_encrypted_log_page, "is not what was written there"),
+        (_encrypted_pages_swapped, "is not what was written there"),
+        (_encrypted_tails, "was altered"),
         (_segment_gone, "missing"),
         (_state, "state file"),
         (_manifest, "does not match its checksum"),
-        (_sealed_files, "does not match its hash"),
+        (_encrypted_files, "does not match its hash"),
         (_seal, "imports.seal is damaged"),
     ],
 )

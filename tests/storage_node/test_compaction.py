@@ -1,4 +1,4 @@
-"""Goal: while the log grows, pages far behind their last version get one, come what may.
+"""Goal: while the WAL grows, pages far behind their last image get one, come what may.
 
 Method: a volume whose log is never quiet; its background work is done by hand.
 """
@@ -61,7 +61,7 @@ async def test_pages_left_out_by_a_full_disk_come_up_again(
     parts.close()
 
 
-async def test_reads_get_in_between_looks_that_find_nothing_to_do(
+async def test_reads_get_between_checks_that_find_nothing_to_do(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """There may be 100,000 of them, after a table was loaded and dropped."""

@@ -1,7 +1,7 @@
-"""Goal: the log of an encrypted volume is kept as that of a plain one is, through stops of any
+"""Goal: the WAL of an encrypted volume is kept as that of a plain one is, through stops of any
 kind, and nothing of it can be read, altered, moved or mixed on the disk.
 
-Method: real segments with a log the engine wrote. A crash is what lies on the disk at some moment:
+Method: real segments with a WAL the engine wrote. A crash is what lies on the disk at some moment:
 the files are copied, and of the last sync's writes some are taken back or torn.
 """
 
@@ -164,7 +164,7 @@ def test_no_nonce_is_used_for_two_contents(segment: Segment, wal: Wal) -> None:
     assert_serves(log, wal, log.state.scl)
 
 
-def test_what_was_cut_off_does_not_come_back(segment: Segment, wal: Wal) -> None:
+def test_what_was_truncated_does_not_come_back(segment: Segment, wal: Wal) -> None:
     """Pages of a former history stay on the disk behind the end, and hold together no more."""
     append(segment, wal, wal.start + 10 * PAGE_BYTES + 100)
     former = log_file(segment, wal.start).read_bytes()
@@ -218,7 +218,7 @@ def test_what_was_altered_or_moved_is_refused(segment: Segment, wal: Wal) -> Non
 def test_a_log_whose_end_cannot_be_told_is_not_opened(segment: Segment, wal: Wal) -> None:
     append(segment, wal, wal.start + 50_000, step=10_000)
     change(log_file(segment, wal.start), TAILS_AT, bytes(PAGES_AT - TAILS_AT))
-    with pytest.raises(CorruptData, match="makes its copy again"):
+    with pytest.raises(CorruptData, match="rebuilds its copy"):
         reopened(segment)
 
 

@@ -1,7 +1,7 @@
-"""Goal: what is sealed opens only where it was put, under the key it was sealed with, and no nonce
-comes twice; a volume without its key is refused with a word on what to do.
+"""Goal: a block decrypts only at its location and under its key, no nonce repeats, and a volume
+without its key is refused with a remedy.
 
-Method: vaults and key files as the storage node makes them.
+Method: ciphers and key files as the storage node creates them.
 """
 
 from __future__ import annotations
@@ -65,7 +65,7 @@ def test_no_nonce_comes_twice() -> None:
     assert len({nonce(block) for block in blocks}) == len(blocks) == 40_000
 
 
-def _seal_in_child(cipher: VolumeCipher) -> None:
+def _encrypt_in_child(cipher: VolumeCipher) -> None:
     try:
         cipher.encrypt(b"", b"")
     except RuntimeError:
@@ -74,7 +74,7 @@ def _seal_in_child(cipher: VolumeCipher) -> None:
 
 def test_a_fork_does_not_count_on() -> None:
     child = multiprocessing.get_context("fork").Process(
-        target=_seal_in_child, args=(VolumeCipher(KEY),)
+        target=_encrypt_in_child, args=(VolumeCipher(KEY),)
     )
     child.start()
     child.join()
@@ -96,7 +96,7 @@ def test_a_master_key_is_hex_or_base64(text: str) -> None:
 
 @pytest.mark.parametrize("text", [b"", b"secret", KEY, b"g" * 64, KEY.hex().encode()[:-2]])
 def test_what_is_no_master_key_is_not_shown(text: bytes) -> None:
-    with pytest.raises(BadUsage, match="it is no master key") as caught:
+    with pytest.raises(BadUsage, match="it is not a master key") as caught:
         parse_key(text, "it")
     assert "secret" not in caught.value.message
 

@@ -79,10 +79,8 @@ async def test_log_that_a_sync_failed_is_written_again(disk: LossyDisk, node: No
         assert await client.log(1, WAL.start, end) == wal(WAL.start, end)
 
 
-async def test_a_writer_that_is_told_of_it_sends_it_again(
-    disk: LossyDisk, node: NodeProcess
-) -> None:
-    """By the lane of the writers, where most appends are made in C."""
+async def test_a_writer_resends_after_a_failed_sync(disk: LossyDisk, node: NodeProcess) -> None:
+    """By the stream of the writers, where most appends are made in C."""
     ends = [WAL.start, *ENDS[100:900:100]]
     async with log_client(node.address) as client, append_stream_client(node.frames_port) as stream:
         await client.create(1, WAL.start)
@@ -96,7 +94,9 @@ async def test_a_writer_that_is_told_of_it_sends_it_again(
         assert await client.log(1, WAL.start, ends[-1]) == wal(WAL.start, ends[-1])
 
 
-async def test_log_that_was_cut_off_does_not_come_back(disk: LossyDisk, node: NodeProcess) -> None:
+async def test_log_that_was_truncated_does_not_come_back(
+    disk: LossyDisk, node: NodeProcess
+) -> None:
     """A former writer's records would be taken for its successor's."""
     end = ENDS[400]
     history = Lineage.of([(1, WAL.start), (2, end)])

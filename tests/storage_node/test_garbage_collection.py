@@ -1,7 +1,7 @@
 """Goal: what the work in the background may not break: bounded chains, nothing dropped that is
 still needed, a steady size, and other pages going on when one cannot be made or the disk is full.
 
-Method: random histories (history.py) in a real log and a real index, with a redo or a disk that
+Method: random histories (history.py) in a real WAL and a real index, with a redo or a disk that
 fails on purpose. (test_history.py compares every page with the model.)
 """
 
@@ -26,10 +26,10 @@ from tests.storage_node.history import History, HistoryRedo, make_history
 from tests.storage_node.history_kit import (
     CHAIN_RECORDS,
     RETAIN_BYTES,
+    background_idle,
     differences,
     history_volume,
     open_history,
-    settled,
 )
 from tests.storage_node.page_volume_kit import Indexed, running
 from tests.support.waiting import TIMEOUT_S, until_async
@@ -56,7 +56,7 @@ def _pages(history: History) -> Iterator[PageKey]:
 async def _run(parts: Indexed, history: History) -> None:
     async with running(parts) as ingest:
         await ingest.wait_for(history.wal.end, TIMEOUT_S)
-        await settled(parts)
+        await background_idle(parts)
 
 
 async def test_no_chain_is_longer_than_its_bound(parts: Indexed, history: History) -> None:
@@ -72,9 +72,7 @@ async def test_no_chain_is_longer_than_its_bound(parts: Indexed, history: Histor
             assert path.length <= CHAIN_RECORDS, f"{page}"
 
 
-async def test_a_way_to_a_page_that_broke_off_is_gone_on_with(
-    parts: Indexed, history: History
-) -> None:
+async def test_an_interrupted_redo_chain_continues(parts: Indexed, history: History) -> None:
     """Settling does so after an error of the disk: nothing may be missing in what it stores."""
     await _run(parts, history)
     materializer, path = parts.materializer, None
@@ -103,7 +101,7 @@ async def test_a_way_to_a_page_that_broke_off_is_gone_on_with(
     assert (path.content, path.end) == (whole.content, whole.end)
 
 
-async def test_retirement_keeps_what_was_asked_for_and_no_more(
+async def test_garbage_collection_keeps_what_was_asked_for_and_no_more(
     parts: Indexed, history: History
 ) -> None:
     parts.segment.shared.gc_horizon = history.states[-2].lsn
@@ -112,11 +110,11 @@ async def test_retirement_keeps_what_was_asked_for_and_no_more(
     assert kept <= RETAIN_BYTES
     assert parts.index.gc_cutoff == parts.segment.shared.gc_cutoff
     assert history.states[-2].lsn - RETAIN_BYTES <= parts.index.lowest <= history.states[-2].lsn
-    # The versions that are left: one below the floor for each page, and what chains need.
+    # The images that are left: one below the GC horizon for each page, and what chains need.
     assert differences(parts, history.states[-1]) == []
 
 
-async def test_without_a_floor_nothing_is_retired(parts: Indexed, history: History) -> None:
+async def test_without_a_gc_horizon_nothing_is_collected(parts: Indexed, history: History) -> None:
     await _run(parts, history)
     assert parts.segment.shared.gc_cutoff == history.import_lsn
     assert parts.index.lowest == history.import_lsn
@@ -124,7 +122,7 @@ async def test_without_a_floor_nothing_is_retired(parts: Indexed, history: Histo
 
 
 async def test_nothing_of_what_was_dropped_stays_for_ever(tmp_path: Path) -> None:
-    """After everything was retired the tables hold what the volume is now, and little else."""
+    """After everything was collected the tables hold what the volume is now, and little else."""
     history = make_history(11, 900 * 1024)
     parts = history_volume(tmp_path, history)
     parts.segment.shared.gc_horizon = history.wal.end
@@ -143,7 +141,7 @@ async def test_nothing_of_what_was_dropped_stays_for_ever(tmp_path: Path) -> Non
     parts.close()
 
 
-async def test_a_layer_damaged_after_a_retirement_is_made_again(tmp_path: Path) -> None:
+async def test_a_layer_damaged_after_a_garbage_collection_is_rebuilt(tmp_path: Path) -> None:
     history = make_history(12, 700 * 1024)
     parts = history_volume(tmp_path, history)
     parts.segment.shared.gc_horizon = history.wal.end
@@ -168,13 +166,13 @@ def _size_rows(view: IndexView) -> list[tuple[RelationFork, int]]:
     return [(fork_of_key(key[:13]), int.from_bytes(key[13:], "big")) for key, _ in rows]
 
 
-class _Stumbling(HistoryRedo):
+class _FailingRedo(HistoryRedo):
     """Cannot apply one record, though it is sound."""
 
-    stumbles_at = 0
+    fails_at = 0
 
     def apply(self, page: bytearray, record: WalRecord, block: BlockRef) -> None:
-        if record.start == self.stumbles_at:
+        if record.start == self.fails_at:
             raise CorruptWal("it does not fit", lsn=record.start)
         super().apply(page, record, block)
 
@@ -195,14 +193,14 @@ def _early_record(history: History) -> tuple[PageKey, int]:
     raise AssertionError("no imported page was changed")
 
 
-async def test_a_record_that_does_not_fit_holds_retirement_until_it_does(
+async def test_a_record_that_does_not_fit_holds_garbage_collection_until_it_does(
     tmp_path: Path, calm: History
 ) -> None:
-    """A better redo may yet make the page: so its log stays."""
-    redo = _Stumbling()
+    """A better redo may yet make the page: so its WAL stays."""
+    redo = _FailingRedo()
     parts = history_volume(tmp_path, calm, redo)
     page, start = _early_record(calm)
-    redo.stumbles_at = start
+    redo.fails_at = start
     parts.segment.shared.gc_horizon = calm.wal.end
     async with running(parts) as ingest:
         await ingest.wait_for(calm.wal.end, TIMEOUT_S)
@@ -210,11 +208,11 @@ async def test_a_record_that_does_not_fit_holds_retirement_until_it_does(
         assert parts.segment.shared.gc_cutoff <= start
         with parts.index.view() as view, pytest.raises(RedoFailed):
             parts.materializer.page(view, page, calm.wal.end)
-        redo.stumbles_at = 0
+        redo.fails_at = 0
         parts.compaction._collect_at = 0.0
         parts.compaction.wake()
         await until_async(lambda: parts.segment.shared.gc_cutoff > start)
-        await settled(parts)
+        await background_idle(parts)
     assert parts.compaction.held == ""
     assert differences(parts, calm.states[-1]) == []
     parts.close()
@@ -236,7 +234,7 @@ async def test_damaged_log_is_given_up_for_its_pages_alone(tmp_path: Path, calm:
     async with running(parts) as ingest:
         await ingest.wait_for(calm.wal.end, TIMEOUT_S)
         await until_async(lambda: parts.segment.shared.gc_cutoff > start)
-        await settled(parts)
+        await background_idle(parts)
     assert parts.collector.refused >= 1
     assert parts.compaction.held == ""
     state = calm.states[-1]
@@ -323,7 +321,7 @@ async def test_a_full_disk_holds_up_nothing_but_writes(parts: Indexed, history: 
         assert differences(parts, reached[-1]) == []
         full = False
         await ingest.wait_for(history.wal.end, TIMEOUT_S)
-        await settled(parts)
+        await background_idle(parts)
     assert parts.segment.shared.failure == ""
     assert parts.index.gc_cutoff > history.import_lsn
     assert differences(parts, history.states[-1]) == []

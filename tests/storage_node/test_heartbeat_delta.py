@@ -1,4 +1,4 @@
-"""What a node's reports leave out, and what a control plane makes of that: random histories."""
+"""Goal: delta heartbeats give the control plane the same state as full ones. Random histories."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ class Node:
 
 
 @pytest.mark.parametrize("seed", range(50))
-def test_a_control_plane_knows_what_whole_reports_would_have_told(seed: int) -> None:
+def test_a_control_plane_knows_what_full_reports_would_have_said(seed: int) -> None:
     node, reports = Node(seed), NodeReports()
     partial = 0
     for _ in range(200):
@@ -75,7 +75,7 @@ def test_a_control_plane_knows_what_whole_reports_would_have_told(seed: int) -> 
     assert partial > 50
 
 
-def test_all_is_told_anew_once_in_a_while() -> None:
+def test_a_full_report_is_sent_periodically() -> None:
     node = Node(0)
     whole = []
     for _ in range(3 * FULL_EVERY):
@@ -85,7 +85,7 @@ def test_all_is_told_anew_once_in_a_while() -> None:
     assert sum(whole) == 3
 
 
-def test_what_another_incarnation_told_is_not_remembered() -> None:
+def test_what_another_incarnation_reported_is_not_remembered() -> None:
     reports = NodeReports()
     reports.take(control_pb2.StorageHeartbeatRequest(node=NODE, incarnation="one"))
     later = control_pb2.StorageHeartbeatRequest(

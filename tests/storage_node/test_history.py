@@ -1,30 +1,28 @@
-"""Goal: every page at every LSN from the floor on is right, whatever happened to it, and whenever
-the process dies.
+"""Goal: every page at every LSN from the GC horizon on is right, whatever happened to it, and
+whenever the process dies.
 
-Method: random histories by seed (history.py) in a real log, indexed in pieces with tiny layers, a
-floor that moves, retirement, and restarts; at each stop pages are compared with the model. A second
-test kills the volume's writes at each place in turn, before and after they are durable.
+Method: random histories by seed (history.py) in a real WAL, indexed in pieces with tiny layers, a
+GC horizon that moves, garbage collection, and restarts; at each stop pages are compared with the
+model. A second test kills the volume's writes at each place in turn, before and after they are
+durable.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from pathlib import Path
-from typing import Any
 
 import pytest
 
 from boreal.types import Fork
-from storage_node.index.page_index import PageIndex
 from tests.storage_node.history import State, make_history
 from tests.storage_node.history_kit import (
     append_history,
+    background_idle,
+    die_at_write,
     differences,
     history_segment,
     history_store,
     open_history,
-    run_or_die,
-    settled,
 )
 from tests.storage_node.page_volume_kit import Indexed, running
 from tests.support.waiting import TIMEOUT_S
@@ -57,7 +55,7 @@ async def test_every_page_is_the_models(tmp_path: Path, seed: int) -> None:
                 below = [one.lsn for one in history.states if one.lsn <= state.lsn]
                 segment.shared.gc_horizon = max(segment.shared.gc_horizon, chance.choice(below))
             if chance.random() < 0.5:
-                await settled(parts)
+                await background_idle(parts)
         retirements += parts.index.gc_cutoff > history.import_lsn
         _check(parts, chance.sample(history.states, 3))
         if chance.random() < 0.3:
@@ -66,34 +64,13 @@ async def test_every_page_is_the_models(tmp_path: Path, seed: int) -> None:
             parts = open_history(segment)
     async with running(parts) as ingest:
         await ingest.wait_for(history.wal.end, TIMEOUT_S)
-        await settled(parts)
+        await background_idle(parts)
     _check(parts, history.states)
     assert retirements > 5
     assert segment.shared.gc_cutoff == parts.index.gc_cutoff > history.import_lsn
     assert parts.index.lowest > history.import_lsn
     assert any(fork.fork is Fork.VM for fork in history.sizes)
     parts.close()
-
-
-class _Killed(BaseException):
-    """The process is gone."""
-
-
-def _die(index: PageIndex, number: int, *, durable: bool) -> None:
-    """Let write `number` be the last, whether it gets to the disk or not."""
-    write = index._write
-    count = 0
-
-    async def dying(work: Callable[[], Any]) -> Any:
-        nonlocal count
-        count += 1
-        if count >= number:
-            if durable and count == number:
-                await write(work)
-            raise _Killed
-        return await write(work)
-
-    index._write = dying  # type: ignore[method-assign]
 
 
 @pytest.mark.parametrize("durable", [False, True])
@@ -108,7 +85,7 @@ async def test_killed_at_any_write_it_continues(tmp_path: Path, durable: bool) -
     killed = True
     while killed:
         parts = open_history(segment)
-        _die(parts.index, 1 + kills, durable=durable)
+        die_at_write(parts.index, 1 + kills, durable=durable)
         killed = await run_or_die(parts, _ended(parts))
         _check(parts, history.states)
         kills += killed
@@ -125,4 +102,4 @@ async def test_killed_at_any_write_it_continues(tmp_path: Path, durable: bool) -
 
 async def _ended(parts: Indexed) -> None:
     await parts.ingest.wait_for(parts.segment.state.scl, TIMEOUT_S)
-    await settled(parts)
+    await background_idle(parts)

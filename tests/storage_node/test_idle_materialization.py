@@ -1,7 +1,7 @@
-"""Goal: when the log is quiet, pages get versions, so that reading them takes no redo; and this
+"""Goal: when the WAL is quiet, pages get images, so that reading them takes no redo; and this
 work breaks nothing, whenever it is interrupted or killed.
 
-Method: random histories (history.py) in a real log and a real index; quiet is a few milliseconds
+Method: random histories (history.py) in a real WAL and a real index; quiet is a few milliseconds
 here. Every page is compared with the model at every LSN.
 """
 
@@ -20,19 +20,20 @@ from boreal.errors import CorruptData, NotMaterializable
 from boreal.types import BlockNumber, Lsn, PageKey
 from storage_node.index.entries import PAGE_KEY_BYTES
 from storage_node.index.index_view import IndexView
-from storage_node.index.page_index import PageIndex, Tables
+from storage_node.index.page_index import Tables
 from storage_node.pages import throttle
 from tests.storage_node.history import History, HistoryRedo, make_history
 from tests.storage_node.history_kit import (
     CHAIN_RECORDS,
     append_history,
+    background_idle,
+    die_at_write,
     differences,
     history_segment,
     history_store,
     history_volume,
     open_history,
     run_or_die,
-    settled,
 )
 from tests.storage_node.page_volume_kit import Indexed, running
 from tests.support.waiting import TIMEOUT_S, until_async
@@ -66,14 +67,14 @@ def _open(directory: Path, history: History, end: Lsn | None = None) -> Indexed:
     return history_volume(directory, history, _Counting(), end=end, quiet_s=QUIET_S)
 
 
-async def _settle(parts: Indexed, lsn: Lsn) -> None:
+async def _materialize(parts: Indexed, lsn: Lsn) -> None:
     async with running(parts) as ingest:
         await ingest.wait_for(lsn, TIMEOUT_S)
         await until_async(lambda: parts.compaction.pending_layers == 0)
 
 
 def _behind(view: IndexView, parts: Indexed, page: PageKey) -> int:
-    """Records between a page's last version and now; 0 for one that cannot be made."""
+    """Records between a page's last image and now; 0 for one that cannot be made."""
     try:
         return parts.materializer.chain(view, page, view.indexed, cached=False).length
     except NotMaterializable:
@@ -87,7 +88,7 @@ def _pages(view: IndexView) -> Iterator[PageKey]:
 
 
 def _read_as_stored(parts: Indexed) -> int:
-    """Pages of which a run's read takes the stored version, looking no further."""
+    """Pages of which a run's read takes the stored image, looking no further."""
     found = 0
     with parts.index.view() as view:
         for fork, blocks in view.relations(view.indexed).items():
@@ -100,8 +101,8 @@ def _read_as_stored(parts: Indexed) -> int:
     return found
 
 
-async def test_reading_what_is_settled_takes_no_redo(parts: Indexed, history: History) -> None:
-    await _settle(parts, history.wal.end)
+async def test_reading_materialized_pages_takes_no_redo(parts: Indexed, history: History) -> None:
+    await _materialize(parts, history.wal.end)
     redo = parts.materializer._redo
     assert isinstance(redo, _Counting)
     redo.applied = 0
@@ -113,7 +114,7 @@ async def test_reading_what_is_settled_takes_no_redo(parts: Indexed, history: Hi
             if view.entries(page, last, view.indexed):
                 continue  # by the little there is in the open layer
             if view.origin(page, view.indexed).source is not None:
-                continue  # retirement is what carries out copies of databases
+                continue  # garbage collection is what carries out copies of databases
             untouched += 1
             assert _behind(view, parts, page) == 0, f"{page}"
             try:
@@ -128,8 +129,8 @@ async def test_reading_what_is_settled_takes_no_redo(parts: Indexed, history: Hi
 
 
 async def test_a_damaged_image_is_never_served(parts: Indexed, history: History) -> None:
-    """The log that the versions were made from is there still: the page is made from it."""
-    await _settle(parts, history.wal.end)
+    """The WAL that the images were made from is there still: the page is made from it."""
+    await _materialize(parts, history.wal.end)
     read = _read_as_stored(parts)
 
     def flip_bits(transaction: Any, tables: Tables) -> None:
@@ -152,14 +153,14 @@ async def test_a_damaged_image_is_never_served(parts: Indexed, history: History)
                     assert content == history.states[-1].page(page)
 
 
-async def test_a_page_is_left_to_the_last_layer_that_tells_of_it(
+async def test_a_page_is_left_to_the_last_layer_with_entries_for_it(
     parts: Indexed, history: History
 ) -> None:
     stored: list[bytes] = []
     store = parts.index.store
 
     async def noting(rows: Any, superseded: Any = (), redundant: Any = None) -> None:
-        if redundant is not None:  # as settling alone calls it
+        if redundant is not None:  # as idle materialization alone calls it
             stored.extend(key for key, _ in rows)
         await store(rows, superseded, redundant or ())
 
@@ -170,9 +171,9 @@ async def test_a_page_is_left_to_the_last_layer_that_tells_of_it(
     assert len({key[:PAGE_KEY_BYTES] for key in stored}) == len(stored) > 50
 
 
-async def test_what_is_settled_stays_so_over_a_restart(tmp_path: Path, history: History) -> None:
+async def test_materialized_pages_stays_so_over_a_restart(tmp_path: Path, history: History) -> None:
     parts = _open(tmp_path, history)
-    await _settle(parts, history.wal.end)
+    await _materialize(parts, history.wal.end)
     materialized_to = parts.index.materialized_to
     parts.index.close()
     parts.store.close()
@@ -185,11 +186,11 @@ async def test_what_is_settled_stays_so_over_a_restart(tmp_path: Path, history: 
     again.close()
 
 
-async def test_the_open_layer_is_settled_once_it_has_grown(tmp_path: Path) -> None:
+async def test_the_open_layer_is_materialized_once_it_has_grown(tmp_path: Path) -> None:
     history = make_history(22, 50 * 1024, calm=True)
     parts = _open(tmp_path, history)
     parts.index.layer_bytes = 256 * 1024
-    await _settle(parts, history.wal.end)
+    await _materialize(parts, history.wal.end)
     assert not parts.index.layers
     with parts.index.view() as view:
         assert all(_behind(view, parts, page) == 0 for page in _pages(view))
@@ -198,7 +199,7 @@ async def test_the_open_layer_is_settled_once_it_has_grown(tmp_path: Path) -> No
 
 
 async def test_it_waits_while_log_comes_and_goes_on_after(tmp_path: Path, history: History) -> None:
-    """One state after the other, each as soon as a version was stored for the one before."""
+    """One state after the other, each as soon as an image was stored for the one before."""
     parts = _open(tmp_path, history, history.states[5].lsn)
     next_write = asyncio.Event()
     write = parts.index._write
@@ -228,7 +229,7 @@ async def test_it_stops_when_log_comes(
     idle_materializer = parts.compaction._idle_materializer
     async with running(parts) as ingest:
         await ingest.wait_for(history.wal.end, TIMEOUT_S)
-        await settled(parts)
+        await background_idle(parts)
     parts.index.materialized_to = Lsn(0)
     await until_async(lambda: idle_materializer.quiet)
     # Log that comes while its first turn is under way.
@@ -262,44 +263,25 @@ async def test_bursts_do_not_pile_up_images(tmp_path: Path) -> None:
     with parts.index.view() as view:
         pages = list(_pages(view))
         entries = sum(len(view.entries(page, 0, view.indexed)) for page in pages)
-    # Half a chain between two versions, and the last of each page.
+    # Half a chain between two images, and the last of each page.
     assert parts.index.image_count <= entries / (CHAIN_RECORDS // 4) + 2 * len(pages)
     for state in history.states[::10]:
         assert differences(parts, state) == [], f"at {state.lsn:X}"
     parts.close()
 
 
-class _Killed(BaseException):
-    """The process is gone."""
+def _watch_stores(index):
+    """Return a function that says whether idle materialization is in the middle of a store."""
+    store, storing = index.store, False
 
-
-def _die(index: PageIndex, number: int, *, durable: bool) -> Callable[[], bool]:
-    """Let write `number` be the last, whether it gets to the disk or not.
-
-    What is returned tells whether it was one of settling.
-    """
-    write, store = index._write, index.store
-    count = 0
-    idle_materializer = False
-
-    async def noting(rows: Any, superseded: Any = (), redundant: Any = None) -> None:
-        nonlocal idle_materializer
-        idle_materializer = redundant is not None  # as settling alone calls it
+    async def watched(rows, superseded=(), redundant=None):
+        nonlocal storing
+        storing = redundant is not None  # only idle materialization passes it
         await store(rows, superseded, redundant or ())
-        idle_materializer = False
+        storing = False
 
-    async def dying(work: Callable[[], Any]) -> Any:
-        nonlocal count
-        count += 1
-        if count >= number:
-            if durable and count == number:
-                await write(work)
-            raise _Killed
-        return await write(work)
-
-    index._write = dying  # type: ignore[method-assign]
-    index.store = noting  # type: ignore[method-assign]
-    return lambda: idle_materializer
+    index.store = watched
+    return lambda: storing
 
 
 @pytest.mark.parametrize("durable", [False, True])
@@ -313,24 +295,25 @@ async def test_killed_at_any_write_it_continues(
     append_history(segment, history, history.wal.end)
     history_store(segment, history).close()
     segment.shared.gc_horizon = history.states[-3].lsn
-    kills = kills_of_settling = 0
+    kills = idle_kills = 0
     killed = True
     while killed:
         parts = open_history(segment, quiet_s=QUIET_S)
-        was_settling = _die(parts.index, 1 + kills, durable=durable)
+        die_at_write(parts.index, 1 + kills, durable=durable)
+        was_materializing = _watch_stores(parts.index)
         killed = await run_or_die(parts, _ended(parts))
         for state in history.states:
             if parts.index.lowest <= state.lsn <= parts.ingest.reached:
                 assert differences(parts, state) == [], f"at {state.lsn:X}"
         kills += killed
-        kills_of_settling += killed and was_settling()
+        idle_kills += killed and was_materializing()
         parts.index.close()
         parts.store.close()
-    assert kills_of_settling > 2
+    assert idle_kills > 2
     segment.close()
 
 
 async def _ended(parts: Indexed) -> None:
     await parts.ingest.wait_for(parts.segment.state.scl, TIMEOUT_S)
-    await settled(parts)
+    await background_idle(parts)
     await until_async(lambda: parts.compaction.pending_layers == 0)

@@ -1,7 +1,7 @@
 """Goal: the index answers for every LSN it covers, from memory and from disk alike, and what is
-damaged is made again from the log or refused, never believed.
+damaged is rebuilt from the WAL or refused, never believed.
 
-Method: entries and facts written by hand into a real index; no WAL. Each history is looked at
+Method: entries and metadata written by hand into a real index; no WAL. Each history is looked at
 three times: in the open layer, frozen, and sealed and opened again.
 """
 
@@ -136,7 +136,7 @@ async def test_entries_come_from_all_layers(stages: Stages) -> None:
         assert view.entries(_page(HEAP, 1), 1200, 1400) == [1200, 1304]
 
 
-async def test_sizes_have_images(stages: Stages) -> None:
+async def test_sizes_have_a_history(stages: Stages) -> None:
     layer = stages.index.layer
     layer.extend(_page(HEAP, 8), 1100)
     layer.truncate(HEAP, 1200, 2)
@@ -148,7 +148,7 @@ async def test_sizes_have_images(stages: Stages) -> None:
         assert [view.size(HEAP, lsn) for lsn in lsns] == [3, 9, 9, 2, None, None, 0]
 
 
-async def test_a_cut_voids_only_what_lay_past_it(stages: Stages) -> None:
+async def test_a_truncation_voids_only_what_lay_past_it(stages: Stages) -> None:
     layer = stages.index.layer
     layer.truncate(HEAP, 1200, 2)
     layer.extend(_page(HEAP, 9), 1400)
@@ -162,7 +162,7 @@ async def test_a_cut_voids_only_what_lay_past_it(stages: Stages) -> None:
         assert view.origin(_page(MAP, 7), 9999).imported
 
 
-def test_a_page_cut_off_makes_its_fork_grow_again(stages: Stages) -> None:
+def test_a_page_truncated_makes_its_fork_grow_again(stages: Stages) -> None:
     layer = stages.index.layer
     layer.add(_page(HEAP, 7), 1104, EntryKind.CHANGE)
     layer.extend(_page(HEAP, 7), 1150)
@@ -387,7 +387,7 @@ async def test_every_damaged_byte_of_a_layer_is_noticed(tmp_path: Path) -> None:
             SealedLayer(path)
 
 
-async def test_a_damaged_layer_and_what_follows_is_made_again(tmp_path: Path) -> None:
+async def test_a_damaged_layer_and_what_follows_is_rebuilt(tmp_path: Path) -> None:
     path = tmp_path / "index"
     first, second = await _two_layers(path)
     second.write_bytes(second.read_bytes()[:-1])
@@ -403,7 +403,7 @@ async def test_a_damaged_layer_and_what_follows_is_made_again(tmp_path: Path) ->
     index.close()
 
 
-async def test_a_layer_made_again_after_a_retirement_finds_the_sizes_of_then(
+async def test_a_layer_rebuilt_after_a_garbage_collection_finds_the_sizes_of_then(
     tmp_path: Path,
 ) -> None:
     """A cut is noted only of a fork that is known to be longer."""

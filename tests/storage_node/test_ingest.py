@@ -1,4 +1,4 @@
-"""Goal: the index follows the log exactly as far as it may, and stops loudly where it must.
+"""Goal: the index follows the WAL exactly as far as it may, and stops loudly where it must.
 
 Method: a recorded run's WAL in a real segment; the ingest runs against it while the test appends,
 cuts, or damages. The run ends with a record that no storage node can apply.
@@ -22,8 +22,8 @@ from tests.storage_node.page_volume_kit import (
     fill_store,
     make_segment,
     running,
+    send_vdl,
     storage_config,
-    tell_vdl,
 )
 from tests.storage_node.recorded_run import RecordedRun
 from tests.support.waiting import TIMEOUT_S
@@ -65,13 +65,13 @@ async def test_only_complete_records_below_the_vdl_are_indexed(
             await ingest.wait_for(Lsn(vdl + 1), 0.05)
         assert refused.value.details == {"indexed_lsn": vdl}
         waiting = asyncio.create_task(ingest.wait_for(end, TIMEOUT_S))
-        tell_vdl(parts.segment, end)
+        send_vdl(parts.segment, end)
         ingest.wake()
         await waiting
         assert parts.index.indexed == end
 
 
-async def test_a_cut_log_leaves_nothing_of_the_bytes_that_went(
+async def test_a_truncated_log_leaves_nothing_of_the_bytes_that_went(
     parts: Indexed, recorded_run: RecordedRun
 ) -> None:
     """The VDL may lie inside a record that recovery then cuts; other bytes come in its place."""
@@ -132,7 +132,7 @@ async def test_it_goes_on_where_it_stopped(recorded_run: RecordedRun, tmp_path: 
         await ingest.wait_for(first, TIMEOUT_S)
     sealed = parts.index.sealed_to
     parts.index.close()
-    tell_vdl(segment, second)
+    send_vdl(segment, second)
     again = Indexed(segment, store, retain_bytes=_SMALL)
     assert again.index.indexed == again.index.sealed_to >= sealed > recorded_run.import_lsn
     async with running(again) as ingest:

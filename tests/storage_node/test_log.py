@@ -1,6 +1,6 @@
-"""The log on disk: the engine's bytes, proven after every stop; damage told and not served.
+"""The WAL on disk: the engine's bytes, proven after every stop; damage told and not served.
 
-The log is one a stock PostgreSQL wrote. A kill -9 is a second opening of files nobody closed; a
+The WAL is one a stock PostgreSQL wrote. A kill -9 is a second opening of files nobody closed; a
 power failure is an older sidecar put back; damage is written into the files.
 """
 
@@ -45,13 +45,13 @@ def segment(tmp_path: Path, wal: Wal) -> Segment:
 
 
 def last_proven(wal: Wal, sound: int) -> int:
-    """Where a log ends whose bytes from `sound` on, a page start, must be proven by records."""
+    """Where a WAL ends whose bytes from `sound` on, a page start, must be proven by records."""
     ends = wal.record_ends
     return max(sound, ends[bisect.bisect_right(ends, sound) - 1])
 
 
 def assert_serves(segment: Segment, wal: Wal, end: int) -> None:
-    """It holds the log up to `end`, and zeros follow."""
+    """It holds the WAL up to `end`, and zeros follow."""
     assert segment.state.scl == end
     assert segment.reader.read(wal.start, Lsn(end)) == wal.at(wal.start, end)
     if end % WAL_SEGMENT_BYTES:
@@ -153,7 +153,7 @@ def test_after_a_power_failure_half_a_sidecar_is_no_damage(segment: Segment, wal
     assert not again.failure
 
 
-def test_a_missing_sidecar_is_made_again_from_the_records(segment: Segment, wal: Wal) -> None:
+def test_a_missing_sidecar_is_rebuilt_from_the_records(segment: Segment, wal: Wal) -> None:
     end = Lsn(wal.start + WAL_SEGMENT_BYTES + 500_000)
     append(segment, wal, end)
     sidecar_file(segment, end).unlink()
@@ -176,7 +176,7 @@ _TEARS: dict[str, Callable[[Path, int], None]] = {
 
 @pytest.mark.parametrize("tear", _TEARS.values(), ids=_TEARS.keys())
 @pytest.mark.parametrize("lost", [1, 30_000])
-def test_a_torn_tail_is_cut_at_the_last_byte_that_is_proven(
+def test_a_torn_tail_is_truncated_at_the_last_byte_that_is_proven(
     segment: Segment, wal: Wal, tear: Callable[[Path, int], None], lost: int
 ) -> None:
     end = wal.start + WAL_SEGMENT_BYTES + 300_007
@@ -192,7 +192,7 @@ def test_a_torn_tail_is_cut_at_the_last_byte_that_is_proven(
 
 
 @pytest.mark.parametrize("back", [1, 2])
-def test_a_flipped_bit_is_told_and_never_served(segment: Segment, wal: Wal, back: int) -> None:
+def test_a_flipped_bit_is_reported_and_never_served(segment: Segment, wal: Wal, back: int) -> None:
     """In the last file, where it is found at open, and in one that is only read when asked for."""
     end = wal.start + 2 * WAL_SEGMENT_BYTES + 200_000
     append(segment, wal, end)
@@ -213,7 +213,9 @@ def test_a_flipped_bit_is_told_and_never_served(segment: Segment, wal: Wal, back
     assert again.reader.read(after, wal.switch) == wal.at(after, wal.switch)
 
 
-def test_a_cut_through_a_damaged_page_does_not_make_it_sound(segment: Segment, wal: Wal) -> None:
+def test_a_truncation_through_a_damaged_page_does_not_make_it_valid(
+    segment: Segment, wal: Wal
+) -> None:
     append(segment, wal, wal.start + 100_000)
     change(log_file(segment, wal.start), 50_001, b"\xff")
     truncate = Lsn(wal.start + 50_100)
@@ -223,7 +225,9 @@ def test_a_cut_through_a_damaged_page_does_not_make_it_sound(segment: Segment, w
 
 
 @pytest.mark.parametrize("kept", [100_000, WAL_SEGMENT_BYTES, WAL_SEGMENT_BYTES + 9_000])
-def test_a_cut_leaves_zeros_and_other_readers_notice(segment: Segment, wal: Wal, kept: int) -> None:
+def test_a_truncation_leaves_zeros_and_other_readers_notice(
+    segment: Segment, wal: Wal, kept: int
+) -> None:
     append(segment, wal, wal.switch)
     reader = LogReader(segment.layout.root, ENGINE.log)
     truncate = Lsn(wal.start + kept)

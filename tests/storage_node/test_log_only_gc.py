@@ -1,4 +1,4 @@
-"""Goal: a node that keeps only log drops what all nodes that make pages can do without."""
+"""Goal: a log-only node deletes the WAL that no page node needs any more."""
 
 from __future__ import annotations
 
@@ -25,14 +25,14 @@ async def test_a_volume_may_be_dropped_while_the_others_are_asked(
     volumes = Volumes(replace(storage_config(tmp_path), keeps_pages=False))
     metadata = VolumeMetadata(system_identifier=7, start=Lsn(WAL_SEGMENT_BYTES))
     kept, _ = (volumes.create(volume, Epoch(1), metadata) for volume in (KEPT, DROPPED))
-    elsewhere = LogOnlyGc(volumes, Membership())
+    log_only = LogOnlyGc(volumes, Membership())
 
     async def gc_cutoff(asked: Collection[VolumeId]) -> dict[VolumeId, Lsn]:
         volumes.drop(DROPPED, Epoch(1))
         return dict.fromkeys(asked, Lsn(99))
 
     monkeypatch.setattr(log_only_gc, "_holds_more", lambda _: True)
-    monkeypatch.setattr(elsewhere._peers, "gc_cutoff", gc_cutoff)
-    await elsewhere.poll()
+    monkeypatch.setattr(log_only._peers, "gc_cutoff", gc_cutoff)
+    await log_only.poll()
     assert kept.shared.gc_cutoff == 99
     volumes.close()

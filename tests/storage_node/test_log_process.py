@@ -1,6 +1,6 @@
-"""A real storage node process by both lanes: durable over kill -9, typed refusals, nothing hurt.
+"""A real storage node process by both streams: durable over kill -9, typed refusals, nothing hurt.
 
-The log is a stock PostgreSQL's, except where its bytes do not matter: zeros are what the engine
+The WAL is a stock PostgreSQL's, except where its bytes do not matter: zeros are what the engine
 writes behind an XLOG_SWITCH, so they are right anywhere.
 """
 
@@ -12,11 +12,10 @@ import os
 import signal
 import subprocess
 import time
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-import pytest_asyncio
 
 from boreal.errors import (
     BelowLogStart,
@@ -54,12 +53,6 @@ from tests.support.ports import free_ports
 from tests.support.waiting import TIMEOUT_S, until_async
 
 START = Lsn(3 * WAL_SEGMENT_BYTES)
-
-
-@pytest_asyncio.fixture
-async def control() -> AsyncIterator[tuple[FakeControl, str]]:
-    async with fake_control() as running:
-        yield running
 
 
 @pytest.fixture
@@ -188,7 +181,7 @@ _GARBAGE = {
 
 
 @pytest.mark.parametrize(("data", "error"), _GARBAGE.values(), ids=_GARBAGE.keys())
-async def test_garbage_on_the_stream_is_answered_and_hung_up_on(
+async def test_garbage_on_the_stream_is_answered_and_disconnected(
     node: NodeProcess, data: bytes, error: type[BorealError]
 ) -> None:
     await started(node)

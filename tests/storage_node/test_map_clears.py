@@ -1,4 +1,4 @@
-"""Goal: visibility bits cleared from memory are those that the log says were cleared.
+"""Goal: visibility bits cleared from memory are those that the WAL says were cleared.
 
 Method: runs of entries against the page as PostgreSQL's rules leave it; then an index of a real
 run, each map page of which is made with and without what is in memory, at every one of its entries.

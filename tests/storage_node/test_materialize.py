@@ -1,7 +1,7 @@
 """Goal: a page that storage materializes is PostgreSQL's own: every page, at several LSNs.
 
 Method: a stock PostgreSQL runs a workload over all kinds of relations, without full-page writes.
-Its WAL goes into a real log and is indexed once, as a whole. At each LSN where files were copied
+Its WAL goes into a real WAL and is indexed once, as a whole. At each LSN where files were copied
 every page of every file is compared, byte for byte under PostgreSQL's own masks; the earlier LSNs
 are read from an index that knows all that came after. All of it again with an encrypted volume.
 """
@@ -179,7 +179,7 @@ async def test_the_run_exercises_what_it_should(
     assert listed[2] - listed[3], "no database was dropped"
 
 
-async def test_a_page_nobody_can_redo_is_refused(
+async def test_a_page_without_redo_is_refused(
     indexed_through: Indexed, recorded_run: RecordedRun
 ) -> None:
     last = recorded_run.snapshots[-1]

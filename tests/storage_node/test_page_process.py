@@ -31,8 +31,8 @@ from tests.storage_node.page_volume_kit import (
     append,
     import_messages,
     make_segment,
+    send_vdl,
     storage_config,
-    tell_vdl,
 )
 from tests.storage_node.recorded_run import RecordedRun, Snapshot
 from tests.support.ports import free_ports
@@ -79,7 +79,7 @@ async def test_killed_in_the_middle_of_its_work_it_continues(
     append(segment, recorded_run, last.lsn, recorded_run.import_lsn)
     with _running(config) as process:
         await _import(config, recorded_run)
-        tell_vdl(segment, last.lsn)
+        send_vdl(segment, last.lsn)
         process.notify()
         some = Lsn(recorded_run.import_lsn + (last.lsn - recorded_run.import_lsn) // 3)
         _wait(lambda: segment.shared.indexed > some)
@@ -104,7 +104,7 @@ def test_it_runs_at_the_priority_of_its_parent(config: StorageConfig) -> None:
 
 
 @pytest.mark.long
-async def test_killed_while_it_retires_log_it_continues(
+async def test_killed_while_it_collects_garbage_it_continues(
     tmp_path: Path, recorded_run: RecordedRun
 ) -> None:
     """SIGKILL again and again, at any moment of sealing, storing and retiring."""

@@ -1,8 +1,9 @@
 """Goal: StoragePages and GetPages keep their contract, and whatever is asked wrongly gets a typed
 refusal.
 
-Method: the real service on a real gRPC server and the real lane, in this process, over a segment
-holding a recorded run; the test plays the log process. (What is the lane's own: test_page_lane.py.)
+Method: the real service on a real gRPC server and the real stream, in this process, over a segment
+holding a recorded run; the test plays the log process. (What is the stream's own:
+test_page_stream.py.)
 """
 
 from __future__ import annotations
@@ -36,8 +37,8 @@ from tests.storage_node.page_volume_kit import (
     append,
     import_messages,
     make_segment,
+    send_vdl,
     storage_config,
-    tell_vdl,
 )
 from tests.storage_node.recorded_run import RecordedRun
 from tests.support.waiting import TIMEOUT_S
@@ -210,7 +211,7 @@ async def test_a_digest_is_that_of_the_pages(
 async def test_a_copy_goes_on_as_its_source_does(
     node: Node, segment: Segment, recorded_run: RecordedRun, tmp_path: Path, part: float
 ) -> None:
-    """All pages are copied in the middle of the run, the rest of the log makes the same of them."""
+    """All pages are copied in the middle of the run, the rest of the WAL makes the same of them."""
     await node.import_pages(import_messages(recorded_run))
     start, end = segment.state.scl, recorded_run.snapshots[-1].lsn
     append(segment, recorded_run, Lsn(start + int(part * (end - start))))
@@ -229,7 +230,7 @@ async def test_a_copy_goes_on_as_its_source_does(
                 copied = await copy.stub.CopyPages(request, timeout=TIMEOUT_S)
         append(segment, recorded_run, end)
         append(made, recorded_run, end)
-        with pytest.raises(errors.NotIndexedYet, match="only being copied"):
+        with pytest.raises(errors.NotIndexedYet, match="still being rebuilt"):
             await copy.relations(end)
         assert made.rejoin(RejoinBarrier.of(SIX_WAY, [segment.state] * 3))
         sizes = await node.relations(end)
@@ -254,7 +255,7 @@ async def test_a_copy_goes_on_as_its_source_does(
         made.close()
 
 
-async def test_a_volume_that_does_not_open_is_told_of(
+async def test_a_volume_that_does_not_open_is_reported(
     node: Node, segment: Segment, recorded_run: RecordedRun
 ) -> None:
     segment.layout.pages.mkdir()
@@ -286,7 +287,7 @@ async def test_a_read_waits_for_its_lsn(
         await node.pages(later, timeout_s=0.3)
     waiting = asyncio.create_task(node.pages(later))
     append(segment, recorded_run, later, recorded_run.snapshots[0].lsn)
-    tell_vdl(segment, later)
+    send_vdl(segment, later)
     await node.volumes.wake()
     assert len(await waiting) == 1
 

@@ -1,8 +1,8 @@
-"""Goal: the lane of GetPages answers many calls at once, in any order, and no peer, however wrong
+"""Goal: the stream of GetPages answers many calls at once, in any order, and no peer, however wrong
 or slow, makes it hold more than it should or keeps pages from the others.
 
-Method: the real lane on a real socket over a volume that the test scripts, and a client that sends
-right and wrong bytes. (What GetPages answers is in test_page_service.py.)
+Method: the real stream on a real socket over a volume that the test scripts, and a client that
+sends right and wrong bytes. (What GetPages answers is in test_page_service.py.)
 """
 
 from __future__ import annotations
@@ -82,7 +82,7 @@ class Volumes:
         return cast("PageVolume", self._volume)
 
 
-class StreamSpec:
+class Stream:
     def __init__(self, volume: Volume, server: FramedServer, port: int) -> None:
         self.volume = volume
         self.server = server
@@ -90,11 +90,11 @@ class StreamSpec:
 
 
 @pytest.fixture
-async def stream() -> AsyncIterator[StreamSpec]:
+async def stream() -> AsyncIterator[Stream]:
     volume = Volume()
     async with asyncio.TaskGroup() as tasks:
         server = page_server(cast("PageVolumes", Volumes(volume)), tasks)
-        yield StreamSpec(volume, server, await server.start("127.0.0.1", 0))
+        yield Stream(volume, server, await server.start("127.0.0.1", 0))
         await server.stop()
 
 
@@ -116,7 +116,7 @@ async def check(client: PageStreamClient) -> None:
 # --- calls --------------------------------------------------------------------------------------
 
 
-async def test_one_page_is_one_answer(stream: StreamSpec) -> None:
+async def test_one_page_is_one_answer(stream: Stream) -> None:
     async with page_stream_client(stream.port) as client:
         answer = await client.answer(client.begin(ask(3)))
         assert answer.last
@@ -127,7 +127,7 @@ async def test_one_page_is_one_answer(stream: StreamSpec) -> None:
         assert (absent.pages, list(absent.exists)) == (bytes(PAGE_BYTES), [False])
 
 
-async def test_several_runs_come_by_one_call(stream: StreamSpec) -> None:
+async def test_several_runs_come_by_one_call(stream: Stream) -> None:
     request = ask(3)
     for first, count in ((1, 2), (5, 1)):
         request.more.add(fork=request.fork, first_block=first, count=count)
@@ -140,7 +140,7 @@ async def test_several_runs_come_by_one_call(stream: StreamSpec) -> None:
         await check(client)
 
 
-async def test_the_largest_call_comes_in_messages_that_pass(stream: StreamSpec) -> None:
+async def test_the_largest_call_comes_in_messages_that_pass(stream: Stream) -> None:
     async with page_stream_client(stream.port) as client:
         images = await client.images(client.begin(ask(0, MAX_PAGES_PER_CALL)))
     assert [each.first_block for each in images] == list(
@@ -151,7 +151,7 @@ async def test_the_largest_call_comes_in_messages_that_pass(stream: StreamSpec) 
     assert largest.ByteSize() <= MAX_FRAME_BYTES
 
 
-async def test_calls_are_answered_as_they_can_be(stream: StreamSpec) -> None:
+async def test_calls_are_answered_as_they_can_be(stream: Stream) -> None:
     async with page_stream_client(stream.port) as client:
         late = client.begin(ask(lsn=LATER))
         quick = [client.begin(ask(block)) for block in range(1, 100)]
@@ -163,7 +163,7 @@ async def test_calls_are_answered_as_they_can_be(stream: StreamSpec) -> None:
         assert len(await client.images(late)) == 1
 
 
-async def test_a_page_does_not_wait_for_a_large_call_before_it(stream: StreamSpec) -> None:
+async def test_a_page_does_not_wait_for_a_large_call_before_it(stream: Stream) -> None:
     async with page_stream_client(stream.port) as client:
         large, small = client.begin(ask(0, MAX_PAGES_PER_CALL)), client.begin(ask(3))
         assert (await client.answer(small)).last
@@ -172,7 +172,7 @@ async def test_a_page_does_not_wait_for_a_large_call_before_it(stream: StreamSpe
         assert stream.volume.pages_made == MAX_PAGES_PER_CALL + 1
 
 
-async def test_a_call_waits_no_longer_than_its_caller(stream: StreamSpec) -> None:
+async def test_a_call_waits_no_longer_than_its_caller(stream: Stream) -> None:
     async with page_stream_client(stream.port) as client:
         with pytest.raises(errors.NotIndexedYet) as raised:
             await client.images(client.begin(ask(lsn=LATER), within_s=0.05))
@@ -188,8 +188,8 @@ async def test_a_call_waits_no_longer_than_its_caller(stream: StreamSpec) -> Non
         (ZeroDivisionError("a bug"), errors.Internal),
     ],
 )
-async def test_a_failure_is_told_and_the_connection_goes_on(
-    stream: StreamSpec, failure: Exception, told: type[BorealError]
+async def test_a_failure_is_reported_and_the_connection_goes_on(
+    stream: Stream, failure: Exception, told: type[BorealError]
 ) -> None:
     async with page_stream_client(stream.port) as client:
         stream.volume.failure = failure
@@ -200,7 +200,7 @@ async def test_a_failure_is_told_and_the_connection_goes_on(
         await check(client)
 
 
-async def test_a_call_that_is_taken_back_ends(stream: StreamSpec) -> None:
+async def test_a_call_that_is_taken_back_ends(stream: Stream) -> None:
     async with page_stream_client(stream.port) as client:
         late = [client.begin(ask(lsn=LATER)) for _ in range(3)]
         await until_async(lambda: stream.volume.waiting == 3)
@@ -215,14 +215,14 @@ async def test_a_call_that_is_taken_back_ends(stream: StreamSpec) -> None:
         assert not client.answered
 
 
-async def test_calls_end_with_their_connection(stream: StreamSpec) -> None:
+async def test_calls_end_with_their_connection(stream: Stream) -> None:
     async with page_stream_client(stream.port) as client:
         client.begin(ask(lsn=LATER))
         await until_async(lambda: stream.volume.waiting == 1)
     await until_async(lambda: stream.volume.waiting == 0 and not stream.server.open)
 
 
-async def test_calls_end_with_the_server(stream: StreamSpec) -> None:
+async def test_calls_end_with_the_server(stream: Stream) -> None:
     async with page_stream_client(stream.port) as client:
         call = client.begin(ask(lsn=LATER))
         await until_async(lambda: stream.volume.waiting == 1)
@@ -235,7 +235,7 @@ async def test_calls_end_with_the_server(stream: StreamSpec) -> None:
 # --- bounds -------------------------------------------------------------------------------------
 
 
-async def test_more_calls_than_the_limit_are_refused(stream: StreamSpec) -> None:
+async def test_more_calls_than_the_limit_are_refused(stream: Stream) -> None:
     async with page_stream_client(stream.port) as client:
         calls = [client.begin(ask(lsn=LATER)) for _ in range(MAX_CALLS)]
         with pytest.raises(errors.NotNow):
@@ -264,8 +264,8 @@ _GARBAGE = {
 
 
 @pytest.mark.parametrize(("data", "refusal"), _GARBAGE.values(), ids=_GARBAGE.keys())
-async def test_garbage_is_answered_and_hung_up_on(
-    stream: StreamSpec, data: bytes, refusal: type[BorealError]
+async def test_garbage_is_answered_and_disconnected(
+    stream: Stream, data: bytes, refusal: type[BorealError]
 ) -> None:
     async with page_stream_client(stream.port) as good, page_stream_client(stream.port) as bad:
         await check(bad)
@@ -279,7 +279,7 @@ async def test_garbage_is_answered_and_hung_up_on(
         assert stream.volume.waiting == 0
 
 
-async def test_a_peer_that_does_not_read_has_little_made_for_it(stream: StreamSpec) -> None:
+async def test_a_peer_that_does_not_read_has_little_made_for_it(stream: Stream) -> None:
     async with page_stream_client(stream.port) as good, page_stream_client(stream.port) as slow:
         calls = [slow.begin(ask(0, MAX_PAGES_PER_CALL)) for _ in range(50)]
         before = -1
@@ -297,7 +297,7 @@ async def test_a_peer_that_does_not_read_has_little_made_for_it(stream: StreamSp
             assert len(await slow.images(each)) == MAX_PAGES_PER_CALL // MAX_PAGES_PER_MESSAGE
 
 
-async def test_connections_over_the_limit_are_closed(stream: StreamSpec) -> None:
+async def test_connections_over_the_limit_are_closed(stream: Stream) -> None:
     with ExitStack() as stack:
         for _ in range(MAX_CONNECTIONS):
             peer = stack.enter_context(socket.socket())
@@ -309,14 +309,14 @@ async def test_connections_over_the_limit_are_closed(stream: StreamSpec) -> None
                 await client.images(client.begin(ask()))
 
 
-async def test_a_taken_port_is_told(stream: StreamSpec) -> None:
+async def test_a_taken_port_is_reported(stream: Stream) -> None:
     async with asyncio.TaskGroup() as tasks:
         other = page_server(cast("PageVolumes", Volumes(stream.volume)), tasks)
         with pytest.raises(errors.BadUsage, match="cannot listen"):
             await other.start("127.0.0.1", stream.port)
 
 
-async def test_a_peer_whose_handshake_outlasts_the_stop_is_not_served(stream: StreamSpec) -> None:
+async def test_a_peer_whose_handshake_outlasts_the_stop_is_not_served(stream: Stream) -> None:
     await stream.server.stop()
     ours, theirs = socket.socketpair()
     with theirs:

@@ -28,7 +28,7 @@ from storage_node.index.layer import OpenLayer
 from storage_node.index.layer_file import LayerImage, SealedLayer
 from storage_node.index.page_table import LISTED
 from tests.support.sanitized import run_sanitized
-from tests.wal.test_block_refs import Noted
+from tests.wal.test_block_refs import Collected
 from tests.wal.test_block_refs_at_random import random_log
 
 HOT_AT = 4
@@ -103,22 +103,24 @@ def entries_at_random(seed: int) -> None:
 
 
 def log_at_random(seed: int) -> None:
-    chance, layer, noted = random.Random(seed), _layer(), Noted()
+    chance, layer, collected = random.Random(seed), _layer(), Collected()
 
     def both(found: ScanBatch) -> None:
         layer.pages.take(found)
-        noted(found)
+        collected(found)
 
     wal = random_log(chance)
     decoder = BlockRefDecoder(wal.start, both, scanner())
     with suppress(CorruptWal, IngestStopped):  # one of its records was cut short
         list(decoder.feed(bytes(wal.data)))
     model, clears = Model(), dict[bytes, list[tuple[int, int]]]()
-    for start, name, heap_block, bits in noted.clears:
+    for start, name, heap_block, bits in collected.clears:
         cleared = heap_block % HEAP_BLOCKS_PER_PAGE * 4 + bits
         clears.setdefault(KEY.pack(*name), []).append((start, cleared))
-    touches = [(start, name, EntryKind.MAP_CLEAR) for start, name, _, _ in noted.clears]
-    for start, name, kind in sorted([*touches, *noted.touches], key=lambda touch: touch[0]):
+    references = [(start, name, EntryKind.MAP_CLEAR) for start, name, _, _ in collected.clears]
+    for start, name, kind in sorted(
+        [*references, *collected.references], key=lambda reference: reference[0]
+    ):
         entries = model.setdefault(KEY.pack(*name), [])
         entries += [start | kind] * (entries[-1:] != [start | kind])
     for key in model:

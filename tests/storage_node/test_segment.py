@@ -59,7 +59,7 @@ def test_a_promise_survives_a_kill(segment: Segment) -> None:
         again.stage(5, START, b"x", 0)
 
 
-def test_an_adopted_lineage_survives_with_its_cut(segment: Segment) -> None:
+def test_an_adopted_lineage_survives_with_its_truncation(segment: Segment) -> None:
     put(segment, bytes(1000))
     lineage = Lineage.of([(1, START), (5, START + 600)])
     with pytest.raises(MalformedRequest):
@@ -72,7 +72,7 @@ def test_an_adopted_lineage_survives_with_its_cut(segment: Segment) -> None:
     assert again.reader.read(START, again.state.scl) == bytes(600) + b"n" * 10
 
 
-def test_the_vdl_is_told_to_the_page_process(segment: Segment) -> None:
+def test_the_vdl_is_published_to_the_page_process(segment: Segment) -> None:
     segment.stage(1, START, bytes(100), START + 40)
     segment.flush()
     shared = SharedState(segment.layout.shared)
@@ -99,7 +99,9 @@ def test_the_page_process_can_tell_why_it_stopped(segment: Segment) -> None:
     shared.close()
 
 
-def test_a_copy_is_sound_when_nothing_is_wrong_and_little_log_is_missing(segment: Segment) -> None:
+def test_a_copy_is_healthy_when_nothing_is_wrong_and_little_log_is_missing(
+    segment: Segment,
+) -> None:
     put(segment, bytes(1000))
     assert segment.healthy
     for missing, sound in ((1000, True), (WAL_SEGMENT_BYTES, True), (WAL_SEGMENT_BYTES + 1, False)):
@@ -135,7 +137,7 @@ def files_limited_to(size_bytes: int) -> Iterator[None]:
         resource.setrlimit(resource.RLIMIT_FSIZE, (soft, hard))
 
 
-def test_without_room_nothing_is_acknowledged_and_with_room_it_goes_on(segment: Segment) -> None:
+def test_on_a_full_disk_nothing_is_acknowledged_and_with_space_it_goes_on(segment: Segment) -> None:
     with files_limited_to(1 << 20), pytest.raises(DiskFull):
         put(segment, bytes(100))
     assert segment.state.scl == START
@@ -253,7 +255,7 @@ def test_volumes_are_made_once_found_again_and_dropped(config: StorageConfig) ->
 
 
 @pytest.mark.parametrize("missing", ["vdl", "lineage", "system_identifier"])
-def test_a_state_of_another_image_is_read_or_refused(segment: Segment, missing: str) -> None:
+def test_a_state_of_another_release_is_read_or_refused(segment: Segment, missing: str) -> None:
     fields = json.loads(segment.layout.state.read_bytes()[9:])
 
     def write(content: dict[str, object]) -> None:
@@ -296,7 +298,7 @@ def test_a_log_starts_at_a_wal_segment(config: StorageConfig, start: int) -> Non
 # --- silence -----------------------------------------------------------------------------------
 
 
-def test_silence_counts_from_the_last_word_of_a_writer(tmp_path: Path) -> None:
+def test_silence_counts_from_the_last_append_of_a_writer(tmp_path: Path) -> None:
     now = [100.0]
     layout = new_segment(tmp_path, START).layout
     segment = Segment(layout, clock=lambda: now[0])

@@ -1,7 +1,7 @@
-"""Goal: pages found many at a time, by C, are those that are found one by one.
+"""Goal: pages that C reads in runs equal those read one by one.
 
-Method: an index with random versions of two forks, of which some are damaged, refused, from before
-the fork was cut, or followed by records. Then rows that are no rows, also under AddressSanitizer.
+Method: an index with random images of two forks, some damaged, refused, from before a truncation,
+or followed by records. Then invalid rows, also under AddressSanitizer.
 """
 
 from __future__ import annotations

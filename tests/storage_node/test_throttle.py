@@ -1,4 +1,4 @@
-"""Goal: work that has time gives way as much as others are waiting. Method: clocks set by hand."""
+"""Goal: background work sleeps in proportion to contention. Method: fake clocks."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def throttle(reads: Callable[[], int] = lambda: 0) -> tuple[Throttle, Clock, Clo
     return Throttle(reads, wall, worked), wall, worked
 
 
-def test_alone_it_never_rests() -> None:
+def test_alone_it_never_sleeps() -> None:
     mine, wall, worked = throttle()
     for clock in (wall, worked):
         clock.now += 1.5 * SLICE_S
@@ -31,7 +31,7 @@ def test_alone_it_never_rests() -> None:
     assert mine.sleep_s == 0
 
 
-def test_the_longer_it_waits_the_longer_it_rests() -> None:
+def test_the_longer_it_waits_the_longer_it_sleeps() -> None:
     mine, wall, worked = throttle()
     rests = []
     for waited in (1, 2, 3):
@@ -43,13 +43,13 @@ def test_the_longer_it_waits_the_longer_it_rests() -> None:
     assert rests[0] > SLICE_S
 
 
-def test_a_rest_is_bounded() -> None:
+def test_a_sleep_is_bounded() -> None:
     mine, wall, _ = throttle()
     wall.now += 3600
     assert 0 < mine.sleep_s < 1
 
 
-async def test_it_rests_longer_while_pages_are_read() -> None:
+async def test_it_sleeps_longer_while_pages_are_read() -> None:
     reads = [0]
     mine, wall, worked = throttle(lambda: reads[0])
     for clock in (wall, worked):
@@ -60,7 +60,7 @@ async def test_it_rests_longer_while_pages_are_read() -> None:
     assert mine.sleep_s == 0
 
 
-async def test_a_turn_begins_after_the_rest() -> None:
+async def test_a_slice_begins_after_the_sleep() -> None:
     mine, wall, _ = throttle()
     wall.now += 1.5 * SLICE_S
     await mine.pause()
@@ -69,7 +69,7 @@ async def test_a_turn_begins_after_the_rest() -> None:
 
 
 @pytest.mark.parametrize("may_sleep", [True, False])
-async def test_beside_reads_only_work_that_has_time_takes_short_turns(may_sleep: bool) -> None:
+async def test_only_work_that_may_sleep_takes_short_slices_during_reads(may_sleep: bool) -> None:
     mine, wall, _ = throttle(count().__next__)
     await mine.pause(may_sleep=may_sleep)
     wall.now += SLICE_S / 2

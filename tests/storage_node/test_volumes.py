@@ -1,6 +1,6 @@
-"""Goal: volumes at rest cost next to nothing, and one that is written to is minded at once.
+"""Goal: idle volumes cost almost nothing, and a written one is visited at once.
 
-Method: a node's volumes with a clock of their own, and who is looked at in which turn.
+Method: a node's volumes with a fake clock; which are due on which tick.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from tests.storage_node.page_volume_kit import storage_config
 COUNT = 24
 
 
-def test_volumes_at_rest_are_looked_at_the_more_rarely_the_more_there_are(tmp_path: Path) -> None:
+def test_idle_volumes_are_visited_less_often_the_more_there_are(tmp_path: Path) -> None:
     config = storage_config(tmp_path)
     volumes, now = Volumes(config), [0.0]
     metadata = VolumeMetadata(system_identifier=7, start=Lsn(WAL_SEGMENT_BYTES))

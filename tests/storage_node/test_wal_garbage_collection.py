@@ -1,8 +1,8 @@
-"""Log that nobody needs goes, whole segments of it; what somebody may need stays, over any stop.
+"""Goal: unneeded WAL segments are deleted, and needed ones survive any crash.
 
-Segments in this process for the rules; a crash is a second opening of files nobody closed, with the
-files of the moment put back. Then real nodes: one killed again and again while it trims, and one
-that was away while another trimmed. The log is zeros, as behind an XLOG_SWITCH.
+Method: in-process segments for the rules; a crash is reopening unclosed files, with deleted ones
+put back. Then real nodes: one killed repeatedly while it trims, and one that was down while another
+trimmed. The WAL is zeros, as after an XLOG_SWITCH.
 """
 
 from __future__ import annotations
@@ -31,7 +31,6 @@ from tests.storage_node.node_process import (
     FakeControl,
     LogClient,
     NodeProcess,
-    fake_control,
     log_client,
 )
 from tests.storage_node.segment_kit import new_segment, reopened
@@ -78,7 +77,7 @@ def names(segment: Segment) -> list[str]:
 
 
 def hold_nothing(shared: SharedState) -> None:
-    """Play a page process that has indexed all there will be and needs none of its log."""
+    """Play a page process that has indexed all there will be and needs none of its WAL."""
     shared.indexed = shared.gc_cutoff = segment_at(100)
 
 
@@ -92,7 +91,7 @@ def segment(tmp_path: Path) -> Segment:
 # --- what goes and what stays --------------------------------------------------------------------
 
 
-def test_whole_segments_below_the_floor_go_and_stay_gone(segment: Segment) -> None:
+def test_whole_segments_below_the_gc_horizon_go_and_stay_gone(segment: Segment) -> None:
     files = trimmed(segment, pgmrpl=segment_at(2.7), redo=segment_at(3.2))
     assert segment.shared.gc_horizon == segment_at(2.7)
     assert segment.state.start == segment.shared.start == segment_at(2)
@@ -115,7 +114,7 @@ def test_without_a_bundle_nothing_goes(segment: Segment) -> None:
     assert segment.shared.gc_horizon == 0
 
 
-def test_without_a_word_of_the_writer_nothing_goes(segment: Segment) -> None:
+def test_without_the_writers_pgmrpl_nothing_goes(segment: Segment) -> None:
     assert trimmed(segment, pgmrpl=0, redo=segment_at(3)) == []
 
 
@@ -135,7 +134,7 @@ def test_nothing_goes_that_is_not_known_to_be_durable(tmp_path: Path) -> None:
     assert segment.shared.gc_horizon == segment_at(1.5)
 
 
-def test_the_floor_never_falls(segment: Segment) -> None:
+def test_the_gc_horizon_never_falls(segment: Segment) -> None:
     trimmed(segment, pgmrpl=segment_at(3), redo=segment_at(2))
     trimmed(segment, pgmrpl=segment_at(1), redo=segment_at(1))
     assert segment.shared.gc_horizon == segment_at(2)
@@ -150,7 +149,7 @@ def test_the_page_process_holds_the_log_it_needs(tmp_path: Path) -> None:
     assert segment.state.start == segment_at(1)
     pages.gc_cutoff = segment_at(3)
     segment.trim()
-    assert segment.state.start == segment_at(3)  # all there is, and the log goes on
+    assert segment.state.start == segment_at(3)  # all there is, and the WAL goes on
     filled(segment, segment_at(3.1))
     assert reopened(segment).state.scl == segment_at(3.1)
     pages.close()
@@ -162,7 +161,7 @@ def test_a_volume_is_found_made_though_its_log_begins_later(segment: Segment) ->
     assert reopened(segment).metadata == made
 
 
-def test_a_new_writer_cuts_above_what_was_dropped(segment: Segment) -> None:
+def test_a_new_writer_truncates_above_what_was_dropped(segment: Segment) -> None:
     trimmed(segment, pgmrpl=segment_at(2), redo=segment_at(2))
     lineage = Lineage.of([(1, START), (2, segment_at(4.2))])
     segment.adopt(Epoch(2), lineage)
@@ -227,17 +226,11 @@ def test_orphaned_checksums_are_removed_too(tmp_path: Path, segment: Segment) ->
 # --- real nodes ----------------------------------------------------------------------------------
 
 
-def relieve_pages(node: NodeProcess) -> None:
+def release_wal(node: NodeProcess) -> None:
     """The same on a node, whose own page process waits for an import and says nothing."""
     shared = SharedState(VolumeLayout(root=node.data_dir / "volumes" / VOLUME).shared)
     hold_nothing(shared)
     shared.close()
-
-
-@pytest_asyncio.fixture
-async def control() -> AsyncIterator[tuple[FakeControl, str]]:
-    async with fake_control() as running:
-        yield running
 
 
 @pytest_asyncio.fixture
@@ -278,7 +271,7 @@ async def test_a_node_killed_while_it_trims_never_lacks_what_it_says_it_has(
     await asyncio.to_thread(node.start)
     async with log_client(node.address) as client:
         await client.create(1, START)
-        relieve_pages(node)
+        release_wal(node)
         end = await write(client, START, segment_at(1.5))
         for _ in range(4):
             await store_bundle(node, end - 200)
@@ -288,7 +281,7 @@ async def test_a_node_killed_while_it_trims_never_lacks_what_it_says_it_has(
             await asyncio.sleep(choose.random())  # anywhere in the trimmer's round
             await asyncio.to_thread(node.stop)
             await asyncio.to_thread(node.start)
-            relieve_pages(node)
+            release_wal(node)
             position = await client.position(1)
             assert position.scl == end
             for at in range(position.start_lsn, end, 4 * MIB):
@@ -298,10 +291,10 @@ async def test_a_node_killed_while_it_trims_never_lacks_what_it_says_it_has(
 
         end = await write(client, end, end + 8, pgmrpl=end)
 
-        async def settled() -> bool:
+        async def background_idle() -> bool:
             return (await client.position(1)).start_lsn >= end - 4 * WAL_SEGMENT_BYTES
 
-        await until_async(settled)
+        await until_async(background_idle)
         kept = (end - (await client.position(1)).start_lsn) // WAL_SEGMENT_BYTES + 1
         log = node.data_dir / "volumes" / VOLUME / "log"
 
@@ -314,14 +307,15 @@ async def test_a_node_killed_while_it_trims_never_lacks_what_it_says_it_has(
 async def test_a_node_that_was_away_finds_at_its_peer_what_it_lacks(
     nodes: list[NodeProcess],
 ) -> None:
-    """The writer, which is played here, does not let the floor pass what the absent node has."""
+    """The writer, which is played here, does not let the GC horizon pass what the absent node
+    has."""
     ahead, behind = nodes
     await asyncio.gather(*(asyncio.to_thread(node.start) for node in nodes))
     async with log_client(ahead.address) as one, log_client(behind.address) as two:
         for client in (one, two):
             await client.create(1, START)
             await write(client, START, segment_at(2.3))
-        relieve_pages(ahead)
+        release_wal(ahead)
         await asyncio.to_thread(behind.stop)
         held = segment_at(2.3)
         end = await write(one, held, segment_at(5.2), pgmrpl=held)
@@ -341,7 +335,7 @@ async def test_a_node_that_was_away_finds_at_its_peer_what_it_lacks(
         assert await two.log(1, START, 0) == bytes(end - START)
 
 
-async def test_a_node_whose_log_nobody_continues_says_so(
+async def test_a_node_without_a_peer_to_catch_up_from_says_so(
     nodes: list[NodeProcess], control: tuple[FakeControl, str]
 ) -> None:
     ahead, behind = nodes
@@ -350,7 +344,7 @@ async def test_a_node_whose_log_nobody_continues_says_so(
         for client in (one, two):
             await client.create(1, START)
             await write(client, START, segment_at(0.3))
-        relieve_pages(ahead)
+        release_wal(ahead)
         await asyncio.to_thread(behind.stop)
         await store_bundle(ahead, segment_at(2.5))
         await write(one, segment_at(0.3), segment_at(3), pgmrpl=segment_at(2.5))

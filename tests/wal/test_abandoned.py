@@ -1,6 +1,6 @@
-"""Goal: a log in which the engine gave up a half-written record is read as the engine reads it.
+"""Goal: a WAL in which the engine gave up a half-written record is read as the engine reads it.
 
-Method: stop the stock engine at once, wipe the log from the second page of its last record on, as a
+Method: stop the stock engine at once, wipe the WAL from the second page of its last record on, as a
 torn write leaves it, and let it recover. It notes the record as abandoned and goes on after it.
 """
 
@@ -54,7 +54,7 @@ def _last_long_record(server: StockPostgres) -> WalRecord:
 
 
 def _wipe(server: StockPostgres, start: Lsn) -> None:
-    """Zero the log from `start` to the end of its segment."""
+    """Zero the WAL from `start` to the end of its segment."""
     path = server.wal_directory / wal_file_name(1, start)
     offset = start - wal_segment_start(start)
     with path.open("r+b") as file:

@@ -1,6 +1,6 @@
-"""Goal: the decoder reads a real log exactly as the engine itself does.
+"""Goal: the decoder reads a real WAL exactly as the engine itself does.
 
-Method: the stock engine writes a log with nearly every kind of record (tests/support/workload.py),
+Method: the stock engine writes a WAL with nearly every kind of record (tests/support/workload.py),
 across segments, an early segment switch and a new timeline; pg_waldump's reading of it is compared
 with ours record by record.
 """

@@ -1,7 +1,7 @@
-"""Goal: reading which pages a log changes the quick way tells the same as taking records apart.
+"""Goal: the C scanner finds the same block references as the full decoder.
 
-Method: a real log with nearly every kind of record is read both ways, in chunks of many sizes; then
-logs with damage in a record that would be noted.
+Method: real WAL with nearly every kind of record is read both ways, in chunks of many sizes; then
+WAL with damage in a record that the scanner would handle.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ import struct
 
 import pytest
 
-from boreal.engines.interface import SCANNED_PAGE, ScanBatch
+from boreal.engines.interface import SCANNED_PAGE, EntryKind, ScanBatch
 from boreal.engines.postgres.native.scanner import scanner
 from boreal.engines.postgres.pages.visibility import HEAP_BLOCKS_PER_PAGE, VALID_BITS
 from boreal.engines.postgres.wal import (
@@ -23,8 +23,6 @@ from boreal.engines.postgres.wal import (
     effects,
 )
 from boreal.engines.postgres.wal.block_refs import (
-    BUILDS,
-    CLEARS,
     SCANNED_REFERENCE,
     BlockRefDecoder,
 )
@@ -36,11 +34,11 @@ from tests.support.wal_builder import WalBuilder, body
 Name = tuple[int, ...]
 
 
-class Noted:
+class Collected:
     """What records do to pages, whether they are plain or were taken apart."""
 
     def __init__(self) -> None:
-        self.touches: list[tuple[int, Name, int]] = []
+        self.references: list[tuple[int, Name, int]] = []
         """Start, page, whether it is built anew."""
         self.clears: list[tuple[int, Name, int, int]] = []
         """Start, the map's page, heap block, bits."""
@@ -58,11 +56,11 @@ class Noted:
             self._reach(page[:5], page[6])
         for entry, place, cleared in SCANNED_REFERENCE.iter_unpack(found.references):
             name = pages[place][:5]
-            if entry & 7 == CLEARS:
+            if entry & 7 == EntryKind.MAP_CLEAR:
                 heap_block = name[4] * HEAP_BLOCKS_PER_PAGE + cleared // 4
                 self.clears.append((entry & ~7, name, heap_block, cleared % 4))
             else:
-                self.touches.append((entry & ~7, name, entry & 7 == BUILDS))
+                self.references.append((entry & ~7, name, entry & 7 == EntryKind.BASE))
 
     def parsed(self, record: WalRecord) -> None:
         for effect in dict.fromkeys(effects(record)):
@@ -74,7 +72,7 @@ class Noted:
             name = (*block.page.relation, block.page.block)
             self.firsts.setdefault(name, record.end)
             self._reach(name, record.end)
-            self.touches.append((record.start, name, block.will_init))
+            self.references.append((record.start, name, block.will_init))
 
     def _reach(self, name: Name, end: int) -> None:
         sizes = self.sizes.setdefault(name[:4], [(0, 0)])
@@ -87,38 +85,38 @@ def log() -> ExercisedLog:
     return exercised_log()
 
 
-def _read(data: bytes, start: Lsn, *, chunk: int) -> tuple[Noted, list[WalRecord]]:
-    noted = Noted()
-    decoder = BlockRefDecoder(start, noted, scanner())
+def _read(data: bytes, start: Lsn, *, chunk: int) -> tuple[Collected, list[WalRecord]]:
+    collected = Collected()
+    decoder = BlockRefDecoder(start, collected, scanner())
     parsed: list[WalRecord] = []
     for at in range(0, len(data), chunk):
         for record in decoder.feed(data[at : at + chunk]):
             assert decoder.position <= record.start
             parsed.append(record)
-            noted.parsed(record)
-    return noted, parsed
+            collected.parsed(record)
+    return collected, parsed
 
 
 @pytest.mark.parametrize("chunk", [1000, 32_768, 1 << 30])
 def test_both_ways_agree(log: ExercisedLog, chunk: int) -> None:
-    noted, parsed = _read(log.data[: log.end - log.start], log.start, chunk=chunk)
-    expected = Noted()
+    collected, parsed = _read(log.data[: log.end - log.start], log.start, chunk=chunk)
+    expected = Collected()
     for record in log.records:
         expected.parsed(record)
-    assert vars(noted) == vars(expected)
+    assert vars(collected) == vars(expected)
     starts = {record.start for record in parsed}
     plain = [record for record in log.records if record.start not in starts]
     assert len(plain) > 5_000
     assert all(isinstance(one, VisibilityCleared) for each in plain for one in effects(each))
-    assert sum(start not in starts for start, *_ in noted.clears) > 10
-    assert sum(built for start, _, built in noted.touches if start not in starts) > 10
-    assert sum(name[3] != 0 for start, name, _ in noted.touches if start not in starts) > 10
+    assert sum(start not in starts for start, *_ in collected.clears) > 10
+    assert sum(built for start, _, built in collected.references if start not in starts) > 10
+    assert sum(name[3] != 0 for start, name, _ in collected.references if start not in starts) > 10
 
 
 def test_its_position_is_the_last_records_end(log: ExercisedLog) -> None:
     ends = [record.end for record in log.records]
     chance = random.Random(1)
-    decoder = BlockRefDecoder(log.start, Noted(), scanner())
+    decoder = BlockRefDecoder(log.start, Collected(), scanner())
     at, number = 0, 0
     while at < 2_000_000:
         step = chance.randrange(1, 20_000)
@@ -149,7 +147,7 @@ def test_a_flipped_bit_anywhere_is_found_where_the_decoder_finds_it() -> None:
         damaged = bytearray(wal.data)
         damaged[chance.randrange(len(damaged))] ^= 1 << chance.randrange(8)
         outcomes = []
-        for decoder in (WalDecoder(wal.start), BlockRefDecoder(wal.start, Noted(), scanner())):
+        for decoder in (WalDecoder(wal.start), BlockRefDecoder(wal.start, Collected(), scanner())):
             lsn = -1
             try:
                 for _record in decoder.feed(bytes(damaged)):
@@ -163,8 +161,8 @@ def test_a_flipped_bit_anywhere_is_found_where_the_decoder_finds_it() -> None:
 def test_it_does_not_get_past_an_error() -> None:
     wal = _small_log()
     wal.data[4000] ^= 1
-    noted = Noted()
-    decoder = BlockRefDecoder(wal.start, noted, scanner())
+    collected = Collected()
+    decoder = BlockRefDecoder(wal.start, collected, scanner())
     for _ in range(2):
         with pytest.raises(CorruptWal):
             list(decoder.feed(bytes(wal.data)))
@@ -176,7 +174,7 @@ def test_an_insertion_clears_by_its_first_flag_only(flags: int) -> None:
     wal = WalBuilder()
     wal.add(Rmgr.XLOG, 0x20, body(bytes(8)))  # the first record is always parsed
     start, _ = wal.add(Rmgr.HEAP, HeapInfo.INSERT, body(*_insert(4, flags)))
-    noted, parsed = _read(bytes(wal.data), wal.start, chunk=8192)
+    collected, parsed = _read(bytes(wal.data), wal.start, chunk=8192)
     assert len(parsed) == 1
     cleared = [(int(start), (1663, 5, 9, 2, 0), 4, VALID_BITS)]
-    assert noted.clears == (cleared if flags & 1 else [])
+    assert collected.clears == (cleared if flags & 1 else [])

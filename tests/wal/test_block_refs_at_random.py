@@ -1,8 +1,7 @@
-"""Goal: the compiled scanner takes no log for something it is not, and never leaves its memory.
+"""Goal: the C scanner never misreads WAL, and is memory-safe.
 
-Method: logs of random records, most of them nearly plain, with right CRCs and links: noted with the
-scanner or handed out parsed, the records of each page come out the same. Then plain garbage, also
-under AddressSanitizer.
+Method: random records with valid CRCs and links, most of them nearly plain, must give each page the
+same records with and without the scanner. Then garbage, also under AddressSanitizer.
 """
 
 from __future__ import annotations
@@ -26,7 +25,7 @@ from boreal.errors import CorruptWal, IngestStopped
 from boreal.types import Lsn
 from tests.support.sanitized import run_sanitized
 from tests.support.wal_builder import WalBuilder, body
-from tests.wal.test_block_refs import Noted
+from tests.wal.test_block_refs import Collected
 
 RMGRS = (Rmgr.HEAP, Rmgr.HEAP, Rmgr.HEAP2, Rmgr.BTREE, Rmgr.GIN, Rmgr.GIST, Rmgr.CLOG, Rmgr.XACT)
 _BLOCKLESS = (Rmgr.CLOG, Rmgr.XACT)
@@ -64,16 +63,16 @@ def random_log(chance: random.Random) -> WalBuilder:
 
 def read(data: bytes, start: Lsn, by: Scanner | None, chunk: int) -> tuple[object, ...]:
     """What was noted and what is handed out, brought together; where it ended, and why."""
-    noted = Noted()
-    decoder = BlockRefDecoder(start, noted, by)
+    collected = Collected()
+    decoder = BlockRefDecoder(start, collected, by)
     why = ""
     try:
         for at in range(0, len(data), chunk):
             for record in decoder.feed(data[at : at + chunk]):
-                noted.parsed(record)
+                collected.parsed(record)
     except (CorruptWal, IngestStopped) as error:
         why = error.message
-    return vars(noted), decoder.position, why
+    return vars(collected), decoder.position, why
 
 
 @pytest.mark.parametrize("seed", range(40))

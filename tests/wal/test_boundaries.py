@@ -1,6 +1,6 @@
 """Goal: an LSN is only ever rounded to a record's end: the last one, wherever one is in reach.
 
-Method: against WalDecoder, over windows of a real log at every LSN and along random advances
+Method: against WalDecoder, over windows of a real WAL at every LSN and along random advances
 (hypothesis), and over logs built by hand: switches, records of many pages and segments, records
 given up, at every split of a header.
 """

@@ -1,6 +1,6 @@
 """Goal: whatever way the bytes arrive, and whatever became of them, no wrong record comes out.
 
-Method: windows of a real log cut at random (hypothesis), with flipped bits, and ended at every
+Method: windows of a real WAL cut at random (hypothesis), with flipped bits, and ended at every
 offset; logs built by hand for what the stock engine does not write on demand.
 """
 
@@ -36,7 +36,7 @@ _quietly = settings(
 
 
 class Window:
-    """Some pages of the real log, busy with records of all sizes."""
+    """Some pages of the real WAL, busy with records of all sizes."""
 
     def __init__(self, log: ExercisedLog, start: Lsn) -> None:
         self.start = start
@@ -210,7 +210,7 @@ def test_a_custom_resource_manager_stops_ingest_but_not_recovery() -> None:
     assert last_record_end(bytes(log.data), log.start) == end
 
 
-# --- the end of a log ----------------------------------------------------------------------------
+# --- the end of a WAL ----------------------------------------------------------------------------
 
 
 def test_a_log_that_ends_anywhere_ends_at_its_last_whole_record(window: Window) -> None:
@@ -446,7 +446,7 @@ def test_reading_a_record_where_there_is_none() -> None:
 
 
 class _Reader:
-    """The `read` of a log reader."""
+    """The `read` of a WAL reader."""
 
     def __init__(self, log: WalBuilder) -> None:
         self._log = log

@@ -1,6 +1,6 @@
 """Goal: effects the workload does not bring about, and main data that is not what it should be.
 
-Method: records put together by hand. (test_against_stock.py compares those of a real log.)
+Method: records put together by hand. (test_against_stock.py compares those of a real WAL.)
 """
 
 from __future__ import annotations

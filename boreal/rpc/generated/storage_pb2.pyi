@@ -3,13 +3,12 @@
 isort:skip_file
 A storage node: one segment (replica) of each volume.
 
-Three services and two framed lanes on two processes. `StorageLog`, `Bundles` and the lane of Append
-live in the node's log process, which does nothing but make bytes durable; `StoragePages` and the
-lane of GetPages live in its page process, which indexes the log and materializes pages, so that
-neither ever waits for the other.
+The log process makes the WAL durable. It serves `StorageLog`, `Bundles` and the framed stream for
+Append. The page process indexes the WAL and materializes pages. It serves `StoragePages` and the
+framed stream for GetPages. Neither process waits for the other.
 
-A framed lane is a TCP connection that carries messages of one type in each direction, each behind
-a 4-byte big-endian length.
+A framed stream is a TCP connection that carries one message type in each direction, each message
+behind a 4-byte big-endian length.
 """
 
 from boreal.rpc.generated import common_pb2 as _common_pb2
@@ -40,7 +39,7 @@ class CreateVolumeRequest(_message.Message):
     system_identifier: _builtins.int
     """PostgreSQL's, as in pg_control"""
     start_lsn: _builtins.int
-    """first byte the log will hold: a WAL segment boundary"""
+    """first byte the WAL will hold: a WAL segment boundary"""
     encrypted: _builtins.bool
     """every copy must be encrypted at rest, and so must its branches"""
     engine: _builtins.str
@@ -242,18 +241,18 @@ class Position(_message.Message):
     node: _builtins.str
     promised_epoch: _builtins.int
     start_lsn: _builtins.int
-    """the log is kept from here on; other nodes may keep more or less"""
+    """the WAL is kept from here on; other nodes may keep more or less"""
     scl: _builtins.int
     """every byte in [start_lsn, scl) is here, durably"""
     vdl: _builtins.int
-    """highest VDL this node was told of"""
+    """highest VDL this node has received"""
     system_identifier: _builtins.int
     writer_silent_ms: _builtins.int
-    """In the answer to Fence: how long ago, at the least, the node last took something (be it empty)
-    from the writer it now refuses. Tells the next writer when that one's lease has run out.
+    """In the response to Fence: a lower bound on the time since the last accepted append of the
+    fenced writer. The next writer derives from it when that writer's lease has expired.
     """
     retired_lsn: _builtins.int
-    """No page here takes log from below it; 0: maybe some do, or there are no pages."""
+    """The GC cutoff: no page on this node needs WAL below it. 0: unknown, or a log-only node."""
     encrypted: _builtins.bool
     """as in CreateVolumeRequest"""
     engine: _builtins.str
@@ -299,8 +298,8 @@ class AppendRequest(_message.Message):
     vdl: _builtins.int
     """the writer's VDL when this was sent"""
     pgmrpl: _builtins.int
-    """A durable record's end that every node of the volume holds. Nobody goes back below it: no
-    instance reads a page as of an older LSN, no bundle that counts is replayed from one (0: unknown).
+    """A durable record end that every node holds. No instance reads a page below it, and no needed
+    bundle is replayed from below it (0: unknown).
     """
     @_builtins.property
     def volume(self) -> _common_pb2.VolumeRef: ...
@@ -431,12 +430,12 @@ class ImportPagesRequest(_message.Message):
     lsn: _builtins.int
     first_block: _builtins.int
     pages: _builtins.bytes
-    """whole 8 KiB pages, at most 128 in a message"""
+    """whole pages of the volume's size, at most 1 MiB in a message"""
     last: _builtins.bool
     """true on the final message: the import is complete and indexing starts at `lsn`"""
     left_out: _builtins.bool
-    """Of a copy: the page `first_block` comes without content, as no node can make it (it is an unlogged
-    relation's, say). To read it will be refused, as it is at the source.
+    """In an export: page `first_block` has no content because it cannot be materialized (it may
+    belong to an unlogged relation). Reading it is refused, as at the source.
     """
     @_builtins.property
     def volume(self) -> _common_pb2.VolumeRef: ...
@@ -518,7 +517,7 @@ class TakeOverPagesRequest(_message.Message):
     VOLUME_FIELD_NUMBER: _builtins.int
     HELD_BYTES_FIELD_NUMBER: _builtins.int
     held_bytes: _builtins.int
-    """on the disk, by what nobody but this branch needs"""
+    """disk space of the ancestors that only this branch needs"""
     @_builtins.property
     def volume(self) -> _common_pb2.VolumeRef: ...
     def __init__(
@@ -579,13 +578,13 @@ Global___ExportPagesRequest: _TypeAlias = ExportPagesRequest  # noqa: Y015
 
 @_typing.final
 class PageCall(_message.Message):
-    """GetPages, the framed lane: pages of one relation fork as of `lsn`, in block order. Waits, at most
-    until the call's deadline, for the index to reach `lsn`. A block the fork did not have at `lsn`
-    comes with `exists` false. Fails with NotMaterializable rather than return a page that may be wrong.
+    """GetPages, over its framed stream: pages of one relation fork as of `lsn`, in block order. Waits
+    until the call's deadline for the index to reach `lsn`. A block that did not exist at `lsn` has
+    `exists` false. Fails with NotMaterializable rather than return a page that may be wrong.
 
-    Many calls may be under way on a connection, 256 at most (more are refused with NotNow); they are
-    answered in any order, each by one or more PageAnswers. The calls of a connection end with it. A
-    node that cannot follow a connection says why, in an answer to call 0, and hangs up.
+    A connection has at most 256 calls in flight (more get NotNow). They are answered in any order,
+    each by one or more PageAnswers, and end with the connection. After a malformed frame the node
+    sends an error for call 0 and closes the connection.
     """
 
     DESCRIPTOR: _descriptor.Descriptor
@@ -602,7 +601,7 @@ class PageCall(_message.Message):
     def get(self) -> Global___GetPagesRequest: ...
     @_builtins.property
     def cancel(self) -> Global___CancelPages:
-        """nobody waits for that call any more. No answer but what is on its way"""
+        """cancels that call; answers already sent still arrive"""
 
     def __init__(
         self,
@@ -650,7 +649,7 @@ class PageAnswer(_message.Message):
     """with `images`: that was all"""
     @_builtins.property
     def images(self) -> Global___PageImages:
-        """at most 128 pages"""
+        """at most 1 MiB of pages"""
 
     @_builtins.property
     def error(self) -> _common_pb2.Error:
@@ -689,11 +688,11 @@ class GetPagesRequest(_message.Message):
     count: _builtins.int
     """1 to 1024"""
     lsn: _builtins.int
-    """a record's end, and durable: nobody asks for a page as of anything else"""
+    """must be a durable record end"""
     lineage_epoch: _builtins.int
-    """Under which lineage the caller knows `lsn` to be durable: the last epoch of that lineage (0: the
-    caller does not say). A node that follows it, or a newer one, indexes up to `lsn` on the
-    caller's word; any other waits until it learns of a VDL itself, for its log may be another.
+    """The last epoch of the lineage under which the caller knows `lsn` to be durable (0: not given).
+    A node with that lineage, or a newer one, indexes up to `lsn` at once. Any other waits until it
+    learns a VDL itself, because its WAL may differ.
     """
     @_builtins.property
     def volume(self) -> _common_pb2.VolumeRef: ...
@@ -701,9 +700,7 @@ class GetPagesRequest(_message.Message):
     def fork(self) -> _common_pb2.RelationFork: ...
     @_builtins.property
     def more(self) -> _containers.RepeatedCompositeFieldContainer[Global___PageRange]:
-        """Further pages wanted by the same call, which come in this order; 1 to 1024 in all. Only the lane
-        knows them.
-        """
+        """Further ranges of the same call, answered in this order; 1 to 1024 pages in all."""
 
     def __init__(
         self,
@@ -733,7 +730,7 @@ class PageImages(_message.Message):
     EXISTS_FIELD_NUMBER: _builtins.int
     first_block: _builtins.int
     pages: _builtins.bytes
-    """whole 8 KiB pages; zeros where the block does not exist"""
+    """whole pages; zeros where the block does not exist"""
     @_builtins.property
     def exists(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bool]:
         """one for each page"""
@@ -818,9 +815,7 @@ class PageDigest(_message.Message):
 
     SHA256_FIELD_NUMBER: _builtins.int
     sha256: _builtins.bytes
-    """SHA-256 over, for each page in order, one byte 1 and its 8 KiB; or one byte 0 for a block that
-    does not exist.
-    """
+    """SHA-256 over each page in order: the byte 1 and the page, or the byte 0 for a missing block."""
     def __init__(
         self,
         *,
@@ -1024,27 +1019,27 @@ class IndexState(_message.Message):
     indexed_lsn: _builtins.int
     log_scl: _builtins.int
     failure: _builtins.str
-    """why ingest stopped, when it did; empty in health"""
+    """why ingest stopped; empty if it runs"""
     lag_bytes: _builtins.int
-    """durable log that is not indexed yet"""
+    """durable WAL that is not indexed yet"""
     retired_lsn: _builtins.int
-    """the pages need no log below it any more"""
+    """the GC cutoff: no page needs WAL below it"""
     lowest_lsn: _builtins.int
-    """pages can be had as of this LSN and later ones"""
+    """the lowest readable LSN"""
     layers: _builtins.int
     """sealed layers of the index"""
     versions: _builtins.int
-    """stored pages, besides the imported ones"""
+    """page images, not counting imported pages"""
     longest_chain: _builtins.int
-    """the most records lately applied to make a page"""
+    """the longest recent redo chain"""
     refused_pages: _builtins.int
-    """given up when log was retired, since the page process began"""
+    """lost in garbage collection since the page process started"""
     held: _builtins.str
-    """why no log is retired though it is time; empty in health"""
+    """why garbage collection is blocked; empty if it is not"""
     unsettled: _builtins.int
-    """layers whose pages are stored once the log is quiet; 0: all are"""
+    """layers that wait for idle materialization"""
     floor_lsn: _builtins.int
-    """nobody asks for pages as of an older LSN; 0: not known"""
+    """the GC horizon: no page is read below it; 0: unknown"""
     def __init__(
         self,
         *,
@@ -1227,7 +1222,7 @@ Global___BundleManifest: _TypeAlias = BundleManifest  # noqa: Y015
 
 @_typing.final
 class ReplicationSlots(_message.Message):
-    """PostgreSQL does not write them into its log. Storage does not look into them."""
+    """PostgreSQL does not WAL-log replication slots. Storage treats them as opaque."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -1235,7 +1230,7 @@ class ReplicationSlots(_message.Message):
     REVISION_FIELD_NUMBER: _builtins.int
     CONTENT_FIELD_NUMBER: _builtins.int
     epoch: _builtins.int
-    """of the writer whose they are"""
+    """of the writer that stored them"""
     revision: _builtins.int
     """of one epoch the highest is the newest"""
     content: _builtins.bytes

@@ -27,7 +27,7 @@ if _version_not_supported:
 
 class StorageLogStub:
     """---------------------------------------------------------------------------------------------
-    The log
+    WAL
     ---------------------------------------------------------------------------------------------
     """
 
@@ -81,12 +81,12 @@ class StorageLogStub:
 
 class StorageLogServicer:
     """---------------------------------------------------------------------------------------------
-    The log
+    WAL
     ---------------------------------------------------------------------------------------------
     """
 
     def CreateVolume(self, request, context):
-        """Makes the (empty) segment of a new volume. Idempotent for equal arguments.
+        """Creates the empty segment of a new volume. Idempotent for equal arguments.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -109,39 +109,39 @@ class StorageLogServicer:
         raise NotImplementedError('Method not implemented!')
 
     def Adopt(self, request, context):
-        """Recovery step 4, and the greeting of every writer connection: take `lineage` as the volume's
-        history, discarding the bytes that part from it. `lineage` ends with the caller's epoch.
+        """Recovery step 4, and the first call on every writer connection: adopts `lineage` as the
+        volume's history and truncates the WAL that diverges from it. `lineage` ends with the caller's
+        epoch.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Append(self, request_iterator, context):
-        """Appends redo. Answers in order, one response for each request, sent when the bytes are durable.
-        The framed lane of Append carries the same two messages.
+        """Appends WAL. Each request gets one response, in order, once its bytes are durable. The framed
+        stream for Append carries the same two messages.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetPosition(self, request, context):
-        """Where this segment stands. No side effect.
+        """This segment's position. No side effect.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetPositions(self, request, context):
-        """Where the segments of several volumes stand, whatever they promised; those of which this node
-        has nothing are left out. No side effect.
+        """The positions of several volumes, without an epoch check. Unknown volumes are left out.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetLog(self, request, context):
-        """Reads log bytes [start_lsn, end_lsn), verified against their checksums, in chunks of at most
-        1 MiB. `end_lsn` 0 means up to the SCL. Fails with BelowLogStart or BeyondLog outside the log.
+        """Reads WAL bytes [start_lsn, end_lsn), verified against their checksums, in chunks of at most
+        1 MiB. `end_lsn` 0 means up to the SCL. Fails with BelowLogStart or BeyondLog outside the WAL.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -200,7 +200,7 @@ def add_StorageLogServicer_to_server(servicer, server):
  # This class is part of an EXPERIMENTAL API.
 class StorageLog:
     """---------------------------------------------------------------------------------------------
-    The log
+    WAL
     ---------------------------------------------------------------------------------------------
     """
 
@@ -487,31 +487,31 @@ class StoragePagesServicer:
     """
 
     def ImportPages(self, request_iterator, context):
-        """The one time pages travel towards storage: the base of a fresh volume. Every message names the
-        volume; all pages count as of `lsn`. Durable when answered.
+        """Loads a new volume's initial pages, the only pages ever sent to storage. Every message names
+        the volume, and all pages are as of `lsn`. Durable when answered.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def CopyPages(self, request, context):
-        """The same from another storage node, for one that lost its copy: all pages as of the oldest LSN
-        that anybody may ask for. Once there are pages here, this changes nothing.
+        """Like ImportPages, from a peer, for a rebuild: all pages as of the oldest readable LSN. Does
+        nothing if the volume already has its pages.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ExportPages(self, request, context):
-        """What CopyPages asks the other node: all pages as of `lsn`, as an import takes them.
+        """The peer's side of CopyPages: all pages as of `lsn`, as import messages.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def TakeOverPages(self, request, context):
-        """The same for a branch, from the volume it begins with on this node: from then on it needs that one
-        no more. Does nothing if it would take more room than the volume beneath holds in vain.
+        """Copies a branch's initial pages from its parent on this node, which detaches it. Does nothing
+        if that would not free enough space.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -534,23 +534,23 @@ class StoragePagesServicer:
         raise NotImplementedError('Method not implemented!')
 
     def KeepPoint(self, request, context):
-        """Keeps every page as of `lsn` and later ones for as long as the volume `branch_id`, which rests on
-        them, is on this node. Durable when answered. BelowLogStart: some are gone.
+        """Pins the pages as of `lsn` against garbage collection while the branch `branch_id` is on this
+        node. Durable when answered. BelowLogStart: some are already gone.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GrantLine(self, request, context):
-        """Lets one process without a certificate read this volume's pages under this epoch, by a direct
-        line (boreal/rpc/direct.py). The ticket is good once, and for ten seconds.
+        """Lets one process without a certificate read this volume's pages under this epoch, over a direct
+        connection (boreal/rpc/direct.py). The ticket is valid once, for ten seconds.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetIndexState(self, request, context):
-        """How far the index has come.
+        """The progress of the page index.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -864,7 +864,7 @@ class StoragePages:
 
 class BundlesStub:
     """---------------------------------------------------------------------------------------------
-    Bundles: what a compute node needs besides pages and log (pg_control, CLOG, relation maps, ...)
+    Bundles: what a compute node needs besides pages and WAL (pg_control, CLOG, relation maps, ...)
     ---------------------------------------------------------------------------------------------
     """
 
@@ -913,7 +913,7 @@ class BundlesStub:
 
 class BundlesServicer:
     """---------------------------------------------------------------------------------------------
-    Bundles: what a compute node needs besides pages and log (pg_control, CLOG, relation maps, ...)
+    Bundles: what a compute node needs besides pages and WAL (pg_control, CLOG, relation maps, ...)
     ---------------------------------------------------------------------------------------------
     """
 
@@ -932,7 +932,7 @@ class BundlesServicer:
         raise NotImplementedError('Method not implemented!')
 
     def PutManifest(self, request, context):
-        """Makes a bundle known, once all its contents are stored here. Durable when answered.
+        """Publishes a bundle whose contents are all stored here. Durable when answered.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -1015,7 +1015,7 @@ def add_BundlesServicer_to_server(servicer, server):
  # This class is part of an EXPERIMENTAL API.
 class Bundles:
     """---------------------------------------------------------------------------------------------
-    Bundles: what a compute node needs besides pages and log (pg_control, CLOG, relation maps, ...)
+    Bundles: what a compute node needs besides pages and WAL (pg_control, CLOG, relation maps, ...)
     ---------------------------------------------------------------------------------------------
     """
 

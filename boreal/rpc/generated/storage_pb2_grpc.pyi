@@ -3,13 +3,12 @@
 isort:skip_file
 A storage node: one segment (replica) of each volume.
 
-Three services and two framed lanes on two processes. `StorageLog`, `Bundles` and the lane of Append
-live in the node's log process, which does nothing but make bytes durable; `StoragePages` and the
-lane of GetPages live in its page process, which indexes the log and materializes pages, so that
-neither ever waits for the other.
+The log process makes the WAL durable. It serves `StorageLog`, `Bundles` and the framed stream for
+Append. The page process indexes the WAL and materializes pages. It serves `StoragePages` and the
+framed stream for GetPages. Neither process waits for the other.
 
-A framed lane is a TCP connection that carries messages of one type in each direction, each behind
-a 4-byte big-endian length.
+A framed stream is a TCP connection that carries one message type in each direction, each message
+behind a 4-byte big-endian length.
 """
 
 from boreal.rpc.generated import storage_pb2 as _storage_pb2
@@ -37,7 +36,7 @@ GRPC_VERSION: str
 
 class StorageLogStub:
     """---------------------------------------------------------------------------------------------
-    The log
+    WAL
     ---------------------------------------------------------------------------------------------
     """
 
@@ -46,7 +45,7 @@ class StorageLogStub:
     @_typing.overload
     def __new__(cls, channel: _aio.Channel) -> StorageLogAsyncStub: ...
     CreateVolume: _grpc.UnaryUnaryMultiCallable[_storage_pb2.CreateVolumeRequest, _storage_pb2.Position]
-    """Makes the (empty) segment of a new volume. Idempotent for equal arguments."""
+    """Creates the empty segment of a new volume. Idempotent for equal arguments."""
     DropVolume: _grpc.UnaryUnaryMultiCallable[_storage_pb2.DropVolumeRequest, _storage_pb2.DropVolumeResponse]
     """Removes a volume and everything stored for it. Idempotent."""
     Fence: _grpc.UnaryUnaryMultiCallable[_storage_pb2.FenceRequest, _storage_pb2.Position]
@@ -55,34 +54,33 @@ class StorageLogStub:
     new lineage is adopted.
     """
     Adopt: _grpc.UnaryUnaryMultiCallable[_storage_pb2.AdoptRequest, _storage_pb2.Position]
-    """Recovery step 4, and the greeting of every writer connection: take `lineage` as the volume's
-    history, discarding the bytes that part from it. `lineage` ends with the caller's epoch.
+    """Recovery step 4, and the first call on every writer connection: adopts `lineage` as the
+    volume's history and truncates the WAL that diverges from it. `lineage` ends with the caller's
+    epoch.
     """
     Append: _grpc.StreamStreamMultiCallable[_storage_pb2.AppendRequest, _storage_pb2.AppendResponse]
-    """Appends redo. Answers in order, one response for each request, sent when the bytes are durable.
-    The framed lane of Append carries the same two messages.
+    """Appends WAL. Each request gets one response, in order, once its bytes are durable. The framed
+    stream for Append carries the same two messages.
     """
     GetPosition: _grpc.UnaryUnaryMultiCallable[_storage_pb2.GetPositionRequest, _storage_pb2.Position]
-    """Where this segment stands. No side effect."""
+    """This segment's position. No side effect."""
     GetPositions: _grpc.UnaryUnaryMultiCallable[_storage_pb2.GetPositionsRequest, _storage_pb2.GetPositionsResponse]
-    """Where the segments of several volumes stand, whatever they promised; those of which this node
-    has nothing are left out. No side effect.
-    """
+    """The positions of several volumes, without an epoch check. Unknown volumes are left out."""
     GetLog: _grpc.UnaryStreamMultiCallable[_storage_pb2.GetLogRequest, _storage_pb2.LogChunk]
-    """Reads log bytes [start_lsn, end_lsn), verified against their checksums, in chunks of at most
-    1 MiB. `end_lsn` 0 means up to the SCL. Fails with BelowLogStart or BeyondLog outside the log.
+    """Reads WAL bytes [start_lsn, end_lsn), verified against their checksums, in chunks of at most
+    1 MiB. `end_lsn` 0 means up to the SCL. Fails with BelowLogStart or BeyondLog outside the WAL.
     """
 
 @_typing.type_check_only
 class StorageLogAsyncStub(StorageLogStub):
     """---------------------------------------------------------------------------------------------
-    The log
+    WAL
     ---------------------------------------------------------------------------------------------
     """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     CreateVolume: _aio.UnaryUnaryMultiCallable[_storage_pb2.CreateVolumeRequest, _storage_pb2.Position]  # type: ignore[assignment]
-    """Makes the (empty) segment of a new volume. Idempotent for equal arguments."""
+    """Creates the empty segment of a new volume. Idempotent for equal arguments."""
     DropVolume: _aio.UnaryUnaryMultiCallable[_storage_pb2.DropVolumeRequest, _storage_pb2.DropVolumeResponse]  # type: ignore[assignment]
     """Removes a volume and everything stored for it. Idempotent."""
     Fence: _aio.UnaryUnaryMultiCallable[_storage_pb2.FenceRequest, _storage_pb2.Position]  # type: ignore[assignment]
@@ -91,27 +89,26 @@ class StorageLogAsyncStub(StorageLogStub):
     new lineage is adopted.
     """
     Adopt: _aio.UnaryUnaryMultiCallable[_storage_pb2.AdoptRequest, _storage_pb2.Position]  # type: ignore[assignment]
-    """Recovery step 4, and the greeting of every writer connection: take `lineage` as the volume's
-    history, discarding the bytes that part from it. `lineage` ends with the caller's epoch.
+    """Recovery step 4, and the first call on every writer connection: adopts `lineage` as the
+    volume's history and truncates the WAL that diverges from it. `lineage` ends with the caller's
+    epoch.
     """
     Append: _aio.StreamStreamMultiCallable[_storage_pb2.AppendRequest, _storage_pb2.AppendResponse]  # type: ignore[assignment]
-    """Appends redo. Answers in order, one response for each request, sent when the bytes are durable.
-    The framed lane of Append carries the same two messages.
+    """Appends WAL. Each request gets one response, in order, once its bytes are durable. The framed
+    stream for Append carries the same two messages.
     """
     GetPosition: _aio.UnaryUnaryMultiCallable[_storage_pb2.GetPositionRequest, _storage_pb2.Position]  # type: ignore[assignment]
-    """Where this segment stands. No side effect."""
+    """This segment's position. No side effect."""
     GetPositions: _aio.UnaryUnaryMultiCallable[_storage_pb2.GetPositionsRequest, _storage_pb2.GetPositionsResponse]  # type: ignore[assignment]
-    """Where the segments of several volumes stand, whatever they promised; those of which this node
-    has nothing are left out. No side effect.
-    """
+    """The positions of several volumes, without an epoch check. Unknown volumes are left out."""
     GetLog: _aio.UnaryStreamMultiCallable[_storage_pb2.GetLogRequest, _storage_pb2.LogChunk]  # type: ignore[assignment]
-    """Reads log bytes [start_lsn, end_lsn), verified against their checksums, in chunks of at most
-    1 MiB. `end_lsn` 0 means up to the SCL. Fails with BelowLogStart or BeyondLog outside the log.
+    """Reads WAL bytes [start_lsn, end_lsn), verified against their checksums, in chunks of at most
+    1 MiB. `end_lsn` 0 means up to the SCL. Fails with BelowLogStart or BeyondLog outside the WAL.
     """
 
 class StorageLogServicer(metaclass=_abc_1.ABCMeta):
     """---------------------------------------------------------------------------------------------
-    The log
+    WAL
     ---------------------------------------------------------------------------------------------
     """
 
@@ -121,7 +118,7 @@ class StorageLogServicer(metaclass=_abc_1.ABCMeta):
         request: _storage_pb2.CreateVolumeRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_storage_pb2.Position, _abc.Awaitable[_storage_pb2.Position]]:
-        """Makes the (empty) segment of a new volume. Idempotent for equal arguments."""
+        """Creates the empty segment of a new volume. Idempotent for equal arguments."""
 
     @_abc_1.abstractmethod
     def DropVolume(
@@ -148,8 +145,9 @@ class StorageLogServicer(metaclass=_abc_1.ABCMeta):
         request: _storage_pb2.AdoptRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_storage_pb2.Position, _abc.Awaitable[_storage_pb2.Position]]:
-        """Recovery step 4, and the greeting of every writer connection: take `lineage` as the volume's
-        history, discarding the bytes that part from it. `lineage` ends with the caller's epoch.
+        """Recovery step 4, and the first call on every writer connection: adopts `lineage` as the
+        volume's history and truncates the WAL that diverges from it. `lineage` ends with the caller's
+        epoch.
         """
 
     @_abc_1.abstractmethod
@@ -158,8 +156,8 @@ class StorageLogServicer(metaclass=_abc_1.ABCMeta):
         request_iterator: _MaybeAsyncIterator[_storage_pb2.AppendRequest],
         context: _ServicerContext,
     ) -> _typing.Union[_abc.Iterator[_storage_pb2.AppendResponse], _abc.AsyncIterator[_storage_pb2.AppendResponse]]:
-        """Appends redo. Answers in order, one response for each request, sent when the bytes are durable.
-        The framed lane of Append carries the same two messages.
+        """Appends WAL. Each request gets one response, in order, once its bytes are durable. The framed
+        stream for Append carries the same two messages.
         """
 
     @_abc_1.abstractmethod
@@ -168,7 +166,7 @@ class StorageLogServicer(metaclass=_abc_1.ABCMeta):
         request: _storage_pb2.GetPositionRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_storage_pb2.Position, _abc.Awaitable[_storage_pb2.Position]]:
-        """Where this segment stands. No side effect."""
+        """This segment's position. No side effect."""
 
     @_abc_1.abstractmethod
     def GetPositions(
@@ -176,9 +174,7 @@ class StorageLogServicer(metaclass=_abc_1.ABCMeta):
         request: _storage_pb2.GetPositionsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_storage_pb2.GetPositionsResponse, _abc.Awaitable[_storage_pb2.GetPositionsResponse]]:
-        """Where the segments of several volumes stand, whatever they promised; those of which this node
-        has nothing are left out. No side effect.
-        """
+        """The positions of several volumes, without an epoch check. Unknown volumes are left out."""
 
     @_abc_1.abstractmethod
     def GetLog(
@@ -186,8 +182,8 @@ class StorageLogServicer(metaclass=_abc_1.ABCMeta):
         request: _storage_pb2.GetLogRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_abc.Iterator[_storage_pb2.LogChunk], _abc.AsyncIterator[_storage_pb2.LogChunk]]:
-        """Reads log bytes [start_lsn, end_lsn), verified against their checksums, in chunks of at most
-        1 MiB. `end_lsn` 0 means up to the SCL. Fails with BelowLogStart or BeyondLog outside the log.
+        """Reads WAL bytes [start_lsn, end_lsn), verified against their checksums, in chunks of at most
+        1 MiB. `end_lsn` 0 means up to the SCL. Fails with BelowLogStart or BeyondLog outside the WAL.
         """
 
 def add_StorageLogServicer_to_server(servicer: StorageLogServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...
@@ -203,18 +199,18 @@ class StoragePagesStub:
     @_typing.overload
     def __new__(cls, channel: _aio.Channel) -> StoragePagesAsyncStub: ...
     ImportPages: _grpc.StreamUnaryMultiCallable[_storage_pb2.ImportPagesRequest, _storage_pb2.ImportPagesResponse]
-    """The one time pages travel towards storage: the base of a fresh volume. Every message names the
-    volume; all pages count as of `lsn`. Durable when answered.
+    """Loads a new volume's initial pages, the only pages ever sent to storage. Every message names
+    the volume, and all pages are as of `lsn`. Durable when answered.
     """
     CopyPages: _grpc.UnaryUnaryMultiCallable[_storage_pb2.CopyPagesRequest, _storage_pb2.ImportPagesResponse]
-    """The same from another storage node, for one that lost its copy: all pages as of the oldest LSN
-    that anybody may ask for. Once there are pages here, this changes nothing.
+    """Like ImportPages, from a peer, for a rebuild: all pages as of the oldest readable LSN. Does
+    nothing if the volume already has its pages.
     """
     ExportPages: _grpc.UnaryStreamMultiCallable[_storage_pb2.ExportPagesRequest, _storage_pb2.ImportPagesRequest]
-    """What CopyPages asks the other node: all pages as of `lsn`, as an import takes them."""
+    """The peer's side of CopyPages: all pages as of `lsn`, as import messages."""
     TakeOverPages: _grpc.UnaryUnaryMultiCallable[_storage_pb2.TakeOverPagesRequest, _storage_pb2.TakeOverPagesResponse]
-    """The same for a branch, from the volume it begins with on this node: from then on it needs that one
-    no more. Does nothing if it would take more room than the volume beneath holds in vain.
+    """Copies a branch's initial pages from its parent on this node, which detaches it. Does nothing
+    if that would not free enough space.
     """
     DigestPages: _grpc.UnaryUnaryMultiCallable[_storage_pb2.DigestPagesRequest, _storage_pb2.PageDigest]
     """What GetPages (below) would answer for some ranges, as one hash: nodes that agree on it hold the
@@ -225,15 +221,15 @@ class StoragePagesStub:
     lay out its sparse files.
     """
     KeepPoint: _grpc.UnaryUnaryMultiCallable[_storage_pb2.KeepPointRequest, _storage_pb2.KeepPointResponse]
-    """Keeps every page as of `lsn` and later ones for as long as the volume `branch_id`, which rests on
-    them, is on this node. Durable when answered. BelowLogStart: some are gone.
+    """Pins the pages as of `lsn` against garbage collection while the branch `branch_id` is on this
+    node. Durable when answered. BelowLogStart: some are already gone.
     """
     GrantLine: _grpc.UnaryUnaryMultiCallable[_storage_pb2.GrantLineRequest, _storage_pb2.LineTicket]
-    """Lets one process without a certificate read this volume's pages under this epoch, by a direct
-    line (boreal/rpc/direct.py). The ticket is good once, and for ten seconds.
+    """Lets one process without a certificate read this volume's pages under this epoch, over a direct
+    connection (boreal/rpc/direct.py). The ticket is valid once, for ten seconds.
     """
     GetIndexState: _grpc.UnaryUnaryMultiCallable[_storage_pb2.GetIndexStateRequest, _storage_pb2.IndexState]
-    """How far the index has come."""
+    """The progress of the page index."""
 
 @_typing.type_check_only
 class StoragePagesAsyncStub(StoragePagesStub):
@@ -244,18 +240,18 @@ class StoragePagesAsyncStub(StoragePagesStub):
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     ImportPages: _aio.StreamUnaryMultiCallable[_storage_pb2.ImportPagesRequest, _storage_pb2.ImportPagesResponse]  # type: ignore[assignment]
-    """The one time pages travel towards storage: the base of a fresh volume. Every message names the
-    volume; all pages count as of `lsn`. Durable when answered.
+    """Loads a new volume's initial pages, the only pages ever sent to storage. Every message names
+    the volume, and all pages are as of `lsn`. Durable when answered.
     """
     CopyPages: _aio.UnaryUnaryMultiCallable[_storage_pb2.CopyPagesRequest, _storage_pb2.ImportPagesResponse]  # type: ignore[assignment]
-    """The same from another storage node, for one that lost its copy: all pages as of the oldest LSN
-    that anybody may ask for. Once there are pages here, this changes nothing.
+    """Like ImportPages, from a peer, for a rebuild: all pages as of the oldest readable LSN. Does
+    nothing if the volume already has its pages.
     """
     ExportPages: _aio.UnaryStreamMultiCallable[_storage_pb2.ExportPagesRequest, _storage_pb2.ImportPagesRequest]  # type: ignore[assignment]
-    """What CopyPages asks the other node: all pages as of `lsn`, as an import takes them."""
+    """The peer's side of CopyPages: all pages as of `lsn`, as import messages."""
     TakeOverPages: _aio.UnaryUnaryMultiCallable[_storage_pb2.TakeOverPagesRequest, _storage_pb2.TakeOverPagesResponse]  # type: ignore[assignment]
-    """The same for a branch, from the volume it begins with on this node: from then on it needs that one
-    no more. Does nothing if it would take more room than the volume beneath holds in vain.
+    """Copies a branch's initial pages from its parent on this node, which detaches it. Does nothing
+    if that would not free enough space.
     """
     DigestPages: _aio.UnaryUnaryMultiCallable[_storage_pb2.DigestPagesRequest, _storage_pb2.PageDigest]  # type: ignore[assignment]
     """What GetPages (below) would answer for some ranges, as one hash: nodes that agree on it hold the
@@ -266,15 +262,15 @@ class StoragePagesAsyncStub(StoragePagesStub):
     lay out its sparse files.
     """
     KeepPoint: _aio.UnaryUnaryMultiCallable[_storage_pb2.KeepPointRequest, _storage_pb2.KeepPointResponse]  # type: ignore[assignment]
-    """Keeps every page as of `lsn` and later ones for as long as the volume `branch_id`, which rests on
-    them, is on this node. Durable when answered. BelowLogStart: some are gone.
+    """Pins the pages as of `lsn` against garbage collection while the branch `branch_id` is on this
+    node. Durable when answered. BelowLogStart: some are already gone.
     """
     GrantLine: _aio.UnaryUnaryMultiCallable[_storage_pb2.GrantLineRequest, _storage_pb2.LineTicket]  # type: ignore[assignment]
-    """Lets one process without a certificate read this volume's pages under this epoch, by a direct
-    line (boreal/rpc/direct.py). The ticket is good once, and for ten seconds.
+    """Lets one process without a certificate read this volume's pages under this epoch, over a direct
+    connection (boreal/rpc/direct.py). The ticket is valid once, for ten seconds.
     """
     GetIndexState: _aio.UnaryUnaryMultiCallable[_storage_pb2.GetIndexStateRequest, _storage_pb2.IndexState]  # type: ignore[assignment]
-    """How far the index has come."""
+    """The progress of the page index."""
 
 class StoragePagesServicer(metaclass=_abc_1.ABCMeta):
     """---------------------------------------------------------------------------------------------
@@ -288,8 +284,8 @@ class StoragePagesServicer(metaclass=_abc_1.ABCMeta):
         request_iterator: _MaybeAsyncIterator[_storage_pb2.ImportPagesRequest],
         context: _ServicerContext,
     ) -> _typing.Union[_storage_pb2.ImportPagesResponse, _abc.Awaitable[_storage_pb2.ImportPagesResponse]]:
-        """The one time pages travel towards storage: the base of a fresh volume. Every message names the
-        volume; all pages count as of `lsn`. Durable when answered.
+        """Loads a new volume's initial pages, the only pages ever sent to storage. Every message names
+        the volume, and all pages are as of `lsn`. Durable when answered.
         """
 
     @_abc_1.abstractmethod
@@ -298,8 +294,8 @@ class StoragePagesServicer(metaclass=_abc_1.ABCMeta):
         request: _storage_pb2.CopyPagesRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_storage_pb2.ImportPagesResponse, _abc.Awaitable[_storage_pb2.ImportPagesResponse]]:
-        """The same from another storage node, for one that lost its copy: all pages as of the oldest LSN
-        that anybody may ask for. Once there are pages here, this changes nothing.
+        """Like ImportPages, from a peer, for a rebuild: all pages as of the oldest readable LSN. Does
+        nothing if the volume already has its pages.
         """
 
     @_abc_1.abstractmethod
@@ -308,7 +304,7 @@ class StoragePagesServicer(metaclass=_abc_1.ABCMeta):
         request: _storage_pb2.ExportPagesRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_abc.Iterator[_storage_pb2.ImportPagesRequest], _abc.AsyncIterator[_storage_pb2.ImportPagesRequest]]:
-        """What CopyPages asks the other node: all pages as of `lsn`, as an import takes them."""
+        """The peer's side of CopyPages: all pages as of `lsn`, as import messages."""
 
     @_abc_1.abstractmethod
     def TakeOverPages(
@@ -316,8 +312,8 @@ class StoragePagesServicer(metaclass=_abc_1.ABCMeta):
         request: _storage_pb2.TakeOverPagesRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_storage_pb2.TakeOverPagesResponse, _abc.Awaitable[_storage_pb2.TakeOverPagesResponse]]:
-        """The same for a branch, from the volume it begins with on this node: from then on it needs that one
-        no more. Does nothing if it would take more room than the volume beneath holds in vain.
+        """Copies a branch's initial pages from its parent on this node, which detaches it. Does nothing
+        if that would not free enough space.
         """
 
     @_abc_1.abstractmethod
@@ -346,8 +342,8 @@ class StoragePagesServicer(metaclass=_abc_1.ABCMeta):
         request: _storage_pb2.KeepPointRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_storage_pb2.KeepPointResponse, _abc.Awaitable[_storage_pb2.KeepPointResponse]]:
-        """Keeps every page as of `lsn` and later ones for as long as the volume `branch_id`, which rests on
-        them, is on this node. Durable when answered. BelowLogStart: some are gone.
+        """Pins the pages as of `lsn` against garbage collection while the branch `branch_id` is on this
+        node. Durable when answered. BelowLogStart: some are already gone.
         """
 
     @_abc_1.abstractmethod
@@ -356,8 +352,8 @@ class StoragePagesServicer(metaclass=_abc_1.ABCMeta):
         request: _storage_pb2.GrantLineRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_storage_pb2.LineTicket, _abc.Awaitable[_storage_pb2.LineTicket]]:
-        """Lets one process without a certificate read this volume's pages under this epoch, by a direct
-        line (boreal/rpc/direct.py). The ticket is good once, and for ten seconds.
+        """Lets one process without a certificate read this volume's pages under this epoch, over a direct
+        connection (boreal/rpc/direct.py). The ticket is valid once, for ten seconds.
         """
 
     @_abc_1.abstractmethod
@@ -366,13 +362,13 @@ class StoragePagesServicer(metaclass=_abc_1.ABCMeta):
         request: _storage_pb2.GetIndexStateRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_storage_pb2.IndexState, _abc.Awaitable[_storage_pb2.IndexState]]:
-        """How far the index has come."""
+        """The progress of the page index."""
 
 def add_StoragePagesServicer_to_server(servicer: StoragePagesServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...
 
 class BundlesStub:
     """---------------------------------------------------------------------------------------------
-    Bundles: what a compute node needs besides pages and log (pg_control, CLOG, relation maps, ...)
+    Bundles: what a compute node needs besides pages and WAL (pg_control, CLOG, relation maps, ...)
     ---------------------------------------------------------------------------------------------
     """
 
@@ -385,7 +381,7 @@ class BundlesStub:
     PutContent: _grpc.StreamUnaryMultiCallable[_storage_pb2.PutContentRequest, _storage_pb2.PutContentResponse]
     """Stores one file's content; chunks in order, the first names the hash."""
     PutManifest: _grpc.UnaryUnaryMultiCallable[_storage_pb2.PutManifestRequest, _storage_pb2.PutManifestResponse]
-    """Makes a bundle known, once all its contents are stored here. Durable when answered."""
+    """Publishes a bundle whose contents are all stored here. Durable when answered."""
     GetManifest: _grpc.UnaryUnaryMultiCallable[_storage_pb2.GetManifestRequest, _storage_pb2.BundleManifest]
     """The newest bundle with `end_lsn` at or below `max_end_lsn` (0: no bound); NoBundle if none."""
     GetContent: _grpc.UnaryStreamMultiCallable[_storage_pb2.GetContentRequest, _storage_pb2.ContentChunk]
@@ -400,7 +396,7 @@ class BundlesStub:
 @_typing.type_check_only
 class BundlesAsyncStub(BundlesStub):
     """---------------------------------------------------------------------------------------------
-    Bundles: what a compute node needs besides pages and log (pg_control, CLOG, relation maps, ...)
+    Bundles: what a compute node needs besides pages and WAL (pg_control, CLOG, relation maps, ...)
     ---------------------------------------------------------------------------------------------
     """
 
@@ -410,7 +406,7 @@ class BundlesAsyncStub(BundlesStub):
     PutContent: _aio.StreamUnaryMultiCallable[_storage_pb2.PutContentRequest, _storage_pb2.PutContentResponse]  # type: ignore[assignment]
     """Stores one file's content; chunks in order, the first names the hash."""
     PutManifest: _aio.UnaryUnaryMultiCallable[_storage_pb2.PutManifestRequest, _storage_pb2.PutManifestResponse]  # type: ignore[assignment]
-    """Makes a bundle known, once all its contents are stored here. Durable when answered."""
+    """Publishes a bundle whose contents are all stored here. Durable when answered."""
     GetManifest: _aio.UnaryUnaryMultiCallable[_storage_pb2.GetManifestRequest, _storage_pb2.BundleManifest]  # type: ignore[assignment]
     """The newest bundle with `end_lsn` at or below `max_end_lsn` (0: no bound); NoBundle if none."""
     GetContent: _aio.UnaryStreamMultiCallable[_storage_pb2.GetContentRequest, _storage_pb2.ContentChunk]  # type: ignore[assignment]
@@ -424,7 +420,7 @@ class BundlesAsyncStub(BundlesStub):
 
 class BundlesServicer(metaclass=_abc_1.ABCMeta):
     """---------------------------------------------------------------------------------------------
-    Bundles: what a compute node needs besides pages and log (pg_control, CLOG, relation maps, ...)
+    Bundles: what a compute node needs besides pages and WAL (pg_control, CLOG, relation maps, ...)
     ---------------------------------------------------------------------------------------------
     """
 
@@ -450,7 +446,7 @@ class BundlesServicer(metaclass=_abc_1.ABCMeta):
         request: _storage_pb2.PutManifestRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_storage_pb2.PutManifestResponse, _abc.Awaitable[_storage_pb2.PutManifestResponse]]:
-        """Makes a bundle known, once all its contents are stored here. Durable when answered."""
+        """Publishes a bundle whose contents are all stored here. Durable when answered."""
 
     @_abc_1.abstractmethod
     def GetManifest(

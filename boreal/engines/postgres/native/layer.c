@@ -1,9 +1,12 @@
-/*
- * A table's pages in order, and as a sealed layer (storage_node/index/layer_file.py has the format).
- */
+/* Sorts a table's pages and serializes them as a layer file (storage_node/index/layer_file.py). */
 #include "table.h"
 
-enum { PAGES_A_BLOCK = 64, BLOCK_HEAD = 8, EXTENT_BLOCKS = 256 };
+enum
+{
+	PAGES_PER_BLOCK = 64,
+	BLOCK_HEAD = 8,
+	EXTENT_BLOCKS = 256
+};
 
 static inline void
 put_u32(uint8_t *at, size_t number)
@@ -30,13 +33,15 @@ boreal_table_list(const struct table *table, struct listed *listed, struct liste
 	uint8_t differs[PAGE_KEY] = {0};
 	size_t count = 0;
 
-	for (const struct listed *page = table->page; page < table->page + table->pages; page++) {
+	for (const struct listed *page = table->page; page < table->page + table->pages; page++)
+	{
 		if (page->last)
 			listed[count++] = *page;
 		for (int byte = 0; byte < PAGE_KEY; byte++)
 			differs[byte] |= page->key[byte] ^ table->page->key[byte];
 	}
-	for (int byte = PAGE_KEY - 1; byte >= 0; byte--) {
+	for (int byte = PAGE_KEY - 1; byte >= 0; byte--)
+	{
 		size_t next[256 + 1] = {0};
 
 		if (!differs[byte])
@@ -63,7 +68,8 @@ put_entries(const struct table *table, const struct listed *page, uint8_t *into)
 	for (uint32_t at = page->last; at; at = table->link[at].before)
 		if (begins_entry(table, at))
 			memcpy(into + 8 * count++, &table->link[at].entry, 8);
-	for (uint8_t *low = into, *high = into + 8 * count; low + 8 < high; low += 8) {
+	for (uint8_t *low = into, *high = into + 8 * count; low + 8 < high; low += 8)
+	{
 		const uint64_t entry = u64(high -= 8);
 
 		memcpy(high, low, 8);
@@ -76,10 +82,12 @@ put_entries(const struct table *table, const struct listed *page, uint8_t *into)
 static size_t
 put_block(const struct table *table, const struct listed *page, size_t count, uint8_t *block)
 {
-	uint8_t *keys = block + BLOCK_HEAD, *ends = keys + count * PAGE_KEY, *entries = ends + 4 * count;
+	uint8_t *keys = block + BLOCK_HEAD, *ends = keys + count * PAGE_KEY,
+			*entries = ends + 4 * count;
 	size_t so_far = 0, size;
 
-	for (size_t at = 0; at < count; at++) {
+	for (size_t at = 0; at < count; at++)
+	{
 		memcpy(keys + at * PAGE_KEY, page[at].key, PAGE_KEY);
 		so_far += put_entries(table, &page[at], entries + 8 * so_far);
 		put_u32(ends + 4 * at, so_far);
@@ -95,32 +103,35 @@ EXPORT void
 boreal_table_lay_out(const struct table *table, const struct listed *listed, size_t pages,
 					 uint8_t *blocks, uint8_t *index, size_t index_bytes)
 {
-	const size_t count = (pages + PAGES_A_BLOCK - 1) / PAGES_A_BLOCK;
+	const size_t count = (pages + PAGES_PER_BLOCK - 1) / PAGES_PER_BLOCK;
 	uint8_t *offsets = index + count * PAGE_KEY, *filter = offsets + 4 * count;
 	const size_t mask = 8 * (index_bytes - (size_t) (filter - index)) - 1;
 
-	for (size_t number = 0, offset = 0; number < count; number++) {
-		const size_t first = number * PAGES_A_BLOCK, left = pages - first;
+	for (size_t number = 0, offset = 0; number < count; number++)
+	{
+		const size_t first = number * PAGES_PER_BLOCK, left = pages - first;
 
 		memcpy(index + number * PAGE_KEY, listed[first].key, PAGE_KEY);
 		put_u32(offsets + 4 * number, offset);
-		offset += put_block(table, listed + first, left < PAGES_A_BLOCK ? left : PAGES_A_BLOCK,
+		offset += put_block(table, listed + first, left < PAGES_PER_BLOCK ? left : PAGES_PER_BLOCK,
 							blocks + offset);
 	}
-	for (size_t at = 0; at < pages; at++) {
+	for (size_t at = 0; at < pages; at++)
+	{
 		const size_t bit = crc_of(listed[at].key, PAGE_KEY) & mask;
 
 		filter[bit >> 3] |= (uint8_t) (1 << (bit & 7));
 	}
 }
 
-/* Raise the marks of these pages past their newest entries (storage_node/index/last_written.py). */
+/* Raise these pages' last-written LSNs (storage_node/index/last_written.py). */
 EXPORT void
 boreal_mark(uint64_t *marks, uint32_t extents, const struct listed *page, size_t count)
 {
-	for (; count--; page++) {
-		uint64_t *mark = marks + crc_of(page->key, PAGE_KEY - 1) % extents * EXTENT_BLOCKS
-			+ page->key[PAGE_KEY - 1];
+	for (; count--; page++)
+	{
+		uint64_t *mark = marks + crc_of(page->key, PAGE_KEY - 1) % extents * EXTENT_BLOCKS +
+						 page->key[PAGE_KEY - 1];
 
 		if (page->newest >= *mark)
 			*mark = page->newest + 1;

@@ -1,13 +1,18 @@
 #include "log.h"
 
-enum { CONTINUES = 0x0001, REMOVABLE = 0x0004 };	/* of a page's flags */
+enum
+{
+	CONTINUES = 0x0001,
+	REMOVABLE = 0x0004
+}; /* of a page's flags */
 
 static uint32_t crc_table[8][256];
 
 __attribute__((constructor)) static void
 make_crc_table(void)
 {
-	for (uint32_t byte = 0; byte < 256; byte++) {
+	for (uint32_t byte = 0; byte < 256; byte++)
+	{
 		uint32_t crc = byte;
 
 		for (int bit = 0; bit < 8; bit++)
@@ -15,7 +20,8 @@ make_crc_table(void)
 		crc_table[0][byte] = crc;
 	}
 	for (int number = 1; number < 8; number++)
-		for (uint32_t byte = 0; byte < 256; byte++) {
+		for (uint32_t byte = 0; byte < 256; byte++)
+		{
 			uint32_t crc = crc_table[number - 1][byte];
 
 			crc_table[number][byte] = crc >> 8 ^ crc_table[0][crc & 0xFF];
@@ -26,13 +32,14 @@ make_crc_table(void)
 static uint32_t
 crc32c_by_tables(uint32_t crc, const uint8_t *data, size_t length)
 {
-	for (; length >= 8; data += 8, length -= 8) {
+	for (; length >= 8; data += 8, length -= 8)
+	{
 		uint64_t eight = u64(data) ^ crc;
 
-		crc = crc_table[7][eight & 0xFF] ^ crc_table[6][eight >> 8 & 0xFF]
-			^ crc_table[5][eight >> 16 & 0xFF] ^ crc_table[4][eight >> 24 & 0xFF]
-			^ crc_table[3][eight >> 32 & 0xFF] ^ crc_table[2][eight >> 40 & 0xFF]
-			^ crc_table[1][eight >> 48 & 0xFF] ^ crc_table[0][eight >> 56];
+		crc = crc_table[7][eight & 0xFF] ^ crc_table[6][eight >> 8 & 0xFF] ^
+			  crc_table[5][eight >> 16 & 0xFF] ^ crc_table[4][eight >> 24 & 0xFF] ^
+			  crc_table[3][eight >> 32 & 0xFF] ^ crc_table[2][eight >> 40 & 0xFF] ^
+			  crc_table[1][eight >> 48 & 0xFF] ^ crc_table[0][eight >> 56];
 	}
 	while (length--)
 		crc = crc >> 8 ^ crc_table[0][(crc ^ *data++) & 0xFF];
@@ -42,7 +49,10 @@ crc32c_by_tables(uint32_t crc, const uint8_t *data, size_t length)
 uint32_t (*crc32c)(uint32_t, const uint8_t *, size_t) = crc32c_by_tables;
 
 #ifdef __x86_64__
-enum { STRIPE = 1360 };			/* six of them are nearly a page */
+enum
+{
+	STRIPE = 1360
+}; /* six of them are nearly a page */
 
 /* What becomes of each byte of a CRC when a stripe of zeros follows. */
 static uint32_t stripe_table[4][256];
@@ -50,25 +60,28 @@ static uint32_t stripe_table[4][256];
 static uint32_t
 past_stripe(uint64_t crc)
 {
-	return stripe_table[0][crc & 0xFF] ^ stripe_table[1][crc >> 8 & 0xFF]
-		^ stripe_table[2][crc >> 16 & 0xFF] ^ stripe_table[3][crc >> 24];
+	return stripe_table[0][crc & 0xFF] ^ stripe_table[1][crc >> 8 & 0xFF] ^
+		   stripe_table[2][crc >> 16 & 0xFF] ^ stripe_table[3][crc >> 24];
 }
 
-/* The instruction takes three cycles, and one can begin in each: so three stripes go side by side. */
+/* The instruction takes three cycles, and one can begin in each: so three stripes go side by side.
+ */
 __attribute__((target("sse4.2"))) static uint32_t
 crc32c_by_processor(uint32_t crc, const uint8_t *data, size_t length)
 {
 	uint64_t whole = crc;
 
-	for (; length >= 3 * STRIPE; data += 3 * STRIPE, length -= 3 * STRIPE) {
+	for (; length >= 3 * STRIPE; data += 3 * STRIPE, length -= 3 * STRIPE)
+	{
 		uint64_t second = 0, third = 0;
 
-		for (const uint8_t *at = data; at < data + STRIPE; at += 8) {
+		for (const uint8_t *at = data; at < data + STRIPE; at += 8)
+		{
 			whole = __builtin_ia32_crc32di(whole, u64(at));
 			second = __builtin_ia32_crc32di(second, u64(at + STRIPE));
 			third = __builtin_ia32_crc32di(third, u64(at + 2 * STRIPE));
 		}
-		whole = past_stripe(past_stripe(whole) ^ second) ^ third;	/* a CRC is linear */
+		whole = past_stripe(past_stripe(whole) ^ second) ^ third; /* a CRC is linear */
 	}
 	for (; length >= 8; data += 8, length -= 8)
 		whole = __builtin_ia32_crc32di(whole, u64(data));
@@ -104,14 +117,14 @@ intact(const uint8_t *record)
 bool
 ordinary_page(const uint8_t *header, uint64_t at, uint32_t timeline, uint32_t remaining)
 {
-	return at % LOG_SEGMENT_BYTES && u16(header) == LOG_PAGE_MAGIC
-		&& (u16(header + 2) & ~REMOVABLE) == (remaining ? CONTINUES : 0)
-		&& (!timeline || u32(header + 4) == timeline) && u64(header + 8) == at
-		&& u32(header + 16) == remaining;
+	return at % WAL_SEGMENT_BYTES && u16(header) == XLOG_PAGE_MAGIC &&
+		   (u16(header + 2) & ~REMOVABLE) == (remaining ? CONTINUES : 0) &&
+		   (!timeline || u32(header + 4) == timeline) && u64(header + 8) == at &&
+		   u32(header + 16) == remaining;
 }
 
 const uint8_t *
-whole_record(const uint8_t *data, size_t available, uint64_t at, uint32_t timeline, uint8_t *room,
+whole_record(const uint8_t *data, size_t available, uint64_t at, uint32_t timeline, uint8_t *buffer,
 			 size_t *occupied)
 {
 	size_t on_page = PAGE_BYTES - at % PAGE_BYTES, done = 0, taken = 0;
@@ -127,25 +140,26 @@ whole_record(const uint8_t *data, size_t available, uint64_t at, uint32_t timeli
 		return *occupied <= available ? data : NULL;
 	if (length > LONGEST_CROSSING)
 		return NULL;
-	for (;;) {
+	for (;;)
+	{
 		size_t part = length - done < on_page ? length - done : on_page;
 		size_t padded = (part + 7) & ~(size_t) 7;
 
 		if (taken + padded > available)
 			return NULL;
-		memcpy(room + done, data + taken, part);
+		memcpy(buffer + done, data + taken, part);
 		done += part;
 		taken += padded;
 		if (done == length)
 			break;
-		if (taken + LOG_PAGE_HEADER > available
-			|| !ordinary_page(data + taken, at + taken, timeline, length - (uint32_t) done))
+		if (taken + WAL_PAGE_HEADER > available ||
+			!ordinary_page(data + taken, at + taken, timeline, length - (uint32_t) done))
 			return NULL;
-		taken += LOG_PAGE_HEADER;
-		on_page = PAGE_BYTES - LOG_PAGE_HEADER;
+		taken += WAL_PAGE_HEADER;
+		on_page = PAGE_BYTES - WAL_PAGE_HEADER;
 	}
 	*occupied = taken;
-	return room;
+	return buffer;
 }
 
 /* Where the main data has the flags (access/heapam_xlog.h); -1: the record has none that matter. */
@@ -153,14 +167,23 @@ static int
 flags_at(uint8_t rmgr, uint8_t operation)
 {
 	if (rmgr == RMGR_HEAP)
-		switch (operation) {
-			case HEAP_INSERT: return 2;
-			case HEAP_DELETE: case HEAP_UPDATE: case HEAP_HOT_UPDATE: case HEAP_LOCK: return 7;
+		switch (operation)
+		{
+			case HEAP_INSERT:
+				return 2;
+			case HEAP_DELETE:
+			case HEAP_UPDATE:
+			case HEAP_HOT_UPDATE:
+			case HEAP_LOCK:
+				return 7;
 		}
 	if (rmgr == RMGR_HEAP2)
-		switch (operation) {
-			case HEAP2_MULTI_INSERT: return 0;
-			case HEAP2_LOCK_UPDATED: return 7;
+		switch (operation)
+		{
+			case HEAP2_MULTI_INSERT:
+				return 0;
+			case HEAP2_LOCK_UPDATED:
+				return 7;
 		}
 	return -1;
 }
@@ -169,7 +192,11 @@ bool
 clears_visibility(uint8_t rmgr, uint8_t info, const uint8_t *main, size_t main_bytes,
 				  bool two_blocks, struct cleared *cleared)
 {
-	enum { CLEARED = 0x01, NEW_CLEARED = 0x02 };	/* the second is an update's only */
+	enum
+	{
+		CLEARED = 0x01,
+		NEW_CLEARED = 0x02
+	}; /* the second is an update's only */
 	uint8_t operation = info & HEAP_OPERATION;
 	int at = flags_at(rmgr, operation);
 	bool update = rmgr == RMGR_HEAP && (operation == HEAP_UPDATE || operation == HEAP_HOT_UPDATE);
@@ -179,7 +206,7 @@ clears_visibility(uint8_t rmgr, uint8_t info, const uint8_t *main, size_t main_b
 		return true;
 	if ((size_t) at >= main_bytes)
 		return false;
-	if (main[at] & CLEARED)		/* HEAP's LOCK and HEAP2's LOCK_UPDATED are the same number */
+	if (main[at] & CLEARED) /* HEAP's LOCK and HEAP2's LOCK_UPDATED are the same number */
 		cleared->bits[update && two_blocks] = operation == HEAP_LOCK ? ALL_FROZEN : MAP_BITS;
 	if (update && main[at] & NEW_CLEARED)
 		cleared->bits[0] = MAP_BITS;

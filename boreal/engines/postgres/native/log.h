@@ -1,4 +1,4 @@
-/* The log's records, as C reads them. Layouts: access/xlog_internal.h, access/xlogrecord.h. */
+/* WAL framing and CRC-32C. Layouts: access/xlog_internal.h, access/xlogrecord.h. */
 #ifndef BOREAL_LOG_H
 #define BOREAL_LOG_H
 
@@ -9,15 +9,16 @@
 
 #define EXPORT __attribute__((visibility("default")))
 
-enum {
+enum
+{
 	PAGE_BYTES = 8192,
-	LOG_SEGMENT_BYTES = 16 * 1024 * 1024,
-	LOG_PAGE_MAGIC = 0xD113,
-	LOG_PAGE_HEADER = 24,
+	WAL_SEGMENT_BYTES = 16 * 1024 * 1024,
+	XLOG_PAGE_MAGIC = 0xD113,
+	WAL_PAGE_HEADER = 24,
 	RECORD_HEADER = 24,
 	CRC_AT = 20,
-	KEY_BYTES = 16,				/* a page as records name it: tablespace, database, relation, block */
-	BLOCK_HEADER = 4 + KEY_BYTES,	/* one that names its relation */
+	KEY_BYTES = 16, /* a page as records name it: tablespace, database, relation, block */
+	BLOCK_HEADER = 4 + KEY_BYTES, /* one that names its relation */
 	MAX_BLOCK_ID = 32,
 	FORK_MASK = 0x0F,
 	HAS_IMAGE = 0x10,
@@ -25,23 +26,50 @@ enum {
 	WILL_INIT = 0x40,
 	SAME_RELATION = 0x80,
 	MAIN_DATA_SHORT = 255,
-	LONGEST_CROSSING = 2 * PAGE_BYTES,	/* of the records that cross pages; longer ones are Python's */
+	LONGEST_CROSSING = 2 *
+		PAGE_BYTES, /* of the records that cross pages; longer ones are Python's */
 };
 
 /* access/rmgrlist.h; and of xl_info what is the resource manager's. */
-enum { RMGR_XLOG = 0, RMGR_HEAP2 = 9, RMGR_HEAP = 10, RMGR_BTREE = 11 };
-enum { INFO_MASK = 0xF0, HEAP_OPERATION = 0x70, HEAP_INIT_PAGE = 0x80 };
-enum {
-	HEAP_INSERT = 0x00, HEAP_DELETE = 0x10, HEAP_UPDATE = 0x20, HEAP_HOT_UPDATE = 0x40,
-	HEAP_CONFIRM = 0x50, HEAP_LOCK = 0x60, HEAP_INPLACE = 0x70,
-	HEAP2_PRUNE = 0x10, HEAP2_VACUUM = 0x20, HEAP2_FREEZE_PAGE = 0x30, HEAP2_VISIBLE = 0x40,
-	HEAP2_MULTI_INSERT = 0x50, HEAP2_LOCK_UPDATED = 0x60,
+enum
+{
+	RMGR_XLOG = 0,
+	RMGR_HEAP2 = 9,
+	RMGR_HEAP = 10,
+	RMGR_BTREE = 11
+};
+enum
+{
+	INFO_MASK = 0xF0,
+	HEAP_OPERATION = 0x70,
+	HEAP_INIT_PAGE = 0x80
+};
+enum
+{
+	HEAP_INSERT = 0x00,
+	HEAP_DELETE = 0x10,
+	HEAP_UPDATE = 0x20,
+	HEAP_HOT_UPDATE = 0x40,
+	HEAP_CONFIRM = 0x50,
+	HEAP_LOCK = 0x60,
+	HEAP_INPLACE = 0x70,
+	HEAP2_PRUNE = 0x10,
+	HEAP2_VACUUM = 0x20,
+	HEAP2_FREEZE_PAGE = 0x30,
+	HEAP2_VISIBLE = 0x40,
+	HEAP2_MULTI_INSERT = 0x50,
+	HEAP2_LOCK_UPDATED = 0x60,
 };
 
 /* Bits of the visibility map (access/visibilitymapdefs.h). */
-enum { ALL_VISIBLE = 0x01, ALL_FROZEN = 0x02, MAP_BITS = ALL_VISIBLE | ALL_FROZEN };
+enum
+{
+	ALL_VISIBLE = 0x01,
+	ALL_FROZEN = 0x02,
+	MAP_BITS = ALL_VISIBLE | ALL_FROZEN
+};
 
-/* Little-endian, as the log is and as every machine is that Boreal's PostgreSQL runs on. */
+/* Little-endian, like the WAL of every platform that Boreal supports. */
 static inline uint16_t
 u16(const uint8_t *at)
 {
@@ -73,12 +101,12 @@ u64(const uint8_t *at)
 extern uint32_t (*crc32c)(uint32_t crc, const uint8_t *data, size_t length);
 
 /*
- * The record at `data`, which is that of LSN `at`, in one piece: there, or in `room`, which has
- * LONGEST_CROSSING bytes. NULL if it is odd or not all here. `*occupied`: the bytes to its end,
- * with page headers and padding. `timeline` is what the pages it goes on to must say; 0: any.
+ * The record at `data`, whose LSN is `at`, as contiguous bytes: in place, or copied to `buffer` of
+ * LONGEST_CROSSING bytes. NULL if it is malformed or incomplete. `*occupied` is its size with page
+ * headers and padding. Continuation pages must have `timeline`; 0 accepts any.
  */
 const uint8_t *whole_record(const uint8_t *data, size_t available, uint64_t at, uint32_t timeline,
-							uint8_t *room, size_t *occupied);
+							uint8_t *buffer, size_t *occupied);
 
 /* Whether `header` begins an ordinary page at LSN `at`, which continues a record by that much. */
 bool ordinary_page(const uint8_t *header, uint64_t at, uint32_t timeline, uint32_t remaining);
@@ -87,7 +115,10 @@ bool ordinary_page(const uint8_t *header, uint64_t at, uint32_t timeline, uint32
 bool intact(const uint8_t *record);
 
 /* Which bits of the visibility map a record of HEAP or HEAP2 clears: for its blocks 0 and 1. */
-struct cleared { uint8_t bits[2]; };
+struct cleared
+{
+	uint8_t bits[2];
+};
 
 /* False if its main data is too short to tell. */
 bool clears_visibility(uint8_t rmgr, uint8_t info, const uint8_t *main, size_t main_bytes,

@@ -1,12 +1,12 @@
-/*
- * Pages as a storage node keeps them, found in a list of rows and put back together
- * (storage_node/index/page_images.py has the format).
- */
+/* Decodes and verifies page images (storage_node/index/page_images.py has the format). */
 #include "log.h"
 
-enum {
-	BLOCK_AT = 13, LSN_AT = 17, ROW_KEY = 25,
-	ROW_HEAD = 8,				/* the CRC-32C of key and page; where the page has its hole, how long */
+enum
+{
+	BLOCK_AT = 13,
+	LSN_AT = 17,
+	ROW_KEY = 25,
+	ROW_HEAD = 8, /* the CRC-32C of key and page; where the page has its hole, how long */
 };
 
 static uint32_t
@@ -21,9 +21,10 @@ lsn_of(const uint8_t *key)
 	return __builtin_bswap64(u64(key + LSN_AT));
 }
 
-/* The page of a row into `page`, which is zeros. False if it is none, or not what was stored. */
+/* Decode an image into `page`, which is zeroed. False if it is a refusal or damaged. */
 static bool
-put_together(const uint8_t *key, const uint8_t *row, size_t length, uint8_t *page, size_t page_bytes)
+decode_image(const uint8_t *key, const uint8_t *row, size_t length, uint8_t *page,
+			 size_t page_bytes)
 {
 	size_t hole, hole_bytes;
 
@@ -39,24 +40,24 @@ put_together(const uint8_t *key, const uint8_t *row, size_t length, uint8_t *pag
 }
 
 /*
- * The pages of these rows into `pages`, which are zeros and begin with block `first`, and a 1 into
- * `there` for each; but for those as of an LSN below `since`, or damaged. The rows' keys lie back
- * to back, and so do their values.
+ * Decode images into `pages`, which is zeroed and begins at block `first`, and set `present` for
+ * each. Images below `since` and damaged ones are skipped. Keys and values are each contiguous.
  */
 EXPORT void
-boreal_stored_pages(size_t rows, const uint8_t *key, const uint8_t *value,
-					const uint32_t *lengths, uint32_t first, uint32_t blocks, uint64_t since,
-					size_t page_bytes, uint8_t *pages, uint8_t *there)
+boreal_stored_pages(size_t rows, const uint8_t *key, const uint8_t *value, const uint32_t *lengths,
+					uint32_t first, uint32_t blocks, uint64_t since, size_t page_bytes,
+					uint8_t *pages, uint8_t *present)
 {
-	for (size_t row = 0; row < rows; key += ROW_KEY, value += lengths[row++]) {
+	for (size_t row = 0; row < rows; key += ROW_KEY, value += lengths[row++])
+	{
 		const uint32_t at = block_of(key) - first;
 		uint8_t *page;
 
 		if (at >= blocks || lsn_of(key) < since)
 			continue;
 		page = pages + (size_t) at * page_bytes;
-		if (put_together(key, value, lengths[row], page, page_bytes))
-			there[at] = 1;
+		if (decode_image(key, value, lengths[row], page, page_bytes))
+			present[at] = 1;
 		else
 			memset(page, 0, page_bytes);
 	}

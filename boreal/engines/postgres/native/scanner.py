@@ -17,9 +17,9 @@ _HEAD = struct.Struct("<QQQQIIIII4x")
 """The head of `struct scan`: offset, LSN, previous record, end of the last scanned record,
 timeline; the counts of pages, extensions and references; the `full` flag.
 """
-_MOST_PAGES: Final = 4096
-_REACHES_AT: Final = _HEAD.size + _MOST_PAGES * SCANNED_PAGE.size
-_TOUCHES_AT: Final = _REACHES_AT + 2 * _MOST_PAGES * SCANNED_PAGE.size
+_MAX_PAGES: Final = 4096
+_EXTENSIONS_AT: Final = _HEAD.size + _MAX_PAGES * SCANNED_PAGE.size
+_REFERENCES_AT: Final = _EXTENSIONS_AT + 2 * _MAX_PAGES * SCANNED_PAGE.size
 
 
 class NativeScanner:
@@ -41,15 +41,15 @@ class NativeScanner:
         found = self._found
         _HEAD.pack_into(found, 0, offset, at, previous, 0, timeline, 0, 0, 0, 0)
         self._scan(kinds, data, len(data), self._address)
-        offset, lsn, last, end, _, pages, reaches, touches, full = _HEAD.unpack_from(found)
+        offset, lsn, last, end, _, pages, extensions, references, full = _HEAD.unpack_from(found)
         return ScanBatch(
             offset=offset,
             at=Lsn(lsn),
             previous=Lsn(last),
             end=Lsn(end),
             pages=found[_HEAD.size : _HEAD.size + pages * SCANNED_PAGE.size],
-            extensions=found[_REACHES_AT : _REACHES_AT + reaches * SCANNED_PAGE.size],
-            references=found[_TOUCHES_AT : _TOUCHES_AT + touches * SCANNED_REFERENCE.size],
+            extensions=found[_EXTENSIONS_AT : _EXTENSIONS_AT + extensions * SCANNED_PAGE.size],
+            references=found[_REFERENCES_AT : _REFERENCES_AT + references * SCANNED_REFERENCE.size],
             address=self._address,
             full=bool(full),
         )

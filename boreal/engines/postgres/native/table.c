@@ -1,21 +1,26 @@
 /*
- * The open layer's entries: a hash table of pages, each with a list that runs back in time.
+ * The open layer's entries: a hash table of pages, each with a linked list, newest first.
  *
- * Room is made before anything changes, so a table is whole also when memory ran out. Reading
- * changes nothing: any threads may read a table that nobody adds to.
+ * Capacity is reserved before any change, so the table stays consistent when memory runs out. Reads
+ * change nothing, so any thread may read a table that is no longer written.
  */
 #include <stdlib.h>
 
 #include "table.h"
 #include "touches.h"
 
-enum { FIRST_ROOM = 64, MOST_ROOM = 1 << 30 };
+enum
+{
+	FIRST_CAPACITY = 64,
+	MAX_CAPACITY = 1 << 30
+};
 
 static inline uint32_t *
 slot_of(const struct table *table, const uint8_t *key)
 {
-	const uint32_t mask = 2 * table->page_room - 1;
-	const uint64_t mixed = (u64(key) ^ key[8]) * 0x9E3779B97F4A7C15u ^ __builtin_bswap64(u64(key + 9));
+	const uint32_t mask = 2 * table->page_capacity - 1;
+	const uint64_t mixed =
+		(u64(key) ^ key[8]) * 0x9E3779B97F4A7C15u ^ __builtin_bswap64(u64(key + 9));
 	uint32_t at = (uint32_t) ((mixed ^ mixed >> 32) * 0xC2B2AE3D27D4EB4Fu >> 32) & mask;
 
 	while (table->slot[at] && memcmp(table->page[table->slot[at] - 1].key, key, PAGE_KEY))
@@ -32,58 +37,63 @@ page_of(const struct table *table, const uint8_t *key)
 	return slot ? &table->page[slot - 1] : &none;
 }
 
-/* ---- room ------------------------------------------------------------------------------------ */
+/* ---- capacity -------------------------------------------------------------------------------- */
 
 static uint32_t
-room_for(uint64_t needed)
+capacity_for(uint64_t needed)
 {
-	uint32_t room = FIRST_ROOM;
+	uint32_t capacity = FIRST_CAPACITY;
 
-	while (room < needed && room < MOST_ROOM)
-		room *= 2;
-	return room < needed ? 0 : room;
+	while (capacity < needed && capacity < MAX_CAPACITY)
+		capacity *= 2;
+	return capacity < needed ? 0 : capacity;
 }
 
-#define RESIZE(array, room) ({ \
-	void *moved = (room) ? realloc(array, (size_t) (room) * sizeof *(array)) : NULL; \
-	if (moved) array = moved; \
-	moved != NULL; })
+#define RESIZE(array, capacity)                                                                    \
+	({                                                                                             \
+		void *moved = (capacity) ? realloc(array, (size_t) (capacity) * sizeof *(array)) : NULL;   \
+		if (moved)                                                                                 \
+			array = moved;                                                                         \
+		moved != NULL;                                                                             \
+	})
 
 static bool
-make_page_room(struct table *table, uint32_t room)
+reserve_pages(struct table *table, uint32_t capacity)
 {
 	uint32_t *slots;
 
-	if (!RESIZE(table->page, room) || !RESIZE(table->count, room)
-		|| !(slots = calloc(2 * (size_t) room, sizeof *slots)))
+	if (!RESIZE(table->page, capacity) || !RESIZE(table->count, capacity) ||
+		!(slots = calloc(2 * (size_t) capacity, sizeof *slots)))
 		return false;
 	free(table->slot);
 	table->slot = slots;
-	table->page_room = room;
+	table->page_capacity = capacity;
 	for (uint32_t place = 0; place < table->pages; place++)
 		*slot_of(table, table->page[place].key) = place + 1;
 	return true;
 }
 
-/* For so many more. */
+/* Reserve capacity for this many more pages and links. */
 static bool
-make_room(struct table *table, uint64_t pages, uint64_t links)
+reserve(struct table *table, uint64_t pages, uint64_t links)
 {
-	const uint32_t link_room = room_for(table->links + links);
-	const uint32_t hot_room = room_for(table->hots + links);
+	const uint32_t link_capacity = capacity_for(table->links + links);
+	const uint32_t hot_capacity = capacity_for(table->hots + links);
 
-	if (table->links + links > table->link_room) {
-		if (!RESIZE(table->link, link_room))
+	if (table->links + links > table->link_capacity)
+	{
+		if (!RESIZE(table->link, link_capacity))
 			return false;
-		table->link_room = link_room;
+		table->link_capacity = link_capacity;
 	}
-	if (table->hots + links > table->hot_room) {
-		if (!RESIZE(table->hot, hot_room))
+	if (table->hots + links > table->hot_capacity)
+	{
+		if (!RESIZE(table->hot, hot_capacity))
 			return false;
-		table->hot_room = hot_room;
+		table->hot_capacity = hot_capacity;
 	}
-	return table->pages + pages <= table->page_room
-		|| make_page_room(table, room_for(table->pages + pages));
+	return table->pages + pages <= table->page_capacity ||
+		   reserve_pages(table, capacity_for(table->pages + pages));
 }
 
 EXPORT void
@@ -105,7 +115,8 @@ boreal_table_new(uint32_t hot_at)
 
 	if (!table)
 		return NULL;
-	if (!make_room(table, 1, 1)) {
+	if (!reserve(table, 1, 1))
+	{
 		boreal_table_free(table);
 		return NULL;
 	}
@@ -121,7 +132,8 @@ place_of(struct table *table, const uint8_t *key)
 {
 	uint32_t *slot = slot_of(table, key);
 
-	if (!*slot) {
+	if (!*slot)
+	{
 		table->page[table->pages] = (struct listed) {0};
 		memcpy(table->page[table->pages].key, key, PAGE_KEY);
 		table->count[table->pages] = 0;
@@ -135,12 +147,14 @@ add(struct table *table, uint32_t place, uint64_t entry, uint32_t cleared)
 {
 	struct listed *page = &table->page[place];
 
-	if (page->newest != entry) {
+	if (page->newest != entry)
+	{
 		table->entries++;
 		if (!(++table->count[place] & table->hot_mask))
 			table->hot[table->hots++] = place;
-	} else if (!cleared)
-		return;					/* the same record in another way */
+	}
+	else if (!cleared)
+		return; /* a second reference from the same record */
 	table->link[table->links] = (struct link) {entry, page->last, cleared};
 	page->last = table->links++;
 	page->newest = entry;
@@ -150,7 +164,7 @@ add(struct table *table, uint32_t place, uint64_t entry, uint32_t cleared)
 EXPORT bool
 boreal_table_add(struct table *table, const uint8_t *key, uint64_t entry)
 {
-	if (!make_room(table, 1, 1))
+	if (!reserve(table, 1, 1))
 		return false;
 	add(table, place_of(table, key), entry, 0);
 	return true;
@@ -163,16 +177,17 @@ put_big_endian(uint8_t *at, uint32_t number)
 	memcpy(at, &number, sizeof number);
 }
 
-/* All that a scan found. False as above. */
+/* Add a scanned batch. False: out of memory. */
 EXPORT bool
 boreal_table_take(struct table *table, const struct scan *scan)
 {
-	uint32_t places[MOST_PAGES];
+	uint32_t places[MAX_PAGES];
 
-	if (!make_room(table, scan->pages, scan->touches))
+	if (!reserve(table, scan->pages, scan->references))
 		return false;
-	for (uint32_t number = 0; number < scan->pages; number++) {
-		const struct name *name = &scan->page[number].name;
+	for (uint32_t number = 0; number < scan->pages; number++)
+	{
+		const struct page_id *name = &scan->page[number].name;
 		uint8_t key[PAGE_KEY];
 
 		put_big_endian(key, name->tablespace);
@@ -182,19 +197,22 @@ boreal_table_take(struct table *table, const struct scan *scan)
 		put_big_endian(key + KEY_BLOCK_AT, name->block);
 		places[number] = place_of(table, key);
 	}
-	for (const struct touch *touch = scan->touch; touch < scan->touch + scan->touches; touch++)
-		add(table, places[touch->page], touch->entry, touch->cleared);
+	for (const struct reference *reference = scan->reference;
+		 reference < scan->reference + scan->references; reference++)
+		add(table, places[reference->page], reference->entry, reference->cleared);
 	return true;
 }
 
-/* Take out the entries from `end` on. */
+/* Remove the entries from `end` on. */
 EXPORT void
 boreal_table_roll_back(struct table *table, uint64_t end)
 {
-	for (uint32_t place = 0; place < table->pages; place++) {
+	for (uint32_t place = 0; place < table->pages; place++)
+	{
 		struct listed *page = &table->page[place];
 
-		while (page->last && page->newest >= end) {
+		while (page->last && page->newest >= end)
+		{
 			const bool counted = begins_entry(table, page->last);
 
 			table->count[place] -= counted;
@@ -207,7 +225,7 @@ boreal_table_roll_back(struct table *table, uint64_t end)
 		table->links--;
 }
 
-/* The keys of the hot pages, which are forgotten. */
+/* Return and reset the keys of the hot pages. */
 EXPORT void
 boreal_table_take_hot(struct table *table, uint8_t *keys)
 {
@@ -224,7 +242,7 @@ boreal_table_newest(const struct table *table, const uint8_t *key)
 	return page_of(table, key)->newest;
 }
 
-/* The same of `count` blocks of a fork; whether any has an entry. */
+/* The newest entry of each of `count` blocks of a fork; whether any has one. */
 EXPORT bool
 boreal_table_newest_of(const struct table *table, const uint8_t *fork, uint32_t first,
 					   uint32_t count, uint64_t *newest)
@@ -233,7 +251,8 @@ boreal_table_newest_of(const struct table *table, const uint8_t *fork, uint32_t 
 	uint64_t any = 0;
 
 	memcpy(key, fork, KEY_BLOCK_AT);
-	for (uint32_t number = 0; number < count; number++) {
+	for (uint32_t number = 0; number < count; number++)
+	{
 		put_big_endian(key + KEY_BLOCK_AT, first + number);
 		any |= newest[number] = page_of(table, key)->newest;
 	}
@@ -241,24 +260,25 @@ boreal_table_newest_of(const struct table *table, const uint8_t *fork, uint32_t 
 }
 
 /*
- * How many entries the page has from `since` on. As many as there is room for, the newest first.
- * With `cleared`: the starts of the records that are known to clear bits, and those.
+ * Count the page's entries from `since` on, and store up to `capacity` of them, newest first. With
+ * `cleared`: the starts of the records with cached map bits, and those bits.
  */
 EXPORT size_t
-boreal_table_entries(const struct table *table, const uint8_t *key, uint64_t since, size_t room,
+boreal_table_entries(const struct table *table, const uint8_t *key, uint64_t since, size_t capacity,
 					 uint64_t *entries, uint64_t *cleared)
 {
 	size_t count = 0;
 
 	for (uint32_t at = page_of(table, key)->last; at && table->link[at].entry >= since;
-		 at = table->link[at].before) {
+		 at = table->link[at].before)
+	{
 		const struct link *link = &table->link[at];
 
 		if (cleared ? !link->cleared : !begins_entry(table, at))
 			continue;
-		if (count < room)
-			entries[count] = cleared ? link->entry ^ CLEARS : link->entry;
-		if (count < room && cleared)
+		if (count < capacity)
+			entries[count] = cleared ? link->entry ^ KIND_MAP_CLEAR : link->entry;
+		if (count < capacity && cleared)
 			cleared[count] = link->cleared;
 		count++;
 	}

@@ -4,30 +4,37 @@
 
 #include "log.h"
 
-enum { PAGE_KEY = 17, KEY_BLOCK_AT = 13 };	/* storage_node/index/entries.py */
+enum
+{
+	PAGE_KEY = 17,
+	KEY_BLOCK_AT = 13
+}; /* storage_node/index/entries.py */
 
-struct listed {
+struct listed
+{
 	uint8_t key[PAGE_KEY];
-	uint32_t last;				/* its newest link */
-	uint64_t newest;			/* the entry there; 0: it has none */
+	uint32_t last;	 /* its newest link */
+	uint64_t newest; /* the entry there; 0: it has none */
 };
 
 /* One for each entry; two for a record that clears bits of two heap blocks on the page. */
-struct link {
+struct link
+{
 	uint64_t entry;
-	uint32_t before;			/* the page's link before it; 0: none */
-	uint32_t cleared;			/* as in struct touch */
+	uint32_t before;  /* the page's link before it; 0: none */
+	uint32_t cleared; /* as in struct reference */
 };
 
-struct table {
-	uint32_t pages, entries, hots;	/* as page_table.py reads them */
+struct table
+{
+	uint32_t pages, entries, hots; /* as page_table.py reads them */
 	uint32_t links, hot_mask;
-	uint32_t page_room, link_room, hot_room;
+	uint32_t page_capacity, link_capacity, hot_capacity;
 	struct listed *page;
-	uint32_t *count;			/* of each page's entries */
-	uint32_t *slot;				/* twice `page_room`: a page's place + 1, by its key; 0: free */
-	struct link *link;			/* the first is none */
-	uint32_t *hot;				/* places of pages */
+	uint32_t *count;   /* of each page's entries */
+	uint32_t *slot;	   /* twice `page_capacity`: a page's place + 1, by its key; 0: free */
+	struct link *link; /* the first is none */
+	uint32_t *hot;	   /* places of pages */
 };
 
 _Static_assert(sizeof(struct listed) == 32, "the layout of a list");

@@ -4,7 +4,7 @@ Plain insertions are redone in C (boreal.engines.postgres.redo.native).
 
 No block needs another's page: PostgreSQL repeats in the record what it would have to look up
 there, such as the left page's high key in a split. Every block registered is changed, so there is
-no `touches`. Structs are those of access/nbtxlog.h. Vacuum cycles, which are meaningless after a
+no `changes`. Structs are those of access/nbtxlog.h. Vacuum cycles, which are meaningless after a
 crash, are left zero as redo does.
 """
 
@@ -212,8 +212,8 @@ _REDO: Final[dict[tuple[int, int], Callable[[bytearray, WalRecord, BlockRef], No
     (NEWROOT, 0): _new_root,
     (NEWROOT, 1): _finish_split,
     (NEWROOT, 2): restore_meta,
-    (MARK_PAGE_HALFDEAD, 0): btree_delete.halve_leaf,
-    (MARK_PAGE_HALFDEAD, 1): btree_delete.halve_parent,
+    (MARK_PAGE_HALFDEAD, 0): btree_delete.mark_leaf_halfdead,
+    (MARK_PAGE_HALFDEAD, 1): btree_delete.mark_parent_halfdead,
     (META_CLEANUP, 0): restore_meta,
 }
 """By XLOG_BTREE_* and block id. REUSE_PAGE (0xD0) registers no block."""

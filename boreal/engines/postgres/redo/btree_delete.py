@@ -75,13 +75,13 @@ def _remove(page: bytearray, data: bytes, deleted: int, updated: int) -> None:
     clear_flag(page, Flag.HAS_GARBAGE)
 
 
-def halve_leaf(page: bytearray, record: WalRecord, _block: BlockRef) -> None:
+def mark_leaf_halfdead(page: bytearray, record: WalRecord, _block: BlockRef) -> None:
     """The empty leaf becomes half dead (btree_xlog_mark_page_halfdead)."""
     _, _, left, right, top_parent = _HALFDEAD.unpack_from(record.main_data)
     _make_half_dead(page, left, right, top_parent)
 
 
-def halve_parent(page: bytearray, record: WalRecord, _block: BlockRef) -> None:
+def mark_parent_halfdead(page: bytearray, record: WalRecord, _block: BlockRef) -> None:
     """The parent loses the downlink, and the key of the one after it.
 
     The item keeps its key and takes over the next one's downlink; the next one goes.

@@ -22,11 +22,11 @@ from boreal.types import PAGE_BYTES, format_lsn
 _LSN = struct.Struct("<II")
 _WITH_AFTER_IMAGES: Final = frozenset((Rmgr.GIN, Rmgr.SPGIST))
 """The resource managers whose after-images are applied."""
-_MISFITS: Final = (RedoMismatch, struct.error, LookupError, ValueError)
+_MISMATCH_ERRORS: Final = (RedoMismatch, struct.error, LookupError, ValueError)
 """The exceptions raised when a record does not fit its page."""
 
 
-def _compiled_only(_page: bytearray, record: WalRecord, _block: BlockRef) -> None:
+def _c_only(_page: bytearray, record: WalRecord, _block: BlockRef) -> None:
     """The Python fallback of resource managers whose redo is entirely in C."""
     raise RedoMismatch(f"there is no {record.rmgr.name} record {record.info:#04x}")
 
@@ -34,8 +34,8 @@ def _compiled_only(_page: bytearray, record: WalRecord, _block: BlockRef) -> Non
 class _Manager(NamedTuple):
     """The redo of one resource manager: functions of its module."""
 
-    apply: Callable[[bytearray, WalRecord, BlockRef], object] = _compiled_only
-    touches: Callable[[WalRecord, BlockRef], bool] | None = None
+    apply: Callable[[bytearray, WalRecord, BlockRef], object] = _c_only
+    changes: Callable[[WalRecord, BlockRef], bool] | None = None
     """Whether the record changes the block; if not, the block was only locked."""
     after_image: Callable[[bytearray, WalRecord, BlockRef], object] | None = None
     """What PostgreSQL's redo still does to a page it restored from an image."""
@@ -45,7 +45,7 @@ _MANAGERS: Final[dict[Rmgr, _Manager]] = {
     Rmgr.HEAP2: _Manager(),
     Rmgr.HEAP: _Manager(),
     Rmgr.BTREE: _Manager(btree.apply),
-    Rmgr.HASH: _Manager(hash_index.apply, touches=hash_index.touches),
+    Rmgr.HASH: _Manager(hash_index.apply, changes=hash_index.changes),
     Rmgr.GIN: _Manager(gin.apply),
     Rmgr.GIST: _Manager(gist.apply, after_image=gist.after_image),
     Rmgr.SPGIST: _Manager(spgist.apply),
@@ -70,7 +70,7 @@ class RmgrRedo:
             return _step_without_redo(record, block)
         if block.will_init:
             return Step.BASE
-        if manager.touches is not None and not manager.touches(record, block):
+        if manager.changes is not None and not manager.changes(record, block):
             return Step.NOTHING
         return Step.CHANGE
 
@@ -84,7 +84,7 @@ class RmgrRedo:
         else:
             _redo(page, record, block)
         if len(page) != PAGE_BYTES:
-            raise _misfit(record, block, f"the page got {len(page)} bytes long")
+            raise _mismatch(record, block, f"the page got {len(page)} bytes long")
 
 
 def _step_without_redo(record: WalRecord, block: BlockRef) -> Step:
@@ -118,22 +118,22 @@ def _restore(page: bytearray, record: WalRecord, block: BlockRef) -> None:
 def _redo(page: bytearray, record: WalRecord, block: BlockRef) -> None:
     manager = _MANAGERS.get(record.rmgr)
     if manager is None:
-        raise _misfit(record, block, "such a record does not change pages")
-    outcome = native.Outcome.NOT_OURS
+        raise _mismatch(record, block, "such a record does not change pages")
+    outcome = native.Outcome.UNSUPPORTED
     if record.rmgr in native.RMGRS:
         outcome, why = native.redo(page, record, block)
-        if outcome is native.Outcome.MISFIT:
-            raise _misfit(record, block, why)
-    if outcome is native.Outcome.NOT_OURS:
+        if outcome is native.Outcome.MISMATCH:
+            raise _mismatch(record, block, why)
+    if outcome is native.Outcome.UNSUPPORTED:
         try:
             manager.apply(page, record, block)
-        except _MISFITS as error:
-            raise _misfit(record, block, str(error)) from error
+        except _MISMATCH_ERRORS as error:
+            raise _mismatch(record, block, str(error)) from error
     if outcome is not native.Outcome.UNCHANGED:
         _LSN.pack_into(page, 0, record.end >> 32, record.end & 0xFFFFFFFF)
 
 
-def _misfit(record: WalRecord, block: BlockRef, why: str) -> CorruptWal:
+def _mismatch(record: WalRecord, block: BlockRef, why: str) -> CorruptWal:
     return CorruptWal(
         f"the {record.rmgr.name} record {record.info:#04x} at {format_lsn(record.start)} does not "
         f"fit its block {block.id}, {block.page}: {why}",

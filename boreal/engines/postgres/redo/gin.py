@@ -3,7 +3,7 @@
 An index is a tree of keys, the entry tree; below a key with many rows hangs a posting tree
 (`gin_posting_tree`); new rows may wait in a list (`gin_pending`). Pages that are split, and entries
 that VACUUM changes, are logged as images. Every block registered is changed, so there is no
-`touches`. Structs are those of access/ginxlog.h.
+`changes`. Structs are those of access/ginxlog.h.
 """
 
 from __future__ import annotations

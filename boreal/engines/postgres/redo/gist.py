@@ -87,17 +87,17 @@ def _page_update(page: bytearray, record: WalRecord, block: BlockRef) -> None:
         _finish_split(page, record, block)
         return
     data = block.data
-    doomed_count, new_count = _UPDATE.unpack_from(record.main_data)
-    doomed = struct.unpack_from(f"<{doomed_count}H", data)
-    tuples = list(index_tuples(data, 2 * doomed_count))
+    deleted_count, new_count = _UPDATE.unpack_from(record.main_data)
+    deleted = struct.unpack_from(f"<{deleted_count}H", data)
+    tuples = list(index_tuples(data, 2 * deleted_count))
     if len(tuples) != new_count:
         raise RedoMismatch(f"the record has {len(tuples)} tuples, not {new_count}")
-    if doomed_count == new_count == 1:
+    if deleted_count == new_count == 1:
         # In place, as gistplacetopage does it: the item keeps its number.
-        overwrite_item(page, doomed[0], tuples[0])
+        overwrite_item(page, deleted[0], tuples[0])
         return
-    if doomed:
-        delete_items(page, doomed)
+    if deleted:
+        delete_items(page, deleted)
         if _flags(page) & _LEAF:
             _change_flags(page, add=_TUPLES_DELETED)
     _append(page, tuples)

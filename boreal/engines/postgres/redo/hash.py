@@ -57,7 +57,7 @@ _TUPLE_SIZE_MASK = 0x1FFF
 _BUCKET_PAGES = hash_page.BUCKET | hash_page.OVERFLOW
 
 
-def touches(record: WalRecord, block: BlockRef) -> bool:
+def changes(record: WalRecord, block: BlockRef) -> bool:
     """Whether the record changes the block.
 
     Three kinds register the bucket's first page as block 0 only to have redo lock it; where it is

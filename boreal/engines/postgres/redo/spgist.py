@@ -101,11 +101,11 @@ def _move_leafs(page: bytearray, record: WalRecord, block: BlockRef) -> None:
     data = record.main_data
     count, replaces_dead, parent, node, xid = _LEAFS_MOVED.unpack_from(data)
     new_count = 1 if replaces_dead else count + 1
-    doomed, at = _numbers(data, _LEAFS_MOVED.size, count)
+    deleted, at = _numbers(data, _LEAFS_MOVED.size, count)
     numbers, at = _numbers(data, at, new_count)
     target = _place(record, 1, numbers[-1])
     if block.id == 0:
-        pages.bury_tuples(page, doomed, State.PLACEHOLDER, Redirect(target, xid))
+        pages.replace_with_dead(page, deleted, State.PLACEHOLDER, Redirect(target, xid))
     elif block.id == 1:
         for number, leaf in zip(numbers, _leaves(data, at, new_count), strict=True):
             pages.add_tuple(page, leaf, number)
@@ -124,7 +124,7 @@ def _add_node(page: bytearray, record: WalRecord, block: BlockRef) -> None:
         return
     target = _place(record, 1, new_number)
     if block.id == 0:
-        pages.bury_tuples(page, (number,), State.PLACEHOLDER, Redirect(target, xid))
+        pages.replace_with_dead(page, (number,), State.PLACEHOLDER, Redirect(target, xid))
     elif block.id == 1:
         pages.add_tuple(page, inner, new_number)
     if block.id == parent_block:
@@ -151,14 +151,14 @@ def _pick_split(page: bytearray, record: WalRecord, block: BlockRef) -> None:
     doomed_count, new_count, inner_number, inner_is_parent, parent, node, xid = (
         _PICKED_SPLIT.unpack_from(data)
     )
-    doomed, at = _numbers(data, _PICKED_SPLIT.size, doomed_count)
+    deleted, at = _numbers(data, _PICKED_SPLIT.size, doomed_count)
     numbers, at = _numbers(data, at, new_count)
     selectors = data[at : at + new_count]
     inner = pages.cut_inner(data, at + new_count)
     target = _place(record, 2, inner_number)
     if block.id < 2:
         if block.id == 0:
-            pages.bury_tuples(page, doomed, State.PLACEHOLDER, Redirect(target, xid))
+            pages.replace_with_dead(page, deleted, State.PLACEHOLDER, Redirect(target, xid))
         leaves = _leaves(data, at + new_count + len(inner), new_count)
         for number, selector, leaf in zip(numbers, selectors, leaves, strict=True):
             if selector == block.id:
@@ -181,13 +181,13 @@ def _vacuum_leaf(page: bytearray, record: WalRecord, _block: BlockRef) -> None:
     targets, at = _numbers(data, at, move_count)
     chained, at = _numbers(data, at, chain_count)
     following, _ = _numbers(data, at, chain_count)
-    pages.bury_tuples(page, dead, State.DEAD)
-    pages.bury_tuples(page, placeholders, State.PLACEHOLDER)
+    pages.replace_with_dead(page, dead, State.DEAD)
+    pages.replace_with_dead(page, placeholders, State.PLACEHOLDER)
     for source, target in zip(sources, targets, strict=True):
         moved, replaced = get_item(page, source), get_item(page, target)
         set_item(page, source, replaced)
         set_item(page, target, moved)
-    pages.bury_tuples(page, sources, State.PLACEHOLDER)
+    pages.replace_with_dead(page, sources, State.PLACEHOLDER)
     for number, next_number in zip(chained, following, strict=True):
         pages.set_next(page, number, next_number)
 
@@ -195,8 +195,8 @@ def _vacuum_leaf(page: bytearray, record: WalRecord, _block: BlockRef) -> None:
 def _vacuum_root(page: bytearray, record: WalRecord, _block: BlockRef) -> None:
     """spgRedoVacuumRoot. Of a root that is a leaf: no links lead to its tuples."""
     (count,) = _ROOT_VACUUMED.unpack_from(record.main_data)
-    doomed, _ = _numbers(record.main_data, _ROOT_VACUUMED.size, count)
-    delete_items(page, doomed)
+    deleted, _ = _numbers(record.main_data, _ROOT_VACUUMED.size, count)
+    delete_items(page, deleted)
 
 
 def _vacuum_redirect(page: bytearray, record: WalRecord, _block: BlockRef) -> None:

@@ -115,7 +115,7 @@ def replace_tuple(page: bytearray, data: bytes, number: int) -> None:
     add_item(page, data, number)
 
 
-def bury_tuples(
+def replace_with_dead(
     page: bytearray, numbers: Sequence[int], state: State, redirect: Redirect | None = None
 ) -> None:
     """Leave a dead tuple in the place of each (spgPageIndexMultiDelete).
@@ -145,11 +145,11 @@ def expire_redirects(page: bytearray, numbers: Sequence[int]) -> None:
 
 def drop_placeholders(page: bytearray, first: int) -> None:
     """Remove the tuples from `first` on, all of them placeholders; `first` must be there."""
-    doomed = range(first, max(first, item_count(page)) + 1)
-    for number in doomed:
+    deleted = range(first, max(first, item_count(page)) + 1)
+    for number in deleted:
         _check_state(page, number, State.PLACEHOLDER)
-    delete_items(page, doomed)
-    _count(page, placeholders=-len(doomed))
+    delete_items(page, deleted)
+    _count(page, placeholders=-len(deleted))
 
 
 def set_next(page: bytearray, number: int, following: int) -> None:

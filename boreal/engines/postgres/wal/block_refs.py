@@ -37,8 +37,6 @@ SCANNED_REFERENCE: Final = struct.Struct("<QII")
 """Record start | EntryKind; the page's index in the batch; and for MAP_CLEAR, the heap block's
 position on the map page times four, plus the bits.
 """
-CHANGES, BUILDS, CLEARS = 0, 1, 3
-"""TEMPORARY: use EntryKind."""
 
 # What to do with a record, by resource manager and info.
 _PARSE, _PASS, _BLOCKS, _ENDS = range(4)  # as in boreal/engines/postgres/native/touches.c
@@ -94,19 +92,19 @@ class Scanner(Protocol):
         """
 
 
-Touches = Callable[[ScanBatch], None]
+OnBatch = Callable[[ScanBatch], None]
 """Receives the batches of plain records."""
 
 
 class BlockRefDecoder:
-    """Decodes a WAL stream: passes plain records to `into` in batches, and yields the others.
+    """Decodes a WAL stream: passes plain records to `on_batch` in batches, and yields the others.
 
     Invariant: `position` is the end of the last record scanned or consumed.
     """
 
-    def __init__(self, start: Lsn, into: Touches, scanner: Scanner | None) -> None:
+    def __init__(self, start: Lsn, on_batch: OnBatch, scanner: Scanner | None) -> None:
         """Start at a record boundary or a WAL page, as `WalDecoder` does."""
-        self._stream = _TouchStream(start, into, scanner)
+        self._stream = _ScanningStream(start, on_batch, scanner)
         self._failure: CorruptWal | IngestStopped | None = None
 
     @property
@@ -131,22 +129,22 @@ class BlockRefDecoder:
             raise
 
 
-class _TouchStream(RecordStream):
+class _ScanningStream(RecordStream):
     """A RecordStream that diverts plain records to the scanner."""
 
-    def __init__(self, start: Lsn, into: Touches, scanner: Scanner | None) -> None:
+    def __init__(self, start: Lsn, on_batch: OnBatch, scanner: Scanner | None) -> None:
         super().__init__(start)
-        self.into = into
+        self.on_batch = on_batch
         self.position = start
         self._scanner = scanner
 
     def _records_of_page(self) -> Iterator[RawRecord]:
-        self._note_plain()
+        self._scan_plain()
         for record in super()._records_of_page():
             yield record
-            self._note_plain()
+            self._scan_plain()
 
-    def _note_plain(self) -> None:
+    def _scan_plain(self) -> None:
         """Scan up to the first record that is left to the base class, which raises all errors."""
         more = self._scanner is not None
         while more and self._scanner and self._previous is not None and self._abandoned is None:
@@ -156,5 +154,5 @@ class _TouchStream(RecordStream):
             self._offset, self._at, self._previous = found.offset, found.at, found.previous
             if found.end:
                 self.position = found.end
-                self.into(found)
+                self.on_batch(found)
             more = found.full

@@ -31,13 +31,13 @@ _LENGTH = struct.Struct("<I")
 _KIND = struct.Struct("<BB")
 _KIND_OFFSET = 16
 """xl_info and xl_rmid."""
-_LEAST_BYTES = RECORD_HEADER.size
+_MIN_RECORD_BYTES = RECORD_HEADER.size
 """The size of an XLOG_SWITCH; every other record is longer."""
 
 _PAGE_ROOM = PAGE_BYTES - _SHORT_BYTES
 _SEGMENT_ROOM = WAL_SEGMENT_BYTES // PAGE_BYTES * _PAGE_ROOM - (_LONG_BYTES - _SHORT_BYTES)
 
-_REACHES = (PAGE_BYTES, 8 * PAGE_BYTES, 128 * PAGE_BYTES, WAL_SEGMENT_BYTES)
+_LOOK_BACK_BYTES = (PAGE_BYTES, 8 * PAGE_BYTES, 128 * PAGE_BYTES, WAL_SEGMENT_BYTES)
 """The successive look-back distances. If a whole segment is one record, an earlier end is used."""
 
 
@@ -75,7 +75,7 @@ class RecordEnds:
         if limit <= self.last or limit < self._due:
             return
         last_page_end = -(-limit // PAGE_BYTES) * PAGE_BYTES
-        for reach in _REACHES:
+        for reach in _LOOK_BACK_BYTES:
             start = max(self.last, Lsn(last_page_end - reach))
             yield start
             if start == self.last:
@@ -127,7 +127,7 @@ class _Scan:
         flags, remaining = header
         if remaining:
             self._continue(self._start, remaining, switches=False)
-            if remaining < _LEAST_BYTES:
+            if remaining < _MIN_RECORD_BYTES:
                 self.end = None  # the record may be a switch: the next one shows that it is none
         else:
             self.at = Lsn(self._start + _header_bytes(self._start))
@@ -149,7 +149,7 @@ class _Scan:
         while size - offset >= _LENGTH.size:
             (length,) = _LENGTH.unpack_from(data, offset)
             end = offset + ((length + 7) & ~7)
-            if end > size or length <= _LEAST_BYTES:
+            if end > size or length <= _MIN_RECORD_BYTES:
                 break
             offset = end
         if offset > first:
@@ -158,8 +158,8 @@ class _Scan:
         if offset == page_end:
             return
         if size - offset < _LENGTH.size:
-            self.at = Lsn(self.at + _LEAST_BYTES)  # a record is no shorter
-        elif not _LEAST_BYTES <= length <= MAX_RECORD_BYTES:
+            self.at = Lsn(self.at + _MIN_RECORD_BYTES)  # a record is no shorter
+        elif not _MIN_RECORD_BYTES <= length <= MAX_RECORD_BYTES:
             raise _corrupt(self.at, f"has a record of {length} bytes")
         else:
             self._pass_record(offset, length, page_end)
@@ -170,7 +170,7 @@ class _Scan:
         kind_at = offset + _KIND_OFFSET
         if room <= _KIND_OFFSET:
             kind_at += _header_bytes(self._start + page_end)
-        switches = length == _LEAST_BYTES and self._is_switch(kind_at)
+        switches = length == _MIN_RECORD_BYTES and self._is_switch(kind_at)
         if length > room:
             self._continue(Lsn(self._start + page_end), length - room, switches=switches)
         else:

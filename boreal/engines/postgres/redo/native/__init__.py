@@ -23,11 +23,11 @@ _Page = ctypes.c_char * PAGE_BYTES
 class Outcome(IntEnum):
     """The result of applying one record."""
 
-    MISFIT = 0
+    MISMATCH = 0
     CHANGED = 1
     UNCHANGED = 2
     """It keeps its LSN."""
-    NOT_OURS = 3
+    UNSUPPORTED = 3
     """The record is not one that C implements."""
 
 

@@ -1,15 +1,23 @@
 /*
- * Records applied to a page: one that Python took apart, or a run of them, read from the log here.
+ * Applies records to a page: one that Python has decoded, or a run read from the WAL here.
  *
- * A run ends before the first record that is not redone here, does not fit, or is odd in any way.
- * Python then goes on with that record, and says what is wrong if anything is.
+ * A run ends before the first record that is unsupported, does not fit, or is malformed. Python
+ * continues with that record and reports any error.
  */
 #include <unistd.h>
 
 #include "redo.h"
 
-enum { SEGMENT_BYTES = 16 * 1024 * 1024 };
-enum { BASE_KIND = 1, MAP_CLEAR_KIND = 3, KIND_MASK = 7 };	/* as storage_node/index/entries.py */
+enum
+{
+	SEGMENT_BYTES = 16 * 1024 * 1024
+};
+enum
+{
+	BASE_KIND = 1,
+	MAP_CLEAR_KIND = 3,
+	KIND_MASK = 7
+}; /* EntryKind (interface.py) */
 
 static enum outcome
 redo(uint8_t *page, struct change *change)
@@ -18,19 +26,23 @@ redo(uint8_t *page, struct change *change)
 	bool heap = change->rmgr == RMGR_HEAP || change->rmgr == RMGR_HEAP2;
 
 	if (!heap && !(change->rmgr == RMGR_BTREE && is_btree_insertion(change)))
-		return NOT_OURS;
+		return UNSUPPORTED;
 	if (heap && change->id > 1)
-		return misfit(change, "such a record has no block %u", change->id);
+		return mismatch(change, "such a record has no block %u", change->id);
 	if (heap && change->info & HEAP_INIT_PAGE && change->id == 0)
 		init_page(page);
 	else if (is_new(page) && !(change->rmgr == RMGR_HEAP2 && operation == HEAP2_VISIBLE))
-		return misfit(change, "the page was never initialized");
-	else if (!is_new(page) && !has_sound_bounds(page))
-		return misfit(change, "the page has no room for items where its header says");
-	switch (change->rmgr) {
-		case RMGR_HEAP: return redo_heap(page, change);
-		case RMGR_HEAP2: return redo_heap2(page, change);
-		default: return insert_into_btree(page, change);
+		return mismatch(change, "the page was never initialized");
+	else if (!is_new(page) && !has_valid_bounds(page))
+		return mismatch(change, "the page has no room for items where its header says");
+	switch (change->rmgr)
+	{
+		case RMGR_HEAP:
+			return redo_heap(page, change);
+		case RMGR_HEAP2:
+			return redo_heap2(page, change);
+		default:
+			return insert_into_btree(page, change);
 	}
 }
 
@@ -43,13 +55,14 @@ boreal_redo(uint8_t *page, struct change *change)
 
 /* --- a run of records ------------------------------------------------------------------------- */
 
-/* Which page is made; and the log, of which one segment file is open. */
-struct run {
+/* The page being materialized, and the open WAL segment file. */
+struct run
+{
 	uint8_t relation[12];
 	uint32_t block, fork;
 	int32_t log;
-	uint64_t segment, until;	/* where the file begins; the LSN the page is wanted as of */
-	uint64_t end;				/* out: of the last record applied */
+	uint64_t segment, until; /* where the file begins; the LSN the page is wanted as of */
+	uint64_t end;			 /* out: of the last record applied */
 };
 
 /* That of the record's block of this id; -1: it has none. */
@@ -71,43 +84,55 @@ restore_image(uint8_t *page, const struct block *block)
 	memcpy(page + PAGE_BYTES - after, block->image + block->hole_at, after);
 }
 
-/* The page after the record; false if that is for Python to say. */
+/* Apply the record; false if it must be left to Python. */
 static bool
 change_page(const struct run *run, uint8_t *page, const uint8_t *record, const struct parts *parts,
 			uint64_t end)
 {
-	enum { IMAGE_APPLY = 0x02 };
+	enum
+	{
+		IMAGE_APPLY = 0x02
+	};
 	const struct block *block = NULL;
 	enum outcome outcome = CHANGED;
 
-	for (size_t number = 0; number < parts->blocks && !block; number++) {
+	for (size_t number = 0; number < parts->blocks && !block; number++)
+	{
 		const struct block *candidate = &parts->block[number];
 
-		if (candidate->number == run->block && (candidate->flags & FORK_MASK) == run->fork
-			&& !memcmp(candidate->key, run->relation, sizeof run->relation))
+		if (candidate->number == run->block && (candidate->flags & FORK_MASK) == run->fork &&
+			!memcmp(candidate->key, run->relation, sizeof run->relation))
 			block = candidate;
 	}
 	if (!block)
 		return false;
-	if (block->image_info & IMAGE_APPLY) {
-		if (record[17] != RMGR_XLOG && record[17] != RMGR_HEAP && record[17] != RMGR_HEAP2
-			&& record[17] != RMGR_BTREE)
-			return false;		/* some do more to it */
+	if (block->image_info & IMAGE_APPLY)
+	{
+		if (record[17] != RMGR_XLOG && record[17] != RMGR_HEAP && record[17] != RMGR_HEAP2 &&
+			record[17] != RMGR_BTREE)
+			return false; /* some do more to it */
 		restore_image(page, block);
 		if (is_new(page))
-			return true;		/* PostgreSQL does not stamp it either */
-	} else {
+			return true; /* PostgreSQL does not stamp it either */
+	}
+	else
+	{
 		struct change change = {
-			.main = parts->main, .main_bytes = parts->main_bytes,
-			.data = block->data, .data_bytes = block->data_bytes,
-			.xid = u32(record + 4), .rmgr = record[17], .info = record[16] & INFO_MASK,
+			.main = parts->main,
+			.main_bytes = parts->main_bytes,
+			.data = block->data,
+			.data_bytes = block->data_bytes,
+			.xid = u32(record + 4),
+			.rmgr = record[17],
+			.info = record[16] & INFO_MASK,
 			.id = block->id,
-			.blocks = { page_number(parts, 0), page_number(parts, 1) },
+			.blocks = {page_number(parts, 0), page_number(parts, 1)},
 		};
 
 		outcome = redo(page, &change);
 	}
-	if (outcome == CHANGED) {
+	if (outcome == CHANGED)
+	{
 		put32(page, (uint32_t) (end >> 32));
 		put32(page + 4, (uint32_t) end);
 	}
@@ -120,11 +145,12 @@ clear_map(const struct run *run, uint8_t *page, const uint8_t *record, const str
 {
 	struct cleared cleared;
 
-	if ((record[17] != RMGR_HEAP && record[17] != RMGR_HEAP2)
-		|| !clears_visibility(record[17], record[16], parts->main, parts->main_bytes,
-							  block_of_id(parts, 1) != NULL, &cleared))
+	if ((record[17] != RMGR_HEAP && record[17] != RMGR_HEAP2) ||
+		!clears_visibility(record[17], record[16], parts->main, parts->main_bytes,
+						   block_of_id(parts, 1) != NULL, &cleared))
 		return false;
-	for (uint8_t id = 0; id < 2; id++) {
+	for (uint8_t id = 0; id < 2; id++)
+	{
 		const struct block *heap = block_of_id(parts, id);
 		int shift;
 		uint8_t *byte;
@@ -133,8 +159,8 @@ clear_map(const struct run *run, uint8_t *page, const uint8_t *record, const str
 			continue;
 		if (!heap)
 			return false;
-		if (heap->number / HEAP_BLOCKS_A_MAP_PAGE != run->block
-			|| memcmp(heap->key, run->relation, sizeof run->relation))
+		if (heap->number / HEAPBLOCKS_PER_PAGE != run->block ||
+			memcmp(heap->key, run->relation, sizeof run->relation))
 			continue;
 		byte = map_byte(page, heap->number, &shift);
 		*byte &= (uint8_t) ~(cleared.bits[id] << shift);
@@ -142,34 +168,42 @@ clear_map(const struct run *run, uint8_t *page, const uint8_t *record, const str
 	return true;
 }
 
-/* What was last read of the log. */
-struct window {
+/* The last bytes read from the WAL. */
+struct window
+{
 	uint64_t start;
 	size_t length;
 	uint8_t bytes[LONGEST_CROSSING];
 };
 
 /*
- * The record that begins at `start`, whole and intact; else NULL. Others that are wanted begin up to
- * `last`: one statement's records for a page lie side by side, and come by one read.
+ * The complete, verified record at `start`, or NULL. It reads ahead up to `last`, because one
+ * statement's records for a page are adjacent.
  */
 static const uint8_t *
 read_record(const struct run *run, uint64_t start, uint64_t last, struct window *window,
-			uint8_t *room, size_t *occupied)
+			uint8_t *buffer, size_t *occupied)
 {
-	enum { USUAL_RECORD = 512 };
-	const size_t lengths[] = {
-		USUAL_RECORD + (last - start <= PAGE_BYTES ? last - start : 0), LONGEST_CROSSING};
+	enum
+	{
+		USUAL_RECORD = 512
+	};
+	const size_t lengths[] = {USUAL_RECORD + (last - start <= PAGE_BYTES ? last - start : 0),
+							  LONGEST_CROSSING};
 	const uint64_t at = start - window->start;
-	const uint8_t *record = at < window->length
-		? whole_record(window->bytes + at, window->length - at, start, 0, room, occupied) : NULL;
+	const uint8_t *record =
+		at < window->length
+			? whole_record(window->bytes + at, window->length - at, start, 0, buffer, occupied)
+			: NULL;
 
-	for (size_t attempt = 0; attempt < 2 && !record; attempt++) {
-		ssize_t got = pread(run->log, window->bytes, lengths[attempt], (off_t) (start - run->segment));
+	for (size_t attempt = 0; attempt < 2 && !record; attempt++)
+	{
+		ssize_t got =
+			pread(run->log, window->bytes, lengths[attempt], (off_t) (start - run->segment));
 
 		window->start = start;
 		window->length = got > 0 ? (size_t) got : 0;
-		record = whole_record(window->bytes, window->length, start, 0, room, occupied);
+		record = whole_record(window->bytes, window->length, start, 0, buffer, occupied);
 	}
 	return record && intact(record) ? record : NULL;
 }
@@ -181,12 +215,13 @@ read_record(const struct run *run, uint64_t start, uint64_t last, struct window 
 EXPORT size_t
 boreal_redo_run(uint8_t *page, struct run *run, const uint64_t *entries, size_t count)
 {
-	uint8_t room[LONGEST_CROSSING], before[PAGE_BYTES];
+	uint8_t buffer[LONGEST_CROSSING], before[PAGE_BYTES];
 	struct window window;
 	size_t done, near = 0;
 
 	window.start = window.length = 0;
-	for (done = 0; done < count; done++) {
+	for (done = 0; done < count; done++)
+	{
 		uint64_t start = entries[done] & ~(uint64_t) KIND_MASK, kind = entries[done] & KIND_MASK;
 		struct parts parts;
 		const uint8_t *record;
@@ -196,12 +231,14 @@ boreal_redo_run(uint8_t *page, struct run *run, const uint64_t *entries, size_t 
 			break;
 		while (near + 1 < count && entries[near + 1] <= start + PAGE_BYTES)
 			near++;
-		record = read_record(run, start, entries[near], &window, room, &occupied);
-		if (!record || start + occupied > run->until || !take_apart(record, &parts))
+		record = read_record(run, start, entries[near], &window, buffer, &occupied);
+		if (!record || start + occupied > run->until || !decode_record(record, &parts))
 			break;
 		memcpy(before, page, sizeof before);
-		if (!(kind == MAP_CLEAR_KIND ? clear_map(run, page, record, &parts)
-			  : kind <= BASE_KIND && change_page(run, page, record, &parts, start + occupied))) {
+		if (!(kind == MAP_CLEAR_KIND
+				  ? clear_map(run, page, record, &parts)
+				  : kind <= BASE_KIND && change_page(run, page, record, &parts, start + occupied)))
+		{
 			memcpy(page, before, sizeof before);
 			break;
 		}

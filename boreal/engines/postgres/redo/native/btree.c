@@ -4,8 +4,14 @@
  */
 #include "redo.h"
 
-enum { INSERT_META = 0x20 };	/* after INSERT_LEAF and INSERT_UPPER */
-enum { OPAQUE_BYTES = 16 };		/* BTPageOpaqueData */
+enum
+{
+	INSERT_META = 0x20
+}; /* after INSERT_LEAF and INSERT_UPPER */
+enum
+{
+	OPAQUE_BYTES = 16
+}; /* BTPageOpaqueData */
 
 bool
 is_btree_insertion(const struct change *change)
@@ -19,12 +25,12 @@ insert_into_btree(uint8_t *page, struct change *change)
 	uint8_t *item;
 
 	if (u16(page + SPECIAL_AT) != PAGE_BYTES - OPAQUE_BYTES)
-		return misfit(change, "the page is not a B-tree's");
+		return mismatch(change, "the page is not a B-tree's");
 	if (change->main_bytes < 2)
-		return misfit(change, "its main data is too short");
+		return mismatch(change, "its main data is too short");
 	item = add_item(change, page, u16(change->main), change->data_bytes, false);
 	if (!item)
-		return MISFIT;
+		return MISMATCH;
 	memcpy(item, change->data, change->data_bytes);
 	return CHANGED;
 }

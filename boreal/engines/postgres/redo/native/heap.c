@@ -6,14 +6,22 @@
  */
 #include "redo.h"
 
-enum {
-	COMBO_CID = 0x0020, HOT_UPDATED = 0x4000,
-	LOCK_ONLY = 0x0080, EXCLUSIVE_LOCK = 0x0040, KEY_SHARE_LOCK = 0x0010, IS_MULTI = 0x1000,
+enum
+{
+	COMBO_CID = 0x0020,
+	HOT_UPDATED = 0x4000,
+	LOCK_ONLY = 0x0080,
+	EXCLUSIVE_LOCK = 0x0040,
+	KEY_SHARE_LOCK = 0x0010,
+	IS_MULTI = 0x1000,
 	/* xl_heap_*: flags */
-	ALL_VISIBLE_CLEARED = 0x01, ALL_FROZEN_SET = 0x20,
-	DELETE_IS_SUPER = 0x08,			/* a speculative insertion is taken back */
+	ALL_VISIBLE_CLEARED = 0x01,
+	ALL_FROZEN_SET = 0x20,
+	DELETE_IS_SUPER = 0x08, /* a speculative insertion is taken back */
 	DELETE_IS_PARTITION_MOVE = 0x10,
-	NEW_ALL_VISIBLE_CLEARED = 0x02, PREFIX_FROM_OLD = 0x20, SUFFIX_FROM_OLD = 0x40,
+	NEW_ALL_VISIBLE_CLEARED = 0x02,
+	PREFIX_FROM_OLD = 0x20,
+	SUFFIX_FROM_OLD = 0x40,
 };
 
 static void
@@ -42,14 +50,14 @@ set_command(uint8_t *tuple)
 static enum outcome
 insert(uint8_t *page, struct change *change)
 {
-	const struct piece logged = { change->data, change->data_bytes };
+	const struct piece logged = {change->data, change->data_bytes};
 	uint8_t flags;
 
 	if (change->main_bytes < 3)
-		return misfit(change, "its main data is too short");
+		return mismatch(change, "its main data is too short");
 	flags = change->main[2];
 	if (!add_tuple(change, page, u16(change->main), 0, &logged, 1))
-		return MISFIT;
+		return MISMATCH;
 	if (flags & ALL_VISIBLE_CLEARED)
 		clear_page_visible(page);
 	if (flags & ALL_FROZEN_SET)
@@ -58,31 +66,19 @@ insert(uint8_t *page, struct change *change)
 }
 
 /* xl_heap_delete: xmax, offnum, infobits, flags. */
-static enum outcome
-delete(uint8_t *page, struct change *change)
+static enum outcome delete (uint8_t *page, struct change *change)
 {
-	const uint8_t *main = change->main;
-	uint32_t xmax;
-	uint8_t *tuple;
-	size_t length;
+	const uint8_t *main = change->main; uint32_t xmax; uint8_t *tuple; size_t length;
 
-	tuple = named_tuple(change, page, 4, 8, &length);
-	if (!tuple)
-		return MISFIT;
-	xmax = main[7] & DELETE_IS_SUPER ? u32(tuple + XMAX_AT) : u32(main);
-	set_xmax(tuple, xmax, main[6]);
-	if (main[7] & DELETE_IS_SUPER)
-		put32(tuple + XMIN_AT, 0);
-	set_mask2_bit(tuple, HOT_UPDATED, false);
-	set_command(tuple);
-	if (main[7] & DELETE_IS_PARTITION_MOVE)
-		set_ctid(tuple, 0xFFFFFFFF, 0xFFFD);	/* ItemPointerSetMovedPartitions */
-	else
-		set_ctid(tuple, (uint32_t) change->blocks[0], u16(main + 4));
-	set_prunable(page, change->xid);
-	if (main[7] & ALL_VISIBLE_CLEARED)
-		clear_page_visible(page);
-	return CHANGED;
+		tuple = named_tuple(change, page, 4, 8, &length); if (!tuple) return MISMATCH;
+		xmax = main[7] & DELETE_IS_SUPER ? u32(tuple + XMAX_AT) : u32(main);
+		set_xmax(tuple, xmax, main[6]); if (main[7] & DELETE_IS_SUPER) put32(tuple + XMIN_AT, 0);
+		set_mask2_bit(tuple, HOT_UPDATED, false); set_command(tuple);
+		if (main[7] & DELETE_IS_PARTITION_MOVE)
+			set_ctid(tuple, 0xFFFFFFFF, 0xFFFD); /* ItemPointerSetMovedPartitions */
+		else set_ctid(tuple, (uint32_t) change->blocks[0], u16(main + 4));
+		set_prunable(page, change->xid);
+		if (main[7] & ALL_VISIBLE_CLEARED) clear_page_visible(page); return CHANGED;
 }
 
 /* Let the old tuple point to the new one. */
@@ -117,12 +113,14 @@ complete(struct change *change, const uint8_t *old, size_t old_bytes, struct pie
 	size_t prefix = 0, suffix = 0, header, values;
 
 	if (change->data_bytes < lengths + LOGGED_HEADER)
-		return misfit(change, "the record gives %zu bytes of a tuple", change->data_bytes);
-	if (flags & PREFIX_FROM_OLD) {
+		return mismatch(change, "the record gives %zu bytes of a tuple", change->data_bytes);
+	if (flags & PREFIX_FROM_OLD)
+	{
 		prefix = u16(at);
 		at += 2;
 	}
-	if (flags & SUFFIX_FROM_OLD) {
+	if (flags & SUFFIX_FROM_OLD)
+	{
 		suffix = u16(at);
 		at += 2;
 	}
@@ -130,14 +128,14 @@ complete(struct change *change, const uint8_t *old, size_t old_bytes, struct pie
 	header = at[LOGGED_HEADER - 1];
 	header = header < INFOMASK2_AT ? 0 : header - INFOMASK2_AT;
 	values = old ? old[HOFF_AT] : 0;
-	if (header < LOGGED_HEADER || header > (size_t) (end - at)
-		|| values + (prefix > suffix ? prefix : suffix) > old_bytes)
-		return misfit(change, "the old tuple of %zu bytes cannot give %zu and %zu bytes",
-					  old_bytes, prefix, suffix);
-	pieces[0] = (struct piece) { at, header };
-	pieces[1] = (struct piece) { old + values, prefix };
-	pieces[2] = (struct piece) { at + header, (size_t) (end - at) - header };
-	pieces[3] = (struct piece) { old + old_bytes - suffix, suffix };
+	if (header < LOGGED_HEADER || header > (size_t) (end - at) ||
+		values + (prefix > suffix ? prefix : suffix) > old_bytes)
+		return mismatch(change, "the old tuple of %zu bytes cannot give %zu and %zu bytes",
+						old_bytes, prefix, suffix);
+	pieces[0] = (struct piece) {at, header};
+	pieces[1] = (struct piece) {old + values, prefix};
+	pieces[2] = (struct piece) {at + header, (size_t) (end - at) - header};
+	pieces[3] = (struct piece) {old + old_bytes - suffix, suffix};
 	return true;
 }
 
@@ -150,28 +148,30 @@ static enum outcome
 update(uint8_t *page, struct change *change)
 {
 	const uint8_t *main = change->main;
-	struct piece pieces[4] = { { change->data, change->data_bytes } };
+	struct piece pieces[4] = {{change->data, change->data_bytes}};
 	size_t old_bytes = 0, count = 1;
 	const uint8_t *old = NULL;
 
 	if (change->main_bytes < 14)
-		return misfit(change, "its main data is too short");
-	if (change->id == 1 || change->blocks[1] < 0) {
+		return mismatch(change, "its main data is too short");
+	if (change->id == 1 || change->blocks[1] < 0)
+	{
 		old = supersede(page, change, &old_bytes);
 		if (!old)
-			return MISFIT;
+			return MISMATCH;
 		if (change->id == 1)
 			return CHANGED;
 	}
-	if (main[7] & (PREFIX_FROM_OLD | SUFFIX_FROM_OLD)) {
+	if (main[7] & (PREFIX_FROM_OLD | SUFFIX_FROM_OLD))
+	{
 		if (!old)
-			return misfit(change, "the new tuple takes parts of an old one on another page");
+			return mismatch(change, "the new tuple takes parts of an old one on another page");
 		if (!complete(change, old, old_bytes, pieces))
-			return MISFIT;
+			return MISMATCH;
 		count = 4;
 	}
 	if (!add_tuple(change, page, u16(main + 12), u32(main + 8), pieces, count))
-		return MISFIT;
+		return MISMATCH;
 	if (main[7] & NEW_ALL_VISIBLE_CLEARED)
 		clear_page_visible(page);
 	return CHANGED;
@@ -185,7 +185,7 @@ confirm(uint8_t *page, struct change *change)
 
 	tuple = named_tuple(change, page, 0, 2, &length);
 	if (!tuple)
-		return MISFIT;
+		return MISMATCH;
 	set_ctid(tuple, (uint32_t) change->blocks[0], u16(change->main));
 	return CHANGED;
 }
@@ -194,8 +194,8 @@ confirm(uint8_t *page, struct change *change)
 static bool
 is_locked_only(uint16_t infomask)
 {
-	return infomask & LOCK_ONLY
-		|| (infomask & (IS_MULTI | EXCLUSIVE_LOCK | KEY_SHARE_LOCK)) == EXCLUSIVE_LOCK;
+	return infomask & LOCK_ONLY ||
+		   (infomask & (IS_MULTI | EXCLUSIVE_LOCK | KEY_SHARE_LOCK)) == EXCLUSIVE_LOCK;
 }
 
 /* xl_heap_lock: xmax, offnum, infobits, flags. */
@@ -208,9 +208,10 @@ lock(uint8_t *page, struct change *change)
 
 	tuple = named_tuple(change, page, 4, 8, &length);
 	if (!tuple)
-		return MISFIT;
+		return MISMATCH;
 	set_xmax(tuple, u32(main), main[6]);
-	if (is_locked_only(u16(tuple + INFOMASK_AT))) {
+	if (is_locked_only(u16(tuple + INFOMASK_AT)))
+	{
 		/* No update is left: the tuple is the last of its chain. */
 		set_mask2_bit(tuple, HOT_UPDATED, false);
 		set_ctid(tuple, (uint32_t) change->blocks[0], u16(main + 4));
@@ -227,10 +228,10 @@ inplace(uint8_t *page, struct change *change)
 
 	tuple = named_tuple(change, page, 0, 2, &length);
 	if (!tuple)
-		return MISFIT;
+		return MISMATCH;
 	if (tuple[HOFF_AT] > length || tuple[HOFF_AT] + change->data_bytes != length)
-		return misfit(change, "item %u has %zu bytes, not %zu", u16(change->main),
-					  length - tuple[HOFF_AT], change->data_bytes);
+		return mismatch(change, "item %u has %zu bytes, not %zu", u16(change->main),
+						length - tuple[HOFF_AT], change->data_bytes);
 	memcpy(tuple + tuple[HOFF_AT], change->data, change->data_bytes);
 	return CHANGED;
 }
@@ -238,13 +239,21 @@ inplace(uint8_t *page, struct change *change)
 enum outcome
 redo_heap(uint8_t *page, struct change *change)
 {
-	switch (change->info & HEAP_OPERATION) {
-		case HEAP_INSERT: return insert(page, change);
-		case HEAP_DELETE: return delete(page, change);
-		case HEAP_UPDATE: case HEAP_HOT_UPDATE: return update(page, change);
-		case HEAP_CONFIRM: return confirm(page, change);
-		case HEAP_LOCK: return lock(page, change);
-		case HEAP_INPLACE: return inplace(page, change);
+	switch (change->info & HEAP_OPERATION)
+	{
+		case HEAP_INSERT:
+			return insert(page, change);
+		case HEAP_DELETE:
+			return delete (page, change);
+		case HEAP_UPDATE:
+		case HEAP_HOT_UPDATE:
+			return update(page, change);
+		case HEAP_CONFIRM:
+			return confirm(page, change);
+		case HEAP_LOCK:
+			return lock(page, change);
+		case HEAP_INPLACE:
+			return inplace(page, change);
 	}
-	return misfit(change, "such a record does not change pages");
+	return mismatch(change, "such a record does not change pages");
 }

@@ -5,7 +5,11 @@
  */
 #include "redo.h"
 
-enum { ALL_VISIBLE_CLEARED = 0x01, ALL_FROZEN_SET = 0x20 };
+enum
+{
+	ALL_VISIBLE_CLEARED = 0x01,
+	ALL_FROZEN_SET = 0x20
+};
 
 /* Set the flags and lengths of line pointers that are named one after another. */
 static bool
@@ -29,17 +33,18 @@ prune(uint8_t *page, struct change *change)
 	const uint8_t *number = change->data;
 
 	if (change->main_bytes < 8)
-		return misfit(change, "its main data is too short");
+		return mismatch(change, "its main data is too short");
 	redirected = u16(change->main + 4);
 	dead = u16(change->main + 6);
 	if (2 * redirected + dead > count)
-		return misfit(change, "the record names %zu items, not %zu", count, 2 * redirected + dead);
+		return mismatch(change, "the record names %zu items, not %zu", count,
+						2 * redirected + dead);
 	for (size_t pair = 0; pair < redirected; pair++, number += 4)
 		if (!set_item(change, page, u16(number), pointer_to(u16(number + 2), LP_REDIRECT, 0)))
-			return MISFIT;
-	if (!set_items(change, page, number, dead, pointer_to(0, LP_DEAD, 0))
-		|| !set_items(change, page, number + 2 * dead, count - 2 * redirected - dead, 0))
-		return MISFIT;
+			return MISMATCH;
+	if (!set_items(change, page, number, dead, pointer_to(0, LP_DEAD, 0)) ||
+		!set_items(change, page, number + 2 * dead, count - 2 * redirected - dead, 0))
+		return MISMATCH;
 	return repair_fragmentation(change, page);
 }
 
@@ -48,9 +53,9 @@ static enum outcome
 vacuum(uint8_t *page, struct change *change)
 {
 	if (change->main_bytes < 2 || change->data_bytes < 2 * (size_t) u16(change->main))
-		return misfit(change, "the record names fewer items than it says");
+		return mismatch(change, "the record names fewer items than it says");
 	if (!set_items(change, page, change->data, u16(change->main), 0))
-		return MISFIT;
+		return MISMATCH;
 	truncate_line_pointers(page);
 	return CHANGED;
 }
@@ -62,25 +67,32 @@ vacuum(uint8_t *page, struct change *change)
 static enum outcome
 freeze_page(uint8_t *page, struct change *change)
 {
-	enum { PLAN = 12, FREEZE_XVAC = 0x02, INVALID_XVAC = 0x04, FROZEN_XID = 2 };
+	enum
+	{
+		PLAN = 12,
+		FREEZE_XVAC = 0x02,
+		INVALID_XVAC = 0x04,
+		FROZEN_XID = 2
+	};
 	const uint8_t *plan = change->data, *end = plan + change->data_bytes, *number;
 	size_t plans, length;
 
 	if (change->main_bytes < 6)
-		return misfit(change, "its main data is too short");
+		return mismatch(change, "its main data is too short");
 	plans = u16(change->main + 4);
 	if (plans * PLAN > change->data_bytes)
-		return misfit(change, "the record has fewer than %zu plans", plans);
+		return mismatch(change, "the record has fewer than %zu plans", plans);
 	number = plan + plans * PLAN;
 	for (; plans--; plan += PLAN)
-		for (uint32_t tuples = u16(plan + 10); tuples--; number += 2) {
+		for (uint32_t tuples = u16(plan + 10); tuples--; number += 2)
+		{
 			uint8_t *tuple;
 
 			if (number + 2 > end)
-				return misfit(change, "the record names fewer tuples than it says");
+				return mismatch(change, "the record names fewer tuples than it says");
 			tuple = find_tuple(change, page, u16(number), &length);
 			if (!tuple)
-				return MISFIT;
+				return MISMATCH;
 			put32(tuple + XMAX_AT, u32(plan));
 			if (plan[8] & (FREEZE_XVAC | INVALID_XVAC))
 				put32(tuple + COMMAND_AT, plan[8] & INVALID_XVAC ? 0 : FROZEN_XID);
@@ -101,15 +113,16 @@ visible(uint8_t *page, struct change *change)
 	uint8_t bits, *byte;
 	int shift;
 
-	if (change->id == 1) {
+	if (change->id == 1)
+	{
 		if (is_new(page))
-			return misfit(change, "the page was never initialized");
+			return mismatch(change, "the page was never initialized");
 		page[FLAGS_AT] |= PAGE_ALL_VISIBLE;
 		return UNCHANGED;
 	}
-	if (change->main_bytes < 5 || change->blocks[1] < 0
-		|| change->blocks[1] / HEAP_BLOCKS_A_MAP_PAGE != change->blocks[0])
-		return misfit(change, "the record does not name the heap page whose bits it sets");
+	if (change->main_bytes < 5 || change->blocks[1] < 0 ||
+		change->blocks[1] / HEAPBLOCKS_PER_PAGE != change->blocks[0])
+		return mismatch(change, "the record does not name the heap page whose bits it sets");
 	if (is_new(page))
 		init_page(page);
 	bits = change->main[4] & MAP_BITS;
@@ -127,32 +140,37 @@ visible(uint8_t *page, struct change *change)
 static enum outcome
 multi_insert(uint8_t *page, struct change *change)
 {
-	enum { TUPLE_HEADER = 7 };
+	enum
+	{
+		TUPLE_HEADER = 7
+	};
 	bool anew = change->info & HEAP_INIT_PAGE;
 	size_t at = 0, count;
 
 	if (change->main_bytes < 4)
-		return misfit(change, "its main data is too short");
+		return mismatch(change, "its main data is too short");
 	count = u16(change->main + 2);
 	if (!anew && change->main_bytes < 4 + 2 * count)
-		return misfit(change, "the record names fewer tuples than it says");
-	for (size_t number = 0; number < count; number++) {
+		return mismatch(change, "the record names fewer tuples than it says");
+	for (size_t number = 0; number < count; number++)
+	{
 		struct piece logged;
 
 		at += at & 1;
 		if (at + TUPLE_HEADER > change->data_bytes)
-			return misfit(change, "the record has fewer than %zu tuples", count);
+			return mismatch(change, "the record has fewer than %zu tuples", count);
 		logged.data = change->data + at + 2;
 		logged.length = TUPLE_HEADER - 2 + (size_t) u16(change->data + at);
 		at += 2 + logged.length;
 		if (at > change->data_bytes)
-			return misfit(change, "the record ends within a tuple");
-		if (!add_tuple(change, page, anew ? (uint32_t) number + 1 : u16(change->main + 4 + 2 * number),
-					   0, &logged, 1))
-			return MISFIT;
+			return mismatch(change, "the record ends within a tuple");
+		if (!add_tuple(change, page,
+					   anew ? (uint32_t) number + 1 : u16(change->main + 4 + 2 * number), 0,
+					   &logged, 1))
+			return MISMATCH;
 	}
 	if (at != change->data_bytes)
-		return misfit(change, "its tuples take %zu bytes, not %zu", at, change->data_bytes);
+		return mismatch(change, "its tuples take %zu bytes, not %zu", at, change->data_bytes);
 	if (change->main[0] & ALL_VISIBLE_CLEARED)
 		page[FLAGS_AT] &= (uint8_t) ~PAGE_ALL_VISIBLE;
 	if (change->main[0] & ALL_FROZEN_SET)
@@ -172,7 +190,7 @@ lock_updated(uint8_t *page, struct change *change)
 
 	tuple = named_tuple(change, page, 4, 8, &length);
 	if (!tuple)
-		return MISFIT;
+		return MISMATCH;
 	set_xmax(tuple, u32(change->main), change->main[6]);
 	return CHANGED;
 }
@@ -180,13 +198,20 @@ lock_updated(uint8_t *page, struct change *change)
 enum outcome
 redo_heap2(uint8_t *page, struct change *change)
 {
-	switch (change->info & HEAP_OPERATION) {
-		case HEAP2_PRUNE: return prune(page, change);
-		case HEAP2_VACUUM: return vacuum(page, change);
-		case HEAP2_FREEZE_PAGE: return freeze_page(page, change);
-		case HEAP2_VISIBLE: return visible(page, change);
-		case HEAP2_MULTI_INSERT: return multi_insert(page, change);
-		case HEAP2_LOCK_UPDATED: return lock_updated(page, change);
+	switch (change->info & HEAP_OPERATION)
+	{
+		case HEAP2_PRUNE:
+			return prune(page, change);
+		case HEAP2_VACUUM:
+			return vacuum(page, change);
+		case HEAP2_FREEZE_PAGE:
+			return freeze_page(page, change);
+		case HEAP2_VISIBLE:
+			return visible(page, change);
+		case HEAP2_MULTI_INSERT:
+			return multi_insert(page, change);
+		case HEAP2_LOCK_UPDATED:
+			return lock_updated(page, change);
 	}
-	return misfit(change, "such a record does not change pages");
+	return mismatch(change, "such a record does not change pages");
 }

@@ -5,18 +5,18 @@
 #include "redo.h"
 
 enum outcome
-misfit(struct change *change, const char *why, ...)
+mismatch(struct change *change, const char *why, ...)
 {
 	va_list values;
 
 	va_start(values, why);
 	vsnprintf(change->why, sizeof change->why, why, values);
 	va_end(values);
-	return MISFIT;
+	return MISMATCH;
 }
 
 bool
-has_sound_bounds(const uint8_t *page)
+has_valid_bounds(const uint8_t *page)
 {
 	uint16_t lower = u16(page + LOWER_AT), upper = u16(page + UPPER_AT);
 	uint16_t special = u16(page + SPECIAL_AT);
@@ -38,7 +38,7 @@ bool
 set_item(struct change *change, uint8_t *page, uint32_t number, uint32_t pointer)
 {
 	if (number < 1 || number > item_count(page))
-		return misfit(change, "there is no item %u", number);
+		return mismatch(change, "there is no item %u", number);
 	put32(pointer_at(page, number), pointer);
 	return true;
 }
@@ -50,18 +50,21 @@ add_item(struct change *change, uint8_t *page, uint32_t number, size_t length, b
 	uint32_t upper = u16(page + UPPER_AT), new_lower = lower;
 	uint8_t *pointer = pointer_at(page, number);
 
-	if (number < 1 || number > beyond) {
-		misfit(change, "item %u does not follow on the %u there are", number, beyond - 1);
+	if (number < 1 || number > beyond)
+	{
+		mismatch(change, "item %u does not follow on the %u there are", number, beyond - 1);
 		return NULL;
 	}
 	if (number == beyond || !overwrite)
 		new_lower += POINTER;
-	else if (flags_of(u32(pointer)) != LP_UNUSED || length_of(u32(pointer))) {
-		misfit(change, "item %u is in use", number);
+	else if (flags_of(u32(pointer)) != LP_UNUSED || length_of(u32(pointer)))
+	{
+		mismatch(change, "item %u is in use", number);
 		return NULL;
 	}
-	if (new_lower + aligned(length) > upper) {
-		misfit(change, "an item of %zu bytes does not fit", length);
+	if (new_lower + aligned(length) > upper)
+	{
+		mismatch(change, "an item of %zu bytes does not fit", length);
 		return NULL;
 	}
 	upper -= (uint32_t) aligned(length);
@@ -76,8 +79,8 @@ add_item(struct change *change, uint8_t *page, uint32_t number, size_t length, b
 static void
 set_has_free_lines(uint8_t *page, bool has)
 {
-	put16(page + FLAGS_AT, (uint16_t) ((u16(page + FLAGS_AT) & ~HAS_FREE_LINES)
-									   | (has ? HAS_FREE_LINES : 0)));
+	put16(page + FLAGS_AT,
+		  (uint16_t) ((u16(page + FLAGS_AT) & ~HAS_FREE_LINES) | (has ? HAS_FREE_LINES : 0)));
 }
 
 /* Keep so many line pointers. */
@@ -100,11 +103,13 @@ repair_fragmentation(struct change *change, uint8_t *page)
 		count--;
 	keep_items(page, count);
 	memcpy(before, page, sizeof before);
-	for (uint32_t number = 1; number <= count; number++) {
+	for (uint32_t number = 1; number <= count; number++)
+	{
 		uint32_t pointer = u32(pointer_at(page, number)), offset = offset_of(pointer);
 		uint32_t size = (uint32_t) aligned(length_of(pointer));
 
-		if (flags_of(pointer) == LP_UNUSED) {
+		if (flags_of(pointer) == LP_UNUSED)
+		{
 			put32(pointer_at(page, number), 0);
 			free_lines = true;
 			continue;
@@ -112,9 +117,9 @@ repair_fragmentation(struct change *change, uint8_t *page)
 		if (!size)
 			continue;
 		if (offset < PAGE_HEADER || offset + size > special)
-			return misfit(change, "item %u lies outside of its page", number);
+			return mismatch(change, "item %u lies outside of its page", number);
 		if (upper < u16(page + LOWER_AT) + size)
-			return misfit(change, "its items overlap one another");
+			return mismatch(change, "its items overlap one another");
 		upper -= size;
 		memcpy(page + upper, before + offset, size);
 		put32(pointer_at(page, number), pointer - offset + upper);

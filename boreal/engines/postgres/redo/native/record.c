@@ -1,48 +1,61 @@
-/* A record taken apart (DecodeXLogRecord, xlogreader.c), as far as redo here needs it. */
+/* Record decoding (DecodeXLogRecord, xlogreader.c), as far as the C redo needs it. */
 #include "redo.h"
 
-/* The headers of a whole record, up to the data; NULL if there is anything odd about them. */
+/* Decode a record's headers and return where its data begins; NULL if they are malformed. */
 static const uint8_t *
-take_headers(const uint8_t *record, struct parts *parts)
+decode_headers(const uint8_t *record, struct parts *parts)
 {
-	enum { IMAGE_HEADER = 5, TOPLEVEL_XID = 252, ORIGIN, MAIN_DATA_LONG, IMAGE_COMPRESSED = 0x1C };
+	enum
+	{
+		IMAGE_HEADER = 5,
+		TOPLEVEL_XID = 252,
+		ORIGIN,
+		MAIN_DATA_LONG,
+		IMAGE_COMPRESSED = 0x1C
+	};
 	const uint8_t *at = record + RECORD_HEADER, *end = record + u32(record), *key = NULL;
 	size_t data_bytes = 0;
 
 	parts->blocks = parts->main_bytes = 0;
-	while (at + data_bytes < end) {
+	while (at + data_bytes < end)
+	{
 		struct block *block = &parts->block[parts->blocks];
 		size_t header = 4 + 4;
 
-		if (at[0] == MAIN_DATA_SHORT && end - at >= 2) {
+		if (at[0] == MAIN_DATA_SHORT && end - at >= 2)
+		{
 			parts->main_bytes = at[1];
 			return at + 2;
 		}
-		if (at[0] == MAIN_DATA_LONG && end - at >= 5) {
+		if (at[0] == MAIN_DATA_LONG && end - at >= 5)
+		{
 			parts->main_bytes = u32(at + 1);
 			return at + 5;
 		}
-		if (at[0] == ORIGIN || at[0] == TOPLEVEL_XID) {
+		if (at[0] == ORIGIN || at[0] == TOPLEVEL_XID)
+		{
 			at += at[0] == ORIGIN ? 3 : 5;
 			continue;
 		}
-		if (at[0] > MAX_BLOCK_ID || parts->blocks == MOST_BLOCKS || end - at < 4)
+		if (at[0] > MAX_BLOCK_ID || parts->blocks == MAX_BLOCKS || end - at < 4)
 			return NULL;
 		header += (at[1] & HAS_IMAGE ? IMAGE_HEADER : 0) + (at[1] & SAME_RELATION ? 0 : 12);
 		if ((size_t) (end - at) < header)
 			return NULL;
-		*block = (struct block) { .id = at[0], .flags = at[1], .data_bytes = u16(at + 2) };
+		*block = (struct block) {.id = at[0], .flags = at[1], .data_bytes = u16(at + 2)};
 		at += 4;
-		if (block->flags & HAS_IMAGE) {
+		if (block->flags & HAS_IMAGE)
+		{
 			block->image_bytes = u16(at);
 			block->hole_at = u16(at + 2);
 			block->image_info = at[4];
 			at += IMAGE_HEADER;
-			if (block->image_info & IMAGE_COMPRESSED || block->image_bytes > PAGE_BYTES
-				|| block->hole_at > block->image_bytes)
+			if (block->image_info & IMAGE_COMPRESSED || block->image_bytes > PAGE_BYTES ||
+				block->hole_at > block->image_bytes)
 				return NULL;
 		}
-		if (!(block->flags & SAME_RELATION)) {
+		if (!(block->flags & SAME_RELATION))
+		{
 			key = at;
 			at += 12;
 		}
@@ -58,13 +71,14 @@ take_headers(const uint8_t *record, struct parts *parts)
 }
 
 bool
-take_apart(const uint8_t *record, struct parts *parts)
+decode_record(const uint8_t *record, struct parts *parts)
 {
-	const uint8_t *at = take_headers(record, parts), *end = record + u32(record);
+	const uint8_t *at = decode_headers(record, parts), *end = record + u32(record);
 
 	if (!at)
 		return false;
-	for (size_t number = 0; number < parts->blocks; number++) {
+	for (size_t number = 0; number < parts->blocks; number++)
+	{
 		struct block *block = &parts->block[number];
 
 		if (end - at < block->image_bytes + block->data_bytes)

@@ -1,39 +1,56 @@
-/* What the compiled part of redo shares. */
+/* Declarations shared by the C redo. */
 #ifndef BOREAL_REDO_H
 #define BOREAL_REDO_H
 
 #include "log.h"
 
 /* A record, as far as one of its blocks is concerned. */
-struct change {
-	const uint8_t *main, *data;		/* the record's data, and the block's */
+struct change
+{
+	const uint8_t *main, *data; /* the record's data, and the block's */
 	size_t main_bytes, data_bytes;
 	uint32_t xid;
-	int64_t blocks[2];				/* the page numbers of its blocks 0 and 1; -1: it has none */
-	uint8_t rmgr, info, id;			/* id: of the block */
-	char why[112];					/* what does not fit */
+	int64_t blocks[2];		/* the page numbers of its blocks 0 and 1; -1: it has none */
+	uint8_t rmgr, info, id; /* id: of the block */
+	char why[112];			/* what does not fit */
 };
 
-enum outcome {
-	MISFIT,		/* `why` tells; the page is spoilt */
+enum outcome
+{
+	MISMATCH, /* see `why`; the page is invalid now */
 	CHANGED,
-	UNCHANGED,	/* it keeps its LSN */
-	NOT_OURS,	/* no such record is redone here */
+	UNCHANGED,	 /* it keeps its LSN */
+	UNSUPPORTED, /* no such record is redone here */
 };
 
 /* MISFIT, with a reason as printf makes it. */
-enum outcome misfit(struct change *change, const char *why, ...)
+enum outcome mismatch(struct change *change, const char *why, ...)
 	__attribute__((format(printf, 2, 3)));
 
 /* --- pages (storage/bufpage.h) --------------------------------------------------------------- */
 
-enum {
-	FLAGS_AT = 10, LOWER_AT = 12, UPPER_AT = 14, SPECIAL_AT = 16, VERSION_AT = 18, PRUNE_XID_AT = 20,
-	PAGE_HEADER = 24, POINTER = 4, PAGE_VERSION = PAGE_BYTES | 4,
-	HAS_FREE_LINES = 0x0001, PAGE_ALL_VISIBLE = 0x0004,
+enum
+{
+	FLAGS_AT = 10,
+	LOWER_AT = 12,
+	UPPER_AT = 14,
+	SPECIAL_AT = 16,
+	VERSION_AT = 18,
+	PRUNE_XID_AT = 20,
+	PAGE_HEADER = 24,
+	POINTER = 4,
+	PAGE_VERSION = PAGE_BYTES | 4,
+	HAS_FREE_LINES = 0x0001,
+	PAGE_ALL_VISIBLE = 0x0004,
 	MAX_HEAP_TUPLES = 291,
 };
-enum { LP_UNUSED, LP_NORMAL, LP_REDIRECT, LP_DEAD };
+enum
+{
+	LP_UNUSED,
+	LP_NORMAL,
+	LP_REDIRECT,
+	LP_DEAD
+};
 
 static inline void
 put16(uint8_t *at, uint16_t value)
@@ -86,8 +103,8 @@ is_new(const uint8_t *page)
 	return u16(page + UPPER_AT) == 0;
 }
 
-/* Whether pd_lower, pd_upper and pd_special make sense. Nothing else here looks at them before. */
-bool has_sound_bounds(const uint8_t *page);
+/* Whether pd_lower, pd_upper and pd_special are valid. Check this before using them. */
+bool has_valid_bounds(const uint8_t *page);
 
 /* Make it an empty page without a special area (PageInit). */
 void init_page(uint8_t *page);
@@ -124,10 +141,17 @@ void truncate_line_pointers(uint8_t *page);
 
 /* --- heap tuples (access/htup_details.h) ----------------------------------------------------- */
 
-enum {
-	XMIN_AT = 0, XMAX_AT = 4, COMMAND_AT = 8, CTID_AT = 12, INFOMASK2_AT = 18, INFOMASK_AT = 20,
-	HOFF_AT = 22, MIN_TUPLE = 23,
-	LOGGED_HEADER = 5,	/* xl_heap_header: t_infomask2, t_infomask, t_hoff, as they end the header */
+enum
+{
+	XMIN_AT = 0,
+	XMAX_AT = 4,
+	COMMAND_AT = 8,
+	CTID_AT = 12,
+	INFOMASK2_AT = 18,
+	INFOMASK_AT = 20,
+	HOFF_AT = 22,
+	MIN_TUPLE = 23,
+	LOGGED_HEADER = 5, /* xl_heap_header: t_infomask2, t_infomask, t_hoff, as they end the header */
 };
 
 /* The tuple of that number, and its length; NULL: that item is none. */
@@ -137,16 +161,17 @@ uint8_t *find_tuple(struct change *change, uint8_t *page, uint32_t number, size_
 uint8_t *named_tuple(struct change *change, uint8_t *page, size_t at, size_t main_bytes,
 					 size_t *length);
 
-struct piece {
+struct piece
+{
 	const uint8_t *data;
 	size_t length;
 };
 
-/* Store a new version that points to itself. The log has it from t_infomask2 on, here in pieces. */
+/* Add a tuple whose t_ctid points to itself. `pieces` hold it from t_infomask2 on. */
 bool add_tuple(struct change *change, uint8_t *page, uint32_t number, uint32_t xmax,
 			   const struct piece *pieces, size_t count);
 
-/* Give it another xmax, which the record tells of by `infobits` (fix_infomask_from_infobits). */
+/* Set xmax and the infomask bits given by `infobits` (fix_infomask_from_infobits). */
 void set_xmax(uint8_t *tuple, uint32_t xmax, uint8_t infobits);
 
 void set_ctid(uint8_t *tuple, uint32_t block, uint16_t number);
@@ -156,38 +181,46 @@ void set_prunable(uint8_t *page, uint32_t xid);
 
 /* --- pages of the visibility map (access/heap/visibilitymap.c) ------------------------------- */
 
-enum { HEAP_BLOCKS_A_MAP_PAGE = (PAGE_BYTES - PAGE_HEADER) * 4 };
+enum
+{
+	HEAPBLOCKS_PER_PAGE = (PAGE_BYTES - PAGE_HEADER) * 4
+};
 
 /* The byte that has the bits of a heap block, and where in it they begin. */
 static inline uint8_t *
 map_byte(uint8_t *page, uint32_t heap_block, int *shift)
 {
-	heap_block %= HEAP_BLOCKS_A_MAP_PAGE;
+	heap_block %= HEAPBLOCKS_PER_PAGE;
 	*shift = heap_block % 4 * 2;
 	return page + PAGE_HEADER + heap_block / 4;
 }
 
 /* --- records --------------------------------------------------------------------------------- */
 
-enum { MOST_BLOCKS = 8 };
+enum
+{
+	MAX_BLOCKS = 8
+};
 
-struct block {
+struct block
+{
 	uint8_t id, flags, image_info;
-	const uint8_t *key;			/* its relation, tablespace and database first; its page is `number` */
+	const uint8_t *key; /* its relation, tablespace and database first; its page is `number` */
 	uint32_t number;
 	const uint8_t *data, *image;
 	uint16_t data_bytes, image_bytes, hole_at;
 };
 
-struct parts {
-	struct block block[MOST_BLOCKS];
+struct parts
+{
+	struct block block[MAX_BLOCKS];
 	size_t blocks;
 	const uint8_t *main;
 	size_t main_bytes;
 };
 
-/* Take a whole record apart; false if there is anything odd about it, or it has more blocks. */
-bool take_apart(const uint8_t *record, struct parts *parts);
+/* Decode a complete record; false if it is malformed or has more than MAX_BLOCKS blocks. */
+bool decode_record(const uint8_t *record, struct parts *parts);
 
 /* NULL: it has none of that id. */
 const struct block *block_of_id(const struct parts *parts, uint8_t id);
@@ -195,8 +228,8 @@ const struct block *block_of_id(const struct parts *parts, uint8_t id);
 /* --- the resource managers ------------------------------------------------------------------- */
 
 /*
- * Change the page from before the record to after it, all but its LSN. The page has sound bounds,
- * unless it is new and the record may come to a new one.
+ * Apply the record to the page, except for its LSN. The page has valid bounds, unless it is new and
+ * the record allows that.
  */
 enum outcome redo_heap(uint8_t *page, struct change *change);
 enum outcome redo_heap2(uint8_t *page, struct change *change);

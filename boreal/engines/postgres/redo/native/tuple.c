@@ -1,9 +1,13 @@
 /* Heap tuples on their page. */
 #include "redo.h"
 
-enum {
+enum
+{
 	/* t_infomask */
-	KEY_SHARE_LOCK = 0x0010, EXCLUSIVE_LOCK = 0x0040, LOCK_ONLY = 0x0080, IS_MULTI = 0x1000,
+	KEY_SHARE_LOCK = 0x0010,
+	EXCLUSIVE_LOCK = 0x0040,
+	LOCK_ONLY = 0x0080,
+	IS_MULTI = 0x1000,
 	XMAX_BITS = 0x0C00 | IS_MULTI | KEY_SHARE_LOCK | EXCLUSIVE_LOCK | LOCK_ONLY,
 	MOVED = 0xC000,
 	/* t_infomask2 */
@@ -16,15 +20,17 @@ find_tuple(struct change *change, uint8_t *page, uint32_t number, size_t *length
 {
 	uint32_t pointer;
 
-	if (number < 1 || number > item_count(page)) {
-		misfit(change, "there is no item %u", number);
+	if (number < 1 || number > item_count(page))
+	{
+		mismatch(change, "there is no item %u", number);
 		return NULL;
 	}
 	pointer = u32(pointer_at(page, number));
 	*length = length_of(pointer);
-	if (flags_of(pointer) != LP_NORMAL || *length < MIN_TUPLE || offset_of(pointer) < PAGE_HEADER
-		|| offset_of(pointer) + *length > PAGE_BYTES) {
-		misfit(change, "item %u is not a tuple", number);
+	if (flags_of(pointer) != LP_NORMAL || *length < MIN_TUPLE || offset_of(pointer) < PAGE_HEADER ||
+		offset_of(pointer) + *length > PAGE_BYTES)
+	{
+		mismatch(change, "item %u is not a tuple", number);
 		return NULL;
 	}
 	return page + offset_of(pointer);
@@ -33,8 +39,9 @@ find_tuple(struct change *change, uint8_t *page, uint32_t number, size_t *length
 uint8_t *
 named_tuple(struct change *change, uint8_t *page, size_t at, size_t main_bytes, size_t *length)
 {
-	if (change->main_bytes < main_bytes) {
-		misfit(change, "its main data is too short");
+	if (change->main_bytes < main_bytes)
+	{
+		mismatch(change, "its main data is too short");
 		return NULL;
 	}
 	return find_tuple(change, page, u16(change->main + at), length);
@@ -50,7 +57,7 @@ add_tuple(struct change *change, uint8_t *page, uint32_t number, uint32_t xmax,
 	for (size_t piece = 0; piece < count; piece++)
 		length += pieces[piece].length;
 	if (length < MIN_TUPLE || length > PAGE_BYTES || number > MAX_HEAP_TUPLES)
-		return misfit(change, "the record gives %zu bytes for item %u", length, number);
+		return mismatch(change, "the record gives %zu bytes for item %u", length, number);
 	tuple = add_item(change, page, number, length, true);
 	if (!tuple)
 		return false;
@@ -59,7 +66,8 @@ add_tuple(struct change *change, uint8_t *page, uint32_t number, uint32_t xmax,
 	put32(tuple + COMMAND_AT, 0);
 	set_ctid(tuple, (uint32_t) change->blocks[change->id], (uint16_t) number);
 	tuple += INFOMASK2_AT;
-	for (size_t piece = 0; piece < count; piece++) {
+	for (size_t piece = 0; piece < count; piece++)
+	{
 		memcpy(tuple, pieces[piece].data, pieces[piece].length);
 		tuple += pieces[piece].length;
 	}
@@ -69,7 +77,7 @@ add_tuple(struct change *change, uint8_t *page, uint32_t number, uint32_t xmax,
 void
 set_xmax(uint8_t *tuple, uint32_t xmax, uint8_t infobits)
 {
-	static const uint16_t told[] = { IS_MULTI, LOCK_ONLY, EXCLUSIVE_LOCK, KEY_SHARE_LOCK };
+	static const uint16_t told[] = {IS_MULTI, LOCK_ONLY, EXCLUSIVE_LOCK, KEY_SHARE_LOCK};
 	uint16_t infomask = u16(tuple + INFOMASK_AT) & (uint16_t) ~(XMAX_BITS | MOVED);
 	uint16_t infomask2 = u16(tuple + INFOMASK2_AT) & (uint16_t) ~KEYS_UPDATED;
 
