@@ -126,7 +126,7 @@ async def test_a_volume_and_its_rebuilt_copy_use_its_engine(tmp_path, known):
 
 async def _has_images(stub, request):
     state = await stub.GetIndexState(request)
-    return state.images > 0 and not state.pending_layers
+    return state.versions > 0 and not state.unsettled
 
 
 async def test_no_engine_means_postgres_and_an_unknown_one_is_refused(tmp_path):

@@ -23,6 +23,7 @@ from tests.storage_node.history_kit import (
     history_segment,
     history_store,
     open_history,
+    run_or_die,
 )
 from tests.storage_node.page_volume_kit import Indexed, running
 from tests.support.waiting import TIMEOUT_S

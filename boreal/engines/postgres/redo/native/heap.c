@@ -66,19 +66,31 @@ insert(uint8_t *page, struct change *change)
 }
 
 /* xl_heap_delete: xmax, offnum, infobits, flags. */
-static enum outcome delete (uint8_t *page, struct change *change)
+static enum outcome
+delete_tuple(uint8_t *page, struct change *change)
 {
-	const uint8_t *main = change->main; uint32_t xmax; uint8_t *tuple; size_t length;
+	const uint8_t *main = change->main;
+	uint32_t xmax;
+	uint8_t *tuple;
+	size_t length;
 
-		tuple = named_tuple(change, page, 4, 8, &length); if (!tuple) return MISMATCH;
-		xmax = main[7] & DELETE_IS_SUPER ? u32(tuple + XMAX_AT) : u32(main);
-		set_xmax(tuple, xmax, main[6]); if (main[7] & DELETE_IS_SUPER) put32(tuple + XMIN_AT, 0);
-		set_mask2_bit(tuple, HOT_UPDATED, false); set_command(tuple);
-		if (main[7] & DELETE_IS_PARTITION_MOVE)
-			set_ctid(tuple, 0xFFFFFFFF, 0xFFFD); /* ItemPointerSetMovedPartitions */
-		else set_ctid(tuple, (uint32_t) change->blocks[0], u16(main + 4));
-		set_prunable(page, change->xid);
-		if (main[7] & ALL_VISIBLE_CLEARED) clear_page_visible(page); return CHANGED;
+	tuple = named_tuple(change, page, 4, 8, &length);
+	if (!tuple)
+		return MISMATCH;
+	xmax = main[7] & DELETE_IS_SUPER ? u32(tuple + XMAX_AT) : u32(main);
+	set_xmax(tuple, xmax, main[6]);
+	if (main[7] & DELETE_IS_SUPER)
+		put32(tuple + XMIN_AT, 0);
+	set_mask2_bit(tuple, HOT_UPDATED, false);
+	set_command(tuple);
+	if (main[7] & DELETE_IS_PARTITION_MOVE)
+		set_ctid(tuple, 0xFFFFFFFF, 0xFFFD); /* ItemPointerSetMovedPartitions */
+	else
+		set_ctid(tuple, (uint32_t) change->blocks[0], u16(main + 4));
+	set_prunable(page, change->xid);
+	if (main[7] & ALL_VISIBLE_CLEARED)
+		clear_page_visible(page);
+	return CHANGED;
 }
 
 /* Let the old tuple point to the new one. */
@@ -244,7 +256,7 @@ redo_heap(uint8_t *page, struct change *change)
 		case HEAP_INSERT:
 			return insert(page, change);
 		case HEAP_DELETE:
-			return delete (page, change);
+			return delete_tuple(page, change);
 		case HEAP_UPDATE:
 		case HEAP_HOT_UPDATE:
 			return update(page, change);
