@@ -240,7 +240,7 @@ def _imported_page(node: StoppedNode) -> None:
         (_segment_gone, "missing", "volumes/vol-1"),
         (_segment_short, "before what was acknowledged", "volumes/vol-1"),
         (_state, "state file", "volumes/vol-1"),
-        (_lineage, "by the lineage", "volumes/vol-1"),
+        (_lineage, "the lineage says", "volumes/vol-1"),
         (_manifest, "does not match its checksum", "volumes/vol-1"),
         (_content, "does not match its hash", "volumes/vol-1"),
         (_content_gone, "no content", "volumes/vol-1"),

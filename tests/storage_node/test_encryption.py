@@ -130,7 +130,7 @@ def test_a_data_key_is_had_by_the_master_key_alone(tmp_path: Path) -> None:
         (Keys(command="/nowhere/kms get"), "cannot be run"),
         (Keys(command=""), "cannot be run"),
         (Keys(command="echo 'half a"), "cannot be run"),
-        (Keys(command="echo secret"), "prints is no master key"),
+        (Keys(command="echo secret"), "prints is not a master key"),
         (Keys(file=Path("/dev/null"), command="true"), "not both"),
     ],
 )
