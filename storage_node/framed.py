@@ -46,7 +46,7 @@ class FramedServer:
         self.stopped = False
 
     async def start(
-        self, host: str, port: int, ticket_clients: framed_streams.Guests | None = None
+        self, host: str, port: int, ticket_clients: framed_streams.TicketClients | None = None
     ) -> int:
         """Listen and return the port; 0 picks a free one. BadUsage if it is in use."""
         try:

@@ -10,7 +10,6 @@ from array import array
 from collections.abc import Sequence
 
 from boreal import libraries
-from boreal.types import PAGE_BYTES
 
 
 class StoredRun:
@@ -18,7 +17,7 @@ class StoredRun:
 
     __slots__ = ("_page_bytes", "pages", "present")
 
-    def __init__(self, blocks: int, page_bytes: int = PAGE_BYTES) -> None:  # TEMPORARY: default
+    def __init__(self, blocks: int, page_bytes: int) -> None:
         self._page_bytes = page_bytes
         self.pages = bytearray(blocks * self._page_bytes)
         self.present = bytearray(blocks)

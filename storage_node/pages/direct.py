@@ -19,15 +19,13 @@ from boreal.observability import logs
 from boreal.rpc import framed_streams
 from boreal.rpc.direct import (
     DECLINED,
-    DOOR,
     MAX_LISTED,
     MAX_PAGES,
-    NOTICE,
-    NOTICE_S,
     OPENING,
     PROTOCOL,
     REQUEST,
     SERVED,
+    SOCKET_SUFFIX,
     TICKET_BYTES,
 )
 from boreal.types import Epoch, Fork, Lsn, RelationFork
@@ -39,7 +37,6 @@ MAX_CONNECTIONS: Final = 128
 The least recently used is evicted, because sessions keep idle connections open.
 """
 TICKET_S: Final = 10.0
-MAX_LINES = MAX_CONNECTIONS  # TEMPORARY
 
 _log = logs.Log()
 
@@ -78,11 +75,10 @@ class DirectServer:
     def __init__(self, volumes: PageVolumes, tickets: Tickets) -> None:
         self.volumes = volumes
         self.tickets = tickets
-        self.ticket_clients = framed_streams.Guests(
+        self.ticket_clients = framed_streams.TicketClients(
             PROTOCOL, lambda: _DirectConnection(self, tcp=True)
         )
         """For the GetPages stream's listener, whose port TCP connections share."""
-        self.guests = self.ticket_clients  # TEMPORARY
         self.opened: dict[_DirectConnection, None] = {}
         self.unauthenticated: dict[_DirectConnection, None] = {}
         """Kept apart, so that a client without a ticket cannot evict one that had a ticket."""
@@ -91,8 +87,8 @@ class DirectServer:
     @asynccontextmanager
     async def serving(self, host: str, port: int) -> AsyncIterator[None]:
         """Also accept Unix socket connections, if HOST:PORT is on loopback. Close all on exit."""
-        server = await framed_streams.listen_near(
-            lambda: _DirectConnection(self, tcp=False), host, port, DOOR
+        server = await framed_streams.listen_unix(
+            lambda: _DirectConnection(self, tcp=False), host, port, SOCKET_SUFFIX
         )
         try:
             yield
@@ -147,10 +143,7 @@ class _DirectConnection(asyncio.Protocol):
             return
         if self._grant is None:
             self._grant, data = self._authenticate(data)
-        if data == NOTICE and not self._tcp:
-            for each in self._server.volumes:
-                each.hold_back(NOTICE_S)
-        if self._grant is None or data == NOTICE:
+        if self._grant is None:
             self.abort()
             return
         self._join(self._server.opened)

@@ -117,8 +117,6 @@ class Materializer:
         self._record_bytes = 0
         self.reads = 0
         """A counter of client reads. Background work uses `page` and is not counted."""
-        self.read_nearby_until = 0.0
-        """Until this monotonic time, another node on this machine counts as serving reads."""
         self.longest_chain = 0
         """The longest redo chain since the caller last reset this."""
         self.stored = 0
@@ -131,8 +129,7 @@ class Materializer:
         """The durations of reads that needed redo."""
 
     def demand(self) -> int:
-        """A counter that advances while pages are read on this machine, for `Throttle`."""
-        self.reads += monotonic() < self.read_nearby_until
+        """The number of client reads so far, for `Throttle`."""
         return self.reads
 
     def pages(

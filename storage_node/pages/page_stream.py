@@ -37,9 +37,6 @@ def page_server(volumes: PageVolumes, tasks: asyncio.TaskGroup) -> FramedServer:
     return FramedServer(lambda server: _Connection(volumes, tasks, server))
 
 
-page_lane = page_server  # TEMPORARY
-
-
 class _Connection(FramedConnection[storage_pb2.PageCall]):
     """One client connection and its calls, which end with it.
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -190,11 +189,6 @@ class PageVolume:
         if self._materialization is not None and stands != self._woken_at:
             self._woken_at = stands
             self._materialization.ingest.wake()
-
-    def hold_back(self, for_s: float) -> None:
-        """Throttle background work for `for_s` seconds, as if pages were being read."""
-        if self._materialization is not None:
-            self._materialization.materializer.read_nearby_until = time.monotonic() + for_s
 
     def has_reached(self, lsn: Lsn) -> bool:
         """Whether `wait_for` would return at once."""

@@ -153,7 +153,7 @@ def test_damaged_files_of_a_stopped_node(cluster: LocalCluster) -> None:
         file.write(byte)
     assert code == 1
     assert "does not match its checksum" in text
-    assert "makes its copy again" in text.replace("\n", " ")
+    assert "rebuilds its copy" in text.replace("\n", " ")
     assert verify(cluster, "--offline", NODE)[0] == 0
     cluster.boreal("restart", NODE)
 

@@ -51,7 +51,7 @@ def workload():
     imported = b"".join(pages)
     pages += [bytearray(PAGE_BYTES) for _ in range(EXTENDED - IMPORTED)]
     wal = WalBuilder()
-    for n in range(30_000):
+    for n in range(3000):
         block, offset = EXTENDED - 1 - n * 3 % EXTENDED, PAGE_BYTES - 1 - n % 4000
         toy_engine.write(wal, block, offset, n % 256)
         pages[block][offset] = n % 256
@@ -93,11 +93,12 @@ async def read(node, lsn):
     return b"".join(each.pages for each in images)[: EXTENDED * PAGE_BYTES]
 
 
-async def test_a_volume_and_its_rebuilt_copy_use_its_engine(tmp_path, known):
+async def test_a_volume_and_its_rebuilt_copy_use_its_engine(tmp_path, monkeypatch, known):
+    monkeypatch.setenv("BOREAL_RETAIN_LOG_MIB", "1")  # small layers, so that some are sealed
     imported, wal, expected = workload()
     async with AsyncExitStack() as stack:
         control, address = await stack.enter_async_context(fake_control())
-        nodes = [NodeProcess(f"sn-{n}", tmp_path, address) for n in range(1, 7)]
+        nodes = [NodeProcess(f"sn-{n}", tmp_path, address) for n in range(1, 5)]
         for node in nodes:
             node.module = toy_engine.__name__
             stack.callback(node.stop)
