@@ -95,7 +95,7 @@ containers: setup  ## the test of the containers: builds, runs, breaks and remov
 check: setup       ## format, lint, types, imports, stubs
 	@$(BIN)/ruff format --check --quiet .
 	@$(BIN)/ruff check --quiet .
-	@# TEMPORARY, until all C is formatted: $(CLANG_FORMAT) --dry-run --Werror
+	@$(CLANG_FORMAT) --dry-run --Werror
 	@$(BIN)/mypy
 	@$(BIN)/lint-imports --no-logo
 	@$(BIN)/python proto/generate.py --check

@@ -7,11 +7,12 @@ from pathlib import Path
 
 from boreal.client.control import Place, connect, of_control_plane
 from boreal.engines.postgres.binaries import find_binaries
-from boreal.engines.postgres.settings import Chosen, check
+from boreal.engines.postgres.settings import check
 from boreal.local.cluster import ENGINE, ClusterConfig
 from boreal.local.processes import LocalProcesses
 from boreal.names import CONTROL
 from boreal.rpc.generated import control_pb2
+from boreal.settings_store import SettingsStore
 from boreal_cli.pausing import resumed
 from boreal_cli.table import Cell, Column, Line, table
 
@@ -44,7 +45,7 @@ def choose(
         return chosen
     directory = config.data_dir / CONTROL
     directory.mkdir(exist_ok=True)
-    Chosen(directory).change(chosen)
+    SettingsStore(directory).change(chosen)
     return {}
 
 

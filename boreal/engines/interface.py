@@ -68,7 +68,7 @@ class ScanBatch(NamedTuple):
     references: memoryview
     """Every block reference, in WAL order."""
     address: int
-    """The address of the C struct that holds all this (`struct scan`, touches.h)."""
+    """The address of the C struct that holds all this (`struct scan`, block_refs.h)."""
     full: bool
     """Whether the batch ended because its buffers were full."""
 

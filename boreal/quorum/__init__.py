@@ -39,8 +39,6 @@ from boreal.quorum.rejoin import RejoinBarrier
 from boreal.quorum.rule import SIX_WAY, QuorumRule
 from boreal.quorum.segment import Accepted, SegmentState
 
-Bar = RejoinBarrier  # TEMPORARY
-
 __all__ = [
     "SIX_WAY",
     "Accepted",

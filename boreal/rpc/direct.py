@@ -16,9 +16,6 @@ Messages are C structs, little-endian:
 
 One request is under way at a time. A node declines what it cannot serve at once, and hangs up if it
 never will. The process then asks its agent, which waits, tries other nodes and reports errors.
-
-A request of all zeros is the agent's notice that another node of the machine is being read from.
-Background work then pauses for NOTICE_S. The node hangs up.
 """
 
 from __future__ import annotations
@@ -29,14 +26,11 @@ from typing import Final
 SOCKET_SUFFIX: Final = "/direct-1"
 """Of the Unix socket beside GetPages' (`boreal.rpc.framed_streams`). A changed message needs a new
 number. A new kind of request does not: an older node hangs up, which only costs time."""
-DOOR: Final = SOCKET_SUFFIX  # TEMPORARY
 PROTOCOL: Final = "boreal-direct-1"
 """Its name in TLS (ALPN, RFC 7301)."""
 TICKET_BYTES: Final = 32
 OPENING: Final = struct.Struct("<Q256s")
 REQUEST: Final = struct.Struct("<IIIIIIQ")
-NOTICE: Final = bytes(REQUEST.size)
-NOTICE_S: Final = 1.0
 MAX_PAGES: Final = 64
 MAX_LISTED: Final = 32
 SERVED: Final = b"\1"

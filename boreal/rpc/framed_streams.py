@@ -211,9 +211,3 @@ def connect_unix(host: str, port: int, suffix: str = "") -> socket.socket | None
             unless_ours.pop_all()
             return unix
     return None
-
-
-Guests = TicketClients  # TEMPORARY
-listen_near = listen_unix  # TEMPORARY
-reach = connect_unix  # TEMPORARY
-dial = connect_tcp  # TEMPORARY

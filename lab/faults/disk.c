@@ -18,104 +18,125 @@
 
 enum { SLOW_US = 200 * 1000, WRONG_BY_S = 60 * 60 };
 
-#define REAL(name) ((__typeof__(&name))dlsym(RTLD_NEXT, #name))
+#define REAL(name) ((__typeof__(&name)) dlsym(RTLD_NEXT, #name))
 
 static const char *directory, *fault, *flag;
 
-static __attribute__((constructor)) void begin(void)
+static __attribute__((constructor)) void
+begin(void)
 {
-    directory = getenv("LAB_DISK");
-    fault = getenv("LAB_DISK_FAULT");
-    flag = getenv("LAB_DISK_WHILE");
+	directory = getenv("LAB_DISK");
+	fault = getenv("LAB_DISK_FAULT");
+	flag = getenv("LAB_DISK_WHILE");
 }
 
 /* Whether `fd` is a file of the node, and this fault is active. */
-static int has_fault(int fd, const char *what)
+static int
+has_fault(int fd, const char *what)
 {
-    char link[64], path[PATH_MAX];
-    int saved = errno;
-    ssize_t length = -1;
+	char link[64], path[PATH_MAX];
+	int saved = errno;
+	ssize_t length = -1;
 
-    if (directory && fault && flag && !strcmp(fault, what) && !access(flag, F_OK)) {
-        snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
-        length = readlink(link, path, sizeof path - 1);
-    }
-    errno = saved;
-    if (length < 0)
-        return 0;
-    path[length] = 0;
-    return !strncmp(path, directory, strlen(directory)) && path[strlen(directory)] == '/';
+	if (directory && fault && flag && !strcmp(fault, what) && !access(flag, F_OK))
+	{
+		snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
+		length = readlink(link, path, sizeof path - 1);
+	}
+	errno = saved;
+	if (length < 0)
+		return 0;
+	path[length] = 0;
+	return !strncmp(path, directory, strlen(directory)) && path[strlen(directory)] == '/';
 }
 
-static int synced(int fd, int (*sync)(int))
+static int
+synced(int fd, int (*sync)(int))
 {
-    if (has_fault(fd, "slow"))
-        usleep(SLOW_US);
-    if (!has_fault(fd, "failing"))
-        return sync(fd);
-    errno = EIO;
-    return -1;
+	if (has_fault(fd, "slow"))
+		usleep(SLOW_US);
+	if (!has_fault(fd, "failing"))
+		return sync(fd);
+	errno = EIO;
+	return -1;
 }
 
-static int full(int fd)
+static int
+full(int fd)
 {
-    if (!has_fault(fd, "full"))
-        return 0;
-    errno = ENOSPC;
-    return 1;
+	if (!has_fault(fd, "full"))
+		return 0;
+	errno = ENOSPC;
+	return 1;
 }
 
 /* Seconds by which the time of day is wrong. */
-static time_t clock_skew(void)
+static time_t
+clock_skew(void)
 {
-    int saved = errno;
-    time_t by = fault && flag && !strcmp(fault, "clock") && !access(flag, F_OK) ? WRONG_BY_S : 0;
+	int saved = errno;
+	time_t by = fault && flag && !strcmp(fault, "clock") && !access(flag, F_OK) ? WRONG_BY_S : 0;
 
-    errno = saved;
-    return by;
+	errno = saved;
+	return by;
 }
 
 #pragma GCC visibility push(default)
 
-int clock_gettime(clockid_t clock, struct timespec *now)
+int
+clock_gettime(clockid_t clock, struct timespec *now)
 {
-    int outcome = REAL(clock_gettime)(clock, now);
+	int outcome = REAL(clock_gettime)(clock, now);
 
-    if (!outcome && (clock == CLOCK_REALTIME || clock == CLOCK_REALTIME_COARSE))
-        now->tv_sec += clock_skew();
-    return outcome;
+	if (!outcome && (clock == CLOCK_REALTIME || clock == CLOCK_REALTIME_COARSE))
+		now->tv_sec += clock_skew();
+	return outcome;
 }
 
-int fsync(int fd) { return synced(fd, REAL(fsync)); }
-
-int fdatasync(int fd) { return synced(fd, REAL(fdatasync)); }
-
-ssize_t write(int fd, const void *data, size_t size)
+int
+fsync(int fd)
 {
-    return full(fd) ? -1 : REAL(write)(fd, data, size);
+	return synced(fd, REAL(fsync));
 }
 
-ssize_t pwrite(int fd, const void *data, size_t size, off_t offset)
+int
+fdatasync(int fd)
 {
-    return full(fd) ? -1 : REAL(pwrite)(fd, data, size, offset);
+	return synced(fd, REAL(fdatasync));
 }
 
-ssize_t pwrite64(int fd, const void *data, size_t size, off64_t offset)
+ssize_t
+write(int fd, const void *data, size_t size)
 {
-    return full(fd) ? -1 : REAL(pwrite64)(fd, data, size, offset);
+	return full(fd) ? -1 : REAL(write)(fd, data, size);
 }
 
-ssize_t pwritev(int fd, const struct iovec *parts, int count, off_t offset)
+ssize_t
+pwrite(int fd, const void *data, size_t size, off_t offset)
 {
-    return full(fd) ? -1 : REAL(pwritev)(fd, parts, count, offset);
+	return full(fd) ? -1 : REAL(pwrite)(fd, data, size, offset);
 }
 
-int posix_fallocate(int fd, off_t offset, off_t size)
+ssize_t
+pwrite64(int fd, const void *data, size_t size, off64_t offset)
 {
-    return full(fd) ? ENOSPC : REAL(posix_fallocate)(fd, offset, size);
+	return full(fd) ? -1 : REAL(pwrite64)(fd, data, size, offset);
 }
 
-int posix_fallocate64(int fd, off64_t offset, off64_t size)
+ssize_t
+pwritev(int fd, const struct iovec *parts, int count, off_t offset)
 {
-    return full(fd) ? ENOSPC : REAL(posix_fallocate64)(fd, offset, size);
+	return full(fd) ? -1 : REAL(pwritev)(fd, parts, count, offset);
+}
+
+int
+posix_fallocate(int fd, off_t offset, off_t size)
+{
+	return full(fd) ? ENOSPC : REAL(posix_fallocate)(fd, offset, size);
+}
+
+int
+posix_fallocate64(int fd, off64_t offset, off64_t size)
+{
+	return full(fd) ? ENOSPC : REAL(posix_fallocate64)(fd, offset, size);
 }

@@ -10,8 +10,7 @@
 
 #include "append_fast_path.h"
 
-enum
-{
+enum {
 	ZEROS_AHEAD = 128 * 1024,		/* segment_file.py says why */
 	MAX_APPEND_BYTES = 1024 * 1024, /* boreal/frames.py */
 	LENGTH_BYTES = 4,				/* before each message */
@@ -20,18 +19,8 @@ enum
 
 /* Words of a sidecar (segment_file.py) and of the state that both processes map (shared_state.py).
  */
-enum
-{
-	TAIL = 2
-};
-enum
-{
-	START = 2,
-	SCL = 3,
-	VDL = 4,
-	PGMRPL = 5,
-	INDEXED = 16
-};
+enum { TAIL = 2 };
+enum { START = 2, SCL = 3, VDL = 4, PGMRPL = 5, INDEXED = 16 };
 
 struct request
 {
@@ -41,13 +30,8 @@ struct request
 };
 
 /* Field numbers with their wire types, of proto/storage.proto and proto/common.proto. */
-enum
-{
-	VARINT = 0,
-	BYTES = 2
-};
-enum
-{
+enum { VARINT = 0, BYTES = 2 };
+enum {
 	REQUEST_VOLUME = 1 << 3 | BYTES,
 	REQUEST_START = 2 << 3 | VARINT,
 	REQUEST_DATA = 3 << 3 | BYTES,
@@ -227,8 +211,8 @@ write_answer(uint8_t *answer, uint64_t scl)
 	*at++ = scl;
 	length = at - answer;
 	memcpy(answer,
-		   (uint8_t[]) {0, 0, 0, length - LENGTH_BYTES, RESPONSE_ACK, length - LENGTH_BYTES - 2,
-						ACK_SCL},
+		   (uint8_t[]){0, 0, 0, length - LENGTH_BYTES, RESPONSE_ACK, length - LENGTH_BYTES - 2,
+					   ACK_SCL},
 		   7);
 	return length;
 }

@@ -16,8 +16,7 @@
 
 #include "append_fast_path.h"
 
-enum
-{
+enum {
 	BUFFER_BYTES = 1024 * 1024 + 4096, /* holds the largest frame */
 	LENGTH_BYTES = 4,
 	BUCKETS = 65, /* boreal/observability/histogram.py */

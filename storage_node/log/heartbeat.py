@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from typing import NoReturn
 
 from boreal.errors import BorealError
+from boreal.load_aware_timeout import stretched_s
 from boreal.observability import logs
 from boreal.rpc.edge import calling, open_channel
 from boreal.rpc.generated import control_pb2, control_pb2_grpc
@@ -125,7 +126,9 @@ class Heartbeat:
         report = self._report(full=self._delta.full_due(about))
         try:
             with calling("control", "StorageHeartbeat"):
-                answer = await control.StorageHeartbeat(report, timeout=_TIMEOUT_SECONDS)
+                answer = await control.StorageHeartbeat(
+                    report, timeout=stretched_s(_TIMEOUT_SECONDS)
+                )
         except BorealError as error:
             self._delta.reset()
             if report.rest_as_told:

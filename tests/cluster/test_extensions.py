@@ -13,7 +13,7 @@ from typing import NamedTuple
 import psycopg
 import pytest
 
-from boreal.engines.postgres.extensions import RULINGS
+from boreal.engines.postgres.extensions import POLICIES
 from tests.cluster.local import LocalCluster, until
 from tests.support.waiting import TIMEOUT_S
 
@@ -74,7 +74,7 @@ def create_all(connection: psycopg.Connection[tuple[object, ...]]) -> tuple[set[
     """Create every extension that may be; return their names, and those that may not."""
     available = connection.execute("select name from pg_available_extensions").fetchall()
     names = {str(name) for (name,) in available}
-    closed = {name for name in names if name in RULINGS and not RULINGS[name].trusted}
+    closed = {name for name in names if name in POLICIES and not POLICIES[name].trusted}
     for name in sorted(names - closed):
         connection.execute(f'create extension if not exists "{name}" cascade'.encode())
     return names - closed, closed

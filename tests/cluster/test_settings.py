@@ -14,8 +14,8 @@ from functools import partial
 import psycopg
 import pytest
 
-from boreal.engines.postgres.settings import Chosen
 from boreal.names import CONTROL
+from boreal.settings_store import SettingsStore
 from boreal_cli.settings import pending_restart
 from tests.cluster.local import LocalCluster, local_cluster, until
 from tests.support.stock_postgres import stock_postgres
@@ -133,7 +133,7 @@ def test_bad_settings_are_left_out_by_either_route(cluster: LocalCluster) -> Non
     good = {"app.path": "C:\\new\\", "work_mem": "{DBInstanceVCPU*0+2048}"}
     bad = {"app.settings.jwt_secret": "abc", "include": "/nowhere", "jit": "perhaps"}
     reader = cluster.reader_names()[0]
-    Chosen(cluster.directory / CONTROL).change({**bad, **good})
+    SettingsStore(cluster.directory / CONTROL).change({**bad, **good})
     cluster.boreal("restart", CONTROL)
     given = ("SYNCHRONOUS_standby_names=", "fsync=on", "max_prepared_transactions=0200")
     cluster.restart_with(reader, *(f"--setting={each}" for each in given))

@@ -16,7 +16,7 @@ import pytest
 from boreal.certificates import issue
 from boreal.engines.postgres.binaries import Account
 from boreal.rpc import framed_streams, via
-from boreal.rpc.direct import DOOR, OPENING
+from boreal.rpc.direct import OPENING, SOCKET_SUFFIX
 from boreal.rpc.edge import listen, make_server, use_identity
 from boreal.rpc.generated import control_pb2, storage_pb2_grpc
 from boreal.rpc.identity import Identity
@@ -131,7 +131,7 @@ class Rig:
 
     async def connection(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
         ends = await asyncio.open_unix_connection(
-            sock=framed_streams.reach(HOST, self.ports[1], DOOR)
+            sock=framed_streams.connect_unix(HOST, self.ports[1], SOCKET_SUFFIX)
         )
         ends[1].write(OPENING.pack(EPOCH, VOLUME.encode()))
         return ends

@@ -14,7 +14,7 @@ import pytest
 
 from boreal.errors import BelowLogStart, CorruptData, StaleEpoch
 from boreal.rpc import framed_streams
-from boreal.rpc.direct import DECLINED, DOOR, MAX_LISTED, REQUEST, SERVED
+from boreal.rpc.direct import DECLINED, MAX_LISTED, REQUEST, SERVED, SOCKET_SUFFIX
 from boreal.types import PAGE_BYTES, Lsn
 from storage_node.pages.direct import MAX_CONNECTIONS
 from tests.compute_node.direct_rig import (
@@ -146,7 +146,7 @@ async def test_a_node_that_stops_in_an_answer_is_left(rig: Rig, said: bytes, die
                 assert server is not None
                 server.close()
 
-    server = await framed_streams.listen_near(Stopping, HOST, rig.ports[0], DOOR)
+    server = await framed_streams.listen_unix(Stopping, HOST, rig.ports[0], SOCKET_SUFFIX)
     assert server is not None
     async with server:
         assert NODE in await rig.sources(SCATTERED, REPLAYED)

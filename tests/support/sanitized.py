@@ -23,7 +23,7 @@ _WITHIN_S = 1800
 
 def run_sanitized(name: str, call: str) -> None:
     """`call` is Python that uses `library`, a ctypes.CDLL; it fails at the first bad access."""
-    folders = _SOURCES[getattr(name, "name", name)]  # TEMPORARY: getattr
+    folders = _SOURCES[name]
     with tempfile.TemporaryDirectory(prefix="boreal-sanitized-") as directory:
         built = Path(directory) / "library.so"
         include = [f"-I{folder}" for folder in folders]

@@ -37,7 +37,6 @@ _ACCOUNTS = ("postgres", "nobody")
 
 TOOL_TIMEOUT_S = 600.0
 """A PostgreSQL program that runs this long is hung, even on an overloaded machine."""
-HANGS_S = TOOL_TIMEOUT_S  # TEMPORARY
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

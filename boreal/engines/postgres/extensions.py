@@ -85,7 +85,6 @@ POLICIES = {
     "vector": _allow("a type and two index methods (HNSW, IVFFlat)"),
     **dict.fromkeys(("postgis", "postgis_raster", "postgis_topology"), _POSTGIS),
 }
-RULINGS = POLICIES  # TEMPORARY
 
 # Names and operators here are pg_catalog's: a user's could match better. The lock keeps others from
 # adding one while the script runs.

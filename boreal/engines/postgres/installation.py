@@ -118,9 +118,6 @@ def resolve(asked: str | None) -> str:
     return asked if asked == BUNDLED else str(locate(Path(asked).absolute()).home)
 
 
-settle = resolve  # TEMPORARY
-
-
 def obtain(postgres: str, engine_dir: Path) -> Installation:
     """The installation that `resolve` named, downloaded if necessary.
 

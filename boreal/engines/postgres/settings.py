@@ -16,9 +16,7 @@ from boreal.engines.postgres.trial_start import Setting, trial_start
 from boreal.errors import BadUsage
 from boreal.instance_size import Size
 from boreal.memory import memory_limit_bytes
-from boreal.settings_store import SettingsStore
 
-Chosen = SettingsStore  # TEMPORARY
 PRELOADED = "shared_preload_libraries"
 """Users' libraries are loaded after Boreal's."""
 _MAX_CHARACTERS = 8192

@@ -22,7 +22,7 @@ from functools import cache, lru_cache
 from pathlib import Path
 from typing import Final
 
-from boreal.engines.postgres.binaries import HANGS_S, PostgresBinaries
+from boreal.engines.postgres.binaries import TOOL_TIMEOUT_S, PostgresBinaries
 from boreal.errors import BadUsage, ProcessFailed
 from boreal.files import sync_directory
 from boreal.memory import memory_limit_bytes
@@ -127,7 +127,7 @@ def _postgres(engine: PostgresBinaries, *arguments: str, script: str = "") -> st
         encoding="utf-8",
         errors="replace",
         cwd="/",
-        timeout=HANGS_S,
+        timeout=TOOL_TIMEOUT_S,
         check=False,
         **engine.account.popen_arguments(),
     )

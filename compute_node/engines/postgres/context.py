@@ -7,11 +7,11 @@ from dataclasses import dataclass
 from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.types import Lsn
 from compute_node.config import ComputeConfig
-from compute_node.engines.postgres.cache_reuse.record import vouch
+from compute_node.engines.postgres.cache_reuse.record import mark_reusable
 from compute_node.engines.postgres.pages.service import PageService
 from compute_node.engines.postgres.server.capacity import Capacity
 from compute_node.engines.postgres.server.hot_pages import HotPages
-from compute_node.engines.postgres.server.prewarm import Warming
+from compute_node.engines.postgres.server.prewarm import AutoPrewarm
 from compute_node.engines.postgres.server.server import Postgres
 from compute_node.engines.postgres.walsender.log_source import LogSource
 from compute_node.engines.postgres.walsender.server import WalSender
@@ -35,7 +35,7 @@ class InstanceContext:
     """Serves `source` to PostgreSQL's walreceiver."""
     pages: PageService
     lease: Lease
-    warming: Warming
+    prewarm: AutoPrewarm
     hot_pages: HotPages
     capacity: Capacity
     restored_redo: Lsn
@@ -45,7 +45,7 @@ class InstanceContext:
 
     def admit_clients(self) -> None:
         """Start to accept clients, in either role."""
-        vouch(self.config, self.storage.volume, self.restored_redo)
+        mark_reusable(self.config, self.storage.volume, self.restored_redo)
         self.postgres.admit_clients()
-        self.warming.begin()
-        self.hot_pages.serves()
+        self.prewarm.begin()
+        self.hot_pages.on_serving()

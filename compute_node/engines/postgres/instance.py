@@ -55,11 +55,11 @@ from compute_node.engines.postgres.metrics import (
     reader_metrics,
     statistics_metrics,
 )
-from compute_node.engines.postgres.pages.cache import BoundedCache, RelationFiles, keep_within
+from compute_node.engines.postgres.pages.cache import BoundedCache, RelationFiles, run_eviction
 from compute_node.engines.postgres.pages.direct import DirectConnections
 from compute_node.engines.postgres.pages.prefetch_planner import PrefetchPlanner
 from compute_node.engines.postgres.pages.service import PageService
-from compute_node.engines.postgres.pages.shared_prefetch_cache import Shelves
+from compute_node.engines.postgres.pages.shared_prefetch_cache import SharedPrefetchCache
 from compute_node.engines.postgres.promotion import Spawn, promote
 from compute_node.engines.postgres.reader import Reader
 from compute_node.engines.postgres.server.capacity import Capacity
@@ -71,7 +71,7 @@ from compute_node.engines.postgres.server.fault_injection import (
 )
 from compute_node.engines.postgres.server.hot_pages import HotPages
 from compute_node.engines.postgres.server.iam_auth import TokenServer, checker
-from compute_node.engines.postgres.server.prewarm import Warming
+from compute_node.engines.postgres.server.prewarm import AutoPrewarm
 from compute_node.engines.postgres.server.replica_status import ReplicaStatusFile
 from compute_node.engines.postgres.server.server import Postgres
 from compute_node.engines.postgres.server.statistics import Statistics
@@ -129,7 +129,7 @@ class PostgresInstance(Instance):
         self._fenced: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._context: InstanceContext | None = None
         self._hot_pages = HotPages(
-            config, self.postgres, spec.incarnation, lambda: self._view.writer_address
+            self.postgres, spec.incarnation, lambda: self._view.writer_address
         )
         self._statistics = Statistics(self.postgres)
         self._cache: BoundedCache | None = None
@@ -255,7 +255,7 @@ class PostgresInstance(Instance):
 
     async def list_hot_pages(self) -> str:
         """The contents of shared_buffers."""
-        return await self._hot_pages.own()
+        return await self._hot_pages.list_local()
 
     def verify(self, nodes: Collection[NodeName]) -> AsyncGenerator[compute_pb2.VerifyEvent]:
         """Compare every page of every relation, in a worker process."""
@@ -324,7 +324,6 @@ class PostgresInstance(Instance):
         spawn(self._exchange_files(), "replica status")
         spawn(context.capacity.run(self.postgres), "capacity")
         spawn(self._hot_pages.run(), "hot pages")
-        spawn(self._direct.give_notice(context.pages.direct), "notices")
         if self._config.metrics_port is not None:
             spawn(self._statistics.run(), "statistics")
         if self._config.cache_bytes:
@@ -351,20 +350,22 @@ class PostgresInstance(Instance):
             socket=config.page_socket,
             account=self._binaries.account,
             on_fenced=self._on_fenced,
-            lines=self._direct,
+            direct=self._direct,
         )
         stack.push_async_callback(pages.close)
-        shelves = Shelves(config.page_socket, self._binaries.account, pages.losses)
+        shared_cache = SharedPrefetchCache(
+            config.page_socket, self._binaries.account, pages.invalidations
+        )
         planner = PrefetchPlanner(
-            config.pgdata, pages.ahead, shelves, redo=manifest.redo, end=manifest.end
+            config.pgdata, pages.ahead, shared_cache, redo=manifest.redo, end=manifest.end
         )
         stack.push_async_callback(planner.close)
         pages.watcher = planner
         walsender.observe(planner)
         lease = Lease(config.page_socket, self._binaries.account)
         stack.callback(lease.close)
-        warming = Warming(config, self._binaries)
-        stack.callback(warming.close)
+        prewarm = AutoPrewarm(config, self._binaries)
+        stack.callback(prewarm.close)
         logins = await TokenServer.start(
             checker(config), socket=config.login_socket, account=self._binaries.account
         )
@@ -381,7 +382,7 @@ class PostgresInstance(Instance):
             walsender=walsender,
             pages=pages,
             lease=lease,
-            warming=warming,
+            prewarm=prewarm,
             hot_pages=self._hot_pages,
             capacity=capacity,
             restored_redo=manifest.redo,
@@ -391,8 +392,8 @@ class PostgresInstance(Instance):
     async def _bound_cache(self, pages: PageService) -> None:
         config = self._config
         files = RelationFiles(config.pgdata)
-        self._cache = BoundedCache(files, pages.losses, config.cache_bytes)
-        await keep_within(self._cache, self.postgres, self._storage, pages, self._incarnation)
+        self._cache = BoundedCache(files, pages.invalidations, config.cache_bytes)
+        await run_eviction(self._cache, self.postgres, self._storage, pages, self._incarnation)
 
     async def _exchange_files(self) -> NoReturn:
         """Refresh the file behind aurora_replica_status(), and pick up injected faults."""
@@ -458,7 +459,7 @@ class PostgresInstance(Instance):
     async def _shut_down(self) -> None:
         """A fast shutdown, which writes all buffers and takes longer than an immediate one."""
         if self._context:
-            self._context.warming.close()
+            self._context.prewarm.close()
         await self.postgres.stop(signal.SIGINT)
         if self._writer:
             vdl = self._writer.shipper.vdl

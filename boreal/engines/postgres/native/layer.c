@@ -1,12 +1,7 @@
 /* Sorts a table's pages and serializes them as a layer file (storage_node/index/layer_file.py). */
 #include "table.h"
 
-enum
-{
-	PAGES_PER_BLOCK = 64,
-	BLOCK_HEAD = 8,
-	EXTENT_BLOCKS = 256
-};
+enum { PAGES_PER_BLOCK = 64, BLOCK_HEAD = 8, EXTENT_BLOCKS = 256 };
 
 static inline void
 put_u32(uint8_t *at, size_t number)

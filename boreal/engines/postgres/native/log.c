@@ -1,10 +1,6 @@
 #include "log.h"
 
-enum
-{
-	CONTINUES = 0x0001,
-	REMOVABLE = 0x0004
-}; /* of a page's flags */
+enum { CONTINUES = 0x0001, REMOVABLE = 0x0004 }; /* of a page's flags */
 
 static uint32_t crc_table[8][256];
 
@@ -49,10 +45,7 @@ crc32c_by_tables(uint32_t crc, const uint8_t *data, size_t length)
 uint32_t (*crc32c)(uint32_t, const uint8_t *, size_t) = crc32c_by_tables;
 
 #ifdef __x86_64__
-enum
-{
-	STRIPE = 1360
-}; /* six of them are nearly a page */
+enum { STRIPE = 1360 }; /* six of them are nearly a page */
 
 /* What becomes of each byte of a CRC when a stripe of zeros follows. */
 static uint32_t stripe_table[4][256];
@@ -192,11 +185,7 @@ bool
 clears_visibility(uint8_t rmgr, uint8_t info, const uint8_t *main, size_t main_bytes,
 				  bool two_blocks, struct cleared *cleared)
 {
-	enum
-	{
-		CLEARED = 0x01,
-		NEW_CLEARED = 0x02
-	}; /* the second is an update's only */
+	enum { CLEARED = 0x01, NEW_CLEARED = 0x02 }; /* the second is an update's only */
 	uint8_t operation = info & HEAP_OPERATION;
 	int at = flags_at(rmgr, operation);
 	bool update = rmgr == RMGR_HEAP && (operation == HEAP_UPDATE || operation == HEAP_HOT_UPDATE);

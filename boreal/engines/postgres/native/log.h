@@ -9,8 +9,7 @@
 
 #define EXPORT __attribute__((visibility("default")))
 
-enum
-{
+enum {
 	PAGE_BYTES = 8192,
 	WAL_SEGMENT_BYTES = 16 * 1024 * 1024,
 	XLOG_PAGE_MAGIC = 0xD113,
@@ -31,21 +30,9 @@ enum
 };
 
 /* access/rmgrlist.h; and of xl_info what is the resource manager's. */
-enum
-{
-	RMGR_XLOG = 0,
-	RMGR_HEAP2 = 9,
-	RMGR_HEAP = 10,
-	RMGR_BTREE = 11
-};
-enum
-{
-	INFO_MASK = 0xF0,
-	HEAP_OPERATION = 0x70,
-	HEAP_INIT_PAGE = 0x80
-};
-enum
-{
+enum { RMGR_XLOG = 0, RMGR_HEAP2 = 9, RMGR_HEAP = 10, RMGR_BTREE = 11 };
+enum { INFO_MASK = 0xF0, HEAP_OPERATION = 0x70, HEAP_INIT_PAGE = 0x80 };
+enum {
 	HEAP_INSERT = 0x00,
 	HEAP_DELETE = 0x10,
 	HEAP_UPDATE = 0x20,
@@ -62,12 +49,7 @@ enum
 };
 
 /* Bits of the visibility map (access/visibilitymapdefs.h). */
-enum
-{
-	ALL_VISIBLE = 0x01,
-	ALL_FROZEN = 0x02,
-	MAP_BITS = ALL_VISIBLE | ALL_FROZEN
-};
+enum { ALL_VISIBLE = 0x01, ALL_FROZEN = 0x02, MAP_BITS = ALL_VISIBLE | ALL_FROZEN };
 
 /* Little-endian, like the WAL of every platform that Boreal supports. */
 static inline uint16_t

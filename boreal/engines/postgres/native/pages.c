@@ -1,8 +1,7 @@
 /* Decodes and verifies page images (storage_node/index/page_images.py has the format). */
 #include "log.h"
 
-enum
-{
+enum {
 	BLOCK_AT = 13,
 	LSN_AT = 17,
 	ROW_KEY = 25,

@@ -1,4 +1,4 @@
-"""`boreal.engines.postgres.wal.block_refs.Scanner` in C (touches.c)."""
+"""`boreal.engines.postgres.wal.block_refs.Scanner` in C (block_refs.c)."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from boreal.engines.interface import SCANNED_PAGE, ScanBatch
 from boreal.engines.postgres.wal.block_refs import SCANNED_REFERENCE, Scanner
 from boreal.types import Lsn
 
-# touches.h
+# block_refs.h
 _HEAD = struct.Struct("<QQQQIIIII4x")
 """The head of `struct scan`: offset, LSN, previous record, end of the last scanned record,
 timeline; the counts of pages, extensions and references; the `full` flag.

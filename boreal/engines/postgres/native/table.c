@@ -7,13 +7,9 @@
 #include <stdlib.h>
 
 #include "table.h"
-#include "touches.h"
+#include "block_refs.h"
 
-enum
-{
-	FIRST_CAPACITY = 64,
-	MAX_CAPACITY = 1 << 30
-};
+enum { FIRST_CAPACITY = 64, MAX_CAPACITY = 1 << 30 };
 
 static inline uint32_t *
 slot_of(const struct table *table, const uint8_t *key)
@@ -121,7 +117,7 @@ boreal_table_new(uint32_t hot_at)
 		return NULL;
 	}
 	table->hot_mask = hot_at - 1;
-	table->link[table->links++] = (struct link) {0};
+	table->link[table->links++] = (struct link){0};
 	return table;
 }
 
@@ -134,7 +130,7 @@ place_of(struct table *table, const uint8_t *key)
 
 	if (!*slot)
 	{
-		table->page[table->pages] = (struct listed) {0};
+		table->page[table->pages] = (struct listed){0};
 		memcpy(table->page[table->pages].key, key, PAGE_KEY);
 		table->count[table->pages] = 0;
 		*slot = ++table->pages;
@@ -155,7 +151,7 @@ add(struct table *table, uint32_t place, uint64_t entry, uint32_t cleared)
 	}
 	else if (!cleared)
 		return; /* a second reference from the same record */
-	table->link[table->links] = (struct link) {entry, page->last, cleared};
+	table->link[table->links] = (struct link){entry, page->last, cleared};
 	page->last = table->links++;
 	page->newest = entry;
 }

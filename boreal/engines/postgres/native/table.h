@@ -4,11 +4,7 @@
 
 #include "log.h"
 
-enum
-{
-	PAGE_KEY = 17,
-	KEY_BLOCK_AT = 13
-}; /* storage_node/index/entries.py */
+enum { PAGE_KEY = 17, KEY_BLOCK_AT = 13 }; /* storage_node/index/entries.py */
 
 struct listed
 {

@@ -39,7 +39,7 @@ position on the map page times four, plus the bits.
 """
 
 # What to do with a record, by resource manager and info.
-_PARSE, _PASS, _BLOCKS, _ENDS = range(4)  # as in boreal/engines/postgres/native/touches.c
+_PARSE, _PASS, _BLOCKS, _ENDS = range(4)  # as in boreal/engines/postgres/native/block_refs.c
 """Decode it; skip it; record its blocks and cleared map bits; skip it unless it lists relations."""
 
 

@@ -14,8 +14,8 @@ from boreal.types import Epoch, format_lsn
 from compute_node.config import ComputeConfig
 from compute_node.engines.postgres.bundles import bundle
 from compute_node.engines.postgres.bundles.unlogged_transfer import without_appendix
-from compute_node.engines.postgres.cache_reuse.files import KeptFiles
-from compute_node.engines.postgres.cache_reuse.record import open_account
+from compute_node.engines.postgres.cache_reuse.files import ReusableFiles
+from compute_node.engines.postgres.cache_reuse.record import create_write_counters
 from compute_node.engines.postgres.server import prewarm, saved_statistics
 from compute_node.engines.postgres.server.configuration import (
     needed,
@@ -43,7 +43,7 @@ async def restore(
     former = needed(config.pgdata)
     prewarm.put_aside(config)
     saved_statistics.put_aside(config)
-    kept = await in_thread(KeptFiles, config, storage.volume)
+    kept = await in_thread(ReusableFiles, config, storage.volume)
     while True:
         await asyncio.to_thread(prepare_directories, config, binaries)
         try:
@@ -62,7 +62,7 @@ async def _restore(
     storage: VolumeClient,
     choice: BundleChoice,
     former: Mapping[str, int],
-    kept: KeptFiles,
+    kept: ReusableFiles,
 ) -> tuple[BundleManifest, LogSource]:
     manifest = without_appendix(await _choose(storage, choice))
     # After choosing the bundle, so that the view covers the bundle's WAL.
@@ -70,9 +70,9 @@ async def _restore(
     storage.follow_lineage(view.lineage.last.epoch)
     restored = await bundle.restore(manifest, storage, config.pgdata, binaries)
     source = LogSource(storage, view, durable=manifest.end)
-    kept_bytes = await kept.take_over(source, manifest.redo)
+    kept_bytes = await kept.restore(source, manifest.redo)
     await in_thread(kept.discard)
-    open_account(config, binaries.account)
+    create_write_counters(config, binaries.account)
     saved_statistics.put_back(config, storage.volume)
     write_configuration(config, binaries, former)
     _log.info(

@@ -69,8 +69,6 @@ class ReusableFiles:
             return 0
         return await in_thread(move_unchanged, self._aside, self._pgdata, changes)
 
-    take_over = restore  # TEMPORARY
-
     def discard(self) -> None:
         """Delete the files that were not reused."""
         shutil.rmtree(self._aside, ignore_errors=True)
@@ -120,6 +118,3 @@ def _runs(blocks: Iterable[int]) -> Iterator[range]:
         run = range(run.start if block == run.stop else block, block + 1)
     if run:
         yield run
-
-
-KeptFiles = ReusableFiles  # TEMPORARY

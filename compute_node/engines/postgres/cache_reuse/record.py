@@ -71,6 +71,3 @@ def _identity(config: ComputeConfig, volume: VolumeId) -> str:
 
 def _writes(config: ComputeConfig) -> Path:
     return config.page_socket.with_suffix(".writes")
-
-
-open_account, vouch = create_write_counters, mark_reusable  # TEMPORARY

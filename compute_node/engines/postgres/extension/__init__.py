@@ -19,6 +19,3 @@ SOCKET_VARIABLE = "BOREAL_LOGIN_SOCKET"
 def install(into: Path) -> Path:
     """Copy the extension into a directory that PostgreSQL's account can read; return the copy."""
     return libraries.install("boreal_module", into)
-
-
-build = build_if_possible = install  # TEMPORARY

@@ -30,8 +30,7 @@
 #define SETTING "boreal.hot_pages"
 #define APPLICATION "boreal_hot_pages"
 
-enum
-{
+enum {
 	MAX_PAGES = 131072, /* 1 GiB; fits into one message even at one line per page */
 	LINE_PAGES = 256	/* read under one lock, for which DDL and replay may wait */
 };

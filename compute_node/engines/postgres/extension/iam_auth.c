@@ -36,8 +36,7 @@
 #include "utils/memutils.h"
 #include "utils/syscache.h"
 
-enum
-{
+enum {
 	MESSAGE_BYTES = 65535, /* PG_MAX_AUTH_TOKEN_LENGTH (auth.c) */
 	TOKEN_BYTES = 4096,	   /* boreal/iam_token.py */
 	ANSWER_BYTES = 512,

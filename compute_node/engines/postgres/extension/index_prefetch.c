@@ -17,12 +17,7 @@
 #include "nodes/nodeFuncs.h"
 #include "storage/bufmgr.h"
 
-enum
-{
-	MIN_DISTANCE = 8,
-	MAX_DISTANCE = 64,
-	SCANS = 7
-};
+enum { MIN_DISTANCE = 8, MAX_DISTANCE = 64, SCANS = 7 };
 
 /* Prefetch progress of a scan. A hash collision only causes duplicate or missing hints. */
 static struct progress

@@ -21,10 +21,7 @@
 #include "utils/catcache.h"
 #include "utils/syscache.h"
 
-enum
-{
-	MEMBERS_LOCK = 1
-}; /* a sub-object of the role that PostgreSQL itself never locks */
+enum { MEMBERS_LOCK = 1 }; /* a sub-object of the role that PostgreSQL itself never locks */
 
 /* `roles` and all their members. `grants` counts the rows of pg_auth_members that lead to them. */
 static List *

@@ -20,10 +20,7 @@
 #include "replication/walsender_private.h"
 #include "utils/guc.h"
 
-enum
-{
-	RESERVED_SENDERS = 2
-}; /* one ships WAL to storage, one replaces it */
+enum { RESERVED_SENDERS = 2 }; /* one ships WAL to storage, one replaces it */
 
 static ClientAuthentication_hook_type prev_auth_hook;
 static const PQcommMethods *plain;

@@ -18,10 +18,7 @@
 
 #define HOLD_FILE "boreal/hold_subscriptions" /* in the data directory */
 
-enum
-{
-	POLL_MS = 20
-};
+enum { POLL_MS = 20 };
 
 static void
 on_transaction(XactEvent event, void *unused)

@@ -381,6 +381,3 @@ async def run_eviction(
                 await asyncio.sleep(_FAILED_PAUSE_S)
         if not again:
             await asyncio.sleep(cache.pause_s)
-
-
-keep_within = run_eviction  # TEMPORARY

@@ -28,7 +28,7 @@ from boreal.engines.postgres.binaries import Account
 from boreal.errors import BorealError
 from boreal.observability import logs
 from boreal.rpc import framed_streams
-from boreal.rpc.direct import DOOR, OPENING
+from boreal.rpc.direct import OPENING, SOCKET_SUFFIX
 from boreal.rpc.edge import own_identity
 from boreal.types import InstanceName, Lsn, NodeName, RelationFork
 from compute_node.storage.client import VolumeEpoch
@@ -166,20 +166,21 @@ class DirectConnections:
             async with asyncio.timeout(within_s):
                 on = VolumeEpoch(storage.volume, storage.epoch)
                 ticket = await node.grant_line(on, within_s=within_s)
-                return DirectConnection(name, await framed_streams.dial(host, int(port)), ticket)
+                return DirectConnection(
+                    name, await framed_streams.connect_tcp(host, int(port)), ticket
+                )
         except (BorealError, OSError, ValueError, OverflowError) as error:  # or no such port
             _log.info("no direct connection", node=name, why=str(error) or "timed out")
             self._avoided_until[name] = time.monotonic() + AVOID_S
             return None
 
-    async def give_notice(self, _counters: object) -> None:  # TEMPORARY
-        """Does nothing."""
-
     def _open_unix(self, name: NodeName) -> socket.socket | None:
         storage, connection = self._storage, None
         host, _, port = storage.with_pages[name].addresses.page_frames.rpartition(":")
         try:
-            if port.isdecimal() and (connection := framed_streams.reach(host, int(port), DOOR)):
+            if port.isdecimal() and (
+                connection := framed_streams.connect_unix(host, int(port), SOCKET_SUFFIX)
+            ):
                 connection.send(OPENING.pack(storage.epoch, storage.volume.encode()))
         except OSError as error:
             _log.info("no direct connection", node=name, why=str(error))

@@ -132,11 +132,9 @@ class PageService:
         account: Account,
         on_fenced: Callable[[StaleEpoch], None] | None = None,
         direct: DirectConnections | None = None,
-        lines: DirectConnections | None = None,  # TEMPORARY
     ) -> PageService:
         """Listen on `socket` for processes of `account`, replacing a stale socket file."""
         listener = listen_for(account, socket)  # a peer can read the whole database
-        direct = direct or lines  # TEMPORARY
         shared = None if direct is None else SharedState(socket, account)
         service = cls(source, InvalidationCounter(socket, account), on_fenced, shared)
         service.direct_connections = direct
@@ -160,7 +158,6 @@ class PageService:
         self._connections: set[_Connection] = set()
         self._server: asyncio.Server | None = None
         self.invalidations = invalidations
-        self.losses = invalidations  # TEMPORARY
         self.ahead = ReadAhead(self.reads.pages, invalidations.count, together=self.reads.several)
         self.watcher: RequestWatcher | None = None
         self.decoding: DecodingStore | None = None

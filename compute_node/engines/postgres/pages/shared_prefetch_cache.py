@@ -65,6 +65,3 @@ class SharedPrefetchCache:
     def publish(self, database: int) -> None:
         """Tell PostgreSQL's processes to map the new file."""
         self._invalidations.next_generation(database % CACHE_SLOTS)
-
-
-Shelves = SharedPrefetchCache  # TEMPORARY

@@ -26,7 +26,7 @@ from compute_node.engines.postgres.server.replica_status import create_functions
 MANAGERS = "rds_superuser"
 REPLICATORS = "rds_replication"
 IAM_USERS = "rds_iam"
-"""Its members log in with an IAM token (`extension/logins.c`). `rds_superuser` has no admin option
+"""Members log in with an IAM token (`extension/iam_auth.c`). `rds_superuser` has no admin option
 on it, which would make its members token users too; the extension performs the grant.
 """
 

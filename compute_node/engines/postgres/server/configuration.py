@@ -142,7 +142,7 @@ def settings_of(config: ComputeConfig, binaries: PostgresBinaries) -> dict[str, 
 def _hba(*, clients: bool) -> str:
     """pg_hba.conf: peer authentication for the agent, and clients only if `clients`.
 
-    For "trust", Boreal's extension requires a token or a password (`extension/logins.c`).
+    For "trust", Boreal's extension requires a token or a password (`extension/iam_auth.c`).
     """
     tokens = "trust" if clients else "reject"
     return "\n".join(

@@ -21,7 +21,6 @@ from boreal.errors import BorealError, NotNow
 from boreal.observability import logs
 from boreal.rpc.edge import calling, open_channel
 from boreal.rpc.generated import compute_pb2, compute_pb2_grpc
-from compute_node.config import ComputeConfig
 from compute_node.engines.postgres.names import DATABASE
 from compute_node.engines.postgres.server.admin_session import Connection
 from compute_node.engines.postgres.server.server import Postgres
@@ -50,7 +49,6 @@ class HotPages:
 
     def __init__(
         self,
-        _config: ComputeConfig,  # TEMPORARY
         postgres: Postgres,
         incarnation: Incarnation,
         writer: Callable[[], str | None],
@@ -81,8 +79,6 @@ class HotPages:
         """Call when the instance starts serving as a reader, and at the end of a promotion."""
         self._is_writer = self._incarnation.state is IncarnationState.PROMOTING
         self._due.set()
-
-    own, serves = list_local, on_serving  # TEMPORARY
 
     async def run(self) -> None:
         """Refresh the list and prewarm. Returns once this is the writer and has prewarmed."""

@@ -1,4 +1,4 @@
-"""IAM authentication: checks tokens for the extension in PostgreSQL (`extension/logins.c`).
+"""IAM authentication: checks tokens for the extension in PostgreSQL (`extension/iam_auth.c`).
 
 A request is the role and the token, each followed by a zero byte. The response is `YES` or the
 reason for refusal, which PostgreSQL logs but does not send to the client. Then the socket closes.

@@ -84,6 +84,3 @@ class AutoPrewarm:
                 self._dump.unlink(missing_ok=True)
             os.close(self._pipe)
             self._pipe = -1
-
-
-Warming = AutoPrewarm  # TEMPORARY

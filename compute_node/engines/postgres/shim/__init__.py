@@ -100,6 +100,3 @@ def openssl() -> str:
 def install(into: Path) -> Path:
     """Copy the shim into a directory that PostgreSQL's account can read, and return the copy."""
     return libraries.install("boreal_shim", into)
-
-
-build = install  # TEMPORARY

@@ -4,22 +4,11 @@
 #include "invalidation.h"
 #include "pg_symbols.h"
 
-enum
-{
+enum {
 	PROTOCOL_MAGIC = 0x32534742 /* "BGS2" */
 };
-enum
-{
-	IN_RECOVERY = 1,
-	STARTUP_PROCESS = 2,
-	PARALLEL_SCAN = 4
-}; /* flags */
-enum outcome
-{
-	FAILED = 0,
-	PAGES = 1,
-	DONE = 2
-};
+enum { IN_RECOVERY = 1, STARTUP_PROCESS = 2, PARALLEL_SCAN = 4 }; /* flags */
+enum outcome { FAILED = 0, PAGES = 1, DONE = 2 };
 
 struct request
 {

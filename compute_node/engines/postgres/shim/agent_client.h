@@ -2,20 +2,9 @@
 #pragma once
 #include "common.h"
 
-enum
-{
-	TICKET_BYTES = 32
-};
+enum { TICKET_BYTES = 32 };
 
-enum operation
-{
-	GET_PAGES = 1,
-	TRUNCATE,
-	PREFETCH,
-	SLOTS_CHANGED,
-	FETCH_WAL,
-	CONNECT_DIRECT
-};
+enum operation { GET_PAGES = 1, TRUNCATE, PREFETCH, SLOTS_CHANGED, FETCH_WAL, CONNECT_DIRECT };
 
 /* `count` consecutive pages. Bit i of `present` is set if page i is stored, clear if it is zeros.
  */

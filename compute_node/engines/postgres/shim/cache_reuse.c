@@ -42,17 +42,16 @@ counted_write(int fd, const void *buffer, size_t length, off_t offset)
 	return written;
 }
 
-enum
-{ /* storage/bufpage.h, storage/itemid.h, access/nbtree.h */
-	PD_LOWER = 12,
-	PD_SPECIAL = 16,
-	PD_LINP = 24,
-	BTREE_SPECIAL = 8176,
-	LP_NORMAL = 1,
-	LP_DEAD = 3,
-	BTP_LEAF = 1,
-	BTP_DELETED = 4,
-	MAX_BT_CYCLE_ID = 0xFF7F
+enum { /* storage/bufpage.h, storage/itemid.h, access/nbtree.h */
+	   PD_LOWER = 12,
+	   PD_SPECIAL = 16,
+	   PD_LINP = 24,
+	   BTREE_SPECIAL = 8176,
+	   LP_NORMAL = 1,
+	   LP_DEAD = 3,
+	   BTP_LEAF = 1,
+	   BTP_DELETED = 4,
+	   MAX_BT_CYCLE_ID = 0xFF7F
 };
 
 /*

@@ -26,8 +26,7 @@
 		next;                                                                                      \
 	})
 
-enum
-{
+enum {
 	BLCKSZ = 8192,
 	RELSEG_SIZE = 131072,
 	MAX_WINDOW = 64 /* pages in one response */

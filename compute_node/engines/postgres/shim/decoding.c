@@ -7,8 +7,7 @@
 #include "lease.h"
 #include "pg_symbols.h"
 
-enum
-{
+enum {
 	SEGMENT_SHIFT = 24, /* 16 MiB */
 	FIELD_DIGITS = 8,	/* a segment's name has three such fields */
 	POLL_NS = 1000 * 1000

@@ -5,12 +5,7 @@
 #include "agent_client.h"
 #include "openssl.h"
 
-enum
-{
-	SERVED = 1,
-	HANDSHAKE_TIMEOUTS = 4,
-	READ_AHEAD_BYTES = 128 * 1024
-};
+enum { SERVED = 1, HANDSHAKE_TIMEOUTS = 4, READ_AHEAD_BYTES = 128 * 1024 };
 
 static const char protocols[] = "\x0f"
 								"boreal-direct-1";

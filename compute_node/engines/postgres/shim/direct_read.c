@@ -4,8 +4,7 @@
 #include "invalidation.h"
 #include "pg_symbols.h"
 
-enum
-{
+enum {
 	TRUNCATION_SLOTS = 16384,
 	FirstNormalObjectId = 16384,
 	MIN_BACKOFF = 2, /* connecting by Unix socket costs about one miss via the agent */

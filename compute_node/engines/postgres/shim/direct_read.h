@@ -8,10 +8,7 @@
 #pragma once
 #include "common.h"
 
-enum
-{
-	MAX_LISTED_BLOCKS = 32
-};
+enum { MAX_LISTED_BLOCKS = 32 };
 
 void direct_read_init(void);
 

@@ -5,10 +5,7 @@
 
 #include "pg_symbols.h"
 
-enum
-{
-	MESSAGE_TIMEOUT_MS = 100
-};
+enum { MESSAGE_TIMEOUT_MS = 100 };
 
 static struct sockaddr_un handover;				/* empty path: none */
 static int last_client = -1, last_carrier = -1; /* in the postmaster */

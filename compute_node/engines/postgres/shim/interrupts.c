@@ -4,10 +4,7 @@
 
 #include "pg_symbols.h"
 
-enum
-{
-	POLL_INTERVAL_MS = 500
-}; /* a signal may arrive just before poll() */
+enum { POLL_INTERVAL_MS = 500 }; /* a signal may arrive just before poll() */
 
 bool
 cancel_pending(void)

@@ -5,10 +5,7 @@
 #pragma once
 #include "common.h"
 
-enum
-{
-	SHARED_CACHE_SLOTS = 8
-};
+enum { SHARED_CACHE_SLOTS = 8 };
 
 /* Shared with the agent. NULL if there is no such file: then nothing is prefetched. */
 extern struct invalidations

@@ -2,10 +2,7 @@
 
 #include "pg_symbols.h"
 
-enum
-{
-	POLL_NS = 5 * 1000 * 1000
-};
+enum { POLL_NS = 5 * 1000 * 1000 };
 
 static const struct
 {

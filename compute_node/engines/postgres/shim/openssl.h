@@ -58,8 +58,7 @@ extern struct openssl
 	OPENSSL_FUNCTIONS(AS_MEMBER)
 } openssl;
 
-enum
-{
+enum {
 	SSL_ERROR_SSL = 1,
 	SSL_ERROR_WANT_READ = 2,
 	SSL_ERROR_WANT_WRITE = 3,

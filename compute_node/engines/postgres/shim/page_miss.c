@@ -10,8 +10,7 @@
 #include "prefetch_hints.h"
 #include "shared_prefetch_cache.h"
 
-enum
-{
+enum {
 	STREAMS = 4,		/* sequential scans tracked per process */
 	MAX_GAP_BLOCKS = 8, /* a stream may skip this many and still count as sequential */
 	PARALLEL_SEQSCAN_NCHUNKS = 2048

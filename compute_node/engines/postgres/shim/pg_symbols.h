@@ -37,12 +37,7 @@ extern struct pg_symbols
 	POSTGRES_SYMBOLS(VARIABLE_MEMBER, FUNCTION_MEMBER)
 } pg;
 
-enum
-{
-	B_BACKEND = 4,
-	B_BG_WORKER = 5,
-	B_STARTUP = 10
-}; /* BackendType (miscadmin.h) */
+enum { B_BACKEND = 4, B_BG_WORKER = 5, B_STARTUP = 10 }; /* BackendType (miscadmin.h) */
 
 extern pid_t postmaster_pid;
 

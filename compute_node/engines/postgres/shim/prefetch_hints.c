@@ -4,8 +4,7 @@
 #include "direct_read.h"
 #include "invalidation.h"
 
-enum
-{
+enum {
 	MAX_HINTS = 128,
 	BATCHES = 4 /* for the tables of a join */
 };

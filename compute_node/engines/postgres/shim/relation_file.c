@@ -8,20 +8,9 @@
 #include "page_miss.h"
 #include "prefetch_hints.h"
 
-enum
-{
-	MAX_FILES = 65536
-};
-enum
-{
-	DEFAULTTABLESPACE_OID = 1663,
-	GLOBALTABLESPACE_OID = 1664
-};
-enum
-{
-	VISIBILITYMAP_FORKNUM = 2,
-	INIT_FORKNUM = 3
-};
+enum { MAX_FILES = 65536 };
+enum { DEFAULTTABLESPACE_OID = 1663, GLOBALTABLESPACE_OID = 1664 };
+enum { VISIBILITYMAP_FORKNUM = 2, INIT_FORKNUM = 3 };
 
 static struct relation_file files[MAX_FILES]; /* by descriptor; forked children inherit both */
 static bool eviction_enabled;

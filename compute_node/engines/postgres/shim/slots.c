@@ -16,16 +16,12 @@
  */
 #include "common.h"
 
-enum
-{
+enum {
 	LWLOCK_PADDED_SIZE = 128,
 	ReplicationSlotAllocationLock = 36,
 	LW_EXCLUSIVE = 0
 }; /* storage/lwlock*.h */
-enum
-{
-	RS_INVAL_WAL_REMOVED = 1
-}; /* ReplicationSlotInvalidationCause (replication/slot.h) */
+enum { RS_INVAL_WAL_REMOVED = 1 }; /* ReplicationSlotInvalidationCause (replication/slot.h) */
 
 /* Pg_magic_struct (fmgr.h). */
 struct magic

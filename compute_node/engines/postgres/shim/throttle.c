@@ -39,10 +39,7 @@ charge(int64_t cost_ns)
 static bool
 may_sleep(void)
 {
-	enum
-	{
-		NormalProcessing = 2
-	}; /* ProcessingMode: the session's user is known by then */
+	enum { NormalProcessing = 2 }; /* ProcessingMode: the session's user is known by then */
 
 	return (*pg.MyBackendType == B_BACKEND || *pg.MyBackendType == B_BG_WORKER) &&
 		   *pg.Mode == NormalProcessing && !*pg.session_auth_is_superuser &&

@@ -7,8 +7,7 @@
 #include "pg_symbols.h"
 
 /* From latch.h and wait_event.h. */
-enum
-{
+enum {
 	WL_LATCH_SET = 1 << 0,
 	WL_SOCKET_READABLE = 1 << 1,
 	WL_SOCKET_WRITEABLE = 1 << 2,
@@ -17,10 +16,7 @@ enum
 	WAIT_EVENT_CLIENT_WRITE = 0x06000001
 };
 
-enum
-{
-	REQUEST_BYTES = 8
-};
+enum { REQUEST_BYTES = 8 };
 static const unsigned char ssl_request[REQUEST_BYTES] = {0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x2f};
 static const unsigned char gss_request[REQUEST_BYTES] = {0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x30};
 

@@ -8,16 +8,8 @@
 
 #include "redo.h"
 
-enum
-{
-	SEGMENT_BYTES = 16 * 1024 * 1024
-};
-enum
-{
-	BASE_KIND = 1,
-	MAP_CLEAR_KIND = 3,
-	KIND_MASK = 7
-}; /* EntryKind (interface.py) */
+enum { SEGMENT_BYTES = 16 * 1024 * 1024 };
+enum { BASE_KIND = 1, MAP_CLEAR_KIND = 3, KIND_MASK = 7 }; /* EntryKind (interface.py) */
 
 static enum outcome
 redo(uint8_t *page, struct change *change)
@@ -89,10 +81,7 @@ static bool
 change_page(const struct run *run, uint8_t *page, const uint8_t *record, const struct parts *parts,
 			uint64_t end)
 {
-	enum
-	{
-		IMAGE_APPLY = 0x02
-	};
+	enum { IMAGE_APPLY = 0x02 };
 	const struct block *block = NULL;
 	enum outcome outcome = CHANGED;
 
@@ -184,10 +173,7 @@ static const uint8_t *
 read_record(const struct run *run, uint64_t start, uint64_t last, struct window *window,
 			uint8_t *buffer, size_t *occupied)
 {
-	enum
-	{
-		USUAL_RECORD = 512
-	};
+	enum { USUAL_RECORD = 512 };
 	const size_t lengths[] = {USUAL_RECORD + (last - start <= PAGE_BYTES ? last - start : 0),
 							  LONGEST_CROSSING};
 	const uint64_t at = start - window->start;

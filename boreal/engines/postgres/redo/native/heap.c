@@ -6,8 +6,7 @@
  */
 #include "redo.h"
 
-enum
-{
+enum {
 	COMBO_CID = 0x0020,
 	HOT_UPDATED = 0x4000,
 	LOCK_ONLY = 0x0080,
@@ -144,10 +143,10 @@ complete(struct change *change, const uint8_t *old, size_t old_bytes, struct pie
 		values + (prefix > suffix ? prefix : suffix) > old_bytes)
 		return mismatch(change, "the old tuple of %zu bytes cannot give %zu and %zu bytes",
 						old_bytes, prefix, suffix);
-	pieces[0] = (struct piece) {at, header};
-	pieces[1] = (struct piece) {old + values, prefix};
-	pieces[2] = (struct piece) {at + header, (size_t) (end - at) - header};
-	pieces[3] = (struct piece) {old + old_bytes - suffix, suffix};
+	pieces[0] = (struct piece){at, header};
+	pieces[1] = (struct piece){old + values, prefix};
+	pieces[2] = (struct piece){at + header, (size_t) (end - at) - header};
+	pieces[3] = (struct piece){old + old_bytes - suffix, suffix};
 	return true;
 }
 

@@ -5,11 +5,7 @@
  */
 #include "redo.h"
 
-enum
-{
-	ALL_VISIBLE_CLEARED = 0x01,
-	ALL_FROZEN_SET = 0x20
-};
+enum { ALL_VISIBLE_CLEARED = 0x01, ALL_FROZEN_SET = 0x20 };
 
 /* Set the flags and lengths of line pointers that are named one after another. */
 static bool
@@ -67,13 +63,7 @@ vacuum(uint8_t *page, struct change *change)
 static enum outcome
 freeze_page(uint8_t *page, struct change *change)
 {
-	enum
-	{
-		PLAN = 12,
-		FREEZE_XVAC = 0x02,
-		INVALID_XVAC = 0x04,
-		FROZEN_XID = 2
-	};
+	enum { PLAN = 12, FREEZE_XVAC = 0x02, INVALID_XVAC = 0x04, FROZEN_XID = 2 };
 	const uint8_t *plan = change->data, *end = plan + change->data_bytes, *number;
 	size_t plans, length;
 
@@ -140,10 +130,7 @@ visible(uint8_t *page, struct change *change)
 static enum outcome
 multi_insert(uint8_t *page, struct change *change)
 {
-	enum
-	{
-		TUPLE_HEADER = 7
-	};
+	enum { TUPLE_HEADER = 7 };
 	bool anew = change->info & HEAP_INIT_PAGE;
 	size_t at = 0, count;
 

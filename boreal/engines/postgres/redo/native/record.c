@@ -5,14 +5,7 @@
 static const uint8_t *
 decode_headers(const uint8_t *record, struct parts *parts)
 {
-	enum
-	{
-		IMAGE_HEADER = 5,
-		TOPLEVEL_XID = 252,
-		ORIGIN,
-		MAIN_DATA_LONG,
-		IMAGE_COMPRESSED = 0x1C
-	};
+	enum { IMAGE_HEADER = 5, TOPLEVEL_XID = 252, ORIGIN, MAIN_DATA_LONG, IMAGE_COMPRESSED = 0x1C };
 	const uint8_t *at = record + RECORD_HEADER, *end = record + u32(record), *key = NULL;
 	size_t data_bytes = 0;
 
@@ -42,7 +35,7 @@ decode_headers(const uint8_t *record, struct parts *parts)
 		header += (at[1] & HAS_IMAGE ? IMAGE_HEADER : 0) + (at[1] & SAME_RELATION ? 0 : 12);
 		if ((size_t) (end - at) < header)
 			return NULL;
-		*block = (struct block) {.id = at[0], .flags = at[1], .data_bytes = u16(at + 2)};
+		*block = (struct block){.id = at[0], .flags = at[1], .data_bytes = u16(at + 2)};
 		at += 4;
 		if (block->flags & HAS_IMAGE)
 		{

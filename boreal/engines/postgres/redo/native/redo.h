@@ -15,8 +15,7 @@ struct change
 	char why[112];			/* what does not fit */
 };
 
-enum outcome
-{
+enum outcome {
 	MISMATCH, /* see `why`; the page is invalid now */
 	CHANGED,
 	UNCHANGED,	 /* it keeps its LSN */
@@ -29,8 +28,7 @@ enum outcome mismatch(struct change *change, const char *why, ...)
 
 /* --- pages (storage/bufpage.h) --------------------------------------------------------------- */
 
-enum
-{
+enum {
 	FLAGS_AT = 10,
 	LOWER_AT = 12,
 	UPPER_AT = 14,
@@ -44,13 +42,7 @@ enum
 	PAGE_ALL_VISIBLE = 0x0004,
 	MAX_HEAP_TUPLES = 291,
 };
-enum
-{
-	LP_UNUSED,
-	LP_NORMAL,
-	LP_REDIRECT,
-	LP_DEAD
-};
+enum { LP_UNUSED, LP_NORMAL, LP_REDIRECT, LP_DEAD };
 
 static inline void
 put16(uint8_t *at, uint16_t value)
@@ -141,8 +133,7 @@ void truncate_line_pointers(uint8_t *page);
 
 /* --- heap tuples (access/htup_details.h) ----------------------------------------------------- */
 
-enum
-{
+enum {
 	XMIN_AT = 0,
 	XMAX_AT = 4,
 	COMMAND_AT = 8,
@@ -181,10 +172,7 @@ void set_prunable(uint8_t *page, uint32_t xid);
 
 /* --- pages of the visibility map (access/heap/visibilitymap.c) ------------------------------- */
 
-enum
-{
-	HEAPBLOCKS_PER_PAGE = (PAGE_BYTES - PAGE_HEADER) * 4
-};
+enum { HEAPBLOCKS_PER_PAGE = (PAGE_BYTES - PAGE_HEADER) * 4 };
 
 /* The byte that has the bits of a heap block, and where in it they begin. */
 static inline uint8_t *
@@ -197,10 +185,7 @@ map_byte(uint8_t *page, uint32_t heap_block, int *shift)
 
 /* --- records --------------------------------------------------------------------------------- */
 
-enum
-{
-	MAX_BLOCKS = 8
-};
+enum { MAX_BLOCKS = 8 };
 
 struct block
 {

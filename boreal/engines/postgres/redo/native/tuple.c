@@ -1,8 +1,7 @@
 /* Heap tuples on their page. */
 #include "redo.h"
 
-enum
-{
+enum {
 	/* t_infomask */
 	KEY_SHARE_LOCK = 0x0010,
 	EXCLUSIVE_LOCK = 0x0040,

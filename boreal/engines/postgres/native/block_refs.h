@@ -1,24 +1,13 @@
-/* The result of a scan (touches.c); ScanBatch in boreal/engines/interface.py. */
+/* The result of a scan (block_refs.c); ScanBatch in boreal/engines/interface.py. */
 #ifndef BOREAL_TOUCHES_H
 #define BOREAL_TOUCHES_H
 
 #include "log.h"
 
-enum
-{
-	MAX_PAGES = 4096,
-	MAX_REFERENCES = 2 * MAX_PAGES,
-	SLOTS = 2 * MAX_PAGES,
-	FORK_SLOTS = 64
-};
+enum { MAX_PAGES = 4096, MAX_REFERENCES = 2 * MAX_PAGES, SLOTS = 2 * MAX_PAGES, FORK_SLOTS = 64 };
 
 /* The low bits of an index entry: EntryKind in boreal/engines/interface.py. */
-enum
-{
-	KIND_CHANGE = 0,
-	KIND_BASE = 1,
-	KIND_MAP_CLEAR = 3
-};
+enum { KIND_CHANGE = 0, KIND_BASE = 1, KIND_MAP_CLEAR = 3 };
 
 struct page_id
 {

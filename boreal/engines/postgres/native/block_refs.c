@@ -5,34 +5,15 @@
  * Anything unusual ends the batch, and the Python decoder reports the error if there is one. No
  * input, however damaged, causes an access outside the given buffers.
  */
-#include "touches.h"
+#include "block_refs.h"
 
-enum
-{
-	NEXT_BLOCK_HEADER = 4 + 4
-}; /* of a block of the same relation as the one before */
-enum
-{
-	MAIN_FORK = 0,
-	MAP_FORK = 2
-}; /* common/relpath.h */
-enum
-{
-	HEAPBLOCKS_PER_PAGE = (PAGE_BYTES - 24) * 4
-}; /* access/heap/visibilitymap.c */
-enum
-{
-	REFERENCES_PER_RECORD = 4
-}; /* two blocks at most, and bits of both that are cleared */
+enum { NEXT_BLOCK_HEADER = 4 + 4 }; /* of a block of the same relation as the one before */
+enum { MAIN_FORK = 0, MAP_FORK = 2 }; /* common/relpath.h */
+enum { HEAPBLOCKS_PER_PAGE = (PAGE_BYTES - 24) * 4 }; /* access/heap/visibilitymap.c */
+enum { REFERENCES_PER_RECORD = 4 }; /* two blocks at most, and bits of both that are cleared */
 
 /* What to do with a record; as in boreal/engines/postgres/wal/block_refs.py. */
-enum
-{
-	PARSE,
-	PASS,
-	BLOCKS,
-	ENDS
-};
+enum { PARSE, PASS, BLOCKS, ENDS };
 
 EXPORT const size_t boreal_scan_bytes = sizeof(struct scan);
 
@@ -46,7 +27,7 @@ has_inconsistent_data_flag(const uint8_t *block)
 static inline struct page_id
 page_id_of(const uint8_t *key, uint32_t fork)
 {
-	return (struct page_id) {u32(key), u32(key + 4), u32(key + 8), fork, u32(key + 12)};
+	return (struct page_id){u32(key), u32(key + 4), u32(key + 8), fork, u32(key + 12)};
 }
 
 static inline bool
@@ -82,7 +63,7 @@ add_reference(struct scan *scan, struct scanned_page page, uint64_t start, uint3
 		scan->slot[slot] = (uint16_t) scan->pages;
 	}
 	scan->reference[scan->references++] =
-		(struct reference) {start | page.kind, scan->slot[slot] - 1u, cleared};
+		(struct reference){start | page.kind, scan->slot[slot] - 1u, cleared};
 }
 
 /* Forks that share a slot may be reported as extended too often, but never too rarely. */
@@ -108,7 +89,7 @@ add_cleared(struct scan *scan, const uint8_t *heap_key, uint64_t start, uint64_t
 	const uint32_t place = map.block % HEAPBLOCKS_PER_PAGE;
 
 	map.block /= HEAPBLOCKS_PER_PAGE;
-	add_reference(scan, (struct scanned_page) {map, KIND_MAP_CLEAR, end}, start, place << 2 | bits);
+	add_reference(scan, (struct scanned_page){map, KIND_MAP_CLEAR, end}, start, place << 2 | bits);
 }
 
 /* Add a complete record's block references; false if it is not plain. */
@@ -162,10 +143,10 @@ scan_record(struct scan *scan, const uint8_t *record, uint64_t start, uint64_t e
 	if (cleared.bits[0])
 		add_cleared(scan, key, start, end, cleared.bits[0]);
 	add_block(scan,
-			  (struct scanned_page) {page_id_of(key, sets_map ? MAP_FORK : MAIN_FORK), kind, end},
+			  (struct scanned_page){page_id_of(key, sets_map ? MAP_FORK : MAIN_FORK), kind, end},
 			  start);
 	if (has_other)
-		add_block(scan, (struct scanned_page) {page_id_of(other, MAIN_FORK), KIND_CHANGE, end},
+		add_block(scan, (struct scanned_page){page_id_of(other, MAIN_FORK), KIND_CHANGE, end},
 				  start);
 	return true;
 }
@@ -174,13 +155,7 @@ scan_record(struct scan *scan, const uint8_t *record, uint64_t start, uint64_t e
 static bool
 lists_no_relations(const uint8_t *record)
 {
-	enum
-	{
-		TIME_BYTES = 8,
-		XINFO_BYTES = 4,
-		HAS_RELATIONS = 1 << 2,
-		MAIN_DATA_LONG = 254
-	};
+	enum { TIME_BYTES = 8, XINFO_BYTES = 4, HAS_RELATIONS = 1 << 2, MAIN_DATA_LONG = 254 };
 	uint32_t length = u32(record), main_bytes;
 	const uint8_t *at = record + RECORD_HEADER;
 
