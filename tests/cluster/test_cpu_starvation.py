@@ -65,7 +65,7 @@ def _trouble(cluster: LocalCluster, after: int) -> list[str]:
     return [each["message"] for each in cluster.events()[after:] if each["kind"] in _TROUBLE]
 
 
-@pytest.mark.long  # in short: tests/control_plane/test_control_presence.py
+@pytest.mark.long  # in short: tests/control_plane/test_control_liveness.py
 def test_a_starved_writer_keeps_its_role_and_a_killed_one_loses_it(cluster: LocalCluster) -> None:
     writer, before = cluster.writer_name(), len(cluster.events())
     with starved(cluster), LedgerRun(cluster.dsn) as client:
