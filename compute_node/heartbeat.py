@@ -27,7 +27,6 @@ class HeartbeatSource(Protocol):
 
     def next_heartbeat(self) -> control_pb2.ComputeHeartbeatRequest:
         """The next request; `wait_ms` is filled in later."""
-        ...
 
     async def on_response(
         self,
@@ -35,7 +34,6 @@ class HeartbeatSource(Protocol):
         response: control_pb2.ComputeHeartbeatResponse,
     ) -> None:
         """Apply the response to `request`. A BorealError is only logged."""
-        ...
 
 
 class Heartbeats:

@@ -13,11 +13,11 @@ from prometheus_client import Metric
 
 from boreal.observability.metrics import counter, counters, gauge, gauges, histogram, histograms
 from boreal.rpc.generated import compute_pb2
-from boreal.types import Lsn, NodeName
+from boreal.types import Lsn
 from compute_node.incarnation import IncarnationState
 from compute_node.lease import Lease
-from compute_node.shipping.shipper import LinkState, Shipper
-from compute_node.storage.read_path import ReadPath
+from compute_node.shipping.link import LinkState
+from compute_node.shipping.shipper import Shipper
 from compute_node.storage.volume_client import VolumeClient
 
 
@@ -99,13 +99,8 @@ def storage_read_metrics(storage: VolumeClient) -> Iterator[Metric]:
         "boreal_storage_read_latency_seconds",
         "Smoothed latency of single-page reads from a node; 0: no read yet.",
         ("node",),
-        _latencies(storage.page_reads, list(storage.members)),
+        (((node,), storage.page_reads.health(node).latency_s) for node in storage.members),
     )
-
-
-def _latencies(path: ReadPath, nodes: list[NodeName]) -> Iterator[tuple[tuple[str], float]]:
-    for node in nodes:
-        yield (node,), path.health(node).latency_s
 
 
 def writer_metrics(shipper: Shipper, lease: Lease, pgmrpl: Lsn) -> Iterator[Metric]:

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from boreal.rpc.generated import compute_pb2
 from compute_node.config import ComputeConfig
 from compute_node.incarnation import Incarnation
-from compute_node.shipping.shipper import LinkReport
+from compute_node.shipping.link import LinkReport
 
 
 def base_status(config: ComputeConfig, incarnation: Incarnation) -> compute_pb2.ComputeStatus:

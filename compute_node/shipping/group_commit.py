@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from typing import Protocol
 
 from boreal.types import Lsn
 
@@ -17,23 +16,6 @@ _SMOOTHING = 8
 """The number of groups over which the latency is averaged."""
 
 
-class Timer(Protocol):
-    """A scheduled callback."""
-
-    def cancel(self) -> None:
-        """Cancel it."""
-
-
-class Timers(Protocol):
-    """The part of an event loop that group commit uses."""
-
-    def time(self) -> float:
-        """The current time in seconds."""
-
-    def call_later(self, delay: float, callback: Callable[[], None], /) -> Timer:
-        """Schedule `callback` in `delay` seconds."""
-
-
 class GroupCommit:
     """Sends WAL in groups: what arrives while one is in flight waits until that one is durable.
 
@@ -44,7 +26,9 @@ class GroupCommit:
     Invariant: nothing past `end` is sent, and `end` never moves back.
     """
 
-    def __init__(self, start: Lsn, send: Callable[[], None], timers: Timers | None = None) -> None:
+    def __init__(
+        self, start: Lsn, send: Callable[[], None], timers: asyncio.AbstractEventLoop | None = None
+    ) -> None:
         """The WAL below `start` is durable. `send` is called whenever `end` advances."""
         self.end = start
         """The end of the WAL that may be sent. Read only."""
@@ -55,7 +39,7 @@ class GroupCommit:
         self._began_at: float | None = None
         self._took_s = 0.0
         """The smoothed time from sending a group to its quorum."""
-        self._timer: Timer | None = None
+        self._timer: asyncio.TimerHandle | None = None
 
     def arrived(self, log_end: Lsn, size_bytes: int) -> None:
         """Record `size_bytes` of new WAL that end at `log_end`."""
@@ -79,7 +63,7 @@ class GroupCommit:
             self._timer.cancel()
 
     @property
-    def _loop(self) -> Timers:
+    def _loop(self) -> asyncio.AbstractEventLoop:
         return self._timers or asyncio.get_running_loop()
 
     def _flush(self, *, may_wait: bool = True) -> None:

@@ -23,22 +23,12 @@ from compute_node.shipping.disk_fault import DiskFault, InjectedDiskFault
 from compute_node.shipping.group_commit import GroupCommit
 from compute_node.shipping.link import (
     LinkReport,
-    LinkState,
     LinkTiming,
     StorageAddress,
     StorageLink,
 )
 from compute_node.shipping.outbox import Outbox
 from compute_node.shipping.wal_buffer import WalBuffer
-
-__all__ = [
-    "LinkReport",
-    "LinkState",
-    "LinkTiming",
-    "Shipper",
-    "StorageAddress",
-    "storage_addresses",
-]
 
 BUFFER_BYTES = 64 * 1024 * 1024
 VDL_DELAY_S = 0.02
@@ -188,7 +178,7 @@ class Shipper:
     @property
     def links(self) -> tuple[LinkReport, ...]:
         """Every link, by node name."""
-        return tuple(sorted((link.report for link in self._links.values()), key=_by_name))
+        return tuple(self._links[name].report for name in sorted(self._links))
 
     @property
     def contacts(self) -> tuple[float, ...]:
@@ -206,11 +196,6 @@ class Shipper:
     def shipped_bytes(self) -> int:
         """WAL bytes sent, summed over all nodes."""
         return sum(link.shipped_bytes for link in self._links.values())
-
-    @property
-    def batches(self) -> int:
-        """Non-empty batches sent, summed over all nodes."""
-        return sum(link.batches for link in self._links.values())
 
     @property
     def durability(self) -> Durations:
@@ -266,7 +251,3 @@ class Shipper:
             if all(sent):
                 return
         self._send_vdl_later()
-
-
-def _by_name(report: LinkReport) -> str:
-    return report.node

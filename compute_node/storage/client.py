@@ -198,12 +198,6 @@ class StorageClient:
             )
         return _position(made)
 
-    async def drop_volume(self, on: VolumeEpoch) -> None:
-        """Remove the node's segment; idempotent."""
-        request = storage_pb2.DropVolumeRequest(volume=volume_ref(*on))
-        with calling(self.name, "DropVolume"):
-            await self._log.DropVolume(request, timeout=self._deadlines.call_s)
-
     async def position(self, on: VolumeEpoch, *, within_s: float) -> SegmentPosition:
         """The segment's current state."""
         request = storage_pb2.GetPositionRequest(volume=volume_ref(*on))

@@ -379,14 +379,6 @@ class VolumeClient:
             clients=clients,
         )
 
-    async def drop_volume(self) -> None:
-        """Remove the volume's segments from all nodes; a write quorum must succeed."""
-        await self._ask_all(
-            "DropVolume",
-            lambda node: node.drop_volume(self._on),
-            needed=self._rule.write,
-        )
-
     # --- quorum calls ---
 
     async def fence(self, epoch: Epoch) -> dict[NodeName, SegmentPosition]:

@@ -24,6 +24,7 @@ from compute_node.engines.postgres.server.admin_session import (
 )
 from compute_node.engines.postgres.server.replication_client import WalStream
 from compute_node.engines.postgres.server.server import make_durable
+from tests.compute_node.identify_system import identify_system
 from tests.support.prepared_postgres import PreparedPostgres, prepared_postgres
 from tests.support.waiting import TIMEOUT_S
 
@@ -113,7 +114,7 @@ async def test_no_setting_of_the_cluster_ends_what_ships_the_log() -> None:
                 there = f"select count(*) from pg_stat_activity where pid = {idle.info.backend_pid}"
                 while await one(session, there):
                     await asyncio.sleep(0.01)
-            assert (await stream.identify_system()).timeline == 1
+            assert (await identify_system(stream)).timeline == 1
         await stream.close()
 
 

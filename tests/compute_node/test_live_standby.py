@@ -19,7 +19,8 @@ from boreal.rpc.generated import storage_pb2
 from boreal.types import Epoch, InstanceName, Lsn, Timeline, parse_lsn
 from compute_node.engines.postgres.server.replication_client import TimelineEnd, WalStream
 from compute_node.engines.postgres.walsender.follower import Follower, Progress
-from compute_node.engines.postgres.walsender.log_source import LogSource, view_log
+from compute_node.engines.postgres.walsender.log_source import LogSource
+from compute_node.engines.postgres.walsender.log_view import view_log
 from compute_node.engines.postgres.walsender.server import WalSender
 from compute_node.storage.volume_client import VolumeClient
 from tests.compute_node.live_log import VOLUME, LiveWriter, WrittenLog

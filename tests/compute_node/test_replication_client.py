@@ -16,6 +16,7 @@ from boreal.errors import EngineError, MalformedRequest, OversizeRequest, StaleE
 from boreal.types import Lsn, Timeline, parse_lsn, wal_segment_start
 from compute_node.engines.postgres.server import protocol
 from compute_node.engines.postgres.server.replication_client import WalStream
+from tests.compute_node.identify_system import identify_system
 from tests.support.stock_postgres import StockPostgres, stock_postgres
 from tests.support.waiting import TIMEOUT_S
 
@@ -90,7 +91,7 @@ async def collecting(
 
 async def test_it_delivers_what_is_in_pg_wal(primary: StockPostgres) -> None:
     async with stream_of(primary) as stream:
-        identity = await stream.identify_system()
+        identity = await identify_system(stream)
         rows = primary.run("SELECT system_identifier FROM pg_control_system()")
         assert (identity.system_identifier, identity.timeline) == (rows[0][0], 1)
         async with collecting(stream, wal_segment_start(identity.flushed)) as (collector, _):
@@ -120,7 +121,7 @@ async def test_a_commit_waits_for_the_status(primary: StockPostgres) -> None:
     primary.run("ALTER SYSTEM SET synchronous_standby_names = 'boreal'", "SELECT pg_reload_conf()")
     try:
         async with stream_of(primary) as stream:
-            flush = (await stream.identify_system()).flushed
+            flush = (await identify_system(stream)).flushed
             stream.send_status(flush, flush)
             async with collecting(stream, flush) as (collector, _):
                 for level in ("on", "remote_write", "remote_apply"):
@@ -157,7 +158,7 @@ async def test_what_readers_still_see_is_kept_by_the_slot(primary: StockPostgres
 
     oldest = int(primary.run("SELECT pg_current_xact_id()::text::int8")[0][0])
     async with stream_of(primary) as stream:
-        flush = (await stream.identify_system()).flushed
+        flush = (await identify_system(stream)).flushed
         stream.send_feedback(oldest)  # told once streaming has begun
         async with collecting(stream, flush):
             await keeps(str(oldest))
@@ -179,7 +180,7 @@ def test_feedback_tells_the_epoch_of_a_transaction_id() -> None:
 
 async def test_paused_reading_delivers_nothing_until_resumed(primary: StockPostgres) -> None:
     async with stream_of(primary) as stream:
-        flush = (await stream.identify_system()).flushed
+        flush = (await identify_system(stream)).flushed
         async with collecting(stream, flush) as (collector, _):
             await asyncio.to_thread(primary.run, "INSERT INTO t VALUES (1)")
             await collector.reached(Lsn(flush + 1))
@@ -225,7 +226,7 @@ async def test_refusals_are_typed(primary: StockPostgres, tmp_path: Path) -> Non
 async def test_the_end_of_the_server_ends_the_stream(primary: StockPostgres) -> None:
     """A clean stop waits until all WAL is reported durable; so this also shows that it is."""
     async with stream_of(primary) as stream:
-        flush = (await stream.identify_system()).flushed
+        flush = (await identify_system(stream)).flushed
         async with collecting(stream, flush) as (collector, task):
             await asyncio.to_thread(primary.run, "INSERT INTO t VALUES (1)")
             await collector.reached(Lsn(flush + 1))  # before it streams a stop is a refusal

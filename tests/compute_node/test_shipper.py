@@ -24,8 +24,9 @@ from boreal.quorum.lease import LEASE_S
 from boreal.rpc.generated import storage_pb2
 from boreal.types import WAL_SEGMENT_BYTES, Epoch, Lsn, NodeName, VolumeId
 from compute_node.shipping.group_commit import FULL_MESSAGE_BYTES, GroupCommit
+from compute_node.shipping.link import LinkState, LinkTiming
 from compute_node.shipping.outbox import SLACK_BYTES, Outbox
-from compute_node.shipping.shipper import LinkState, LinkTiming, Shipper
+from compute_node.shipping.shipper import Shipper
 from compute_node.shipping.wal_buffer import WalBuffer
 from tests.support.fake_storage import FakeStorageNode
 from tests.support.ports import free_ports
@@ -112,7 +113,6 @@ async def test_every_node_gets_every_byte_and_the_vdl_follows() -> None:
         await f.everywhere()
         assert f.vdls[-1] == f.shipper.end
         assert f.shipper.shipped_bytes == 6 * len(f.sent)
-        assert f.shipper.batches == sum(link.batches for link in f.shipper.links)
         assert all(0 < link.ack_p50_us <= link.ack_p99_us for link in f.shipper.links)
         assert all(link.ack_latency_us > 0 for link in f.shipper.links)
         assert f.shipper.held_everywhere == f.shipper.end

@@ -5,7 +5,10 @@ Uses constructed heap pages, directly and through a real worker process.
 
 from __future__ import annotations
 
+import multiprocessing
 import struct
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -14,12 +17,13 @@ from boreal.engines.postgres.pages import PageKind
 from boreal.errors import ProcessFailed
 from boreal.types import PAGE_BYTES, RELATION_SEGMENT_BLOCKS, BlockNumber, Fork, RelationFork
 from compute_node.engines.postgres.verify.compare import (
-    Comparer,
+    Comparers,
     differences,
     disagreements,
     read_local,
 )
 from tests.compute_node.heap_pages import heap_page
+from tests.support.waiting import until_async
 
 FIRST = BlockNumber(70)
 HEAP = PageKind.HEAP
@@ -117,7 +121,7 @@ def test_local_blocks_are_read_over_the_end_of_a_segment_file(pgdata: Path) -> N
 
 async def test_a_process_compares_with_the_files(pgdata: Path) -> None:
     (pgdata / "base" / "5" / "16384").write_bytes(PAGE + ZEROS + PAGE + OTHER)
-    comparer = await Comparer.start(pgdata)
+    comparer = Comparers(pgdata)
     try:
         stored: list[bytes | None] = [HINTED, OTHER, None, PAGE, OTHER]
         faults = await comparer.compare(HEAP, TABLE, 0, stored)
@@ -128,9 +132,29 @@ async def test_a_process_compares_with_the_files(pgdata: Path) -> None:
 
 
 async def test_a_process_that_is_gone_is_told(pgdata: Path) -> None:
-    comparer = await Comparer.start(pgdata)
-    comparer._process.kill()
-    await comparer._process.wait()
+    comparer = Comparers(pgdata)
+    await comparer.compare(HEAP, TABLE, 0, [PAGE])
+    (worker,) = multiprocessing.active_children()
+    worker.kill()
+    await until_async(lambda: bool(comparer._pool._broken))
     with pytest.raises(ProcessFailed):
         await comparer.compare(HEAP, TABLE, 0, [PAGE])
     await comparer.close()
+
+
+_PARENT = """
+import os, sys
+from pathlib import Path
+from compute_node.engines.postgres.verify.compare import Comparers
+pool = Comparers(Path())._pool
+print(pool.submit(os.getpid).result(), flush=True)
+sys.stdin.read()
+"""
+
+
+def test_workers_exit_when_their_parent_is_killed() -> None:
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+    with subprocess.Popen([sys.executable, "-c", _PARENT], **pipes) as parent:
+        assert int(parent.stdout.readline()) != parent.pid
+        parent.kill()
+        assert parent.stdout.read() == b"", "EOF: no worker holds the pipe any more"

@@ -351,7 +351,6 @@ async def test_a_volume_is_made_and_filled_on_every_node_that_can() -> None:
         assert taken == {node.name: sum(map(len, pages.values())) for node in good}
         assert all(node.pages == pages for node in good)
         assert all(node.created and node.created.start_lsn == LOG_START for node in good)
-        await client.drop_volume()
 
 
 async def test_members_come_and_go() -> None:

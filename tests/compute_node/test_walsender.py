@@ -27,6 +27,7 @@ from compute_node.engines.postgres.walsender.session import (
     timeline_after,
     timeline_history,
 )
+from tests.compute_node.identify_system import identify_system
 from tests.compute_node.stock_standby import FEED_PORT, StockStandby, stock_standby
 from tests.support.stock_postgres import StockPostgres, stock_postgres
 from tests.support.waiting import TIMEOUT_S, until_async
@@ -272,7 +273,7 @@ def small_log() -> LogInMemory:
 
 async def test_it_says_who_it_is(tmp_path: Path) -> None:
     async with asking(small_log(), tmp_path) as (stream, _):
-        identity = await stream.identify_system()
+        identity = await identify_system(stream)
     assert (identity.system_identifier, identity.timeline, identity.flushed) == (7, 2, 1150)
 
 
@@ -357,7 +358,7 @@ async def test_an_unknown_command_is_an_error_and_the_connection_lives(tmp_path:
     async with asking(small_log(), tmp_path) as (stream, _):
         with pytest.raises(EngineError, match="unsupported replication command"):
             await stream.ensure_slot("x")
-        await stream.identify_system()
+        await identify_system(stream)
 
 
 @pytest.mark.parametrize(
@@ -370,7 +371,7 @@ async def test_garbage_hurts_nobody_else(tmp_path: Path, garbage: bytes) -> None
         answer = await asyncio.wait_for(reader.read(), TIMEOUT_S)
         assert answer.startswith(b"E")
         writer.close()
-        await stream.identify_system()
+        await identify_system(stream)
 
 
 async def test_a_standby_is_asked_until_it_has_replayed_all(tmp_path: Path) -> None:

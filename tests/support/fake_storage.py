@@ -158,10 +158,6 @@ class FakeStorageNode(
         self.created = request
         return self._position()
 
-    async def DropVolume(self, request: Any, context: Any) -> storage_pb2.DropVolumeResponse:
-        await self._enter("DropVolume", request.volume)
-        return storage_pb2.DropVolumeResponse()
-
     async def Fence(self, request: Any, context: Any) -> storage_pb2.Position:
         await self._enter("Fence", request.volume)
         self.state = self.state.fence(Epoch(request.volume.epoch))

@@ -200,7 +200,7 @@ class PostgresInstance(Instance):
         elif self._reader and self._context:
             status.replay_lsn = self._reader.replayed
             status.replay_lag_us = self._reader.lag_us
-            status.received_lsn = self._context.source.received
+            status.received_lsn = self._context.source.durable
         return status
 
     def metrics(self) -> Iterator[Metric]:
@@ -361,7 +361,7 @@ class PostgresInstance(Instance):
         )
         stack.push_async_callback(planner.close)
         pages.watcher = planner
-        walsender.observe(planner)
+        walsender.observer = planner
         lease = Lease(config.page_socket, self._binaries.account)
         stack.callback(lease.close)
         prewarm = AutoPrewarm(config, self._binaries)

@@ -37,8 +37,6 @@ from compute_node.engines.postgres.walsender.subxact_preamble import RunningXact
 from compute_node.storage.client import BundleFile, BundleManifest
 from compute_node.storage.volume_client import BundlePut, VolumeClient
 
-__all__ = ["Bundle", "Restored", "batches", "collect_files", "restore", "running_at", "take"]
-
 _FETCHES_AT_ONCE = 16
 _FETCHED_BYTES = 64 * 1024 * 1024
 """The limit on contents in memory during a restore. Most bundles are a hundredth of it."""
@@ -188,7 +186,8 @@ async def restore(
         for fork, blocks in relations.items():
             if fork.fork is not Fork.FSM:
                 _make_sparse(path, fork, blocks, binaries)
-        _write(path / "standby.signal", b"", 0o600, binaries)
+        (path / "standby.signal").touch(mode=0o600)
+        binaries.account.own(path / "standby.signal")
 
     await asyncio.to_thread(lay_out)
     return Restored(
@@ -258,9 +257,3 @@ def _make_sparse(path: Path, fork: RelationFork, blocks: int, binaries: Postgres
             file.truncate(size * PAGE_BYTES)
         target.chmod(0o600)
         binaries.account.own(target)
-
-
-def _write(target: Path, content: bytes, mode: int, binaries: PostgresBinaries) -> None:
-    target.write_bytes(content)
-    target.chmod(mode)
-    binaries.account.own(target)

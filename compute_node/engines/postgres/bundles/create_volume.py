@@ -33,7 +33,8 @@ from boreal.types import (
     wal_segment_start,
 )
 from compute_node.config import ADMIN, ComputeConfig
-from compute_node.engines.postgres.bundles.bundle import Bundle, collect_files
+from compute_node.engines.postgres.bundles.bundle import Bundle
+from compute_node.engines.postgres.bundles.files import collect_files
 from compute_node.engines.postgres.names import DATABASE, LOCALE
 from compute_node.engines.postgres.server import catalog, control_file, pgdata
 from compute_node.shipping.shipper import Shipper, storage_addresses

@@ -22,7 +22,8 @@ from compute_node.engines.postgres.server.configuration import (
     prepare_directories,
     write_configuration,
 )
-from compute_node.engines.postgres.walsender.log_source import LogSource, view_log
+from compute_node.engines.postgres.walsender.log_source import LogSource
+from compute_node.engines.postgres.walsender.log_view import view_log
 from compute_node.storage.bundle_choice import BundleChoice
 from compute_node.storage.client import BundleManifest
 from compute_node.storage.volume_client import VolumeClient

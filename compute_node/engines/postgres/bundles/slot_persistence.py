@@ -35,7 +35,6 @@ from compute_node.engines.postgres.names import SLOT
 from compute_node.engines.postgres.server import slots
 from compute_node.engines.postgres.server.server import Connection
 from compute_node.engines.postgres.server.slots import KEPT_FOR_SLOTS_MIB, Slot, Slots
-from compute_node.storage.volume_client import MAX_READ_LOG_BYTES
 
 LOADED_REVISION = 1
 """The revision under which a new writer stores the slots it found. Later ones are higher."""
@@ -108,10 +107,7 @@ class SlotSaver:
             raise NotNow(f"no segment of timeline {timeline} begins at {format_lsn(start)} here")
         path = self._context.config.pgdata / "pg_wal" / wal_file_name(timeline, start)
         fresh = path.with_suffix(".fetched")
-        with fresh.open("wb") as file:
-            for at in range(start, end, MAX_READ_LOG_BYTES):
-                upto = Lsn(min(at + MAX_READ_LOG_BYTES, end))
-                file.write(await self._context.storage.read_log(Lsn(at), upto))
+        fresh.write_bytes(await self._context.storage.read_log(start, end))
         fresh.chmod(0o600)
         self._context.binaries.account.own(fresh)
         fresh.rename(path)

@@ -31,16 +31,6 @@ _MAX_PENDING_MESSAGES = 1024
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class SystemIdentity:
-    """The answer to IDENTIFY_SYSTEM."""
-
-    system_identifier: int
-    timeline: Timeline
-    flushed: Lsn
-    """End of what the server has on disk (a standby: of what it has received)."""
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
 class TimelineEnd:
     """The streamed timeline ended at `switch`, and `next_timeline` follows."""
 
@@ -76,20 +66,11 @@ class WalStream:
             raise Unreachable(f"PostgreSQL at {path} cannot be reached: {error!r}") from error
         return cls(connection)
 
-    async def identify_system(self) -> SystemIdentity:
-        """Run IDENTIFY_SYSTEM."""
-        identifier, timeline, flushed, *_ = await self._one_row("IDENTIFY_SYSTEM")
-        return SystemIdentity(
-            system_identifier=int(identifier),
-            timeline=Timeline(int(timeline)),
-            flushed=parse_lsn(flushed),
-        )
-
     async def ensure_slot(self, slot: str) -> None:
         """Create the physical slot with RESERVE_WAL, replacing any slot of that name."""
         if await self._has(slot):
             await self._connection.execute(f'DROP_REPLICATION_SLOT "{slot}"')
-        await self._one_row(f'CREATE_REPLICATION_SLOT "{slot}" PHYSICAL (RESERVE_WAL)')
+        await self._connection.execute(f'CREATE_REPLICATION_SLOT "{slot}" PHYSICAL (RESERVE_WAL)')
 
     async def _has(self, slot: str) -> bool:
         try:
@@ -157,13 +138,6 @@ class WalStream:
     async def close(self) -> None:
         """End the connection. Idempotent."""
         await self._connection.close()
-
-    async def _one_row(self, command: str) -> list[str]:
-        match await self._connection.execute(command):
-            case [row]:
-                return [value or "" for value in row]
-            case rows:
-                raise MalformedRequest(f"{command} was answered with {len(rows)} rows, not one")
 
 
 _Row = tuple[str | None, ...]

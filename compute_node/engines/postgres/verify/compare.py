@@ -1,19 +1,19 @@
 """Masked comparison of PostgreSQL's pages with storage's, in worker processes.
 
 Masking a page takes hundreds of microseconds of Python, so workers do it while the parent fetches
-pages. `differences` is the comparison, `Comparer` the handle of a worker, `main` its entry point. A
-request is a line of JSON followed by the pages; a response is a line of JSON.
+pages.
 """
 
 from __future__ import annotations
 
 import asyncio
-import json
 import os
-import sys
 from collections.abc import Sequence
+from concurrent.futures import BrokenExecutor, ProcessPoolExecutor
+from multiprocessing import get_context, parent_process
 from pathlib import Path
-from typing import BinaryIO, NamedTuple, Self
+from threading import Thread
+from typing import NamedTuple
 
 from boreal.engines.postgres.pages import PageKind, is_zero, mask_page, page_lsn, same_page
 from boreal.errors import CorruptData, ProcessFailed
@@ -21,7 +21,6 @@ from boreal.types import (
     PAGE_BYTES,
     RELATION_SEGMENT_BLOCKS,
     BlockNumber,
-    Fork,
     RelationFork,
     format_lsn,
 )
@@ -30,8 +29,7 @@ from compute_node.engines.postgres.server import pgdata
 _ZERO_PAGE = bytes(PAGE_BYTES)
 _NICENESS = 5
 """Commits have priority."""
-_STOP_S = 5.0
-_MAX_ANSWER_BYTES = 4 * 1024 * 1024
+_WORKERS = max(1, min(2, (os.cpu_count() or 1) // 2))
 
 
 class PageFault(NamedTuple):
@@ -107,68 +105,48 @@ def _where(one: bytes | bytearray, other: bytes | bytearray) -> str:
     return f"{len(at)} bytes differ, the first at offset {at[0]}" if at else "the maps differ"
 
 
-# --- the parent's side ---
+# --- the workers ---
 
 
-class Comparer:
-    """A comparison worker that serves one request at a time and exits when its stdin closes."""
+class Comparers:
+    """A pool of processes that compare pages with the files of the data directory `path`."""
 
-    def __init__(self, process: asyncio.subprocess.Process) -> None:
-        if process.stdin is None or process.stdout is None:
-            raise ProcessFailed("the verify worker has no pipes")
-        self._process = process
-        self._requests, self._answers = process.stdin, process.stdout
-
-    @classmethod
-    async def start(cls, path: Path) -> Self:
-        """Start one for the files of the data directory `path`."""
-        return cls(
-            await asyncio.create_subprocess_exec(
-                *(
-                    sys.executable,
-                    "-P",
-                    "-m",
-                    "compute_node.engines.postgres.verify.compare",
-                    str(path),
-                ),
-                stdin=asyncio.subprocess.PIPE,
-                stdout=asyncio.subprocess.PIPE,
-                limit=_MAX_ANSWER_BYTES,
-            )
-        )
+    def __init__(self, path: Path) -> None:
+        self._path = path
+        self._pool = ProcessPoolExecutor(_WORKERS, get_context("spawn"), _start_worker)
 
     async def compare(
         self, kind: PageKind, fork: RelationFork, first: int, stored: Sequence[bytes | None]
     ) -> list[PageFault]:
         """`differences` between the local files and `stored`, blocks from `first` on."""
-        exists = "".join("01"[page is not None] for page in stored)
-        head = json.dumps({"kind": kind.value, "fork": fork, "first": first, "exists": exists})
-        ended = ProcessFailed("the process that compares pages has ended")
-        if self._requests.is_closing():
-            raise ended
-        self._requests.write(head.encode() + b"\n")
-        self._requests.write(b"".join(page for page in stored if page is not None))
         try:
-            await self._requests.drain()
-            answer = await self._answers.readline()
-        except ConnectionError as error:
-            raise ended from error
-        if not answer:
-            raise ended
-        return [PageFault(BlockNumber(block), reason) for block, reason in json.loads(answer)]
+            return await asyncio.get_running_loop().run_in_executor(
+                self._pool, _compare_with_files, self._path, kind, fork, first, stored
+            )
+        except BrokenExecutor as error:
+            raise ProcessFailed("a process that compares pages has exited") from error
 
     async def close(self) -> None:
-        """End the worker and wait for its exit."""
-        self._requests.close()
-        try:
-            async with asyncio.timeout(_STOP_S):
-                await self._process.wait()
-        except TimeoutError:
-            self._process.kill()
-            await self._process.wait()
+        """End the workers and wait for their exit."""
+        await asyncio.to_thread(self._pool.shutdown, cancel_futures=True)
 
 
-# --- the worker ---
+def _start_worker() -> None:
+    os.nice(_NICENESS)
+    Thread(target=_exit_with_parent, daemon=True).start()
+
+
+def _exit_with_parent() -> None:
+    """A pool's workers do not notice by themselves that their parent was killed."""
+    if parent := parent_process():
+        parent.join()
+        os._exit(1)
+
+
+def _compare_with_files(
+    path: Path, kind: PageKind, fork: RelationFork, first: int, stored: Sequence[bytes | None]
+) -> list[PageFault]:
+    return differences(kind, first, read_local(path, fork, first, len(stored)), stored)
 
 
 def read_local(path: Path, fork: RelationFork, first: int, count: int) -> list[bytes]:
@@ -191,25 +169,3 @@ def _read(file: Path, block: int, count: int) -> bytes:
             return pages.read(count * PAGE_BYTES)
     except FileNotFoundError:
         return b""  # dropped, or truncated, since it was listed
-
-
-def _serve(path: Path, requests: BinaryIO, answers: BinaryIO) -> None:
-    while line := requests.readline():
-        head = json.loads(line)
-        stored = [requests.read(PAGE_BYTES) if exists == "1" else None for exists in head["exists"]]
-        tablespace, database, relation, number = head["fork"]
-        fork = RelationFork(tablespace, database, relation, Fork(number))
-        local = read_local(path, fork, head["first"], len(stored))
-        found = differences(PageKind(head["kind"]), head["first"], local, stored)
-        answers.write(json.dumps(found).encode() + b"\n")
-        answers.flush()
-
-
-def main() -> None:
-    """The worker's entry point."""
-    os.nice(_NICENESS)
-    _serve(Path(sys.argv[1]), sys.stdin.buffer, sys.stdout.buffer)
-
-
-if __name__ == "__main__":
-    main()

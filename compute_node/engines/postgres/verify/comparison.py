@@ -16,7 +16,6 @@ answer.
 from __future__ import annotations
 
 import asyncio
-import os
 from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, field
@@ -31,7 +30,7 @@ from boreal.rpc.edge import fork_to_wire
 from boreal.rpc.generated import compute_pb2
 from boreal.types import PAGE_BYTES, BlockNumber, Lsn, NodeName, RelationFork
 from compute_node.engines.postgres.verify.compare import (
-    Comparer,
+    Comparers,
     PageFault,
     differences,
     disagreements,
@@ -43,7 +42,6 @@ from compute_node.storage.volume_client import VolumeClient
 
 _ATTEMPTS = 3
 """A page that differs is compared again after a checkpoint, as it may just have changed."""
-_COMPARERS = max(1, min(2, (os.cpu_count() or 1) // 2))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -117,14 +115,12 @@ class Verification:
         path: Path,
         checkpoint: Callable[[], Coroutine[Any, Any, Lsn]],
         nodes: VerifyNodes,
-        comparers: Sequence[Comparer],
+        comparers: Comparers,
     ) -> None:
         self._path = path
         self._take_checkpoint = checkpoint
         self._checkpointing = asyncio.Lock()
-        self._comparers: asyncio.Queue[Comparer] = asyncio.Queue()
-        for comparer in comparers:
-            self._comparers.put_nowait(comparer)
+        self._comparers = comparers
         self.nodes = nodes
         self.lsn = Lsn(0)
 
@@ -282,11 +278,7 @@ class Verification:
         target = piece.target
         if target.kind is None:
             return []
-        comparer = await self._comparers.get()
-        try:
-            found = await comparer.compare(target.kind, target.fork, piece.first, stored)
-        finally:
-            self._comparers.put_nowait(comparer)
+        found = await self._comparers.compare(target.kind, target.fork, piece.first, stored)
         return await self._recheck_at_page_lsn(name, target, found) if found else found
 
     async def _recheck_at_page_lsn(
@@ -344,10 +336,8 @@ async def comparison(
     async with AsyncExitStack() as stack:
         nodes = VerifyNodes(storage, names, retry_s)
         stack.push_async_callback(nodes.close)
-        comparers = []
-        for _ in range(_COMPARERS):
-            comparers.append(await Comparer.start(path))
-            stack.push_async_callback(comparers[-1].close)
+        comparers = Comparers(path)
+        stack.push_async_callback(comparers.close)
         verification = Verification(path, checkpoint, nodes, comparers)
         await verification.checkpoint()
         yield verification

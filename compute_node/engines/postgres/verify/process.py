@@ -1,6 +1,6 @@
 """The main worker of `boreal verify`, run as `python -m compute_node.verify.process`.
 
-It reads a VerifyJob from stdin, and exits early if the agent closes stdin. It writes frames
+It reads a pickled VerifyJob from stdin, and exits early if the agent closes stdin. It writes frames
 (`boreal.frames`) to stdout: a kind byte, then a `VerifyEvent` or the final error. It finds
 PostgreSQL through its data directory and opens its own connections to storage.
 """
@@ -9,11 +9,12 @@ from __future__ import annotations
 
 import asyncio
 import os
+import pickle
 import sys
 from collections.abc import AsyncGenerator, AsyncIterator, Coroutine, Iterable
 from contextlib import aclosing, asynccontextmanager
 from pathlib import Path
-from typing import BinaryIO, NamedTuple, Self, TypeVar
+from typing import BinaryIO, NamedTuple, TypeVar
 
 import uvloop
 
@@ -50,7 +51,7 @@ _PORT_LINE, _SOCKET_LINE = 3, 4
 
 
 class VerifyJob(NamedTuple):
-    """The worker's input, encoded as one line per field."""
+    """The worker's input."""
 
     pgdata: Path
     identity: Path | None
@@ -60,33 +61,6 @@ class VerifyJob(NamedTuple):
     names: tuple[NodeName, ...]
     """The storage nodes to compare; empty: all."""
     members: tuple[control_pb2.StorageNode, ...]
-
-    def lines(self) -> bytes:
-        """Encode it."""
-        members = (member.SerializeToString().hex() for member in self.members)
-        fields = (
-            *(str(self.pgdata), str(self.identity or ""), self.volume, str(self.epoch)),
-            *(" ".join(self.names), " ".join(members)),
-        )
-        return "".join(f"{each}\n" for each in fields).encode()
-
-    @classmethod
-    def read(cls, file: BinaryIO) -> Self:
-        """Decode it."""
-        pgdata, identity, volume, epoch, names, members = (
-            file.readline().decode().rstrip("\n") for _ in cls._fields
-        )
-        return cls(
-            pgdata=Path(pgdata),
-            identity=Path(identity) if identity else None,
-            volume=VolumeId(volume),
-            epoch=Epoch(int(epoch)),
-            names=tuple(map(NodeName, names.split())),
-            members=tuple(
-                control_pb2.StorageNode.FromString(bytes.fromhex(member))
-                for member in members.split()
-            ),
-        )
 
 
 class _Postgres:
@@ -233,7 +207,7 @@ async def _run(job: VerifyJob) -> None:
 def main() -> None:
     """The worker's entry point."""
     os.nice(_NICENESS)
-    job = VerifyJob.read(sys.stdin.buffer)
+    job = pickle.load(sys.stdin.buffer)  # noqa: S301 - from the agent, this process's parent
     logs.configure("verify")
     if job.identity is not None:
         use_identity(Identity.load(job.identity))

@@ -7,6 +7,7 @@ renews the lease.
 from __future__ import annotations
 
 import asyncio
+import pickle
 import sys
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import asynccontextmanager
@@ -47,7 +48,7 @@ async def _process(job: VerifyJob) -> AsyncIterator[asyncio.StreamReader]:
     if process.stdin is None or process.stdout is None:
         raise ProcessFailed("the verify worker has no pipes")
     try:
-        process.stdin.write(job.lines())
+        process.stdin.write(pickle.dumps(job))
         yield process.stdout
     finally:
         process.stdin.close()

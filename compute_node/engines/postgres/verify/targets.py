@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import NamedTuple, cast
 
@@ -171,16 +171,7 @@ def with_storage(
 ) -> tuple[list[Target], list[Target]]:
     """The targets, each with the larger of its local and stored size, and the orphans. Pure."""
     known = {target.fork for target in targets}
-    grown = [
-        Target(
-            database=target.database,
-            name=target.name,
-            fork=target.fork,
-            kind=target.kind,
-            blocks=max(target.blocks, sizes.get(target.fork, 0)),
-        )
-        for target in targets
-    ]
+    grown = [replace(each, blocks=max(each.blocks, sizes.get(each.fork, 0))) for each in targets]
     orphans = [
         Target(database="", name=str(fork), fork=fork, kind=None, blocks=blocks)
         for fork, blocks in sorted(sizes.items())

@@ -97,7 +97,7 @@ class Follower:
         async with open_channel(address) as channel:
             stub = compute_pb2_grpc.ComputeStub(channel)
             while True:
-                received = self._source.received
+                received = self._source.durable
                 try:
                     await self._stream(stub, address)
                 except CorruptWal:
@@ -108,7 +108,7 @@ class Follower:
                     continue
                 except BorealError as error:
                     _log.info("the writer's WAL stream ended", writer=address, why=str(error))
-                if self._source.received > received:
+                if self._source.durable > received:
                     backoff_s = _FIRST_BACKOFF_S
                 await asyncio.sleep(backoff_s)
                 backoff_s = min(2 * backoff_s, _LAST_BACKOFF_S)

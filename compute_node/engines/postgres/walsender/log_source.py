@@ -16,11 +16,9 @@ from boreal.engines.postgres.wal.boundaries import RecordEnds
 from boreal.errors import BorealError, Internal, QuorumUnavailable, StaleEpoch
 from boreal.observability import logs
 from boreal.types import Epoch, Lsn, NodeName, format_lsn
-from compute_node.engines.postgres.walsender.log_view import Held, LogView, view_log
+from compute_node.engines.postgres.walsender.log_view import LogView, view_log
 from compute_node.shipping.wal_buffer import WalBuffer
 from compute_node.storage.volume_client import VolumeClient
-
-__all__ = ["Held", "LogSource", "LogView", "view_log"]
 
 LIVE_BYTES = 16 * 1024 * 1024
 """Live WAL kept in memory: one segment, as a walreceiver starts at a segment boundary."""
@@ -121,11 +119,6 @@ class LogSource:
     def live_end(self) -> Lsn:
         """The end of the WAL that was received live."""
         return self._live.end
-
-    @property
-    def received(self) -> Lsn:
-        """The LSN up to which the WAL is known to be durable."""
-        return self._durable
 
     async def first_durable(self) -> Lsn:
         """Wait for the first durable LSN from the writer or from storage, and return it."""

@@ -6,7 +6,7 @@ import asyncio
 import random
 import time
 from collections.abc import AsyncIterator, Callable, Iterable
-from typing import NamedTuple, Protocol
+from typing import NamedTuple
 
 from boreal.engines.postgres.wal.boundaries import RecordEnds
 from boreal.errors import (
@@ -20,6 +20,7 @@ from boreal.observability import logs
 from boreal.rpc.generated import compute_pb2
 from boreal.types import Epoch, InstanceName, Lsn, VolumeId, format_lsn
 from compute_node.engines.postgres.walsender.remote_apply import RemoteApply
+from compute_node.shipping.wal_buffer import WalBuffer
 
 MAX_PIECE_BYTES = 1024 * 1024
 """LogPiece.data, proto/compute.proto."""
@@ -38,17 +39,6 @@ whatever its size, so the pause batches WAL. An isolated commit is not delayed.
 _FIRST_REPORT_S = 5.0
 
 _log = logs.Log()
-
-
-class RetainedLog(Protocol):
-    """The recent WAL, as in `WalBuffer`."""
-
-    start: Lsn
-    end: Lsn
-
-    def read(self, start: Lsn, end: Lsn) -> bytes:
-        """The bytes [start, end). Raises BelowLogStart if they were dropped."""
-        ...
 
 
 class _Report(NamedTuple):
@@ -103,7 +93,7 @@ class Publisher:
         volume: VolumeId,
         epoch: Epoch,
         start: Lsn,
-        log: RetainedLog,
+        log: WalBuffer,
         *,
         on_report: Callable[[], None] = lambda: None,
         clock: Callable[[], float] = time.monotonic,

@@ -8,63 +8,20 @@ libpqwalreceiver.c.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
 from pathlib import Path
-from typing import Protocol
 
-from boreal.engines.postgres.timelines import TimelineStart
 from boreal.observability import logs
-from boreal.types import Lsn
 from compute_node.engines.postgres.walsender.session import (
     StandbyProgress,
+    WalObserver,
     WalSenderSession,
     WalSource,
 )
-
-__all__ = ["StandbyProgress", "WalObserver", "WalSender", "WalSource"]
 
 MAX_CONNECTIONS = 16
 """There is one standby, but its old connections may still be closing."""
 
 _log = logs.Log()
-
-
-class WalObserver(Protocol):
-    """Sees the WAL before the standby can replay it, for prefetching. Must not block."""
-
-    def fed(self, start: Lsn, data: bytes) -> None:
-        """This WAL is about to be sent, possibly not for the first time."""
-
-    def caught_up(self, end: Lsn) -> None:
-        """All durable WAL, up to `end`, has been sent."""
-
-
-class _ObservedSource:
-    """A WalSource that reports its reads to an observer."""
-
-    def __init__(self, source: WalSource, observer: WalObserver) -> None:
-        self._source = source
-        self._observer = observer
-
-    @property
-    def system_identifier(self) -> int:
-        return self._source.system_identifier
-
-    @property
-    def durable(self) -> Lsn:
-        return self._source.durable
-
-    def timelines(self) -> Sequence[TimelineStart]:
-        return self._source.timelines()
-
-    async def read(self, start: Lsn, end: Lsn) -> bytes:
-        data = await self._source.read(start, end)
-        self._observer.fed(start, data)
-        return data
-
-    async def wait_beyond(self, lsn: Lsn) -> None:
-        self._observer.caught_up(lsn)
-        await self._source.wait_beyond(lsn)
 
 
 class WalSender:
@@ -76,6 +33,8 @@ class WalSender:
     def __init__(self, source: WalSource, path: Path) -> None:
         self._source = source
         self._path = path
+        self.observer: WalObserver | None = None
+        """Sees the WAL of connections made after it is set."""
         self._server: asyncio.Server | None = None
         self._sessions: dict[WalSenderSession, asyncio.Task[None]] = {}
         self.remote_apply_replayed = asyncio.Event()
@@ -89,10 +48,6 @@ class WalSender:
         walsender._server = await asyncio.start_unix_server(walsender._accept, walsender._path)
         walsender._path.chmod(0o777)  # PostgreSQL runs under another account than the agent
         return walsender
-
-    def observe(self, observer: WalObserver) -> None:
-        """Show `observer` the WAL of all later connections."""
-        self._source = _ObservedSource(self._source, observer)
 
     @property
     def standbys(self) -> tuple[StandbyProgress, ...]:
@@ -116,7 +71,9 @@ class WalSender:
             _log.warning("walsender has too many connections", connections=len(self._sessions))
             writer.close()
             return
-        session = WalSenderSession(self._source, reader, writer, self.remote_apply_replayed.set)
+        session = WalSenderSession(
+            self._source, reader, writer, self.remote_apply_replayed.set, self.observer
+        )
         task = asyncio.get_running_loop().create_task(session.run(), name="walsender session")
         self._sessions[session] = task
         task.add_done_callback(lambda _: self._sessions.pop(session, None))

@@ -40,30 +40,35 @@ _HISTORY = re.compile(r"TIMELINE_HISTORY (\d+)", re.IGNORECASE)
 _log = logs.Log()
 
 
+class WalObserver(Protocol):
+    """Sees the WAL before the standby can replay it, for prefetching. Must not block."""
+
+    def fed(self, start: Lsn, data: bytes) -> None:
+        """This WAL is about to be sent, possibly not for the first time."""
+
+    def caught_up(self, end: Lsn) -> None:
+        """All durable WAL, up to `end`, has been sent."""
+
+
 class WalSource(Protocol):
     """The WAL that a walsender serves. It may change while standbys are connected."""
 
     @property
     def system_identifier(self) -> int:
         """As in pg_control."""
-        ...
 
     @property
     def durable(self) -> Lsn:
         """The end of the WAL that may be sent. Never moves back."""
-        ...
 
     def timelines(self) -> Sequence[TimelineStart]:
         """The volume's timelines, oldest first."""
-        ...
 
     async def read(self, start: Lsn, end: Lsn) -> bytes:
         """Exactly the WAL [start, end). A BorealError ends the connection."""
-        ...
 
     async def wait_beyond(self, lsn: Lsn) -> None:
         """Return once `durable` > `lsn` or `timelines()` changed; may do so early."""
-        ...
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -141,7 +146,8 @@ class WalSenderSession:
         source: WalSource,
         reader: asyncio.StreamReader,
         writer: asyncio.StreamWriter,
-        on_remote_apply: Callable[[], None] = lambda: None,
+        on_remote_apply: Callable[[], None],
+        observer: WalObserver | None,
     ) -> None:
         """`on_remote_apply` is called when the standby has replayed a remote_apply commit."""
         self.progress: StandbyProgress | None = None
@@ -150,6 +156,7 @@ class WalSenderSession:
         self._reply_requested = False
         """Whether a reply request is outstanding."""
         self._source = source
+        self._observer = observer
         self._reader = reader
         self._writer = writer
         self._application_name = ""
@@ -316,6 +323,8 @@ class WalSenderSession:
                 await self._wait_beyond(position, backoff)
                 continue
             data = await source.read(position, _message_end(position, limit))
+            if self._observer:
+                self._observer.fed(position, data)
             data = label_first_page(data, position, streamed)
             self._writer.write(protocol.xlog_data(position, limit, _now_us(), data))
             position = Lsn(position + len(data))
@@ -325,6 +334,8 @@ class WalSenderSession:
             await self._writer.drain()
 
     async def _wait_beyond(self, position: Lsn, backoff: _ReplyBackoff) -> None:
+        if self._observer:
+            self._observer.caught_up(position)
         replayed = self.progress is None or self.progress.applied >= position
         try:
             async with asyncio.timeout(KEEPALIVE_S if replayed else backoff.next_s()):
