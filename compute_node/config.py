@@ -11,7 +11,7 @@ ADMIN = "boreal_admin"
 """The internal superuser. Only the agent's OS account can use it, over the Unix socket."""
 MASTER = "boreal"
 """The user's master role. Not a superuser."""
-DATABASE, SLOT = "postgres", "boreal"  # TEMPORARY: now in engines.postgres.names
+DATABASE = "postgres"  # TEMPORARY: now in engines.postgres.names
 
 
 Settings = tuple[tuple[str, str], ...]
@@ -43,7 +43,6 @@ class ComputeConfig:
     """A soft limit on the local page cache; 0: none."""
     settings: Settings = ()
     """Additional server settings."""
-    module = True  # TEMPORARY: the extension is always loaded
     metrics_port: int | None = None
     """The HTTP port for metrics; None: disabled."""
     tls_dir: Path | None = None

@@ -14,7 +14,8 @@ import pytest
 
 from boreal.engines.postgres.installation import client_program
 from boreal.errors import BorealError
-from compute_node.config import ADMIN, SLOT
+from compute_node.config import ADMIN
+from compute_node.engines.postgres.names import SLOT
 from tests.cluster.local import LocalCluster, until
 from tests.support.prepared_postgres import prepared_postgres
 from tests.support.waiting import TIMEOUT_S
