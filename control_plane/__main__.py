@@ -179,6 +179,10 @@ def _runtime(name: str | None, launch: Path | None) -> Runtime:
         from control_plane.runtime.local import LocalRuntime
 
         return LocalRuntime(launch)
+    if name == "kubernetes":
+        from control_plane.runtime.kubernetes import KubernetesRuntime
+
+        return KubernetesRuntime()
     return Runtime()
 
 

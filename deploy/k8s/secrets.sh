@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Make what the Secrets of an overlay are generated from: certificates of one authority, the master
-# user's password, and a key pair for AWS's tools. What is there already stays, but certificates that end soon are issued anew.
+# Create the contents of an overlay's Secrets: certificates of one authority, the master user's
+# password, a master key and AWS access keys. Existing files stay; expiring certificates are renewed.
 #
 #   deploy/k8s/secrets.sh DIRECTORY [NAME ...]     further names by which clients know the endpoints
 set -euo pipefail
@@ -32,6 +32,11 @@ password=$directory/master-password
 if [ ! -s "$password" ]; then
   head -c 18 /dev/urandom | base64 | tr '+/' '-_' >"$password.new"
   mv "$password.new" "$password"
+fi
+key=$directory/master-key
+if [ ! -s "$key" ]; then
+  head -c 32 /dev/urandom | base64 >"$key.new"
+  mv "$key.new" "$key"
 fi
 # Through `kubectl port-forward`, as docs/kubernetes.md has it.
 "$boreal" aws-keys "$directory" --url https://localhost:7300 --authority "$directory/ca.crt"

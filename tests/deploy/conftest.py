@@ -23,6 +23,7 @@ def kind_overlay(tmp_path_factory: pytest.TempPathFactory) -> Path:
         for name in certificate_files(component):
             (folder / name).write_text(f"{component}'s {name}\n")
     (overlay / "secrets" / "master-password").write_text("a password\n")
+    (overlay / "secrets" / "master-key").write_text("a key\n")
     (overlay / "secrets" / "access-keys.json").write_text("{}\n")
     return overlay
 

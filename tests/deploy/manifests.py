@@ -1,9 +1,8 @@
-"""What `kubectl` makes of deploy/k8s, and how to look things up in it."""
+"""The manifests of deploy/k8s as kubectl renders them, with lookups."""
 
 from __future__ import annotations
 
 import re
-import shutil
 import subprocess
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
@@ -11,45 +10,32 @@ from functools import cached_property
 from pathlib import Path
 from typing import Any
 
-import pytest
 import yaml
+
+from tests.kubernetes.programs import program
 
 DEPLOY = Path(__file__).parents[2] / "deploy"
 NAMESPACE = "boreal"
 COMPONENT = "app.kubernetes.io/component"
 SECRETS = ("control", "storage", "compute", "endpoints", "etcd", "aws")
-"""For whom an overlay has a certificate."""
+"""The components that have a certificate."""
 ZONES = "abc"
 
-_LEAST_MINOR = 27
-"""Of kubectl: with kustomize 5, which knows what we write."""
 _LIMIT_S = 60
-_VARIABLE = re.compile(r"\$\((\w+)\)")
+_VARIABLE = re.compile(r"\$\$|\$\((\w+)\)")
 
 Object = dict[str, Any]
 
 
 def certificate_files(component: str) -> tuple[str, ...]:
-    """What the component's Secret holds."""
+    """The files in the component's Secret."""
     public = ("server.crt", "server.key") if component in {"compute", "endpoints", "aws"} else ()
     return ("ca.crt", "tls.crt", "tls.key", *public)
 
 
-def kubectl() -> str:
-    """The program; skips the test, saying why, where there is none or too old a one."""
-    program = shutil.which("kubectl")
-    if program is None:
-        pytest.skip("kubectl is not installed: nothing renders deploy/k8s")
-    version = _run(program, "version", "--client", "--output=yaml")
-    minor = int(re.sub(r"\D", "", yaml.safe_load(version)["clientVersion"]["minor"]))
-    if minor < _LEAST_MINOR:
-        pytest.skip(f"kubectl 1.{minor} is too old to render deploy/k8s: 1.{_LEAST_MINOR} or later")
-    return program
-
-
 def render(folder: Path) -> Manifests:
     """Build a kustomization with the real kustomize. Warnings are errors."""
-    output = _run(kubectl(), "kustomize", str(folder))
+    output = _run(program("kubectl"), "kustomize", str(folder))
     return Manifests([each for each in yaml.safe_load_all(output) if each])
 
 
@@ -129,7 +115,8 @@ class Pod:
     def arguments(self) -> list[str]:
         """Its command line, `$(NAME)` replaced as the kubelet does."""
         known = self.environment
-        return [_VARIABLE.sub(lambda m: known[m[1]], word) for word in self.container["args"]]
+        words = self.container["args"]
+        return [_VARIABLE.sub(lambda m: known[m[1]] if m[1] else "$", word) for word in words]
 
     @property
     def probes(self) -> dict[str, Object]:

@@ -17,13 +17,12 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from boreal.names import HOST
-from tests.cluster.local import until
 from tests.deploy.composed import REPOSITORY, nameless_images
 from tests.deploy.docker_engine import docker, run, succeeds
 from tests.deploy.manifests import DEPLOY, Manifests, Object, Pod, render
+from tests.support.waiting import until
 
 _BUILD_S = 900.0
-_READY_S = 240.0
 
 
 class PodsInDocker:
@@ -46,36 +45,37 @@ class PodsInDocker:
         """Start all, and wait until all are ready."""
         docker("network", "create", self._name)
         for pod in self.pods:
-            command = [*self._options(pod), pod.container["image"], *pod.arguments]
+            arguments = [each for each in pod.arguments if each != "--runtime=kubernetes"]
+            command = [*self._options(pod), pod.container["image"], *arguments]
             docker("run", "--detach", *command)
         self.wait_ready(*self.pods)
 
     def wait_ready(self, *pods: Pod) -> None:
         """By their readiness probes."""
         for pod in pods:
-            until(lambda: self.succeeds(pod, "readinessProbe"), _READY_S, pod.name)  # noqa: B023
+            until(lambda: self.succeeds(pod, "readinessProbe"), pod.name)  # noqa: B023
 
     def logs(self) -> str:
-        """The last of what each said."""
+        """The end of each pod's log."""
         parts = [(pod.name, self._log(pod)) for pod in self.pods]
         return "\n".join(f"--- {name}\n{log}" for name, log in parts)
 
     def remove(self) -> None:
-        """Leave nothing."""
+        """Remove the containers and the network."""
         docker("rm", "--force", "--volumes", *map(self.container, self.pods), check=False)
         docker("network", "rm", self._name, check=False)
 
     # --- one of them -----------------------------------------------------------------------------
 
     def succeeds(self, pod: Pod, probe: str) -> bool:
-        """Ask as a probe does, from inside."""
+        """Whether a probe succeeds, run inside the container."""
         asked = pod.probes[probe]["httpGet"]
         url = f"http://127.0.0.1:{pod.ports[asked['port']]}{asked['path']}"
         ask = f"import urllib.request; urllib.request.urlopen({url!r})"
         return succeeds("docker", "exec", self.container(pod), "python3", "-c", ask)
 
     def run(self, pod: Pod, *command: str, check: bool = True) -> str:
-        """Run something inside; what it printed."""
+        """Run a command in the container, and return its output."""
         return docker("exec", self.container(pod), *command, check=check).strip()
 
     def kill(self, pod: Pod) -> None:
@@ -146,7 +146,7 @@ class PodsInDocker:
 
 @contextmanager
 def pods_in_docker(scratch: Path) -> Iterator[PodsInDocker]:
-    """The pods of the overlay for kind, of an image built for them; afterwards nothing of them.
+    """The pods of the overlay for kind, with an image built for them; all is removed afterwards.
 
     One control plane, by itself: there may be no image of etcd to be had here. The overlay's copy
     is in `scratch`/k8s/overlays/kind, with its secrets/.
@@ -157,7 +157,7 @@ def pods_in_docker(scratch: Path) -> Iterator[PodsInDocker]:
     make_secrets(overlay / "secrets")
     kustomization = overlay / "kustomization.yaml"
     written = kustomization.read_text()
-    alone = written.replace("components:\n  - ../../three-controls\n", "")
+    alone = written.replace("  - ../../three-controls\n", "")
     assert alone != written
     kustomization.write_text(f"{alone}images:\n  - name: boreal\n    newTag: {name}\n")
     mounted = scratch / "mounted"

@@ -39,7 +39,7 @@ VERSIONS = ("1.35", "1.37")
 """The oldest Kubernetes we run on, and the newest whose schemas we have."""
 CLUSTER_WIDE = {"Namespace", "CustomResourceDefinition"}
 STORAGE_NAMES = [f"sn-{number}" for number in range(1, 7)]
-OTHERS = ("master-password", "access-keys.json")
+OTHERS = ("master-password", "master-key", "access-keys.json")
 """Secret files beside certificates, each in a Secret of its own."""
 INSTANCE_NAMES = [f"db-{number}" for number in range(1, 4)]
 
@@ -125,7 +125,7 @@ def test_the_processes_have_their_names(manifests: Manifests) -> None:
     assert [name for name in names if name.startswith("db-")] == INSTANCE_NAMES
 
 
-def test_workloads_select_their_own_pods_and_nobody_elses(manifests: Manifests) -> None:
+def test_workloads_select_only_their_own_pods(manifests: Manifests) -> None:
     for workload in manifests.workloads:
         selector = workload["spec"]["selector"]
         selected = [pod for pod in manifests.every_pod if matches(selector, pod.labels)]
@@ -155,7 +155,7 @@ def test_stateful_pods_have_names_others_can_resolve(manifests: Manifests) -> No
                 assert services[governing]["spec"]["clusterIP"] == "None"
 
 
-def test_everybody_finds_the_control_plane(manifests: Manifests) -> None:
+def test_every_process_finds_the_control_plane(manifests: Manifests) -> None:
     (port,) = manifests.of_kind("Service")["control"]["spec"]["ports"]
     for pod in manifests.pods:
         named = [word for word in pod.arguments if word.startswith("--control=")]
@@ -183,7 +183,7 @@ def test_volumes_are_there_and_secrets_hold_what_is_read(manifests: Manifests) -
         assert mounts["tls"]["mountPath"] == "/etc/boreal/tls"
 
 
-def test_what_must_last_is_on_a_claim_that_lasts(manifests: Manifests) -> None:
+def test_durable_state_is_on_retained_claims(manifests: Manifests) -> None:
     for name in ("control", "sn", "etcd"):
         workload = manifests.of_kind("StatefulSet")[name]
         assert [
@@ -221,7 +221,8 @@ def mounted(tmp_path: Path) -> Path:
     """A root with what is mounted there."""
     etc = tmp_path / "etc" / "boreal"
     (etc / "tls").mkdir(parents=True)
-    (etc / "master-password").write_text("a password\n")
+    for name in OTHERS:
+        (etc / name).write_text("a secret\n")
     (tmp_path / "var" / "lib" / "boreal" / "data").mkdir(parents=True)
     return tmp_path
 
@@ -268,7 +269,7 @@ def test_probes_ask_the_process_and_liveness_never_asks_for_readiness(
             assert probe["httpGet"] == {"path": path, "port": "metrics"}, (pod.name, kind)
 
 
-def test_probes_have_patience(manifests: Manifests) -> None:
+def test_probes_tolerate_a_busy_node(manifests: Manifests) -> None:
     """A busy machine, or a node that reads its disk, is not killed for it."""
     for pod in manifests.pods:
         liveness = pod.probes["livenessProbe"]
@@ -303,7 +304,7 @@ def test_two_storage_nodes_a_zone_and_one_disruption_at_a_time(manifests: Manife
 # --- closed --------------------------------------------------------------------------------------
 
 
-def test_pods_are_as_closed_as_the_restricted_standard_asks(manifests: Manifests) -> None:
+def test_pods_meet_the_restricted_standard(manifests: Manifests) -> None:
     namespace = manifests.of_kind("Namespace")[NAMESPACE]
     assert namespace["metadata"]["labels"]["pod-security.kubernetes.io/enforce"] == "restricted"
     for pod in manifests.every_pod:
@@ -314,7 +315,7 @@ def test_pods_are_as_closed_as_the_restricted_standard_asks(manifests: Manifests
         assert inside["allowPrivilegeEscalation"] is False
         assert inside["readOnlyRootFilesystem"] is True
         assert inside["capabilities"] == {"drop": ["ALL"]}
-        speaks_to_kubernetes = pod.component == "operator"
+        speaks_to_kubernetes = pod.component in {"operator", "control"}
         assert pod.spec["automountServiceAccountToken"] is speaks_to_kubernetes
         # Service boreal-writer would make a variable BOREAL_WRITER_PORT: an option of ours.
         assert pod.spec["enableServiceLinks"] is False
@@ -327,7 +328,7 @@ def test_keys_are_readable_for_us_and_acceptable_to_postgresql(manifests: Manife
         assert tls["secret"]["defaultMode"] == 0o440
 
 
-def test_everybody_has_memory_and_nobody_is_held_back(manifests: Manifests) -> None:
+def test_every_pod_has_a_memory_limit_and_no_cpu_limit(manifests: Manifests) -> None:
     for pod in manifests.pods:
         resources = pod.container["resources"]
         assert {"cpu", "memory"} <= set(resources["requests"])

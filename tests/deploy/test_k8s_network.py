@@ -1,4 +1,4 @@
-"""Goal: the NetworkPolicies of deploy/k8s let every process do its work, and nobody do more.
+"""Goal: the NetworkPolicies of deploy/k8s allow the flows that the processes need, and no others.
 
 Method: the flows that exist, by component and port, are put to the rendered policies by the rules
 of the NetworkPolicy API: what no policy selects is free; what one selects needs one that allows it,
@@ -18,7 +18,7 @@ from tests.deploy.manifests import NAMESPACE, Manifests, matches
 DNS = 53
 METRICS = {9101, 9102}
 CLIENTS = {"endpoints": (5432, 5433), "aws": (7300,)}
-"""Where anybody may come."""
+"""The ports that are open to all."""
 
 FLOWS = {
     ("storage", "control", 7000),
@@ -40,7 +40,7 @@ FLOWS = {
     ("etcd", "etcd", 2379),
     ("etcd", "etcd", 2380),
 }
-"""Who calls whom, and where. All of it, within the namespace."""
+"""Every flow within the namespace: source, target, port."""
 
 Party = tuple[Mapping[str, str], Mapping[str, str]]
 """The labels of a pod, and of its namespace."""
@@ -152,8 +152,9 @@ def test_metrics_are_for_the_monitoring_namespace(manifests: Manifests, network:
             assert not network.allows(STRANGER, network.party(component), port)
 
 
-def test_everybody_can_look_names_up(network: Network) -> None:
-    for component in ("control", "storage", "compute", "endpoints", "etcd", "aws"):
+def test_every_pod_resolves_names_and_only_two_reach_the_api_server(network: Network) -> None:
+    for component in ("control", "storage", "compute", "endpoints", "etcd", "aws", "operator"):
         for resolver in (RESOLVER, STRANGER):  # many clusters have one on each node
             assert network.allows(network.party(component), resolver, DNS)
-        assert not network.allows(network.party(component), STRANGER, 443)
+        calls_api_server = component in {"control", "operator"}
+        assert network.allows(network.party(component), STRANGER, 443) == calls_api_server

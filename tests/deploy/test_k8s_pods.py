@@ -16,16 +16,16 @@ from pathlib import Path
 import psycopg
 import pytest
 
-from tests.cluster.local import until
 from tests.deploy.docker_engine import engine, need_base_image
-from tests.deploy.manifests import Pod, kubectl
+from tests.deploy.manifests import Pod
 from tests.deploy.pods_in_docker import PodsInDocker, pods_in_docker
+from tests.kubernetes.programs import program
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.containers, pytest.mark.timeout(900, func_only=True)]
 
-_PATIENCE_S = 40
+_CONNECT_TIMEOUT_S = 40
 """More than the endpoints let a connection wait for a writer."""
-_CATCH_UP_S = 30.0
 
 
 @pytest.fixture(scope="module")
@@ -37,7 +37,7 @@ def scratch(tmp_path_factory: pytest.TempPathFactory) -> Path:
 def pods(scratch: Path) -> Iterator[PodsInDocker]:
     if os.geteuid() != 0:
         pytest.skip("only root can make files as the kubelet makes those of Secrets")
-    kubectl()
+    program("kubectl")
     with ExitStack() as stack:
         stack.enter_context(engine())
         need_base_image()
@@ -56,7 +56,7 @@ def session(pods: PodsInDocker, endpoint: str, scratch: Path) -> Iterator[psycop
         password=(secrets / "master-password").read_text().strip(),
         sslmode="verify-full",
         sslrootcert=str(secrets / "ca.crt"),
-        connect_timeout=_PATIENCE_S,
+        connect_timeout=_CONNECT_TIMEOUT_S,
         autocommit=True,
     ) as connection:
         yield connection
@@ -99,4 +99,4 @@ def test_commits_survive_their_writer(pods: PodsInDocker, scratch: Path) -> None
             assert connection.execute("SELECT pg_is_in_recovery()").fetchone() == (True,)
             return connection.execute("SELECT count(*) FROM kept").fetchone() == (1001,)
 
-    until(readers_see_it, _CATCH_UP_S, "a reader to have all of it")
+    until(readers_see_it, "a reader to have all of it")

@@ -1,4 +1,4 @@
-"""Boreal on Kubernetes in Docker: the cluster there is, or one that is made and removed."""
+"""Boreal on kind: the existing cluster, or a temporary one."""
 
 from __future__ import annotations
 
@@ -32,13 +32,13 @@ Object = dict[str, Any]
 
 
 def kubectl(*arguments: str, check: bool = True, timeout_s: float = _SOON_S) -> str:
-    """Run it in Boreal's namespace; what it printed."""
+    """Run kubectl in Boreal's namespace, and return its output."""
     command = ["kubectl", "--context", _KIND, "--namespace", NAMESPACE, *arguments]
     return run(command, timeout_s=timeout_s, check=check)
 
 
 def names(kind: str, *arguments: str) -> set[str]:
-    """Of the objects of a kind."""
+    """The names of the objects of a kind."""
     found = json.loads(kubectl("get", kind, "--output=json", *arguments))
     return {each["metadata"]["name"] for each in found["items"]}
 
@@ -58,7 +58,7 @@ def main_dsn() -> str:
 
 
 def apply(name: str, spec: Mapping[str, Any]) -> None:
-    """Have such a BorealCluster. CalledProcessError if the API server refuses it."""
+    """Apply a BorealCluster. CalledProcessError if the API server refuses it."""
     resource = {
         "apiVersion": "boreal.dev/v1",
         "kind": "BorealCluster",
@@ -71,7 +71,7 @@ def apply(name: str, spec: Mapping[str, Any]) -> None:
 
 @contextmanager
 def applied(name: str, spec: Mapping[str, Any]) -> Iterator[str]:
-    """Within it there is such a cluster; its connection string. Nothing is left of it."""
+    """A BorealCluster for the block. Yields its connection string."""
     apply(name, spec)
     try:
         with _forwarded(f"service/{name}-writer") as port:
@@ -111,7 +111,7 @@ def _leads_somewhere(service: str) -> bool:
 
 
 def query(dsn: str, statement: str) -> list[tuple[Any, ...]]:
-    """Ask once SQL is served; the rows."""
+    """The rows, once the server answers."""
     found: list[tuple[Any, ...]] = []
 
     def answered() -> bool:
@@ -142,7 +142,7 @@ def is_healthy() -> bool:
 
 @contextmanager
 def kind_cluster() -> Iterator[None]:
-    """Boreal is up within it. Skips, with the reason, where that cannot be."""
+    """Boreal runs within the block. Skips the test if a prerequisite is missing."""
     for program in ("docker", "kind", "kubectl"):
         if shutil.which(program) is None:
             pytest.skip(f"{program} is not installed")

@@ -1,4 +1,4 @@
-# AWS's API for the first cluster: RDS, its Data API, Secrets Manager. Nothing else depends on it.
+# The AWS API: RDS, its Data API, Secrets Manager. Nothing else depends on it.
 apiVersion: v1
 kind: Service
 metadata:
@@ -14,8 +14,7 @@ spec:
       port: 7300
       targetPort: https
 ---
-# What AWS's users told it: tags, parameter groups, secrets. Among these is the master user's password
-# once it was rotated, and nobody else has that.
+# Parameter groups and secrets. After a rotation, the only copy of the master user's password.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:

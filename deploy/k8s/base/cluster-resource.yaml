@@ -1,5 +1,5 @@
-# Further clusters on the same storage nodes, and clones: each is a BorealCluster, which the operator
-# follows. The first one is made by the other manifests here.
+# A BorealCluster is a further cluster on the same storage nodes, or a clone. The operator copies it to
+# the catalog. The first cluster is defined by the other manifests here.
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
@@ -40,16 +40,16 @@ spec:
               type: object
               x-kubernetes-validations:
                 - rule: has(self.from) == has(oldSelf.from) && (!has(self.from) || self.from == oldSelf.from)
-                  message: what a cluster began as cannot be changed; make another one
+                  message: the field `from` cannot be changed; create another cluster
               properties:
                 instances:
-                  description: The writer and its readers. With 0 the cluster rests, and keeps its data.
+                  description: The writer and its readers. With 0 the cluster keeps only its data.
                   type: integer
                   minimum: 0
                   maximum: 16
                   default: 1
                 from:
-                  description: The cluster that this one begins as, a clone. Without it, a new database.
+                  description: The source of a clone. Without it, a new database.
                   type: object
                   required: [cluster]
                   properties:
@@ -60,7 +60,7 @@ spec:
                       description: As of when ('10 minutes ago', a time, an LSN). Without it, now.
                       type: string
                 settings:
-                  description: Of PostgreSQL.
+                  description: PostgreSQL's settings.
                   type: object
                   additionalProperties: {type: string}
                 resources:
@@ -68,7 +68,7 @@ spec:
                   type: object
                   x-kubernetes-preserve-unknown-fields: true
                 lastSnapshot:
-                  description: The name of a snapshot to take before the cluster is dropped.
+                  description: The name of a snapshot to take before the cluster is deleted.
                   type: string
             status:
               type: object

@@ -1,5 +1,5 @@
-# Instances db-1 to db-3, a PostgreSQL with its agent each: one writes, the others are readers that can
-# take over. They keep nothing that matters, hence no volume.
+# Instances db-1 to db-3, each a PostgreSQL with its agent: one writer, and readers that can take over.
+# Their files are a cache, so they have no volume claim. Other clusters' pods are copies of these.
 apiVersion: v1
 kind: Service
 metadata:
@@ -27,9 +27,9 @@ metadata:
   labels:
     app.kubernetes.io/component: compute
 spec:
-  # A StatefulSet although there is no state: an instance that reports anew proves that the former one
-  # of its name is gone, and only a StatefulSet never runs two. So no `kubectl delete --force` here
-  # either, unless the machine is certainly off.
+  # A StatefulSet although there is no state: failover takes a new process of an instance as proof that
+  # the former one has ended, and only a StatefulSet never runs two. So use `kubectl delete --force`
+  # only if the node is certainly off. The catalog follows this number.
   replicas: 3
   ordinals:
     start: 1
@@ -75,9 +75,11 @@ spec:
             - --postgres-port=5432
             # The endpoints are other pods.
             - --no-handover
-            # 4 GiB of pages, softly: what a transaction under way has changed stays here until it ends.
+            # A soft limit of 4 GiB: the pages that an open transaction has changed cannot be evicted.
             - --cache-size=4294967296
             - --password-file=/etc/boreal/master-password
+            # Members of rds_iam log in with tokens that these keys sign.
+            - --access-keys=/etc/boreal/access-keys.json
             - --metrics-port=9101
           env:
             - name: BOREAL_NAME
@@ -121,7 +123,15 @@ spec:
               mountPath: /etc/boreal/master-password
               subPath: master-password
               readOnly: true
+            - name: access-keys
+              mountPath: /etc/boreal/access-keys.json
+              subPath: access-keys.json
+              readOnly: true
       volumes:
+        - name: access-keys
+          secret:
+            secretName: boreal-access-keys
+            defaultMode: 0440
         - name: data
           # Without a limit: Kubernetes would end the pod for a transaction larger than that.
           emptyDir: {}
@@ -143,7 +153,7 @@ metadata:
     app.kubernetes.io/component: compute
 spec:
   maxUnavailable: 1
-  # One that serves nobody holds nothing: it is never in the way of a drain.
+  # An instance that is not ready holds no data, so it never blocks a drain.
   unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
     matchLabels:

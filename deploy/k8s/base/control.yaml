@@ -1,5 +1,44 @@
-# The control plane: one process, its state on a volume of its own. While it is away, reads and writes
-# go on, and nobody takes over.
+# The control plane: one process with its state on a volume. While it is down, reads and writes
+# continue but there is no failover. It creates the pods of all clusters but the first.
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: control
+  labels:
+    app.kubernetes.io/component: control
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: control
+  labels:
+    app.kubernetes.io/component: control
+rules:
+  - apiGroups: [apps]
+    resources: [statefulsets, deployments]
+    verbs: [list, create, patch, delete]
+  - apiGroups: [""]
+    resources: [services]
+    verbs: [list, create, patch, delete]
+  # To restart an instance, and to annotate its pod with the number of restarts.
+  - apiGroups: [""]
+    resources: [pods]
+    verbs: [list, patch, delete]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: control
+  labels:
+    app.kubernetes.io/component: control
+subjects:
+  - kind: ServiceAccount
+    name: control
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: control
+---
 apiVersion: v1
 kind: Service
 metadata:
@@ -7,7 +46,7 @@ metadata:
   labels:
     app.kubernetes.io/component: control
 spec:
-  # Not headless: everybody keeps a connection to it, and this address stays when the pod moves.
+  # Not headless: all processes keep a connection to it, and this address stays when the pod moves.
   publishNotReadyAddresses: true
   selector:
     app.kubernetes.io/name: boreal
@@ -41,6 +80,7 @@ spec:
       labels:
         app.kubernetes.io/component: control
     spec:
+      serviceAccountName: control
       terminationGracePeriodSeconds: 15
       containers:
         - name: control
@@ -51,6 +91,7 @@ spec:
             - --host=0.0.0.0
             - --port=7000
             - --metrics-port=9101
+            - --runtime=kubernetes
           env: []
           ports:
             - name: control
@@ -66,13 +107,13 @@ spec:
             httpGet: {path: /ready, port: metrics}
             periodSeconds: 2
             timeoutSeconds: 10
-          # Only what answers nothing for five minutes is stuck. A busy machine is not.
+          # Five minutes, so that a busy node does not get it killed.
           livenessProbe:
             httpGet: {path: /alive, port: metrics}
             periodSeconds: 60
             timeoutSeconds: 15
             failureThreshold: 5
-          # No limit on CPU anywhere: a process that is held back looks dead to the others.
+          # No CPU limit: a throttled process looks dead to the others.
           resources:
             requests:
               cpu: 100m

@@ -1,4 +1,4 @@
-# The endpoints: two ports that lead to whoever writes and to a reader. They relay what clients and
+# The endpoints: one port leads to the writer and one to a reader. They relay what clients and
 # PostgreSQL say, so a connection lives as long as its endpoints' pod.
 apiVersion: v1
 kind: Service
@@ -78,7 +78,7 @@ spec:
               containerPort: 5433
             - name: metrics
               containerPort: 9101
-          # Ready once the control plane has told it who writes. Without a writer it stays ready:
+          # Ready once the control plane has told it the writer. Without a writer it stays ready:
           # connections wait here, and are not refused.
           readinessProbe:
             httpGet: {path: /ready, port: metrics}

@@ -1,4 +1,4 @@
-# The `restricted` pod security standard, a root file system nobody writes to, the process's
+# The `restricted` pod security standard, a read-only root file system, the process's
 # certificate, and a /tmp.
 - op: add
   path: /spec/template/spec/automountServiceAccountToken

@@ -5,9 +5,9 @@
 #       ca.crt, tls.crt and tls.key, all of one authority (../secrets.sh makes them); the last three
 #       also server.crt and server.key, which clients are shown
 #   boreal-master-password
-#       master-password: what the master user gets when the volume is created
+#       master-password: the master user's initial password
 #   boreal-access-keys
-#       access-keys.json: with which AWS's tools may call
+#       access-keys.json: the keys that sign AWS API calls and IAM login tokens
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: boreal
@@ -30,10 +30,10 @@ patches:
   - path: every-pod.yaml
     target:
       group: apps
-  # The only one that speaks to Kubernetes.
+  # Only these two call the API server.
   - target:
-      kind: Deployment
-      name: operator
+      group: apps
+      name: control|operator
     patch: |-
       - op: replace
         path: /spec/template/spec/automountServiceAccountToken

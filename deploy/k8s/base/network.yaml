@@ -1,4 +1,4 @@
-# Who may talk to whom: nobody to anybody, except as follows. Each flow is allowed at both its ends.
+# All traffic is denied except as follows. Each flow is allowed at both its ends.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -55,7 +55,11 @@ spec:
       ports:
         - {port: 7000, protocol: TCP}
   egress:
-    # An instance looks at PostgreSQL's settings before they are chosen.
+    # The API server, which is not a pod.
+    - ports:
+        - {port: 443, protocol: TCP}
+        - {port: 6443, protocol: TCP}
+    # An instance validates PostgreSQL's settings before they are stored.
     - to:
         - podSelector:
             matchLabels:
@@ -82,7 +86,7 @@ spec:
         - {port: 7002, protocol: TCP}
         - {port: 7003, protocol: TCP}
         - {port: 7004, protocol: TCP}
-    # Nodes that were away take the log from their peers, and those that lost their disk the pages.
+    # Nodes that were away take the WAL from their peers, and those that lost their disk the pages.
     - from:
         - podSelector:
             matchLabels:
@@ -163,7 +167,7 @@ spec:
       app.kubernetes.io/component: endpoints
   policyTypes: [Ingress, Egress]
   ingress:
-    # Clients, wherever they are. An overlay may say who they are.
+    # Clients, from anywhere. An overlay may restrict them.
     - ports:
         - {port: 5432, protocol: TCP}
         - {port: 5433, protocol: TCP}
@@ -191,7 +195,7 @@ spec:
       app.kubernetes.io/component: aws
   policyTypes: [Ingress, Egress]
   ingress:
-    # AWS's tools, wherever they are: what they ask is signed, and encrypted on its way.
+    # AWS's tools, from anywhere: their calls are signed and encrypted.
     - ports:
         - {port: 7300, protocol: TCP}
   egress:
@@ -225,7 +229,7 @@ spec:
               app.kubernetes.io/component: control
       ports:
         - {port: 7000, protocol: TCP}
-    # The API server, which is no pod.
+    # The API server, which is not a pod.
     - ports:
         - {port: 443, protocol: TCP}
         - {port: 6443, protocol: TCP}

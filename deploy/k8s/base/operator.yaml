@@ -1,4 +1,4 @@
-# Follows the BorealCluster resources of this namespace. While it is away all clusters serve on.
+# Copies the BorealCluster resources of this namespace to the catalog. Clusters serve without it.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -13,20 +13,14 @@ metadata:
   labels:
     app.kubernetes.io/component: operator
 rules:
+  # It creates and deletes the resources that mirror other front ends' clusters.
   - apiGroups: [boreal.dev]
-    resources: [borealclusters, borealclusters/status]
-    verbs: [get, list, watch, patch, update]
-  # A resource is the owner of what runs for it.
+    resources: [borealclusters]
+    verbs: [list, create, patch, delete]
   - apiGroups: [boreal.dev]
-    resources: [borealclusters/finalizers]
-    verbs: [update]
-  - apiGroups: [apps]
-    resources: [statefulsets, deployments]
-    verbs: [get, create, patch, delete]
-  - apiGroups: [""]
-    resources: [services]
-    verbs: [get, create, patch, delete]
-  # To make again what a lost machine had.
+    resources: [borealclusters/status]
+    verbs: [patch]
+  # To replace the pods of a lost node.
   - apiGroups: [""]
     resources: [pods]
     verbs: [list, delete]
@@ -56,7 +50,7 @@ metadata:
     app.kubernetes.io/component: operator
 spec:
   replicas: 1
-  # Never two: each would do what the other does.
+  # Never two: there is no leader election.
   strategy:
     type: Recreate
   selector:
@@ -84,7 +78,7 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.namespace
-            # What was on a machine that does not come back by then is made again elsewhere.
+            # The pods of a node that is away for this long are recreated elsewhere, empty.
             - name: BOREAL_REPLACE_AFTER
               value: 1h
           ports:

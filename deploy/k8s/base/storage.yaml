@@ -120,8 +120,8 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 10
             failureThreshold: 900
-          # Three times in a row: an update, and whoever drains machines and asks the budget below,
-          # leave each node 10 s to catch up with the log before the next one goes.
+          # Three times in a row: an update, and a drain that respects the budget below,
+          # leave each node 10 s to catch up with the WAL before the next one goes.
           readinessProbe:
             httpGet: {path: /ready, port: metrics}
             periodSeconds: 5

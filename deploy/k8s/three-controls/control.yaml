@@ -1,5 +1,4 @@
-# The name leads to all three of them. Who calls tries one after the other, until one answers: the
-# one that leads.
+# The name resolves to all three. A client tries them in turn, and only the leader answers.
 apiVersion: v1
 kind: Service
 metadata:

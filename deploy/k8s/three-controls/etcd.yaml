@@ -1,4 +1,4 @@
-# What the control planes share: three members, one in each zone. Any two will do.
+# The control planes' shared state: three members, one in each zone. Two are a quorum.
 apiVersion: v1
 kind: Service
 metadata:
@@ -64,7 +64,7 @@ spec:
             matchLabels:
               app.kubernetes.io/name: boreal
               app.kubernetes.io/component: etcd
-      # A member whose disk is empty, though it was there before, joins the others as another one.
+      # A known member that has lost its disk rejoins as a new member.
       initContainers:
         - name: join
           image: boreal:dev
@@ -112,14 +112,14 @@ spec:
             - --initial-advertise-peer-urls=https://$(POD_NAME).etcd:2380
             - --initial-cluster=etcd-0=https://etcd-0.etcd:2380,etcd-1=https://etcd-1.etcd:2380,etcd-2=https://etcd-2.etcd:2380
             - $(JOIN)
-            # Whoever has no certificate of this cluster's authority is refused.
+            # Clients need a certificate of this cluster's authority.
             - --client-cert-auth
             - --trusted-ca-file=/etc/boreal/tls/ca.crt
             - --cert-file=/etc/boreal/tls/tls.crt
             - --key-file=/etc/boreal/tls/tls.key
-            # Encrypted; who may come is for network.yaml to say.
+            # Encrypted; network.yaml restricts access.
             - --peer-auto-tls
-            # A state is kept whole at each change of it.
+            # Each change stores a cluster's whole state.
             - --auto-compaction-mode=revision
             - --auto-compaction-retention=100
             # Zones are a millisecond apart: a second without its leader is enough to elect another.

@@ -5,6 +5,7 @@ namespace: boreal
 resources:
   - ../../base
 components:
+  - ../../encryption
   - ../../three-controls
 # The names get a hash of the contents: what mounts a Secret is restarted when that changes.
 secretGenerator:
@@ -53,6 +54,9 @@ secretGenerator:
   - name: boreal-master-password
     files:
       - secrets/master-password
+  - name: boreal-master-key
+    files:
+      - secrets/master-key
   - name: boreal-access-keys
     files:
       - secrets/access-keys.json

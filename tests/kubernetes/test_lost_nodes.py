@@ -1,7 +1,7 @@
-"""Goal: a disk is given up only for a machine that is gone, and while enough others are whole.
+"""Goal: a volume is given up only for a node that is gone, and while enough other pods are ready.
 
-Method: pods as the API server tells of them, cut to what counts. (With machines that really go:
-tests/kubernetes.)
+Method: pods as the API server describes them, reduced to the fields that count. (With a real
+scheduler: test_scheduler.py. With nodes that die: test_kind.py.)
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from kubernetes_operator.lost_machines import Lost, lost
+from kubernetes_operator.lost_nodes import lost_pods
 
 NOW = datetime(2026, 12, 24, 12, tzinfo=UTC)
 LONG_AGO = (NOW - timedelta(hours=2)).isoformat()
@@ -28,12 +28,6 @@ def pod(name: str, component: str, *, ready: bool = True, **about: Any) -> dict[
     condition = {"type": "Ready", "status": str(ready)}
     return {
         "metadata": {"name": name, "labels": labels, **about.pop("metadata", {})},
-        "spec": {
-            "volumes": [
-                {"name": "data", "persistentVolumeClaim": {"claimName": f"data-{name}"}},
-                {"name": "tmp", "emptyDir": {}},
-            ]
-        },
         "status": {"conditions": [condition, *about.pop("conditions", ())]},
     }
 
@@ -47,25 +41,21 @@ def unscheduled(message: str, since: str = LONG_AGO) -> dict[str, str]:
     }
 
 
-def storage(whole: int, *others: dict[str, Any]) -> list[dict[str, Any]]:
-    return [*(pod(f"sn-{n + 1}", "storage") for n in range(whole)), *others]
+def storage(ready: int, *others: dict[str, Any]) -> list[dict[str, Any]]:
+    return [*(pod(f"sn-{n + 1}", "storage") for n in range(ready)), *others]
 
 
 def names(pods: list[dict[str, Any]]) -> list[str]:
-    return [each.pod for each in lost(pods, NOW, after_s=3600)]
+    return lost_pods(pods, NOW, 3600, {})
 
 
-def test_who_waits_for_a_machine_that_is_gone_is_replaced_with_its_disk() -> None:
+def test_pods_of_a_lost_node_are_replaced() -> None:
     ending = pod("sn-5", "storage", ready=False, metadata={"deletionTimestamp": LONG_AGO})
     waiting = pod("sn-6", "storage", ready=False, conditions=[unscheduled(ELSEWHERE)])
-    found = lost(storage(4, ending, waiting), NOW, after_s=3600)
-    assert found == [
-        Lost(pod="sn-5", component="storage", claims=("data-sn-5",)),
-        Lost(pod="sn-6", component="storage", claims=("data-sn-6",)),
-    ]
+    assert names(storage(4, ending, waiting)) == ["sn-5", "sn-6"]
 
 
-def test_while_too_few_others_are_whole_nothing_is_given_up() -> None:
+def test_while_too_few_others_are_ready_nothing_is_given_up() -> None:
     gone = [
         pod(f"sn-{n}", "storage", ready=False, metadata={"deletionTimestamp": LONG_AGO})
         for n in (4, 5, 6)
@@ -104,24 +94,24 @@ def test_while_too_few_others_are_whole_nothing_is_given_up() -> None:
         {},
     ],
 )
-def test_who_only_waits_keeps_its_disk(about: dict[str, Any]) -> None:
+def test_a_pod_that_is_only_delayed_keeps_its_volume(about: dict[str, Any]) -> None:
     assert names(storage(5, pod("sn-6", "storage", ready=False, **about))) == []
 
 
-def test_others_are_no_business_of_ours() -> None:
+def test_instances_and_foreign_pods_are_left_alone() -> None:
     instance = pod("db-1", "compute", metadata={"deletionTimestamp": LONG_AGO})
     stranger = pod("sn-6", "storage", metadata={"deletionTimestamp": LONG_AGO, "labels": {}})
     assert names(storage(5, instance, stranger)) == []
 
 
-def test_the_time_of_a_drain_does_not_count_for_a_machine_that_is_away_afterwards() -> None:
+def test_the_time_of_a_drain_does_not_count_for_a_node_that_is_away_afterwards() -> None:
     away = ELSEWHERE.replace("taint", "taint {node.kubernetes.io/not-ready: }")
     pods = storage(5, pod("sn-6", "storage", ready=False, conditions=[unscheduled(away)]))
-    assert not lost(pods, NOW, 3600, {"sn-6": datetime.fromisoformat(JUST_NOW)})
-    assert lost(pods, NOW, 3600, {"sn-6": datetime.fromisoformat(LONG_AGO)})
+    assert not lost_pods(pods, NOW, 3600, {"sn-6": datetime.fromisoformat(JUST_NOW)})
+    assert lost_pods(pods, NOW, 3600, {"sn-6": datetime.fromisoformat(LONG_AGO)})
 
 
-def test_a_pod_that_is_ending_is_no_copy_to_rely_on() -> None:
+def test_a_terminating_pod_does_not_count_as_a_copy() -> None:
     ending = pod("sn-5", "storage", metadata={"deletionTimestamp": JUST_NOW})
     waiting = pod("sn-6", "storage", ready=False, conditions=[unscheduled(ELSEWHERE)])
     assert names(storage(3, ending, waiting)) == []

@@ -1,0 +1,124 @@
+"""A client of the Kubernetes API server, for the operator and the Kubernetes runtime."""
+
+from __future__ import annotations
+
+import json
+import os
+import ssl
+from http import HTTPStatus
+from pathlib import Path
+from typing import Any, Final
+
+from aiohttp import ClientError, ClientSession, ClientTimeout
+from yarl import URL
+
+from boreal.errors import BadUsage, NotNow, Unreachable
+
+Object = dict[str, Any]
+
+GROUP: Final = "boreal.dev"
+NAME_LABEL: Final = "app.kubernetes.io/name"
+COMPONENT_LABEL: Final = "app.kubernetes.io/component"
+CLUSTER_LABEL: Final = f"{GROUP}/cluster"
+ATTRIBUTE: Final = "kubernetes"
+"""The key in `ClusterSpec.attributes` of a JSON object with a BorealCluster's `settings` and
+`resources`. The operator writes it and the runtime reads it."""
+FIELD_MANAGER: Final = "boreal-operator"
+"""That of earlier releases, so that server-side apply removes the fields that they set."""
+API_VERSIONS: Final = {
+    "BorealCluster": f"{GROUP}/v1",
+    "StatefulSet": "apps/v1",
+    "Deployment": "apps/v1",
+}
+"""By kind; all others are `v1`."""
+
+_ACCOUNT: Final = Path("/var/run/secrets/kubernetes.io/serviceaccount")
+_TIMEOUT_S: Final = 30.0
+_ERRORS: Final = {400: BadUsage, 409: NotNow, 422: BadUsage}
+
+
+class Namespace:
+    """The objects of one namespace.
+
+    Patching or deleting a missing object does nothing. Calls raise NotNow on a conflict, BadUsage
+    if the object is invalid, and Unreachable on any other failure.
+    """
+
+    def __init__(self, name: str = "") -> None:
+        """Use the pod's service account, and by default its namespace. BadUsage without one."""
+        try:
+            host, port = (os.environ[f"KUBERNETES_SERVICE_{each}"] for each in ("HOST", "PORT"))
+            self._tls = ssl.create_default_context(cafile=_ACCOUNT / "ca.crt")
+            self.name = name or (_ACCOUNT / "namespace").read_text()
+        except (KeyError, OSError) as error:
+            raise BadUsage(
+                f"this process must run in a Kubernetes pod with a service account token, as in "
+                f"deploy/k8s; missing: {error}"
+            ) from None
+        self._server = URL.build(scheme="https", host=host, port=int(port))
+
+    async def objects(self, kind: str) -> dict[str, Object]:
+        """All of a kind, by name."""
+        found = await self._call("GET", kind, "", None)
+        return {each["metadata"]["name"]: each for each in found["items"]}
+
+    async def create(self, body: Object) -> None:
+        """Create an object."""
+        await self._call("POST", body["kind"], "", body)
+
+    async def apply(self, body: Object) -> None:
+        """Create or change an object by server-side apply."""
+        kind, name = body["kind"], body["metadata"]["name"]
+        await self._call("PATCH", kind, name, body, "apply-patch+yaml", force="true")
+
+    async def patch(self, kind: str, name: str, patch: Object) -> None:
+        """Merge `patch` into an object or, with NAME/status, into its status."""
+        await self._call("PATCH", kind, name, patch, "merge-patch+json")
+
+    async def delete(self, kind: str, name: str, **options: object) -> None:
+        """Delete an object; `options` are Kubernetes' DeleteOptions."""
+        await self._call("DELETE", kind, name, options)
+
+    async def _call(
+        self, method: str, kind: str, name: str, body: object, form: str = "json", **query: str
+    ) -> Object:
+        root = f"apis/{API_VERSIONS[kind]}" if kind in API_VERSIONS else "api/v1"
+        url = self._server / f"{root}/namespaces/{self.name}/{kind.lower()}s/{name}".rstrip("/")
+        token = (_ACCOUNT / "token").read_text()  # the kubelet rotates it
+        try:
+            async with (
+                ClientSession(timeout=ClientTimeout(_TIMEOUT_S)) as session,
+                session.request(
+                    method,
+                    url.with_query(fieldManager=FIELD_MANAGER, **query),
+                    data=None if body is None else json.dumps(body),
+                    headers={
+                        "Authorization": f"Bearer {token}",
+                        "Content-Type": f"application/{form}",
+                    },
+                    ssl=self._tls,
+                ) as response,
+            ):
+                if response.status == HTTPStatus.NOT_FOUND and method in {"PATCH", "DELETE"}:
+                    return {}
+                answer: Object = await response.json()
+        except (ClientError, TimeoutError) as error:
+            raise Unreachable(f"no answer from Kubernetes' API server: {error}") from error
+        if not response.ok:
+            raise _ERRORS.get(response.status, Unreachable)(f"Kubernetes: {answer['message']}")
+        return answer
+
+
+def label(found: Object, key: str) -> str:
+    """The value of an object's label; empty if it has none."""
+    return str(found["metadata"].get("labels", {}).get(key, ""))
+
+
+def annotation(found: Object, key: str) -> str:
+    """The value of an object's annotation; empty if it has none."""
+    return str(found["metadata"].get("annotations", {}).get(key, ""))
+
+
+def ordinal(name: str) -> int:
+    """The number at the end of an instance's name."""
+    return int(name.rpartition("-")[2])

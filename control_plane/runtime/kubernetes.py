@@ -1,0 +1,315 @@
+"""The Kubernetes runtime: instances are pods of StatefulSets, endpoints are a Deployment.
+
+The first cluster's objects belong to the manifests. The runtime changes only the replicas of its
+StatefulSet `db`, and the catalog follows when a user changes them.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import json
+import time
+from collections.abc import Awaitable, Callable, Collection, Sequence
+from contextlib import suppress
+from copy import deepcopy
+from dataclasses import dataclass
+from typing import Final
+
+from boreal import engines
+from boreal.errors import BadUsage, BorealError, NotNow
+from boreal.kubernetes_api import (
+    ATTRIBUTE,
+    CLUSTER_LABEL,
+    COMPONENT_LABEL,
+    GROUP,
+    Namespace,
+    Object,
+    annotation,
+    label,
+    ordinal,
+)
+from boreal.names import DEFAULT_TIER, FIRST, MAX_INSTANCES
+from boreal.rpc.generated.catalog_pb2 import ClusterSpec, InstanceSpec, Placement
+from control_plane.runtime import Runtime
+from control_plane.runtime import kubernetes_objects as build
+
+_WORKLOADS: Final = ("StatefulSet", "Deployment", "Service")
+_CACHE_S: Final = 0.5
+_POLL_S: Final = 5.0
+# Annotations.
+_DIGEST: Final = f"{GROUP}/digest"
+"""Of an object as it was last applied."""
+_REPLICAS: Final = f"{GROUP}/replicas"
+"""Of `db` as the catalog knows them. If the StatefulSet has others, a user has changed them."""
+_RESTARTS: Final = f"{GROUP}/restarts"
+"""InstanceSpec.restarts when a pod was first seen."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Listing:
+    """The namespace's objects, by kind and name."""
+
+    objects: dict[str, dict[str, Object]]
+    expires_at: float
+
+    def template(self, kind: str, name: str) -> Object:
+        if name not in self.objects[kind]:
+            raise NotNow(f"there is no {kind} {name}; apply the manifests of deploy/k8s")
+        return self.objects[kind][name]
+
+    def of(self, kind: str, cluster: str) -> dict[str, Object]:
+        found = self.objects[kind].items()
+        return {name: each for name, each in found if label(each, CLUSTER_LABEL) == cluster}
+
+    def pods(self, cluster: str) -> dict[str, Object]:
+        """By instance name."""
+        found = self.of("Pod", "" if cluster == FIRST else cluster).items()
+        return {
+            label(pod, build.INSTANCE_LABEL) or name: pod
+            for name, pod in found
+            if label(pod, COMPONENT_LABEL) == "compute"
+        }
+
+    def started(self, cluster: str) -> set[str]:
+        """The instances that have a pod, or would get one."""
+        sets = self.of("StatefulSet", cluster).values()
+        found = [self.template("StatefulSet", "db")] if cluster == FIRST else sets
+        return set(self.pods(cluster)).union(*map(build.covered, found))
+
+
+class KubernetesRuntime(Runtime):
+    """Invariant: no two pods run one instance, because failover takes a new process of an instance
+    as proof that the former one has ended."""
+
+    name = "kubernetes"
+
+    def __init__(self) -> None:
+        """BadUsage outside of a pod."""
+        self._namespace = Namespace()
+        self._listing = _Listing({}, 0)
+        self._lock = asyncio.Lock()
+
+    def instance_names(self, cluster: str) -> Sequence[str]:
+        """See `Runtime`, as for all methods."""
+        return [f"{build.shared_name(cluster)}-{n}" for n in range(1, MAX_INSTANCES + 1)]
+
+    def check(self, spec: ClusterSpec, before: ClusterSpec | None) -> None:
+        """Refuse what the endpoints, the storage nodes or the StatefulSet `db` cannot do."""
+        if spec.pause_after_s or spec.power == ClusterSpec.PAUSED:
+            raise BadUsage("auto-pause is not available on Kubernetes; stop the cluster instead")
+        if spec.endpoints:
+            raise BadUsage("on Kubernetes a cluster has only its writer and reader endpoints")
+        storage = self._listing.objects.get("StatefulSet", {}).get("sn")
+        keyless = storage and "master-key" not in str(storage).lower().replace("_", "-")
+        if spec.encrypted and before is None and keyless:
+            raise BadUsage(
+                "the storage nodes have no master key: see docs/kubernetes.md#encryption"
+            )
+        staying = _staying(spec)
+        numbers = sorted(ordinal(each.name) for each in staying)
+        fits = numbers == list(range(1, len(staying) + 1)) and all(map(build.is_plain, staying))
+        if spec.name == FIRST and not fits:
+            raise BadUsage(
+                f"the instances of {FIRST} are the StatefulSet db: only the last one can be "
+                "removed, and sizes and tiers are set in the manifests. Other clusters allow both"
+            )
+        settings, parser = build.options(spec)[0], engines.lookup().settings
+        if misread := [name for name in settings if "=" in name]:
+            raise BadUsage(f"{misread[0][:80]!r} is not the name of a setting")
+        parser.admit(parser.parse(f"{name}={value}" for name, value in settings.items()))
+
+    async def adopt(self, spec: ClusterSpec) -> None:
+        """Import an earlier release's StatefulSet, and follow the replicas of `db`."""
+        listing = await self._list()
+        found = first = listing.template("StatefulSet", "db")
+        if spec.name != FIRST:
+            found = listing.of("StatefulSet", spec.name).get(build.shared_name(spec.name), {})
+            if spec.generation or not found:
+                return
+            spec.attributes[ATTRIBUTE] = build.imported_options(found, first)
+        elif spec.generation and not _was_scaled(first):
+            return
+        names = build.covered(found)
+        if not names and spec.power != ClusterSpec.RUNNING:
+            return
+        spec.power = ClusterSpec.RUNNING
+        for each in spec.instances:
+            each.external = each.external and each.name not in names
+            each.deleting = not each.external and each.name not in names
+        for name in sorted(set(names) - {each.name for each in spec.instances}, key=ordinal):
+            spec.instances.add(
+                name=name, tier=DEFAULT_TIER, created_unix_ms=time.time_ns() // 10**6
+            )
+
+    async def apply(self, spec: ClusterSpec, run: Collection[str] | None) -> Placement:
+        """The first instance in `run` is never restarted to close a gap in a StatefulSet."""
+        listing = await self._list()
+        writer, reader = (build.service_name(spec.name, role) for role in ("writer", "reader"))
+        if spec.name != FIRST and not spec.deleting:
+            services = {
+                n: listing.template("Service", n) for n in ("boreal-writer", "boreal-reader")
+            }
+            wanted = build.endpoints(spec, listing.template("Deployment", "endpoints"), services)
+            for body in [body for body in wanted if _differs(body, listing)]:
+                await self._write(self._namespace.apply(body))
+        if run is not None:
+            await (self._scale_first if spec.name == FIRST else self._scale)(spec, run, listing)
+            await self._restart(spec, listing.pods(spec.name))
+        listing, domain = await self._list(), f"{self._namespace.name}.svc"
+        port = spec.port or listing.template("Service", "boreal-writer")["spec"]["ports"][0]["port"]
+        placement = Placement(
+            writer_host=f"{writer}.{domain}",
+            reader_host=f"{reader}.{domain}",
+            port=port,
+            internal_endpoint=f"{writer}.{domain}:{port}",
+        )
+        started, pods = listing.started(spec.name), listing.pods(spec.name)
+        for each in spec.instances:
+            if each.name in started and not each.external:
+                placement.instances[each.name].started = True
+                placement.instances[each.name].restarts = _restarts(each, pods.get(each.name))
+        return placement
+
+    async def remove(self, spec: ClusterSpec) -> None:
+        """Kubernetes' garbage collector then deletes the endpoints' pods."""
+        listing = await self._list()
+        for kind in _WORKLOADS:
+            for name in listing.of(kind, spec.name):
+                await self._write(self._namespace.delete(kind, name))
+
+    async def supervise(self, changed: Callable[[str], None]) -> None:
+        """Wake clusters without instances too when the first cluster's objects change."""
+        seen = None
+        while True:
+            with suppress(BorealError):  # the reconcilers report it
+                listing = await self._list()
+                first = (
+                    listing.template("StatefulSet", "db"),
+                    listing.template("Deployment", "endpoints"),
+                )
+                if seen != (seen := [each["metadata"]["generation"] for each in first]):
+                    for each in listing.objects["Deployment"].values():
+                        changed(label(each, CLUSTER_LABEL) or FIRST)
+            await asyncio.sleep(_POLL_S)
+
+    async def _scale_first(
+        self, spec: ClusterSpec, run: Collection[str], listing: _Listing
+    ) -> None:
+        db = listing.template("StatefulSet", "db")
+        staying = {each.name for each in _staying(spec)}
+        # A writer that is being removed stays in `run` until it has been switched over.
+        names = staying | set(run).intersection(build.covered(db))
+        replicas = max(map(ordinal, names), default=0) if spec.power == ClusterSpec.RUNNING else 0
+        if _was_scaled(db):
+            if replicas != db["spec"]["replicas"]:
+                return  # `adopt` has not seen it yet
+        elif replicas == db["spec"]["replicas"]:
+            return
+        version = db["metadata"]["resourceVersion"]
+        metadata = {"resourceVersion": version, "annotations": {_REPLICAS: str(replicas)}}
+        patch = {"metadata": metadata, "spec": {"replicas": replicas}}
+        with suppress(NotNow):  # it has changed meanwhile, which the next pass sees
+            await self._write(self._namespace.patch("StatefulSet", "db", patch))
+
+    async def _scale(self, spec: ClusterSpec, run: Collection[str], listing: _Listing) -> None:
+        first, pods = listing.template("StatefulSet", "db"), listing.pods(spec.name)
+        sets, started = listing.of("StatefulSet", spec.name), listing.started(spec.name)
+        instances = {
+            each.name: _as_started(each, pods.get(each.name), sets.get(each.name))
+            for each in spec.instances
+        }
+        plain = [name for name in run if name not in sets and build.is_plain(instances[name])]
+        ordinals = build.shared_ordinals(sorted(plain, key=lambda name: name not in started))
+        wanted = [build.shared_statefulset(spec, first, ordinals)]
+        if spec.deleting and build.shared_name(spec.name) not in sets:
+            wanted = []
+        # An instance that leaves the shared StatefulSet is started again once its pod has ended.
+        wanted += [
+            build.dedicated_statefulset(spec, first, instances[name])
+            for name in run
+            if ordinal(name) not in ordinals and (name in sets or name not in started)
+        ]
+        rolling = {name for name, each in sets.items() if _is_rolling(each)}
+        for each in [each for each in wanted if _differs(each, listing)]:
+            name = each["metadata"]["name"]
+            if name in sets and build.covered(sets[name]) == build.covered(each):
+                if rolling and name not in rolling:
+                    continue  # a new pod template restarts one instance at a time
+                rolling.add(name)
+            await self._write(self._namespace.apply(each))
+        for name in sets.keys() - {build.shared_name(spec.name), *run}:
+            if not sets[name]["metadata"].get("deletionTimestamp"):
+                # In the foreground it outlasts its pod, so the shared one does not start a second.
+                await self._write(
+                    self._namespace.delete("StatefulSet", name, propagationPolicy="Foreground")
+                )
+
+    async def _restart(self, spec: ClusterSpec, pods: dict[str, Object]) -> None:
+        for each in spec.instances:
+            pod = pods.get(each.name)
+            if pod is None or each.external or pod["metadata"].get("deletionTimestamp"):
+                continue
+            name, same = pod["metadata"]["name"], {"uid": pod["metadata"]["uid"]}
+            if not annotation(pod, _RESTARTS):
+                patch = {"metadata": {"annotations": {_RESTARTS: str(each.restarts)}}}
+                await self._write(self._namespace.patch("Pod", name, patch))
+            elif _restarts(each, pod) != each.restarts:
+                await self._write(self._namespace.delete("Pod", name, preconditions=same))
+
+    async def _list(self) -> _Listing:
+        """One listing serves all clusters for a moment, and never outlasts a write."""
+        async with self._lock:
+            if time.monotonic() >= self._listing.expires_at:
+                kinds = (*_WORKLOADS, "Pod")  # pods last: a StatefulSet may be creating one
+                objects = {kind: await self._namespace.objects(kind) for kind in kinds}
+                self._listing = _Listing(objects, time.monotonic() + _CACHE_S)
+            return self._listing
+
+    async def _write(self, call: Awaitable[None]) -> None:
+        async with self._lock:
+            self._listing = _Listing(self._listing.objects, 0)
+            await call
+
+
+def _staying(spec: ClusterSpec) -> list[InstanceSpec]:
+    return [each for each in spec.instances if not (each.deleting or each.external)]
+
+
+def _was_scaled(db: Object) -> bool:
+    return annotation(db, _REPLICAS) != str(db["spec"]["replicas"])
+
+
+def _restarts(instance: InstanceSpec, pod: Object | None) -> int:
+    return int((pod and annotation(pod, _RESTARTS)) or instance.restarts)
+
+
+def _as_started(
+    instance: InstanceSpec, pod: Object | None, dedicated: Object | None
+) -> InstanceSpec:
+    """The instance with the tier that it runs with: a new tier alone must not restart it."""
+    instance = deepcopy(instance)
+    if pod and _restarts(instance, pod) == instance.restarts:
+        argument = build.container(dedicated)["args"][-1] if dedicated else ""
+        instance.tier = int(argument.partition("--tier=")[2] or DEFAULT_TIER)
+    return instance
+
+
+def _is_rolling(statefulset: Object) -> bool:
+    status = statefulset["status"]
+    observed = status.get("observedGeneration") == statefulset["metadata"]["generation"]
+    return not observed or status.get("currentRevision") != status.get("updateRevision")
+
+
+def _differs(wanted: Object, listing: _Listing) -> bool:
+    """Add its digest to `wanted` and compare it. BadUsage if a foreign object has its name."""
+    kind, name = wanted["kind"], wanted["metadata"]["name"]
+    digest = hashlib.sha256(json.dumps(wanted, sort_keys=True).encode()).hexdigest()[:16]
+    wanted["metadata"]["annotations"] = {_DIGEST: digest}
+    found = listing.objects[kind].get(name)
+    if found is None:
+        return True
+    if label(found, CLUSTER_LABEL) != label(wanted, CLUSTER_LABEL):
+        raise BadUsage(f"there is a {kind} {name} already; give the cluster another name")
+    scaled = kind == "StatefulSet" and build.covered(found) != build.covered(wanted)
+    return scaled or annotation(found, _DIGEST) != digest

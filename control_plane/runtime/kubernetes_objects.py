@@ -1,0 +1,167 @@
+"""Builds a cluster's Kubernetes objects from those of the first cluster. Pure.
+
+So all clusters have the same image, certificates and scheduling rules, and an update of the
+manifests reaches all of them. The pods of a StatefulSet are identical and numbered without gaps:
+an instance that does not fit into its cluster's shared StatefulSet gets a dedicated one.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Mapping, Sequence
+from copy import deepcopy
+from typing import Final
+
+from boreal.kubernetes_api import (
+    API_VERSIONS,
+    ATTRIBUTE,
+    CLUSTER_LABEL,
+    COMPONENT_LABEL,
+    GROUP,
+    NAME_LABEL,
+    Object,
+    ordinal,
+)
+from boreal.names import DEFAULT_TIER, FIRST
+from boreal.rpc.generated.catalog_pb2 import ClusterSpec, InstanceSpec
+
+INSTANCE_LABEL: Final = f"{GROUP}/instance"
+"""On a dedicated StatefulSet and its pod, whose name is the instance's with `-0` appended."""
+_SETTING: Final = "--setting="
+_EXPANDED: Final = re.compile(r"\$(?=[$(])")
+"""In a container's arguments Kubernetes replaces $(NAME) by a variable, and $$ by $."""
+_UNITS: Final = {"m": 1e-3, "k": 1e3, "M": 1e6, "G": 1e9, "Ki": 2**10, "Mi": 2**20, "Gi": 2**30}
+
+
+def shared_name(cluster: str) -> str:
+    """The name of the shared StatefulSet; its pods, and all instances, are this with a number."""
+    return "db" if cluster == FIRST else f"{cluster}-db"
+
+
+def service_name(cluster: str, role: str) -> str:
+    """The name of the `writer` or `reader` Service."""
+    return f"{'boreal' if cluster == FIRST else cluster}-{role}"
+
+
+def is_plain(instance: InstanceSpec) -> bool:
+    """Whether the instance can run in a shared StatefulSet."""
+    return instance.tier == DEFAULT_TIER and not instance.HasField("size")
+
+
+def shared_ordinals(candidates: Sequence[str]) -> range:
+    """The longest range of the instances' numbers that has no gap and includes the first."""
+    numbers = [ordinal(name) for name in candidates]
+    start = stop = numbers[0] if numbers else 1
+    while start - 1 in numbers:
+        start -= 1
+    while stop in numbers:
+        stop += 1
+    return range(start, stop)
+
+
+def covered(statefulset: Object) -> list[str]:
+    """The instances that a StatefulSet keeps running."""
+    name, spec = statefulset["metadata"]["name"], statefulset["spec"]
+    if INSTANCE_LABEL in spec["selector"]["matchLabels"]:
+        return [name]
+    start = spec.get("ordinals", {}).get("start", 0)
+    return [f"{name}-{start + number}" for number in range(spec["replicas"])]
+
+
+def container(workload: Object) -> Object:
+    """The Boreal container of a workload's pods."""
+    found: Object = workload["spec"]["template"]["spec"]["containers"][0]
+    return found
+
+
+def options(spec: ClusterSpec) -> tuple[dict[str, str], Object]:
+    """The `settings` and `resources` that the cluster has from a BorealCluster."""
+    found = json.loads(spec.attributes.get(ATTRIBUTE, "{}"))
+    return found.get("settings", {}), found.get("resources", {})
+
+
+def imported_options(statefulset: Object, first: Object) -> str:
+    """The attribute that describes a StatefulSet made by an earlier release's operator."""
+    own, base = container(statefulset), container(first)
+    added = (arg for arg in own["args"] if arg.startswith(_SETTING) and arg not in base["args"])
+    pairs = (arg.removeprefix(_SETTING).replace("$$", "$").partition("=")[::2] for arg in added)
+    resources = {k: v for k, v in own["resources"].items() if v != base["resources"].get(k)}
+    return json.dumps({"settings": dict(pairs), "resources": resources})
+
+
+def shared_statefulset(spec: ClusterSpec, first: Object, ordinals: range) -> Object:
+    """The StatefulSet of the cluster's plain instances."""
+    made = _workload("StatefulSet", shared_name(spec.name), spec, first)
+    made["spec"] |= {
+        "replicas": len(ordinals),
+        "ordinals": {"start": ordinals.start},
+        "serviceName": first["spec"]["serviceName"],
+        "podManagementPolicy": "Parallel",
+    }
+    settings, resources = options(spec)
+    arguments = [f"{_SETTING}{name}={value}" for name, value in sorted(settings.items())]
+    container(made)["args"] += [_EXPANDED.sub("$$", each) for each in arguments]
+    container(made)["args"] += ["--encrypt"] if spec.encrypted else []
+    container(made)["resources"] |= resources
+    return made
+
+
+def dedicated_statefulset(spec: ClusterSpec, first: Object, instance: InstanceSpec) -> Object:
+    """The StatefulSet of one instance."""
+    made = shared_statefulset(spec, first, range(1))
+    made["metadata"]["name"] = instance.name
+    made["spec"]["selector"]["matchLabels"][INSTANCE_LABEL] = instance.name
+    for each in (made, made["spec"]["template"]):
+        each["metadata"]["labels"][INSTANCE_LABEL] = instance.name
+    container(made)["args"] += [f"--name={instance.name}", f"--tier={instance.tier}"]
+    if instance.HasField("size"):
+        size, resources = instance.size, container(made)["resources"]
+        limits = {"cpu": f"{round(size.cpus * 1000)}m", "memory": f"{size.memory_mib}Mi"}
+        resources.setdefault("limits", {}).update(limits)
+        requests = resources.setdefault("requests", {})
+        for name, limit in limits.items():  # Kubernetes refuses a request above the limit
+            requests[name] = min(requests.get(name, limit), limit, key=_quantity)
+    return made
+
+
+def endpoints(spec: ClusterSpec, first: Object, services: Mapping[str, Object]) -> list[Object]:
+    """The endpoints' Deployment and Services."""
+    deployment = _workload("Deployment", f"{spec.name}-endpoints", spec, first)
+    deployment["spec"] |= {key: first["spec"][key] for key in ("replicas", "strategy")}
+    # The first cluster's Services select by this label, and must not lead here.
+    deployment["spec"]["template"]["metadata"]["labels"][NAME_LABEL] = "boreal-cluster"
+    made = [deployment]
+    for role in ("writer", "reader"):
+        ports = [
+            {key: port[key] for key in ("name", "port", "targetPort")}
+            for port in services[service_name(FIRST, role)]["spec"]["ports"]
+        ]
+        ports[0]["port"] = spec.port or ports[0]["port"]
+        body = {"ports": ports, "selector": deployment["spec"]["selector"]["matchLabels"]}
+        made.append(_object("Service", service_name(spec.name, role), spec, body))
+    return made
+
+
+def _workload(kind: str, name: str, spec: ClusterSpec, first: Object) -> Object:
+    template = deepcopy(first["spec"]["template"])
+    labels = template["metadata"]["labels"]
+    labels[CLUSTER_LABEL] = spec.name
+    for spread in template["spec"].get("topologySpreadConstraints", ()):
+        spread["labelSelector"] = {"matchLabels": {CLUSTER_LABEL: spec.name}}
+    selector = {"matchLabels": {key: labels[key] for key in (CLUSTER_LABEL, COMPONENT_LABEL)}}
+    made = _object(kind, name, spec, {"selector": selector, "template": template})
+    container(made).setdefault("env", []).append({"name": "BOREAL_CLUSTER", "value": spec.name})
+    return made
+
+
+def _object(kind: str, name: str, spec: ClusterSpec, body: Object) -> Object:
+    version = API_VERSIONS.get(kind, "v1")
+    metadata = {"name": name, "labels": {CLUSTER_LABEL: spec.name}}
+    return {"apiVersion": version, "kind": kind, "metadata": metadata, "spec": body}
+
+
+def _quantity(text: object) -> float:
+    """Kubernetes' notation as a number; infinite if it is beyond any instance size or invalid."""
+    found = re.fullmatch(r"(\d*\.?\d+)([mkMG]|[KMG]i)?", str(text))
+    return float(found[1]) * _UNITS.get(found[2], 1) if found else float("inf")

@@ -1,0 +1,172 @@
+"""Copies each BorealCluster's spec to the catalog, and the entry's state to its status.
+
+Every step can be repeated. A cluster without a resource gets a read-only one, its mirror.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from contextlib import suppress
+from datetime import UTC, datetime
+from typing import Final, NoReturn
+
+from boreal.client.catalog import CatalogClient
+from boreal.errors import BadUsage, BorealError, NotNow
+from boreal.kubernetes_api import API_VERSIONS, GROUP, Namespace, Object
+from boreal.names import FIRST
+from boreal.observability import logs
+from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec
+from kubernetes_operator.resource import (
+    ADOPT_ANNOTATION,
+    KIND,
+    MIRROR_LABEL,
+    Resource,
+    cluster_id,
+    staying_instances,
+)
+from kubernetes_operator.status import described, ready
+
+_FINALIZER: Final = f"{GROUP}/drop"
+_POLL_S: Final = 1.0
+_REFUSED_S: Final = 20.0
+"""How long a refused resource waits for its next attempt, unless it is changed."""
+
+_log = logs.Log()
+
+
+class Reconciler:
+    """The loop over the resources of one namespace."""
+
+    def __init__(self, catalog: CatalogClient, namespace: Namespace) -> None:
+        self._catalog = catalog
+        self._namespace = namespace
+        self._refused: dict[str, float] = {}
+        """By resourceVersion: when to try again."""
+
+    async def run(self) -> NoReturn:
+        """Reconcile until cancelled."""
+        while True:
+            try:
+                await self._reconcile_all()
+            except BorealError as error:
+                _log.warning("cannot reconcile", why=error.message)
+            await asyncio.sleep(_POLL_S)
+
+    async def _reconcile_all(self) -> None:
+        resources = await self._namespace.objects(KIND)
+        entries = {each.spec.name: each for each in (await self._catalog.listing()).entries}
+        self._refused = {key: at for key, at in self._refused.items() if at > time.monotonic()}
+        for body in resources.values():
+            if body["metadata"]["resourceVersion"] not in self._refused:
+                await self._reconcile(Resource(body), entries)
+        for name in entries.keys() - resources.keys() - {FIRST}:
+            if not (entries[name].spec.snapshot or entries[name].spec.deleting):
+                await self._namespace.create(_mirror(entries[name].spec))
+
+    async def _reconcile(self, resource: Resource, entries: dict[str, CatalogEntry]) -> None:
+        metadata, before = resource.body["metadata"], resource.status
+        entry, deleting = entries.get(resource.name), "deletionTimestamp" in metadata
+        try:
+            if deleting:
+                status = await self._delete(resource, entries)
+            elif resource.is_mirror:
+                status = await self._reflect(resource, entry)
+            elif _FINALIZER in metadata.get("finalizers", ()):
+                status = await self._apply(resource, entry)
+            else:
+                status = await self._patch(
+                    resource, finalizers=[*metadata.get("finalizers", ()), _FINALIZER]
+                )
+        except BorealError as error:
+            reason = error.code
+            if isinstance(error, BadUsage):
+                reason = "Deleting" if deleting else "Refused"
+                self._refused[metadata["resourceVersion"]] = time.monotonic() + _REFUSED_S
+            status = ready(reason, error.message, before, _now())
+        if before | status != before:
+            patch = {"metadata": {"uid": metadata["uid"]}, "status": status}
+            await self._namespace.patch(KIND, f"{resource.name}/status", patch)
+
+    async def _apply(self, resource: Resource, entry: CatalogEntry | None) -> Object:
+        if entry is None and resource.has_had_cluster:
+            message = "its cluster was deleted outside of Kubernetes; delete this resource too"
+            gone = {"writer": "", "readers": "0/0", "instances": 0, "clusterId": resource.owner}
+            return gone | ready("Deleted", message, resource.status, _now())
+        if entry is None:
+            entry = await self._catalog.create(resource.new_entry())
+            _log.info("cluster created", name=resource.name)
+        spec = entry.spec
+        if not resource.manages(spec):
+            adopt = f". To manage it, annotate this resource with {ADOPT_ANNOTATION}={spec.uid}"
+            raise BadUsage(
+                f"there is a {_kind(spec)} {spec.name} already, which this resource did not "
+                f"create. Choose another name; `from: {{cluster: {spec.name}}}` clones it"
+                + ("" if spec.snapshot else adopt)
+            )
+        if not (spec.deleting or resource.is_applied_to(spec)):
+            entry = await self._catalog.update(spec.name, resource.apply_to, uid=spec.uid)
+        return described(entry, resource.status, _now()) | {"clusterId": cluster_id(entry.spec)}
+
+    async def _delete(self, resource: Resource, entries: dict[str, CatalogEntry]) -> Object:
+        """Delete the resource's own cluster, and release the resource once that is gone."""
+        entry, finalizers = (
+            entries.get(resource.name),
+            resource.body["metadata"].get("finalizers", ()),
+        )
+        if _FINALIZER not in finalizers:
+            return {}
+        if entry is None or not resource.may_delete(entry.spec):
+            return await self._patch(
+                resource, finalizers=[f for f in finalizers if f != _FINALIZER]
+            )
+        if not entry.spec.deleting:
+            name, snapshot = resource.last_snapshot(), None
+            taken = entries.get(name)
+            if taken is None:
+                snapshot = ClusterSpec(name=name, owner=resource.owner) if name else None
+            elif taken.spec.owner != resource.owner or not taken.state.volume_id:
+                # Else an earlier release has taken it, after stopping the instances.
+                raise BadUsage(
+                    f"`lastSnapshot`: there is a {_kind(taken.spec)} {name} already, so "
+                    f"{resource.name} is not deleted. Change or remove `lastSnapshot`"
+                )
+            await self._catalog.delete(resource.name, uid=entry.spec.uid, final_snapshot=snapshot)
+        return described(entry, resource.status, _now())
+
+    async def _reflect(self, mirror: Resource, entry: CatalogEntry | None) -> Object:
+        metadata = mirror.body["metadata"]
+        if entry is None or metadata["labels"][MIRROR_LABEL] != entry.spec.uid:
+            unchanged = {"resourceVersion": metadata["resourceVersion"]}
+            await self._namespace.delete(KIND, mirror.name, preconditions=unchanged)
+            return {}
+        spec = _mirror(entry.spec)["spec"]
+        if spec != mirror.body["spec"]:
+            return await self._patch(mirror, spec)
+        return described(entry, mirror.status, _now()) | {"clusterId": entry.spec.uid}
+
+    async def _patch(
+        self, resource: Resource, spec: Object | None = None, **metadata: object
+    ) -> Object:
+        """Change the resource unless it has changed meanwhile; report no new status."""
+        metadata["resourceVersion"] = resource.body["metadata"]["resourceVersion"]
+        patch = {"metadata": metadata, "spec": spec or {}}
+        with suppress(NotNow):
+            await self._namespace.patch(KIND, resource.name, patch)
+        return {}
+
+
+def _mirror(entry: ClusterSpec) -> Object:
+    spec: Object = {"instances": len(staying_instances(entry))}
+    if entry.origin.source:
+        spec["from"] = {"cluster": entry.origin.source}
+    metadata = {"name": entry.name, "labels": {MIRROR_LABEL: entry.uid}}
+    return {"apiVersion": API_VERSIONS[KIND], "kind": KIND, "metadata": metadata, "spec": spec}
+
+
+def _kind(entry: ClusterSpec) -> str:
+    return "snapshot" if entry.snapshot else "cluster"
+
+
+def _now() -> datetime:
+    return datetime.now(UTC)

@@ -1,0 +1,138 @@
+"""A BorealCluster: which catalog entry it manages, and what it asks of that entry. Pure.
+
+All front ends share one set of cluster names, so an entry records the UID of its resource as its
+owner. Clusters of the earliest releases have no owner, and are recognized by the resource's status.
+"""
+
+from __future__ import annotations
+
+import json
+from dataclasses import dataclass
+from datetime import datetime
+from typing import Final
+
+from boreal.client.recovery_target import RecoveryTarget, parse
+from boreal.errors import BadUsage
+from boreal.kubernetes_api import (
+    ATTRIBUTE,
+    FIELD_MANAGER,
+    GROUP,
+    Object,
+    annotation,
+    label,
+    ordinal,
+)
+from boreal.names import DEFAULT_TIER, FIRST, check_name
+from boreal.rpc.generated.catalog_pb2 import ClusterSpec, InstanceSpec
+
+KIND: Final = "BorealCluster"
+MIRROR_LABEL: Final = f"{GROUP}/mirror"
+ADOPT_ANNOTATION: Final = f"{GROUP}/adopt"
+_CLOCK_SKEW_S: Final = 60.0
+"""Between the API server and the control plane."""
+
+
+@dataclass(frozen=True, slots=True)
+class Resource:
+    """Its schema (deploy/k8s/base/cluster-resource.yaml) has checked the types."""
+
+    body: Object
+
+    @property
+    def name(self) -> str:
+        """Also the cluster's."""
+        return str(self.body["metadata"]["name"])
+
+    @property
+    def status(self) -> Object:
+        """As last written."""
+        return dict(self.body.get("status", {}))
+
+    @property
+    def owner(self) -> str:
+        """The `owner` of the entries that it creates."""
+        return f"{KIND}/{self.body['metadata']['uid']}"
+
+    @property
+    def has_had_cluster(self) -> bool:
+        """Every release reports `selector` only once the cluster exists."""
+        return "selector" in self.status
+
+    @property
+    def is_mirror(self) -> bool:
+        """Whether the operator made it to show a foreign cluster, and no user has changed it."""
+        managers = {each["manager"] for each in self.body["metadata"].get("managedFields", ())}
+        return bool(label(self.body, MIRROR_LABEL)) and managers == {FIELD_MANAGER}
+
+    def manages(self, entry: ClusterSpec) -> bool:
+        """Whether it may change the entry."""
+        if entry.snapshot:
+            return False
+        if entry.owner == self.owner or annotation(self.body, ADOPT_ANNOTATION) == entry.uid:
+            return True
+        known = self.status.get("clusterId") in {None, "", cluster_id(entry)}
+        return not entry.owner and self.has_had_cluster and known
+
+    def may_delete(self, entry: ClusterSpec) -> bool:
+        """Not if an earlier release took over a cluster that is older than the resource."""
+        older = entry.created_unix_ms / 1000 < self._created_at().timestamp() - _CLOCK_SKEW_S
+        return self.manages(entry) and (entry.owner == self.owner or not older)
+
+    def new_entry(self) -> ClusterSpec:
+        """The entry to create. BadUsage. "10 minutes ago" counts from the resource's creation."""
+        entry = ClusterSpec(name=self.name, owner=self.owner)
+        if origin := self.body["spec"].get("from"):
+            target = (
+                parse(origin["at"], self._created_at()) if origin.get("at") else RecoveryTarget()
+            )
+            entry.origin.SetInParent()
+            entry.origin.source = origin["cluster"]
+            entry.origin.lsn, entry.origin.unix_us = target.lsn or 0, target.unix_us
+        self.apply_to(entry)
+        return entry
+
+    def is_applied_to(self, entry: ClusterSpec) -> bool:
+        """Each generation of the spec is applied once, so that other front ends' changes stay."""
+        return entry.attributes.get(KIND) == self._generation()
+
+    def apply_to(self, entry: ClusterSpec) -> None:
+        """Change the entry in place. BadUsage."""
+        self.last_snapshot()
+        spec = self.body["spec"]
+        if annotation(self.body, ADOPT_ANNOTATION) == entry.uid:
+            entry.owner = self.owner
+        entry.attributes[KIND] = self._generation()
+        options = {key: spec.get(key, {}) for key in ("settings", "resources")}
+        entry.attributes[ATTRIBUTE] = json.dumps(options)
+        staying = sorted(staying_instances(entry), key=lambda each: ordinal(each.name))
+        for each in staying[spec["instances"] :]:
+            each.deleting = True
+        for _ in range(spec["instances"] - len(staying)):
+            entry.instances.add(tier=DEFAULT_TIER)
+
+    def last_snapshot(self) -> str:
+        """The name of the final snapshot, or nothing. BadUsage if it is invalid."""
+        name: str = self.body["spec"].get("lastSnapshot", "")
+        try:
+            check_name(name or FIRST)
+        except BadUsage as error:
+            raise BadUsage(f"`lastSnapshot`: {error.message}") from None
+        if name in {self.name, FIRST}:
+            raise BadUsage(f"`lastSnapshot`: {name} is the name of a cluster; choose another one")
+        return name
+
+    def _created_at(self) -> datetime:
+        return datetime.fromisoformat(self.body["metadata"]["creationTimestamp"])
+
+    def _generation(self) -> str:
+        return f"{self.owner}/{self.body['metadata']['generation']}"
+
+
+def cluster_id(entry: ClusterSpec) -> str:
+    """`status.clusterId` of a managed cluster: it differs from that of a later one of its name."""
+    return entry.owner or str(entry.created_unix_ms)
+
+
+def staying_instances(entry: ClusterSpec) -> list[InstanceSpec]:
+    """Those that `spec.instances` counts."""
+    return [each for each in entry.instances if not (each.deleting or each.external)]

@@ -1,0 +1,88 @@
+"""Goal: a further cluster's objects are copies of the first cluster's, and never mix with them.
+
+Method: the Kubernetes runtime's builders run on the manifests as kubectl renders them. (With an API
+server: tests/kubernetes.)
+"""
+
+import json
+
+import kubernetes_validate
+import pytest
+
+from boreal.kubernetes_api import ATTRIBUTE
+from boreal.rpc.generated.catalog_pb2 import ClusterSpec, InstanceSize, InstanceSpec
+from control_plane.runtime import kubernetes_objects as build
+from tests.deploy.manifests import Manifests, matches
+
+OPTIONS = {
+    "settings": {"app.text": "$user $(BOREAL_NAME) $$ a=b", "work_mem": "64MB"},
+    "resources": {"requests": {"cpu": 2, "memory": "1Gi"}},
+}
+SPEC = ClusterSpec(name="dev", attributes={ATTRIBUTE: json.dumps(OPTIONS)})
+SIZED = InstanceSpec(name="dev-db-4", tier=0, size=InstanceSize(cpus=0.5, memory_mib=2048))
+
+
+@pytest.fixture
+def made(manifests):
+    """A cluster with two plain instances and a sized one."""
+    db, endpoints = (
+        manifests.of_kind("StatefulSet")["db"],
+        manifests.of_kind("Deployment")["endpoints"],
+    )
+    before = json.dumps(manifests.objects)
+    objects = [
+        build.shared_statefulset(SPEC, db, range(1, 3)),
+        build.dedicated_statefulset(SPEC, db, SIZED),
+        *build.endpoints(SPEC, endpoints, manifests.of_kind("Service")),
+    ]
+    assert json.dumps(manifests.objects) == before
+    return Manifests(objects)
+
+
+def instances(made):
+    return {pod.name: pod for pod in made.every_pod if pod.component == "compute"}
+
+
+def test_the_objects_are_valid(made):
+    for each in made.objects:
+        kubernetes_validate.validate(each, "1.35", strict=True)
+    assert list(instances(made)) == ["dev-db-1", "dev-db-2", "dev-db-4-0"]
+
+
+def test_no_service_leads_to_another_cluster(manifests, made):
+    for own, other, prefix in ((manifests, made, "boreal"), (made, manifests, "dev")):
+        for name in (f"{prefix}-writer", f"{prefix}-reader"):
+            assert {pod.component for pod in own.behind(name)} == {"endpoints"}
+            selector = {"matchLabels": own.of_kind("Service")[name]["spec"]["selector"]}
+            assert not [pod.name for pod in other.every_pod if matches(selector, pod.labels)]
+
+
+def test_processes_know_their_cluster_and_instances_have_dns_names(manifests, made):
+    headless = {"matchLabels": manifests.of_kind("Service")["compute"]["spec"]["selector"]}
+    for pod in made.every_pod:
+        assert pod.environment["BOREAL_CLUSTER"] == "dev"
+        assert matches(headless, pod.labels) is (pod.component == "compute")
+        assert pod.container["image"] == manifests.one(pod.component).container["image"]
+
+
+def test_settings_arrive_unexpanded_and_can_be_imported_again(manifests, made):
+    pod = instances(made)["dev-db-1"]
+    assert pod.arguments[-2:] == [f"--setting={k}={v}" for k, v in OPTIONS["settings"].items()]
+    imported = build.imported_options(pod.workload, manifests.of_kind("StatefulSet")["db"])
+    assert json.loads(imported) == OPTIONS
+
+
+def test_a_size_is_a_limit_that_no_request_exceeds(made):
+    pod = instances(made)["dev-db-4-0"]
+    assert pod.arguments[-2:] == ["--name=dev-db-4", "--tier=0"]
+    assert pod.container["resources"] == {
+        "requests": {"cpu": "500m", "memory": "1Gi"},
+        "limits": {"cpu": "500m", "memory": "2048Mi"},
+    }
+
+
+@pytest.mark.parametrize(
+    ("numbers", "shared"), [((), ()), ((2, 1, 3), (1, 2, 3)), ((1, 3), (1,)), ((4, 1, 3), (3, 4))]
+)
+def test_the_shared_statefulset_keeps_the_first_candidate(numbers, shared):
+    assert tuple(build.shared_ordinals([f"dev-db-{n}" for n in numbers])) == shared

@@ -1,0 +1,131 @@
+"""Goal: kubectl, `boreal` and AWS's tools see and manage the same clusters, and a resource never
+takes over, recreates or deletes a cluster that is not its own.
+
+Method: the manifests run on a real API server, under their own service accounts (installation.py).
+"""
+
+import json
+import re
+
+import pytest
+
+from boreal.rpc.generated.catalog_pb2 import ClusterSpec
+from tests.kubernetes.api_server import RESOURCES
+from tests.support.waiting import until
+
+pytestmark = pytest.mark.apiserver
+
+CLONE = {"from": {"cluster": "main"}}
+
+
+def create(k8s, name, **spec):
+    new = ClusterSpec(name=name, origin={"source": "main"}, **spec)
+    return k8s.catalog(lambda catalog: catalog.create(new)).spec
+
+
+def test_the_life_of_a_resource(k8s):
+    spec = CLONE | {"settings": {"work_mem": "7MB"}, "lastSnapshot": "taken"}
+    k8s.apply("dev", **spec)
+    k8s.wait_told("dev", "Serving")
+    assert k8s.query("dev-writer", "show work_mem") == [("7MB",)]
+    assert "dev" in k8s.boreal("clusters").split()
+    rds = k8s.account().client("rds")
+    (described,) = rds.describe_db_clusters(DBClusterIdentifier="dev")["DBClusters"]
+    assert (described["Endpoint"], described["Port"]) == ("dev-writer.boreal.svc", 5432)
+
+    # Another front end's change stays until the resource is changed.
+    k8s.update("dev", lambda entry: entry.instances.add(tier=1))
+    k8s.wait_told("dev", "1/1")
+    k8s.apply("dev", **spec | {"settings": {"fsync": "off"}})
+    k8s.wait_told("dev", "fsync cannot be changed")
+    assert "fsync" not in k8s.kubectl("get", "statefulset/dev-db", "--output=json")
+    k8s.apply("dev", **spec)
+    k8s.wait_serving("dev", "dev-db-1")
+
+    create(k8s, "taken", snapshot=True)
+    k8s.kubectl("delete", "borealcluster/dev", "--wait=false")
+    k8s.wait_told("dev", "there is a snapshot taken already")
+
+    # The last snapshot has a commit that the writer takes while its pod is terminating.
+    k8s.node.held.add("dev-db-1")
+    k8s.kubectl("patch", "boreal/dev", "--type=merge", '--patch={"spec":{"lastSnapshot":"last"}}')
+    until(lambda: "deletionTimestamp" in k8s.kubectl("get", "pod/dev-db-1", "--output=json"))
+    k8s.query("dev-writer", "create table late as select 1")
+    assert "last" not in k8s.entries()
+    k8s.node.held.clear()
+    k8s.wait_gone("dev")
+    k8s.apply("restored", **{"from": {"cluster": "last"}})
+    assert k8s.query("restored-writer", "table late") == [(1,)]
+
+    # A cluster that is deleted elsewhere is not recreated, and its successor is foreign.
+    k8s.kubectl("scale", "borealcluster/restored", "--replicas=0")
+    k8s.wait_told("restored", "Resting")
+    k8s.boreal("drop", "restored", "--yes")
+    k8s.wait_told("restored", "Deleted")
+    successor = create(k8s, "restored")
+    k8s.wait_told("restored", "did not create")
+    k8s.kubectl("delete", "borealcluster/restored")
+    assert k8s.entries()["restored"].spec == successor
+    k8s.boreal("drop", "restored", "--yes")
+    k8s.wait_gone("restored")
+
+
+def test_a_foreign_cluster_is_mirrored_and_adopted_only_on_request(k8s):
+    theirs = create(k8s, "theirs")
+    k8s.wait_told("theirs", "Resting")
+    assert re.search(r"theirs +0/0 +main +Resting", k8s.kubectl("get", "borealclusters"))
+    k8s.apply("theirs", instances=2, **CLONE)
+    k8s.wait_told("theirs", "did not create")
+    k8s.kubectl("delete", "borealcluster/theirs")
+    k8s.wait_told("theirs", "Resting")
+    assert "finalizers" not in k8s.api.objects(RESOURCES)["theirs"]["metadata"]
+    assert k8s.entries()["theirs"].spec == theirs
+
+    k8s.kubectl("annotate", "borealcluster/theirs", f"boreal.dev/adopt={theirs.uid}")
+    until(lambda: bool(k8s.entries()["theirs"].spec.owner))
+    k8s.kubectl("delete", "borealcluster/theirs")
+    k8s.wait_gone("theirs")
+
+
+def test_the_first_commands_of_an_aurora_user(k8s):
+    account = k8s.account()
+    cluster = account.aws(
+        "rds create-db-cluster --db-cluster-identifier prod-app --engine aurora-postgresql "
+        "--engine-version 16.3 --master-username dbadmin --manage-master-user-password "
+        "--serverless-v2-scaling-configuration MinCapacity=0.5,MaxCapacity=16 "
+        "--vpc-security-group-ids sg-0abc123 --db-subnet-group-name prod-private "
+        "--storage-encrypted --kms-key-id alias/aurora --backup-retention-period 14 "
+        "--deletion-protection"
+    )["DBCluster"]
+    rds = account.client("rds")
+    for role in ("writer", "reader"):
+        rds.create_db_instance(
+            DBInstanceIdentifier=f"prod-app-{role}",
+            DBClusterIdentifier="prod-app",
+            DBInstanceClass="db.serverless",
+            Engine="aurora-postgresql",
+        )
+    rds.get_waiter("db_instance_available").wait(
+        DBInstanceIdentifier="prod-app-reader", WaiterConfig={"Delay": 1, "MaxAttempts": 240}
+    )
+    k8s.wait_told("prod-app", "1/1")
+
+    data, secret = account.client("rds-data"), cluster["MasterUserSecret"]["SecretArn"]
+    login = json.loads(
+        account.client("secretsmanager").get_secret_value(SecretId=secret)["SecretString"]
+    )
+    for sql in ("create role app login", "grant rds_iam to app", "select current_user::text"):
+        answer = data.execute_statement(
+            resourceArn=cluster["DBClusterArn"], secretArn=secret, sql=sql
+        )
+    assert answer["records"] == [[{"stringValue": "dbadmin"}]]
+    as_master = {"user": login["username"], "password": login["password"]}
+    assert k8s.query("prod-app-reader", "select pg_is_in_recovery()", **as_master) == [(True,)]
+    token = rds.generate_db_auth_token(cluster["Endpoint"], 5432, "app")
+    assert k8s.query("prod-app-writer", "select user::text", user="app", password=token) == [
+        ("app",)
+    ]
+
+    rds.modify_db_cluster(DBClusterIdentifier="prod-app", DeletionProtection=False)
+    k8s.boreal("drop", "prod-app", "--yes")
+    k8s.wait_gone("prod-app")
