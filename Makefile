@@ -29,7 +29,12 @@ WHEELS := deploy/wheels
 SECRETS ?= deploy/secrets
 CONTAINERS := control endpoints sn-1 sn-2 sn-3 sn-4 sn-5 sn-6 db-1 db-2 db-3 aws
 COMPOSE  = $(shell docker compose version >/dev/null 2>&1 && echo docker compose || echo docker-compose) \
-           --file deploy/docker-compose.yml --project-name $${COMPOSE_PROJECT_NAME:-boreal}
+           --file deploy/docker-compose.yml --project-name $(PROJECT)
+PROJECT := $${COMPOSE_PROJECT_NAME:-boreal}
+WITH_RUNTIME = BOREAL_DOCKER_GID=$$(stat -L -c %g /var/run/docker.sock) \
+               $(COMPOSE) --file deploy/docker-compose.runtime.yml
+RUNTIME_CONTAINERS = docker ps --all --quiet --filter label=boreal.project=$(PROJECT)
+REMOTE = $(BIN)/boreal --tls-dir $(SECRETS)/tls/boreal --control 127.0.0.1:$${BOREAL_CONTROL_PORT:-7000}
 
 .PHONY: test test-unit test-integration test-e2e test-safety test-packaging test-kubernetes
 .PHONY: setup constraints up down long chaos lab simulate oracle check format bench soak failover lag readers proto clean
@@ -135,7 +140,8 @@ wheels: setup      ## the packages for building the image without PyPI (Linux, P
 secrets: setup     ## password, certificates and access keys for the containers, made once
 	@test -d $(SECRETS) || mkdir -m 0700 $(SECRETS)
 	@test -e $(SECRETS)/master-password || $(BIN)/python -c 'import secrets; print(secrets.token_hex(16))' > $(SECRETS)/master-password
-	@chmod 0444 $(SECRETS)/master-password
+	@test -e $(SECRETS)/master.key || $(BIN)/python -c 'import secrets; print(secrets.token_hex(32))' > $(SECRETS)/master.key
+	@chmod 0444 $(SECRETS)/master-password $(SECRETS)/master.key
 	@$(BIN)/boreal certificates $(SECRETS)/tls $(addprefix --name=,$(CONTAINERS) boreal) --server-name=127.0.16.128
 	@$(BIN)/boreal aws-keys $(SECRETS) --url=https://localhost:$${BOREAL_AWS_PORT:-7300} --authority=$(SECRETS)/tls/ca.crt
 	@chmod 0444 $(SECRETS)/access-keys.json
@@ -144,19 +150,25 @@ secrets: setup     ## password, certificates and access keys for the containers,
 kubernetes: image  ## on three machines of kind: clusters come and go, machines die (ARGS="-k clone")
 	@$(PYTEST) tests/kubernetes -n0 -m kubernetes -q -s $(ARGS)
 
-compose-up: image secrets  ## a cluster in containers (COMPOSE_PROFILES=observe: with Prometheus and Grafana)
-	$(COMPOSE) up --detach
-	@$(BIN)/boreal --tls-dir $(SECRETS)/tls/boreal --control 127.0.0.1:$${BOREAL_CONTROL_PORT:-7000} wait --readers 2
+compose-up: image secrets  ## a cluster in containers (RUNTIME=docker, COMPOSE_PROFILES=observe)
+	$(if $(filter-out docker,$(RUNTIME)),$(error RUNTIME is docker or empty))
+	$(if $(RUNTIME),$(WITH_RUNTIME),$(COMPOSE)) up --detach
+	@$(REMOTE) wait --readers 2
 	@echo "postgresql://boreal:$$(cat $(SECRETS)/master-password)@127.0.0.1:$${BOREAL_WRITER_PORT:-54320}/postgres"
 
 compose-clone: setup  ## a clone of it, in a container of its own (NAME=dev PORT=54330)
-	@$(BIN)/boreal --tls-dir $(SECRETS)/tls/boreal --control 127.0.0.1:$${BOREAL_CONTROL_PORT:-7000} clone $(NAME)
-	@$(COMPOSE) run --detach --no-deps --name $${BOREAL_PREFIX-}$(NAME) --publish 127.0.0.1:$(PORT):5432 \
+	@$(REMOTE) clone $(NAME) --port $(PORT)
+	@# With a runtime, the control plane has started the instance.
+	@$(COMPOSE) exec -T control printenv BOREAL_RUNTIME >/dev/null || \
+		$(COMPOSE) run --detach --no-deps --name $${BOREAL_PREFIX-}$(NAME) --publish 127.0.0.1:$(PORT):5432 \
 		-e BOREAL_CLUSTER=$(NAME) -e BOREAL_ADVERTISE=$${BOREAL_PREFIX-}$(NAME) -e BOREAL_HANDOVER_DIR=/tmp \
 		db-1 compute_node --name=db-1
 	@echo "postgresql://boreal:$$(cat $(SECRETS)/master-password)@127.0.0.1:$(PORT)/postgres"
 
 compose-down:      ## stop it and remove the containers; what is stored stays (ARGS=--volumes: or not)
+	@# The control plane stops first, or it would replace the containers that it started.
+	@$(COMPOSE) stop control
+	@$(RUNTIME_CONTAINERS) | xargs -r docker stop | xargs -r docker rm --volumes >/dev/null
 	COMPOSE_PROFILES=observe $(COMPOSE) down $(ARGS)
 
 bench: setup       ## side by side with stock PostgreSQL (ARGS="--seconds 10")

@@ -183,6 +183,10 @@ def _runtime(name: str | None, launch: Path | None) -> Runtime:
         from control_plane.runtime.kubernetes import KubernetesRuntime
 
         return KubernetesRuntime()
+    if name == "docker":
+        from control_plane.runtime.docker import DockerRuntime
+
+        return DockerRuntime()
     return Runtime()
 
 

@@ -1,10 +1,10 @@
 # A cluster in containers: six storage nodes over three availability zones, the control plane, the
-# endpoints, three instances, and AWS's API. `make compose-up` builds the image, makes what is
-# secret, starts it and waits until SQL is served; `make compose-down` stops it. Profile `observe`:
+# endpoints, three instances, and AWS's API. `make compose-up` builds the image, makes the
+# secrets, starts it and waits until SQL is served; `make compose-down` stops it. Profile `observe`:
 # Prometheus and Grafana.
 #
 # Zones are networks. A storage node is on its zone's and on `peers`, where only storage nodes are;
-# everybody else is on all three zones'. So `docker network disconnect boreal_az-a sn-1` cuts sn-1 off
+# all other containers are on all three zones'. So `docker network disconnect boreal_az-a sn-1` cuts sn-1 off
 # from the writer, the readers and the control plane at once.
 #
 # Every process advertises its container's name: the one name that still leads to a container which
@@ -12,7 +12,7 @@
 # clusters are to live side by side.
 
 x-alive: &alive
-  # By HTTP from bash: anything of Python's takes half a second of CPU to start.
+  # HTTP from bash, because Python takes half a second of CPU to start.
   - CMD
   - bash
   - -c
@@ -45,12 +45,15 @@ x-storage-environment: &storage-environment
   BOREAL_PAGE_FRAMES_PORT: "7004"
   BOREAL_METRICS_PORT: "9101"
   BOREAL_PAGES_METRICS_PORT: "9102"
+  # Only clusters that are created as encrypted use the key.
+  BOREAL_MASTER_KEY: /etc/boreal/master.key
+  BOREAL_ENCRYPT_ON_REQUEST: "true"
 
 x-compute: &compute
   <<: *service
-  # What ends by itself comes back. (What `docker kill` ended stays down: Docker takes it for a wish.)
+  # A crashed container is restarted. After `docker kill` it stays down.
   restart: always
-  # A last checkpoint, and all of the log made durable.
+  # Time for the shutdown checkpoint, and to make all WAL durable.
   stop_grace_period: 60s
   networks: &all-zones [az-a, az-b, az-c]
   # Nothing in an instance is worth keeping, so it has no volume but `handover`: a directory of the
@@ -64,7 +67,7 @@ x-compute-environment: &compute-environment
   BOREAL_POSTGRES_PORT: "5432"
   BOREAL_HANDOVER_DIR: /var/lib/boreal/handover
   BOREAL_METRICS_PORT: "9101"
-  # For members of rds_iam: who signs their tokens, and what these may be for.
+  # For members of rds_iam: the keys that sign tokens, and the addresses that tokens may name.
   BOREAL_ACCESS_KEYS: /etc/boreal/access-keys.json
   BOREAL_KNOWN_AS: >-
     localhost:${BOREAL_WRITER_PORT:-54320} 127.0.0.1:${BOREAL_WRITER_PORT:-54320}
@@ -125,6 +128,7 @@ services:
     networks: [az-a, peers]
     volumes:
       - sn-1:/var/lib/boreal/data
+      - ${BOREAL_SECRETS:-./secrets}/master.key:/etc/boreal/master.key:ro
       - ${BOREAL_SECRETS:-./secrets}/tls/sn-1:/etc/boreal/tls:ro
 
   sn-2:
@@ -135,6 +139,7 @@ services:
     networks: [az-a, peers]
     volumes:
       - sn-2:/var/lib/boreal/data
+      - ${BOREAL_SECRETS:-./secrets}/master.key:/etc/boreal/master.key:ro
       - ${BOREAL_SECRETS:-./secrets}/tls/sn-2:/etc/boreal/tls:ro
 
   sn-3:
@@ -145,6 +150,7 @@ services:
     networks: [az-b, peers]
     volumes:
       - sn-3:/var/lib/boreal/data
+      - ${BOREAL_SECRETS:-./secrets}/master.key:/etc/boreal/master.key:ro
       - ${BOREAL_SECRETS:-./secrets}/tls/sn-3:/etc/boreal/tls:ro
 
   sn-4:
@@ -155,6 +161,7 @@ services:
     networks: [az-b, peers]
     volumes:
       - sn-4:/var/lib/boreal/data
+      - ${BOREAL_SECRETS:-./secrets}/master.key:/etc/boreal/master.key:ro
       - ${BOREAL_SECRETS:-./secrets}/tls/sn-4:/etc/boreal/tls:ro
 
   sn-5:
@@ -165,6 +172,7 @@ services:
     networks: [az-c, peers]
     volumes:
       - sn-5:/var/lib/boreal/data
+      - ${BOREAL_SECRETS:-./secrets}/master.key:/etc/boreal/master.key:ro
       - ${BOREAL_SECRETS:-./secrets}/tls/sn-5:/etc/boreal/tls:ro
 
   sn-6:
@@ -175,6 +183,7 @@ services:
     networks: [az-c, peers]
     volumes:
       - sn-6:/var/lib/boreal/data
+      - ${BOREAL_SECRETS:-./secrets}/master.key:/etc/boreal/master.key:ro
       - ${BOREAL_SECRETS:-./secrets}/tls/sn-6:/etc/boreal/tls:ro
 
   db-1:
@@ -220,7 +229,7 @@ services:
       BOREAL_PORT: "7300"
       BOREAL_METRICS_PORT: "9101"
       BOREAL_ACCESS_KEYS: /etc/boreal/access-keys.json
-      # What clients on this machine are told, and how the service itself gets there.
+      # The first cluster's endpoints for clients on this machine, and for this service.
       BOREAL_WRITER: 127.0.0.1:${BOREAL_WRITER_PORT:-54320}
       BOREAL_READERS: 127.0.16.128
       BOREAL_ENDPOINT: ${BOREAL_PREFIX-}endpoints:5432

@@ -1,7 +1,7 @@
-"""A cluster in containers, by the repository's own Makefile and compose file, under its own names.
+"""A cluster in containers, started with the repository's Makefile and compose file.
 
-So it disturbs none that runs: the project, the containers' prefix, the ports, the secrets and the
-image are its own, and nothing of them is left afterwards.
+It has its own project, container prefix, ports, secrets and image, so it disturbs no running
+cluster, and it leaves nothing behind.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ import signal
 import subprocess
 import sys
 import tempfile
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -34,7 +35,7 @@ _UP_S = 240.0
 
 
 class ComposedCluster:
-    """One of them."""
+    """A compose project under test."""
 
     def __init__(self, secrets: Path) -> None:
         self._project = f"boreal-test-{os.getpid()}"
@@ -68,13 +69,33 @@ class ComposedCluster:
             environment=self._environment,
         )
 
-    def up(self) -> None:
+    def up(self, *arguments: str) -> None:
         """`make compose-up`: returns when SQL is served."""
-        self.make("compose-up", timeout_s=_BUILD_S + _UP_S)
+        self.make("compose-up", *arguments, timeout_s=_BUILD_S + _UP_S)
 
     def down(self) -> None:
         """`make compose-down`, with everything that was stored."""
         self.make("compose-down", "ARGS=--volumes --timeout=10", timeout_s=_UP_S)
+
+    def runtime_containers(self) -> dict[str, str]:
+        """The state of each container of the Docker runtime, by its name without the prefix."""
+        label = f"--filter=label=boreal.project={self._project}"
+        rows = docker("ps", "--all", label, "--format={{.Names}} {{.State}}").splitlines()
+        return dict(row.removeprefix(self.prefix).split() for row in rows)
+
+    @contextmanager
+    def runtime_events(self) -> Iterator[Iterator[str]]:
+        """Docker's events for the runtime's containers from now on, such as `start dev-db-1`."""
+        command = [
+            *("docker", "events", f"--since={time.time():.3f}"),
+            f"--filter=label=boreal.project={self._project}",
+            "--format={{.Action}} {{.Actor.Attributes.name}}",
+        ]
+        with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as events:
+            try:
+                yield (line.strip().replace(self.prefix, "") for line in events.stdout)
+            finally:
+                events.terminate()
 
     def logs(self) -> str:
         """The last of what each container logged."""
@@ -156,10 +177,15 @@ class ComposedCluster:
 
     # --- from outside ----------------------------------------------------------------------------
 
+    def command(self, *arguments: str) -> list[str]:
+        """The command line of `boreal --control ...`."""
+        identity = f"--tls-dir={self.secrets}/tls/boreal"
+        return [str(BOREAL), identity, "--control", self.control, *arguments]
+
     def boreal(self, *arguments: str, timeout_s: float = TIMEOUT_S) -> str:
         """`boreal --control ...`; its standard output."""
         done = subprocess.run(
-            [BOREAL, f"--tls-dir={self.secrets}/tls/boreal", "--control", self.control, *arguments],
+            self.command(*arguments),
             stdin=subprocess.DEVNULL,
             capture_output=True,
             text=True,
@@ -219,12 +245,12 @@ class ComposedCluster:
         return self.dsn_at(self._reader_port)
 
     def dsn_at(self, port: int) -> str:
-        """Whoever listens at a port of this machine."""
+        """The connection string for a port of this machine."""
         password = (self.secrets / "master-password").read_text().strip()
         return f"postgresql://boreal:{password}@{HOST}:{port}/postgres"
 
     def query(self, statement: str, dsn: str | None = None) -> list[tuple[Any, ...]]:
-        """Run one statement, waiting for somebody who answers."""
+        """Run one statement, retrying until an instance answers."""
         return until(lambda: self._attempt(statement, dsn or self.dsn), 90, statement)
 
     @staticmethod
@@ -265,5 +291,5 @@ def composed_cluster() -> Iterator[ComposedCluster]:
 
 
 def nameless_images() -> set[str]:
-    """Those no tag leads to: stages of builds."""
+    """Untagged images, which are build stages."""
     return set(docker("images", "--quiet", "--filter=dangling=true").split())

@@ -2,12 +2,15 @@
 
 Method: `make compose-up` starts the cluster, and the lab's ledger runs through the writer endpoint
 throughout. Faults are `docker kill` and `docker network disconnect`; `boreal --control` observes
-from outside. The tests run in order, and each leaves the cluster healthy.
+from outside. The tests run in order, and each leaves the cluster healthy. The last ones opt in to
+the Docker runtime.
 """
 
 from __future__ import annotations
 
+import json
 import re
+import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack
 from dataclasses import dataclass
@@ -310,17 +313,17 @@ def test_a_clone_has_an_instance_of_its_own(running: Running) -> None:
 def test_awss_tools_work(running: Running) -> None:
     cluster = running.cluster
     whole(cluster)
-    account = Account((cluster.secrets / "aws.env").read_text())
+    account = account_of(cluster)
 
-    def described() -> dict[str, Any] | None:
+    def settled() -> dict[str, Any] | None:
         """The cluster, once the service knows all instances and nothing is under way."""
         (found,) = account.aws("rds describe-db-clusters --db-cluster-identifier main")[
             "DBClusters"
         ]
-        settled = found["Status"] == "available" and len(found["DBClusterMembers"]) == 3
-        return found if settled else None
+        done = found["Status"] == "available" and len(found["DBClusterMembers"]) == 3
+        return found if done else None
 
-    found = until(described, _AWAY_S, "main to be available")
+    found = until(settled, _AWAY_S, "main to be available")
     answer = account.aws(
         f"rds-data execute-statement --resource-arn {found['DBClusterArn']} "
         f"--secret-arn '{found['MasterUserSecret']['SecretArn']}' "
@@ -331,7 +334,7 @@ def test_awss_tools_work(running: Running) -> None:
     account.aws("rds failover-db-cluster --db-cluster-identifier main")
     until(lambda: cluster.writer() != before, _AWAY_S, "another writer")
     running.progress()
-    found = until(described, _AWAY_S, "main to be available again")
+    found = until(settled, _AWAY_S, "main to be available again")
     writers = [each for each in found["DBClusterMembers"] if each["IsClusterWriter"]]
     assert [each["DBInstanceIdentifier"] for each in writers] == [f"main-{cluster.writer()}"]
     for endpoint, reads_only in (("Endpoint", False), ("ReaderEndpoint", True)):
@@ -342,12 +345,176 @@ def test_awss_tools_work(running: Running) -> None:
 def test_a_token_lets_in(running: Running) -> None:
     cluster = running.cluster
     cluster.query("create role jane login; grant rds_iam to jane")
-    rds = Account((cluster.secrets / "aws.env").read_text()).client("rds")
+    rds = account_of(cluster).client("rds")
     where = conninfo_to_dict(cluster.dsn)
     token = rds.generate_db_auth_token(where["host"], int(str(where["port"])), "jane")
     dsn = make_conninfo(cluster.dsn, user="jane", password=token, sslmode="require")
     assert cluster.query("select session_user::text", dsn) == [("jane",)]
     cluster.query("drop role jane")
+
+
+def test_without_a_runtime_the_refusal_says_how_to_opt_in(running: Running) -> None:
+    assert "docker.sock" not in str(running.cluster.inspect("control")["Mounts"])
+    with pytest.raises(AssertionError, match="RUNTIME=docker"):
+        account_of(running.cluster).aws(
+            "rds create-db-instance --db-instance-identifier more --db-cluster-identifier main "
+            "--db-instance-class db.serverless --engine aurora-postgresql"
+        )
+
+
+# --- the Docker runtime --------------------------------------------------------------------------
+
+
+@pytest.fixture(scope="module")
+def cluster(running: Running) -> ComposedCluster:
+    """The same stack, with the runtime."""
+    running.cluster.up("RUNTIME=docker")
+    return running.cluster
+
+
+def account_of(cluster: ComposedCluster) -> Account:
+    return Account((cluster.secrets / "aws.env").read_text())
+
+
+def described(rds, name: str) -> dict[str, Any]:
+    return rds.describe_db_clusters(DBClusterIdentifier=name)["DBClusters"][0]
+
+
+def await_containers(cluster: ComposedCluster, *names: str) -> None:
+    wanted = dict.fromkeys(names, "running")
+    until(lambda: cluster.runtime_containers() == wanted, _AWAY_S, f"exactly {names} to run")
+
+
+def test_auroras_first_commands_create_a_cluster(cluster: ComposedCluster) -> None:
+    account = account_of(cluster)
+    rds = account.client("rds")
+    account.aws(
+        "rds create-db-cluster --db-cluster-identifier prod-app --engine aurora-postgresql "
+        "--engine-version 16.3 --serverless-v2-scaling-configuration MinCapacity=0.5,"
+        "MaxCapacity=16 --master-username dbadmin --manage-master-user-password "
+        "--vpc-security-group-ids sg-0abc123 --db-subnet-group-name prod-private "
+        "--storage-encrypted --kms-key-id alias/aurora --backup-retention-period 14 "
+        "--deletion-protection"
+    )
+    for name in ("prod-app-writer", "prod-app-reader"):
+        account.aws(
+            f"rds create-db-instance --db-instance-identifier {name} --db-cluster-identifier "
+            "prod-app --db-instance-class db.serverless --engine aurora-postgresql"
+        )
+    rds.get_waiter("db_instance_available").wait(
+        DBInstanceIdentifier="prod-app-reader", WaiterConfig={"Delay": 1, "MaxAttempts": _AWAY_S}
+    )
+    assert "prod-app" in cluster.boreal("clusters")
+    found = described(rds, "prod-app")
+    assert found["StorageEncrypted"]
+    for sql in ("create role jane login", "grant rds_iam to jane"):
+        account.client("rds-data").execute_statement(
+            resourceArn=found["DBClusterArn"],
+            secretArn=found["MasterUserSecret"]["SecretArn"],
+            sql=sql,
+        )
+    for endpoint, read_only in (("Endpoint", False), ("ReaderEndpoint", True)):
+        host, port = found[endpoint], found["Port"]
+        dsn = make_conninfo(
+            cluster.dsn_at(port),
+            host=host,
+            user="jane",
+            password=rds.generate_db_auth_token(host, port, "jane"),
+            sslmode="verify-full",
+            sslrootcert=str(cluster.secrets / "tls" / "ca.crt"),
+        )
+        assert cluster.query("select pg_is_in_recovery()", dsn) == [(read_only,)]
+
+
+def test_instances_are_resized_rebooted_stopped_and_deleted(cluster: ComposedCluster) -> None:
+    rds = account_of(cluster).client("rds")
+    reader = {"DBInstanceIdentifier": "prod-app-reader"}
+
+    def size() -> dict[str, float]:
+        file = "/var/lib/boreal/data/size.json"
+        return json.loads(docker("exec", f"{cluster.prefix}prod-app-db-2", "cat", file))
+
+    def await_status(status: str) -> None:
+        def reached() -> bool:
+            instance = rds.describe_db_instances(**reader)["DBInstances"][0]
+            return instance["DBInstanceStatus"] == described(rds, "prod-app")["Status"] == status
+
+        until(reached, _AWAY_S, f"prod-app to be {status}")
+
+    assert size()["memory_mib"] == 32 * 1024
+    rds.modify_db_instance(**reader, DBInstanceClass="db.t3.medium", ApplyImmediately=True)
+    await_status("available")
+    until(lambda: size()["memory_mib"] == 4096, _AWAY_S, "the new size")
+    before = cluster.inspect("prod-app-db-2")["Id"]
+    rds.reboot_db_instance(**reader)
+    await_status("available")
+    assert cluster.inspect("prod-app-db-2")["Id"] != before
+    rds.stop_db_cluster(DBClusterIdentifier="prod-app")
+    await_status("stopped")
+    await_containers(cluster, "prod-app-endpoints")
+    rds.start_db_cluster(DBClusterIdentifier="prod-app")
+    await_status("available")
+    rds.modify_db_cluster(DBClusterIdentifier="prod-app", DeletionProtection=False)
+    cluster.boreal("drop", "prod-app", "--yes")
+    await_containers(cluster)
+
+
+def test_the_first_cluster_gets_a_reader_but_cannot_be_stopped(cluster: ComposedCluster) -> None:
+    cluster.boreal("add-reader")
+    await_containers(cluster, "main-db-4")
+    assert cluster.instance("db-4")["role"] == "reader"
+    cluster.boreal("remove-reader", "db-4")
+    await_containers(cluster)
+    with pytest.raises(AssertionError, match="Docker Compose runs its instances"):
+        account_of(cluster).aws("rds stop-db-cluster --db-cluster-identifier main")
+
+
+def test_a_taken_port_is_refused_and_leaves_nothing(cluster: ComposedCluster) -> None:
+    port = cluster.control.rpartition(":")[2]
+    with pytest.raises(AssertionError, match=f"port {port} is taken"):
+        cluster.boreal("clone", "refused", f"--port={port}")
+    assert "refused" not in cluster.boreal("clusters")
+    assert cluster.runtime_containers() == {}
+
+
+def interrupted(cluster: ComposedCluster, arguments: str, steps: set[str]) -> None:
+    """Give a command, and kill the control plane at each of these events."""
+    with (
+        cluster.runtime_events() as events,
+        subprocess.Popen(cluster.command(*arguments.split())) as command,
+    ):
+        while steps:
+            if (event := next(events)) in steps:
+                steps.remove(event)
+                cluster.kill("control")
+                command.kill()  # the catalog alone must finish it
+                cluster.start("control")
+
+
+def test_the_control_plane_is_killed_at_each_step(cluster: ComposedCluster) -> None:
+    def steps(actions: str, *processes: str) -> set[str]:
+        return {f"{action} crash-{name}" for action in actions.split() for name in processes}
+
+    interrupted(cluster, "clone crash", steps("create start", "endpoints", "db-1"))
+    cluster.boreal("--cluster=crash", "wait")
+    await_containers(cluster, "crash-endpoints", "crash-db-1")
+    interrupted(cluster, "--cluster=crash add-reader", steps("create start", "db-2"))
+    cluster.boreal("--cluster=crash", "wait", "--readers=1")
+    await_containers(cluster, "crash-endpoints", "crash-db-1", "crash-db-2")
+    interrupted(cluster, "drop crash --yes", steps("kill destroy", "db-2", "db-1", "endpoints"))
+    cluster.boreal("wait", "--readers=2")
+    until(lambda: "crash" not in cluster.boreal("clusters"), _AWAY_S, "the cluster to be deleted")
+    assert cluster.runtime_containers() == {}
+
+
+def test_a_clone_is_listed_by_aws_and_outlives_compose_down(cluster: ComposedCluster) -> None:
+    port = int(re.findall(r":(\d+)/postgres", cluster.boreal("clone", "kept"))[0])
+    assert described(account_of(cluster).client("rds"), "kept")["Port"] == port
+    cluster.query("create table kept as select 1 as n", cluster.dsn_at(port))
+    cluster.make("compose-down", timeout_s=_AWAY_S)
+    assert cluster.runtime_containers() == {}
+    cluster.up("RUNTIME=docker")
+    assert cluster.query("select n from kept", cluster.dsn_at(port)) == [(1,)]
 
 
 def test_every_acknowledged_commit_is_there(running: Running) -> None:

@@ -1,0 +1,276 @@
+"""The Docker runtime: instances are containers beside those of deploy/docker-compose.yml.
+
+An instance is a copy of the compose file's `db-1`, and each further cluster has a copy of its
+`endpoints`. The compose file's own instances stay external. Containers hold no data, so a stop
+deletes the container. Their labels are the runtime's only record, apart from `ClusterSpec.port`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import shutil
+import tempfile
+from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from boreal.errors import BadUsage
+from boreal.instance_size import Size, write_size
+from boreal.loopback import Hosts
+from boreal.names import ENDPOINTS, FIRST, INSTANCE_NAMES, MAX_CLUSTERS
+from boreal.rpc.generated.catalog_pb2 import ClusterSpec, InstanceSpec, Placement
+from control_plane.runtime import Runtime, docker_api
+from control_plane.runtime.docker_api import Json, PortTaken
+
+# As in the compose file and the image.
+_COMPOSE_INSTANCES: Final = 3
+_WRITER_PORT, _READER_PORT = 5432, 5433
+_DATA_DIR: Final = "/var/lib/boreal/data"
+_HANDOVER_DIR: Final = Path("/var/lib/boreal/handover")
+
+_HOSTS: Final = Hosts()
+_PORT_OFFSET: Final = 10
+"""Further clusters get ports from this far above the first cluster's."""
+_LAST_PORT: Final = 65_535
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _Container:
+    """One of the runtime's containers."""
+
+    id: str
+    state: str
+    labels: Mapping[str, str]
+
+    @property
+    def started(self) -> bool:
+        """Not so in state `created`: a killed control plane may have left it half configured."""
+        return self.state in {"running", "restarting", "paused"}
+
+    @property
+    def restarts(self) -> int:
+        return int(self.labels["boreal.restarts"])
+
+    def is_suspended(self, instance: InstanceSpec) -> bool:
+        """Whether `docker kill` or `docker stop` ended it. It stays down until a restart."""
+        return self.state == "exited" and self.restarts == instance.restarts
+
+
+class DockerRuntime(Runtime):
+    """Invariant: no two containers run one instance, because Docker's names are unique."""
+
+    name = "docker"
+
+    def __init__(self) -> None:
+        """BadUsage without the variables of deploy/docker-compose.runtime.yml."""
+        try:
+            self._project = os.environ["BOREAL_DOCKER_PROJECT"]
+            self._prefix = os.environ["BOREAL_DOCKER_PREFIX"]
+            self._ports = {FIRST: int(os.environ["BOREAL_DOCKER_WRITER_PORT"])}
+            self._reader_port = int(os.environ["BOREAL_DOCKER_READER_PORT"])
+        except (KeyError, ValueError) as error:
+            raise BadUsage(
+                f"--runtime docker lacks a setting of its compose project ({error}); start it "
+                "with `make compose-up RUNTIME=docker`"
+            ) from error
+        self._sizes: dict[str, Size] = {}
+        """By container id: the size that it was given last."""
+        self._choosing_port = asyncio.Lock()
+
+    def instance_names(self, cluster: str) -> Sequence[str]:
+        """The compose file's names are left out, even while those containers are down."""
+        return INSTANCE_NAMES[_COMPOSE_INSTANCES:] if cluster == FIRST else INSTANCE_NAMES
+
+    def check(self, spec: ClusterSpec, before: ClusterSpec | None) -> None:
+        """Refuse custom endpoints, a taken port, and stopping what the runtime did not start."""
+        if spec.endpoints:
+            raise BadUsage("in containers a cluster has only its writer and reader endpoints")
+        external = spec.name == FIRST or any(each.external for each in spec.instances)
+        if external and (spec.power != ClusterSpec.RUNNING or spec.pause_after_s):
+            raise BadUsage(
+                f"{spec.name} cannot be stopped or paused, because Docker Compose runs its "
+                "instances. Use `docker stop` or `make compose-down`"
+            )
+        if before is None and spec.port in self._ports.values():
+            raise _port_taken(spec.port)
+
+    async def adopt(self, spec: ClusterSpec) -> None:
+        """Record a new cluster's port, so that it keeps it across `make compose-down`."""
+        if spec.name == FIRST:
+            return
+        if spec.port:
+            self._ports[spec.name] = spec.port
+            return
+        async with self._choosing_port:
+            spec.port = self._ports[spec.name] = await self._choose_port(spec)
+
+    async def apply(self, spec: ClusterSpec, run: Collection[str] | None) -> Placement:
+        """See `Runtime`. Starts and stops are complete when this returns."""
+        found = await self._containers(spec)
+        serves = ENDPOINTS in found and found[ENDPOINTS].started
+        if spec.name != FIRST and not spec.deleting and not serves:
+            try:
+                await self._start_endpoints(spec, spec.port, found.get(ENDPOINTS))
+            except PortTaken:
+                raise _port_taken(spec.port) from None
+        if run is not None:
+            await self._stop_instances(spec, run, found)
+            instances = {each.name: each for each in spec.instances if not each.external}
+            for name in run:
+                if name in instances and not spec.deleting:
+                    await self._run_instance(spec, instances[name], found.get(name))
+            found = await self._containers(spec)
+        return self._placement(spec, found)
+
+    async def remove(self, spec: ClusterSpec) -> None:
+        """Delete its containers and its handover sockets."""
+        for container in (await self._containers(spec)).values():
+            await self._remove(container)
+        shutil.rmtree(_handover_dir(spec), ignore_errors=True)
+        self._ports.pop(spec.name, None)
+
+    async def _containers(self, spec: ClusterSpec) -> dict[str, _Container]:
+        """By process name. Those of an earlier cluster of the same name are deleted."""
+        found = {}
+        labels = {"boreal.project": self._project, "boreal.cluster": spec.name}
+        for each in await docker_api.containers(labels):
+            container = _Container(id=each["Id"], state=each["State"], labels=each["Labels"])
+            if container.labels["boreal.uid"] == spec.uid:
+                found[container.labels["boreal.name"]] = container
+            else:
+                await self._remove(container)
+        return found
+
+    def _placement(self, spec: ClusterSpec, found: Mapping[str, _Container]) -> Placement:
+        first = spec.name == FIRST
+        endpoints = self._prefix + ENDPOINTS if first else self._name(spec, ENDPOINTS)
+        placement = Placement(
+            writer_host=_HOSTS.writer,
+            reader_host=_HOSTS.reader,
+            port=self._ports[FIRST] if first else spec.port,
+            reader_port=self._reader_port if first else 0,
+            internal_endpoint=f"{endpoints}:{_WRITER_PORT}",
+        )
+        for each in spec.instances:
+            if container := found.get(each.name):
+                placed = placement.instances[each.name]
+                placed.started, placed.restarts = container.started, container.restarts
+                placed.suspended = container.is_suspended(each)
+        return placement
+
+    # --- endpoints -------------------------------------------------------------------------------
+
+    async def _choose_port(self, spec: ClusterSpec) -> int:
+        """Start the endpoints at the first free port: only Docker can see the host's ports."""
+        existing = (await self._containers(spec)).get(ENDPOINTS)
+        if existing and existing.started:
+            return int(existing.labels["boreal.port"])
+        if existing:
+            await self._remove(existing)
+        lowest = self._ports[FIRST] + _PORT_OFFSET
+        for port in range(lowest, min(lowest + 2 * MAX_CLUSTERS, _LAST_PORT + 1)):
+            if port not in self._ports.values():
+                with suppress(PortTaken):
+                    await self._start_endpoints(spec, port, None)
+                    return port
+        raise BadUsage(f"no port from {lowest} on is free; choose one with --port")
+
+    async def _start_endpoints(self, spec: ClusterSpec, port: int, old: _Container | None) -> None:
+        if old:
+            await self._remove(old)
+        published = {
+            f"{inside}/tcp": [{"HostIp": host, "HostPort": str(port)}]
+            for inside, host in ((_WRITER_PORT, _HOSTS.writer), (_READER_PORT, _HOSTS.reader))
+        }
+        command = ["control_plane.endpoints", f"--cluster={spec.name}"]
+        labels = {"boreal.port": str(port)}
+        await docker_api.start(await self._create(spec, ENDPOINTS, command, labels, published))
+
+    # --- instances -------------------------------------------------------------------------------
+
+    async def _stop_instances(
+        self, spec: ClusterSpec, run: Collection[str], found: Mapping[str, _Container]
+    ) -> None:
+        """A wanted instance that is not in `run` is left alone: it is suspended."""
+        all_stop = spec.deleting or spec.power != ClusterSpec.RUNNING
+        wanted = {each.name for each in spec.instances if not (all_stop or each.deleting)}
+        leaving = found.keys() - {ENDPOINTS, *run, *wanted}
+        await asyncio.gather(*(self._remove(found[name]) for name in leaving))
+
+    async def _run_instance(
+        self, spec: ClusterSpec, instance: InstanceSpec, existing: _Container | None
+    ) -> None:
+        if existing and existing.started and existing.restarts == instance.restarts:
+            await self._resize(existing.id, instance)
+            return
+        if existing:
+            await self._remove(existing)
+        command = [
+            "compute_node",
+            f"--name={instance.name}",
+            f"--advertise={self._name(spec, instance.name)}",
+            f"--tier={instance.tier}",
+        ]
+        if spec.name != FIRST:  # otherwise the environment of db-1 is right
+            _handover_dir(spec).mkdir(exist_ok=True)
+            hosts = ("localhost", _HOSTS.writer, _HOSTS.reader)
+            command += [
+                f"--cluster={spec.name}",
+                f"--handover-dir={_handover_dir(spec)}",
+                *(f"--known-as={host}:{spec.port}" for host in hosts),
+                *(["--encrypt"] if spec.encrypted else []),
+            ]
+        labels = {"boreal.restarts": str(instance.restarts)}
+        container = await self._create(spec, instance.name, command, labels, {})
+        await self._resize(container, instance)
+        await docker_api.start(container)
+
+    async def _resize(self, container: str, instance: InstanceSpec) -> None:
+        """The agent enforces its size file, as it does locally, so a change needs no restart."""
+        size = Size(cpus=instance.size.cpus, memory_mib=instance.size.memory_mib)
+        if instance.HasField("size") and self._sizes.get(container) != size:
+            with tempfile.TemporaryDirectory() as directory:
+                write_size(Path(directory), size)
+                await docker_api.copy_into(container, Path(directory), _DATA_DIR)
+            self._sizes[container] = size
+
+    # --- containers ------------------------------------------------------------------------------
+
+    def _name(self, spec: ClusterSpec, process: str) -> str:
+        return f"{self._prefix}{spec.name}-{process}"
+
+    async def _create(
+        self, spec: ClusterSpec, process: str, command: list[str], labels: Json, published: Json
+    ) -> str:
+        """Copy the compose file's container for this kind of process; return the copy's id."""
+        model = ENDPOINTS if process == ENDPOINTS else INSTANCE_NAMES[0]
+        template = await docker_api.inspect(self._prefix + model)
+        inherited = ("Env", "User", "Healthcheck", "StopTimeout")
+        owner = {"project": self._project, "cluster": spec.name, "uid": spec.uid, "name": process}
+        config = {
+            **{key: template["Config"].get(key) for key in inherited},
+            "Image": template["Image"],
+            "Cmd": command,
+            "Labels": {f"boreal.{key}": value for key, value in owner.items()} | labels,
+            "ExposedPorts": {port: {} for port in published},
+            "HostConfig": {**template["HostConfig"], "PortBindings": published},
+        }
+        # Not the template's present networks: an experiment may have disconnected it.
+        networks = [f"{self._project}_az-{zone}" for zone in "abc"]
+        return await docker_api.create(self._name(spec, process), config, networks)
+
+    async def _remove(self, container: _Container) -> None:
+        await docker_api.remove(container.id)
+        self._sizes.pop(container.id, None)
+
+
+def _handover_dir(spec: ClusterSpec) -> Path:
+    """The suffix keeps it apart from the directories of the first cluster's instances."""
+    return _HANDOVER_DIR / f"{spec.name}.cluster"
+
+
+def _port_taken(port: int) -> BadUsage:
+    return BadUsage(f"port {port} is taken; choose another --port, or leave it out")
