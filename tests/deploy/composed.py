@@ -177,15 +177,10 @@ class ComposedCluster:
 
     # --- from outside ----------------------------------------------------------------------------
 
-    def command(self, *arguments: str) -> list[str]:
-        """The command line of `boreal --control ...`."""
-        identity = f"--tls-dir={self.secrets}/tls/boreal"
-        return [str(BOREAL), identity, "--control", self.control, *arguments]
-
     def boreal(self, *arguments: str, timeout_s: float = TIMEOUT_S) -> str:
         """`boreal --control ...`; its standard output."""
         done = subprocess.run(
-            self.command(*arguments),
+            [BOREAL, f"--tls-dir={self.secrets}/tls/boreal", "--control", self.control, *arguments],
             stdin=subprocess.DEVNULL,
             capture_output=True,
             text=True,

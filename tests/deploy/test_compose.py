@@ -10,8 +10,8 @@ from __future__ import annotations
 
 import json
 import re
-import subprocess
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from dataclasses import dataclass
 from itertools import combinations
@@ -380,6 +380,15 @@ def described(rds, name: str) -> dict[str, Any]:
     return rds.describe_db_clusters(DBClusterIdentifier=name)["DBClusters"][0]
 
 
+def add_reader(cluster: ComposedCluster, name: str, identifier: str) -> None:
+    account_of(cluster).client("rds").create_db_instance(
+        DBClusterIdentifier=name,
+        DBInstanceIdentifier=identifier,
+        DBInstanceClass="db.t3.medium",
+        Engine="aurora-postgresql",
+    )
+
+
 def await_containers(cluster: ComposedCluster, *names: str) -> None:
     wanted = dict.fromkeys(names, "running")
     until(lambda: cluster.runtime_containers() == wanted, _AWAY_S, f"exactly {names} to run")
@@ -460,10 +469,10 @@ def test_instances_are_resized_rebooted_stopped_and_deleted(cluster: ComposedClu
 
 
 def test_the_first_cluster_gets_a_reader_but_cannot_be_stopped(cluster: ComposedCluster) -> None:
-    cluster.boreal("add-reader")
+    add_reader(cluster, "main", "fourth")
+    cluster.boreal("wait", "--readers=3")
     await_containers(cluster, "main-db-4")
-    assert cluster.instance("db-4")["role"] == "reader"
-    cluster.boreal("remove-reader", "db-4")
+    account_of(cluster).client("rds").delete_db_instance(DBInstanceIdentifier="fourth")
     await_containers(cluster)
     with pytest.raises(AssertionError, match="Docker Compose runs its instances"):
         account_of(cluster).aws("rds stop-db-cluster --db-cluster-identifier main")
@@ -477,17 +486,17 @@ def test_a_taken_port_is_refused_and_leaves_nothing(cluster: ComposedCluster) ->
     assert cluster.runtime_containers() == {}
 
 
-def interrupted(cluster: ComposedCluster, arguments: str, steps: set[str]) -> None:
-    """Give a command, and kill the control plane at each of these events."""
-    with (
-        cluster.runtime_events() as events,
-        subprocess.Popen(cluster.command(*arguments.split())) as command,
-    ):
+def interrupted(cluster: ComposedCluster, steps: set[str], request, *arguments) -> None:
+    """Make a request, and kill the control plane at each of these events.
+
+    The request may fail then, and it is not repeated: the catalog alone must finish it.
+    """
+    with cluster.runtime_events() as events, ThreadPoolExecutor(1) as client:
+        client.submit(request, *arguments)
         while steps:
             if (event := next(events)) in steps:
                 steps.remove(event)
                 cluster.kill("control")
-                command.kill()  # the catalog alone must finish it
                 cluster.start("control")
 
 
@@ -495,13 +504,15 @@ def test_the_control_plane_is_killed_at_each_step(cluster: ComposedCluster) -> N
     def steps(actions: str, *processes: str) -> set[str]:
         return {f"{action} crash-{name}" for action in actions.split() for name in processes}
 
-    interrupted(cluster, "clone crash", steps("create start", "endpoints", "db-1"))
-    cluster.boreal("--cluster=crash", "wait")
+    creation = steps("create start", "endpoints", "db-1")
+    interrupted(cluster, creation, cluster.boreal, "clone", "crash")
+    cluster.boreal("wait", "--cluster=crash")
     await_containers(cluster, "crash-endpoints", "crash-db-1")
-    interrupted(cluster, "--cluster=crash add-reader", steps("create start", "db-2"))
-    cluster.boreal("--cluster=crash", "wait", "--readers=1")
+    interrupted(cluster, steps("create start", "db-2"), add_reader, cluster, "crash", "second")
+    cluster.boreal("wait", "--cluster=crash", "--readers=1")
     await_containers(cluster, "crash-endpoints", "crash-db-1", "crash-db-2")
-    interrupted(cluster, "drop crash --yes", steps("kill destroy", "db-2", "db-1", "endpoints"))
+    deletion = steps("kill destroy", "db-2", "db-1", "endpoints")
+    interrupted(cluster, deletion, cluster.boreal, "drop", "crash", "--yes")
     cluster.boreal("wait", "--readers=2")
     until(lambda: "crash" not in cluster.boreal("clusters"), _AWAY_S, "the cluster to be deleted")
     assert cluster.runtime_containers() == {}
