@@ -65,11 +65,11 @@ async def remove(container: str) -> None:
 
 
 async def copy_into(container: str, source: Path, directory: str) -> None:
-    """Copy the files of `source` into a container, readable by all. It need not be running."""
+    """Copy the files of `source` into a container, with their owner and mode. It need not be running."""
     content = io.BytesIO()
     with tarfile.open(fileobj=content, mode="w") as archive:
         for file in source.iterdir():  # noqa: ASYNC240
-            archive.add(file, file.name, filter=lambda entry: entry.replace(mode=0o644))
+            archive.add(file, file.name)
     path = f"containers/{container}/archive"
     await _call("PUT", path, params={"path": directory}, data=content.getvalue())
 
