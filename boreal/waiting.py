@@ -25,9 +25,9 @@ def wait_until(
 
     An overloaded machine gets up to ten times as long (boreal/load_aware_timeout.py).
     """
-    patience = LoadAwareTimeout(timeout_s)
+    timeout = LoadAwareTimeout(timeout_s)
     while not (value := condition()):
-        if patience.is_over():
+        if timeout.is_over():
             raise otherwise()
         time.sleep(poll_s)
     return value

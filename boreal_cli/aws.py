@@ -19,13 +19,13 @@ _POLL_S = 0.05
 def serve(config: ClusterConfig) -> AwsService:
     """Start the AWS API unless it runs; return once it listens."""
     processes = LocalProcesses(config.fleet)
-    service = aws.settle(config, runs=processes.status(aws.NAME).alive)
+    service = aws.configure(config, runs=processes.status(aws.NAME).alive)
     processes.start(aws.NAME, aws.command_line(config, service))
-    patience = LoadAwareTimeout(_ANSWERS_BOUND_S, lambda: processes.worked_s([aws.NAME]))
+    timeout = LoadAwareTimeout(_ANSWERS_BOUND_S, lambda: processes.worked_s([aws.NAME]))
     while not _listens(service.port):
         if not processes.status(aws.NAME).alive:
             raise processes.failure(aws.NAME, "ended")
-        if patience.is_over():
+        if timeout.is_over():
             raise processes.failure(aws.NAME, "does not listen")
         time.sleep(_POLL_S)
     return service

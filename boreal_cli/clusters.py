@@ -14,7 +14,7 @@ from boreal.errors import BadUsage
 from boreal.local import cluster
 from boreal.local.cluster import ClusterConfig
 from boreal.local.command_lines import control_plane_runs
-from boreal.local.data_dir import demolish
+from boreal.local.data_dir import delete_files
 from boreal.local.processes import LocalProcesses
 from boreal.names import DATABASE, DEFAULT_TIER, FIRST, MASTER_USER, check_name
 from boreal.rpc.generated import control_pb2
@@ -111,7 +111,7 @@ async def drop(place: Place, name: str, reporter: Reporter) -> None:
             # Left by a command of an earlier release that was interrupted.
             processes = LocalProcesses(home)
             processes.stop(*processes.names())
-            demolish(home)
+            delete_files(home)
         else:
             spec = (known or await control.catalog.get(name)).spec
             await of_control_plane(control.catalog.delete(name, uid=spec.uid), place)

@@ -25,7 +25,7 @@ _CLUSTER = "boreal.cluster"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Told:
+class GlobalOptions:
     """The options before the verb, which select a remote control plane."""
 
     control: str | None
@@ -74,8 +74,8 @@ class Verbs(click.Group):
             what = f"{error.filename}: {error.strerror}" if error.filename else str(error)
             raise _Refusal(Internal(what)) from error
         except KeyboardInterrupt as error:
-            told = error.message if isinstance(error, interrupt.Interrupted) else "interrupted"
-            click.echo(f"\n{told}", err=True)
+            given = error.message if isinstance(error, interrupt.Interrupted) else "interrupted"
+            click.echo(f"\n{given}", err=True)
             ctx.exit(interrupt.EXIT_CODE)
 
     def list_commands(self, ctx: click.Context) -> list[str]:  # noqa: ARG002
@@ -113,12 +113,12 @@ def place_of(data_dir: Path) -> Place:
 
     A --data-dir on the command line overrides $BOREAL_CONTROL.
     """
-    told = _elsewhere()
-    if told and told.control:
+    given = _elsewhere()
+    if given and given.control:
         from boreal.client.control import RemoteCluster
 
         name = click.get_current_context().meta.get(_CLUSTER, "")
-        return RemoteCluster(control_address=told.control, identity=told.identity(), name=name)
+        return RemoteCluster(control_address=given.control, identity=given.identity(), name=name)
     return cluster.load(data_dir)
 
 
@@ -146,13 +146,13 @@ def cluster_option(verb: Callable[..., Any]) -> Callable[..., Any]:
     return data_dir_option(option(run))
 
 
-def _elsewhere() -> Told | None:
+def _elsewhere() -> GlobalOptions | None:
     """The global options, if they select a remote control plane."""
     context = click.get_current_context()
     parent = context.find_root()
-    told: Told = parent.obj
+    given: GlobalOptions = parent.obj
     named = on_command_line(parent, "control") or not on_command_line(context, "data_dir")
-    return told if told.control and named else None
+    return given if given.control and named else None
 
 
 def data_dir_option(verb: Callable[..., Any]) -> Callable[..., Any]:

@@ -15,7 +15,7 @@ from boreal.local.processes import LocalProcesses
 from boreal.local.tls_files import certify
 from boreal.rpc.generated import control_pb2
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec
-from boreal_cli.interrupt import telling
+from boreal_cli.interrupt import on_interrupt
 from boreal_cli.pausing import resumed
 from boreal_cli.reporter import Reporter
 from boreal_cli.starting import Start
@@ -33,7 +33,7 @@ def add_reader(place: Place, tier: int, reporter: Reporter) -> str:
         f"interrupted. {name} is part of the cluster and goes on starting; `boreal remove-reader` "
         "takes it away"
     )
-    with telling(lambda: stays):
+    with on_interrupt(lambda: stays):
         result = asyncio.run(_await_added(place, spec, name, reporter))
     reporter.phase(f"{name} takes clients", time.monotonic() - began)
     return result

@@ -18,7 +18,7 @@ class Interrupted(KeyboardInterrupt):
 
 
 @contextmanager
-def telling(what_became: Callable[[], str]) -> Iterator[None]:
+def on_interrupt(what_became: Callable[[], str]) -> Iterator[None]:
     """Turn Ctrl-C into Interrupted with the message of `what_became`, which may clean up first."""
     try:
         yield

@@ -10,7 +10,6 @@ from pathlib import Path
 from boreal.client.control import connect, if_reachable
 from boreal.errors import BadUsage
 from boreal.local import cluster
-from boreal.local import data_dir as premises
 from boreal.local.aws import NAME as AWS
 from boreal.local.cluster import ClusterConfig, where_option
 from boreal.local.command_lines import (
@@ -21,12 +20,13 @@ from boreal.local.command_lines import (
     listed,
     storage_names,
 )
+from boreal.local.data_dir import delete_files, has_cluster, prepared, remove_partial
 from boreal.local.processes import LocalProcesses
 from boreal.local.tls_files import certify
 from boreal.names import CACHE_RECORD, CONTROL, ENDPOINTS
 from boreal_cli.aws import serve_if_used
-from boreal_cli.interrupt import telling
-from boreal_cli.prepare import UpOptions, former, postgres_of, settle_config
+from boreal_cli.interrupt import on_interrupt
+from boreal_cli.prepare import UpOptions, former, postgres_of, prepare_config
 from boreal_cli.reporter import Reporter, Silent
 from boreal_cli.settings import change, choose, look_at
 from boreal_cli.starting import Start
@@ -39,23 +39,23 @@ def bring_up(options: UpOptions, reporter: Reporter | None = None) -> ClusterCon
     """
     reporter = reporter or Silent()
     processes = LocalProcesses(options.data_dir, reporter.notice)
-    with premises.prepared(options.data_dir), processes.one_command_at_a_time():
+    with prepared(options.data_dir), processes.one_command_at_a_time():
         try:
             _end_strays(processes, reporter)
             if options.settings:
                 postgres = postgres_of(options, former(options.data_dir))
                 look_at(options.data_dir, postgres, options.settings)
             with cluster.locked(options.data_dir):
-                config = settle_config(options, processes, reporter)
-            untold = choose(config, processes, options.settings)
+                config = prepare_config(options, processes, reporter)
+            pending = choose(config, processes, options.settings)
         finally:
-            premises.clear_beginnings(options.data_dir)
+            remove_partial(options.data_dir)
         start = Start(config, processes, reporter)
         where = where_option(options.data_dir)
-        with telling(lambda: _undo(start.started, processes, reporter, where)):
+        with on_interrupt(lambda: _undo(start.started, processes, reporter, where)):
             start.run()
-            if untold:
-                asyncio.run(change(config, untold))
+            if pending:
+                asyncio.run(change(config, pending))
             serve_if_used(config)
     return config
 
@@ -66,7 +66,7 @@ def _undo(started: Sequence[str], processes: LocalProcesses, reporter: Reporter,
         return "interrupted. Nothing had been started"
     reporter.notice(f"interrupted: stopping what was started, {listed(started)}")
     again = f"interrupted again: {listed(started)} may still run; `boreal down{where}` stops them"
-    with telling(lambda: again):
+    with on_interrupt(lambda: again):
         _stop_in_order(processes, started, reporter)
     return f"interrupted. What was started is stopped again; `boreal up{where}` begins anew"
 
@@ -75,7 +75,7 @@ def take_down(data_dir: Path, reporter: Reporter | None = None) -> bool:
     """Stop everything. Idempotent; False if there is no cluster and nothing that ran."""
     reporter = reporter or Silent()
     processes = LocalProcesses(data_dir, reporter.notice)
-    if not premises.has_cluster(data_dir) and not processes.names():
+    if not has_cluster(data_dir) and not processes.names():
         return _end_strays(processes, reporter)
     with processes.one_command_at_a_time():
         _stop_all(data_dir, processes, reporter)
@@ -92,13 +92,13 @@ def delete(data_dir: Path, reporter: Reporter | None = None) -> list[str]:
     cluster.load(data_dir)  # is there one at all?
     with processes.one_command_at_a_time():
         _stop_all(data_dir, processes, reporter)
-        return premises.demolish(data_dir)
+        return delete_files(data_dir)
 
 
 def _stop_all(data_dir: Path, processes: LocalProcesses, reporter: Reporter) -> None:
     where = where_option(data_dir)
     again = f"interrupted: some processes may still run; `boreal down{where}` goes on stopping them"
-    with telling(lambda: again):
+    with on_interrupt(lambda: again):
         # The control plane first, or its reconciler could start an instance that is not listed.
         leading = [name for name in (CONTROL, ENDPOINTS, AWS) if name in processes.names()]
         _stop_in_order(processes, leading, reporter)
@@ -164,7 +164,7 @@ def restart(
         (config.data_dir / name / CACHE_RECORD).unlink(missing_ok=True)
     where = where_option(config.data_dir)
     goes_on = f"interrupted. What becomes of {name} tells `boreal status{where}`"
-    with telling(lambda: goes_on):
+    with on_interrupt(lambda: goes_on):
         pid = _restart(config, name, processes, reporter)
     reporter.phase(f"{name} is at work again, pid {pid}", time.monotonic() - began)
     return pid

@@ -8,7 +8,7 @@ import click
 
 from boreal.errors import BadUsage
 from boreal.names import ENVIRONMENT_PREFIX
-from boreal_cli.common import Told, Verbs, on_command_line
+from boreal_cli.common import GlobalOptions, Verbs, on_command_line
 from boreal_cli.experiment import experiment
 from boreal_cli.verbs import aws, clusters, fleet, inspect, instances, processes, settings, sql
 
@@ -53,7 +53,7 @@ _ELSEWHERE = (
     "--insecure",
     is_flag=True,
     envvar=f"{ENVIRONMENT_PREFIX}_INSECURE",
-    help="That cluster was told to do without; also $BOREAL_INSECURE.",
+    help="That cluster runs without TLS; also $BOREAL_INSECURE.",
 )
 @click.pass_context
 def main(context: click.Context, control: str | None, tls_dir: Path | None, insecure: bool) -> None:
@@ -61,7 +61,7 @@ def main(context: click.Context, control: str | None, tls_dir: Path | None, inse
     verb = context.invoked_subcommand
     if on_command_line(context, "control") and verb not in _ELSEWHERE:
         raise BadUsage(f"`boreal {verb}` works on this machine's clusters; leave out --control")
-    context.obj = Told(control=control, tls_dir=tls_dir, insecure=insecure)
+    context.obj = GlobalOptions(control=control, tls_dir=tls_dir, insecure=insecure)
 
 
 for _verb in (

@@ -63,7 +63,7 @@ def former(data_dir: Path) -> ClusterConfig | None:
     return cluster.load(data_dir) if (data_dir / "cluster.json").exists() else None
 
 
-def settle_config(
+def prepare_config(
     options: UpOptions, processes: LocalProcesses, reporter: Reporter
 ) -> ClusterConfig:
     """Apply the options and save the result. BadUsage if the cluster cannot start with them."""

@@ -44,11 +44,11 @@ _SHUT_OUT = (
     *("is not currently accepting connections", "permission denied for database"),
 )
 """Errors that show that PostgreSQL serves, although the master user may not log in."""
-_FIRST_TOLD_S = 10.0
+_FIRST_NOTICE_S = 10.0
 """The first progress notice comes after this long, each further one after three times as long."""
 _TOLERATED_DEATHS = 3
 """How often a supervised process may die during a start before the start fails."""
-_TOLERATED_LIVES = 6
+_TOLERATED_INCARNATIONS = 6
 """The same for its PostgreSQL."""
 _SILENT = "does not report to the control plane"
 
@@ -65,7 +65,7 @@ class Start:
         self._processes = processes
         self._reporter = reporter
         self._pids: defaultdict[str, set[int]] = defaultdict(set)
-        self._lives: defaultdict[str, set[str]] = defaultdict(set)
+        self._incarnations: defaultdict[str, set[str]] = defaultdict(set)
 
     def run(self) -> None:
         """Start what is missing and wait for SQL."""
@@ -161,8 +161,8 @@ class Start:
     async def _phase(self, waiting: Awaitable[_T], text: str | Callable[[_T], str]) -> _T:
         began = time.monotonic()
         result = await waiting
-        told = text if isinstance(text, str) else text(result)
-        self._reporter.phase(told, time.monotonic() - began)
+        message = text if isinstance(text, str) else text(result)
+        self._reporter.phase(message, time.monotonic() - began)
         return result
 
     # --- what is waited for: each condition answers None for "not yet" ---------------------------
@@ -214,7 +214,7 @@ class Start:
             self._check_revived(leader)
             found = (await remote.instances(self._config.instance_names)).values()
             for status in found:
-                self._check_lives(status)
+                self._check_incarnations(status)
             writers = [status for status in found if status.state == compute_pb2.WRITER]
             return max(writers, key=lambda status: status.volume.epoch, default=None)
 
@@ -242,7 +242,7 @@ class Start:
             status = await if_reachable(remote.instance_status(name))
             if status is None:
                 return None
-            self._check_lives(status)
+            self._check_incarnations(status)
             return status.takes_clients or None
 
         # It may have to wait for its turn, while other instances start.
@@ -297,17 +297,17 @@ class Start:
 
         Messages say that the `culprit`, by default the first process involved, does `what`.
         """
-        patience = LoadAwareTimeout(bound_s, lambda: self._processes.worked_s(involved))
-        told_s = _FIRST_TOLD_S
+        timeout = LoadAwareTimeout(bound_s, lambda: self._processes.worked_s(involved))
+        notice_s = _FIRST_NOTICE_S
         while (value := await condition()) is None:
             name = culprit() if culprit else involved[0]
-            if patience.is_over():
-                raise self._failure(name, f"{what} after {patience.elapsed_s:.0f} s")
-            if patience.elapsed_s > told_s:
+            if timeout.is_over():
+                raise self._failure(name, f"{what} after {timeout.elapsed_s:.0f} s")
+            if timeout.elapsed_s > notice_s:
                 self._reporter.notice(
-                    f"{name} {what} yet, after {patience.elapsed_s:.0f} s; it lives, so this waits"
+                    f"{name} {what} yet, after {timeout.elapsed_s:.0f} s; still waiting"
                 )
-                told_s *= 3
+                notice_s *= 3
             await asyncio.sleep(_POLL_S)
         return value
 
@@ -324,10 +324,10 @@ class Start:
         if len(self._pids[name]) > _TOLERATED_DEATHS:
             raise self._failure(name, f"ended {_TOLERATED_DEATHS} times")
 
-    def _check_lives(self, status: compute_pb2.ComputeStatus) -> None:
-        lives = self._lives[status.instance]
-        lives.add(status.incarnation)
-        if len(lives) > _TOLERATED_LIVES:
+    def _check_incarnations(self, status: compute_pb2.ComputeStatus) -> None:
+        seen = self._incarnations[status.instance]
+        seen.add(status.incarnation)
+        if len(seen) > _TOLERATED_INCARNATIONS:
             raise self._failure(status.instance, "cannot keep its PostgreSQL running")
 
     def _failure(self, name: str, what: str) -> ProcessFailed:

@@ -343,13 +343,13 @@ def _epoch(found: Gathered) -> int | None:
 
 def _vdl(found: Gathered) -> int:
     """The highest known VDL: the writer's, else the one that the storage nodes last heard."""
-    told = [
+    vdls = [
         segment.vdl
         for node in (found.cluster.storage if found.cluster else ())
         for segment in node.segments
         if segment.volume_id == _volume_id(found)
     ]
-    return max([0, *told, *(status.vdl for status in found.instances.values())])
+    return max([0, *vdls, *(status.vdl for status in found.instances.values())])
 
 
 def _lsn(lsn: int) -> str | None:

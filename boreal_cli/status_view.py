@@ -132,18 +132,18 @@ def engines(report: Json, width: int) -> list[Line]:
         if row["postgres"]:
             what = f"PostgreSQL {row['postgres']['version']}, {row['postgres']['origin']}"
             names.setdefault(what, []).append(row["name"])
-    told = [
+    messages = [
         (what if len(names) == 1 else f"{listed(who)}: {what}", "dim")
         for what, who in names.items()
     ]
-    told += [
+    messages += [
         (lacking(row["name"], row["missing_extensions"]), "bold red")
         for row in report["compute"]
         if row["missing_extensions"]
     ]
     return [
         line(Cell(part, style))
-        for text, style in told
+        for text, style in messages
         for part in textwrap.wrap(text, min(width, 100))
     ]
 

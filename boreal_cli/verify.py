@@ -79,12 +79,12 @@ def _difference(page: compute_pb2.PageDifference) -> str:
     return f"{page.node}: {name} {fork} fork, block {page.block} differs: {page.reason}"
 
 
-def _not_compared(told: compute_pb2.NotCompared) -> str:
-    if not told.relation:
-        return f"{told.node or told.database}: {told.reason}"
-    name = f"{told.database}.{told.relation}" if told.database else f"(orphan) {told.relation}"
-    which = f"{name}, {told.blocks} blocks from {told.first_block} on"
-    return f"{told.node}: {which} not compared: {told.reason}"
+def _not_compared(skipped: compute_pb2.NotCompared) -> str:
+    if not skipped.relation:
+        return f"{skipped.node or skipped.database}: {skipped.reason}"
+    name = f"{skipped.database}.{skipped.relation}" if skipped.database else f"(orphan) {skipped.relation}"
+    which = f"{name}, {skipped.blocks} blocks from {skipped.first_block} on"
+    return f"{skipped.node}: {which} not compared: {skipped.reason}"
 
 
 def _totals(summary: compute_pb2.VerifySummary, seconds: float) -> Table:

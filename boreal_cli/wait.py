@@ -22,7 +22,7 @@ async def await_served(place: Place, readers: int, within_s: float | None) -> st
     default for as long as a start usually takes, and longer on a late machine.
     """
     missing = "the control plane does not answer"
-    patience = LoadAwareTimeout(_USUALLY_S)
+    timeout = LoadAwareTimeout(_USUALLY_S)
     try:
         async with asyncio.timeout(within_s), resumed(place), connect(place) as remote:
             while True:
@@ -32,12 +32,12 @@ async def await_served(place: Place, readers: int, within_s: float | None) -> st
                     if writer and len(found) >= readers:
                         return f"{writer} is the writer; readers: {listed(found) or 'none'}"
                     missing = f"writer: {writer or 'none'}; readers: {listed(found) or 'none'}"
-                if within_s is None and patience.is_over():
+                if within_s is None and timeout.is_over():
                     raise TimeoutError
                 await asyncio.sleep(_POLL_S)
     except TimeoutError:
         raise ProcessFailed(
-            f"SQL is not served after {patience.elapsed_s:.1f} s: {missing}; `boreal status` and "
+            f"SQL is not served after {timeout.elapsed_s:.1f} s: {missing}; `boreal status` and "
             "the logs of the processes tell more"
         ) from None
 

@@ -26,7 +26,7 @@ _SHOWN = 60
 """Samples in a sparkline."""
 _EVENTS = 6
 _LEAST_EVENTS = 3
-# What terminals do when they are told (ECMA-48, and xterm's alternate screen).
+# Terminal control sequences (ECMA-48, and xterm's alternate screen).
 _OTHER_SCREEN, _FORMER_SCREEN = "\x1b[?1049h\x1b[?25l", "\x1b[?25h\x1b[?1049l"
 _HOME, _REST_OF_LINE, _REST_OF_SCREEN = "\x1b[H", "\x1b[K", "\x1b[K\x1b[J"
 _BARS = "▁▂▃▄▅▆▇█"

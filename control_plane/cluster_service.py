@@ -88,11 +88,11 @@ class ClusterService:
 
     def storage_heartbeat(self, report: wire.StorageReport, *, returned: bool) -> None:
         """Take a storage node's heartbeat. `returned`: it was lost before."""
-        name, told = report.member.name, report.told
-        if told is self._storage.get(name) and not returned and self.state.current.switch is None:
+        name, heartbeat = report.member.name, report.heartbeat
+        if heartbeat is self._storage.get(name) and not returned and self.state.current.switch is None:
             return  # every cluster gets every heartbeat, so this must be cheap
         self._coordinator.storage_reported(report.member, returned=returned, points=report.points)
-        self._storage[name] = told
+        self._storage[name] = heartbeat
 
     @property
     def making(self) -> SwitchView | None:
@@ -159,11 +159,11 @@ class ClusterService:
         After a start of the control plane the first one waits until every instance has reported or
         timed out, because an instance that has not reported yet may be serving.
         """
-        told = None
+        sent = None
         while True:
             output = self._coordinator.output
-            if output.informed and (routing := wire.routing(output.routes, output.lost)) != told:
-                told = routing
+            if output.informed and (routing := wire.routing(output.routes, output.lost)) != sent:
+                sent = routing
                 yield routing
             else:
                 await self.changed.wait()
@@ -378,8 +378,8 @@ class ClusterService:
 
     def ListEvents(self, request: control_pb2.ListEventsRequest) -> control_pb2.ListEventsResponse:
         """The event log."""
-        told = self._coordinator.state.events_after(request.after)
-        return control_pb2.ListEventsResponse(events=[wire.event(each) for each in told])
+        recorded = self._coordinator.state.events_after(request.after)
+        return control_pb2.ListEventsResponse(events=[wire.event(each) for each in recorded])
 
     async def ChangeSettings(
         self, request: control_pb2.ChangeSettingsRequest

@@ -106,8 +106,8 @@ def _storage(status: control_pb2.ClusterStatus) -> Iterator[Metric]:
         for segment in node.segments
         if segment.volume_id == status.volume.volume_id
     ]
-    told = (each.status.vdl for each in status.instances)
-    vdl = max([0, *told, *(segment.vdl for _, segment in segments)])
+    vdls = (each.status.vdl for each in status.instances)
+    vdl = max([0, *vdls, *(segment.vdl for _, segment in segments)])
     yield gauge(
         "boreal_cluster_vdl_bytes",
         "The VDL, as reported: WAL is on a write quorum up to this position.",

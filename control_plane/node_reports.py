@@ -20,8 +20,8 @@ class NodeReports:
             report = wire.storage_report(request)
         else:
             last = self._last.get(name)
-            if last is None or last.told.incarnation != request.incarnation:
-                raise MalformedRequest(f"{name} left out what it has not told here yet")
+            if last is None or last.heartbeat.incarnation != request.incarnation:
+                raise MalformedRequest(f"{name} sent a partial report without a full one before it")
             if not (request.segments or request.points or last.points):
                 return last
             report = wire.next_report(last, request)

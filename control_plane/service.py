@@ -53,7 +53,7 @@ class ControlService(control_pb2_grpc.ControlServicer):
         report = self._reports.take(request)
         held = frozenset(volume for volume, _ in report.promised)
         self._held[report.member.name] = held.union(map(VolumeId, request.coming))
-        returned = self._nodes.heard(report.member.name, report.promised, report.told.pid)
+        returned = self._nodes.heard(report.member.name, report.promised, report.heartbeat.pid)
         self._pass_on(report, returned=returned)
         with suppress(TimeoutError):
             async with asyncio.timeout(min(request.wait_ms / 1000, _until_turn_s())):
@@ -64,8 +64,8 @@ class ControlService(control_pb2_grpc.ControlServicer):
             branches=self._branches(), volume_ids=retention.wanted, remembers=True
         )
         answer.members.extend(self._catalog.first.members())
-        told = (VolumeId(branch.volume_id) for branch in answer.branches)
-        self._held[report.member.name] |= frozenset(told)
+        announced = (VolumeId(branch.volume_id) for branch in answer.branches)
+        self._held[report.member.name] |= frozenset(announced)
         answer.given_up.extend(sorted(held & retention.given_up))
         if len(self._held) == len(answer.members):
             self._catalog.forget_dropped(self._held)
@@ -74,8 +74,8 @@ class ControlService(control_pb2_grpc.ControlServicer):
     def _pass_on(self, report: wire.StorageReport, *, returned: bool) -> None:
         """Pass the report to every cluster, unless nothing has changed."""
         name, retention = report.member.name, self._catalog.retention
-        told, wanted = self._passed_on.get(name, (None, None))
-        if told is report.told and wanted is retention and not (returned or retention.switching):
+        heartbeat, wanted = self._passed_on.get(name, (None, None))
+        if heartbeat is report.heartbeat and wanted is retention and not (returned or retention.switching):
             return
         try:
             for entry in self._catalog:
@@ -83,7 +83,7 @@ class ControlService(control_pb2_grpc.ControlServicer):
         except BadUsage:  # a seventh storage node
             self._nodes.forget(name)
             raise
-        self._passed_on[name] = report.told, retention
+        self._passed_on[name] = report.heartbeat, retention
 
     def _branches(self) -> list[control_pb2.Branch]:
         """The branches that storage nodes must resolve or create."""

@@ -35,8 +35,8 @@ async def change_settings(
     changes = bool(request.set or request.reset)
     alive = {each.status.instance: each for each in instances if each.alive}
     answers = await asyncio.gather(*(_ask(each, settled, changes) for each in alive.values()))
-    told = {name: found for name, found in zip(alive, answers, strict=True) if found is not None}
-    states = [(name, state) for name, found in told.items() for state in found]
+    answered = {name: found for name, found in zip(alive, answers, strict=True) if found is not None}
+    states = [(name, state) for name, found in answered.items() for state in found]
     problems = {state.name: state.problem for _, state in states if state.problem}
     for name in {name.lower() for name in request.set} & problems.keys():
         raise BadUsage(problems[name])  # the same bad value is stored already
@@ -50,7 +50,7 @@ async def change_settings(
                 name=name,
                 value=value,
                 awaiting_restart=[instance for instance, each in pending if each == name],
-                problem=problems.get(name, "" if told else "no instance has confirmed it yet"),
+                problem=problems.get(name, "" if answered else "no instance has confirmed it yet"),
             )
             for name, value in sorted(chosen.settings.items())
         ],

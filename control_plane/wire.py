@@ -78,7 +78,7 @@ class StorageReport:
     member: StorageMember
     promised: tuple[tuple[VolumeId, Epoch], ...]
     points: Mapping[VolumeId, PointAnswer]
-    told: control_pb2.StorageHeartbeatRequest
+    heartbeat: control_pb2.StorageHeartbeatRequest
 
 
 def storage_report(request: control_pb2.StorageHeartbeatRequest) -> StorageReport:
@@ -87,7 +87,7 @@ def storage_report(request: control_pb2.StorageHeartbeatRequest) -> StorageRepor
         member=storage_member(request.node),
         promised=_promised(request.segments),
         points=_points(request),
-        told=request,
+        heartbeat=request,
     )
 
 
@@ -95,16 +95,16 @@ def next_report(last: StorageReport, request: control_pb2.StorageHeartbeatReques
     """Decode a heartbeat that omits what is unchanged since `last`."""
     if not request.segments:
         return replace(last, points=_points(request))
-    segments = {each.volume_id: each for each in last.told.segments}
+    segments = {each.volume_id: each for each in last.heartbeat.segments}
     segments.update((each.volume_id, each) for each in request.segments)
-    told = control_pb2.StorageHeartbeatRequest(
-        node=last.told.node,
-        incarnation=last.told.incarnation,
-        pid=last.told.pid,
+    heartbeat = control_pb2.StorageHeartbeatRequest(
+        node=last.heartbeat.node,
+        incarnation=last.heartbeat.incarnation,
+        pid=last.heartbeat.pid,
         segments=segments.values(),
     )
     promised = _promised(segments.values())
-    return StorageReport(member=last.member, promised=promised, points=_points(request), told=told)
+    return StorageReport(member=last.member, promised=promised, points=_points(request), heartbeat=heartbeat)
 
 
 def _promised(
@@ -232,13 +232,13 @@ def _route(found: Route) -> control_pb2.Route:
     )
 
 
-def event(told: Event) -> control_pb2.Event:
+def event(recorded: Event) -> control_pb2.Event:
     """The message form of an event."""
     return control_pb2.Event(
-        id=told.id,
-        unix_ms=told.unix_ms,
-        kind=_EVENT_KIND[told.kind],
-        instance=told.instance,
-        message=told.message,
-        took_ms=told.took_ms,
+        id=recorded.id,
+        unix_ms=recorded.unix_ms,
+        kind=_EVENT_KIND[recorded.kind],
+        instance=recorded.instance,
+        message=recorded.message,
+        took_ms=recorded.took_ms,
     )

@@ -14,7 +14,7 @@ from boreal import locks
 from boreal.errors import BadUsage
 from boreal.local import cluster
 from boreal.local.cluster import ClusterConfig, where_option
-from boreal.local.data_dir import demolish
+from boreal.local.data_dir import delete_files
 from boreal.local.ports import free_ports
 from boreal.local.processes import LocalProcesses
 from boreal.names import CONTROL
@@ -166,6 +166,6 @@ def _discard(directory: Path) -> None:
         with suppress(BadUsage):  # not running
             processes.kill(name)
     take_down(directory)
-    demolish(directory)  # removes the lock last, so an interrupted removal is found again
+    delete_files(directory)  # removes the lock last, so an interrupted removal is found again
     if directory.exists():  # left by a killed `up`
         shutil.rmtree(directory)

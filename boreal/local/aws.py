@@ -109,7 +109,7 @@ def find(fleet: Path) -> AwsService | None:
     return AwsService(port=int(port), access_key=access_key, secret_key=secret_key)
 
 
-def settle(config: ClusterConfig, *, runs: bool) -> AwsService:
+def configure(config: ClusterConfig, *, runs: bool) -> AwsService:
     """Create its keys if necessary, and give it a free port unless it `runs`."""
     found = find(config.fleet)
     if found is not None and (runs or is_free(found.port)):

@@ -17,7 +17,7 @@ _CLUSTER_FILE = "cluster.json"
 _CUSTOM_ENDPOINTS = "custom-endpoints.json"
 """Of releases without a catalog."""
 _LOCKS = "run"
-_BEGINNINGS = frozenset(
+_EARLY_FILES = frozenset(
     {_LOCKS, ENGINE, "logs", "tls", "master-password", MASTER_KEY, "prometheus-targets.json"}
 )
 """Files that `up` writes before cluster.json. A directory with only these counts as empty."""
@@ -33,9 +33,9 @@ def has_cluster(data_dir: Path) -> bool:
     return (data_dir / _CLUSTER_FILE).exists()
 
 
-def is_vacant(data_dir: Path) -> bool:
+def is_unused(data_dir: Path) -> bool:
     """Whether it is a directory in which a cluster could be made."""
-    return data_dir.is_dir() and not has_cluster(data_dir) and not _others(data_dir, _BEGINNINGS)
+    return data_dir.is_dir() and not has_cluster(data_dir) and not _others(data_dir, _EARLY_FILES)
 
 
 def _others(data_dir: Path, ours: frozenset[str]) -> list[str]:
@@ -68,7 +68,7 @@ def prepared(data_dir: Path) -> Iterator[None]:
 
 
 def _check_vacant(data_dir: Path) -> None:
-    if has_cluster(data_dir) or not (others := _others(data_dir, _BEGINNINGS)):
+    if has_cluster(data_dir) or not (others := _others(data_dir, _EARLY_FILES)):
         return
     if _DATA.intersection(others):
         raise BadUsage(
@@ -82,19 +82,19 @@ def _check_vacant(data_dir: Path) -> None:
     )
 
 
-def clear_beginnings(data_dir: Path) -> None:
+def remove_partial(data_dir: Path) -> None:
     """Remove the files of an `up` that failed before cluster.json. The caller holds the lock."""
     if not has_cluster(data_dir):
-        _remove(data_dir, _BEGINNINGS - {_LOCKS})
+        _remove(data_dir, _EARLY_FILES - {_LOCKS})
         _remove(data_dir, frozenset({_LOCKS}))
 
 
-def demolish(data_dir: Path) -> list[str]:
+def delete_files(data_dir: Path) -> list[str]:
     """Delete a stopped cluster's files, and the directory if that empties it; return what is left.
 
     cluster.json is deleted last, so an interrupted deletion can be repeated.
     """
-    _remove(data_dir, _DATA | _BEGINNINGS - {_LOCKS})
+    _remove(data_dir, _DATA | _EARLY_FILES - {_LOCKS})
     _remove(data_dir, frozenset({_CLUSTER_FILE}))
     _remove(data_dir, frozenset({_LOCKS}))
     left = [path.name for path in data_dir.iterdir()]

@@ -75,9 +75,9 @@ def start(
     environment: Mapping[str, str],
     *,
     lock: int,
-    told: tuple[str, str, str],
+    detach_args: tuple[str, str, str],
 ) -> str | None:
-    """Have `program` run detached in `directory`; `told` are detach.py's RECORD, REST and LOG.
+    """Run `program` detached in `directory`; `detach_args` are RECORD, REST and LOG of detach.py.
 
     Returns its pid or what went wrong. None: it was not started, and may be executed instead.
     OSError: the server ended or was paused meanwhile.
@@ -88,7 +88,7 @@ def start(
         "program": program,
         "directory": str(directory),
         "environment": {**environment},
-        "told": told,
+        "detach_args": detach_args,
     }
     try:
         server = _connect(directory)
@@ -215,7 +215,7 @@ def _obey(connection: socket.socket, versions: Mapping[str, int]) -> NoReturn:
     os.environ.update(environment)
     time.tzset()
     os.chdir(request["directory"])
-    if detach.detached(descriptors[0], *request["told"]):
+    if detach.detached(descriptors[0], *request["detach_args"]):
         _run(request["program"])
     os._exit(0)
 

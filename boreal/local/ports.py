@@ -62,17 +62,17 @@ def _port_range() -> range:
     """As the user says; else below the ephemeral range, of which the kernel gives ports to outgoing
     connections.
     """
-    told = os.environ.get(PORTS_VARIABLE)
-    if not told:
+    given = os.environ.get(PORTS_VARIABLE)
+    if not given:
         return range(_LOWEST_PORT, max(_ephemeral_start(), _LOWEST_PORT + 1000))
-    lowest, _, highest = told.partition("-")
+    lowest, _, highest = given.partition("-")
     if (
         lowest.isdecimal()
         and highest.isdecimal()
         and 0 < int(lowest) <= int(highest) <= HIGHEST_PORT
     ):
         return range(int(lowest), int(highest) + 1)
-    raise BadUsage(f"${PORTS_VARIABLE} is a range of ports, as in 20000-20999, not {told!r}")
+    raise BadUsage(f"${PORTS_VARIABLE} is a range of ports, as in 20000-20999, not {given!r}")
 
 
 def _ephemeral_start() -> int:

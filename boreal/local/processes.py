@@ -260,7 +260,7 @@ class LocalProcesses:
         log = str(self.log_path(name))
         try:
             said = fork_server.start(
-                self._directory, command, environment, lock=lock, told=(record, rest, log)
+                self._directory, command, environment, lock=lock, detach_args=(record, rest, log)
             )
         except OSError as error:
             raise ProcessFailed(f"cannot start {name}: {error}") from error
@@ -326,8 +326,8 @@ def _end(trees: Sequence[list[psutil.Process]], timeout_s: float) -> list[list[p
 
 
 def _await_end(processes: Sequence[psutil.Process], timeout_s: float) -> None:
-    patience = LoadAwareTimeout(timeout_s)
-    while any(map(process_tree.exists, processes)) and not patience.is_over():
+    timeout = LoadAwareTimeout(timeout_s)
+    while any(map(process_tree.exists, processes)) and not timeout.is_over():
         time.sleep(0.01)
 
 

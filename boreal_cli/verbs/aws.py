@@ -66,6 +66,6 @@ def aws_keys(directory: Path, url: str, authority: Path) -> None:
     keys = directory / aws.KEYS
     if not keys.exists():
         aws.make_keys(keys)
-    told = aws.environment(url, *aws.first_key(keys))
-    told["AWS_CA_BUNDLE"] = str(authority.absolute())
-    write_atomic(directory / "aws.env", aws.exports(told))
+    variables = aws.environment(url, *aws.first_key(keys))
+    variables["AWS_CA_BUNDLE"] = str(authority.absolute())
+    write_atomic(directory / "aws.env", aws.exports(variables))

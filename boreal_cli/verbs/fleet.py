@@ -167,14 +167,14 @@ def _start_other(data_dir: Path, name: str) -> None:
 @click.pass_context
 def down(context: click.Context, data_dir: Path) -> None:
     """Stop the cluster. Data stays; `boreal up` continues with it."""
-    from boreal.local.data_dir import is_vacant
+    from boreal.local.data_dir import is_unused
     from boreal_cli.lifecycle import take_down
     from boreal_cli.summary import Terminal
 
     terminal = Terminal()
     if take_down(data_dir, terminal):
         terminal.phase("down", terminal.elapsed_s)
-    elif was_named(context, "data_dir") and not is_vacant(data_dir):
+    elif was_named(context, "data_dir") and not is_unused(data_dir):
         # No failure: clean-up scripts run this whether or not a cluster was ever made.
         warning = f"there is no cluster in {data_dir}, and nothing was stopped; is the name right?"
         click.secho(f"warning: {warning}", fg="yellow", err=True)

@@ -11,7 +11,7 @@ from boreal.errors import BadUsage
 from boreal.local import cluster
 from boreal.local.cluster import ClusterConfig
 from boreal.names import CONTROL, ENDPOINTS
-from boreal_cli.common import Told, cluster_option
+from boreal_cli.common import GlobalOptions, cluster_option
 
 _FOLLOW_POLL_S = 0.1
 
@@ -154,8 +154,8 @@ def health(address: str, ready: bool, timeout_s: float) -> None:
 
     from boreal.rpc.health import check
 
-    told: Told = click.get_current_context().find_root().obj
-    identity = told.identity()
+    options_given: GlobalOptions = click.get_current_context().find_root().obj
+    identity = options_given.identity()
     asyncio.run(check(address, ready=ready, within_s=timeout_s, identity=identity))
 
 

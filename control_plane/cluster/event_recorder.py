@@ -178,10 +178,10 @@ def _state(wanted: RecoveryTarget) -> str:
     return f"the state of {at.isoformat(sep=' ', timespec='milliseconds')}"
 
 
-def still_lost(told: Iterable[Event]) -> set[InstanceName]:
+def still_lost(recorded: Iterable[Event]) -> set[InstanceName]:
     """The instances whose latest event says that they are lost."""
     lost: set[InstanceName] = set()
-    for event in told:
+    for event in recorded:
         if event.kind is EventKind.INSTANCE_LOST:
             lost.add(event.instance)
         elif event.kind in {EventKind.INSTANCE_RESTARTED, EventKind.INSTANCE_REMOVED}:

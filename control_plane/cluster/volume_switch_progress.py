@@ -35,10 +35,10 @@ class SwitchProgress:
         if self._stage != (switch.volume, switch.stage):
             self._stage = switch.volume, switch.stage
             self._since = self._clock()
-        told = {name: self._answers.get(name, {}).get(switch.volume) for name in alive}
+        answers = {name: self._answers.get(name, {}).get(switch.volume) for name in alive}
         return SwitchView(
             switch=switch,
-            answers={name: answer for name, answer in told.items() if answer is not None},
+            answers={name: answer for name, answer in answers.items() if answer is not None},
             stage_s=self._clock() - self._since,
             parent_idle=parent_idle,
         )

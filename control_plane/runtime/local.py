@@ -209,7 +209,7 @@ class LocalRuntime(Runtime):
             return
         processes = LocalProcesses(directory)
         processes.stop(*processes.names())
-        data_dir.demolish(directory)
+        data_dir.delete_files(directory)
         if config is not None:
             with suppress(TimeoutError):  # another program has it already
                 wait_until(

@@ -1,5 +1,5 @@
 # Alerts of a Boreal cluster. critical: clients are kept from working, or will be by the next
-# failure; warning: somebody should look today; info: something happened.
+# failure; warning: look at it today; info: something happened.
 #
 # Most rest on what the control plane reports. Where that would hide the worst while the control
 # plane itself is away, the instances' own metrics are asked too.
@@ -26,14 +26,14 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} of six storage nodes are alive, or reached by the writer: commits wait"
-          description: Four are needed to commit, three to read. Start those that are away.
+          description: Four are needed to commit, three to read. Start the missing nodes.
       - alert: BorealNoFurtherNode
         expr: sum(boreal_cluster_storage_alive) == 4
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: Four of six storage nodes are alive; with one less, commits wait
-          description: Start those that are away (`boreal status`, `boreal restart sn-N`).
+          description: Start the missing nodes (`boreal status`, `boreal restart sn-N`).
       - alert: BorealZoneLost
         expr: sum by (zone) (boreal_cluster_storage_alive) == 0
         for: 30s
@@ -54,7 +54,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} does not hear the control plane"
-          description: Reads and writes go on, but nobody takes over if the writer fails.
+          description: Reads and writes go on, but there is no failover if the writer fails.
       - alert: BorealConnectionsWait
         expr: boreal_endpoint_waiting_connections > 0
         for: 30s
@@ -71,27 +71,27 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Storage node {{ $labels.node }} (zone {{ $labels.zone }}) does not report"
-          description: The five others hold the log for it until it is back; mind their disks.
+          description: The five others retain WAL for it until it is back; watch their disks.
       - alert: BorealLostRedundancy
         expr: sum by (instance) (boreal_link_state{state="streaming"}) < 6
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: "The writer {{ $labels.instance }} reaches {{ $value }} of six storage nodes"
-          description: A node is away, cut off from the writer, or still catching up.
+          description: A node is down, cut off from the writer, or still catching up.
       - alert: BorealSegmentBehind
         expr: boreal_cluster_segment_lag_bytes > 64 * 1024 * 1024
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.node }} lacks {{ $value | humanize1024 }}B of durable log"
+          summary: "{{ $labels.node }} lacks {{ $value | humanize1024 }}B of durable WAL"
           description: It gets it from its peers by itself; if that does not shrink, see its log.
       - alert: BorealSegmentFailed
         expr: boreal_cluster_segment_failed == 1 or boreal_pages_failed == 1
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.node }}{{ $labels.instance }}: its copy of the volume is not well"
+          summary: "{{ $labels.node }}{{ $labels.instance }}: its copy of the volume is unhealthy"
           description: "`boreal status` says what is wrong."
       - alert: BorealBrokenVolume
         expr: boreal_storage_broken_volumes > 0
@@ -145,7 +145,7 @@ groups:
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $value | humanize1024 }}B of log wait for a write quorum"
+          summary: "{{ $value | humanize1024 }}B of WAL wait for a write quorum"
           description: Four storage nodes do not keep up; PostgreSQL is made to wait.
       - alert: BorealCommitsSlow
         expr: >-
@@ -170,7 +170,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} keeps {{ $value | humanize1024 }}B of log"
+          summary: "{{ $labels.instance }} keeps {{ $value | humanize1024 }}B of WAL"
           description: >-
             A storage node that is away, a reader that is far behind or a transaction that never
             ends keeps log from being dropped; so does a --retain-log-mib larger than this.
@@ -179,7 +179,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} cannot retire old log"
+          summary: "{{ $labels.instance }} cannot garbage collect old WAL"
           description: A page cannot be made from it. The node's log names it.
       - alert: BorealDiskFills
         expr: >-

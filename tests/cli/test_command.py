@@ -31,7 +31,7 @@ from boreal.observability import log_files
 from boreal.waiting import wait_until
 from boreal_cli.lifecycle import bring_up, take_down
 from boreal_cli.main import main
-from boreal_cli.prepare import UpOptions, settle_config
+from boreal_cli.prepare import UpOptions, prepare_config
 from boreal_cli.reporter import Silent
 from tests.cli.kit import boreal
 from tests.support.waiting import TIMEOUT_S
@@ -385,7 +385,7 @@ def settled(config: cluster.ClusterConfig) -> Callable[..., cluster.ClusterConfi
 
     def settle(**options: Any) -> cluster.ClusterConfig:
         up = UpOptions(data_dir=config.data_dir, **options)
-        return settle_config(up, LocalProcesses(config.data_dir), Silent())
+        return prepare_config(up, LocalProcesses(config.data_dir), Silent())
 
     return settle
 

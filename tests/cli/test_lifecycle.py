@@ -20,7 +20,7 @@ import pytest
 from boreal.errors import BadUsage
 from boreal.local import cluster
 from boreal.local.command_lines import command_line
-from boreal.local.data_dir import demolish
+from boreal.local.data_dir import delete_files
 from boreal.local.process_tree import exists
 from boreal.local.processes import LocalProcesses
 from boreal.waiting import wait_until
@@ -150,7 +150,7 @@ def test_a_delete_that_was_interrupted_is_repeated(
     with monkeypatch.context() as patched:
         patched.setattr("shutil.rmtree", interrupted)
         with pytest.raises(KeyboardInterrupt):
-            demolish(directory)
+            delete_files(directory)
     assert json.loads((directory / "cluster.json").read_text())
     assert delete(directory) == []
     directory.mkdir()

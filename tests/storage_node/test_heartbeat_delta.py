@@ -68,7 +68,7 @@ def test_a_control_plane_knows_what_full_reports_would_have_said(seed: int) -> N
             continue
         if fate > 0.2:  # else it arrived, and news came before the answer
             node.answered(request)
-        known = {each.volume_id: each.scl for each in taken.told.segments}
+        known = {each.volume_id: each.scl for each in taken.heartbeat.segments}
         assert known == node.segments
         assert {volume for volume, _ in taken.promised} == node.segments.keys()
         partial += request.rest_as_told

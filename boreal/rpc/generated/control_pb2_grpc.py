@@ -113,7 +113,7 @@ class ControlServicer:
         raise NotImplementedError('Method not implemented!')
 
     def ComputeHeartbeat(self, request, context):
-        """A compute node reports; the answer is its standing order. It comes at once if the order is
+        """A compute node reports; the answer is its current order. It comes at once if the order is
         another than the one the node says it has, else after `wait_ms`: a node always has one such call
         under way, so an order takes no longer than a message to arrive, and a node whose process ended
         is noticed by its call ending.
@@ -177,8 +177,8 @@ class ControlServicer:
         raise NotImplementedError('Method not implemented!')
 
     def CreateCluster(self, request, context):
-        """Makes another cluster on the same storage nodes, that begins as one was, be it a moment ago. It
-        has a volume when this answers, and no instance yet. BadUsage: the name is taken or no name, there
+        """Catalog.Create of a cluster without instances. Unless it is `empty`, it has its volume when
+        this answers. BadUsage: the name is taken or no name, there
         is no such state.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
@@ -186,8 +186,8 @@ class ControlServicer:
         raise NotImplementedError('Method not implemented!')
 
     def DropCluster(self, request, context):
-        """Forgets a cluster whose instances are stopped, and has its volumes deleted. Not those that others
-        begin with. BadUsage: there is none, it is the first, or an instance of it is alive.
+        """Catalog.Delete of a cluster whose instances are stopped; answers once it is gone. Volumes that
+        clones depend on stay. BadUsage: there is none, it is the first, or an instance of it is alive.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
