@@ -11,7 +11,6 @@ ADMIN = "boreal_admin"
 """The internal superuser. Only the agent's OS account can use it, over the Unix socket."""
 MASTER = "boreal"
 """The user's master role. Not a superuser."""
-DATABASE = "postgres"  # TEMPORARY: now in engines.postgres.names
 
 
 Settings = tuple[tuple[str, str], ...]

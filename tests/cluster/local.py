@@ -26,10 +26,9 @@ from boreal.names import CACHE_RECORD
 from boreal.rpc.generated import compute_pb2
 from boreal_cli import status
 from boreal_cli.pausing import resumed
-from tests.support.waiting import TIMEOUT_S
+from tests.support.waiting import TIMEOUT_S, until
 
 BOREAL = str(Path(sys.executable).with_name("boreal"))
-_T = TypeVar("_T")
 NODES = tuple(f"sn-{n}" for n in range(1, 7))
 
 
@@ -92,7 +91,7 @@ class LocalCluster:
     def query(self, statement: str, dsn: str | None = None) -> list[tuple[Any, ...]]:
         """Run one statement on a connection of its own, waiting for somebody who answers."""
         what = f"the cluster to answer {statement!r}"
-        return until(lambda: self._attempt(statement, dsn), TIMEOUT_S, what)
+        return until(lambda: self._attempt(statement, dsn), what)
 
     def _attempt(self, statement: str, dsn: str | None) -> list[tuple[Any, ...]] | None:
         try:
@@ -111,7 +110,7 @@ class LocalCluster:
 
     def writer_name(self) -> str:
         """The writer at work, waited for if there is none."""
-        return until(lambda: self._writer() or None, TIMEOUT_S, "a writer").instance
+        return until(lambda: self._writer() or None, "a writer").instance
 
     def reader_names(self) -> list[str]:
         """The instances that are not the writer at work."""
@@ -238,19 +237,3 @@ def local_cluster(*options: str) -> Iterator[LocalCluster]:
             running.boreal("down", timeout_s=TIMEOUT_S)
         finally:
             shutil.rmtree(directory)
-
-
-def until(condition: Callable[[], _T | None], timeout_s: float, what: str) -> _T:
-    """Poll `condition` until it gives something; AssertionError naming `what` after a while.
-
-    It rests for longer than it asks: what is waited for needs the processor.
-    """
-    deadline = time.monotonic() + timeout_s
-    while True:
-        asked_at = time.monotonic()
-        value = condition()
-        if value is not None and value is not False:
-            return value
-        if asked_at > deadline:
-            raise AssertionError(f"waited {timeout_s:g} s in vain for {what}")
-        time.sleep(min(max(0.05, 4 * (time.monotonic() - asked_at)), 1.0))

@@ -34,7 +34,7 @@ def settled(cluster: LocalCluster) -> control_pb2.ClusterStatus:
         writes = writer.state == compute_pb2.WRITER and writer.volume.epoch == found.volume.epoch
         return found if writes and readers >= set(cluster.instances) - {found.writer} else None
 
-    return until(status, TIMEOUT_S, "a writer, and all others its readers")
+    return until(status, "a writer, and all others its readers")
 
 
 def await_replay(cluster: LocalCluster, *names: str) -> None:
@@ -50,7 +50,7 @@ def await_answer(
 ) -> None:
     """Repeat the query until it returns `expected`."""
     what = f"{expected} to be the answer to {question!r}"
-    until(lambda: cluster.query(question, dsn) == expected, TIMEOUT_S, what)
+    until(lambda: cluster.query(question, dsn) == expected, what)
 
 
 def await_new_life(cluster: LocalCluster, name: str, former: str) -> None:
@@ -60,4 +60,4 @@ def await_new_life(cluster: LocalCluster, name: str, former: str) -> None:
         row = next(row for row in cluster.status()["compute"] if row["name"] == name)
         return row["incarnation"] not in (None, former) and row["takes_clients"]
 
-    until(restarted, TIMEOUT_S, f"{name} to restart")
+    until(restarted, f"{name} to restart")

@@ -148,7 +148,7 @@ def test_a_storage_node_that_was_away_gets_the_state_too(cluster: LocalCluster) 
         nodes = cluster.status()["storage"]
         return all(node["scl"] and not node["failure"] for node in nodes)
 
-    until(whole, TIMEOUT_S, "sn-2 to have its copy")
+    until(whole, "sn-2 to have its copy")
     assert "0  pages differ" in cluster.boreal("verify", timeout_s=TIMEOUT_S)
 
 

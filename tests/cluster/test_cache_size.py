@@ -113,7 +113,7 @@ def test_a_small_cache_changes_no_answer() -> None:
             assert re.search(r"number of failed transactions: 0 ", output), output
             assert sums == {(0,)}
 
-            until(lambda: local_bytes(cluster) < 1.5 * BOUND, 60, "the cache to shrink")
+            until(lambda: local_bytes(cluster) < 1.5 * BOUND, "the cache to shrink", 60)
             assert answers(run) == answers(stock.run)
         cluster.boreal("verify", timeout_s=300)
         # What was evicted under one writer is the next one's to read.

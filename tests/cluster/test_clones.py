@@ -42,7 +42,7 @@ def test_clones_go_their_own_ways(cluster: LocalCluster) -> None:
     assert client.violations() == []
     assert cluster.query("select count(*) from ledger where client = 'dev'") == [(0,)]
     assert names(cluster) == ["main"]
-    until(lambda: volumes(cluster) <= before, TIMEOUT_S, "what was dropped to be deleted")
+    until(lambda: volumes(cluster) <= before, "what was dropped to be deleted")
 
 
 _TESTS_OF_A_USER = """
@@ -86,7 +86,7 @@ def test_a_clone_has_settings_and_a_past_of_its_own(cluster: LocalCluster) -> No
         assert dev.query("show work_mem") == [("5MB",)]
         dev.query("create table kept as select 1 as n")
         boreal("settings", "work_mem=7MB")
-        until(lambda: dev.query("show work_mem") == [("7MB",)], TIMEOUT_S, "it to be in force")
+        until(lambda: dev.query("show work_mem") == [("7MB",)], "it to be in force")
         assert cluster.query("show work_mem") == [("5MB",)]
         lsn = dev.query("select pg_current_wal_flush_lsn()::text")[0][0]
         dev.query("drop table kept")
@@ -121,7 +121,7 @@ def test_a_clone_is_looked_after_as_any_cluster(cluster: LocalCluster) -> None:
         assert "db-2 takes clients" in boreal("add-reader")
         assert "db-2 is the writer" in boreal("failover")
         boreal("restart", "--cold", "db-1")
-        until(lambda: "db-1  running" in boreal("status"), TIMEOUT_S, "db-1 to be back")
+        until(lambda: "db-1  running" in boreal("status"), "db-1 to be back")
         boreal("down")
         assert "as postgres" not in boreal("up")
         assert dev.query("select n from kept") == [(1,)]
@@ -142,14 +142,14 @@ def test_what_a_dropped_original_held_is_freed(cluster: LocalCluster) -> None:
         cluster.boreal("clone", "twig", "--from=twig-to-be", timeout_s=TIMEOUT_S)
     twig = LocalCluster(directory_of(cluster.directory, "twig"))
     until(
-        lambda: len(volumes(cluster) - before) == 6, TIMEOUT_S, "the clone to need no other volume"
+        lambda: len(volumes(cluster) - before) == 6, "the clone to need no other volume"
     )
     assert twig.query("select count(*), max(n) from kept") == [(1000, 1000)]
     assert "0  pages differ" in cluster.boreal("verify", "--cluster=twig")
     twig.boreal("restart", "--cold", "db-1")
     assert twig.query("select count(*) from kept") == [(1000,)]
     cluster.boreal("drop", "twig", "--yes", timeout_s=TIMEOUT_S)
-    until(lambda: volumes(cluster) <= before, TIMEOUT_S, "what was dropped to be deleted")
+    until(lambda: volumes(cluster) <= before, "what was dropped to be deleted")
 
 
 @pytest.mark.timeout(900)
@@ -162,7 +162,7 @@ def test_the_control_plane_starts_though_a_node_still_has_what_was_dropped(
     cluster.boreal("restart", "control")
     assert names(cluster) == ["main"]
     cluster.boreal("resume", "sn-6")
-    until(lambda: not left(cluster), TIMEOUT_S, "what was dropped to be deleted")
+    until(lambda: not left(cluster), "what was dropped to be deleted")
 
 
 def left(cluster: LocalCluster) -> list[Path]:

@@ -57,11 +57,11 @@ def metric(cluster: LocalCluster, instance: str, name: str) -> float:
 
 def test_a_new_reader_fetches_what_is_hot_and_nothing_else(cluster: LocalCluster) -> None:
     (reader,) = cluster.reader_names()
-    until(lambda: local_share(cluster, reader, "hot") >= 1 or None, TIMEOUT_S, "the hot pages")
+    until(lambda: local_share(cluster, reader, "hot") >= 1 or None, "the hot pages")
     assert local_share(cluster, reader, "cold") == 0
     log = cluster.directory / "logs" / f"{reader}.log"
     life = cluster.instance_status(reader).incarnation
-    until(lambda: "hot pages are not fetched" in log.read_text() or None, TIMEOUT_S, "café's turn")
+    until(lambda: "hot pages are not fetched" in log.read_text() or None, "café's turn")
     assert cluster.instance_status(reader).incarnation == life
 
 
@@ -109,12 +109,11 @@ def test_a_new_writer_fetches_what_was_hot_at_the_old_one(cluster: LocalCluster)
     cluster.query("select count(*) from cold")
     until(
         lambda: metric(cluster, reader, "boreal_reader_hot_pages") >= 2 * ROWS or None,
-        TIMEOUT_S,
         "a list",
     )
     assert local_share(cluster, reader, "cold") < 0.5
     cluster.boreal("failover")
-    until(lambda: local_share(cluster, reader, "cold") >= 1 or None, TIMEOUT_S, "the hot pages")
+    until(lambda: local_share(cluster, reader, "cold") >= 1 or None, "the hot pages")
     settled(cluster)
 
 

@@ -72,7 +72,7 @@ def test_a_starved_writer_keeps_its_role_and_a_killed_one_loses_it(cluster: Loca
         client.progress(20)
         assert _trouble(cluster, before) == []
         cluster.boreal("kill", writer, timeout_s=TIMEOUT_S)
-        until(lambda: _trouble(cluster, before), TIMEOUT_S, "the writer to be missed")
+        until(lambda: _trouble(cluster, before), "the writer to be missed")
         client.progress(1)
         client.stop()
         assert cluster.writer_name() != writer

@@ -61,7 +61,7 @@ def test_a_lost_zone_goes_unnoticed_and_a_third_node_only_delays(cluster: LocalC
 
     cluster.boreal("restart", "sn-1")
     cluster.boreal("restart", "sn-2")
-    until(lambda: all_caught_up(cluster), TIMEOUT_S, "the nodes that were away to catch up")
+    until(lambda: all_caught_up(cluster), "the nodes that were away to catch up")
     assert client.violations() == []
 
 
@@ -83,7 +83,7 @@ def test_the_compute_node_holds_nothing_that_matters(
     assert cluster.status()["volume"]["epoch"] > epoch
     for node in nodes_down:
         cluster.boreal("restart", node)
-    until(lambda: all_caught_up(cluster), TIMEOUT_S, "the nodes that were away to catch up")
+    until(lambda: all_caught_up(cluster), "the nodes that were away to catch up")
 
 
 def test_postgres_alone_dies(cluster: LocalCluster) -> None:
@@ -105,7 +105,7 @@ def test_everything_dies_at_once(cluster: LocalCluster) -> None:
         client.stop()
     cluster.up()
     assert client.violations() == []
-    until(lambda: all_caught_up(cluster), TIMEOUT_S, "the nodes to agree")
+    until(lambda: all_caught_up(cluster), "the nodes to agree")
 
 
 def test_commits_wait_for_a_quorum_and_reads_go_on(cluster: LocalCluster) -> None:
@@ -125,7 +125,7 @@ def test_commits_wait_for_a_quorum_and_reads_go_on(cluster: LocalCluster) -> Non
         commit.result(timeout=TIMEOUT_S)
         for node in ("sn-5", "sn-6"):
             cluster.boreal("resume", node)
-        until(lambda: all_caught_up(cluster), TIMEOUT_S, "the paused nodes to catch up")
+        until(lambda: all_caught_up(cluster), "the paused nodes to catch up")
 
 
 def test_verify_finds_nothing(cluster: LocalCluster) -> None:

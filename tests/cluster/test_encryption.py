@@ -73,7 +73,7 @@ def test_a_plain_cluster_can_be_read_on_its_disks() -> None:
     """Else the next test could not fail."""
     with local_cluster("--postgres=bundled") as cluster:
         write_words(cluster)
-        until(lambda: pages_are_stored(cluster), TIMEOUT_S, "pages to be stored")
+        until(lambda: pages_are_stored(cluster), "pages to be stored")
         assert not cluster.config.encrypted
         assert readable(cluster) == {"log", "pages/index", "bundles"}
         refused = cluster.boreal("up", "--encrypt", check=False)
@@ -82,7 +82,7 @@ def test_a_plain_cluster_can_be_read_on_its_disks() -> None:
 
 @pytest.mark.timeout(900)
 def test_nothing_can_be_read_of_an_encrypted_one(encrypted: LocalCluster) -> None:
-    until(lambda: pages_are_stored(encrypted), TIMEOUT_S, "pages to be stored")
+    until(lambda: pages_are_stored(encrypted), "pages to be stored")
     assert encrypted.config.encrypted
     assert readable(encrypted) == set()
     encrypted.boreal("down", timeout_s=TIMEOUT_S)
@@ -110,7 +110,7 @@ def test_a_clone_has_keys_of_its_own(encrypted: LocalCluster) -> None:
 @pytest.mark.timeout(900)
 def test_a_lost_disk_is_filled_again(encrypted: LocalCluster) -> None:
     lose_disk(encrypted, "sn-3")
-    until(lambda: "lost" in str(failures(encrypted)), TIMEOUT_S, "the loss to be noticed")
+    until(lambda: "lost" in str(failures(encrypted)), "the loss to be noticed")
     whole(encrypted)
     assert "0  pages differ" in encrypted.boreal("verify")
     assert any((encrypted.directory / "sn-3" / "volumes").glob("*/key"))
@@ -126,7 +126,7 @@ def test_a_node_without_the_right_key_says_so_and_touches_nothing(encrypted: Loc
     try:
         key.write_text("00" * 32)
         encrypted.boreal("restart", "sn-5")
-        until(lambda: "encrypted under" in failures(encrypted).get("sn-5", ""), TIMEOUT_S, "why")
+        until(lambda: "encrypted under" in failures(encrypted).get("sn-5", ""), "why")
         encrypted.query("create table meanwhile (n int)")
         key.unlink()
         encrypted.boreal("kill", "sn-5")
@@ -177,7 +177,7 @@ def test_a_released_volume_stays_as_it_is_beside_an_encrypted_one(
             assert answers(dev, name) == expected
         assert "0  pages differ" in cluster.boreal("verify")
         lose_disk(cluster, "sn-2")
-        until(lambda: "lost" in str(failures(cluster)), TIMEOUT_S, "the loss to be noticed")
+        until(lambda: "lost" in str(failures(cluster)), "the loss to be noticed")
         whole(cluster)
         assert (sealed("sn-1"), sealed("sn-2")) == ([False], [True])
         assert answers(cluster, name) == expected

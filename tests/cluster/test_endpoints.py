@@ -63,7 +63,7 @@ def test_no_proxy_is_in_between(cluster: LocalCluster) -> None:
     with cluster.connect() as session:
         former = LocalProcesses(cluster.directory).kill("endpoints")
         assert session.execute("select 1").fetchone() == (1,)
-        until(lambda: _answers(cluster), TIMEOUT_S, "the endpoints to come back")
+        until(lambda: _answers(cluster), "the endpoints to come back")
         assert LocalProcesses(cluster.directory).status("endpoints").pid != former
         assert session.execute("select 1").fetchone() == (1,)
     assert who(cluster.dsn) == cluster.writer_name()
@@ -105,7 +105,7 @@ def test_connections_wait_for_the_next_writer(cluster: LocalCluster) -> None:
     postmaster, *_ = postgres_processes(cluster.directory, before.writer)
     with ThreadPoolExecutor(_HELD_CLIENTS) as threads:
         inject(FaultKind.KILL_POSTGRES, cluster.directory, before.writer)
-        until(lambda: not process_tree.exists(postmaster), TIMEOUT_S, "the writer to be gone")
+        until(lambda: not process_tree.exists(postmaster), "the writer to be gone")
         held = [threads.submit(who, cluster.dsn, 60) for _ in range(_HELD_CLIENTS)]
         answers = {each.result(timeout=TIMEOUT_S) for each in held}
     after = settled(cluster)
@@ -140,7 +140,7 @@ def await_readers(cluster: LocalCluster, *names: str) -> None:
         except psycopg.OperationalError:
             return False  # a frozen instance that has not been detected yet
 
-    until(leads, TIMEOUT_S, f"the reader endpoint to lead to {names}")
+    until(leads, f"the reader endpoint to lead to {names}")
 
 
 def test_they_lead_on_without_a_control_plane(cluster: LocalCluster) -> None:

@@ -161,7 +161,7 @@ def same_on_reader(cluster: LocalCluster, right: dict[str, list[tuple[object, ..
     ((written,),) = cluster.query("select pg_current_wal_lsn()::text")
     replayed = f"select pg_last_wal_replay_lsn() >= '{written}'::pg_lsn"
     dsn = cluster.dsn_of(reader)
-    until(lambda: cluster.query(replayed, dsn) == [(True,)], TIMEOUT_S, f"{reader} to catch up")
+    until(lambda: cluster.query(replayed, dsn) == [(True,)], f"{reader} to catch up")
     assert answers(cluster, dsn, _BY_INDEX) == right
     counts(cluster, dsn)
 

@@ -188,7 +188,7 @@ def test_transactions_may_end_before_a_switchover(cluster: LocalCluster) -> None
         work = threads.submit(
             working.execute, "insert into moved select 2 from pg_advisory_lock(7) returning n"
         )
-        until(lambda: _waits(cluster), TIMEOUT_S, "the statement to run")
+        until(lambda: _waits(cluster), "the statement to run")
         ask_control(cluster, lambda control: control.failover(""))
         assert work.result(timeout=TIMEOUT_S).fetchall() == [(2,)]
         with pytest.raises(psycopg.OperationalError):
@@ -223,7 +223,7 @@ def stopped_half_way(cluster: LocalCluster, writer: str) -> Iterator[str]:
         processes.pause(node)
     try:
         inject(FaultKind.KILL_POSTGRES, cluster.directory, writer)
-        yield until(lambda: _promoting(cluster, writer), TIMEOUT_S, "a reader to be promoted")
+        yield until(lambda: _promoting(cluster, writer), "a reader to be promoted")
     finally:
         for node in _NODES:
             processes.resume(node)
@@ -254,7 +254,6 @@ def test_a_failover_ends_without_the_control_plane(cluster: LocalCluster) -> Non
             cluster.boreal("kill", "control")
         until(
             lambda: cluster.instance_status(promoted).state == compute_pb2.WRITER,
-            TIMEOUT_S,
             f"{promoted} to serve",
         )
         cluster.query("create table if not exists by_itself ()", cluster.dsn_of(promoted))
@@ -298,7 +297,6 @@ def test_the_control_plane_dies_in_mid_switchover(cluster: LocalCluster) -> None
         # It may be over before we look: then the control plane dies just after it.
         until(
             lambda: cluster.instance_status(before.writer).state != compute_pb2.WRITER,
-            TIMEOUT_S,
             "the writer to yield",
         )
         cluster.boreal("kill", "control")

@@ -62,7 +62,7 @@ def test_a_disk_fails_and_another_is_congested(cluster: LocalCluster) -> None:
             f"select aurora_inject_disk_failure({percent}, 0, true, 3600),"
             f" aurora_inject_disk_congestion({percent}, 5, false, 3600, 400, 500)"
         )
-        until(partial(seen, condition), TIMEOUT_S, f"the links to show {percent} %")
+        until(partial(seen, condition), f"the links to show {percent} %")
 
 
 def test_what_makes_no_sense_or_is_not_allowed_is_refused(cluster: LocalCluster) -> None:

@@ -86,11 +86,11 @@ def test_a_restarted_instance_has_soon_what_it_had_in_memory(cluster: LocalClust
     def is_warm() -> bool:
         return number(cluster, cluster.dsn_of(reader), there) > 200
 
-    until(lambda: _seen(cluster, reader, "warm"), TIMEOUT_S, "the table on the reader")
+    until(lambda: _seen(cluster, reader, "warm"), "the table on the reader")
     number(cluster, cluster.dsn_of(reader), "select count(*) from warm")
     assert is_warm()
     cluster.boreal("restart", reader)
-    until(is_warm, TIMEOUT_S, "its pages to be read")
+    until(is_warm, "its pages to be read")
     cluster.query("drop table warm")
 
 
@@ -143,4 +143,4 @@ def test_a_planned_failover_by_name(cluster: LocalCluster) -> None:
     last = [event for event in cluster.events() if event["kind"].startswith("failover")][-1]
     assert (last["kind"], last["instance"]) == ("failover_completed", target)
     assert last["took_ms"] > 0
-    until(lambda: roles(cluster)[former] == "reader", TIMEOUT_S, "the former writer to read")
+    until(lambda: roles(cluster)[former] == "reader", "the former writer to read")

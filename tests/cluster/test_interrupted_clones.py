@@ -64,4 +64,4 @@ def test_a_clone_is_whole_or_gone(cluster: LocalCluster, seed: int) -> None:
     assert client.violations() == []
     assert names(cluster) == ["main"]
     assert not dev.directory.exists()
-    until(lambda: volumes(cluster) <= before, TIMEOUT_S, "what was dropped to be deleted")
+    until(lambda: volumes(cluster) <= before, "what was dropped to be deleted")

@@ -20,7 +20,8 @@ import psycopg
 import pytest
 
 from boreal.local.cluster import directory_of
-from compute_node.config import ADMIN, DATABASE
+from compute_node.config import ADMIN
+from compute_node.engines.postgres.names import DATABASE
 from compute_node.engines.postgres.server.slots import KEPT_FOR_SLOTS_MIB
 from lab.workloads.ledger_run import LedgerRun
 from tests.cluster.clones import clone
@@ -115,7 +116,7 @@ def pg_recvlogical(cluster: LocalCluster, slot: str) -> Iterator[Received]:
             stderr=subprocess.DEVNULL,
         )
         try:
-            until(file.exists, TIMEOUT_S, "pg_recvlogical to begin")
+            until(file.exists, "pg_recvlogical to begin")
             yield Received(file)
             assert process.poll() is None, "pg_recvlogical ended by itself"
         finally:
@@ -126,7 +127,7 @@ def pg_recvlogical(cluster: LocalCluster, slot: str) -> Iterator[Received]:
 def await_equal(cluster: LocalCluster, stock: StockPostgres) -> list[tuple[str, int]]:
     """The rows that both have, once they do."""
     rows = cluster.query(ROWS)
-    until(lambda: stock.run(ROWS) == rows, TIMEOUT_S, f"the {len(rows)} rows on the other side")
+    until(lambda: stock.run(ROWS) == rows, f"the {len(rows)} rows on the other side")
     return [(str(client), int(n)) for client, n in rows]
 
 
@@ -145,13 +146,13 @@ def test_subscribers_survive_failovers(cluster: LocalCluster, stock: StockPostgr
             await_new_life(cluster, writer, killed)
         assert client.violations() == []
         rows = await_equal(cluster, stock)
-        until(lambda: set(received.rows()) == set(rows), TIMEOUT_S, "all of them to be received")
+        until(lambda: set(received.rows()) == set(rows), "all of them to be received")
     cluster.boreal("down", timeout_s=TIMEOUT_S)
     cluster.up()
     cluster.query("insert into ledger values ('b', 1)")
     assert ("b", 1) in await_equal(cluster, stock)
     with pg_recvlogical(cluster, "stream") as received:
-        until(lambda: ("b", 1) in received.rows(), TIMEOUT_S, "the row after the stop")
+        until(lambda: ("b", 1) in received.rows(), "the row after the stop")
     execute(stock, "drop subscription follower")
 
 
@@ -175,7 +176,7 @@ def test_a_subscription_here_misses_nothing(cluster: LocalCluster) -> None:
         order(publisher, 500)
         await_new_life(cluster, writer, killed)
         count = "select count(*) from orders"
-        until(lambda: cluster.query(count) == [(1500,)], TIMEOUT_S, "1500 orders")
+        until(lambda: cluster.query(count) == [(1500,)], "1500 orders")
         administer(cluster, "drop subscription orders")
 
 
@@ -202,7 +203,7 @@ def subscribed(cluster: LocalCluster) -> Iterator[tuple[StockPostgres, str]]:
 
 def send(publisher: StockPostgres, receiver: LocalCluster) -> None:
     last = publisher.run("insert into sent select coalesce(max(n), 0) + 1 from sent returning n")
-    until(lambda: receiver.query(SENT)[-1:] == last, TIMEOUT_S, "the row to arrive")
+    until(lambda: receiver.query(SENT)[-1:] == last, "the row to arrive")
 
 
 def test_a_clone_leaves_its_parents_slot_alone(cluster: LocalCluster) -> None:
@@ -233,7 +234,7 @@ def test_a_clone_by_the_aws_api_leaves_the_slot_alone_though_killed(cluster: Loc
         )
         copy = LocalCluster(directory_of(cluster.directory, "copy"))
         started = copy.pgdata() / "postmaster.pid"
-        until(started.exists, TIMEOUT_S, "the clone's first start")
+        until(started.exists, "the clone's first start")
         copy.boreal("kill", "db-1")
         assert copy.query(SUBSCRIPTIONS) == [("taken", False, None)]
         assert (100,) not in copy.query(SENT)
@@ -308,7 +309,7 @@ def test_a_physical_slot_holds_a_bounded_amount_of_wal(cluster: LocalCluster) ->
     cluster.query("select pg_create_physical_replication_slot('idle', true)")
     begin_segments(cluster, KEPT_FOR_SLOTS_MIB // 16 + 2)
     status = "select wal_status from pg_replication_slots where slot_name = 'idle'"
-    until(lambda: cluster.query(status) == [("lost",)], TIMEOUT_S, "the slot to be lost")
+    until(lambda: cluster.query(status) == [("lost",)], "the slot to be lost")
     cluster.query("select pg_drop_replication_slot('idle')")
     cluster.query("insert into ledger values ('physical', 1)")
 
@@ -332,6 +333,6 @@ def test_a_planned_failover_sends_nothing_twice(cluster: LocalCluster) -> None:
                 cluster.boreal("failover")
                 settled(cluster)
         rows = cluster.query("select client::text, number from lab_once")
-        until(lambda: set(received.rows()) >= set(rows), TIMEOUT_S, "all of them to be received")
+        until(lambda: set(received.rows()) >= set(rows), "all of them to be received")
         twice = [row for row, times in Counter(received.rows()).items() if times > 1]
         assert not twice

@@ -34,7 +34,7 @@ def failures(cluster: LocalCluster) -> dict[str, str]:
 
 
 def whole(cluster: LocalCluster) -> None:
-    until(lambda: not failures(cluster), TIMEOUT_S, "all six copies to be whole")
+    until(lambda: not failures(cluster), "all six copies to be whole")
 
 
 @pytest.mark.timeout(900)
@@ -62,7 +62,7 @@ def test_two_lost_disks(cluster: LocalCluster) -> None:
     with LedgerRun(cluster.dsn) as client:
         client.progress(20)
         lose_disk(cluster, "sn-3", "sn-6")
-        until(lambda: "lost" in str(failures(cluster)), TIMEOUT_S, "the loss to be noticed")
+        until(lambda: "lost" in str(failures(cluster)), "the loss to be noticed")
         client.progress(20)
         # Killed during the rebuild: it resumes or starts over.
         cluster.boreal("kill", "sn-3")

@@ -51,7 +51,6 @@ def observed(
     with prometheus(folder, cluster.directory / _TARGETS) as running:
         until(
             lambda: running.values("sum(up) == 16") or None,
-            TIMEOUT_S,
             "a scrape of each of the processes",
         )
         _work(cluster)
@@ -71,7 +70,6 @@ def _work(cluster: LocalCluster) -> None:
     load = cluster.pgbench("--no-vacuum", "--client=2", "--time=3", f"--file={_script(cluster)}")
     until(
         lambda: cluster.instance_status(before).takes_clients or None,
-        TIMEOUT_S,
         "the former writer",
     )
     cluster.query("select count(*), sum(length(repeat)) from cold", cluster.dsn_of(before))
@@ -194,7 +192,7 @@ def test_every_query_of_the_dashboard_returns_data(observed: Prometheus) -> None
         return not missing
 
     try:
-        until(look, TIMEOUT_S, "data of every query")
+        until(look, "data of every query")
     except AssertionError:
         pytest.fail(f"no data of {missing}")
 
@@ -229,7 +227,7 @@ def test_alerts_are_sound_and_quiet_in_a_healthy_cluster(observed: Prometheus) -
     # Debian's promtool knows nothing of Kubernetes.
     for config in ("prometheus.yml", "compose.yml"):
         promtool("check", "config", "--syntax-only", DEPLOY / "prometheus" / config)
-    until(lambda: _evaluated(observed) or None, TIMEOUT_S, "an evaluation of every rule")
+    until(lambda: _evaluated(observed) or None, "an evaluation of every rule")
     rules = [rule for group in observed.ask("rules")["groups"] for rule in group["rules"]]
     assert {rule["health"] for rule in rules} == {"ok"}, rules
     known = set(observed.ask("label/__name__/values"))
@@ -256,7 +254,7 @@ def test_a_lost_zone_is_told(cluster: LocalCluster, observed: Prometheus) -> Non
 
     expected = {"BorealZoneLost", "BorealStorageNodeAway", "BorealNoFurtherNode"}
     expected |= {"BorealLostRedundancy", "BorealProcessDown"}
-    until(lambda: expected <= pending() or None, TIMEOUT_S, "alerts that tell of the zone")
+    until(lambda: expected <= pending() or None, "alerts that tell of the zone")
     zone = observed.ask("query", query="sum by (zone) (boreal_cluster_storage_alive) == 0")
     assert [each["metric"]["zone"] for each in zone["result"]] == ["a"]
 

@@ -22,14 +22,14 @@ def is_paused(dev):
 
 
 def await_pause(dev: LocalCluster) -> None:
-    until(lambda: is_paused(dev), TIMEOUT_S, "the clone to pause")
+    until(lambda: is_paused(dev), "the clone to pause")
 
 
 def test_a_pause_cuts_no_session_and_keeps_what_a_restart_keeps(cluster: LocalCluster) -> None:
     with clone(cluster, "dev", "--pause-after=1") as dev:
         observed = cluster.directory / "clusters" / "dev.json"
         with dev.held():
-            until(observed.exists, TIMEOUT_S, "Prometheus to be told")
+            until(observed.exists, "Prometheus to be told")
             direct = dev.connect(dev.config.instance_dsn("db-1"))
         with direct:
             direct.execute("create table orders (id serial)")
@@ -40,7 +40,7 @@ def test_a_pause_cuts_no_session_and_keeps_what_a_restart_keeps(cluster: LocalCl
                 direct.execute("insert into orders default values")
                 direct.execute(OUTLAST_THE_TIMEOUT)
         await_pause(dev)
-        until(lambda: not observed.exists(), TIMEOUT_S, "Prometheus to be told of the pause")
+        until(lambda: not observed.exists(), "Prometheus to be told of the pause")
 
         with dev.connect(host=dev.config.hosts.instances["db-1"]) as session:
             for query, expected in {

@@ -66,7 +66,7 @@ def _await_step(reader: psycopg.Connection[Any], number: int) -> None:
     def there() -> bool:
         return reader.execute("select max(n) from steps").fetchone() == (number,)
 
-    until(there, TIMEOUT_S, f"commit {number}")
+    until(there, f"commit {number}")
 
 
 @pytest.mark.parametrize(
@@ -119,7 +119,7 @@ def test_a_reader_that_is_unused_holds_back_no_vacuum(cluster: LocalCluster) -> 
             visible, total = writer.execute(pages).fetchone() or (0, 0)
             return int(visible) == int(total) > 40
 
-    until(all_visible_at_once, TIMEOUT_S, "vacuum to find all that was loaded just before")
+    until(all_visible_at_once, "vacuum to find all that was loaded just before")
 
 
 def test_what_a_query_on_a_reader_sees_is_not_vacuumed(cluster: LocalCluster) -> None:

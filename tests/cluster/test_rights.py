@@ -89,10 +89,10 @@ def test_readers_failovers_and_starts_outlive_any_setting(cluster: LocalCluster)
         session.execute("alter database postgres allow_connections false")
     as_admin(cluster, writer, "alter database postgres allow_connections false")
     cluster.boreal("kill", reader)  # it comes back, and cannot open the database again ...
-    until(lambda: serves(cluster, reader, former), TIMEOUT_S, "the reader to be back")
+    until(lambda: serves(cluster, reader, former), "the reader to be back")
     take_all_slots(cluster, reader)
     cluster.boreal("kill", writer)
-    until(lambda: cluster.writer_name() == reader, TIMEOUT_S, "another writer")
+    until(lambda: cluster.writer_name() == reader, "another writer")
     assert cluster.query(PROMISED, other) == [(False, True, True, True)]  # ... but a writer does
 
     as_admin(cluster, reader, "alter role boreal password 'another'")
@@ -139,6 +139,6 @@ def test_a_subscription_gets_each_change_once_over_a_failover(cluster: LocalClus
             if number == 300:
                 cluster.boreal("kill", cluster.writer_name())
         counted = "select count(*), count(distinct i) from sent"
-        until(lambda: cluster.query(counted)[0][1] == 600, TIMEOUT_S, "all changes")
+        until(lambda: cluster.query(counted)[0][1] == 600, "all changes")
         assert cluster.query(counted) == [(600, 600)]
         cluster.query("drop subscription taken")

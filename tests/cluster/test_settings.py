@@ -79,7 +79,7 @@ def _shows(cluster: LocalCluster, instance: str, setting: str, value: str) -> bo
 
 def test_every_difference_to_stock_has_a_reason(cluster: LocalCluster) -> None:
     cluster.boreal("settings", "--reset=work_mem")
-    until(lambda: cluster.query("show work_mem") == [("4MB",)], TIMEOUT_S, "the default")
+    until(lambda: cluster.query("show work_mem") == [("4MB",)], "the default")
     with stock_postgres(defaults={}) as stock:
         there = dict(stock.run(_ALL))
     here = dict(cluster.query(_ALL))
@@ -93,7 +93,7 @@ def test_a_setting_reaches_every_instance(cluster: LocalCluster) -> None:
     cluster.boreal("settings", "work_mem=19MB")
     for name in cluster.instances:
         has = partial(_shows, cluster, name, "work_mem", "19MB")
-        until(has, TIMEOUT_S, name)
+        until(has, name)
     refused = cluster.boreal("settings", "work_mem=20MB", "jit=perhaps", check=False)
     assert 'parameter "jit" requires a Boolean value' in refused
     assert cluster.query("show work_mem") == [("19MB",)]
@@ -109,10 +109,10 @@ def test_force_ssl_refuses_plain_connections(cluster: LocalCluster) -> None:
 
     cluster.boreal("settings", "rds.force_ssl=1")
     for dsn in (cluster.dsn, cluster.reader_dsn, *map(cluster.dsn_of, cluster.instances)):
-        until(partial(is_refused, dsn), TIMEOUT_S, "a plain connection to be refused")
+        until(partial(is_refused, dsn), "a plain connection to be refused")
         assert cluster.query("show rds.force_ssl", dsn) == [("on",)]
     cluster.boreal("settings", "--reset=RDS.force_ssl")
-    until(lambda: not is_refused(cluster.dsn), TIMEOUT_S, "a plain connection")
+    until(lambda: not is_refused(cluster.dsn), "a plain connection")
 
 
 def test_a_restart_is_pending_while_it_would_change_something(cluster: LocalCluster) -> None:
@@ -140,7 +140,7 @@ def test_bad_settings_are_left_out_by_either_route(cluster: LocalCluster) -> Non
     expected = {"app.path": good["app.path"], "work_mem": "2MB", "max_prepared_transactions": "128"}
     expected |= {"synchronous_standby_names": "boreal_storage", "fsync": "off"}
     for name, value in expected.items():
-        until(partial(_shows, cluster, reader, name, value), TIMEOUT_S, name)
+        until(partial(_shows, cluster, reader, name, value), name)
     listed = json.loads(cluster.boreal("settings", "--json"))
     assert {each["name"] for each in listed if "problem" in each} == bad.keys()
     assert "Boolean" in cluster.boreal("settings", "jit=perhaps", check=False)
@@ -165,7 +165,7 @@ def test_two_phase_commit_outlives_a_failover(cluster: LocalCluster) -> None:
 def test_what_waits_for_a_restart_comes_one_by_one(cluster: LocalCluster) -> None:
     """The writer allows for more than its reader does: that one starts over by itself."""
     for name in cluster.instances:  # the former writer may still be on its way back
-        until(partial(_shows, cluster, name, "max_connections", "100"), TIMEOUT_S, name)
+        until(partial(_shows, cluster, name, "max_connections", "100"), name)
     reader, writer = cluster.reader_names()[0], cluster.writer_name()
     first = json.loads(cluster.boreal("settings", "--json", "max_connections=130"))
     assert [each for each in first if each["name"] == "max_connections"] == [
@@ -176,7 +176,7 @@ def test_what_waits_for_a_restart_comes_one_by_one(cluster: LocalCluster) -> Non
     cluster.boreal("failover", f"--target={added}")
     for name in cluster.instances:
         has = partial(_shows, cluster, name, "max_connections", "130")
-        until(has, TIMEOUT_S, f"{name} to have it")
+        until(has, f"{name} to have it")
     cluster.query("create table written as select 2 as n")
     assert cluster.query("select n from written", cluster.reader_dsn) == [(2,)]
     assert "can only be raised" in cluster.boreal("settings", "max_connections=20", check=False)

@@ -236,7 +236,6 @@ def test_a_process_without_a_certificate_is_not_taken_in(
     try:
         until(
             lambda: '"heard": false' in said.read_text(),
-            TIMEOUT_S,
             "it to notice that nobody listens",
         )
         assert [node["name"] for node in cluster.status()["storage"]] == [

@@ -15,7 +15,8 @@ import psycopg
 import pytest
 
 from boreal.types import PAGE_BYTES, parse_lsn
-from compute_node.config import ADMIN, DATABASE
+from compute_node.config import ADMIN
+from compute_node.engines.postgres.names import DATABASE
 from storage_node.index.imported_pages import map_bytes, pack_page, unpack_page
 from tests.cluster.local import BOREAL, LocalCluster, until
 from tests.support.waiting import TIMEOUT_S
@@ -118,7 +119,7 @@ def test_a_page_that_is_wrong_on_one_node(cluster: LocalCluster) -> None:
     change_an_imported_page(cluster)
     assert verify(cluster, "--offline", NODE)[0] == 0  # a right checksum
     cluster.boreal("restart", NODE)
-    until(lambda: caught_up(cluster), TIMEOUT_S, "the node that was away to catch up")
+    until(lambda: caught_up(cluster), "the node that was away to catch up")
     code, text = verify(cluster)
     assert code == 1
     differing = [line for line in text.splitlines() if "differs" in line]

@@ -81,7 +81,7 @@ def test_a_second_cluster_at_the_same_port_has_addresses_of_its_own(cluster, rds
         "from aurora_replica_status()"
     )
     with connect(cluster, own) as connection:
-        until(lambda: connection.execute(topology).fetchall() == [(own, True)], TIMEOUT_S, own)
+        until(lambda: connection.execute(topology).fetchall() == [(own, True)], own)
 
 
 def test_the_command_refuses_a_port_that_is_taken(cluster):
@@ -97,7 +97,6 @@ def test_encryption_is_inherited_by_branches_and_rebuilt_copies(cluster, twin):
     lose_disk(cluster, "sn-6")
     until(
         lambda: all(len(encrypted_volumes(cluster, node)) == 2 for node in NODES),
-        TIMEOUT_S,
         "both volumes, and no other, to be encrypted on every node",
     )
     whole(cluster)

@@ -47,7 +47,7 @@ def moved_past(cluster: LocalCluster, lsn: int) -> dict[str, int]:
         now = starts(cluster)
         return now if len(now) == len(NODES) and min(now.values()) > lsn else None
 
-    return until(moved, TIMEOUT_S, "every node to drop log")
+    return until(moved, "every node to drop log")
 
 
 def scl(cluster: LocalCluster, name: str) -> int:
@@ -83,7 +83,6 @@ def test_wal_is_collected_once_it_is_unneeded_and_not_before() -> None:
             cluster.boreal("restart", "sn-4")
             until(
                 lambda: scl(cluster, "sn-4") > held + 6 * WAL_SEGMENT_BYTES,
-                TIMEOUT_S,
                 "sn-4 to return",
             )
             go_on(cluster, 4)

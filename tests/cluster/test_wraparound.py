@@ -168,7 +168,7 @@ def test_freezing_truncates_the_commit_log_across_the_boundary(cluster: LocalClu
     add_one(cluster)
     cluster.query(_USE_UP_XIDS)
     last_file = cluster.pgdata(cluster.writer_name()) / "pg_xact" / "0FFF"
-    until(lambda: not last_file.exists(), TIMEOUT_S, "autovacuum to freeze every database")
+    until(lambda: not last_file.exists(), "autovacuum to freeze every database")
     cluster.boreal("failover")
     check(cluster, 2)
     cluster.boreal("verify")

@@ -20,7 +20,7 @@ from compute_node.engines.postgres.pages.read_point import indexed_by_enough, ke
 from compute_node.shipping.gc_horizons import GcHorizons
 from compute_node.storage.client import IndexState
 from compute_node.storage.volume_client import VolumeClient
-from tests.compute_node.fleet_node import LOG_START, FleetNode, running
+from tests.support.fake_storage import LOG_START, FakeStorageNode, running
 from tests.support.waiting import TIMEOUT_S
 
 
@@ -51,7 +51,7 @@ def test_of_three_that_make_pages_two_will_do() -> None:
     assert indexed_by_enough({}, 3) == 0
 
 
-class IndexingNode(FleetNode):
+class IndexingNode(FakeStorageNode):
     """Has indexed the WAL up to `indexed`."""
 
     indexed = LOG_START
