@@ -8,7 +8,7 @@ AGAINST ?= local
 PORT    ?= 54330
 VENV   := .venv
 # Runs in one process, because it reports the record types that all its tests covered.
-ORACLE := tests/redo/test_oracle.py
+ORACLE := tests/integration/redo/test_oracle.py
 BIN    := $(VENV)/bin
 STAMP  := $(VENV)/.installed
 PIP    := $(BIN)/pip --quiet --disable-pip-version-check
@@ -65,7 +65,7 @@ up: setup          ## start a cluster (ARGS="--port N --data-dir DIR")
 down: setup        ## stop it
 	@$(BIN)/boreal down $(ARGS)
 
-test: setup        ## the test suite, or part of it (ARGS="tests/quorum -k name")
+test: setup        ## the test suite, or part of it (ARGS="tests/unit/quorum -k name")
 ifdef ARGS
 	@$(PYTEST) $(ARGS)
 else

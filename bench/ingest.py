@@ -41,8 +41,8 @@ from storage_node.index.page_index import PageIndex
 from storage_node.log.segment import Segment
 from storage_node.log.state_file import VolumeMetadata
 from storage_node.pages.materialize import Materializer
-from tests.storage_node.recorded_run import read_relation_files
 from tests.support.stock_postgres import StockPostgres, stock_postgres
+from tests.support.storage_node.recorded_run import read_relation_files
 
 _ENGINE = engines.lookup()
 _APPEND_BYTES = 1 << 20

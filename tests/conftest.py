@@ -43,7 +43,7 @@ class _ByFile(LoadScopeScheduling):
     def _split_scope(self, nodeid: str) -> str:
         file = nodeid.partition("::")[0]
         if file not in _groups:
-            shares = "/cluster/" in file
+            shares = "/e2e/" in file
             _groups[file] = f"cluster {len(_groups) % _CLUSTERS}" if shares else file
         return _groups[file]
 

@@ -4,7 +4,7 @@ A volume's log is one byte stream, stored on six segments. A byte range is *dura
 them hold it. Each writer has its own volume epoch. This package alone decides what a writer may do
 to the log that its predecessors left.
 
-Safety claim, which tests/quorum checks over every interleaving it can reach: **a record whose end
+Safety claim, which the simulator checks over every interleaving it reaches: **a record whose end
 was once at or below a VDL is in every later writer's log, unchanged. So two writers never both get
 four acks for different records at the same LSN.** (An incomplete record carries no promise: the VDL
 may pass over its bytes, and recovery truncates them.)

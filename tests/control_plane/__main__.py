@@ -13,11 +13,11 @@ import sys
 
 import hypothesis
 from hypothesis.stateful import run_state_machine_as_test
+from tests.support.quorum.__main__ import main
 
 from boreal.errors import Internal
 from boreal.observability import logs
-from tests.control_plane.test_coordinator_at_random import ControlPlaneLife
-from tests.quorum.__main__ import main
+from tests.unit.control_plane.test_coordinator_at_random import ControlPlaneLife
 
 _SETTINGS = hypothesis.settings(
     max_examples=3,  # the first is always the simplest there is

@@ -23,8 +23,8 @@ import psycopg
 
 from boreal.engines.postgres.installation import client_program
 from boreal.names import HOST
-from tests.cluster.local import BOREAL, until
 from tests.deploy.docker_engine import compose, docker, run
+from tests.e2e.local import BOREAL, until
 from tests.support.ports import free_ports
 from tests.support.services import unavailable
 from tests.support.waiting import TIMEOUT_S

@@ -24,9 +24,9 @@ import pytest
 from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
 from lab.workloads.ledger_run import LedgerRun
-from tests.cluster.local import BOREAL, until
 from tests.deploy.composed import REPOSITORY, ComposedCluster, composed_cluster
 from tests.deploy.docker_engine import docker, engine, need_base_image, run
+from tests.e2e.local import BOREAL, until
 from tests.support.aws_account import Account
 from tests.support.ports import free_ports
 from tests.support.waiting import TIMEOUT_S
@@ -282,7 +282,7 @@ def test_an_experiment_is_run_against_it(
     running: Running, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
-    file = REPOSITORY / "tests/lab/in-containers.yaml"
+    file = REPOSITORY / "tests/support/lab/in-containers.yaml"
     told = running.cluster.experiment(str(file), f"--report={tmp_path}/report.html")
     assert "4 of 4 faults hit" in told
     whole(running.cluster)

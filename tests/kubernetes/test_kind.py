@@ -14,9 +14,9 @@ from typing import Any
 import pytest
 
 from lab.workloads.ledger_run import LedgerRun
-from tests.cluster.local import BOREAL
 from tests.deploy.composed import REPOSITORY
 from tests.deploy.docker_engine import docker, run
+from tests.e2e.local import BOREAL
 from tests.kubernetes.kind import (
     MACHINES,
     applied,
@@ -145,7 +145,7 @@ def test_instances_are_updated_one_by_one(client: LedgerRun) -> None:
 
 def test_an_experiment_is_run_against_it(dsn: str, tmp_path: Path) -> None:
     until(is_healthy, "the cluster to be healthy")
-    file = REPOSITORY / "tests/lab/in-containers.yaml"
+    file = REPOSITORY / "tests/support/lab/in-containers.yaml"
     options = ("--against=kubernetes", f"--report={tmp_path}/report.html")
     told = run(
         [BOREAL, "experiment", "run", str(file), *options],

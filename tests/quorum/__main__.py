@@ -12,8 +12,8 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ProcessPoolExecutor
 
 from boreal.errors import Internal
-from tests.quorum.parts import Violation
-from tests.quorum.simulator import Simulation, run_seed
+from tests.support.quorum.parts import Violation
+from tests.support.quorum.simulator import Simulation, run_seed
 
 _ACTIONS = 600
 _SHOWN = 20

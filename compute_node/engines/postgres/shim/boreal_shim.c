@@ -2,7 +2,7 @@
  * The page shim: LD_PRELOADed into stock PostgreSQL 16, it makes relation files a cache of the
  * volume, accepts connections from the endpoints, and enforces the writer's lease.
  *
- * A module calls only modules below it in this list (tests/compute_node/test_shim_layers.py):
+ * A module calls only modules below it in this list (tests/unit/compute_node/test_shim_layers.py):
  *
  *	boreal_shim				initialization
  *	file_hooks				libc interposers: open, pread, pwrite, unlink, ...

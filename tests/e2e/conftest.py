@@ -1,0 +1,45 @@
+"""One running cluster for the tests of a module; each leaves it whole for the next."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.e2e.lending import Lender
+from tests.e2e.local import LocalCluster
+from tests.e2e.roles import settled
+
+
+@pytest.fixture(scope="package")
+def lender() -> Iterator[Lender]:
+    lender = Lender()
+    yield lender
+    lender.discard()
+
+
+@pytest.fixture(scope="module")
+def cluster(request: pytest.FixtureRequest, lender: Lender) -> Iterator[LocalCluster]:
+    """With as many readers as the module's READERS says, and a ledger for recording clients."""
+    failed = request.session.testsfailed
+    running = lender.lend(getattr(request.module, "READERS", 0))
+    running.query("create table ledger (client text, n int, primary key (client, n))")
+    settled(running)
+    yield running
+    if request.session.testsfailed > failed:
+        lender.discard()  # whatever ails it
+
+
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    """Modules that want as many readers follow each other: to change that takes longest."""
+    here = Path(__file__).parent
+    places = [at for at, item in enumerate(items) if here in item.path.parents]
+    ours = sorted((items[at] for at in places), key=_readers)
+    for at, item in zip(places, ours, strict=True):
+        items[at] = item
+
+
+def _readers(item: pytest.Item) -> int:
+    module = item.getparent(pytest.Module)
+    return getattr(module.obj if module else None, "READERS", 0)

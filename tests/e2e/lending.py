@@ -1,0 +1,64 @@
+"""One cluster for many modules of tests, since to make one is most of what a short module costs."""
+
+from __future__ import annotations
+
+from contextlib import ExitStack
+
+from boreal.local.process_record import ProcessState
+from boreal.local.processes import LocalProcesses
+from tests.e2e.local import LocalCluster, local_cluster
+from tests.e2e.roles import settled
+from tests.support.waiting import TIMEOUT_S
+
+_FIRST = "db-1"
+_LEFT = """
+    select format('drop %s if exists %s cascade',
+            case relkind when 'v' then 'view' when 'm' then 'materialized view'
+                when 'S' then 'sequence' else 'table' end, oid::regclass)
+    from pg_class
+    where relnamespace = 'public'::regnamespace and relkind in ('r', 'p', 'v', 'm', 'S')
+        and pg_has_role(relowner, 'usage')
+"""
+"""What drops the relations that the module before has left."""
+
+
+class Lender:
+    """Invariant: a cluster that is lent runs whole, db-1 writes, and it has no tables of others."""
+
+    def __init__(self) -> None:
+        self._kept = ExitStack()
+        self._cluster: LocalCluster | None = None
+
+    def lend(self, readers: int) -> LocalCluster:
+        """The cluster, with so many readers."""
+        if self._cluster is None:
+            options = (f"--readers={readers}", "--postgres=bundled")
+            self._cluster = self._kept.enter_context(local_cluster(*options))
+        else:
+            self._tidy(self._cluster, readers)
+        return self._cluster
+
+    def discard(self) -> None:
+        """End it; who comes next gets a new one."""
+        self._cluster = None
+        self._kept.close()
+
+    def _tidy(self, cluster: LocalCluster, readers: int) -> None:
+        if not self._is_whole(cluster):
+            cluster.up()
+        settled(cluster)  # the module before may have ended one a moment ago
+        if cluster.writer_name() != _FIRST:
+            cluster.boreal("failover", f"--target={_FIRST}", timeout_s=TIMEOUT_S)
+        for name in cluster.instances[readers + 1 :]:
+            cluster.boreal("remove-reader", name)
+        if len(cluster.instances) <= readers:
+            cluster.up(f"--readers={readers}")
+        left = "; ".join(statement for (statement,) in cluster.query(_LEFT))
+        if left:
+            cluster.query(left)
+
+    def _is_whole(self, cluster: LocalCluster) -> bool:
+        """Whether every process runs: `up` would find nothing to do."""
+        processes = LocalProcesses(cluster.directory)
+        states = {processes.status(name).state for name in cluster.config.names}
+        return states == {ProcessState.RUNNING}

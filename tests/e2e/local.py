@@ -1,0 +1,238 @@
+"""A whole cluster of real processes, driven as a person drives it: by the `boreal` command."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import shutil
+import subprocess
+import sys
+import tempfile
+from collections.abc import Iterator
+from contextlib import AsyncExitStack, contextmanager
+from pathlib import Path
+from typing import Any
+
+import psutil
+import psycopg
+
+from boreal.client.control import connect
+from boreal.engines.postgres.binaries import PostgresBinaries, find_binaries
+from boreal.errors import NotWriter
+from boreal.local import cluster, ports
+from boreal.local.processes import LocalProcesses
+from boreal.names import CACHE_RECORD
+from boreal.rpc.generated import compute_pb2
+from boreal_cli import status
+from boreal_cli.pausing import resumed
+from tests.support.waiting import TIMEOUT_S, until
+
+BOREAL = str(Path(sys.executable).with_name("boreal"))
+NODES = tuple(f"sn-{n}" for n in range(1, 7))
+
+
+class LocalCluster:
+    """One cluster in a directory of its own."""
+
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
+        self.port = ports.free_ports(1)[0]
+
+    def boreal(self, *arguments: str, timeout_s: float = TIMEOUT_S, check: bool = True) -> str:
+        """Run one `boreal` command on this cluster; return what it printed."""
+        verb, *rest = arguments
+        done = subprocess.run(
+            [BOREAL, verb, f"--data-dir={self.directory}", *rest],
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+            timeout=timeout_s,
+            check=False,
+        )
+        if check and done.returncode != 0:
+            raise AssertionError(f"boreal {' '.join(arguments)} failed:\n{done.stdout}")
+        return done.stdout
+
+    def up(self, *options: str) -> None:
+        """Start it, or what is missing of it."""
+        self.boreal("up", f"--port={self.port}", *options, timeout_s=TIMEOUT_S)
+
+    def status(self) -> dict[str, Any]:
+        """What `boreal status --json` prints, without a process for each time a test asks."""
+        return status.to_json(asyncio.run(status.gather(self.config)))
+
+    @property
+    def config(self) -> cluster.ClusterConfig:
+        """Names, ports, connection strings."""
+        return cluster.load(self.directory)
+
+    @property
+    def dsn(self) -> str:
+        """The master user's connection string, at the writer endpoint."""
+        return self.config.dsn
+
+    @property
+    def reader_dsn(self) -> str:
+        """The same at the reader endpoint."""
+        return self.config.reader_dsn
+
+    def dsn_of(self, instance: str) -> str:
+        """The same at one instance, whatever its role."""
+        return self.config.instance_dsn(instance)
+
+    def connect(
+        self, dsn: str | None = None, **options: Any
+    ) -> psycopg.Connection[tuple[Any, ...]]:
+        """An autocommit connection of the master user; without a `dsn`, to the writer endpoint."""
+        return psycopg.connect(dsn or self.dsn, autocommit=True, connect_timeout=30, **options)
+
+    def query(self, statement: str, dsn: str | None = None) -> list[tuple[Any, ...]]:
+        """Run one statement on a connection of its own, waiting for somebody who answers."""
+        what = f"the cluster to answer {statement!r}"
+        return until(lambda: self._attempt(statement, dsn), what)
+
+    def _attempt(self, statement: str, dsn: str | None) -> list[tuple[Any, ...]] | None:
+        try:
+            with self.connect(dsn) as connection:
+                cursor = connection.execute(statement.encode())
+                return cursor.fetchall() if cursor.description else []
+        except psycopg.OperationalError:
+            return None
+
+    # --- instances -------------------------------------------------------------------------------
+
+    @property
+    def instances(self) -> tuple[str, ...]:
+        """Every instance's name."""
+        return self.config.instance_names
+
+    def writer_name(self) -> str:
+        """The writer at work, waited for if there is none."""
+        return until(lambda: self._writer() or None, "a writer").instance
+
+    def reader_names(self) -> list[str]:
+        """The instances that are not the writer at work."""
+        writer = self.writer_name()
+        return [name for name in self.instances if name != writer]
+
+    def _writer(self) -> compute_pb2.ComputeStatus | None:
+        async def ask() -> compute_pb2.ComputeStatus:
+            async with connect(self.config) as remote:
+                return await remote.writer()
+
+        try:
+            return asyncio.run(ask())
+        except NotWriter:
+            return None
+
+    def instance_status(self, name: str) -> compute_pb2.ComputeStatus:
+        """What an instance says of itself."""
+
+        async def ask() -> compute_pb2.ComputeStatus:
+            async with connect(self.config) as remote:
+                return await remote.instance_status(name)
+
+        return asyncio.run(ask())
+
+    def catalog(self, call):
+        """The result of `call`, a coroutine function that takes the catalog's client."""
+
+        async def ask():
+            async with connect(self.config) as control:
+                return await call(control.catalog)
+
+        return asyncio.run(ask())
+
+    def entry(self):
+        """This cluster's spec and state."""
+        return self.catalog(lambda catalog: catalog.get(self.config.name))
+
+    @contextmanager
+    def held(self):
+        """Within it the cluster runs and does not pause."""
+        with asyncio.Runner() as runner:
+            stack = AsyncExitStack()
+            runner.run(stack.enter_async_context(resumed(self.config)))
+            try:
+                yield
+            finally:
+                runner.run(stack.aclose())
+
+    def agent_address(self) -> str:
+        """Of the present writer's agent."""
+        return self.config.instance(self.writer_name()).agent_address
+
+    def pgdata(self, instance: str = "db-1") -> Path:
+        """An instance's PostgreSQL data directory."""
+        return self.directory / instance / "pgdata"
+
+    def kill_cold(self, instance: str = "db-1") -> None:
+        """Kill an instance whose next life is to have every page from storage."""
+        (self.directory / instance / CACHE_RECORD).unlink(missing_ok=True)
+        self.boreal("kill", instance)
+
+    def restart_with(self, name: str, *options: str) -> None:
+        """Start a process anew with these options beside its own."""
+        record = json.loads((self.directory / "run" / f"{name}.json").read_text())
+        LocalProcesses(self.directory).restart(name, [*record["command"], *options])
+
+    def postmaster(self, instance: str = "db-1") -> int:
+        """The pid of an instance's PostgreSQL."""
+        return int((self.pgdata(instance) / "postmaster.pid").read_text().split()[0])
+
+    def events(self) -> list[dict[str, Any]]:
+        """`boreal events --json`."""
+        return [json.loads(line) for line in self.boreal("events", "--json").splitlines()]
+
+    @property
+    def engine(self) -> PostgresBinaries:
+        """The PostgreSQL it runs."""
+        return find_binaries(self.config.engine_dir, self.config.postgres)
+
+    def pid(self, name: str) -> int:
+        """The pid of a process of the cluster."""
+        record = json.loads((self.directory / "run" / f"{name}.json").read_text())
+        return int(record["pid"])
+
+    def take_bundle(self) -> int:
+        """Have the writer take a bundle; return the LSN it is consistent at."""
+
+        async def ask() -> int:
+            async with connect(self.config) as remote:
+                return (await remote.take_bundle()).end_lsn
+
+        return asyncio.run(ask())
+
+    def kill_pid(self, pid: int, name: str) -> None:
+        """SIGKILL one process of the cluster, after a look that it is the one meant."""
+        process = psutil.Process(pid)
+        assert process.name() == name
+        assert any(str(self.directory) in part for part in process.cmdline())
+        process.kill()
+
+    def pgbench(self, *arguments: str, dsn: str | None = None) -> subprocess.Popen[str]:
+        """Start pgbench; without a `dsn`, at the writer endpoint."""
+        return subprocess.Popen(
+            [str(self.engine.tool("pgbench")), *arguments, dsn or self.dsn],
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+        )
+
+
+@contextmanager
+def local_cluster(*options: str) -> Iterator[LocalCluster]:
+    """A running cluster, gone without a trace afterwards. `options` are those of `boreal up`."""
+    directory = Path(tempfile.mkdtemp(prefix="boreal-test-", dir="/var/tmp"))
+    directory.chmod(0o755)  # PostgreSQL's account must get in
+    running = LocalCluster(directory)
+    try:
+        running.up(*options)
+        yield running
+    finally:
+        try:
+            running.boreal("down", timeout_s=TIMEOUT_S)
+        finally:
+            shutil.rmtree(directory)

@@ -1,0 +1,70 @@
+"""Goal: drizzle-orm and kysely-data-api run migrations and parameterised queries on the Data API.
+
+Method: the libraries, installed from npm, run the programs in data_api_clients/ against a real
+cluster, with Boreal's defaults and in strict mode. The programs assert what they read.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import subprocess
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+
+import pytest
+
+from tests.e2e.local import LocalCluster
+from tests.support.aws_account import Account
+from tests.support.services import require
+
+pytestmark = pytest.mark.long
+
+ARN = "arn:aws:rds:us-west-2:111122223333:cluster:main"
+
+
+def run(command: list[str], directory: Path, variables: Mapping[str, str]) -> None:
+    done = subprocess.run(
+        command,
+        cwd=directory,
+        env={**os.environ, **variables, "AWS_EC2_METADATA_DISABLED": "true"},
+        capture_output=True,
+        text=True,
+        timeout=300,
+        check=False,
+    )
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+@pytest.fixture(scope="module")
+def programs(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    require("npm")
+    directory = tmp_path_factory.mktemp("npm") / "programs"
+    shutil.copytree(Path(__file__).with_name("data_api_clients"), directory)
+    run(["npm", "install", "--ignore-scripts", "--no-audit", "--no-fund"], directory, {})
+    return directory
+
+
+@pytest.fixture(scope="module")
+def secret(cluster: LocalCluster) -> Iterator[str]:
+    account = Account(cluster.boreal("aws-env"))
+    account.client("rds").enable_http_endpoint(ResourceArn=ARN)
+    secrets = account.client("secretsmanager")
+    value = json.dumps({"username": "boreal", "password": cluster.config.master_password})
+    yield secrets.create_secret(Name="clients", SecretString=value)["ARN"]
+    secrets.delete_secret(SecretId="clients", ForceDeleteWithoutRecovery=True)
+    cluster.boreal("aws-env", "--no-strict")
+
+
+@pytest.mark.parametrize("mode", ["no-strict", "strict"])
+@pytest.mark.parametrize("library", ["drizzle", "kysely"])
+def test_migrations_and_queries(
+    cluster: LocalCluster, programs: Path, secret: str, library: str, mode: str
+) -> None:
+    variables = Account(cluster.boreal("aws-env", f"--{mode}")).variables
+    cluster.query(f"create database {library}")
+    try:
+        run(["node", f"{library}.mjs", ARN, secret, library, mode], programs, variables)
+    finally:
+        cluster.query(f"drop database {library} with (force)")

@@ -1,0 +1,199 @@
+"""Goal: of what SQL wrote nothing can be read on the disks of an encrypted cluster's storage nodes,
+and they do all that others do: start again, clone, make a lost copy, open what was there before.
+
+Method: a word is written to a table, an index and a prepared transaction's name, and looked for in
+every file of the storage nodes. In those of a plain cluster it is found: in the log, in pages, and
+in bundles, which bring what PostgreSQL keeps of such transactions.
+"""
+
+from __future__ import annotations
+
+import json
+import shutil
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from storage_node.log.state_file import read_state
+from tests.e2e.clones import clone
+from tests.e2e.local import NODES, LocalCluster, local_cluster, until
+from tests.e2e.test_aws import CREATE, INSTANCE, available, deleted
+from tests.e2e.test_lost_disk import failures, lose_disk, whole
+from tests.e2e.test_released import answers
+from tests.support.aws_account import Account
+from tests.support.waiting import TIMEOUT_S
+
+WORD = "zebrafinch"
+_STORED_BYTES = 2 * 1024 * 1024
+
+
+@pytest.fixture(scope="module")
+def encrypted() -> Iterator[LocalCluster]:
+    with local_cluster("--encrypt", "--postgres=bundled") as cluster:
+        write_words(cluster)
+        yield cluster
+
+
+def write_words(cluster: LocalCluster) -> None:
+    """In more log than is left to be indexed again, so that storage makes pages of it."""
+    cluster.query(
+        f"create table words as select n, '{WORD}' || n word, repeat('-', 200) from "
+        "generate_series(1, 20000) n"
+    )
+    cluster.query("create index on words (word)")
+    with cluster.connect() as connection:
+        for statement in ("begin", "create table prepared ()", f"prepare transaction '{WORD}'"):
+            connection.execute(statement.encode())
+    cluster.query("checkpoint")
+    cluster.take_bundle()
+
+
+def pages_are_stored(cluster: LocalCluster) -> bool:
+    """Whether each node has made versions of them, and not only keeps their log."""
+    files = [
+        path for node in NODES for path in (cluster.directory / node).glob("**/index/data.mdb")
+    ]
+    return all(path.stat().st_blocks * 512 > _STORED_BYTES for path in files)
+
+
+def readable(cluster: LocalCluster, *nodes: str) -> set[str]:
+    """In which directories of a volume the word is found."""
+    found = set()
+    for node in nodes or NODES:
+        volumes = cluster.directory / node / "volumes"
+        for path in filter(Path.is_file, volumes.rglob("*")):
+            if WORD.encode() in path.read_bytes():
+                found.add("/".join(path.relative_to(volumes).parts[1:3]))
+    return {place if place.startswith("pages") else place.split("/")[0] for place in found}
+
+
+@pytest.mark.timeout(900)
+def test_a_plain_cluster_can_be_read_on_its_disks() -> None:
+    """Else the next test could not fail."""
+    with local_cluster("--postgres=bundled") as cluster:
+        write_words(cluster)
+        until(lambda: pages_are_stored(cluster), "pages to be stored")
+        assert not cluster.config.encrypted
+        assert readable(cluster) == {"log", "pages/index", "bundles"}
+        refused = cluster.boreal("up", "--encrypt", check=False)
+        assert "that stays so" in refused
+
+
+@pytest.mark.timeout(900)
+def test_nothing_can_be_read_of_an_encrypted_one(encrypted: LocalCluster) -> None:
+    until(lambda: pages_are_stored(encrypted), "pages to be stored")
+    assert encrypted.config.encrypted
+    assert readable(encrypted) == set()
+    encrypted.boreal("down", timeout_s=TIMEOUT_S)
+    assert "0 damages" in encrypted.boreal("verify", "--offline=sn-1")
+    encrypted.up()
+    assert encrypted.query("select count(*), min(word) from words") == [(20000, f"{WORD}1")]
+    encrypted.query(f"update words set word = '{WORD}' || -n")
+    assert "0  pages differ" in encrypted.boreal("verify")
+    assert readable(encrypted) == set()
+
+
+@pytest.mark.timeout(900)
+def test_a_clone_has_keys_of_its_own(encrypted: LocalCluster) -> None:
+    with clone(encrypted, "dev") as dev:
+        assert dev.query("select count(*) from words") == [(20000,)]
+        dev.query(f"update words set word = '{WORD}' || n / 2")
+        assert dev.query("select count(distinct word) from words") == [(10001,)]
+        dev.kill_cold()
+        assert dev.query("select count(distinct word) from words") == [(10001,)]
+        assert readable(encrypted) == set()
+        keys = {path.read_text() for path in encrypted.directory.glob("sn-*/volumes/*/key")}
+        assert len(keys) == 2 * len(NODES)
+
+
+@pytest.mark.timeout(900)
+def test_a_lost_disk_is_filled_again(encrypted: LocalCluster) -> None:
+    lose_disk(encrypted, "sn-3")
+    until(lambda: "lost" in str(failures(encrypted)), "the loss to be noticed")
+    whole(encrypted)
+    assert "0  pages differ" in encrypted.boreal("verify")
+    assert any((encrypted.directory / "sn-3" / "volumes").glob("*/key"))
+    assert readable(encrypted, "sn-3") == set()
+
+
+@pytest.mark.timeout(900)
+def test_a_node_without_the_right_key_says_so_and_touches_nothing(encrypted: LocalCluster) -> None:
+    """The others have a quorum. With the key it is whole again at once."""
+    key = encrypted.config.master_key_file
+    right = key.read_text()
+    encrypted.boreal("kill", "sn-5")
+    try:
+        key.write_text("00" * 32)
+        encrypted.boreal("restart", "sn-5")
+        until(lambda: "encrypted under" in failures(encrypted).get("sn-5", ""), "why")
+        encrypted.query("create table meanwhile (n int)")
+        key.unlink()
+        encrypted.boreal("kill", "sn-5")
+        assert "cannot read the master key" in encrypted.boreal("restart", "sn-5", check=False)
+    finally:
+        key.write_text(right)
+    encrypted.boreal("restart", "sn-5")
+    whole(encrypted)
+    assert "0  pages differ" in encrypted.boreal("verify")
+
+
+@pytest.mark.timeout(900)
+def test_the_key_can_be_kept_elsewhere(encrypted: LocalCluster, tmp_path: Path) -> None:
+    encrypted.boreal("down", timeout_s=TIMEOUT_S)
+    elsewhere = tmp_path / "a key"
+    refused = encrypted.boreal("up", f"--master-key={elsewhere}", check=False)
+    assert "openssl rand -hex 32" in refused
+    here = encrypted.config.master_key_file
+    shutil.move(here, elsewhere)
+    encrypted.up(f"--master-key={elsewhere}")
+    assert encrypted.query("select count(*) from words") == [(20000,)]
+    assert encrypted.config.master_key_file == elsewhere
+    assert not here.exists()
+
+
+@pytest.mark.timeout(900)
+@pytest.mark.long
+def test_a_released_volume_stays_as_it_is_beside_an_encrypted_one(
+    released: tuple[str, LocalCluster],
+) -> None:
+    """Its nodes are given a master key one day. What they make from then on is encrypted, be it a
+    lost copy."""
+    name, cluster = released
+    expected = (Path(__file__).parents[1] / "released" / f"{name}.txt").read_text()
+    stored = cluster.directory / "cluster.json"
+    (cluster.directory / "master-key").write_text("5a" * 32)
+    stored.write_text(json.dumps(json.loads(stored.read_text()) | {"master_key": "master-key"}))
+
+    def sealed(node: str) -> list[bool]:
+        states = (cluster.directory / node / "volumes").glob("*/state")
+        return sorted(read_state(path).encrypted for path in states)
+
+    try:
+        cluster.boreal("up", timeout_s=TIMEOUT_S)
+        assert answers(cluster, name) == expected
+        with clone(cluster, "dev") as dev:
+            assert sealed("sn-1") == [False, True]
+            assert answers(dev, name) == expected
+        assert "0  pages differ" in cluster.boreal("verify")
+        lose_disk(cluster, "sn-2")
+        until(lambda: "lost" in str(failures(cluster)), "the loss to be noticed")
+        whole(cluster)
+        assert (sealed("sn-1"), sealed("sn-2")) == ([False], [True])
+        assert answers(cluster, name) == expected
+    finally:
+        cluster.boreal("down", timeout_s=TIMEOUT_S)
+
+
+@pytest.mark.timeout(900)
+@pytest.mark.long
+def test_auroras_own_commands_run_as_they_are(encrypted: LocalCluster) -> None:
+    account = Account(encrypted.boreal("aws-env"))
+    account.aws(f"{CREATE} --storage-encrypted --kms-key-id alias/aurora")
+    account.aws(INSTANCE.format(role="writer"))
+    rds = account.client("rds")
+    made = available(rds, "prod-app")
+    assert (made["StorageEncrypted"], made["KmsKeyId"]) == (True, "alias/aurora")
+    rds.modify_db_cluster(DBClusterIdentifier="prod-app", DeletionProtection=False)
+    available(rds, "prod-app")
+    deleted(rds, "prod-app")

@@ -1,0 +1,356 @@
+"""Goal: several clusters on the same storage nodes, none of which is in another's way.
+
+Method: the service in this process; the test plays six storage nodes that find and make what they
+are told to, and an instance of each cluster.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager, closing
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from boreal.errors import BadUsage, BorealError
+from boreal.rpc.edge import calling, error_to_wire, make_server, open_channel
+from boreal.rpc.generated import (
+    common_pb2,
+    compute_pb2,
+    compute_pb2_grpc,
+    control_pb2,
+    control_pb2_grpc,
+)
+from boreal.settings_store import SettingsStore
+from control_plane.__main__ import add_services, new_volume_id
+from control_plane.catalog.store import Catalog
+from control_plane.change_signal import ChangeSignal
+from control_plane.cluster.coordinator import Coordinator, OtherClusters
+from control_plane.cluster.state import ControlState
+from control_plane.cluster.storage_nodes import StorageNodes
+from control_plane.cluster_service import ClusterService
+from control_plane.runtime import Runtime
+from tests.support.cli.kit import Agent
+from tests.support.control_plane.members import Instance, Members
+from tests.support.waiting import TIMEOUT_S
+
+LINEAGE = [common_pb2.EpochStart(epoch=1, start_lsn=0)]
+
+
+class Storage:
+    """Six storage nodes; all know the same."""
+
+    def __init__(self, stub: control_pb2_grpc.ControlAsyncStub) -> None:
+        self._stub = stub
+        self.held: set[str] = set()
+        self.refusal: BorealError | None = None
+        """Why there is no such state."""
+        self.asked: list[control_pb2.WantedPoint] = []
+        self.deleted: list[str] = []
+        self.late: set[str] = set()
+        """What sn-1 is still making."""
+        self._ancestors: dict[str, str] = {}
+        """What each branch begins with."""
+        self._points: dict[str, control_pb2.PointAnswer] = {}
+
+    async def run(self) -> None:
+        while True:
+            for number in range(1, 7):
+                answer = await self.beat(number)
+            self._obey(answer)
+            await asyncio.sleep(0.01)
+
+    async def beat(self, number: int, wait_ms: int = 0) -> control_pb2.StorageHeartbeatResponse:
+        addresses = control_pb2.StorageAddresses(log="h:1", frames="h:2", pages="h:3")
+        late = self.late if number == 1 else set()
+        segments = [
+            control_pb2.SegmentReport(volume_id=volume, promised_epoch=1)
+            for volume in self.held - late
+        ]
+        request = control_pb2.StorageHeartbeatRequest(
+            node=control_pb2.StorageNode(name=f"sn-{number}", zone="a", addresses=addresses),
+            segments=segments,
+            points=self._points.values(),
+            wait_ms=wait_ms,
+            coming=late,
+        )
+        return await self._stub.StorageHeartbeat(request, timeout=TIMEOUT_S)
+
+    def _obey(self, answer: control_pb2.StorageHeartbeatResponse) -> None:
+        self._points = {}
+        for branch in answer.branches:
+            if branch.HasField("point"):
+                self.held.add(branch.volume_id)
+                self._ancestors[branch.volume_id] = branch.parent_id
+                continue
+            self.asked.append(branch.wanted)
+            found = control_pb2.PointAnswer(volume_id=branch.volume_id)
+            if self.refusal:
+                found.error.CopyFrom(error_to_wire(self.refusal))
+            else:
+                point = control_pb2.Point(
+                    lsn=100, bundle_end_lsn=90, lineage=LINEAGE, system_identifier=7
+                )
+                found.point.CopyFrom(point)
+                found.log_goes_on = bool(branch.wanted.lsn)
+            self._points[branch.volume_id] = found
+        needed = {self._ancestors.get(volume) for volume in self.held}
+        gone = [volume for volume in answer.given_up if volume not in needed]
+        self.held -= set(gone)
+        self.deleted += gone
+
+
+class Fleet:
+    """A control plane, its storage nodes, and db-1 that writes in the first cluster."""
+
+    def __init__(self, stub: control_pb2_grpc.ControlAsyncStub) -> None:
+        self.stub = stub
+        self.storage = Storage(stub)
+        self.writer = Instance(stub, "db-1")
+
+    async def begin(self) -> None:
+        db_1 = self.writer
+        while (order := await db_1.report()).kind != control_pb2.Order.CREATE_VOLUME:
+            await asyncio.sleep(0.01)
+        self.storage.held.add(order.volume.volume_id)
+        await Members(self.stub).created(order.volume)
+        await db_1.start_over()
+        assert (await db_1.report(compute_pb2.WRITER)).kind == control_pb2.Order.WRITE
+
+    async def create(
+        self, name: str, source: str = "", unix_us: int = 0, *, snapshot: bool = False
+    ) -> control_pb2.CreateClusterResponse:
+        request = control_pb2.CreateClusterRequest(
+            name=name, source=source, unix_us=unix_us, snapshot=snapshot
+        )
+        with calling("control", "CreateCluster"):
+            return await self.stub.CreateCluster(request, timeout=TIMEOUT_S)
+
+    async def drop(self, name: str) -> None:
+        with calling("control", "DropCluster"):
+            await self.stub.DropCluster(
+                control_pb2.DropClusterRequest(name=name), timeout=TIMEOUT_S
+            )
+
+    async def clusters(self) -> dict[str, control_pb2.ClusterSummary]:
+        answer = await self.stub.ListClusters(control_pb2.ListClustersRequest(), timeout=TIMEOUT_S)
+        return {each.name: each for each in answer.clusters}
+
+    async def order(self, cluster: str) -> control_pb2.Order:
+        """What db-1 of another cluster is told first."""
+        request = Instance(self.stub, "db-1").request()
+        request.cluster = cluster
+        answer = await self.stub.ComputeHeartbeat(request, timeout=TIMEOUT_S)
+        return answer.order
+
+
+@asynccontextmanager
+async def control_plane(data_dir: Path) -> AsyncIterator[control_pb2_grpc.ControlAsyncStub]:
+    fleet = ChangeSignal()
+    nodes = StorageNodes(time.monotonic)
+
+    def open_cluster(directory: Path, elsewhere: Callable[[], OtherClusters]) -> ClusterService:
+        changes = ChangeSignal(fleet)
+        coordinator = Coordinator(
+            ControlState.open(directory / "control.db"),
+            time.monotonic,
+            new_volume_id,
+            nodes,
+            on_change=changes.notify,
+            elsewhere=elsewhere,
+        )
+        return ClusterService(coordinator, changes, SettingsStore(directory))
+
+    with closing(Catalog(data_dir, open_cluster, asyncio.create_task)) as clusters:
+        server = make_server()
+        add_services(server, clusters, Runtime(), nodes, fleet)
+        port = server.add_insecure_port("127.0.0.1:0")
+        await server.start()
+        async with open_channel(f"127.0.0.1:{port}") as channel:
+            yield control_pb2_grpc.ControlStub(channel)
+        await server.stop(None)
+
+
+@pytest.fixture
+async def fleet(tmp_path: Path) -> AsyncIterator[Fleet]:
+    async with control_plane(tmp_path) as stub:
+        fleet = Fleet(stub)
+        reporting = asyncio.create_task(fleet.storage.run())
+        await fleet.begin()
+        yield fleet
+        reporting.cancel()
+
+
+async def test_a_clone_of_the_present_and_one_of_a_time(fleet: Fleet) -> None:
+    first = (await fleet.clusters())["main"].volume_id
+    made = await fleet.create("dev")
+    assert not fleet.storage.asked[0].parent_rests
+    assert (fleet.storage.asked[0].lsn, fleet.storage.asked[0].unix_us) == (0, 0)
+    assert fleet.storage.asked[-1].lsn == 100  # which is durable by now
+    order = await fleet.order("dev")
+    assert (order.kind, order.volume.volume_id) == (control_pb2.Order.WRITE, made.volume_id)
+    await fleet.create("twig", "dev", int(time.time() * 1e6))
+    found = await fleet.clusters()
+    assert [(each.source, each.lsn) for each in found.values()] == [
+        ("", 0),
+        ("main", 100),
+        ("dev", 100),
+    ]
+    assert found["main"].volume_id == first
+
+
+async def test_a_clone_of_the_present_begins_with_a_new_bundle(fleet: Fleet) -> None:
+    """Else its instance would replay all that was written since the last one."""
+
+    class Slow(Agent):
+        """Meanwhile an instance of the clone asks for orders: it must not make a volume."""
+
+        async def TakeBundle(  # noqa: N802
+            self, request: compute_pb2.TakeBundleRequest, context: Any
+        ) -> compute_pb2.TakeBundleResponse:
+            with (
+                pytest.raises(BadUsage, match="no cluster"),
+                calling("control", "ComputeHeartbeat"),
+            ):
+                await fleet.order("dev")
+            return await super().TakeBundle(request, context)
+
+    agent, server = Slow("db-1"), make_server()
+    compute_pb2_grpc.add_ComputeServicer_to_server(agent, server)
+    port = server.add_insecure_port("127.0.0.1:0")
+    await server.start()
+    request = fleet.writer.request()
+    request.address, request.status.vdl = f"127.0.0.1:{port}", 1 << 20
+    await fleet.stub.ComputeHeartbeat(request, timeout=TIMEOUT_S)
+    await fleet.create("then", unix_us=int(time.time() * 1e6))
+    assert agent.bundles == 0
+    await fleet.create("dev")
+    assert agent.bundles == 1
+    assert (await fleet.order("dev")).kind == control_pb2.Order.WRITE
+    await server.stop(None)
+    await fleet.create("other")  # it does without
+
+
+async def test_a_dropped_cluster_leaves_what_others_begin_with(
+    fleet: Fleet, tmp_path: Path
+) -> None:
+    await fleet.create("dev")
+    await fleet.create("kept", "dev", snapshot=True)
+    volumes = {name: each.volume_id for name, each in (await fleet.clusters()).items()}
+    await fleet.drop("dev")
+    assert set(await fleet.clusters()) == {"main", "kept"}
+    for _ in range(20):  # as long as it would take
+        await asyncio.sleep(0.02)
+        assert not fleet.storage.deleted
+    await fleet.create("dev")  # the name is free
+    await fleet.drop("kept")
+    async with asyncio.timeout(TIMEOUT_S):
+        while len(list((tmp_path / "clusters").iterdir())) > 1:
+            await asyncio.sleep(0.02)
+    assert set(fleet.storage.deleted) == {volumes["kept"], volumes["dev"]}
+
+
+async def test_a_volume_that_is_finished_after_its_cluster_was_dropped_is_deleted(
+    fleet: Fleet, tmp_path: Path
+) -> None:
+    made = await fleet.create("dev")
+    fleet.storage.late = {made.volume_id}
+    await fleet.drop("dev")
+    async with asyncio.timeout(TIMEOUT_S):
+        while made.volume_id not in fleet.storage.deleted:
+            await asyncio.sleep(0.01)
+    for _ in range(20):  # as long as it would take
+        await asyncio.sleep(0.02)
+        assert list((tmp_path / "clusters").iterdir())
+    fleet.storage.held, fleet.storage.late = fleet.storage.held | fleet.storage.late, set()
+    async with asyncio.timeout(TIMEOUT_S):
+        while list((tmp_path / "clusters").iterdir()):
+            await asyncio.sleep(0.02)
+    assert fleet.storage.deleted.count(made.volume_id) == 2
+
+
+async def test_an_empty_cluster_has_its_database_made_by_its_first_instance(fleet: Fleet) -> None:
+    def request(**others: Any) -> control_pb2.CreateClusterRequest:
+        return control_pb2.CreateClusterRequest(name="dev", empty=True, **others)
+
+    with pytest.raises(BadUsage, match="no other"), calling("control", "CreateCluster"):
+        await fleet.stub.CreateCluster(request(source="main"), timeout=TIMEOUT_S)
+    await fleet.stub.CreateCluster(request(), timeout=TIMEOUT_S)
+    async with asyncio.timeout(TIMEOUT_S):
+        while (order := await fleet.order("dev")).kind != control_pb2.Order.CREATE_VOLUME:
+            await asyncio.sleep(0.01)
+    found = await fleet.clusters()
+    assert order.volume.volume_id not in {"", found["main"].volume_id}
+    assert (found["dev"].source, found["dev"].lsn) == ("", 0)
+
+
+async def test_what_cannot_be_made_leaves_nothing(fleet: Fleet) -> None:
+    fleet.storage.refusal = BadUsage("that is too long ago")
+    with pytest.raises(BadUsage, match="no cluster was made: that is too long ago"):
+        await fleet.create("dev", unix_us=1)
+    for name in ("", "Dev", "a/b", "-a", "x" * 32, "main"):
+        with pytest.raises(BadUsage):
+            await fleet.create(name)
+    with pytest.raises(BadUsage, match="there is no cluster 'dev'"):
+        await fleet.create("twig", "dev")
+    with pytest.raises(BadUsage, match="first cluster"):
+        await fleet.drop("main")
+    assert set(await fleet.clusters()) == {"main"}
+
+
+async def test_snapshots_and_clusters_are_counted_apart(
+    fleet: Fleet, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("control_plane.catalog.validation.MAX_CLUSTERS", 2)
+    monkeypatch.setattr("control_plane.catalog.validation.MAX_SNAPSHOTS", 3)
+    for name in ("monday", "tuesday", "wednesday"):
+        await fleet.create(name, snapshot=True)
+    await fleet.create("dev")
+    with pytest.raises(BadUsage, match="2 clusters"):
+        await fleet.create("test")
+    with pytest.raises(BadUsage, match="3 snapshots"):
+        await fleet.create("thursday", snapshot=True)
+
+
+async def test_a_cluster_in_use_is_not_dropped(fleet: Fleet) -> None:
+    async def keep_reporting() -> None:
+        while True:
+            await fleet.order("dev")
+            await asyncio.sleep(0.1)
+
+    await fleet.create("dev")
+    await fleet.order("dev")
+    reporting = asyncio.create_task(keep_reporting())
+    with pytest.raises(BadUsage, match="db-1 may be alive"):
+        await fleet.drop("dev")
+    reporting.cancel()
+    await fleet.drop("dev")  # and it waits until that is certain
+    assert list(await fleet.clusters()) == ["main"]
+
+
+async def test_all_are_there_after_a_restart(tmp_path: Path) -> None:
+    async with control_plane(tmp_path) as stub:
+        fleet = Fleet(stub)
+        reporting = asyncio.create_task(fleet.storage.run())
+        await fleet.begin()
+        await fleet.create("dev")
+        await fleet.create("gone")
+        await fleet.drop("gone")
+        before = await fleet.clusters()
+        reporting.cancel()
+    async with control_plane(tmp_path) as stub:
+        after = await Fleet(stub).clusters()
+        assert {n: (c.volume_id, c.source) for n, c in after.items()} == {
+            n: (c.volume_id, c.source) for n, c in before.items()
+        }
+
+
+async def test_a_waiting_storage_node_learns_of_a_branch_at_once(fleet: Fleet) -> None:
+    """Were it told when its time is over, there would be nothing left to make."""
+    waiting = asyncio.create_task(fleet.storage.beat(1, wait_ms=1000))
+    made = await fleet.create("dev")
+    answer = await waiting
+    assert [branch.volume_id for branch in answer.branches] == [made.volume_id]

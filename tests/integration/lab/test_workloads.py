@@ -1,0 +1,257 @@
+"""Goal: each workload passes its checkers on a correct server, through crashes and freezes.
+
+Method: a stock PostgreSQL, which stands in for a writer that never changes.
+"""
+
+from __future__ import annotations
+
+import signal
+import time
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from pathlib import Path
+from random import Random
+
+import psutil
+import psycopg
+import pytest
+
+from boreal.errors import BadUsage
+from lab.checkers import EXPECTATIONS
+from lab.history import Operation, Outcome
+from lab.result import VerdictStatus
+from lab.workloads import KINDS, TransactionError, Workload
+from lab.workloads.clients import Clients
+from lab.workloads.ledger_run import LedgerRun
+from lab.workloads.pgbench import PgbenchClients
+from lab.workloads.session import TimedSession
+from tests.support.compute_node.stock_standby import stock_standby
+from tests.support.lab.histories import LEVELS
+from tests.support.stock_postgres import StockPostgres, stock_postgres
+from tests.support.waiting import TIMEOUT_S, until
+
+_BOUNDS = {"longest-stall": TIMEOUT_S, "enough-happened": 100}
+
+
+@pytest.fixture(scope="module")
+def postgres() -> Iterator[StockPostgres]:
+    with stock_postgres() as server:
+        server.run(
+            "create function aurora_db_instance_identifier() returns text language sql return 'me'"
+        )
+        yield server
+
+
+@pytest.fixture
+def script(tmp_path: Path) -> Path:
+    file = tmp_path / "load.sql"
+    file.write_text("select '100 %'; create temp table x (n int); drop table x;")
+    return file
+
+
+def dsn(postgres: StockPostgres) -> str:
+    return f"host={postgres.socket_directory} port=5432 user=postgres dbname=postgres"
+
+
+def make(kind: str, **options: object) -> Workload:
+    return KINDS[kind](name=f"my {kind}", options=options, seed=7)
+
+
+class Run:
+    """Clients of a workload, until they are stopped."""
+
+    def __init__(self, postgres: StockPostgres, workload: Workload, clients: int = 3) -> None:
+        self._dsn = dsn(postgres)
+        self._workload = workload
+        with psycopg.connect(self._dsn) as session:
+            workload.prepare(session)
+        self._clients = Clients(workload, self._dsn, clients=clients, rate=None)
+        self._clients.start()
+
+    def wait_for(self, outcome: Outcome, more: int) -> None:
+        goal = self._clients.progress.get(outcome, 0) + more
+        until(lambda: self._clients.progress.get(outcome, 0) >= goal, f"{goal} times {outcome}")
+
+    def stop(self) -> list[Operation]:
+        """All that happened; it obeys every expectation that judges it."""
+        history = self._clients.stop()
+        with psycopg.connect(self._dsn) as session:
+            history.append(self._workload.read_state(session))
+        assert [each.ended_s for each in history] == sorted(each.ended_s for each in history)
+        kind = next(name for name, kind in KINDS.items() if type(self._workload) is kind)
+        for name, expectation in EXPECTATIONS.items():
+            if kind in expectation.WORKLOADS:
+                verdict = expectation.judge(history, _BOUNDS.get(name))
+                assert verdict.holds is VerdictStatus.PASSED, verdict
+        return history
+
+
+@pytest.mark.parametrize("kind", sorted(KINDS.keys() - {"pgbench"}))
+def test_each_workload(postgres: StockPostgres, script: Path, kind: str) -> None:
+    options = {"file": str(script)} if kind == "script" else {}
+    run = Run(postgres, make(kind, **options))
+    run.wait_for(Outcome.OK, 300)
+    history = run.stop()
+    assert {each.instance for each in history} == {"me"}
+    assert {each.client for each in history} == {0, 1, 2, 3}
+    assert {each.outcome for each in history} == {Outcome.OK}
+
+
+@pytest.mark.parametrize("level", LEVELS[1:])
+def test_transactions_that_postgresql_rolls_back(postgres: StockPostgres, level: str) -> None:
+    run = Run(postgres, make("append", isolation=level, keys=2))
+    run.wait_for(Outcome.FAILED, 20)
+    run.wait_for(Outcome.OK, 100)
+    assert {each.outcome for each in run.stop()} == {Outcome.OK, Outcome.FAILED}
+
+
+@pytest.mark.parametrize("kind", ["ledger", "append", "bank"])
+def test_a_server_that_crashes(postgres: StockPostgres, kind: str) -> None:
+    run = Run(postgres, make(kind))
+    run.wait_for(Outcome.OK, 100)
+    postgres.stop(signal.SIGQUIT)
+    run.wait_for(Outcome.FAILED, 3)  # nobody to connect to
+    postgres.start()
+    run.wait_for(Outcome.OK, 100)
+    run.stop()
+
+
+def test_a_server_that_freezes(postgres: StockPostgres) -> None:
+    """Clients don't wait for it for ever. Whoever asked for a commit does not know what came of it,
+    and goes on as another.
+    """
+    run = Run(postgres, make("set"))
+    run.wait_for(Outcome.OK, 100)
+    frozen = [psutil.Process(postgres.pid), *psutil.Process(postgres.pid).children()]
+    for process in frozen:
+        process.suspend()
+    try:
+        run.wait_for(Outcome.FAILED, 3)
+        with pytest.raises(psycopg.OperationalError):
+            TimedSession.open(dsn(postgres), 0.1)
+    finally:
+        for process in frozen:
+            process.resume()
+    run.wait_for(Outcome.OK, 100)
+    history = run.stop()
+    for each in history:
+        if each.outcome is Outcome.UNKNOWN:
+            assert not [o for o in history if o.client == each.client and o.asked_s > each.asked_s]
+
+
+@pytest.mark.parametrize(
+    ("when", "what", "outcome"),
+    [
+        ("immediate", "raise exception 'no'", Outcome.FAILED),
+        ("immediate", "perform pg_terminate_backend(pg_backend_pid())", Outcome.FAILED),
+        ("deferred", "raise exception 'no'", Outcome.FAILED),
+        ("deferred", "perform pg_terminate_backend(pg_backend_pid())", Outcome.UNKNOWN),
+    ],
+)
+def test_the_outcome_of_a_failed_transaction(
+    postgres: StockPostgres, when: str, what: str, outcome: Outcome
+) -> None:
+    """By an error or by the session's end, before COMMIT or in it."""
+    workload = make("set")
+    with psycopg.connect(dsn(postgres)) as session:
+        workload.prepare(session)
+        session.execute(
+            f"""
+            create or replace function hit() returns trigger language plpgsql as
+                $$ begin {what}; perform pg_sleep(60); end $$;
+            create constraint trigger hit after insert on "lab_my set"
+                deferrable initially {when} for each row execute function hit()
+            """.encode()
+        )
+    with (
+        closing(psycopg.connect(dsn(postgres))) as session,
+        pytest.raises(TransactionError) as ended,
+    ):
+        workload.transaction(session, 1, Random(1))
+    assert ended.value.outcome is outcome
+    assert ended.value.steps == (("add", 1),)
+
+
+def test_pgbench_goes_on_after_it_lost_its_sessions(
+    postgres: StockPostgres, tmp_path: Path
+) -> None:
+    file = tmp_path / "my@load"
+    file.write_text("\\set n random(1, 9)\ninsert into drawn values (:n);\n", encoding="utf-8-sig")
+    workload = make("pgbench", file=str(file))
+    clients = PgbenchClients(workload, dsn(postgres), clients=2, rate=50)
+    end = (
+        "select pg_terminate_backend(pid) from pg_stat_activity where query like 'insert into dr%'"
+    )
+    with psycopg.connect(dsn(postgres), autocommit=True) as session:
+
+        def hit() -> bool:
+            session.execute(end)
+            return Outcome.UNKNOWN in clients.progress
+
+        session.execute("create table drawn (n int)")
+        clients.start()
+        try:
+            until(hit, "pgbench to lose a session")
+            goal = clients.progress.get(Outcome.OK, 0) + 20
+            until(lambda: clients.progress.get(Outcome.OK, 0) > goal, "more rows")
+        finally:
+            history = clients.stop()
+        ((rows,),) = session.execute("select count(*) from drawn where n between 1 and 9")
+    assert 0 <= rows - clients.progress[Outcome.OK] <= 2 * clients.progress[Outcome.UNKNOWN]
+    assert all(each.asked_s <= each.ended_s <= time.monotonic() for each in history)
+
+
+def test_a_ledger_run_finds_lost_rows_and_stale_reads(postgres: StockPostgres) -> None:
+    """Deleting rows makes the server look like a writer that lost its newest commits."""
+    with LedgerRun(dsn(postgres), rate=200, instances={"me": dsn(postgres)}) as run:
+        run.progress(20, by="me")
+    assert run.violations() == []
+    assert run.rows() == {(int(c), int(n)) for c, n in postgres.run("table lab_ledger")}
+
+    def watcher_is_misled() -> bool:
+        postgres.run("delete from lab_ledger")
+        history = [op for each in run.watchers._all for op in each.history]
+        return any(op.steps[1][2] == 0 and op.asked_s > since_s for op in history if op.steps)
+
+    with LedgerRun(dsn(postgres), rate=5, instances={"me": dsn(postgres)}) as run:
+        run.progress(2)
+        since_s = time.monotonic()
+        until(watcher_is_misled)
+    found = "\n".join(run.violations())
+    assert "was acknowledged; me lacks it" in found
+    assert "no-read-goes-back: the watcher of me" in found
+
+
+def test_the_final_read_waits_for_a_lagging_reader(postgres: StockPostgres) -> None:
+    postgres.stop()
+    with stock_standby(postgres) as standby, ThreadPoolExecutor() as threads:
+        postgres.start()
+        standby.start({"primary_conninfo": dsn(postgres).replace(" dbname=postgres", "")})
+        standby.run("select pg_wal_replay_pause()")
+        until(lambda: standby.run("select pg_get_wal_replay_pause_state()") == [("paused",)])
+        with LedgerRun(dsn(postgres), rate=200, instances={"standby": dsn(standby)}) as run:
+            run.progress(10)
+        violations = threads.submit(run.violations)
+        with pytest.raises(TimeoutError):
+            violations.result(timeout=1)
+        standby.run("select pg_wal_replay_resume()")
+        assert violations.result(timeout=TIMEOUT_S) == []
+
+
+def test_options() -> None:
+    assert make("bank").options == {"isolation": "read committed", "accounts": 10}
+    for kind, options, said in (
+        ("bank", {"acounts": 3}, "no option 'acounts', only isolation, accounts"),
+        ("bank", {"accounts": 0}, "must be a number from 1 to 100000"),
+        ("bank", {"accounts": "3"}, "must be a number"),
+        ("register", {"isolation": "none"}, "it can be read committed, repeatable read"),
+        ("append", {"isolation": ["serializable"]}, "it can be"),
+        ("ledger", {"watch-instances": "yes"}, "must be true or false"),
+        ("script", {}, "`file` can't be read"),
+        ("script", {"file": 3}, "must be text"),
+    ):
+        with pytest.raises(BadUsage, match=said):
+            make(kind, **options)
+    with pytest.raises(BadUsage, match="too long"):
+        KINDS["set"](name="é" * 30, options={}, seed=1)

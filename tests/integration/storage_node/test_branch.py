@@ -1,0 +1,248 @@
+"""Goal: a branch has the pages its parent had, goes on by itself, and loses none to its parent.
+
+Method: the WAL and the pages of a recorded run in a real segment and a real index; the branch is
+made as the log process makes it. Its pages are compared with the parent's as of the same LSNs, and
+with those of PostgreSQL's own WAL replayed on it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import shutil
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from boreal.engines.postgres.pages import digest_pages
+from boreal.errors import BelowLogStart, MalformedRequest, NotMaterializable
+from boreal.quorum import EpochStart, Lineage
+from boreal.rpc.generated import storage_pb2
+from boreal.types import Epoch, Lsn, VolumeId, record_end_before
+from storage_node.config import StorageConfig
+from storage_node.encryption import Keys
+from storage_node.log.branch import BranchDirectory
+from storage_node.log.branch_point import RecoveryTarget, find_point
+from storage_node.log.detach_parent import detachable_branches
+from storage_node.log.segment import Segment
+from storage_node.log.volumes import Volumes
+from storage_node.pages.copying import copy_parent_pages, take_import
+from storage_node.pages.volume import PageVolume, PageVolumes
+from tests.support.storage_node.page_volume_kit import (
+    EPOCH,
+    VOLUME,
+    append,
+    fill_store,
+    make_segment,
+    storage_config,
+)
+from tests.support.storage_node.recorded_run import RecordedRun
+from tests.support.storage_node.segment_kit import new_keys
+from tests.support.waiting import TIMEOUT_S
+
+BRANCH, TWIG = VolumeId("branch-1"), VolumeId("twig-1")
+
+
+@asynccontextmanager
+async def serving(config: StorageConfig) -> AsyncIterator[PageVolumes]:
+    async with asyncio.TaskGroup() as tasks:
+        volumes = PageVolumes(config, tasks)
+        await volumes.wake()
+        yield volumes
+        await volumes.close()
+
+
+@pytest.fixture(params=["plain", "encrypted", "encrypted since"])
+def encryption(request: pytest.FixtureRequest) -> str:
+    """Of all volumes, or of those that are made after the first."""
+    return str(request.param)
+
+
+@pytest.fixture
+def config(tmp_path: Path, encryption: str) -> StorageConfig:
+    keys = Keys() if encryption == "plain" else new_keys(tmp_path)
+    return replace(storage_config(tmp_path), retain_log_bytes=1 << 20, keys=keys)
+
+
+@pytest.fixture
+def parent(config: StorageConfig, encryption: str, recorded_run: RecordedRun) -> Segment:
+    """All of the run but its last record, and a bundle of the first snapshot."""
+    if encryption == "encrypted since":
+        config = replace(config, keys=Keys())
+    segment = make_segment(config, recorded_run)
+    fill_store(config.volume(VOLUME).pages, recorded_run, segment.cipher)
+    append(segment, recorded_run, recorded_run.snapshots[-1].lsn)
+    put_bundle(segment, recorded_run.snapshots[0].lsn)
+    return segment
+
+
+def put_bundle(segment: Segment, lsn: int) -> None:
+    content = b"a file of that moment"
+    digest = hashlib.sha256(content).digest()
+    incoming = segment.bundles.receive(digest)
+    incoming.add(content)
+    incoming.finish()
+    file = storage_pb2.BundleFile(path="pg_xact/0000", sha256=digest, size_bytes=len(content))
+    segment.bundles.put_manifest(
+        storage_pb2.BundleManifest(redo_lsn=lsn, end_lsn=lsn, epoch=1, files=[file])
+    )
+
+
+async def make_branch(
+    config: StorageConfig,
+    volumes: PageVolumes,
+    parent_id: VolumeId,
+    parent: Segment,
+    branch: VolumeId,
+    lsn: int,
+) -> Segment:
+    point = find_point(parent, RecoveryTarget(lsn=lsn))
+    epoch = Epoch(parent.state.lineage.last.epoch + 1)
+    lineage = Lineage((*point.lineage.entries, EpochStart(epoch, point.lsn)))
+    directory = BranchDirectory(parent_id, parent, config.volume(branch), lineage)
+    pages_from = await asyncio.to_thread(directory.begin, point.bundle_end)
+    pages = await volumes.get(parent_id, parent.state.promised)
+    await pages.pin_branch_point(branch, pages_from)
+    return await asyncio.to_thread(directory.complete, pages_from)
+
+
+async def content(volume: PageVolume, lsn: Lsn) -> dict[str, bytes | str]:
+    """A digest of every fifth relation as of an LSN, or why it has none."""
+    await volume.wait_for(lsn, volume.shared.lineage_epoch, TIMEOUT_S)
+    found: dict[str, bytes | str] = {}
+    for fork, blocks in sorted(volume.relations(lsn).items())[::5]:
+        try:
+            found[str(fork)] = digest_pages(volume.pages(fork, range(blocks), lsn))
+        except NotMaterializable as error:
+            found[str(fork)] = error.message
+    assert sum(isinstance(each, bytes) for each in found.values()) > 60
+    return found
+
+
+async def test_a_branch_has_what_its_parent_had(
+    config: StorageConfig, parent: Segment, recorded_run: RecordedRun
+) -> None:
+    first, middle, last = (recorded_run.snapshots[n].lsn for n in (0, 1, -1))
+    async with serving(config) as volumes:
+        branch = await make_branch(config, volumes, VOLUME, parent, BRANCH, middle)
+        assert branch.state.scl == record_end_before(middle)
+        assert branch.state.position == (2, branch.state.scl)
+        pages = await volumes.get(BRANCH, Epoch(2))
+        original = await volumes.get(VOLUME, EPOCH)
+        for lsn in (first, record_end_before(middle)):
+            assert await content(pages, Lsn(lsn)) == await content(original, Lsn(lsn))
+        with pytest.raises(BelowLogStart):
+            await pages.wait_for(Lsn(first - 1024), Epoch(0), 0.1)
+
+        # It goes on; here with the WAL that its parent had, so both come to the same.
+        append(branch, recorded_run, last)
+        volumes_told = await content(pages, last)
+        assert volumes_told == await content(original, last)
+
+        twig = await make_branch(config, volumes, BRANCH, branch, TWIG, last)
+        assert await content(await volumes.get(TWIG, Epoch(3)), twig.state.scl) == volumes_told
+    # All of it is there again in the next process, in whatever order the volumes are opened.
+    async with serving(config) as volumes:
+        assert await content(await volumes.get(TWIG, Epoch(3)), twig.state.scl) == volumes_told
+    for segment in (twig, branch, parent):
+        segment.close()
+
+
+async def test_the_parent_keeps_what_a_branch_depends_on_while_it_is_there(
+    config: StorageConfig, parent: Segment, recorded_run: RecordedRun
+) -> None:
+    first, last = recorded_run.snapshots[0].lsn, recorded_run.snapshots[-1].lsn
+
+    async def retires(volume: PageVolume) -> None:
+        """Return once it has pages as of later states only."""
+        async with asyncio.timeout(TIMEOUT_S):
+            while volume.gauges is None or volume.gauges.lowest <= first:
+                volume.wake()
+                await asyncio.sleep(0.05)
+
+    async with serving(config) as volumes:
+        branch = await make_branch(config, volumes, VOLUME, parent, BRANCH, last)
+        before = await content(await volumes.get(BRANCH, Epoch(2)), first)
+        original = await volumes.get(VOLUME, EPOCH)
+        await content(original, last)
+        parent.shared.gc_horizon = last  # nobody else needs anything
+        await retires(original)
+    async with serving(config) as volumes:  # whose caches are empty
+        assert await content(await volumes.get(BRANCH, Epoch(2)), first) == before
+        original = await volumes.get(VOLUME, EPOCH)
+        await original.pin_branch_point(TWIG, first)
+        branch.close(dropped=True)
+        shutil.rmtree(config.volume(BRANCH).root)
+        await volumes.wake()
+        with pytest.raises(BelowLogStart):
+            await original.pin_branch_point(TWIG, first)
+    parent.close()
+
+
+async def test_a_branch_detaches_from_its_parent(
+    config: StorageConfig, parent: Segment, recorded_run: RecordedRun
+) -> None:
+    middle = recorded_run.snapshots[1].lsn
+    async with serving(config) as volumes:
+        branch = await make_branch(config, volumes, VOLUME, parent, BRANCH, middle)
+        pages = await volumes.get(BRANCH, Epoch(2))
+        before = await content(pages, branch.state.scl)
+        assert not await copy_parent_pages(pages, volumes.opened(VOLUME), held_bytes=1 << 20)
+        assert pages.store.imported is None
+        assert await copy_parent_pages(pages, volumes.opened(VOLUME), held_bytes=1 << 40)
+    async with serving(config) as volumes:  # killed before this was noted
+        pages = await volumes.get(BRANCH, Epoch(2))
+        assert await content(pages, branch.state.scl) == before
+        assert await copy_parent_pages(pages, volumes.opened(VOLUME), held_bytes=0)
+        branch.detach_parent()
+        parent.close(dropped=True)
+        shutil.rmtree(config.volume(VOLUME).root)
+        await volumes.wake()
+        assert [volume.volume for volume in volumes] == [BRANCH]
+        assert await content(pages, branch.state.scl) == before
+    async with serving(config) as volumes:  # whose caches are empty
+        assert await content(await volumes.get(BRANCH, Epoch(2)), branch.state.scl) == before
+    branch.close()
+
+
+async def test_the_last_branch_of_an_abandoned_volume_is_detached(
+    config: StorageConfig, parent: Segment, recorded_run: RecordedRun
+) -> None:
+    middle, last = recorded_run.snapshots[1].lsn, recorded_run.snapshots[-1].lsn
+    async with serving(config) as pages:
+        branch = await make_branch(config, pages, VOLUME, parent, BRANCH, middle)
+        await content(await pages.get(BRANCH, Epoch(2)), branch.state.scl)  # it has begun
+        twig = await make_branch(config, pages, BRANCH, branch, TWIG, branch.state.scl)
+        other = await make_branch(config, pages, VOLUME, parent, VolumeId("other"), last)
+    for segment in (other, twig, branch, parent):
+        segment.close()
+    volumes = Volumes(config)
+    assert detachable_branches(volumes, ()) == detachable_branches(volumes, {VOLUME}) == {}
+    assert detachable_branches(volumes, {BRANCH, VOLUME}) == {TWIG: (BRANCH,)}
+    volumes.discard(VolumeId("other"))
+    assert detachable_branches(volumes, {VOLUME}) == {BRANCH: (VOLUME,)}
+    assert detachable_branches(volumes, {BRANCH, VOLUME}) == {TWIG: (BRANCH, VOLUME)}
+    assert detachable_branches(volumes, {TWIG, BRANCH, VOLUME}) == {}
+    volumes.close()
+
+
+async def test_a_branch_takes_no_import(
+    config: StorageConfig, parent: Segment, recorded_run: RecordedRun
+) -> None:
+    from tests.support.storage_node.page_volume_kit import import_messages
+
+    async def nothing() -> AsyncIterator[storage_pb2.ImportPagesRequest]:
+        return
+        yield
+
+    async with serving(config) as volumes:
+        lsn = recorded_run.snapshots[0].lsn
+        branch = await make_branch(config, volumes, VOLUME, parent, BRANCH, lsn)
+        pages = await volumes.get(BRANCH, Epoch(2))
+        with pytest.raises(MalformedRequest, match="begins with the pages"):
+            await take_import(pages, next(import_messages(recorded_run, BRANCH, 2)), nothing())
+    branch.close()
+    parent.close()

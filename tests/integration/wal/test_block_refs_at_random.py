@@ -1,0 +1,112 @@
+"""Goal: the C scanner never misreads WAL, and is memory-safe.
+
+Method: random records with valid CRCs and links, most of them nearly plain, must give each page the
+same records with and without the scanner. Then garbage, also under AddressSanitizer.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import random
+import struct
+
+import pytest
+
+from boreal import libraries
+from boreal.engines.interface import SCANNED_PAGE
+from boreal.engines.postgres.native.scanner import NativeScanner, scanner
+from boreal.engines.postgres.wal import Rmgr
+from boreal.engines.postgres.wal.block_refs import (
+    SCANNED_REFERENCE,
+    BlockRefDecoder,
+    Scanner,
+)
+from boreal.errors import CorruptWal, IngestStopped
+from boreal.types import Lsn
+from tests.integration.wal.test_block_refs import Collected
+from tests.support.sanitized import run_sanitized
+from tests.support.wal_builder import WalBuilder, body
+
+RMGRS = (Rmgr.HEAP, Rmgr.HEAP, Rmgr.HEAP2, Rmgr.BTREE, Rmgr.GIN, Rmgr.GIST, Rmgr.CLOG, Rmgr.XACT)
+_BLOCKLESS = (Rmgr.CLOG, Rmgr.XACT)
+
+
+def payload(chance: random.Random, rmgr: Rmgr) -> bytes:
+    """Blocks with any flags and data, where the manager has blocks; rarely cut short."""
+    headers, data = b"", b""
+    for number in range(0 if rmgr in _BLOCKLESS else chance.choice((0, 1, 1, 1, 2, 2, 3))):
+        flags = chance.choice((0, 0, 0, 0x20, 0x20, 0x40, 0x60, 0x80, 0xA0, 1, 2))
+        if number == 0:
+            flags &= 0x7F
+        piece = chance.randbytes(chance.randrange(60)) if flags & 0x20 else b""
+        headers += struct.pack("<BBH", number, flags, len(piece))
+        if not flags & 0x80:
+            headers += struct.pack("<III", 1663, 5, chance.randrange(9, 12))
+        headers += struct.pack("<I", chance.randrange(20))
+        data += piece
+    main = chance.randbytes(chance.choice((14, 20, 40, 40, 300, 9000, 20_000)))
+    whole = body(main, headers, data)
+    return (
+        whole
+        if chance.random() < 0.998 or rmgr in _BLOCKLESS
+        else whole[: chance.randrange(len(whole) + 1)]
+    )
+
+
+def random_log(chance: random.Random) -> WalBuilder:
+    wal = WalBuilder()
+    for _ in range(chance.randrange(20, 600)):
+        rmgr = chance.choice(RMGRS)
+        wal.add(rmgr, chance.randrange(0, 256, 16), payload(chance, rmgr))
+    return wal
+
+
+def read(data: bytes, start: Lsn, by: Scanner | None, chunk: int) -> tuple[object, ...]:
+    """What was noted and what is handed out, brought together; where it ended, and why."""
+    collected = Collected()
+    decoder = BlockRefDecoder(start, collected, by)
+    why = ""
+    try:
+        for at in range(0, len(data), chunk):
+            for record in decoder.feed(data[at : at + chunk]):
+                collected.parsed(record)
+    except (CorruptWal, IngestStopped) as error:
+        why = error.message
+    return vars(collected), decoder.position, why
+
+
+@pytest.mark.parametrize("seed", range(40))
+def test_with_the_scanner_and_without_it_is_the_same(seed: int) -> None:
+    chance = random.Random(seed)
+    wal = random_log(chance)
+    data, chunk = bytes(wal.data), chance.choice((700, 8192, 100_000))
+    assert read(data, wal.start, scanner(), chunk) == read(data, wal.start, None, chunk)
+
+
+def scan_garbage(library: ctypes.CDLL, seed: int, rounds: int) -> None:
+    """Logs with damage, and kinds of records that are not what they are taken for."""
+    chance = random.Random(seed)
+    by = NativeScanner(library)
+    kinds = bytes(chance.randrange(20) for _ in range(4096))
+    for _ in range(rounds):
+        wal = random_log(chance)
+        data = wal.data[: chance.randrange(len(wal.data))]
+        for _ in range(chance.randrange(4)):
+            data[chance.randrange(len(data))] = chance.randrange(256)
+        found = by.scan(kinds, bytes(data), 40, Lsn(wal.start + 40), Lsn(0), 1)
+        assert 40 <= found.offset <= len(data)
+        places = {place for _, place, _ in SCANNED_REFERENCE.iter_unpack(found.references)}
+        assert places == set(range(len(found.pages) // SCANNED_PAGE.size))
+
+
+def test_garbage_is_survived() -> None:
+    scan_garbage(libraries.load("boreal_native"), 1, 50)
+
+
+@pytest.mark.long
+def test_garbage_is_survived_under_address_sanitizer() -> None:
+    run_sanitized(
+        "boreal_native",
+        "from tests.integration.wal.test_block_refs_at_random import scan_garbage\n"
+        "scan_garbage(library, 2, 500)",
+    )

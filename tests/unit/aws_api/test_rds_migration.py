@@ -1,0 +1,158 @@
+"""Goal: records of formats 1 and 2 move into the catalog, wherever the migration is interrupted.
+
+Method: documents as those releases wrote them, and an in-memory catalog that fails after each
+number of writes. tests/e2e/test_released_fleet.py migrates a real release.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import sqlite3
+from contextlib import closing
+
+import pytest
+
+from aws_api.rds.migration import Migration
+from aws_api.rds.options import DEFAULTS
+from aws_api.records import FORMAT, Secret
+from boreal.errors import UnknownOutcome
+from boreal.rpc.generated.catalog_pb2 import ClusterSpec, ClusterState
+
+TAGS = {"team": "blue"}
+TAG_LIST = [{"Key": "team", "Value": "blue"}]
+COMMON = {"created_at": 100.0, "status": "available", "tags": TAGS}
+FLAGS = {**DEFAULTS, "DeletionProtection": False}
+
+
+def cluster(name, **more):
+    own = {"name": name, "home": name, "resource_id": f"cluster-{name}", "flags": FLAGS}
+    return "Cluster", {**COMMON, **own, "master_username": "anna", **more}
+
+
+def instance(name, member, **more):
+    flags = {"DBInstanceClass": "db.r6g.large", "PromotionTier": 1}
+    own = {"name": name, "member": member, "resource_id": f"db-{name}", "flags": flags}
+    return "Instance", {**COMMON, **own, "cluster": "app", **more}
+
+
+def snapshot(name, of, **more):
+    own = {"name": name, "home": f"snapshot-{name}", "automated": False, "flags": FLAGS}
+    source = {"cluster": of, "cluster_resource_id": f"cluster-{of}", "cluster_created_at": 1.0}
+    return "Snapshot", {**COMMON, **own, **source, "master_username": "anna", **more}
+
+
+def secret(of):
+    times = {"created_at": 1.0, "changed_at": 1.0}
+    return "Secret", {"name": f"of-{of}", "arn": f"arn:{of}", "cluster": of, **times}
+
+
+def write(rds, version, *records):
+    rds.records.close()
+    with closing(sqlite3.connect(rds.directory / "records.sqlite")) as file, file:
+        rows = [(kind, body["name"], json.dumps(body)) for kind, body in records]
+        file.executemany("insert into records values (?, ?, ?)", rows)
+        file.execute(f"pragma user_version = {version}")
+    rds.start()
+
+
+def migrate(rds):
+    asyncio.run(Migration(rds.context, rds.directory).run())
+    rds.records.close()
+    rds.start()
+    assert rds.records.format == FORMAT
+    rds.reconcile()
+
+
+def interrupt(rds, monkeypatch, writes):
+    """Run the migration until that many writes to the catalog have taken effect."""
+
+    def counted(call):
+        async def wrapper(*args, **kwargs):
+            nonlocal writes
+            result = await call(*args, **kwargs)
+            if not (writes := writes - 1):
+                raise UnknownOutcome("killed")
+            return result
+
+        return wrapper
+
+    with monkeypatch.context() as patch, pytest.raises(UnknownOutcome):  # noqa: PT012
+        for name in ("create", "update", "delete"):
+            patch.setattr(rds.catalog, name, counted(getattr(rds.catalog, name)))
+        asyncio.run(Migration(rds.context, rds.directory).run())
+
+
+@pytest.mark.parametrize("writes", range(1, 7))
+def test_format_2_with_calls_under_way(rds, monkeypatch, writes):
+    members = [{"name": "db-1"}, {"name": "db-2"}]
+    for name in ("app", "replaced"):
+        rds.catalog.add(ClusterSpec(name=name, instances=members))
+        rds.catalog.entries[name].state.phase = ClusterState.STARTING
+    rds.catalog.add(ClusterSpec(name="ending"))
+    kept = rds.catalog.add(ClusterSpec(name="snapshot-kept", snapshot=True))
+    rds.catalog.add(ClusterSpec(name="snapshot-replaced", snapshot=True))
+    marker = rds.directory / "clusters" / "app" / "aws" / "created-by-api"
+    marker.parent.mkdir(parents=True)
+    marker.touch()
+    endpoint = {"name": "e", "cluster": "app", "resource_id": "e-1", "address": "127.0.2.1"}
+    chosen = {"kind": "READER", "static": ["one"], "excluded": [], "tags": TAGS}
+    times = dict.fromkeys(("to", "left_at", "asked_at"), 1.0)
+    write(
+        rds,
+        2,
+        cluster("app", secret="arn:app", flags={**FLAGS, "DeletionProtection": True}),
+        cluster("replaced", secret="arn:replaced"),
+        cluster("ending", status="deleting"),
+        cluster("new", status="creating"),
+        instance("one", "db-1"),
+        instance("two", "db-2", status="modifying"),
+        instance("three", "", status="creating"),
+        ("Endpoint", endpoint | chosen),
+        ("Backtrack", {"name": "b", "cluster": "app", "status": "completed", **times}),
+        snapshot("kept", "app", volume=kept.state.volume_id),
+        snapshot("replaced", "app", volume="another"),
+        snapshot("last", "ending", status="creating"),
+        secret("app"),
+        secret("replaced"),
+    )
+    interrupt(rds, monkeypatch, writes)
+    migrate(rds)
+
+    app = rds.cluster("app")
+    assert (app["DbClusterResourceId"], app["MasterUsername"]) == ("cluster-app", "anna")
+    assert (app["TagList"], app["MasterUserSecret"]["SecretArn"]) == (TAG_LIST, "arn:app")
+    spec = rds.catalog.entries["app"].spec
+    assert spec.deletion_protection
+    assert [each.restarts for each in spec.instances] == [0, 1, 0]
+    instances = rds.instances()
+    assert instances.keys() == {"one", "two", "three", "replaced-db-1", "replaced-db-2"}
+    assert (instances["one"]["DbiResourceId"], instances["one"]["TagList"]) == ("db-one", TAG_LIST)
+    found = rds("DescribeDBClusterEndpoints", DBClusterEndpointIdentifier="e")
+    assert [each["StaticMembers"] for each in found["DBClusterEndpoints"]] == [["one"]]
+    assert rds("DescribeDBClusterBacktracks", DBClusterIdentifier="app")["DBClusterBacktracks"]
+    assert rds.snapshots().keys() == {"kept", "last", "snapshot-replaced"}
+    assert rds.cluster("new")["DbClusterResourceId"] == "cluster-new"
+    assert "ending" not in rds.catalog.entries
+    assert not rds.catalog.entries["replaced"].spec.attributes
+    assert [each.name for each in rds.records.every(Secret)] == ["of-app"]
+
+
+def test_format_1_gets_its_database_names_and_schedules(rds):
+    rds.catalog.add(ClusterSpec(name="app"))
+    rds.catalog.add(ClusterSpec(name="restored"))
+    rds.catalog.add(ClusterSpec(name="snapshot-kept", snapshot=True))
+    rds.catalog.add(ClusterSpec(name="adopted", created_unix_ms=8_000))
+    write(
+        rds,
+        1,
+        cluster("app", database="orders", secret="arn:app", created_at=1.0),
+        snapshot("kept", "app", created_at=2.0),
+        cluster("restored", source="snapshot-kept"),
+        cluster("adopted"),
+        secret("app"),
+    )
+    migrate(rds)
+    assert rds.cluster("restored")["DatabaseName"] == "orders"
+    assert rds.cluster("adopted")["MasterUsername"] == "boreal"
+    assert rds.records.get(Secret, "of-app").scheduled_at == rds.now

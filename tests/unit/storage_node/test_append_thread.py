@@ -1,0 +1,190 @@
+"""Goal: the append thread writes the same WAL as Python would, whenever it is detached.
+
+Method: two segments get the same requests. One is behind a real append stream on a Unix socket, and
+is fenced, trimmed and polled meanwhile.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import random
+import time
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+
+import pytest
+
+from boreal.frames import frame
+from boreal.rpc import framed_streams
+from boreal.rpc.edge import volume_ref
+from boreal.rpc.generated import storage_pb2
+from boreal.types import WAL_SEGMENT_BYTES, Epoch, Lsn
+from storage_node.log.append_stream import append_server
+from tests.integration.storage_node.test_append_fast_path import (
+    START,
+    VOLUME,
+    Copy,
+    log_at,
+    some_request,
+)
+from tests.support.storage_node.segment_kit import reopened
+from tests.support.waiting import TIMEOUT_S
+
+HOST = "127.0.0.1"
+
+
+class Writer(asyncio.Protocol):
+    """Sends one request at a time, as a writer does."""
+
+    def __init__(self) -> None:
+        self._received = b""
+        self._answered = asyncio.Event()
+        self.transport: asyncio.Transport | None = None
+        self.lost = asyncio.Event()
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        assert isinstance(transport, asyncio.Transport)
+        self.transport = transport
+
+    def data_received(self, data: bytes) -> None:
+        self._received += data
+        if len(self._received) >= 4 + int.from_bytes(self._received[:4], "big"):
+            self._answered.set()
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self.lost.set()
+
+    async def ask(self, request: storage_pb2.AppendRequest, *, pieces: int = 1) -> bytes:
+        """The framed answer."""
+        assert self.transport is not None
+        asked = frame(request.SerializeToString())
+        size = -(-len(asked) // pieces)
+        for at in range(0, len(asked), size):
+            self.transport.write(asked[at : at + size])
+            await asyncio.sleep(0)
+        async with asyncio.timeout(TIMEOUT_S):
+            await self._answered.wait()
+        answer, self._received = self._received, b""
+        self._answered.clear()
+        return answer
+
+
+@asynccontextmanager
+async def writer_of(copy: Copy) -> AsyncIterator[Writer]:
+    """A writer at the stream of a copy."""
+    server = append_server(copy.handler)
+    port = await server.start(HOST, 0)
+    writer = await framed_streams.connect(Writer, HOST, port)
+    try:
+        yield writer
+    finally:
+        assert writer.transport is not None
+        writer.transport.close()
+        await server.stop()
+
+
+def next_append(copy: Copy, size: int) -> storage_pb2.AppendRequest:
+    scl = copy.segment.state.scl
+    return storage_pb2.AppendRequest(
+        volume=volume_ref(VOLUME, 1), start_lsn=scl, data=log_at(scl, scl + size), vdl=scl
+    )
+
+
+async def until_attached(copy: Copy, writer: Writer) -> None:
+    async with asyncio.timeout(TIMEOUT_S):
+        while copy.segment._thread is None:
+            await writer.ask(next_append(copy, 100))
+
+
+@pytest.mark.parametrize("seed", range(4))
+async def test_the_log_is_the_same(tmp_path: Path, seed: int) -> None:
+    chance = random.Random(seed)
+    lent, python = Copy(tmp_path / "lent", START), Copy(tmp_path / "python", START)
+    python.segment.append_frame = lambda *_: None
+    appends = 0
+    async with writer_of(lent) as writer:
+        while python.segment.state.scl < START + WAL_SEGMENT_BYTES:
+            request = some_request(chance, python.segment.state.scl)
+            pieces = chance.choice((1, 1, 3))
+            assert await writer.ask(request, pieces=pieces) == python.ask(request)
+            appends += lent.segment._thread is not None
+            if chance.random() < 0.05:
+                assert lent.segment.state == python.segment.state
+            if chance.random() < 0.02:
+                for copy in (lent, python):
+                    copy.segment.fence(Epoch(copy.segment.state.promised))
+                    copy.segment.detach_thread()
+    assert appends > 10
+    assert lent.content() == python.content()
+    assert lent.segment.appends == python.segment.appends
+    counted, expected = (copy.segment.syncs.reading().observations for copy in (lent, python))
+    assert counted == expected
+    after, other = reopened(lent.segment), reopened(python.segment)
+    assert after.state == other.state
+    end = after.state.scl
+    assert after.reader.read(START, end) == other.reader.read(START, end)
+
+
+async def test_a_fence_ends_it_between_two_appends(tmp_path: Path) -> None:
+    for number in range(20):
+        copy = Copy(tmp_path / f"{number}", START)
+        async with writer_of(copy) as writer:
+            await until_attached(copy, writer)
+            asked = asyncio.create_task(writer.ask(next_append(copy, 5000)))
+            await asyncio.sleep(0)
+            copy.segment.fence(Epoch(2))
+            promised_at = copy.segment.state.scl
+            response = storage_pb2.AppendResponse.FromString((await asked)[4:])
+            assert copy.segment.state.scl == promised_at
+            if response.HasField("error"):
+                assert response.error.code == "StaleEpoch"
+            else:  # it was taken before the promise
+                assert response.ack.scl == promised_at
+
+
+async def test_a_writer_that_goes_is_noticed(tmp_path: Path) -> None:
+    copy = Copy(tmp_path / "lent", START)
+    async with writer_of(copy) as writer:
+        await until_attached(copy, writer)
+        assert writer.transport is not None
+        writer.transport.abort()
+        async with asyncio.timeout(TIMEOUT_S):
+            while copy.segment._thread is not None:
+                await asyncio.sleep(0.01)
+
+
+async def test_growth_is_reported_to_the_page_process(tmp_path: Path) -> None:
+    copy = Copy(tmp_path / "lent", START)
+    told: list[Lsn] = []
+    copy.handler._on_advance = lambda: told.append(copy.segment.state.scl)
+    async with writer_of(copy) as writer:
+        await until_attached(copy, writer)
+        for _ in range(3):  # each after a pause in which nobody looked any more
+            async with asyncio.timeout(TIMEOUT_S):
+                while copy.segment._thread is not None and told[-1:] != [copy.segment.state.scl]:
+                    await asyncio.sleep(0.01)
+            await asyncio.sleep(0.6)
+            await writer.ask(next_append(copy, 300))
+            assert copy.segment._thread is not None
+            async with asyncio.timeout(TIMEOUT_S):
+                while told[-1] != copy.segment.state.scl:
+                    await asyncio.sleep(0.01)
+
+
+async def test_a_keepalive_keeps_the_writer_heard(tmp_path: Path) -> None:
+    copy = Copy(tmp_path / "lent", START)
+    async with writer_of(copy) as writer:
+        await until_attached(copy, writer)
+        await asyncio.sleep(0.2)
+        assert copy.segment.writer_silent_s >= 0.2
+        before, appends = copy.segment.state, copy.segment.appends
+        request = storage_pb2.AppendRequest(
+            volume=volume_ref(VOLUME, 1), start_lsn=before.scl, vdl=before.scl
+        )
+        asked_at = time.monotonic()
+        await writer.ask(request)
+        assert copy.segment.writer_silent_s <= time.monotonic() - asked_at
+        assert copy.segment._thread is not None
+        assert copy.segment.state.vdl == before.scl
+        assert copy.segment.appends == appends

@@ -1,0 +1,38 @@
+"""Goal: a log-only node deletes the WAL that no page node needs any more."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from boreal.types import WAL_SEGMENT_BYTES, Epoch, Lsn, VolumeId
+from storage_node.log import log_only_gc
+from storage_node.log.heartbeat import Membership
+from storage_node.log.log_only_gc import LogOnlyGc
+from storage_node.log.state_file import VolumeMetadata
+from storage_node.log.volumes import Volumes
+from tests.support.storage_node.page_volume_kit import storage_config
+
+KEPT, DROPPED = VolumeId("vol-1"), VolumeId("vol-2")
+
+
+async def test_a_volume_may_be_dropped_while_the_others_are_asked(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    volumes = Volumes(replace(storage_config(tmp_path), keeps_pages=False))
+    metadata = VolumeMetadata(system_identifier=7, start=Lsn(WAL_SEGMENT_BYTES))
+    kept, _ = (volumes.create(volume, Epoch(1), metadata) for volume in (KEPT, DROPPED))
+    log_only = LogOnlyGc(volumes, Membership())
+
+    async def gc_cutoff(asked: Collection[VolumeId]) -> dict[VolumeId, Lsn]:
+        volumes.drop(DROPPED, Epoch(1))
+        return dict.fromkeys(asked, Lsn(99))
+
+    monkeypatch.setattr(log_only_gc, "_holds_more", lambda _: True)
+    monkeypatch.setattr(log_only._peers, "gc_cutoff", gc_cutoff)
+    await log_only.poll()
+    assert kept.shared.gc_cutoff == 99
+    volumes.close()
