@@ -17,7 +17,7 @@ from boreal.rpc.generated import control_pb2
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec
 from boreal_cli.interrupt import on_interrupt
 from boreal_cli.pausing import resumed
-from boreal_cli.reporter import Reporter
+from boreal_cli.reporter import Reporter, Silent
 from boreal_cli.starting import Start
 from boreal_cli.status import missing_extensions
 
@@ -64,9 +64,16 @@ async def _await_added(place: Place, spec: ClusterSpec, name: str, reporter: Rep
         if not isinstance(place, ClusterConfig):
             await control.catalog.wait(spec, lambda e: is_serving(e, name), f"{name} to start")
             return name
-        await control.catalog.wait(
-            spec, lambda entry: entry.state.placement.instances[name].started, f"{name} to start"
+        entry = await control.catalog.wait(
+            spec,
+            lambda e: (
+                e.state.placement.instances[name].started or e.state.error.startswith(f"{name}:")
+            ),
+            f"{name} to start",
         )
+        if not entry.state.placement.instances[name].started:
+            await remove_reader(place, name, Silent())
+            raise BadUsage(f"no instance was added. {entry.state.error}")
         # Locally its process can be watched, so that a failure comes at once and with its log.
         config = cluster.load(place.data_dir)
         await Start(config, LocalProcesses(config.data_dir), reporter).await_instance(name)

@@ -7,6 +7,8 @@ from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 
 from boreal.client.control import Place, connect, if_reachable
+from boreal.errors import BadUsage
+from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 
 
 @asynccontextmanager
@@ -24,10 +26,13 @@ async def resumed(place: Place) -> AsyncIterator[None]:
 
 
 def resume(place: Place) -> None:
-    """Resume the cluster if it is paused."""
+    """Resume the cluster if it is paused. BadUsage if it is stopped."""
 
     async def hold_briefly() -> None:
-        async with resumed(place):
-            return
+        async with resumed(place), connect(place) as control:
+            entry = await if_reachable(control.catalog.get(place.name))
+        if entry and entry.spec.power == ClusterSpec.STOPPED:
+            start = f"boreal up --cluster {place.name}" if place.name else "boreal up"
+            raise BadUsage(f"the cluster {entry.spec.name} is stopped; `{start}` starts it")
 
     asyncio.run(hold_briefly())

@@ -82,7 +82,11 @@ def _difference(page: compute_pb2.PageDifference) -> str:
 def _not_compared(skipped: compute_pb2.NotCompared) -> str:
     if not skipped.relation:
         return f"{skipped.node or skipped.database}: {skipped.reason}"
-    name = f"{skipped.database}.{skipped.relation}" if skipped.database else f"(orphan) {skipped.relation}"
+    name = (
+        f"{skipped.database}.{skipped.relation}"
+        if skipped.database
+        else f"(orphan) {skipped.relation}"
+    )
     which = f"{name}, {skipped.blocks} blocks from {skipped.first_block} on"
     return f"{skipped.node}: {which} not compared: {skipped.reason}"
 

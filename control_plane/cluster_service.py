@@ -89,7 +89,11 @@ class ClusterService:
     def storage_heartbeat(self, report: wire.StorageReport, *, returned: bool) -> None:
         """Take a storage node's heartbeat. `returned`: it was lost before."""
         name, heartbeat = report.member.name, report.heartbeat
-        if heartbeat is self._storage.get(name) and not returned and self.state.current.switch is None:
+        if (
+            heartbeat is self._storage.get(name)
+            and not returned
+            and self.state.current.switch is None
+        ):
             return  # every cluster gets every heartbeat, so this must be cheap
         self._coordinator.storage_reported(report.member, returned=returned, points=report.points)
         self._storage[name] = heartbeat

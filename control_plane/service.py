@@ -75,7 +75,11 @@ class ControlService(control_pb2_grpc.ControlServicer):
         """Pass the report to every cluster, unless nothing has changed."""
         name, retention = report.member.name, self._catalog.retention
         heartbeat, wanted = self._passed_on.get(name, (None, None))
-        if heartbeat is report.heartbeat and wanted is retention and not (returned or retention.switching):
+        if (
+            heartbeat is report.heartbeat
+            and wanted is retention
+            and not (returned or retention.switching)
+        ):
             return
         try:
             for entry in self._catalog:

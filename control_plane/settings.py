@@ -35,7 +35,9 @@ async def change_settings(
     changes = bool(request.set or request.reset)
     alive = {each.status.instance: each for each in instances if each.alive}
     answers = await asyncio.gather(*(_ask(each, settled, changes) for each in alive.values()))
-    answered = {name: found for name, found in zip(alive, answers, strict=True) if found is not None}
+    answered = {
+        name: found for name, found in zip(alive, answers, strict=True) if found is not None
+    }
     states = [(name, state) for name, found in answered.items() for state in found]
     problems = {state.name: state.problem for _, state in states if state.problem}
     for name in {name.lower() for name in request.set} & problems.keys():

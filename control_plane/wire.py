@@ -104,7 +104,9 @@ def next_report(last: StorageReport, request: control_pb2.StorageHeartbeatReques
         segments=segments.values(),
     )
     promised = _promised(segments.values())
-    return StorageReport(member=last.member, promised=promised, points=_points(request), heartbeat=heartbeat)
+    return StorageReport(
+        member=last.member, promised=promised, points=_points(request), heartbeat=heartbeat
+    )
 
 
 def _promised(

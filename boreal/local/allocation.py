@@ -110,11 +110,8 @@ def another(
     taken = _ports_here(first)
     if postgres_port is None:
         candidates = range(first.postgres_port + 2, HIGHEST_PORT, 2)
-        postgres_port = next(
-            port
-            for port in candidates
-            if not taken & {port, port + 1} and is_free(port) and is_free(port + 1)
-        )
+        free = (p for p in candidates if not taken & {p, p + 1} and is_free(p) and is_free(p + 1))
+        postgres_port = next(free, None) or free_ports(1, avoid=taken)[0]
     network = network_for(first, postgres_port)
     return replace(
         first,

@@ -53,7 +53,8 @@ def plan(spec: ClusterSpec, seen: Observed, *, starts_at_once: int, stalled: boo
     run |= frozenset(missing[:slots])
 
     leaves = any(each.deleting and each.name == seen.writer for each in spec.instances)
-    if leaves and has_writer and staying:
+    # A writer has no route during a switchover, nor just after a start of the control plane.
+    if leaves and staying and seen.writer in seen.started and (has_writer or not stalled):
         readers = (each.name for each in staying if each.name in seen.serving)
-        return Plan(run=run | {seen.writer}, switch_to=next(readers, ""))
+        return Plan(run=run | {seen.writer}, switch_to=next(readers, "") if has_writer else "")
     return Plan(run=run)

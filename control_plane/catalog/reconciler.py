@@ -11,7 +11,6 @@ import os
 import time
 from contextlib import suppress
 from copy import deepcopy
-from subprocess import SubprocessError
 from typing import Final
 
 from boreal.errors import BadUsage, BorealError, NotNow
@@ -38,23 +37,22 @@ _log = logs.Log()
 class Reconciler:
     """The loop of one entry; the only caller of the runtime for it."""
 
-    def __init__(self, catalog: Catalog, runtime: Runtime, entry: Entry, *, new: bool) -> None:
+    def __init__(self, catalog: Catalog, runtime: Runtime, entry: Entry) -> None:
         self._catalog = catalog
         self._runtime = runtime
         self._entry = entry
         self._service = entry.service
-        self._new = new
-        """Whether the runtime has yet to accept the entry, so that a refusal deletes it."""
-        self._seen: Observed | None = None
-        self._seen_since = 0.0
+        self._progress: tuple[Observed, int] | None = None
+        self._progress_at = 0.0
 
     @classmethod
-    def start(cls, catalog: Catalog, runtime: Runtime, entry: Entry, *, new: bool = False) -> None:
+    def start(cls, catalog: Catalog, runtime: Runtime, entry: Entry) -> None:
         """Reconcile the entry until it is dropped or the catalog is closed."""
-        reconciler = cls(catalog, runtime, entry, new=new)
+        reconciler = cls(catalog, runtime, entry)
         entry.tasks.append(catalog.spawn(reconciler._run()))
         # Before any heartbeat is handled: an instance would otherwise create an empty volume.
-        reconciler._branch_origin()
+        with suppress(BorealError):  # the loop tries again, and reports it
+            reconciler._branch_origin()
 
     async def _run(self) -> None:
         entry, changed = self._entry, self._service.changed
@@ -62,13 +60,11 @@ class Reconciler:
             count = changed.count
             try:
                 pause_s = await self._reconcile()
-            except (BorealError, OSError, SubprocessError) as error:
-                if self._new and isinstance(error, BadUsage):
-                    self._refuse(error)
-                self._report(str(error))
-                await asyncio.sleep(_RETRY_S if entry.refusal is None else _UNSETTLED_S)
+            except Exception as error:  # noqa: BLE001 - one cluster must not end the control plane
+                self._report(str(error) if isinstance(error, BorealError) else repr(error))
+                await asyncio.sleep(_RETRY_S)
                 continue
-            self._report("")
+            self._report(entry.placement.error if entry.placement else "")
             if changed.count == count:
                 with suppress(TimeoutError):
                     async with asyncio.timeout(pause_s):
@@ -87,6 +83,10 @@ class Reconciler:
             settled = await self._apply(spec)
         if spec.deleting:
             await self._delete(spec)
+        elif entry.spec.pending and is_created(entry) and not entry.spec.deleting:
+            accepted = deepcopy(entry.spec)
+            accepted.pending = False
+            entry.save(accepted)
         if spec.deleting or not settled:
             return _UNSETTLED_S
         return _RUNNING_S if spec.instances and spec.power == ClusterSpec.RUNNING else _IDLE_S
@@ -113,7 +113,6 @@ class Reconciler:
         spec = deepcopy(self._entry.spec)
         spec.deleting = True
         self._entry.refusal = error
-        self._new = False
         self._entry.save(spec)
 
     # --- instances -------------------------------------------------------------------------------
@@ -149,14 +148,26 @@ class Reconciler:
     async def _apply(self, spec: ClusterSpec) -> bool:
         """Start and stop instances; return whether they are as the spec says."""
         entry = self._entry
-        self._publish(await self._runtime.apply(spec, None), entry.observed_generation)
-        self._new = False
+        first_pass = entry.placement is None
+        try:
+            placement = await self._runtime.apply(spec, None)
+        except BadUsage as error:
+            if not spec.pending or spec.deleting:
+                raise
+            self._refuse(error)
+            return False
+        self._publish(placement, entry.observed_generation)
+        seen = observed(entry)
+        if first_pass and spec.power == ClusterSpec.PAUSED and seen.started and entry.spec is spec:
+            # A crash interrupted the pause, and the instances may have sessions again.
+            resumed = deepcopy(spec)
+            resumed.power = ClusterSpec.RUNNING
+            entry.save(resumed)
         if entry.spec is not spec:
             return False
-        seen = observed(entry)
-        if seen != self._seen:
-            self._seen, self._seen_since = seen, time.monotonic()
-        stalled = time.monotonic() - self._seen_since > _STALLED_S and bool(seen.started)
+        if (seen, spec.generation) != self._progress:
+            self._progress, self._progress_at = (seen, spec.generation), time.monotonic()
+        stalled = time.monotonic() - self._progress_at > _STALLED_S and bool(seen.started)
         step = plan(spec, seen, starts_at_once=_STARTS_AT_ONCE, stalled=stalled)
         if step.switch_to:
             with suppress(NotNow):  # it is under way
@@ -191,12 +202,19 @@ class Reconciler:
             return
         if spec.HasField("final_snapshot") and self._service.state.current.volume:
             self._take_final_snapshot(spec.final_snapshot)
-        branches = [each for each in self._catalog if each.spec.origin.source_uid == spec.uid]
+        branches = [each for each in self._catalog if self._is_source_of(each)]
         if any(each.refusal or not (each.spec.deleting or is_created(each)) for each in branches):
             return
         if not spec.snapshot:
             await self._runtime.remove(spec)
         self._catalog.drop(self._entry)
+
+    def _is_source_of(self, other: Entry) -> bool:
+        switch = other.service.state.current.switch  # a migrated entry has no source_uid
+        return other is not self._entry and (
+            other.spec.origin.source_uid == self._entry.spec.uid
+            or (switch is not None and switch.parent in self._service.state.current.known_volumes)
+        )
 
     def _take_final_snapshot(self, snapshot: ClusterSpec) -> None:
         taken = self._catalog.find(snapshot.name)

@@ -17,7 +17,7 @@ from boreal.rpc.generated import catalog_pb2, catalog_pb2_grpc
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, CatalogListing, ClusterSpec, Origin
 from control_plane.catalog import validation
 from control_plane.catalog.reconciler import Reconciler
-from control_plane.catalog.status import describe, is_created, observed
+from control_plane.catalog.status import describe, observed
 from control_plane.catalog.store import Catalog, Entry, new_uid, now_ms
 from control_plane.change_signal import ChangeSignal
 from control_plane.runtime import Runtime
@@ -68,9 +68,9 @@ class CatalogService(catalog_pb2_grpc.CatalogServicer):
             await self._source(spec.origin).service.prepare_branch(spec.origin)
             spec = self._admit_new(spec)  # other calls were handled meanwhile
         entry = self.catalog.add(spec)
-        Reconciler.start(self.catalog, self._runtime, entry, new=True)
+        Reconciler.start(self.catalog, self._runtime, entry)
         await self._until(
-            lambda: entry.dropped or (is_created(entry) and not entry.spec.deleting),
+            lambda: entry.dropped or not (entry.spec.pending or entry.spec.deleting),
             _CREATE_S,
             f"the cluster {spec.name} is still being created",
         )
@@ -144,6 +144,7 @@ class CatalogService(catalog_pb2_grpc.CatalogServicer):
         validation.check_new(request, [each.spec for each in self.catalog])
         spec = self._completed(request, None)
         spec.uid, spec.generation, spec.created_unix_ms = new_uid(), 1, now_ms()
+        spec.pending = True
         if spec.HasField("origin"):
             source = self._source(spec.origin).spec
             spec.origin.source, spec.origin.source_uid = source.name, source.uid

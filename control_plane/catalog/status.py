@@ -73,7 +73,7 @@ def _phase(entry: Entry, seen: Observed) -> ClusterState.Phase.ValueType:
     spec = entry.spec
     if spec.deleting:
         return ClusterState.DELETING
-    if not is_created(entry):
+    if spec.pending or not is_created(entry):
         return ClusterState.CREATING
     if spec.power == ClusterSpec.RUNNING:
         available = seen.writer in seen.serving or not spec.instances

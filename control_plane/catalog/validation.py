@@ -18,7 +18,7 @@ MAX_SPEC_BYTES: Final = 256 * 1024
 _MAX_OWNER: Final = 200
 _MAX_PORT: Final = 65_535
 _FIXED: Final = (
-    *("created_unix_ms", "deleting", "final_snapshot", "snapshot", "origin"),
+    *("created_unix_ms", "pending", "deleting", "final_snapshot", "snapshot", "origin"),
     *("encrypted", "port", "port_at_localhost"),
 )
 

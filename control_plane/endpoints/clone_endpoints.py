@@ -123,6 +123,8 @@ class CatalogWatcher:
                     loopback_network=placement.loopback_network,
                 )
                 wanted[_Key(spec.uid, addresses)] = entry
+            elif not spec.deleting:  # a control plane that has just started may not know its ports
+                wanted |= {key: entry for key in self._served if key.uid == spec.uid}
         # First free the ports of the clusters that are gone: a new one may need them.
         if gone := [self._served.pop(key)[1] for key in self._served.keys() - wanted.keys()]:
             for task in gone:

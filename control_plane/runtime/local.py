@@ -14,7 +14,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, TypeVar
 
-from boreal.errors import BadUsage
+from boreal.errors import BadUsage, BorealError
 from boreal.instance_size import Size, read_size, write_size
 from boreal.local import allocation, cluster, data_dir, fork_server, prometheus
 from boreal.local.aws import NAME as AWS
@@ -101,10 +101,11 @@ class LocalRuntime(Runtime):
 
     async def apply(self, spec: ClusterSpec, run: Collection[str] | None) -> Placement:
         """See `Runtime`. Starts and stops are complete when this returns."""
-        config = await self._in_thread(lambda: self._apply(spec, run))
+        config, error = await self._in_thread(lambda: self._apply(spec, run))
         if config is None:
             return Placement()
         placement = _placement(config)
+        placement.error = error
         running = spec.power == ClusterSpec.RUNNING and not spec.deleting
         services = () if config.fleet_dir else (ENDPOINTS, AWS)
         self._supervisor.watch(
@@ -139,18 +140,28 @@ class LocalRuntime(Runtime):
 
     # --- in a thread -----------------------------------------------------------------------------
 
-    def _apply(self, spec: ClusterSpec, run: Collection[str] | None) -> ClusterConfig | None:
-        config = self._load(spec)
+    def _apply(
+        self, spec: ClusterSpec, run: Collection[str] | None
+    ) -> tuple[ClusterConfig | None, str]:
+        """Also return the last failure of one instance, which must not hold up the others."""
+        config, failure = self._load(spec), ""
         if config is None and spec.deleting:
-            return None
-        config = self._allocate(spec, config or self._create(spec))
-        if run is None:
-            return config
-        config = _stop(spec, config, run)
-        for instance in spec.instances:
-            if instance.name in run and not spec.deleting:
-                config = self._start(instance, config)
-        return config
+            return None, ""
+        config = config or self._create(spec)
+        if run is not None:
+            config = _stop(spec, config, run)
+        for instance in () if spec.deleting else spec.instances:
+            if instance.external or instance.deleting:
+                continue
+            try:
+                config = _allocate(instance, config)
+                if run is not None and instance.name in run:
+                    config = self._start(instance, config)
+            except (BorealError, OSError) as error:
+                if spec.pending:
+                    raise
+                failure = f"{instance.name}: {error}"
+        return config, failure
 
     def _create(self, spec: ClusterSpec) -> ClusterConfig:
         with cluster.editing(self._fleet) as first:
@@ -161,23 +172,6 @@ class LocalRuntime(Runtime):
                 raise BadUsage(f"port {spec.port} is taken; choose another --port, or leave it out")
             cluster.prepare_directory(config.data_dir)
             config.save()
-        return config
-
-    def _allocate(self, spec: ClusterSpec, config: ClusterConfig) -> ClusterConfig:
-        """Give ports, a certificate and its size to every instance."""
-        wanted = [each for each in spec.instances if not (each.external or each.deleting)]
-        tiers: dict[str, int] = {entry.name: entry.tier for entry in config.compute}
-        if not spec.deleting and any(tiers.get(each.name) != each.tier for each in wanted):
-            with cluster.editing(config.data_dir) as current:
-                for each in wanted:
-                    current = allocation.with_instance(current, each.tier, each.name)  # noqa: PLW2901
-                certify(current)
-                (config := current).save()
-        for each in wanted:
-            if each.HasField("size"):
-                size = Size(cpus=each.size.cpus, memory_mib=each.size.memory_mib)
-                if read_size(config.data_dir / each.name) != size:
-                    write_size(config.data_dir / each.name, size)
         return config
 
     def _start(self, instance: InstanceSpec, config: ClusterConfig) -> ClusterConfig:
@@ -217,6 +211,23 @@ class LocalRuntime(Runtime):
                     timeout_s=_PORT_RELEASE_S,
                     otherwise=TimeoutError,
                 )
+
+
+def _allocate(instance: InstanceSpec, config: ClusterConfig) -> ClusterConfig:
+    """Give the instance its ports, its certificate and its size."""
+    name = instance.name
+    if name not in config.instance_names or config.instance(name).tier != instance.tier:
+        with cluster.editing(config.data_dir) as current:
+            config = allocation.with_instance(current, instance.tier, name)
+            certify(config)
+            config.save()
+    if instance.HasField("size"):
+        size = Size(cpus=instance.size.cpus, memory_mib=instance.size.memory_mib)
+        with suppress(BadUsage):  # a damaged file is replaced
+            if read_size(config.data_dir / name) == size:
+                return config
+        write_size(config.data_dir / name, size)
+    return config
 
 
 def _stop(spec: ClusterSpec, config: ClusterConfig, run: Collection[str]) -> ClusterConfig:

@@ -227,6 +227,7 @@ class ClusterSpec(_message.Message):
     CREATED_UNIX_MS_FIELD_NUMBER: _builtins.int
     DELETING_FIELD_NUMBER: _builtins.int
     FINAL_SNAPSHOT_FIELD_NUMBER: _builtins.int
+    PENDING_FIELD_NUMBER: _builtins.int
     NAME_FIELD_NUMBER: _builtins.int
     SNAPSHOT_FIELD_NUMBER: _builtins.int
     ORIGIN_FIELD_NUMBER: _builtins.int
@@ -249,6 +250,8 @@ class ClusterSpec(_message.Message):
     """grows with every change"""
     created_unix_ms: _builtins.int
     deleting: _builtins.bool
+    pending: _builtins.bool
+    """Create has not succeeded yet; a refusal by the runtime deletes the entry"""
     name: _builtins.str
     """Fixed at creation."""
     snapshot: _builtins.bool
@@ -293,6 +296,7 @@ class ClusterSpec(_message.Message):
         created_unix_ms: _builtins.int = ...,
         deleting: _builtins.bool = ...,
         final_snapshot: Global___ClusterSpec | None = ...,
+        pending: _builtins.bool = ...,
         name: _builtins.str = ...,
         snapshot: _builtins.bool = ...,
         origin: Global___Origin | None = ...,
@@ -310,7 +314,7 @@ class ClusterSpec(_message.Message):
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["final_snapshot", b"final_snapshot", "origin", b"origin"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["attributes", b"attributes", "created_unix_ms", b"created_unix_ms", "deleting", b"deleting", "deletion_protection", b"deletion_protection", "encrypted", b"encrypted", "endpoints", b"endpoints", "final_snapshot", b"final_snapshot", "generation", b"generation", "instances", b"instances", "name", b"name", "origin", b"origin", "owner", b"owner", "pause_after_s", b"pause_after_s", "port", b"port", "port_at_localhost", b"port_at_localhost", "power", b"power", "snapshot", b"snapshot", "tags", b"tags", "uid", b"uid"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attributes", b"attributes", "created_unix_ms", b"created_unix_ms", "deleting", b"deleting", "deletion_protection", b"deletion_protection", "encrypted", b"encrypted", "endpoints", b"endpoints", "final_snapshot", b"final_snapshot", "generation", b"generation", "instances", b"instances", "name", b"name", "origin", b"origin", "owner", b"owner", "pause_after_s", b"pause_after_s", "pending", b"pending", "port", b"port", "port_at_localhost", b"port_at_localhost", "power", b"power", "snapshot", b"snapshot", "tags", b"tags", "uid", b"uid"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -713,6 +717,7 @@ class Placement(_message.Message):
     CUSTOM_HOSTS_FIELD_NUMBER: _builtins.int
     INTERNAL_ENDPOINT_FIELD_NUMBER: _builtins.int
     LOOPBACK_NETWORK_FIELD_NUMBER: _builtins.int
+    ERROR_FIELD_NUMBER: _builtins.int
     INSTANCES_FIELD_NUMBER: _builtins.int
     writer_host: _builtins.str
     """For clients. AWS knows one port for a cluster, so all hosts are served at `port`."""
@@ -724,6 +729,8 @@ class Placement(_message.Message):
     """HOST:PORT of the writer endpoint for Boreal's own services"""
     loopback_network: _builtins.int
     """local runtime only: see boreal.loopback"""
+    error: _builtins.str
+    """why an instance could not be provided, while the others were"""
     @_builtins.property
     def custom_hosts(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """those that custom endpoints can have"""
@@ -742,11 +749,12 @@ class Placement(_message.Message):
         custom_hosts: _abc.Iterable[_builtins.str] | None = ...,
         internal_endpoint: _builtins.str = ...,
         loopback_network: _builtins.int = ...,
+        error: _builtins.str = ...,
         instances: _abc.Mapping[_builtins.str, Global___InstancePlacement] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["custom_hosts", b"custom_hosts", "instances", b"instances", "internal_endpoint", b"internal_endpoint", "loopback_network", b"loopback_network", "port", b"port", "reader_host", b"reader_host", "reader_port", b"reader_port", "writer_host", b"writer_host"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["custom_hosts", b"custom_hosts", "error", b"error", "instances", b"instances", "internal_endpoint", b"internal_endpoint", "loopback_network", b"loopback_network", "port", b"port", "reader_host", b"reader_host", "reader_port", b"reader_port", "writer_host", b"writer_host"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
