@@ -24,10 +24,10 @@ import psycopg
 from boreal.engines.postgres.installation import client_program
 from boreal.names import HOST
 from tests.deploy.docker_engine import compose, docker, run
-from tests.e2e.local import BOREAL, until
+from tests.e2e.local import BOREAL
 from tests.support.ports import free_ports
 from tests.support.services import unavailable
-from tests.support.waiting import TIMEOUT_S
+from tests.support.waiting import TIMEOUT_S, until
 
 REPOSITORY = Path(__file__).parents[2]
 _BUILD_S = 900.0
@@ -225,7 +225,7 @@ class ComposedCluster:
             serves = row and row["alive"] and row["role"] == "writer" and row["takes_clients"]
             return str(found["writer"]) if serves else None
 
-        return until(serving, 60, "a writer")
+        return until(serving, "a writer", 60)
 
     # --- SQL -------------------------------------------------------------------------------------
 
@@ -246,7 +246,7 @@ class ComposedCluster:
 
     def query(self, statement: str, dsn: str | None = None) -> list[tuple[Any, ...]]:
         """Run one statement, retrying until an instance answers."""
-        return until(lambda: self._attempt(statement, dsn or self.dsn), 90, statement)
+        return until(lambda: self._attempt(statement, dsn or self.dsn), statement, 90)
 
     @staticmethod
     def _attempt(statement: str, dsn: str) -> list[tuple[Any, ...]] | None:

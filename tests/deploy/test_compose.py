@@ -26,10 +26,10 @@ from psycopg.conninfo import conninfo_to_dict, make_conninfo
 from lab.workloads.ledger_run import LedgerRun
 from tests.deploy.composed import REPOSITORY, ComposedCluster, composed_cluster
 from tests.deploy.docker_engine import docker, engine, need_base_image, run
-from tests.e2e.local import BOREAL, until
+from tests.e2e.local import BOREAL
 from tests.support.aws_account import Account
 from tests.support.ports import free_ports
-from tests.support.waiting import TIMEOUT_S
+from tests.support.waiting import TIMEOUT_S, until
 
 # The first test also waits for the image, whose steps have bounds of their own.
 pytestmark = [pytest.mark.containers, pytest.mark.timeout(900, func_only=True)]
@@ -75,7 +75,7 @@ def whole(cluster: ComposedCluster) -> None:
         serving = [row for row in found["compute"] if row["alive"] and row["takes_clients"]]
         return near and sorted(row["role"] for row in serving) == ["reader", "reader", "writer"]
 
-    until(is_whole, 120, "all nodes to catch up and all instances to serve")
+    until(is_whole, "all nodes to catch up and all instances to serve", 120)
 
 
 def test_containers_register_by_themselves(running: Running) -> None:
@@ -154,7 +154,7 @@ def test_a_storage_zone_dies_unnoticed(running: Running) -> None:
         running.progress()
         cluster.kill("sn-3", "sn-4")
         running.progress()
-        until(lambda: not cluster.node("sn-3")["alive"], 30, "it to be noticed")
+        until(lambda: not cluster.node("sn-3")["alive"], "it to be noticed", 30)
         running.progress()
         output = load.communicate(timeout=120)[0]
     assert load.returncode == 0, output
@@ -180,7 +180,7 @@ def test_an_instance_that_crashes_comes_back(running: Running) -> None:
     cluster = running.cluster
     crashed = next(name for name in INSTANCES if name != cluster.writer())
     docker("exec", cluster.prefix + crashed, "sh", "-c", "kill -9 -1", check=False)
-    until(lambda: cluster.inspect(crashed)["RestartCount"] == 1, 60, "Docker to restart it")
+    until(lambda: cluster.inspect(crashed)["RestartCount"] == 1, "Docker to restart it", 60)
     whole(cluster)
 
 
@@ -227,7 +227,7 @@ def test_the_endpoints_may_be_restarted(running: Running) -> None:
 def test_a_storage_node_that_is_cut_off_catches_up(running: Running) -> None:
     cluster = running.cluster
     cluster.disconnect("sn-1", "a")
-    until(lambda: not cluster.node("sn-1")["alive"], 30, "it to be noticed")
+    until(lambda: not cluster.node("sn-1")["alive"], "it to be noticed", 30)
     behind = cluster.node("sn-1")["scl"]
     running.progress()
     assert cluster.node("sn-1")["scl"] == behind
@@ -263,7 +263,7 @@ def test_a_writer_that_is_cut_off_from_storage_alone_is_replaced(running: Runnin
         running.progress()
         assert cluster.writer() == fit
         assert cluster.instance(former)["alive"]
-        until(lambda: not cluster.instance(former)["takes_clients"], 30, "it to start over")
+        until(lambda: not cluster.instance(former)["takes_clients"], "it to start over", 30)
         running.progress()
     assert f"{former} is cut off from the storage nodes" in cluster.boreal("events")
     whole(cluster)
@@ -323,7 +323,7 @@ def test_awss_tools_work(running: Running) -> None:
         done = found["Status"] == "available" and len(found["DBClusterMembers"]) == 3
         return found if done else None
 
-    found = until(settled, _AWAY_S, "main to be available")
+    found = until(settled, "main to be available", _AWAY_S)
     answer = account.aws(
         f"rds-data execute-statement --resource-arn {found['DBClusterArn']} "
         f"--secret-arn '{found['MasterUserSecret']['SecretArn']}' "
@@ -332,9 +332,9 @@ def test_awss_tools_work(running: Running) -> None:
     assert answer["records"] == [[{"booleanValue": True}]]
     before = cluster.writer()
     account.aws("rds failover-db-cluster --db-cluster-identifier main")
-    until(lambda: cluster.writer() != before, _AWAY_S, "another writer")
+    until(lambda: cluster.writer() != before, "another writer", _AWAY_S)
     running.progress()
-    found = until(settled, _AWAY_S, "main to be available again")
+    found = until(settled, "main to be available again", _AWAY_S)
     writers = [each for each in found["DBClusterMembers"] if each["IsClusterWriter"]]
     assert [each["DBInstanceIdentifier"] for each in writers] == [f"main-{cluster.writer()}"]
     for endpoint, reads_only in (("Endpoint", False), ("ReaderEndpoint", True)):
@@ -391,7 +391,7 @@ def add_reader(cluster: ComposedCluster, name: str, identifier: str) -> None:
 
 def await_containers(cluster: ComposedCluster, *names: str) -> None:
     wanted = dict.fromkeys(names, "running")
-    until(lambda: cluster.runtime_containers() == wanted, _AWAY_S, f"exactly {names} to run")
+    until(lambda: cluster.runtime_containers() == wanted, f"exactly {names} to run", _AWAY_S)
 
 
 def test_auroras_first_commands_create_a_cluster(cluster: ComposedCluster) -> None:
@@ -448,12 +448,12 @@ def test_instances_are_resized_rebooted_stopped_and_deleted(cluster: ComposedClu
             instance = rds.describe_db_instances(**reader)["DBInstances"][0]
             return instance["DBInstanceStatus"] == described(rds, "prod-app")["Status"] == status
 
-        until(reached, _AWAY_S, f"prod-app to be {status}")
+        until(reached, f"prod-app to be {status}", _AWAY_S)
 
     assert size()["memory_mib"] == 32 * 1024
     rds.modify_db_instance(**reader, DBInstanceClass="db.t3.medium", ApplyImmediately=True)
     await_status("available")
-    until(lambda: size()["memory_mib"] == 4096, _AWAY_S, "the new size")
+    until(lambda: size()["memory_mib"] == 4096, "the new size", _AWAY_S)
     before = cluster.inspect("prod-app-db-2")["Id"]
     rds.reboot_db_instance(**reader)
     await_status("available")
@@ -514,7 +514,7 @@ def test_the_control_plane_is_killed_at_each_step(cluster: ComposedCluster) -> N
     deletion = steps("kill destroy", "db-2", "db-1", "endpoints")
     interrupted(cluster, deletion, cluster.boreal, "drop", "crash", "--yes")
     cluster.boreal("wait", "--readers=2")
-    until(lambda: "crash" not in cluster.boreal("clusters"), _AWAY_S, "the cluster to be deleted")
+    until(lambda: "crash" not in cluster.boreal("clusters"), "the cluster to be deleted", _AWAY_S)
     assert cluster.runtime_containers() == {}
 
 

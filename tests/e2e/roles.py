@@ -7,7 +7,8 @@ from typing import Any
 
 from boreal.client.control import connect, if_reachable
 from boreal.rpc.generated import compute_pb2, control_pb2
-from tests.e2e.local import LocalCluster, until
+from tests.e2e.local import LocalCluster
+from tests.support.waiting import until
 
 
 def ask_control(cluster: LocalCluster, call):

@@ -17,8 +17,8 @@ from typing import NamedTuple
 import pytest
 
 from lab.workloads.ledger_run import LedgerRun
-from tests.e2e.local import LocalCluster, until
-from tests.support.waiting import TIMEOUT_S
+from tests.e2e.local import LocalCluster
+from tests.support.waiting import TIMEOUT_S, until
 
 READERS = 1
 

@@ -14,8 +14,9 @@ from typing import Any, LiteralString
 
 import pytest
 
-from tests.e2e.local import LocalCluster, local_cluster, until
+from tests.e2e.local import LocalCluster, local_cluster
 from tests.support.stock_postgres import stock_postgres
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
 

@@ -14,8 +14,8 @@ import pytest
 from boreal.local.cluster import directory_of
 from lab.workloads.ledger_run import LedgerRun
 from tests.e2e.clones import clone, names, volumes
-from tests.e2e.local import LocalCluster, until
-from tests.support.waiting import TIMEOUT_S
+from tests.e2e.local import LocalCluster
+from tests.support.waiting import TIMEOUT_S, until
 
 
 @pytest.mark.timeout(900)

@@ -14,9 +14,9 @@ from boreal.local.processes import LocalProcesses
 from boreal.names import CACHE_RECORD
 from boreal.rpc import via
 from compute_node.config import ADMIN
-from tests.e2e.local import NODES, LocalCluster, local_cluster, until
+from tests.e2e.local import NODES, LocalCluster, local_cluster
 from tests.e2e.roles import await_replay, settled
-from tests.support.waiting import TIMEOUT_S
+from tests.support.waiting import TIMEOUT_S, until
 
 ROWS = 1500
 """Each on a page of its own."""

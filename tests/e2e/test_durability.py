@@ -16,8 +16,8 @@ import pytest
 from boreal.rpc.generated import storage_pb2
 from boreal.types import parse_lsn
 from lab.workloads.ledger_run import LedgerRun
-from tests.e2e.local import NODES, LocalCluster, until
-from tests.support.waiting import TIMEOUT_S
+from tests.e2e.local import NODES, LocalCluster
+from tests.support.waiting import TIMEOUT_S, until
 
 pytestmark = pytest.mark.timeout(900)
 

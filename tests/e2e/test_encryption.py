@@ -17,12 +17,12 @@ import pytest
 
 from storage_node.log.state_file import read_state
 from tests.e2e.clones import clone
-from tests.e2e.local import NODES, LocalCluster, local_cluster, until
+from tests.e2e.local import NODES, LocalCluster, local_cluster
 from tests.e2e.test_aws import CREATE, INSTANCE, available, deleted
 from tests.e2e.test_lost_disk import failures, lose_disk, whole
 from tests.e2e.test_released import answers
 from tests.support.aws_account import Account
-from tests.support.waiting import TIMEOUT_S
+from tests.support.waiting import TIMEOUT_S, until
 
 WORD = "zebrafinch"
 _STORED_BYTES = 2 * 1024 * 1024

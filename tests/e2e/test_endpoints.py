@@ -17,9 +17,9 @@ from boreal.local.processes import LocalProcesses
 from lab.experiment import FaultKind
 from lab.faults.signals import inject, postgres_processes
 from lab.workloads.ledger_run import LedgerRun
-from tests.e2e.local import LocalCluster, until
+from tests.e2e.local import LocalCluster
 from tests.e2e.roles import await_answer, settled
-from tests.support.waiting import TIMEOUT_S
+from tests.support.waiting import TIMEOUT_S, until
 
 READERS = 2
 

@@ -14,8 +14,8 @@ import psycopg
 import pytest
 
 from boreal.engines.postgres.extensions import POLICIES
-from tests.e2e.local import LocalCluster, until
-from tests.support.waiting import TIMEOUT_S
+from tests.e2e.local import LocalCluster
+from tests.support.waiting import TIMEOUT_S, until
 
 READERS = 1
 

@@ -19,9 +19,9 @@ from boreal.rpc.generated import compute_pb2
 from lab.experiment import FaultKind
 from lab.faults.signals import inject
 from lab.workloads.ledger_run import LedgerRun
-from tests.e2e.local import LocalCluster, until
+from tests.e2e.local import LocalCluster
 from tests.e2e.roles import ask_control, await_answer, await_replay, settled
-from tests.support.waiting import TIMEOUT_S
+from tests.support.waiting import TIMEOUT_S, until
 
 READERS = 1
 

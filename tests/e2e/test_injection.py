@@ -10,8 +10,9 @@ from typing import Any
 import psycopg
 import pytest
 
-from tests.e2e.local import LocalCluster, until
+from tests.e2e.local import LocalCluster
 from tests.e2e.roles import await_answer, await_new_life, settled
+from tests.support.waiting import until
 
 READERS = 1
 

@@ -9,7 +9,8 @@ import psycopg
 import pytest
 
 from lab.workloads.ledger_run import LedgerRun
-from tests.e2e.local import LocalCluster, until
+from tests.e2e.local import LocalCluster
+from tests.support.waiting import until
 
 READERS = 1
 

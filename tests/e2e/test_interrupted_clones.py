@@ -15,8 +15,8 @@ import pytest
 from boreal.local.cluster import directory_of
 from lab.workloads.ledger_run import LedgerRun
 from tests.e2e.clones import names, volumes
-from tests.e2e.local import BOREAL, LocalCluster, until
-from tests.support.waiting import TIMEOUT_S
+from tests.e2e.local import BOREAL, LocalCluster
+from tests.support.waiting import TIMEOUT_S, until
 
 COMMAND = "the command"
 VICTIMS = (COMMAND, COMMAND, "control", "endpoints", "sn-1", "sn-4", "db-1")

@@ -25,14 +25,14 @@ from compute_node.engines.postgres.names import DATABASE
 from compute_node.engines.postgres.server.slots import KEPT_FOR_SLOTS_MIB
 from lab.workloads.ledger_run import LedgerRun
 from tests.e2e.clones import clone
-from tests.e2e.local import LocalCluster, until
+from tests.e2e.local import LocalCluster
 from tests.e2e.roles import await_new_life, settled
 from tests.e2e.test_aws import available, deleted
 from tests.support.aws_account import Account
 from tests.support.ports import free_ports
 from tests.support.prepared_postgres import prepared_postgres
 from tests.support.stock_postgres import StockPostgres, stock_postgres
-from tests.support.waiting import TIMEOUT_S
+from tests.support.waiting import TIMEOUT_S, until
 
 READERS = 1
 FAILOVERS = 25

@@ -11,7 +11,8 @@ import shutil
 import pytest
 
 from lab.workloads.ledger_run import LedgerRun
-from tests.e2e.local import LocalCluster, until
+from tests.e2e.local import LocalCluster
+from tests.support.waiting import until
 
 
 def lose_disk(cluster: LocalCluster, *nodes: str) -> None:

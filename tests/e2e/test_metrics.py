@@ -19,9 +19,9 @@ import yaml
 from prometheus_client import Metric
 from prometheus_client.openmetrics.parser import text_string_to_metric_families
 
-from tests.e2e.local import LocalCluster, until
+from tests.e2e.local import LocalCluster
 from tests.support.prometheus import DEPLOY, Prometheus, needed, prometheus, promtool
-from tests.support.waiting import TIMEOUT_S
+from tests.support.waiting import TIMEOUT_S, until
 
 READERS = 1
 

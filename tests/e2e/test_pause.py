@@ -10,7 +10,8 @@ import pytest
 
 from boreal.rpc.generated.catalog_pb2 import ClusterState
 from tests.e2e.clones import clone, writers
-from tests.e2e.local import LocalCluster, until
+from tests.e2e.local import LocalCluster
+from tests.support.waiting import until
 
 OUTLAST_THE_TIMEOUT = "select pg_sleep(3)"
 STARTED = "select pg_postmaster_start_time()"

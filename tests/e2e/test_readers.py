@@ -17,8 +17,9 @@ import psycopg
 import pytest
 
 from lab.workloads.ledger_run import LedgerRun
-from tests.e2e.local import LocalCluster, until
+from tests.e2e.local import LocalCluster
 from tests.e2e.roles import await_answer, await_new_life, await_replay, settled
+from tests.support.waiting import until
 
 READERS = 2
 

@@ -16,9 +16,9 @@ from boreal.engines.postgres.installation import client_program
 from boreal.errors import BorealError
 from compute_node.config import ADMIN
 from compute_node.engines.postgres.names import SLOT
-from tests.e2e.local import LocalCluster, until
+from tests.e2e.local import LocalCluster
 from tests.support.prepared_postgres import prepared_postgres
-from tests.support.waiting import TIMEOUT_S
+from tests.support.waiting import TIMEOUT_S, until
 
 pytestmark = pytest.mark.timeout(900)
 

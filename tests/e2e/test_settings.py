@@ -6,7 +6,6 @@ command changes settings of a cluster of real processes, of which one restarts b
 
 from __future__ import annotations
 
-import asyncio
 import json
 from collections.abc import Iterator
 from functools import partial
@@ -16,9 +15,10 @@ import pytest
 
 from boreal.names import CONTROL
 from boreal.settings_store import SettingsStore
-from boreal_cli.settings import pending_restart
-from tests.e2e.local import LocalCluster, local_cluster, until
+from tests.e2e.local import LocalCluster, local_cluster
+from tests.e2e.roles import ask_control
 from tests.support.stock_postgres import stock_postgres
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.timeout(900)
 
@@ -117,7 +117,7 @@ def test_force_ssl_refuses_plain_connections(cluster: LocalCluster) -> None:
 def test_a_restart_is_pending_while_it_would_change_something(cluster: LocalCluster) -> None:
     def pending(*changes: str) -> set[str]:
         cluster.boreal("settings", *changes)
-        return set(asyncio.run(pending_restart(cluster.config)))
+        return set(ask_control(cluster, lambda control: control.pending_restart()))
 
     assert pending("max_connections=0x64") == set()
     assert pending("--reset=max_connections", "--reset=shared_preload_libraries") == {

@@ -40,9 +40,9 @@ from boreal.rpc.identity import PEER_NAME, Identity
 from boreal.types import VolumeId
 from lab.workloads.ledger_run import LedgerRun
 from tests.e2e.lending import Lender
-from tests.e2e.local import LocalCluster, until
+from tests.e2e.local import LocalCluster
 from tests.support.ports import free_ports
-from tests.support.waiting import TIMEOUT_S
+from tests.support.waiting import TIMEOUT_S, until
 
 READERS = 1
 

@@ -18,8 +18,8 @@ from boreal.types import PAGE_BYTES, parse_lsn
 from compute_node.config import ADMIN
 from compute_node.engines.postgres.names import DATABASE
 from storage_node.index.imported_pages import map_bytes, pack_page, unpack_page
-from tests.e2e.local import BOREAL, LocalCluster, until
-from tests.support.waiting import TIMEOUT_S
+from tests.e2e.local import BOREAL, LocalCluster
+from tests.support.waiting import TIMEOUT_S, until
 
 pytestmark = pytest.mark.timeout(900)
 NODE = "sn-2"

@@ -9,10 +9,11 @@ import pytest
 from botocore.exceptions import ClientError
 
 from storage_node.log.state_file import read_state
-from tests.e2e.local import NODES, until
+from tests.e2e.local import NODES
 from tests.e2e.test_aws import available, deleted
 from tests.e2e.test_lost_disk import lose_disk, whole
 from tests.support.aws_account import Account
+from tests.support.waiting import until
 
 MARKER = "kingfisher"
 PASSWORD = "long-enough"

@@ -10,7 +10,8 @@ import pytest
 
 from boreal.types import WAL_SEGMENT_BYTES, parse_lsn
 from lab.workloads.ledger_run import LedgerRun
-from tests.e2e.local import NODES, LocalCluster, local_cluster, until
+from tests.e2e.local import NODES, LocalCluster, local_cluster
+from tests.support.waiting import until
 
 
 def write_log(cluster: LocalCluster, size_mib: int) -> None:

@@ -17,9 +17,10 @@ import pytest
 from boreal.engines.postgres.binaries import find_binaries
 from boreal.types import parse_lsn
 from tests.e2e.clones import clone
-from tests.e2e.local import LocalCluster, until
+from tests.e2e.local import LocalCluster
 from tests.e2e.roles import await_answer, await_replay, settled
 from tests.e2e.test_prepared import subtransactions
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
 

@@ -18,7 +18,7 @@ import pytest
 from boreal.engines.postgres.pages import PageKind, is_zero, mask_page
 from boreal.engines.postgres.redo import Step, hash_meta, hash_page
 from boreal.engines.postgres.redo.dispatch import RmgrRedo
-from boreal.engines.postgres.redo.hash import apply, touches
+from boreal.engines.postgres.redo.hash import apply, changes
 from boreal.engines.postgres.redo.items import RedoMismatch
 from boreal.engines.postgres.wal import BlockRef, Rmgr, WalRecord
 from boreal.errors import CorruptWal
@@ -228,8 +228,8 @@ def test_a_page_behind_the_freed_one_is_linked_back() -> None:
 @pytest.mark.parametrize("info", range(0, 0xD0, 0x10))
 def test_three_kinds_only_lock_their_block_0(info: int) -> None:
     record = _record(info)
-    assert touches(record, _block(0)) == (info not in _LOCKING)
-    assert touches(record, _block(1))
+    assert changes(record, _block(0)) == (info not in _LOCKING)
+    assert changes(record, _block(1))
     assert (RmgrRedo().step(record, _block(0)) is Step.NOTHING) == (info in _LOCKING)
 
 

@@ -22,7 +22,7 @@ from boreal.quorum import (
     SegmentState,
 )
 from boreal.types import Epoch, Lsn, NodeName
-from tests.support.quorum.__main__ import play, seeds_of
+from tests.quorum.__main__ import play, seeds_of
 from tests.support.quorum.parts import Rules, Violation
 from tests.support.quorum.simulator import run_seed
 
