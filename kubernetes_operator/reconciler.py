@@ -62,7 +62,8 @@ class Reconciler:
                 await self._reconcile(Resource(body), entries)
         for name in entries.keys() - resources.keys() - {FIRST}:
             if not (entries[name].spec.snapshot or entries[name].spec.deleting):
-                await self._namespace.create(_mirror(entries[name].spec))
+                with suppress(BadUsage):  # Kubernetes refuses a name that ends with a dash
+                    await self._namespace.create(_mirror(entries[name].spec))
 
     async def _reconcile(self, resource: Resource, entries: dict[str, CatalogEntry]) -> None:
         metadata, before = resource.body["metadata"], resource.status

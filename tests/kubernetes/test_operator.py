@@ -34,7 +34,7 @@ def test_the_life_of_a_resource(k8s):
     assert (described["Endpoint"], described["Port"]) == ("dev-writer.boreal.svc", 5432)
 
     # Another front end's change stays until the resource is changed.
-    k8s.update("dev", lambda entry: entry.instances.add(tier=1))
+    k8s.boreal("add-reader", "--cluster=dev")
     k8s.wait_told("dev", "1/1")
     k8s.apply("dev", **spec | {"settings": {"fsync": "off"}})
     k8s.wait_told("dev", "fsync cannot be changed")
