@@ -23,7 +23,13 @@ from aws_api.records import Backtrack, Private, Record, Secret
 from boreal.errors import BadUsage, NotNow
 from boreal.names import FIRST
 from boreal.observability import logs
-from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec, CustomEndpoint, InstanceSpec
+from boreal.rpc.generated.catalog_pb2 import (
+    CatalogEntry,
+    ClusterSpec,
+    CustomEndpoint,
+    InstanceSpec,
+    Origin,
+)
 
 _CLOCK_SKEW_S: Final = 5.0
 _PRIVATE: Final = ("password", "secret", "password_volume", "needs_setup", "set_up_at")
@@ -57,7 +63,7 @@ class Migration:
         for old in self._snapshots:
             entry = entries.get(old["home"])
             if entry and _is_its_snapshot(old, entry):
-                await self._migrate_snapshot(old, entry.spec)
+                await self._migrate_snapshot(old, entry)
                 old["migrated"] = True
         for old in self._clusters:
             entry = entries.get(old["home"])
@@ -86,10 +92,14 @@ class Migration:
         marker = self._data_dir / "clusters" / spec.name / "aws" / "created-by-api"
         return not spec.snapshot and (not spec.instances or marker.exists())
 
-    async def _migrate_snapshot(self, old: _Old, spec: ClusterSpec) -> None:
+    async def _migrate_snapshot(self, old: _Old, entry: CatalogEntry) -> None:
+        spec = entry.spec
         if old["status"] == DELETING:
             await self._catalog.delete(spec.name, uid=spec.uid)
-        elif not (fields_of(spec) or spec.deleting):
+        elif not fields_of(spec):
+            # It may be a final snapshot. If its branch fails the entry goes, and it is taken again.
+            if spec.deleting or not entry.state.volume_id:
+                raise NotNow(f"the snapshot {spec.name} is still being taken or deleted")
             await self._catalog.update(spec.name, lambda new: _annotate(new, old), uid=spec.uid)
 
     async def _migrate_cluster(self, old: _Old, entry: CatalogEntry) -> None:
@@ -103,17 +113,23 @@ class Migration:
                 if each["cluster"] == old["name"]:
                     spec.endpoints[each["name"]].CopyFrom(_endpoint(each, members))
 
-        name, uid = entry.spec.name, entry.spec.uid
-        await self._catalog.update(name, change, uid=uid)
+        await self._catalog.update(entry.spec.name, change, uid=entry.spec.uid)
         if old["status"] == DELETING:
-            final = None
-            for each in sorted(self._snapshots, key=lambda each: not each["automated"]):
-                due = each["status"] == "creating" and not each.get("migrated")
-                if due and each["cluster_resource_id"] == old["resource_id"]:
-                    final = ClusterSpec(name=each["home"], snapshot=True)
-                    _annotate(final, each)
             with _may_fail(old):
-                await self._catalog.delete(name, uid=uid, final_snapshot=final)
+                await self._delete_cluster(old, entry.spec)
+
+    async def _delete_cluster(self, old: _Old, spec: ClusterSpec) -> None:
+        """Take the snapshots that are still due first. If one is refused, the cluster stays."""
+        due = []
+        for each in sorted(self._snapshots, key=lambda each: each["automated"]):
+            missing = each["status"] == "creating" and not each.get("migrated")
+            if missing and each["cluster_resource_id"] == old["resource_id"]:
+                origin = Origin(source=spec.name, source_uid=spec.uid)
+                due.append(ClusterSpec(name=each["home"], snapshot=True, origin=origin))
+                _annotate(due[-1], each)
+        for snapshot in due[1:]:  # the catalog takes only one after the last commit
+            await self._catalog.create(snapshot)
+        await self._catalog.delete(spec.name, uid=spec.uid, final_snapshot=next(iter(due), None))
 
     def _migrate_instances(self, cluster: _Old, spec: ClusterSpec) -> dict[str, str]:
         """Return the catalog's names by identifier."""

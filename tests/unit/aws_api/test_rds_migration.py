@@ -16,7 +16,7 @@ import pytest
 from aws_api.rds.migration import Migration
 from aws_api.rds.options import DEFAULTS
 from aws_api.records import FORMAT, Secret
-from boreal.errors import UnknownOutcome
+from boreal.errors import NotNow, UnknownOutcome
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, ClusterState
 
 TAGS = {"team": "blue"}
@@ -83,7 +83,7 @@ def interrupt(rds, monkeypatch, writes):
         asyncio.run(Migration(rds.context, rds.directory).run())
 
 
-@pytest.mark.parametrize("writes", range(1, 7))
+@pytest.mark.parametrize("writes", range(1, 8))
 def test_format_2_with_calls_under_way(rds, monkeypatch, writes):
     members = [{"name": "db-1"}, {"name": "db-2"}]
     for name in ("app", "replaced"):
@@ -103,7 +103,7 @@ def test_format_2_with_calls_under_way(rds, monkeypatch, writes):
         2,
         cluster("app", secret="arn:app", flags={**FLAGS, "DeletionProtection": True}),
         cluster("replaced", secret="arn:replaced"),
-        cluster("ending", status="deleting"),
+        cluster("ending", status="deleting", keep_backups=True),
         cluster("new", status="creating"),
         instance("one", "db-1"),
         instance("two", "db-2", status="modifying"),
@@ -113,6 +113,7 @@ def test_format_2_with_calls_under_way(rds, monkeypatch, writes):
         snapshot("kept", "app", volume=kept.state.volume_id),
         snapshot("replaced", "app", volume="another"),
         snapshot("last", "ending", status="creating"),
+        snapshot("backup", "ending", status="creating", automated=True),
         secret("app"),
         secret("replaced"),
     )
@@ -131,11 +132,28 @@ def test_format_2_with_calls_under_way(rds, monkeypatch, writes):
     found = rds("DescribeDBClusterEndpoints", DBClusterEndpointIdentifier="e")
     assert [each["StaticMembers"] for each in found["DBClusterEndpoints"]] == [["one"]]
     assert rds("DescribeDBClusterBacktracks", DBClusterIdentifier="app")["DBClusterBacktracks"]
-    assert rds.snapshots().keys() == {"kept", "last", "snapshot-replaced"}
+    assert rds.snapshots().keys() == {"backup", "kept", "last", "snapshot-replaced"}
     assert rds.cluster("new")["DbClusterResourceId"] == "cluster-new"
     assert "ending" not in rds.catalog.entries
     assert not rds.catalog.entries["replaced"].spec.attributes
     assert [each.name for each in rds.records.every(Secret)] == ["of-app"]
+
+
+def test_a_cluster_stays_until_its_interrupted_final_snapshot_is_taken(rds):
+    rds.catalog.add(ClusterSpec(name="app"))
+    rds.catalog.add(ClusterSpec(name="snapshot-last", snapshot=True))
+    write(rds, 2, cluster("app", status="deleting"), snapshot("last", "app", status="creating"))
+    unfinished = rds.catalog.entries["snapshot-last"]
+    unfinished.state.volume_id = ""
+    for branch_failed in (False, True):
+        unfinished.spec.deleting = branch_failed
+        with pytest.raises(NotNow):
+            migrate(rds)
+        assert "app" in rds.catalog.entries
+    del rds.catalog.entries["snapshot-last"]
+    migrate(rds)
+    assert rds.catalog.entries.keys() == {"main", "snapshot-last"}
+    assert rds.snapshots()["last"]["Status"] == "available"
 
 
 def test_format_1_gets_its_database_names_and_schedules(rds):
