@@ -14,7 +14,7 @@ STAMP  := $(VENV)/.installed
 PIP    := $(BIN)/pip --quiet --disable-pip-version-check
 PACKAGES := aws_api boreal boreal_cli compute_node control_plane kubernetes_operator lab storage_node
 C_FILES := $(shell find $(PACKAGES) -name "*.[ch]")
-EXTRAS := dev,kubernetes$(shell command -v cc >/dev/null || echo ,compiler)
+EXTRAS := dev$(shell command -v cc >/dev/null || echo ,compiler)
 PYTEST := $(BIN)/python -m pytest
 WORKERS := --numprocesses=5 --dist=loadscope --no-loadscope-reorder
 DOWNLOAD := $(BIN)/python -m boreal.engines.postgres.installation
@@ -54,7 +54,7 @@ $(STAMP): pyproject.toml constraints.txt CMakeLists.txt build_support/backend.py
 
 constraints:       ## pin the newest versions that pyproject.toml allows
 	@$(PYTHON) -m venv --clear build/constraints
-	@build/constraints/bin/pip install --quiet '.[dev,kubernetes,container,compiler]'
+	@build/constraints/bin/pip install --quiet '.[dev,container,compiler]'
 	@sed -i '2,$$d' constraints.txt
 	@build/constraints/bin/pip freeze --exclude boreal >> constraints.txt
 	@rm -rf build/constraints
@@ -132,7 +132,7 @@ wheels: setup      ## the packages for building the image without PyPI (Linux, P
 	@$(BIN)/python -c 'import sys; sys.version_info[:2] == (3, 11) or sys.exit("Python 3.11 is needed: it is the image'"'"'s")'
 	@rm -f $(WHEELS)/*.whl
 	@$(PIP) wheel --wheel-dir $(WHEELS) --constraint constraints.txt \
-		'.[container,compiler,kubernetes]' 'scikit-build-core<2' cmake ninja
+		'.[container,compiler]' 'scikit-build-core<2' cmake ninja
 	@rm -f $(WHEELS)/boreal-*.whl
 
 # The files are world-readable inside a closed directory, because containers have their own account.

@@ -14,7 +14,7 @@ RUN set -eu; \
     python3 -m venv /opt/boreal; \
     python3 -c 'import tomllib; project = tomllib.load(open("pyproject.toml", "rb"))["project"]; \
 extra = project["optional-dependencies"]; \
-print(*project["dependencies"], *extra["container"], *extra["kubernetes"], sep="\n")' > /needed.txt; \
+print(*project["dependencies"], *extra["container"], sep="\n")' > /needed.txt; \
     if ls /wheels/*.whl >/dev/null 2>&1; then \
         printf '[global]\nno-index = true\nfind-links = /wheels\n' > /etc/pip.conf; \
     fi; \

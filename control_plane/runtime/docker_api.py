@@ -65,7 +65,7 @@ async def remove(container: str) -> None:
 
 
 async def copy_into(container: str, source: Path, directory: str) -> None:
-    """Copy the files of `source` into a container, with their owner and mode. It need not be running."""
+    """Copy the files of `source` into a container, which need not be running."""
     content = io.BytesIO()
     with tarfile.open(fileobj=content, mode="w") as archive:
         for file in source.iterdir():  # noqa: ASYNC240

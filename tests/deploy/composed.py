@@ -225,7 +225,7 @@ class ComposedCluster:
             serves = row and row["alive"] and row["role"] == "writer" and row["takes_clients"]
             return str(found["writer"]) if serves else None
 
-        return until(serving, "a writer", 60)
+        return until(serving, "a writer")
 
     # --- SQL -------------------------------------------------------------------------------------
 
@@ -246,7 +246,7 @@ class ComposedCluster:
 
     def query(self, statement: str, dsn: str | None = None) -> list[tuple[Any, ...]]:
         """Run one statement, retrying until an instance answers."""
-        return until(lambda: self._attempt(statement, dsn or self.dsn), statement, 90)
+        return until(lambda: self._attempt(statement, dsn or self.dsn), statement)
 
     @staticmethod
     def _attempt(statement: str, dsn: str) -> list[tuple[Any, ...]] | None:

@@ -37,8 +37,7 @@ pytestmark = [pytest.mark.containers, pytest.mark.timeout(900, func_only=True)]
 NODES = tuple(f"sn-{number}" for number in range(1, 7))
 INSTANCES = ("db-1", "db-2", "db-3")
 _CLIENTS = 2
-_PATIENCE_S = 8.0
-_AWAY_S = TIMEOUT_S
+_CLIENT_TIMEOUT_S = 8.0
 
 
 @dataclass(frozen=True)
@@ -59,7 +58,7 @@ def running() -> Iterator[Running]:
         stack.enter_context(engine())
         need_base_image()
         cluster = stack.enter_context(composed_cluster())
-        ledger = LedgerRun(cluster.dsn, clients=_CLIENTS, rate=100, timeout_s=_PATIENCE_S)
+        ledger = LedgerRun(cluster.dsn, clients=_CLIENTS, rate=100, timeout_s=_CLIENT_TIMEOUT_S)
         yield Running(cluster, stack.enter_context(ledger))
 
 
@@ -75,7 +74,7 @@ def whole(cluster: ComposedCluster) -> None:
         serving = [row for row in found["compute"] if row["alive"] and row["takes_clients"]]
         return near and sorted(row["role"] for row in serving) == ["reader", "reader", "writer"]
 
-    until(is_whole, "all nodes to catch up and all instances to serve", 120)
+    until(is_whole, "all nodes to catch up and all instances to serve")
 
 
 def test_containers_register_by_themselves(running: Running) -> None:
@@ -154,7 +153,7 @@ def test_a_storage_zone_dies_unnoticed(running: Running) -> None:
         running.progress()
         cluster.kill("sn-3", "sn-4")
         running.progress()
-        until(lambda: not cluster.node("sn-3")["alive"], "it to be noticed", 30)
+        until(lambda: not cluster.node("sn-3")["alive"], "it to be noticed")
         running.progress()
         output = load.communicate(timeout=120)[0]
     assert load.returncode == 0, output
@@ -180,7 +179,7 @@ def test_an_instance_that_crashes_comes_back(running: Running) -> None:
     cluster = running.cluster
     crashed = next(name for name in INSTANCES if name != cluster.writer())
     docker("exec", cluster.prefix + crashed, "sh", "-c", "kill -9 -1", check=False)
-    until(lambda: cluster.inspect(crashed)["RestartCount"] == 1, "Docker to restart it", 60)
+    until(lambda: cluster.inspect(crashed)["RestartCount"] == 1, "Docker to restart it")
     whole(cluster)
 
 
@@ -227,7 +226,7 @@ def test_the_endpoints_may_be_restarted(running: Running) -> None:
 def test_a_storage_node_that_is_cut_off_catches_up(running: Running) -> None:
     cluster = running.cluster
     cluster.disconnect("sn-1", "a")
-    until(lambda: not cluster.node("sn-1")["alive"], "it to be noticed", 30)
+    until(lambda: not cluster.node("sn-1")["alive"], "it to be noticed")
     behind = cluster.node("sn-1")["scl"]
     running.progress()
     assert cluster.node("sn-1")["scl"] == behind
@@ -263,7 +262,7 @@ def test_a_writer_that_is_cut_off_from_storage_alone_is_replaced(running: Runnin
         running.progress()
         assert cluster.writer() == fit
         assert cluster.instance(former)["alive"]
-        until(lambda: not cluster.instance(former)["takes_clients"], "it to start over", 30)
+        until(lambda: not cluster.instance(former)["takes_clients"], "it to start over")
         running.progress()
     assert f"{former} is cut off from the storage nodes" in cluster.boreal("events")
     whole(cluster)
@@ -292,7 +291,7 @@ def test_a_clone_has_an_instance_of_its_own(running: Running) -> None:
     cluster = running.cluster
     cluster.query("create table cloned as select 1 as n from generate_series(1, 200000)")
     (port,) = free_ports(1)
-    cluster.make("compose-clone", "NAME=dev", f"PORT={port}", timeout_s=_AWAY_S)
+    cluster.make("compose-clone", "NAME=dev", f"PORT={port}", timeout_s=TIMEOUT_S)
     try:
         dev = cluster.dsn_at(port)
         rows = ", ".join(f"'({block},1)'" for block in range(0, 800, 20))  # each a miss
@@ -323,7 +322,7 @@ def test_awss_tools_work(running: Running) -> None:
         done = found["Status"] == "available" and len(found["DBClusterMembers"]) == 3
         return found if done else None
 
-    found = until(settled, "main to be available", _AWAY_S)
+    found = until(settled, "main to be available")
     answer = account.aws(
         f"rds-data execute-statement --resource-arn {found['DBClusterArn']} "
         f"--secret-arn '{found['MasterUserSecret']['SecretArn']}' "
@@ -332,9 +331,9 @@ def test_awss_tools_work(running: Running) -> None:
     assert answer["records"] == [[{"booleanValue": True}]]
     before = cluster.writer()
     account.aws("rds failover-db-cluster --db-cluster-identifier main")
-    until(lambda: cluster.writer() != before, "another writer", _AWAY_S)
+    until(lambda: cluster.writer() != before, "another writer")
     running.progress()
-    found = until(settled, "main to be available again", _AWAY_S)
+    found = until(settled, "main to be available again")
     writers = [each for each in found["DBClusterMembers"] if each["IsClusterWriter"]]
     assert [each["DBInstanceIdentifier"] for each in writers] == [f"main-{cluster.writer()}"]
     for endpoint, reads_only in (("Endpoint", False), ("ReaderEndpoint", True)):
@@ -391,7 +390,7 @@ def add_reader(cluster: ComposedCluster, name: str, identifier: str) -> None:
 
 def await_containers(cluster: ComposedCluster, *names: str) -> None:
     wanted = dict.fromkeys(names, "running")
-    until(lambda: cluster.runtime_containers() == wanted, f"exactly {names} to run", _AWAY_S)
+    until(lambda: cluster.runtime_containers() == wanted, f"exactly {names} to run")
 
 
 def test_auroras_first_commands_create_a_cluster(cluster: ComposedCluster) -> None:
@@ -411,7 +410,7 @@ def test_auroras_first_commands_create_a_cluster(cluster: ComposedCluster) -> No
             "prod-app --db-instance-class db.serverless --engine aurora-postgresql"
         )
     rds.get_waiter("db_instance_available").wait(
-        DBInstanceIdentifier="prod-app-reader", WaiterConfig={"Delay": 1, "MaxAttempts": _AWAY_S}
+        DBInstanceIdentifier="prod-app-reader", WaiterConfig={"Delay": 1, "MaxAttempts": TIMEOUT_S}
     )
     assert "prod-app" in cluster.boreal("clusters")
     found = described(rds, "prod-app")
@@ -448,12 +447,12 @@ def test_instances_are_resized_rebooted_stopped_and_deleted(cluster: ComposedClu
             instance = rds.describe_db_instances(**reader)["DBInstances"][0]
             return instance["DBInstanceStatus"] == described(rds, "prod-app")["Status"] == status
 
-        until(reached, f"prod-app to be {status}", _AWAY_S)
+        until(reached, f"prod-app to be {status}")
 
     assert size()["memory_mib"] == 32 * 1024
     rds.modify_db_instance(**reader, DBInstanceClass="db.t3.medium", ApplyImmediately=True)
     await_status("available")
-    until(lambda: size()["memory_mib"] == 4096, "the new size", _AWAY_S)
+    until(lambda: size()["memory_mib"] == 4096, "the new size")
     before = cluster.inspect("prod-app-db-2")["Id"]
     rds.reboot_db_instance(**reader)
     await_status("available")
@@ -514,7 +513,7 @@ def test_the_control_plane_is_killed_at_each_step(cluster: ComposedCluster) -> N
     deletion = steps("kill destroy", "db-2", "db-1", "endpoints")
     interrupted(cluster, deletion, cluster.boreal, "drop", "crash", "--yes")
     cluster.boreal("wait", "--readers=2")
-    until(lambda: "crash" not in cluster.boreal("clusters"), "the cluster to be deleted", _AWAY_S)
+    until(lambda: "crash" not in cluster.boreal("clusters"), "the cluster to be deleted")
     assert cluster.runtime_containers() == {}
 
 
@@ -522,7 +521,7 @@ def test_a_clone_is_listed_by_aws_and_outlives_compose_down(cluster: ComposedClu
     port = int(re.findall(r":(\d+)/postgres", cluster.boreal("clone", "kept"))[0])
     assert described(account_of(cluster).client("rds"), "kept")["Port"] == port
     cluster.query("create table kept as select 1 as n", cluster.dsn_at(port))
-    cluster.make("compose-down", timeout_s=_AWAY_S)
+    cluster.make("compose-down", timeout_s=TIMEOUT_S)
     assert cluster.runtime_containers() == {}
     cluster.up("RUNTIME=docker")
     assert cluster.query("select n from kept", cluster.dsn_at(port)) == [(1,)]
