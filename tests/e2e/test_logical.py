@@ -156,7 +156,7 @@ def test_subscribers_survive_failovers(cluster: LocalCluster, stock: StockPostgr
     execute(stock, "drop subscription follower")
 
 
-@pytest.mark.long  # in short: integration/compute_node/test_rights.py
+@pytest.mark.long  # the rights alone have integration tests
 def test_a_subscription_here_misses_nothing(cluster: LocalCluster) -> None:
     """The subscription's position survives the writer that confirmed it to the publisher."""
     (port,) = free_ports(1)

@@ -4,7 +4,7 @@
  *
  * By default it loads the previous writer's slots into a standby that is about to be promoted. It
  * calls StartupReplicationSlots again, in a directory that holds only those slots
- * (bundles/slot_loading.py). That function takes no lock against slot creation, so we do. The agent
+ * (bundles/slot_restore.py). That function takes no lock against slot creation, so we do. The agent
  * has validated the files, because PostgreSQL panics on a damaged one.
  *
  * With `boreal.oldest_segment` set, it invalidates slots that need older WAL.
