@@ -12,7 +12,6 @@ from dataclasses import asdict, dataclass, fields, replace
 from pathlib import Path
 from typing import Any
 
-from boreal import locks
 from boreal.engines.postgres.installation import BUNDLED
 from boreal.errors import BadUsage, NotNow
 from boreal.files import write_atomic
@@ -314,6 +313,8 @@ def editing(data_dir: Path) -> Iterator[ClusterConfig]:
 
 def locked(data_dir: Path) -> AbstractContextManager[int]:
     """One lock for a whole fleet: two clusters must not choose the same ports."""
+    from boreal import locks  # loads asyncio, which `boreal dsn` does not need
+
     return locks.held(
         fleet_of(data_dir) / "run" / "config.lock",
         within_s=_LOCK_S,

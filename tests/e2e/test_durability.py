@@ -175,3 +175,4 @@ def test_an_unusable_bundle_falls_back_to_an_older_one(cluster: LocalCluster) ->
     break_newest_bundle(cluster)
     cluster.kill_cold()
     assert cluster.query("select sum(n) from kept") == [(6,)]
+    cluster.take_bundle()  # or a later test's clone would start from the damaged one

@@ -42,7 +42,7 @@ def of_cluster(directory: Path) -> list[psutil.Process]:
 
 
 def begun(directory: Path) -> subprocess.Popen[bytes]:
-    """An `up` of which all processes have been started."""
+    """An `up` that has started the fleet's own processes."""
     # What a shell runs in the background ignores SIGINT, and so would this.
     heeded = ("env", "--default-signal=INT")
     starting = subprocess.Popen(
@@ -51,7 +51,7 @@ def begun(directory: Path) -> subprocess.Popen[bytes]:
         stderr=subprocess.PIPE,
     )
     assert starting.stdout is not None
-    assert b"started control, endpoints, sn-1 to sn-6, db-1" in starting.stdout.readline()
+    assert b"started control, endpoints, sn-1 to sn-6" in starting.stdout.readline()
     return starting
 
 

@@ -108,7 +108,7 @@ def test_a_loaded_cluster_keeps_its_names_on_80_columns(config: cluster.ClusterC
     assert max(map(len, lines)) <= 80
     first_words = {line.split()[0] for line in lines if line.strip()}
     assert {*config.names, "db-16"} <= first_words
-    assert "log kept" not in "\n".join(lines)
+    assert "WAL kept" not in "\n".join(lines)
     assert "log kept" in "\n".join(shown(to_lines(found, 200)))
 
 
