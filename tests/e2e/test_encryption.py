@@ -95,6 +95,7 @@ def test_nothing_can_be_read_of_an_encrypted_one(encrypted: LocalCluster) -> Non
 
 
 @pytest.mark.timeout(900)
+@pytest.mark.long  # in short: test_volume_options.py
 def test_a_clone_has_keys_of_its_own(encrypted: LocalCluster) -> None:
     with clone(encrypted, "dev") as dev:
         assert dev.query("select count(*) from words") == [(20000,)]
@@ -108,6 +109,7 @@ def test_a_clone_has_keys_of_its_own(encrypted: LocalCluster) -> None:
 
 
 @pytest.mark.timeout(900)
+@pytest.mark.long  # in short: test_volume_options.py
 def test_a_lost_disk_is_filled_again(encrypted: LocalCluster) -> None:
     lose_disk(encrypted, "sn-3")
     until(lambda: "lost" in str(failures(encrypted)), "the loss to be noticed")

@@ -16,6 +16,7 @@ KEEPERS = ("sn-1", "sn-3", "sn-5")
 
 
 @pytest.mark.timeout(900)
+@pytest.mark.long
 def test_one_node_of_each_zone_makes_pages() -> None:
     with local_cluster("--page-copies=3", "--retain-log-mib=16", "--history-size=0") as cluster:
         cluster.query("create table filled (n int)")

@@ -48,7 +48,7 @@ class Catalog(catalog_pb2_grpc.CatalogServicer):
 
     async def Update(self, request, context):  # noqa: N802
         self.entry.spec.CopyFrom(request)
-        self.changed.beat()
+        self.changed.notify()
         return self.entry
 
 
@@ -96,7 +96,7 @@ async def test_listeners_follow_the_catalog_and_outlast_the_control_plane(fleet)
     assert b"no instance of this endpoint" in await answer_at(catalog.port, custom[0])
 
     spec.deleting = True
-    catalog.changed.beat()
+    catalog.changed.notify()
 
     async def is_closed():
         return await answer_at(catalog.port) is None
@@ -106,7 +106,7 @@ async def test_listeners_follow_the_catalog_and_outlast_the_control_plane(fleet)
     spec.uid, spec.deleting = "2", False
     spec.endpoints["any"].host = custom[0]
     spec.endpoints["none"].CopyFrom(CustomEndpoint(host=custom[1], excluded=["db-1"]))
-    catalog.changed.beat()
+    catalog.changed.notify()
     assert await until_async(lambda: answer_at(catalog.port, custom[0])) == b"db-1"
     assert b"no instance of this endpoint" in await answer_at(catalog.port, custom[1])
 
@@ -119,13 +119,13 @@ async def test_a_connection_resumes_a_paused_cluster_but_not_a_stopped_one(fleet
     catalog, routings, _, process = fleet
     spec = catalog.entry.spec
     spec.power = ClusterSpec.STOPPED
-    catalog.changed.beat()
+    catalog.changed.notify()
     routings.become()
     await process.logged("routing changed", 4)  # two for each cluster
     assert b"has had no writer" in await answer_at(catalog.port)
     assert spec.power == ClusterSpec.STOPPED
 
     spec.power = ClusterSpec.PAUSED
-    catalog.changed.beat()
+    catalog.changed.notify()
     await answer_at(catalog.port)
     await until_async(lambda: spec.power == ClusterSpec.RUNNING)
