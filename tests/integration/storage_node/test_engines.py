@@ -7,13 +7,13 @@ from __future__ import annotations
 
 import asyncio
 import shutil
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 
 import pytest
 from click.testing import CliRunner
 
 from boreal import engines
-from boreal.errors import MalformedRequest, VolumeMismatch
+from boreal.errors import MalformedRequest, NotIndexedYet, VolumeMismatch
 from boreal.quorum import EpochStart, Lineage
 from boreal.rpc.edge import calling, fork_to_wire, open_channel, volume_ref
 from boreal.rpc.generated import storage_pb2, storage_pb2_grpc
@@ -120,7 +120,12 @@ async def test_a_volume_and_its_rebuilt_copy_use_its_engine(tmp_path, monkeypatc
         state = last.data_dir / "volumes" / VOLUME / "state"
         await until_async(lambda: state.exists() and not read_state(state).joining)
         assert read_state(state).metadata.engine == "toy"
-        assert await read(last, wal.end) == expected
+
+        async def rebuilt():
+            with suppress(NotIndexedYet):  # the page process learns of it a moment later
+                return await read(last, wal.end)
+
+        assert await until_async(rebuilt) == expected
     result = CliRunner().invoke(check, [str(first.data_dir)])
     assert result.exit_code == 0, result.output
 

@@ -103,7 +103,7 @@ def _read_as_stored(parts: Indexed) -> int:
 
 async def test_reading_materialized_pages_takes_no_redo(parts: Indexed, history: History) -> None:
     await _materialize(parts, history.wal.end)
-    redo = parts.materializer._redo
+    redo = parts.materializer._redo._blocks
     assert isinstance(redo, _Counting)
     redo.applied = 0
     parts.materializer._cache.clear()

@@ -28,5 +28,5 @@ def test_classes(name: str, cpus: int, gib: int) -> None:
 def test_an_invalid_size_file_is_refused(text: str, tmp_path: Path) -> None:
     assert read_size(tmp_path) is None
     (tmp_path / "size.json").write_text(text)
-    with pytest.raises(BadUsage, match="mend it or delete it"):
+    with pytest.raises(BadUsage, match="correct it or delete it"):
         read_size(tmp_path)
