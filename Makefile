@@ -76,7 +76,7 @@ test-unit: setup   ## the tests that start no child process
 	@$(PYTEST) tests/unit --numprocesses=2 --dist=loadscope $(ARGS)
 
 test-integration: setup  ## the tests of single services and of PostgreSQL, with real processes
-	@$(PYTEST) tests/integration $(WORKERS) $(ARGS)
+	@$(PYTEST) tests/integration tests/deploy tests/kubernetes $(WORKERS) $(ARGS)
 
 test-e2e: setup    ## the tests of whole clusters
 	@$(PYTEST) tests/e2e $(WORKERS) $(ARGS)

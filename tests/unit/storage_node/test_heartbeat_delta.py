@@ -91,5 +91,5 @@ def test_what_another_incarnation_reported_is_not_remembered() -> None:
     later = control_pb2.StorageHeartbeatRequest(
         node=control_pb2.StorageNode(name="sn-1"), incarnation="two", rest_as_told=True
     )
-    with pytest.raises(MalformedRequest, match="sn-1 left out"):
+    with pytest.raises(MalformedRequest, match="sn-1 sent a partial report"):
         reports.take(later)
