@@ -109,7 +109,7 @@ def test_a_loaded_cluster_keeps_its_names_on_80_columns(config: cluster.ClusterC
     first_words = {line.split()[0] for line in lines if line.strip()}
     assert {*config.names, "db-16"} <= first_words
     assert "WAL kept" not in "\n".join(lines)
-    assert "log kept" in "\n".join(shown(to_lines(found, 200)))
+    assert "WAL kept" in "\n".join(shown(to_lines(found, 200)))
 
 
 async def test_watching_goes_on_until_it_is_stopped(config: cluster.ClusterConfig) -> None:
