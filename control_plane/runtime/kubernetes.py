@@ -14,6 +14,7 @@ from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import suppress
 from copy import deepcopy
 from dataclasses import dataclass
+from functools import partial
 from typing import Final
 
 from boreal import engines
@@ -101,11 +102,10 @@ class KubernetesRuntime(Runtime):
         if spec.endpoints:
             raise BadUsage("on Kubernetes a cluster has only its writer and reader endpoints")
         storage = self._listing.objects.get("StatefulSet", {}).get("sn")
+        # An overlay may give the key by an option or by a variable, as a file or as a command.
         keyless = storage and "master-key" not in str(storage).lower().replace("_", "-")
         if spec.encrypted and before is None and keyless:
-            raise BadUsage(
-                "the storage nodes have no master key: see docs/kubernetes.md#encryption"
-            )
+            raise BadUsage("encryption needs the component deploy/k8s/encryption in your overlay")
         staying = _staying(spec)
         numbers = sorted(ordinal(each.name) for each in staying)
         fits = numbers == list(range(1, len(staying) + 1)) and all(map(build.is_plain, staying))
@@ -137,24 +137,21 @@ class KubernetesRuntime(Runtime):
         for each in spec.instances:
             each.external = each.external and each.name not in names
             each.deleting = not each.external and each.name not in names
+        now_ms = int(time.time() * 1000)
         for name in sorted(set(names) - {each.name for each in spec.instances}, key=ordinal):
-            spec.instances.add(
-                name=name, tier=DEFAULT_TIER, created_unix_ms=time.time_ns() // 10**6
-            )
+            spec.instances.add(name=name, tier=DEFAULT_TIER, created_unix_ms=now_ms)
 
     async def apply(self, spec: ClusterSpec, run: Collection[str] | None) -> Placement:
         """The first instance in `run` is never restarted to close a gap in a StatefulSet."""
         listing = await self._list()
         writer, reader = (build.service_name(spec.name, role) for role in ("writer", "reader"))
         if spec.name != FIRST and not spec.deleting:
-            services = {
-                n: listing.template("Service", n) for n in ("boreal-writer", "boreal-reader")
-            }
-            wanted = build.endpoints(spec, listing.template("Deployment", "endpoints"), services)
+            first = listing.template("Deployment", "endpoints")
+            wanted = build.endpoints(spec, first, partial(listing.template, "Service"))
             for body in [body for body in wanted if _differs(body, listing)]:
                 await self._write(self._namespace.apply(body))
         if run is not None:
-            await (self._scale_first if spec.name == FIRST else self._scale)(spec, run, listing)
+            await (self._scale_db if spec.name == FIRST else self._scale)(spec, run, listing)
             await self._restart(spec, listing.pods(spec.name))
         listing, domain = await self._list(), f"{self._namespace.name}.svc"
         port = spec.port or listing.template("Service", "boreal-writer")["spec"]["ports"][0]["port"]
@@ -184,18 +181,14 @@ class KubernetesRuntime(Runtime):
         while True:
             with suppress(BorealError):  # the reconcilers report it
                 listing = await self._list()
-                first = (
-                    listing.template("StatefulSet", "db"),
-                    listing.template("Deployment", "endpoints"),
-                )
-                if seen != (seen := [each["metadata"]["generation"] for each in first]):
+                db = listing.template("StatefulSet", "db")["metadata"]
+                endpoints = listing.template("Deployment", "endpoints")["metadata"]
+                if seen != (seen := (db["generation"], endpoints["generation"])):
                     for each in listing.objects["Deployment"].values():
                         changed(label(each, CLUSTER_LABEL) or FIRST)
             await asyncio.sleep(_POLL_S)
 
-    async def _scale_first(
-        self, spec: ClusterSpec, run: Collection[str], listing: _Listing
-    ) -> None:
+    async def _scale_db(self, spec: ClusterSpec, run: Collection[str], listing: _Listing) -> None:
         db = listing.template("StatefulSet", "db")
         staying = {each.name for each in _staying(spec)}
         # A writer that is being removed stays in `run` until it has been switched over.

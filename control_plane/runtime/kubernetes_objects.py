@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Sequence
 from copy import deepcopy
 from typing import Final
 
@@ -125,8 +125,8 @@ def dedicated_statefulset(spec: ClusterSpec, first: Object, instance: InstanceSp
     return made
 
 
-def endpoints(spec: ClusterSpec, first: Object, services: Mapping[str, Object]) -> list[Object]:
-    """The endpoints' Deployment and Services."""
+def endpoints(spec: ClusterSpec, first: Object, service: Callable[[str], Object]) -> list[Object]:
+    """The endpoints' Deployment and Services. `service` finds the first cluster's by name."""
     deployment = _workload("Deployment", f"{spec.name}-endpoints", spec, first)
     deployment["spec"] |= {key: first["spec"][key] for key in ("replicas", "strategy")}
     # The first cluster's Services select by this label, and must not lead here.
@@ -135,7 +135,7 @@ def endpoints(spec: ClusterSpec, first: Object, services: Mapping[str, Object]) 
     for role in ("writer", "reader"):
         ports = [
             {key: port[key] for key in ("name", "port", "targetPort")}
-            for port in services[service_name(FIRST, role)]["spec"]["ports"]
+            for port in service(service_name(FIRST, role))["spec"]["ports"]
         ]
         ports[0]["port"] = spec.port or ports[0]["port"]
         body = {"ports": ports, "selector": deployment["spec"]["selector"]["matchLabels"]}

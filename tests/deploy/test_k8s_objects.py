@@ -33,7 +33,7 @@ def made(manifests):
     objects = [
         build.shared_statefulset(SPEC, db, range(1, 3)),
         build.dedicated_statefulset(SPEC, db, SIZED),
-        *build.endpoints(SPEC, endpoints, manifests.of_kind("Service")),
+        *build.endpoints(SPEC, endpoints, manifests.of_kind("Service").get),
     ]
     assert json.dumps(manifests.objects) == before
     return Manifests(objects)

@@ -45,6 +45,12 @@ def test_the_catalog_and_the_statefulset_db_follow_each_other(k8s):
     k8s.wait_serving("main", "db-1")
     assert k8s.pods("db-") == first
 
+    k8s.update("main", lambda spec: setattr(spec, "power", ClusterSpec.STOPPED))
+    until(lambda: k8s.entries()["main"].state.phase == ClusterState.STOPPED)
+    assert not k8s.pods("db-")
+    k8s.kubectl("scale", "statefulset/db", "--replicas=1")
+    k8s.wait_serving("main", "db-1")
+
 
 @pytest.mark.parametrize(
     ("spec", "why"),
@@ -94,7 +100,19 @@ def test_single_instances_are_removed_resized_restarted_and_stopped(k8s):
     assert (reader()["resources"]["limits"]["memory"], reader()["args"][-1]) == ("2Gi", "--tier=0")
     assert k8s.pods("many-db-1") == writer
 
-    k8s.update("many", lambda spec: spec.instances.pop(0))  # the writer
+    before = set(k8s.pods("many-db-").values())
+
+    def updated_one_at_a_time():
+        pods = [p for name, p in k8s.api.objects(f"{CORE}/pods").items() if "many-db-" in name]
+        staying = [pod for pod in pods if "deletionTimestamp" not in pod["metadata"]]
+        assert staying
+        return len(staying) == 2 and not before & {pod["metadata"]["uid"] for pod in pods}
+
+    k8s.kubectl("rollout", "restart", "statefulset/db")
+    until(updated_one_at_a_time)
+    k8s.wait_serving("many", "many-db-1", "many-db-3")
+
+    k8s.update("many", lambda spec: spec.instances.pop(0))  # the last in the shared StatefulSet
     k8s.wait_serving("many", "many-db-3")
     before = k8s.pods("many-db-")
     k8s.update("many", lambda spec: setattr(spec.instances[0], "restarts", 2))
@@ -106,6 +124,7 @@ def test_single_instances_are_removed_resized_restarted_and_stopped(k8s):
     assert not k8s.pods("many-db-")
     k8s.update("many", lambda spec: setattr(spec, "power", ClusterSpec.RUNNING))
     assert k8s.query("many-writer", "table kept") == [(1,)]
+    k8s.wait_serving("main", "db-1")
     k8s.boreal("drop", "many", "--yes")
     k8s.wait_gone("many")
 
