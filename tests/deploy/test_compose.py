@@ -299,7 +299,7 @@ def test_a_clone_has_an_instance_of_its_own(running: Running) -> None:
         url = "http://localhost:9101/metrics"
         asking = f"from urllib.request import urlopen; print(urlopen('{url}').read().decode())"
         metrics = docker("exec", f"{cluster.prefix}dev", "python3", "-c", asking)
-        assert re.search(r"\nboreal_page_direct_requests_total [1-9]", metrics), "no far line"
+        assert re.search(r"\nboreal_page_direct_requests_total [1-9]", metrics), "no direct read"
         cluster.query("drop table cloned", dev)
         assert cluster.query("select sum(n) from cloned") == [(200_000,)]
     finally:
@@ -409,9 +409,10 @@ def test_auroras_first_commands_create_a_cluster(cluster: ComposedCluster) -> No
             f"rds create-db-instance --db-instance-identifier {name} --db-cluster-identifier "
             "prod-app --db-instance-class db.serverless --engine aurora-postgresql"
         )
-    rds.get_waiter("db_instance_available").wait(
-        DBInstanceIdentifier="prod-app-reader", WaiterConfig={"Delay": 1, "MaxAttempts": TIMEOUT_S}
-    )
+    for name in ("prod-app-writer", "prod-app-reader"):
+        rds.get_waiter("db_instance_available").wait(
+            DBInstanceIdentifier=name, WaiterConfig={"Delay": 1, "MaxAttempts": TIMEOUT_S}
+        )
     assert "prod-app" in cluster.boreal("clusters")
     found = described(rds, "prod-app")
     assert found["StorageEncrypted"]
