@@ -7,7 +7,7 @@
  */
 #include "block_refs.h"
 
-enum { NEXT_BLOCK_HEADER = 4 + 4 }; /* of a block of the same relation as the one before */
+enum { NEXT_BLOCK_HEADER = 4 + 4 };	  /* of a block of the same relation as the one before */
 enum { MAIN_FORK = 0, MAP_FORK = 2 }; /* common/relpath.h */
 enum { HEAPBLOCKS_PER_PAGE = (PAGE_BYTES - 24) * 4 }; /* access/heap/visibilitymap.c */
 enum { REFERENCES_PER_RECORD = 4 }; /* two blocks at most, and bits of both that are cleared */

@@ -5,7 +5,7 @@
 #include "redo.h"
 
 enum { INSERT_META = 0x20 }; /* after INSERT_LEAF and INSERT_UPPER */
-enum { OPAQUE_BYTES = 16 }; /* BTPageOpaqueData */
+enum { OPAQUE_BYTES = 16 };	 /* BTPageOpaqueData */
 
 bool
 is_btree_insertion(const struct change *change)
