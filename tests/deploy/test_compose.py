@@ -58,7 +58,10 @@ def running() -> Iterator[Running]:
         stack.enter_context(engine())
         need_base_image()
         cluster = stack.enter_context(composed_cluster())
-        ledger = LedgerRun(cluster.dsn, clients=_CLIENTS, rate=100, timeout_s=_CLIENT_TIMEOUT_S)
+        # Not the default table, which an experiment creates anew.
+        ledger = LedgerRun(
+            cluster.dsn, "background", clients=_CLIENTS, rate=100, timeout_s=_CLIENT_TIMEOUT_S
+        )
         yield Running(cluster, stack.enter_context(ledger))
 
 
@@ -326,7 +329,7 @@ def test_awss_tools_work(running: Running) -> None:
     answer = account.aws(
         f"rds-data execute-statement --resource-arn {found['DBClusterArn']} "
         f"--secret-arn '{found['MasterUserSecret']['SecretArn']}' "
-        "--sql 'select count(*) > 0 from lab_ledger'"
+        "--sql 'select count(*) > 0 from lab_background'"
     )
     assert answer["records"] == [[{"booleanValue": True}]]
     before = cluster.writer()
