@@ -286,7 +286,7 @@ def test_an_experiment_is_run_against_it(
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
     file = REPOSITORY / "tests/support/lab/in-containers.yaml"
     told = running.cluster.experiment(str(file), f"--report={tmp_path}/report.html")
-    assert "4 of 4 faults hit" in told
+    assert "4 of 4 faults found a target" in told
     whole(running.cluster)
 
 
