@@ -14,7 +14,7 @@ STAMP  := $(VENV)/.installed
 PIP    := $(BIN)/pip --quiet --disable-pip-version-check
 PACKAGES := aws_api boreal boreal_cli compute_node control_plane kubernetes_operator lab storage_node
 C_FILES := $(shell find $(PACKAGES) -name "*.[ch]")
-EXTRAS := dev$(shell command -v cc >/dev/null || echo ,compiler)
+EXTRAS := dev,console$(shell command -v cc >/dev/null || echo ,compiler)
 PYTEST := $(BIN)/python -m pytest
 WORKERS := --numprocesses=5 --dist=loadscope --no-loadscope-reorder
 DOWNLOAD := $(BIN)/python -m boreal.engines.postgres.installation
@@ -63,7 +63,7 @@ $(STAMP): pyproject.toml constraints.txt CMakeLists.txt build_support/backend.py
 
 constraints:       ## pin the newest versions that pyproject.toml allows
 	@$(PYTHON) -m venv --clear build/constraints
-	@build/constraints/bin/pip install --quiet '.[dev,container,compiler]'
+	@build/constraints/bin/pip install --quiet '.[dev,console,container,compiler]'
 	@sed -i '2,$$d' constraints.txt
 	@build/constraints/bin/pip freeze --exclude boreal >> constraints.txt
 	@rm -rf build/constraints

@@ -9,7 +9,6 @@ import sys
 import time
 from contextlib import closing, suppress
 from dataclasses import dataclass, replace
-from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -17,20 +16,16 @@ import click
 import uvloop
 from aiohttp import web
 
-from aws_api import disk_encryption, sts
-from aws_api.data.api import DataApi
+from aws_api import disk_encryption, services
 from aws_api.engines.interface import EngineParameters
 from aws_api.engines.mysql import MysqlParameters
 from aws_api.engines.postgres import PostgresParameters
-from aws_api.rds import master_user, reconciler
+from aws_api.rds import master_user
 from aws_api.rds.context import Deployment, RdsContext
-from aws_api.rds.data_api_targets import target
 from aws_api.rds.migration import Migration
-from aws_api.rds.service import handle
 from aws_api.records import FORMAT, Records
-from aws_api.secrets.service import SecretsManager
 from aws_api.wire.connections import Runner
-from aws_api.wire.server import Handler, application
+from aws_api.wire.server import application
 from boreal.access_keys import AccessKeys
 from boreal.client.control import RemoteCluster, connect
 from boreal.engines import MYSQL, POSTGRES
@@ -44,7 +39,6 @@ from boreal.rpc.identity import AUTHORITY_FILE, Identity
 from boreal.rpc.options import identity_options, take_identity
 
 _RECORDS = "records.sqlite"
-_FINISH_S = 5.0
 _MIGRATION_ATTEMPTS = 240
 _MIGRATION_RETRY_S = 0.5
 
@@ -109,42 +103,24 @@ async def _migrate(context: RdsContext, data_dir: Path) -> None:
 
 
 async def _serve(config: ServerConfig, context: RdsContext) -> None:
-    data, secrets = (
-        DataApi(partial(target, context), strict=context.strict),
-        SecretsManager(context),
-    )
-    services: dict[str, Handler] = {
-        "rds": partial(handle, context),
-        "rds-data": data,
-        "secretsmanager": secrets,
-        "sts": sts.answer,
-    }
-    runner = Runner(application(services, AccessKeys(config.keys).secret_of))
-    await runner.setup()
     ended = asyncio.Event()
     for number in (signal.SIGTERM, signal.SIGINT):
         asyncio.get_running_loop().add_signal_handler(number, ended.set)
-    loops = (reconciler.watch_catalog, reconciler.run, reconciler.keep_backups)
-    tasks: list[asyncio.Task[None]] = [asyncio.create_task(loop(context)) for loop in loops]
-    tasks.append(asyncio.create_task(secrets.rotate_on_schedule()))
     host, port = config.host, config.port
-    try:
+    async with services.running(context, config.data_dir / aws.NAME) as handlers:
+        runner = Runner(application(handlers, AccessKeys(config.keys).secret_of))
+        await runner.setup()
         try:
-            await web.TCPSite(runner, host, port, ssl_context=config.certificate).start()
-        except OSError as error:
-            raise BadUsage(f"cannot listen on {host}:{port}: {error.strerror}") from error
-        _log.info("serving AWS's API", host=host, port=port, region=config.region)
-        about = {"component": aws.NAME, "name": aws.NAME}
-        async with served(host, config.metrics_port, list, about=about):
-            await ended.wait()
-    finally:
-        await runner.cleanup()
-        await data.close()
-        if running := [task for _, task in context.operations.values()]:
-            await asyncio.wait(running, timeout=_FINISH_S)
-        for each in (*tasks, *running):
-            each.cancel()
-        await asyncio.wait([*tasks, *running])
+            try:
+                await web.TCPSite(runner, host, port, ssl_context=config.certificate).start()
+            except OSError as error:
+                raise BadUsage(f"cannot listen on {host}:{port}: {error.strerror}") from error
+            _log.info("serving AWS's API", host=host, port=port, region=config.region)
+            about = {"component": aws.NAME, "name": aws.NAME}
+            async with served(host, config.metrics_port, list, about=about):
+                await ended.wait()
+        finally:
+            await runner.cleanup()
 
 
 def _parameters(postgres: PostgresParameters) -> dict[str, EngineParameters]:

@@ -11,7 +11,7 @@ import sqlite3
 from collections.abc import Iterable, Mapping
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, ClassVar, Final, Protocol, TypeVar
 
 from boreal.errors import BadUsage
 
@@ -98,8 +98,17 @@ class Secret:
     tags: Mapping[str, str] = field(default_factory=dict)
 
 
-Record = Private | Backtrack | Group | Secret
-_Kind = TypeVar("_Kind", Private, Backtrack, Group, Secret)
+class Record(Protocol):
+    """A dataclass of JSON values. Its class name is its kind, unique among all services."""
+
+    __dataclass_fields__: ClassVar[dict[str, Any]]
+
+    @property
+    def name(self) -> str:
+        """Unique within its kind."""
+
+
+_Kind = TypeVar("_Kind", bound=Record)
 
 
 class Records:

@@ -63,6 +63,8 @@ class RdsContext:
     """Whether AWS's defaults hold. It can change between two calls."""
     watched: Inventory | None = None
     """The last listing of the catalog's watch. It outlasts an outage of the control plane."""
+    listed: asyncio.Event = field(default_factory=asyncio.Event)
+    """Set, and replaced by a new one, whenever `watched` is."""
     changed: asyncio.Event = field(default_factory=asyncio.Event)
     """Wakes the reconciler."""
     creating: set[str] = field(default_factory=set)
@@ -82,6 +84,18 @@ class RdsContext:
             with suppress(Unreachable, UnknownOutcome):
                 return self.view(await self.control.catalog.listing())
         return self.watched or self.view(await self.control.catalog.listing())
+
+    def publish(self, listing: CatalogListing) -> None:
+        """Make it the `watched` listing, and wake all who wait for one."""
+        self.watched = self.view(listing)
+        self.changed.set()
+        self.listed.set()
+        self.listed = asyncio.Event()
+
+    async def wait_for_listing(self, *, after: Inventory | None) -> None:
+        """Return once `watched` is another listing than `after`."""
+        while self.watched is after:
+            await self.listed.wait()
 
     def view(self, listing: CatalogListing) -> Inventory:
         """Convert a listing."""

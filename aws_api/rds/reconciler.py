@@ -37,8 +37,7 @@ async def watch_catalog(context: RdsContext) -> NoReturn:
         with suppress(BorealError):  # the control plane is down
             async with aclosing(context.control.catalog.watch()) as listings:
                 async for listing in listings:
-                    context.watched = context.view(listing)
-                    context.changed.set()
+                    context.publish(listing)
         await asyncio.sleep(_RETRY_S)
 
 

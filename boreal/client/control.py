@@ -221,8 +221,12 @@ class ControlClient:
 
     # --- inside ----------------------------------------------------------------------------------
 
+    def open_channel(self, address: str) -> aio.Channel:
+        """A channel with this client's certificate. The caller closes it."""
+        return open_channel(address, self._identity)
+
     def _channel(self, address: str) -> aio.Channel:
-        channel = open_channel(address, self._identity)
+        channel = self.open_channel(address)
         self._stack.push_async_exit(channel)
         return channel
 

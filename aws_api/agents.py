@@ -1,0 +1,98 @@
+"""Keeps one task running for each live instance: how the service talks to the instances' agents.
+
+The service always dials. Agents know nothing of it, and do no work for it while it is down. Only
+instances that run are dialled, so nothing here resumes a paused cluster.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Hashable
+from dataclasses import dataclass
+from typing import Final, NoReturn
+
+from grpc import aio
+
+from aws_api.rds.context import RdsContext
+from aws_api.rds.resources import Instance, Inventory
+from boreal.errors import BorealError
+from boreal.observability import logs
+from boreal.rpc.edge import calling
+
+_FIRST_RETRY_S: Final = 0.1
+_LONGEST_RETRY_S: Final = 2.0
+
+Wanted = Callable[[Instance], Hashable]
+"""The settings that an instance's task depends on; a false value if it needs no task."""
+Work = Callable[[Instance, aio.Channel], Awaitable[object]]
+"""Takes an instance, as it was when the task began, and a channel to its agent."""
+
+_log = logs.Log()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _Target:
+    """A task is replaced when any of this changes."""
+
+    resource_id: str
+    address: str
+    settings: Hashable
+
+
+async def for_each_agent(context: RdsContext, what: str, wanted: Wanted, work: Work) -> NoReturn:
+    """Run `work` for each live instance that is `wanted`, and again whenever it returns or fails.
+
+    It is cancelled when the instance ends or its settings change. `what` names it in the log.
+    """
+    tasks: dict[_Target, asyncio.Task[NoReturn]] = {}
+    async with asyncio.TaskGroup() as group:
+        while True:
+            seen = context.watched
+            targets = _targets(seen, wanted) if seen else {}
+            if ended := [tasks.pop(each) for each in tasks.keys() - targets.keys()]:
+                for task in ended:
+                    task.cancel()
+                await asyncio.wait(ended)  # an instance never has two
+            for target in targets.keys() - tasks.keys():
+                repeated = _repeat(context, what, work, targets[target], target.address)
+                tasks[target] = group.create_task(repeated)
+            await context.wait_for_listing(after=seen)
+
+
+def _targets(inventory: Inventory, wanted: Wanted) -> dict[_Target, Instance]:
+    return {
+        _Target(resource_id=each.resource_id, address=state.agent_address, settings=settings): each
+        for each in inventory.instances.values()
+        for state in each.cluster.state.instances
+        if state.name == each.spec.name and state.alive and state.agent_address
+        if (settings := wanted(each))
+    }
+
+
+async def _repeat(
+    context: RdsContext, what: str, work: Work, instance: Instance, address: str
+) -> NoReturn:
+    loop, delay_s, last_failure = asyncio.get_running_loop(), _FIRST_RETRY_S, ""
+    async with context.control.open_channel(address) as channel:
+        while True:
+            began = loop.time()
+            failure = await _attempt(what, work, instance, channel)
+            if loop.time() - began > _LONGEST_RETRY_S:
+                delay_s, last_failure = _FIRST_RETRY_S, ""
+            if failure and failure != last_failure:
+                _log.warning(f"{what} is interrupted", instance=instance.name, why=failure)
+            await asyncio.sleep(delay_s)
+            delay_s, last_failure = min(2 * delay_s, _LONGEST_RETRY_S), failure
+
+
+async def _attempt(what: str, work: Work, instance: Instance, channel: aio.Channel) -> str:
+    """Return why it failed; empty if it did not."""
+    try:
+        with calling(instance.name, what):
+            await work(instance, channel)
+    except BorealError as error:
+        return error.message
+    except Exception as error:  # noqa: BLE001 - one instance's fault must not stop the others' tasks
+        _log.error("a task failed", task=what, instance=instance.name, exc_info=error)
+        return repr(error)
+    return ""

@@ -1,0 +1,69 @@
+"""Assembles the services: their stores, their handlers and their background loops."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Callable, Coroutine
+from contextlib import AsyncExitStack, asynccontextmanager
+from functools import partial
+from pathlib import Path
+from typing import Any, Final, NoReturn
+
+from aws_api import sts
+from aws_api.data.api import DataApi
+from aws_api.rds import reconciler
+from aws_api.rds.context import RdsContext
+from aws_api.rds.data_api_targets import target
+from aws_api.rds.service import handle
+from aws_api.secrets.service import SecretsManager
+from aws_api.wire.server import Handler
+from boreal.observability import logs
+
+Loop = Callable[[], Coroutine[Any, Any, object]]
+
+_FINISH_S: Final = 5.0
+_RESTART_S: Final = 5.0
+
+_log = logs.Log()
+
+
+@asynccontextmanager
+async def running(context: RdsContext, directory: Path) -> AsyncIterator[dict[str, Handler]]:
+    """Yield the handlers by signing name. The services keep their files in `directory`."""
+    async with AsyncExitStack() as stack:
+        data = DataApi(partial(target, context), strict=context.strict)
+        secrets = SecretsManager(context)
+        handlers: dict[str, Handler] = {
+            "rds": partial(handle, context),
+            "rds-data": data,
+            "secretsmanager": secrets,
+            "sts": sts.answer,
+        }
+        loops: list[Loop] = [
+            partial(reconciler.watch_catalog, context),
+            partial(reconciler.run, context),
+            partial(reconciler.keep_backups, context),
+            secrets.rotate_on_schedule,
+        ]
+        stack.push_async_callback(_stop, context, [asyncio.create_task(_keep(x)) for x in loops])
+        stack.push_async_callback(data.close)
+        yield handlers
+
+
+async def _keep(loop: Loop) -> NoReturn:
+    """Restart a loop that fails: the other services go on, and nobody would notice its end."""
+    while True:
+        try:
+            await loop()
+        except Exception as error:  # noqa: BLE001
+            _log.error("a background task failed", exc_info=error)
+        await asyncio.sleep(_RESTART_S)
+
+
+async def _stop(context: RdsContext, loops: list[asyncio.Task[NoReturn]]) -> None:
+    """Give running failovers and backtracks time to finish, then cancel everything."""
+    if operations := [task for _, task in context.operations.values()]:
+        await asyncio.wait(operations, timeout=_FINISH_S)
+    for each in (*loops, *operations):
+        each.cancel()
+    await asyncio.wait([*loops, *operations])
