@@ -25,6 +25,7 @@ from boreal.types import InstanceName
 from compute_node.agent import Agent
 from compute_node.config import ComputeConfig
 from compute_node.engines import Engine, engine_named
+from compute_node.monitoring.services import add_monitoring
 from compute_node.service import ComputeService
 
 engine_named(POSTGRES)  # imported with this module, so that the fork server preloads it
@@ -41,6 +42,7 @@ async def serve(config: ComputeConfig, engine_class: type[Engine]) -> None:
     agent = Agent(engine)
     server = make_server()
     compute_pb2_grpc.add_ComputeServicer_to_server(ComputeService(agent), server)
+    add_monitoring(server, agent)
     add_health(server, lambda: agent.takes_clients)
     listen(server, f"{config.host}:{config.port}")
     await server.start()
