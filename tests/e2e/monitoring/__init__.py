@@ -1,0 +1,1 @@
+"""Monitoring, IAM, cost and the console, on one fleet with a cluster of each engine."""

@@ -1,0 +1,42 @@
+"""One fleet for all modules here. Each leaves it running, with one instance in each cluster.
+
+A test that takes `database` runs once for each engine; `-k postgres` starts no MySQL.
+"""
+
+from __future__ import annotations
+
+import pytest
+
+from boreal.local.cluster import directory_of
+from tests.e2e.local import local_cluster
+from tests.e2e.monitoring.database import Database
+from tests.e2e.mysql.cluster import MysqlCluster
+from tests.support.aws_account import Account
+
+
+@pytest.fixture(scope="package")
+def fleet():
+    with local_cluster("--readers=0", "--postgres=bundled") as running:
+        yield running
+
+
+@pytest.fixture(scope="package")
+def account(fleet):
+    return Account(fleet.boreal("aws-env"))
+
+
+@pytest.fixture(scope="package")
+def postgres(fleet, account):
+    return Database("postgres", "main", fleet, account.client("rds"))
+
+
+@pytest.fixture(scope="package")
+def mysql(fleet, account):
+    fleet.boreal("create", "shop", "--engine=mysql", "--pause-after=never")
+    cluster = MysqlCluster(directory_of(fleet.directory, "shop"))
+    return Database("mysql", "shop", cluster, account.client("rds"))
+
+
+@pytest.fixture(params=["postgres", "mysql"])
+def database(request):
+    return request.getfixturevalue(request.param)
