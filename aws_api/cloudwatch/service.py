@@ -1,0 +1,174 @@
+"""The service `monitoring`: the calls for metrics, and the dispatch to those for alarms."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from dataclasses import replace
+from datetime import UTC, datetime
+from typing import Any, Final
+
+from aws_api.cloudwatch import custom_metrics, queries
+from aws_api.cloudwatch.model import (
+    STATISTICS,
+    Metric,
+    Series,
+    check_statistic,
+    invalid,
+    metric_of,
+)
+from aws_api.cloudwatch.store import MetricStore
+from aws_api.cloudwatch.tables import DAY_S, HOUR_S, Budget
+from aws_api.names import ACCOUNT
+from aws_api.wire.errors import AwsError
+from boreal.errors import NotNow
+
+Parameters = Mapping[str, Any]
+Operation = Callable[[dict[str, Any]], Awaitable[Mapping[str, Any]]]
+
+_LISTED_AT_ONCE: Final = 500
+_MAX_STATISTICS_POINTS: Final = 1440
+_MAX_DATA_POINTS: Final = 100_800
+
+
+class CloudWatch:
+    """The handler. `more` has further operations by name, which take the call's parameters."""
+
+    def __init__(self, store: MetricStore, more: Mapping[str, Operation] | None = None) -> None:
+        self._store = store
+        self._operations: dict[str, Operation] = {
+            "ListMetrics": self._list_metrics,
+            "GetMetricData": self._get_data,
+            "GetMetricStatistics": self._get_statistics,
+            "PutMetricData": self._put_data,
+            **(more or {}),
+        }
+
+    async def __call__(
+        self, operation: str, parameters: dict[str, Any], caller: object
+    ) -> Mapping[str, Any]:
+        """Handle a call. Raises AwsError."""
+        if operation not in self._operations:
+            raise AwsError("InvalidAction", f"Boreal has no {operation}.")
+        try:
+            return await self._operations[operation](parameters)
+        except NotNow as error:
+            raise AwsError("ServiceUnavailable", error.message, status=503) from error
+
+    async def _list_metrics(self, parameters: Parameters) -> dict[str, Any]:
+        if parameters.get("OwningAccount", ACCOUNT) != ACCOUNT:
+            raise AwsError("InvalidParameterValue", f"Boreal has only the account {ACCOUNT}.")
+        within_s = 3 * HOUR_S if "RecentlyActive" in parameters else 14 * DAY_S
+        listed = await self._store.metrics(
+            parameters.get("Namespace"), parameters.get("MetricName"), within_s
+        )
+        found = [each for each in listed if _has(each, parameters.get("Dimensions", ()))]
+        start = _offset(parameters, "InvalidParameterValue")
+        end = start + _LISTED_AT_ONCE
+        page = [_described(each) for each in found[start:end]]
+        linked = parameters.get("IncludeLinkedAccounts")
+        return {
+            "Metrics": page,
+            "NextToken": str(end) if end < len(found) else None,
+            "OwningAccounts": [ACCOUNT] * len(page) if linked else None,
+        }
+
+    async def _get_data(self, parameters: Parameters) -> dict[str, Any]:
+        most = min(parameters.get("MaxDatapoints", _MAX_DATA_POINTS), _MAX_DATA_POINTS)
+        if most < 1:
+            raise invalid("MaxDatapoints must be at least 1.")
+        skipped = _offset(parameters, "InvalidNextToken")
+        found = await queries.evaluate(
+            self._store, parameters["MetricDataQueries"], *_time_range(parameters)
+        )
+        descending = parameters.get("ScanBy") != "TimestampAscending"
+        more = sum(len(each.points) for each in found) > skipped + most
+        return {
+            "MetricDataResults": _page(found, skipped, most, descending=descending),
+            "NextToken": str(skipped + most) if more else None,
+            "Messages": [],
+        }
+
+    async def _get_statistics(self, parameters: Parameters) -> dict[str, Any]:
+        plain = parameters.get("Statistics", ())
+        extended = parameters.get("ExtendedStatistics", ())
+        for name in extended:
+            check_statistic(name)
+        if not (plain or extended) or set(extended) & set(STATISTICS):
+            message = "Give Statistics, or percentiles as ExtendedStatistics."
+            raise AwsError("InvalidParameterCombination", message)
+        start_s, end_s = _time_range(parameters)
+        if (end_s - start_s) / parameters["Period"] > _MAX_STATISTICS_POINTS:
+            raise AwsError(
+                "InvalidParameterCombination",
+                f"You have requested more than {_MAX_STATISTICS_POINTS} data points. "
+                "Increase the period or shorten the time range.",
+            )
+        window = queries.window_of(start_s, end_s, parameters["Period"])
+        window = replace(window, unit=parameters.get("Unit"), with_values=bool(extended))
+        found = await self._store.read(metric_of(parameters), window, Budget())
+        points = [
+            {
+                "Timestamp": datetime.fromtimestamp(time_s, UTC),
+                **{name: values.statistic(name) for name in plain},
+                "Unit": unit,
+                "ExtendedStatistics": {name: values.statistic(name) for name in extended} or None,
+            }
+            for (time_s, unit), values in found.items()
+        ]
+        return {"Label": parameters["MetricName"], "Datapoints": points}
+
+    async def _put_data(self, parameters: Parameters) -> dict[str, Any]:
+        await self._store.put(custom_metrics.samples_of(parameters, self._store.clock()))
+        return {}
+
+
+def _time_range(parameters: Parameters) -> tuple[float, float]:
+    start_s, end_s = parameters["StartTime"].timestamp(), parameters["EndTime"].timestamp()
+    if start_s >= end_s:
+        raise AwsError("InvalidParameterValue", "StartTime must be before EndTime.")
+    return start_s, end_s
+
+
+def _offset(parameters: Parameters, code: str) -> int:
+    token = parameters.get("NextToken") or "0"
+    if not token.isdecimal() or len(token) > 9:
+        raise AwsError(code, "The NextToken is invalid.")
+    return int(token)
+
+
+def _has(metric: Metric, filters: Sequence[Mapping[str, str]]) -> bool:
+    values = dict(metric.dimensions)
+    return all(
+        each["Name"] in values and each.get("Value") in {None, values[each["Name"]]}
+        for each in filters
+    )
+
+
+def _described(metric: Metric) -> dict[str, Any]:
+    return {
+        "Namespace": metric.namespace,
+        "MetricName": metric.name,
+        "Dimensions": [{"Name": name, "Value": value} for name, value in metric.dimensions],
+    }
+
+
+def _page(
+    found: Sequence[Series], skipped: int, most: int, *, descending: bool
+) -> list[dict[str, Any]]:
+    """The results that have `most` points after the first `skipped`, counted across all."""
+    results, before = [], 0
+    for series in found:
+        times = sorted(series.points, reverse=descending)
+        start, end = max(0, skipped - before), max(0, skipped + most - before)
+        before += len(times)
+        if times[start:end] or not (times or skipped):
+            results.append(
+                {
+                    "Id": series.id,
+                    "Label": series.label,
+                    "Timestamps": [datetime.fromtimestamp(x, UTC) for x in times[start:end]],
+                    "Values": [series.points[each] for each in times[start:end]],
+                    "StatusCode": "PartialData" if end < len(times) else "Complete",
+                }
+            )
+    return results
