@@ -19,11 +19,13 @@ _NUMBERS = frozenset({"integer", "long", "float", "double"})
 _MEASURED = frozenset({"string", "blob", "list", "map"})
 _BITS = {"integer": 31, "long": 63}
 _JAVA_CLASSES = {
+    r"[\p{L}\p{M}\p{N}\p{P}\p{S}\p{Zs}]": r"[^\x00-\x1f\x7f-\x9f\u2028\u2029]",
+    r"\w-_": r"\w\-",
     r"\p{L}": r"\w",
     r"\p{N}": r"\d",
     r"\p{Z}": " \u00a0\u1680\u2000-\u200a\u2028\u2029\u202f\u205f\u3000",
 }
-"""Unicode categories that the models use and Python's `re` lacks."""
+"""Character classes that the models use and Python's `re` lacks."""
 
 
 def constraint_error(path: str, constraint: str) -> InvalidRequest:

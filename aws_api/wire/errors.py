@@ -7,7 +7,7 @@ from enum import Enum
 from types import MappingProxyType
 from typing import Any
 
-from aws_api.wire.model import Protocol
+from aws_api.wire.model import Protocol, Service
 
 _MESSAGE_CHARACTERS = 2000
 
@@ -54,10 +54,15 @@ class InvalidRequest(Exception):
         self.violation = violation
         self.message = message
 
-    def aws_error(self, protocol: Protocol) -> AwsError:
+    def aws_error(self, service: Service) -> AwsError:
         """The error response. It is truncated: a name can be as long as a request."""
         message = self.message[:_MESSAGE_CHARACTERS]
-        return AwsError(_CODES[protocol][self.violation], message, status=400)
+        code = _CODES[service.protocol][self.violation]
+        if self.violation in (Violation.MISSING, Violation.INVALID):
+            if service.query_compatible:
+                code = _CODES[Protocol.QUERY][self.violation]
+            code = _VALIDATION_CODES.get(service.name, code)
+        return AwsError(code, message, status=400)
 
 
 _CODES = {
@@ -83,3 +88,11 @@ _CODES = {
         Violation.MALFORMED: "BadRequestException",
     },
 }
+_CODES[Protocol.CBOR] = _CODES[Protocol.JSON]
+
+_VALIDATION_CODES = {
+    "iam": "ValidationError",
+    "logs": "InvalidParameterException",
+    "sts": "ValidationError",
+}
+"""Services with a code of their own for a missing or invalid parameter."""

@@ -4,6 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from typing import Final
+
+BODY_BYTES: Final = 4 * 1024 * 1024
+"""Maximum request size, as in the Data API."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

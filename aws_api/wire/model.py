@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import Enum
 from functools import cache
 from pathlib import Path
@@ -28,16 +28,44 @@ class Protocol(Enum):
     """JSON both ways; a header names the operation."""
     REST_JSON = "rest-json"
     """JSON both ways; the path names the operation."""
+    CBOR = "smithy-rpc-v2-cbor"
+    """CBOR both ways; the path names the operation."""
+
+
+_MODEL_NAMES = {"monitoring": "cloudwatch"}
+"""botocore's name of each service that signs under another."""
+_EXAMPLES = {
+    Protocol.QUERY: "rds",
+    Protocol.JSON: "secretsmanager",
+    Protocol.REST_JSON: "rds-data",
+    Protocol.CBOR: "pi",
+}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Service:
-    """An AWS service and its model."""
+    """An AWS service in one of its protocols."""
 
     name: str
-    """As in a signature's scope: rds, rds-data, secretsmanager, sts."""
+    """As in a signature's scope: rds, rds-data, monitoring."""
     protocol: Protocol
     model: ServiceModel
+
+    @property
+    def query_compatible(self) -> bool:
+        """Whether it began with the query protocol, and keeps those error codes in the others."""
+        return "awsQueryCompatible" in self.model.metadata
+
+    @property
+    def has_query_codes(self) -> bool:
+        """Whether errors have the query protocol's codes."""
+        return self.protocol is Protocol.QUERY or self.query_compatible
+
+    def speaking(self, request: Request) -> Service:
+        """This service in the protocol of `request`, if it has that one."""
+        protocol = _protocol_of(request)
+        offered = protocol.value in self.model.metadata["protocols"]
+        return replace(self, protocol=protocol) if offered else self
 
     def operation(self, name: str) -> OperationModel | None:
         """Look up an operation by name."""
@@ -51,23 +79,32 @@ class Service:
 
 @cache
 def service(name: str) -> Service:
-    """Load a service model, once.
+    """Load a service by its signing name, once.
 
     Only botocore's bundled data is searched: overrides in ~/.aws/models are for clients.
     """
     data = Path(botocore.__file__).parent / "data"
     loader = Loader(extra_search_paths=[str(data)], include_default_search_paths=False)
-    model = ServiceModel(loader.load_service_model(name, "service-2"), name)
-    return Service(name=name, protocol=Protocol(model.protocol), model=model)
+    model_name = _MODEL_NAMES.get(name, name)
+    model = ServiceModel(loader.load_service_model(model_name, "service-2"), model_name)
+    return Service(name=name, protocol=Protocol(model.resolved_protocol), model=model)
+
+
+def _protocol_of(request: Request) -> Protocol:
+    if request.headers.get("smithy-protocol") == "rpc-v2-cbor":
+        return Protocol.CBOR
+    if "x-amz-target" in request.headers:
+        return Protocol.JSON
+    if request.headers.get("content-type", "").startswith("application/json"):
+        return Protocol.REST_JSON
+    return Protocol.QUERY
 
 
 def guess_service(request: Request) -> Service:
-    """Guess the service from the request's protocol, to format errors before authentication."""
-    if "x-amz-target" in request.headers:
-        return service("secretsmanager")
-    if request.headers.get("content-type", "").startswith("application/json"):
-        return service("rds-data")
-    return service("rds")
+    """A service that formats errors as the caller expects them, for use before authentication."""
+    if "GraniteService" in request.headers.get("x-amz-target", request.path):
+        return service("monitoring").speaking(request)
+    return service(_EXAMPLES[_protocol_of(request)]).speaking(request)
 
 
 def wire_name(shape: Shape, name: str) -> str:

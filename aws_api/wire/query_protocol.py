@@ -28,7 +28,8 @@ from aws_api.wire.scalars import from_text
 Tree: TypeAlias = dict[str, Union[str, "Tree"]]
 """Form fields nested by the parts of their names: {"Tags": {"Tag": {"1": {"Key": "team"}}}}."""
 
-_MAX_FIELDS = 20_000
+_MAX_FIELDS = 40_000
+"""Enough for the 1 MB that PutMetricData may have."""
 _MAX_DEPTH = 32
 _POSITION = re.compile(r"[1-9][0-9]{0,5}", re.ASCII)
 
@@ -49,10 +50,10 @@ def read(service: Service, request: Request) -> tuple[str, dict[str, Any]]:
 
 
 def _fields(body: bytes) -> list[tuple[str, str]]:
+    if body.count(b"&") >= _MAX_FIELDS:
+        raise InvalidRequest(Violation.MALFORMED, f"The body has more than {_MAX_FIELDS} fields")
     try:
-        return parse_qsl(
-            body.decode(), keep_blank_values=True, errors="strict", max_num_fields=_MAX_FIELDS
-        )
+        return parse_qsl(body.decode(), keep_blank_values=True, errors="strict")
     except ValueError:
         raise InvalidRequest(Violation.MALFORMED, "The body is not a form in UTF-8") from None
 
@@ -114,7 +115,7 @@ def _list(shape: ListShape, node: str | Tree, path: str) -> list[Any]:
 
 
 def _map(shape: MapShape, node: str | Tree, path: str) -> dict[str, Any]:
-    items, path = _unwrapped(_tree_at(node, path), {"entry"}, path)
+    items, path = _unwrapped(_tree_at(node, path), {"entry"}, path) if node else ({}, path)
     key_name = shape.key.serialization.get("name", "key")
     value_name = shape.value.serialization.get("name", "value")
     found: dict[str, Any] = {}
@@ -123,6 +124,8 @@ def _map(shape: MapShape, node: str | Tree, path: str) -> dict[str, Any]:
         if entry.keys() != {key_name, value_name}:
             raise constraint_error(where, f"Member must have {key_name} and {value_name}, only")
         key = _value(shape.key, entry[key_name], f"{where}.{key_name}")
+        if key in found:
+            raise InvalidRequest(Violation.MALFORMED, f"{where} repeats an earlier {key_name}")
         found[key] = _value(shape.value, entry[value_name], f"{where}.{value_name}")
     check(shape, found, path)
     return found

@@ -3,17 +3,18 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Any
 from xml.sax.saxutils import quoteattr
 
+import cbor2
 from botocore.model import Shape, StructureShape
 
 from aws_api.wire import xml_writer
 from aws_api.wire.errors import AwsError
 from aws_api.wire.message import Response
 from aws_api.wire.model import Protocol, Service, wire_name
-from aws_api.wire.results import expect_type, members, scalar
+from aws_api.wire.results import cbor_scalar, expect_type, json_scalar, members
 from boreal.errors import Internal
 
 _REQUEST_ID = "x-amzn-RequestId"
@@ -42,7 +43,7 @@ def answer(
         metadata = xml_writer.element("RequestId", xml_writer.text(request_id))
         content += xml_writer.element("ResponseMetadata", metadata)
         return _xml(service, 200, f"{operation}Response", content, request_id)
-    return _json(service, 200, _document(shape, result) if shape else {}, request_id)
+    return _encoded(service, 200, _members(service, shape, result), request_id)
 
 
 def failure(service: Service, error: AwsError, request_id: str) -> Response:
@@ -64,16 +65,26 @@ def failure(service: Service, error: AwsError, request_id: str) -> Response:
         )
     names = shape.members if shape else ()
     message = next((name for name in names if name.lower() == "message"), "message")
-    document = {message: error.message, **(_document(shape, error.members) if shape else {})}
-    if service.protocol is Protocol.JSON:
-        return _json(service, status, {"__type": code, **document}, request_id)
-    return _json(service, status, document, request_id, {"x-amzn-ErrorType": code})
+    document = {message: error.message, **_members(service, shape, error.members)}
+    if service.protocol is Protocol.REST_JSON:
+        return _encoded(service, status, document, request_id, {"x-amzn-ErrorType": code})
+    name, headers = code, {}
+    if service.query_compatible:  # SDKs take the class from the body and the code from the header
+        name = shape.name if shape else code
+        headers["x-amzn-query-error"] = f"{code};{_fault(status)}"
+    if service.protocol is Protocol.CBOR:
+        name = f"com.amazonaws.{service.model.service_name}#{name}"
+    return _encoded(service, status, {"__type": name, **document}, request_id, headers)
+
+
+def _fault(status: int) -> str:
+    return "Sender" if status < 500 else "Receiver"
 
 
 def _error(shape: StructureShape | None, error: AwsError, code: str, status: int) -> str:
-    """The content of an XML error. The status decides between Sender and Receiver."""
+    """The content of an XML error."""
     parts = {
-        "Type": "Sender" if status < 500 else "Receiver",
+        "Type": _fault(status),
         "Code": code,
         "Message": error.message,
     }
@@ -92,28 +103,35 @@ def _xml(service: Service, status: int, root: str, content: str, request_id: str
     )
 
 
-def _json(
+def _encoded(
     service: Service,
     status: int,
     document: Any,
     request_id: str,
     headers: Mapping[str, str] | None = None,
 ) -> Response:
+    """A response in JSON or CBOR."""
+    headers = {_REQUEST_ID: request_id, **(headers or {})}
+    if service.protocol is Protocol.CBOR:
+        headers |= {"Content-Type": "application/cbor", "smithy-protocol": "rpc-v2-cbor"}
+        return Response(status=status, headers=headers, body=cbor2.dumps(document))
     version = service.model.metadata.get("jsonVersion")
-    content_type = f"application/x-amz-json-{version}" if version else "application/json"
-    return Response(
-        status=status,
-        headers={"Content-Type": content_type, _REQUEST_ID: request_id, **(headers or {})},
-        body=json.dumps(document, separators=(",", ":"), allow_nan=False).encode(),
-    )
+    headers["Content-Type"] = f"application/x-amz-json-{version}" if version else "application/json"
+    body = json.dumps(document, separators=(",", ":"), allow_nan=False).encode()
+    return Response(status=status, headers=headers, body=body)
 
 
-def _document(shape: Shape, value: Any, path: str = "") -> Any:
-    """Convert a value for a JSON document. Raises Internal if it does not fit its shape."""
+def _members(service: Service, shape: StructureShape | None, value: Mapping[str, Any]) -> Any:
+    scalar = cbor_scalar if service.protocol is Protocol.CBOR else json_scalar
+    return _document(shape, value, "", scalar) if shape else {}
+
+
+def _document(shape: Shape, value: Any, path: str, scalar: Callable[[Shape, Any, str], Any]) -> Any:
+    """Convert a value for a document. Raises Internal if it does not fit its shape."""
     match shape.type_name:
         case "structure":
             return {
-                wire_name(member, name): _document(member, item, where)
+                wire_name(member, name): _document(member, item, where, scalar)
                 for name, member, item, where in members(shape, value, path)
             }
         case "list":
@@ -122,14 +140,14 @@ def _document(shape: Shape, value: Any, path: str = "") -> Any:
             return [
                 None
                 if item is None and allows_null
-                else _document(shape.member, item, f"{path}[{i}]")
+                else _document(shape.member, item, f"{path}[{i}]", scalar)
                 for i, item in enumerate(value)
             ]
         case "map":
             expect_type(shape, value, path)
             return {
-                _document(shape.key, key, path): _document(shape.value, item, f"{path}.{key}")
+                scalar(shape.key, key, path): _document(shape.value, item, f"{path}.{key}", scalar)
                 for key, item in value.items()
             }
         case _:
-            return scalar(shape, value, path, "unixtimestamp")
+            return scalar(shape, value, path)

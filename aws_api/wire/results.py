@@ -12,6 +12,7 @@ from datetime import datetime
 from typing import Any
 
 from botocore.model import Shape, StructureShape
+from cbor2 import CBORTag
 
 from aws_api.wire import timestamps
 from aws_api.wire.constraints import joined
@@ -84,5 +85,24 @@ def scalar(shape: Shape, value: Any, path: str, default_timestamp_format: str) -
             return base64.b64encode(value).decode()
         case "float" | "double" if not math.isfinite(value):
             return "NaN" if math.isnan(value) else "Infinity" if value > 0 else "-Infinity"
+        case _:
+            return value
+
+
+def json_scalar(shape: Shape, value: Any, path: str) -> Any:
+    """Convert a scalar for a JSON document."""
+    return scalar(shape, value, path, "unixtimestamp")
+
+
+def cbor_scalar(shape: Shape, value: Any, path: str) -> Any:
+    """Convert a scalar for a CBOR document, which has types for bytes, times and infinity."""
+    expect_type(shape, value, path)
+    match shape.type_name:
+        case "timestamp":
+            return CBORTag(timestamps.CBOR_TAG, timestamps.write(value, "unixtimestamp"))
+        case "blob":
+            return bytes(value)
+        case "float" | "double":
+            return float(value)
         case _:
             return value

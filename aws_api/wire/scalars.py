@@ -1,10 +1,11 @@
-"""Decoding of scalars, from text and from JSON, into boto3's Python types."""
+"""Decoding of scalars, from text, JSON and CBOR, into boto3's Python types."""
 
 from __future__ import annotations
 
 import base64
 import binascii
 import re
+from datetime import datetime
 from typing import Any
 
 from botocore.model import Shape
@@ -14,7 +15,7 @@ from aws_api.wire.constraints import check, constraint_error
 
 _BOOLEANS = {"true": True, "false": False}
 _INTEGER = re.compile(r"[+-]?[0-9]{1,20}", re.ASCII)
-_DECIMAL = re.compile(r"[+-]?([0-9]+\.?[0-9]*|\.[0-9]+)([eE][+-]?[0-9]+)?", re.ASCII)
+_DECIMAL = re.compile(r"[+-]?([0-9]++\.?[0-9]*+|\.[0-9]++)([eE][+-]?[0-9]++)?", re.ASCII)
 _SPECIAL = frozenset({"NaN", "Infinity", "-Infinity"})
 
 
@@ -43,8 +44,8 @@ def from_text(shape: Shape, text: str, path: str) -> Any:
     return value
 
 
-def from_json(shape: Shape, raw: object, path: str) -> Any:
-    """Decode a scalar from a JSON document."""
+def from_document(shape: Shape, raw: object, path: str) -> Any:
+    """Decode a scalar from a JSON or CBOR document."""
     match shape.type_name, raw:
         case "string", str():  # first, as the most frequent
             value: Any = _string(raw, path)
@@ -58,6 +59,10 @@ def from_json(shape: Shape, raw: object, path: str) -> Any:
             value = float(raw)
         case "timestamp", str() | int() | float() if not isinstance(raw, bool):
             return _timestamp(shape, raw, path, "unixtimestamp")
+        case "timestamp", datetime():
+            return raw
+        case "blob", bytes():
+            value = raw
         case "blob", str():
             value = _blob(raw, path)
         case _:

@@ -14,10 +14,10 @@ from aiohttp import web
 
 from aws_api.wire import responses
 from aws_api.wire.errors import AwsError
-from aws_api.wire.message import Request, Response
-from aws_api.wire.model import Protocol, Service, guess_service, service
+from aws_api.wire.message import BODY_BYTES, Request, Response
+from aws_api.wire.model import Service, guess_service, service
 from aws_api.wire.requests import parse
-from aws_api.wire.signature import Caller, verify
+from aws_api.wire.signature import Caller, is_signed, verify
 from boreal.errors import BadUsage, Internal
 from boreal.observability import logs
 
@@ -26,9 +26,9 @@ Handler = Callable[[str, dict[str, Any], Caller], Awaitable[Mapping[str, Any]]]
 
 It raises AwsError for errors meant for the client. Any other exception is a bug.
 """
+UnsignedHandler = Callable[[Request], Awaitable[Response | None]]
+"""Answers a request that has no signature, or returns None to have it refused."""
 
-BODY_BYTES: Final = 4 * 1024 * 1024
-"""Maximum request size, as in the Data API."""
 _DISCARDED_BYTES = 64 * 1024 * 1024
 """An oversized body is drained up to this size: most clients read only after sending it all."""
 CONNECTIONS: Final = web.AppKey("CONNECTIONS", dict[str, Any])
@@ -59,14 +59,15 @@ def application(
     secret_of: Callable[[str], str | None],
     clock: Callable[[], datetime] = _now,
     timeouts: ReadTimeouts = ReadTimeouts(),
+    unsigned: UnsignedHandler | None = None,
 ) -> web.Application:
-    """Serve `services`, keyed by name in the credential scope: rds, rds-data, secretsmanager, sts.
+    """Serve `services`, keyed by name in the credential scope: rds, rds-data, monitoring.
 
     `secret_of` returns an access key's secret or None, and raises BadUsage if the keys cannot be
     read. `clock` returns an aware datetime. Only correctly signed requests that the service model
     allows reach a handler. Run the application with `connections.Runner`.
     """
-    dispatcher = _Dispatcher(services, secret_of, clock, timeouts.body_s)
+    dispatcher = _Dispatcher(services, secret_of, clock, timeouts.body_s, unsigned)
 
     @web.middleware
     async def handle_all(
@@ -79,7 +80,7 @@ def application(
     bounds = {
         "keepalive_timeout": timeouts.head_s,
         "lingering_time": 1.0,  # time to drain the rest of a rejected request
-        "auto_decompress": False,  # the signature covers the bytes as sent; no zip bombs
+        "auto_decompress": False,  # the signature covers the bytes as sent
         "max_line_size": 64 * 1024,  # a presigned URL has all parameters in it
         "access_log": None,
     }
@@ -105,11 +106,13 @@ class _Dispatcher:
         secret_of: Callable[[str], str | None],
         clock: Callable[[], datetime],
         body_s: float,
+        unsigned: UnsignedHandler | None,
     ) -> None:
-        self._services = {name: (service(name), handler) for name, handler in services.items()}
+        self._services = dict(services)
         self._secret_of = secret_of
         self._clock = clock
         self._body_s = body_s
+        self._unsigned = unsigned
 
     async def answer(self, incoming: web.Request) -> web.Response:
         """Handle one request. Every failure becomes an error response."""
@@ -119,7 +122,10 @@ class _Dispatcher:
         may_have_committed = False
         try:
             request = replace(request, body=await _body(incoming, self._body_s))
+            if self._unsigned and not is_signed(request) and (own := await self._unsigned(request)):
+                return to_aiohttp(own)
             caller = verify(request, self._secret, self._clock())
+            caller = replace(caller, origin=f"{incoming.scheme}://{incoming.host}")
             target, handler = self._find(caller, request)
             call = parse(target, request)
             may_have_committed = target.name == _DATA_API
@@ -138,15 +144,15 @@ class _Dispatcher:
             raise AwsError("InvalidAccessKeysFile", error.message, status=403) from error
 
     def _find(self, caller: Caller, request: Request) -> tuple[Service, Handler]:
-        found = self._services.get(caller.service)
-        if found is None:
-            in_query = guess_service(request).protocol is Protocol.QUERY
+        handler = self._services.get(caller.service)
+        if handler is None:
+            in_query = guess_service(request).has_query_codes
             raise AwsError(
                 "SignatureDoesNotMatch" if in_query else "InvalidSignatureException",
                 f"Credential should be scoped to correct service: {', '.join(self._services)}",
                 status=403,
             )
-        return found
+        return service(caller.service).speaking(request), handler
 
 
 def to_aiohttp(answer: Response) -> web.Response:

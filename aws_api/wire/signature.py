@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import datetime
 from hashlib import sha256
 
@@ -12,7 +12,7 @@ from botocore.auth import SIGV4_TIMESTAMP
 from aws_api.wire import timestamps
 from aws_api.wire.errors import AwsError
 from aws_api.wire.message import Request
-from aws_api.wire.model import Protocol, guess_service
+from aws_api.wire.model import guess_service
 from boreal import sigv4
 from boreal.sigv4 import INCOMPLETE, MISMATCH, Signature, SignatureError
 
@@ -33,6 +33,13 @@ class Caller:
     access_key: str
     region: str
     service: str
+    origin: str = field(default="", compare=False)
+    """The scheme and host at which the caller reached the service."""
+
+
+def is_signed(request: Request) -> bool:
+    """Whether a request has a signature, valid or not."""
+    return "authorization" in request.headers or "X-Amz-Signature" in dict(request.query)
 
 
 def verify(request: Request, secret_of: Callable[[str], str | None], now: datetime) -> Caller:
@@ -48,7 +55,7 @@ def verify(request: Request, secret_of: Callable[[str], str | None], now: dateti
         _check_secret(request, signature, secret_of(signature.access_key))
     except SignatureError as error:
         status, json_code = _ERRORS[error.code]
-        code = error.code if guess_service(request).protocol is Protocol.QUERY else json_code
+        code = error.code if guess_service(request).has_query_codes else json_code
         raise AwsError(code, error.message, status=status) from None
     return Caller(
         access_key=signature.access_key, region=signature.region, service=signature.service
@@ -58,7 +65,7 @@ def verify(request: Request, secret_of: Callable[[str], str | None], now: dateti
 def _signature(request: Request) -> Signature:
     header = request.headers.get("authorization")
     in_query = [name for name, _ in request.query if name in sigv4.QUERY_PARAMETERS]
-    if header is None and "X-Amz-Signature" not in in_query:
+    if not is_signed(request):
         message = "Request is missing Authentication Token"
         raise SignatureError("MissingAuthenticationToken", message)
     if (header is not None and in_query) or len(set(in_query)) != len(in_query):

@@ -4,6 +4,10 @@ from __future__ import annotations
 
 from datetime import UTC, datetime
 from email.utils import parsedate_to_datetime
+from typing import Final
+
+CBOR_TAG: Final = 1
+"""Marks a number as seconds since the epoch."""
 
 
 def read(value: str | float, timestamp_format: str) -> datetime:

@@ -19,7 +19,7 @@ from botocore.exceptions import ClientError
 from yarl import URL
 
 from aws_api.wire.errors import AwsError
-from aws_api.wire.server import BODY_BYTES
+from aws_api.wire.message import BODY_BYTES
 from aws_api.wire.signature import Caller
 from tests.support.aws_api.serving import ACCESS_KEY, REGION, SECRET, Handler, client, now, serving
 

@@ -1,0 +1,30 @@
+"""Resource tags, which all services exchange as lists of Key and Value. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping
+from typing import Final
+
+from aws_api.wire.errors import AwsError
+
+MAX_TAGS: Final = 50
+
+
+def added(tags: Mapping[str, str], given: Iterable[Mapping[str, str]], code: str) -> dict[str, str]:
+    """`tags` with those of a call. Raises AwsError of that code if there would be too many."""
+    merged = {**tags, **{tag.get("Key", ""): tag.get("Value", "") for tag in given}}
+    if "" in merged.keys() - tags.keys():
+        raise AwsError(code, "Each tag needs a Key.")
+    if len(merged) > max(MAX_TAGS, len(tags)):
+        raise AwsError(code, f"There can be {MAX_TAGS} tags at the most.")
+    return merged
+
+
+def removed(tags: Mapping[str, str], keys: Collection[str]) -> dict[str, str]:
+    """`tags` without these keys. A key that it lacks is no error."""
+    return {key: tags[key] for key in tags.keys() - keys}
+
+
+def listed(tags: Mapping[str, str]) -> list[dict[str, str]]:
+    """The list for a response, sorted by key."""
+    return [{"Key": key, "Value": value} for key, value in sorted(tags.items())]
