@@ -1,0 +1,1 @@
+"""What the clusters' measured usage would cost on Aurora: `prices`, `bill` (pure), `estimate`."""

@@ -1,0 +1,151 @@
+"""A month's bill under both storage types, projected from measured usage. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import asdict, dataclass
+from typing import Any, Final
+
+from boreal.cost.prices import Prices, Rates
+
+MONTH_HOURS: Final = 730
+"""AWS's average month."""
+STANDARD: Final = "aurora"
+IO_OPTIMIZED: Final = "aurora-iopt1"
+TITLES: Final = {STANDARD: "Standard", IO_OPTIMIZED: "I/O-Optimized"}
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Usage:
+    """What one cluster used in `metered_s` seconds, which include its pauses."""
+
+    metered_s: float
+    read_ios: float = 0
+    write_ios: float = 0
+    buffer_misses: float = 0
+    """Not billed. Aurora would read each from storage; here an instance's files serve most."""
+    acu_s: float = 0
+    instance_s: Mapping[str, float]
+    """By class, of provisioned instances."""
+    volume_bytes: float = 0
+    """The latest size."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Charges:
+    """A month under one storage type."""
+
+    compute: float
+    storage: float
+    io: float
+
+    @property
+    def total(self) -> float:
+        """Their sum."""
+        return self.compute + self.storage + self.io
+
+    def to_json(self) -> dict[str, float]:
+        """Rounded to hundredths."""
+        return {key: round(x, 2) for key, x in {**asdict(self), "total": self.total}.items()}
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ClusterBill:
+    """One cluster's month."""
+
+    name: str
+    storage_type: str
+    """The one that it has now."""
+    usage: Usage
+    standard: Charges
+    io_optimized: Charges
+    unpriced_classes: Sequence[str]
+    """Classes that it used and the prices lack. Their hours are missing from `compute`."""
+
+    @property
+    def cheaper(self) -> str | None:
+        """The cheaper storage type. None if a missing price could change the answer."""
+        if self.unpriced_classes:
+            return None
+        return IO_OPTIMIZED if self.io_optimized.total < self.standard.total else STANDARD
+
+    def to_json(self) -> dict[str, Any]:
+        """See `boreal cost --help`."""
+        return {
+            "name": self.name,
+            "storage_type": self.storage_type,
+            "usage": asdict(self.usage),
+            "standard": self.standard.to_json(),
+            "io_optimized": self.io_optimized.to_json(),
+            "cheaper": self.cheaper,
+            "unpriced_classes": list(self.unpriced_classes),
+        }
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Bill:
+    """The month of all clusters."""
+
+    prices: Prices
+    clusters: Sequence[ClusterBill]
+    unmetered: Sequence[str]
+    """Clusters without measurements in the period."""
+
+    @property
+    def standard(self) -> Charges:
+        """If all clusters were Standard."""
+        return _added(each.standard for each in self.clusters)
+
+    @property
+    def io_optimized(self) -> Charges:
+        """If all were I/O-Optimized."""
+        return _added(each.io_optimized for each in self.clusters)
+
+    def to_json(self) -> dict[str, Any]:
+        """See `boreal cost --help`."""
+        prices = self.prices
+        return {
+            "prices": {
+                "date": prices.date.isoformat(),
+                "region": prices.region,
+                "currency": prices.currency,
+            },
+            "month_hours": MONTH_HOURS,
+            "clusters": [each.to_json() for each in self.clusters],
+            "unmetered": list(self.unmetered),
+            "standard": self.standard.to_json(),
+            "io_optimized": self.io_optimized.to_json(),
+        }
+
+
+def project(name: str, storage_type: str, usage: Usage, prices: Prices) -> ClusterBill:
+    """The bill of a month that goes on as the metered time did, which must be above 0."""
+    both = (prices.standard, prices.io_optimized)
+    unpriced = [x for x in sorted(usage.instance_s) if any(r.of_class(x) is None for r in both)]
+    return ClusterBill(
+        name=name,
+        storage_type=storage_type,
+        usage=usage,
+        standard=_charges(usage, prices.standard),
+        io_optimized=_charges(usage, prices.io_optimized),
+        unpriced_classes=unpriced,
+    )
+
+
+def _charges(usage: Usage, rates: Rates) -> Charges:
+    months = usage.metered_s / 3600 / MONTH_HOURS
+    provisioned = sum(s * (rates.of_class(name) or 0) for name, s in usage.instance_s.items())
+    return Charges(
+        compute=(usage.acu_s * rates.acu_hour + provisioned) / 3600 / months,
+        storage=usage.volume_bytes / 2**30 * rates.gib_month,
+        io=(usage.read_ios + usage.write_ios) / 1e6 * rates.million_ios / months,
+    )
+
+
+def _added(charges: Iterable[Charges]) -> Charges:
+    parts = list(charges)
+    return Charges(
+        compute=sum(each.compute for each in parts),
+        storage=sum(each.storage for each in parts),
+        io=sum(each.io for each in parts),
+    )

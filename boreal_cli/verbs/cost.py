@@ -1,0 +1,96 @@
+"""The verb `cost`."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import click
+
+from boreal.client.durations import Duration
+from boreal_cli.common import data_dir_option, not_empty, place_of
+from boreal_cli.table import room, show
+
+_LONGEST_PERIOD_S = 63 * 86_400
+"""CloudWatch keeps hourly sums at least this long."""
+_FIRST_MEASUREMENT_S = 30.0
+_POLL_S = 1.0
+
+
+@click.command()
+@data_dir_option
+@click.option(
+    "--cluster",
+    default="",
+    metavar="IDENTIFIER",
+    callback=not_empty,
+    help="Only this DB cluster.  [default: all]",
+)
+@click.option(
+    "--last",
+    "period_s",
+    type=Duration(),
+    default=30 * 86_400,
+    help="Project from the usage of this period, such as 10min after a load test.  [default: 30d]",
+)
+@click.option(
+    "--prices",
+    "prices_file",
+    type=click.Path(path_type=Path, dir_okay=False),
+    help="A price file of your own; also $BOREAL_PRICES.",
+)
+@click.option("--print-prices", is_flag=True, help="Print the bundled price file, to edit it.")
+@click.option("--json", "as_json", is_flag=True, help="For programs; see below.")
+def cost(
+    data_dir: Path,
+    cluster: str,
+    period_s: int,
+    prices_file: Path | None,
+    print_prices: bool,
+    as_json: bool,
+) -> None:
+    """What a month would cost on Aurora, as Standard and as I/O-Optimized.
+
+    \b
+    --json prints one object:
+      prices        date, region, currency
+      month_hours   730
+      clusters      for each: name, storage_type, standard, io_optimized,
+                    cheaper (aurora or aurora-iopt1; null if a price is
+                    missing), unpriced_classes, and usage: metered_s,
+                    read_ios, write_ios, buffer_misses, acu_s, instance_s
+                    (by class), volume_bytes
+      unmetered     the clusters without measurements in the period
+      standard, io_optimized
+                    compute, storage, io and total; here of all clusters
+    """
+    import json
+    import time
+    from contextlib import closing
+    from functools import partial
+
+    from boreal.cost import prices
+
+    if print_prices:
+        click.echo(prices.BUNDLED.read_text(), nl=False)
+        return
+    if not 60 <= period_s <= _LONGEST_PERIOD_S:
+        raise click.BadParameter("usage is measured for 1 minute to 63 days", param_hint="--last")
+    chosen = prices.load(prices_file)
+
+    from boreal.client.aws import AwsClient
+    from boreal.cost.estimate import estimate
+    from boreal_cli.aws import environment
+    from boreal_cli.cost import lines
+
+    with closing(AwsClient(environment(place_of(data_dir)))) as client:
+        ask = partial(estimate, client, prices=chosen, period_s=period_s, cluster=cluster)
+        deadline = time.monotonic() + _FIRST_MEASUREMENT_S
+        if not (bill := ask()).clusters:  # the service may have started just now
+            click.echo("waiting for the first measurements ...", err=True)
+        while not bill.clusters and time.monotonic() < deadline:
+            time.sleep(_POLL_S)
+            bill = ask()
+    if as_json:
+        click.echo(json.dumps(bill.to_json(), indent=2))
+    else:
+        show(lines(bill, room()))
