@@ -10,7 +10,17 @@ from boreal.errors import BadUsage
 from boreal.names import ENVIRONMENT_PREFIX
 from boreal_cli.common import GlobalOptions, Verbs, on_command_line
 from boreal_cli.experiment import experiment
-from boreal_cli.verbs import aws, clusters, fleet, inspect, instances, processes, settings, sql
+from boreal_cli.verbs import (
+    aws,
+    clusters,
+    cost,
+    fleet,
+    inspect,
+    instances,
+    processes,
+    settings,
+    sql,
+)
 
 _ELSEWHERE = (
     "status",
@@ -29,6 +39,7 @@ _ELSEWHERE = (
     "wait",
     "settings",
     "health",
+    "cost",
 )
 """The verbs that work with --control."""
 
@@ -88,6 +99,7 @@ for _verb in (
     settings.settings,
     aws.aws_env,
     aws.aws_keys,
+    cost.cost,
     processes.certificates,
     processes.logs,
     processes.kill,
