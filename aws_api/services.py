@@ -10,6 +10,8 @@ from pathlib import Path
 from typing import Any, Final, NoReturn
 
 from aws_api import sts
+from aws_api.cloudwatch.service import CloudWatch
+from aws_api.cloudwatch.store import MetricStore
 from aws_api.data.api import DataApi
 from aws_api.rds import reconciler
 from aws_api.rds.context import RdsContext
@@ -33,7 +35,10 @@ async def running(context: RdsContext, directory: Path) -> AsyncIterator[dict[st
     async with AsyncExitStack() as stack:
         data = DataApi(partial(target, context), strict=context.strict)
         secrets = SecretsManager(context)
+        metrics = MetricStore(directory, context.clock)
+        stack.callback(metrics.close)
         handlers: dict[str, Handler] = {
+            "monitoring": CloudWatch(metrics),
             "rds": partial(handle, context),
             "rds-data": data,
             "secretsmanager": secrets,
