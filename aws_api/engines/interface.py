@@ -76,6 +76,8 @@ class Engine:
     port: int
     license_model: str
     log_file: str
+    log_types: tuple[str, ...]
+    """Those that can be exported to CloudWatch Logs."""
     dump_tool: str
     has_data_api: bool
     usernames: re.Pattern[str]

@@ -140,6 +140,7 @@ ENGINE: Final = Engine(
     port=3306,
     license_model="general-public-license",
     log_file="error/mysql-error-running.log",
+    log_types=("error", "general", "slowquery"),
     dump_tool="mysqldump",
     has_data_api=False,
     usernames=re.compile(r"[A-Za-z]\w{0,31}", re.ASCII),

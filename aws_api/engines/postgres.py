@@ -173,6 +173,7 @@ ENGINE: Final = Engine(
     port=5432,
     license_model="postgresql-license",
     log_file="error/postgresql.log",
+    log_types=("postgresql",),
     dump_tool="pg_dump",
     has_data_api=True,
     usernames=re.compile(r"[^\W\d_]\w{0,62}"),

@@ -8,7 +8,17 @@ from contextlib import suppress
 from typing import Any, Final
 
 from aws_api import engines, names
-from aws_api.rds import backups, describe, master_user, options, provisioning, sizes, validation
+from aws_api.rds import (
+    backups,
+    describe,
+    master_user,
+    monitoring,
+    options,
+    provisioning,
+    sizes,
+    storage_types,
+    validation,
+)
 from aws_api.rds.context import Parameters, RdsContext, Result
 from aws_api.rds.filters import matches, with_identifier
 from aws_api.rds.options import SCALING
@@ -20,8 +30,9 @@ from aws_api.rds.resources import (
     SERVERLESS,
     STOPPED,
     Cluster,
-    fields_of,
+    options_of,
     set_fields,
+    set_options,
 )
 from aws_api.wire.errors import AwsError
 from boreal.errors import BorealError
@@ -39,7 +50,11 @@ async def create(context: RdsContext, parameters: Parameters) -> Result:
     require_runtime(inventory)
     engine = engines.named(parameters["Engine"])
     handled = (_NAME, "Engine", "Port", "DatabaseName", "Tags", "TagSpecifications")
-    given = options.accept(parameters, options.CLUSTER, (*handled, "MasterUsername", *_PASSWORD))
+    given = options.accept(
+        parameters,
+        options.CLUSTER,
+        (*handled, "MasterUsername", *_PASSWORD, *monitoring.PARAMETERS),
+    )
     given.setdefault("EngineVersion", provisioning.default_version(context, engine, given))
     spec = provisioning.cluster_spec(
         context,
@@ -84,7 +99,7 @@ async def modify(context: RdsContext, parameters: Parameters) -> Result:
     inventory = await context.inventory()
     cluster = inventory.cluster(parameters[_NAME])
     context.check_status(cluster, AVAILABLE, STOPPED)
-    handled = (_NAME, "RotateMasterUserPassword", *_PASSWORD)
+    handled = (_NAME, "RotateMasterUserPassword", *_PASSWORD, *monitoring.PARAMETERS)
     given = options.accept(parameters, options.CLUSTER, handled)
     version = {"EngineVersion": cluster.options["EngineVersion"]}
     provisioning.check_options(context, cluster.engine, version | given)
@@ -93,6 +108,14 @@ async def modify(context: RdsContext, parameters: Parameters) -> Result:
         require_runtime(inventory, "InvalidParameterCombination")
         given[SCALING] = _scaling(cluster, given[SCALING])
     new_password = _new_password(context, cluster, parameters)
+
+    def dependent(spec: ClusterSpec) -> dict[str, Any]:
+        """The changes that depend on present options, which another call may change first."""
+        present = options_of(spec)
+        changes = monitoring.cluster_changes(present, parameters, cluster.engine)
+        return changes | storage_types.changes(present, given, context.clock())
+
+    dependent(cluster.spec)  # a refused call must not have applied its group
     if options.CLUSTER_GROUP in given:
         await apply_group(context, cluster, given[options.CLUSTER_GROUP])
 
@@ -100,9 +123,12 @@ async def modify(context: RdsContext, parameters: Parameters) -> Result:
         # A clone's inherited values must not change when its source is deleted.
         set_fields(spec, master_username=cluster.master_username, database=cluster.database)
         encrypted = {"StorageEncrypted": cluster.options["StorageEncrypted"]}
-        provisioning.store_options(spec, encrypted | given)
+        changes = dependent(spec)
+        provisioning.store_options(spec, encrypted | given | changes)
+        for each in spec.instances if monitoring.overridden(changes) else ():
+            set_options(each, monitoring.overridden(changes))
         for each in spec.instances if SCALING in given else ():
-            chosen = fields_of(each).get("options", {}).get("DBInstanceClass", SERVERLESS)
+            chosen = options_of(each).get("DBInstanceClass", SERVERLESS)
             if not each.external:
                 each.size.CopyFrom(sizes.of_instance(chosen, given))
 

@@ -6,7 +6,8 @@ from collections.abc import Collection, Mapping, Sequence
 from datetime import UTC, datetime, timedelta
 from typing import Any, Final
 
-from aws_api.names import plain
+from aws_api.names import arn, plain
+from aws_api.rds import monitoring, storage_types
 from aws_api.rds.context import RdsContext
 from aws_api.rds.options import CLUSTER_GROUP
 from aws_api.rds.resources import AVAILABLE, DELETING, Cluster, Instance, Snapshot
@@ -93,11 +94,11 @@ async def cluster(context: RdsContext, record: Cluster) -> dict[str, Any]:
         "CrossAccountClone": False,
         "DomainMemberships": [],
         "NetworkType": "IPV4",
-        "DatabaseInsightsMode": "standard",
         "EngineLifecycleSupport": "open-source-rds-extended-support",
         "PerformanceInsightsEnabled": False,
         "TagList": tags(record.spec.tags),
         **_plain_options(options),
+        **storage_types.shown(options),
     }
     if record.database:
         shown["DatabaseName"] = record.database
@@ -153,7 +154,7 @@ def instance(
         "EngineVersion": owner.options["EngineVersion"],
         "MasterUsername": owner.master_username,
         "AllocatedStorage": 1,
-        "StorageType": "aurora",
+        "StorageType": owner.options["StorageType"],
         "StorageEncrypted": owner.options["StorageEncrypted"],
         "MultiAZ": False,
         "PubliclyAccessible": False,
@@ -163,8 +164,6 @@ def instance(
         "PreferredBackupWindow": owner.options["PreferredBackupWindow"],
         "DeletionProtection": False,
         "IAMDatabaseAuthenticationEnabled": owner.options["IAMDatabaseAuthenticationEnabled"],
-        "PerformanceInsightsEnabled": False,
-        "MonitoringInterval": 0,
         "NetworkType": "IPV4",
         "DbInstancePort": 0,
         "DBSecurityGroups": [],
@@ -179,7 +178,11 @@ def instance(
         "CopyTagsToSnapshot": False,
         "TagList": tags(record.spec.tags),
         **_plain_options(record.options),
+        **monitoring.effective_options(owner.options, record.options),
     }
+    if record.monitoring.interval_s:
+        stream = f"RDSOSMetrics:log-stream:{record.resource_id}"
+        shown["EnhancedMonitoringResourceArn"] = arn(context.region, "log-group", stream, "logs")
     if (placed := placement.instances.get(record.spec.name)) and (address := placed.host):
         shown["Endpoint"] = {
             "Address": address,
@@ -236,7 +239,7 @@ def snapshot(context: RdsContext, record: Snapshot) -> dict[str, Any]:
         "Port": 0,
         "VpcId": "vpc-loopback",
         "StorageEncrypted": options["StorageEncrypted"],
-        "StorageType": "aurora",
+        "StorageType": options["StorageType"],
         "IAMDatabaseAuthenticationEnabled": options["IAMDatabaseAuthenticationEnabled"],
         "AvailabilityZones": zones(context),
         "TagList": tags(record.spec.tags),

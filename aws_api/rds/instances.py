@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from aws_api import names
 from aws_api.engines.interface import Engine
-from aws_api.rds import describe, options, sizes
+from aws_api.rds import describe, monitoring, options, sizes, validation
 from aws_api.rds.context import Parameters, RdsContext, Result
 from aws_api.rds.filters import matches, with_identifier
 from aws_api.rds.parameter_groups import INSTANCE, check_group
@@ -19,6 +19,7 @@ from aws_api.rds.resources import (
     STOPPED,
     Cluster,
     Instance,
+    options_of,
     set_fields,
     set_options,
 )
@@ -32,7 +33,7 @@ _CLUSTER_OPTIONS: Final = frozenset(
     {
         *("BackupRetentionPeriod", "PreferredBackupWindow", "DBSubnetGroupName"),
         *("VpcSecurityGroupIds", "StorageEncrypted", "KmsKeyId", "EngineVersion"),
-        "EnableIAMDatabaseAuthentication",
+        *("EnableIAMDatabaseAuthentication", "StorageType"),
     }
 )
 """A call for an instance may repeat the cluster's values of these, but not change them."""
@@ -40,11 +41,13 @@ _CLUSTER_OPTIONS: Final = frozenset(
 
 def _accept(context: RdsContext, cluster: Cluster, parameters: Parameters) -> dict[str, Any]:
     handled = {_NAME, "DBClusterIdentifier", "Engine", "LicenseModel", "Tags", "TagSpecifications"}
-    given = options.accept(parameters, options.INSTANCE, handled | _CLUSTER_OPTIONS)
+    handled |= {*_CLUSTER_OPTIONS, *monitoring.PARAMETERS}
+    given = options.accept(parameters, options.INSTANCE, handled)
     _check_engine(cluster.engine, parameters)
     for name in _CLUSTER_OPTIONS & parameters.keys():
         stored = options.RESPONSE_NAMES.get(name, name)
-        if cluster.options.get(stored, parameters[name]) != parameters[name]:
+        value = validation.normalize(name, parameters[name])
+        if cluster.options.get(stored, value) != value:
             raise AwsError(
                 "InvalidParameterCombination",
                 f"The requested DB Instance will be a member of a DB Cluster. Set {name} for the "
@@ -103,6 +106,7 @@ async def create(context: RdsContext, parameters: Parameters) -> Result:
             message = f"A cluster has {MAX_INSTANCES} instances at the most."
             raise AwsError("InstanceQuotaExceededFault", message)
         new = new_spec(name, cluster.options, _accept(context, cluster, parameters))
+        set_options(new, monitoring.instance_changes(cluster.options, {}, parameters))
         new.tags.update(given_tags(parameters))
         set_fields(new, transition=["creating", context.clock()])
         cluster = await context.update(cluster, lambda spec: spec.instances.append(new))
@@ -175,7 +179,10 @@ async def modify(context: RdsContext, parameters: Parameters) -> Result:
         context.check_status(instance.cluster, AVAILABLE)
 
     def change(spec: InstanceSpec) -> None:
-        set_options(spec, given)
+        changes = monitoring.instance_changes(
+            instance.cluster.options, options_of(spec), parameters
+        )
+        set_options(spec, given | changes)
         if resizes:
             spec.size.CopyFrom(sizes.of_instance(new_class, instance.cluster.options))
             _restart(context, spec, "modifying")

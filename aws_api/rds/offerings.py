@@ -6,7 +6,7 @@ from typing import Final
 
 from aws_api import engines
 from aws_api.engines.interface import Engine, Family
-from aws_api.rds import describe
+from aws_api.rds import describe, storage_types
 from aws_api.rds.context import Parameters, RdsContext, Result
 from aws_api.wire.errors import AwsError
 
@@ -47,7 +47,8 @@ def _version(engine: Engine, family: Family, version: str) -> Result:
         "SupportsReadReplica": True,
         "SupportsGlobalDatabases": False,
         "SupportsParallelQuery": False,
-        "SupportsLogExportsToCloudwatchLogs": False,
+        "SupportsLogExportsToCloudwatchLogs": True,
+        "ExportableLogTypes": engine.log_types,
         "Status": "available",
     }
 
@@ -67,9 +68,10 @@ async def orderable(context: RdsContext, parameters: Parameters) -> Result:
                 "ReadReplicaCapable": True,
                 "Vpc": True,
                 "SupportsStorageEncryption": encrypts,
-                "StorageType": "aurora",
+                "StorageType": storage_type,
                 "SupportsIAMDatabaseAuthentication": True,
-                "SupportsPerformanceInsights": False,
+                "SupportsPerformanceInsights": True,
+                "SupportsEnhancedMonitoring": True,
                 "SupportsClusters": True,
                 "SupportedNetworkTypes": ["IPV4"],
                 "SupportedEngineModes": ["provisioned"],
@@ -79,6 +81,7 @@ async def orderable(context: RdsContext, parameters: Parameters) -> Result:
             and any(_matching(f, parameters.get("EngineVersion", f.major)) for f in engine.families)
             for each in _CLASSES
             if parameters.get("DBInstanceClass", each) == each
+            for storage_type in (storage_types.STANDARD, storage_types.IO_OPTIMIZED)
         ]
     }
 

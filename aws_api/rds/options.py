@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from typing import Any, Final
 
-from aws_api.rds import validation
+from aws_api.rds import monitoring, storage_types, validation
 from aws_api.wire.errors import AwsError
 
 SCALING: Final = "ServerlessV2ScalingConfiguration"
@@ -19,7 +19,7 @@ CLUSTER: Final = (
     *("VpcSecurityGroupIds", "DBSubnetGroupName", "AvailabilityZones", CLUSTER_GROUP, SCALING),
     *("EngineVersion", "AutoMinorVersionUpgrade", "EngineLifecycleSupport", "BacktrackWindow"),
     *("EnableIAMDatabaseAuthentication", "EnableHttpEndpoint", "DeletionProtection"),
-    *("CopyTagsToSnapshot", "KmsKeyId", "StorageEncrypted"),
+    *("CopyTagsToSnapshot", "KmsKeyId", "StorageEncrypted", storage_types.OPTION),
 )
 INSTANCE: Final = (
     *("DBInstanceClass", "DBParameterGroupName", "PreferredMaintenanceWindow", "PromotionTier"),
@@ -38,14 +38,12 @@ DEFAULTS: Final[Mapping[str, Any]] = {
     "CopyTagsToSnapshot": False,
     "StorageEncrypted": False,
     "IAMDatabaseAuthenticationEnabled": False,
+    storage_types.OPTION: storage_types.STANDARD,
+    monitoring.MODE: "standard",
 }
 FIXED: Final[Mapping[str, Collection[Any]]] = {
     "EngineMode": ("provisioned",),
     "NetworkType": ("IPV4",),
-    "StorageType": ("aurora", ""),
-    "DatabaseInsightsMode": ("standard",),
-    "EnablePerformanceInsights": (False,),
-    "MonitoringInterval": (0,),
     "PubliclyAccessible": (False,),
     "MultiAZ": (False,),
     "EnableGlobalWriteForwarding": (False,),

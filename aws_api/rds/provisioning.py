@@ -13,7 +13,7 @@ from typing import Any, Final
 
 from aws_api import engines, names
 from aws_api.engines.interface import Engine, Family
-from aws_api.rds import describe, master_user, options
+from aws_api.rds import describe, master_user, monitoring, options
 from aws_api.rds.context import Parameters, RdsContext, Result
 from aws_api.rds.parameter_groups import CLUSTER, apply_first_group, check_group, family_of_group
 from aws_api.rds.refusals import require_data_api
@@ -113,7 +113,7 @@ def cluster_spec(
     )
     _check_free(inventory, spec)
     set_fields(spec, name=name, resource_id=names.resource_id("cluster"), **fields)
-    store_options(spec, given)
+    store_options(spec, {**given, **monitoring.cluster_changes({}, parameters, engine)})
     return spec
 
 

@@ -13,6 +13,7 @@ from typing import Any, Final, TypeVar
 
 from aws_api import engines, names
 from aws_api.engines.interface import Engine, Family
+from aws_api.rds.monitoring import Monitoring, effective
 from aws_api.rds.options import DEFAULTS, SCALING
 from aws_api.rds.validation import MAX_CAPACITY, PAUSE_S
 from aws_api.wire.errors import AwsError
@@ -47,9 +48,15 @@ def set_fields(spec: Spec, **fields: Any) -> None:
     spec.attributes[_ATTRIBUTE] = json.dumps({**fields_of(spec), **fields})
 
 
+def options_of(spec: Spec) -> dict[str, Any]:
+    """The stored options of a spec, without defaults."""
+    return dict(fields_of(spec).get("options", {}))
+
+
 def set_options(spec: Spec, options: Mapping[str, Any]) -> None:
-    """Change stored options in place."""
-    set_fields(spec, options={**fields_of(spec).get("options", {}), **options})
+    """Change stored options in place. None removes one."""
+    merged = {**options_of(spec), **options}
+    set_fields(spec, options={name: each for name, each in merged.items() if each is not None})
 
 
 def key_of(spec: ClusterSpec) -> str:
@@ -157,6 +164,11 @@ class Instance(Resource):
     status: str
     transition: list[Any] | None
     """[status, Unix time] from a call that (re)starts it, until `reconciler` sees it serve."""
+
+    @property
+    def monitoring(self) -> Monitoring:
+        """What is collected from it, by its own options and its cluster's."""
+        return effective(self.cluster.options, self.options)
 
 
 @dataclass(slots=True, kw_only=True)

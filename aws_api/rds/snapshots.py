@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from aws_api import names
-from aws_api.rds import backups, describe, master_user, options, provisioning
+from aws_api.rds import backups, describe, master_user, monitoring, options, provisioning
 from aws_api.rds.context import Parameters, RdsContext, Result
 from aws_api.rds.filters import matches
 from aws_api.rds.refusals import require_runtime
@@ -25,7 +25,13 @@ from boreal.client.recovery_target import RecoveryTarget
 
 _NAME: Final = "DBClusterSnapshotIdentifier"
 _INVALID_STATE: Final = "InvalidDBClusterSnapshotStateFault"
-_OF_RESTORES: Final = ("DBClusterIdentifier", "Port", "Tags", "TagSpecifications")
+_OF_RESTORES: Final = (
+    "DBClusterIdentifier",
+    "Port",
+    "Tags",
+    "TagSpecifications",
+    *monitoring.PARAMETERS,
+)
 _INHERITED: Final = ("EngineVersion", "StorageEncrypted", "KmsKeyId", "BackupRetentionPeriod")
 
 

@@ -6,6 +6,7 @@ import re
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 
+from aws_api.rds import storage_types
 from aws_api.wire.errors import AwsError
 
 _RANGES: Final[Mapping[str, tuple[int, int]]] = {
@@ -102,4 +103,5 @@ _CHECKS: Final[Mapping[str, Callable[[Any], Any]]] = {
     "ServerlessV2ScalingConfiguration": _capacity,
     "PreferredBackupWindow": _backup_window,
     "PreferredMaintenanceWindow": _maintenance_window,
+    storage_types.OPTION: storage_types.normalize,
 }

@@ -38,6 +38,6 @@ def test_no_parameter_is_silently_ignored() -> None:
         {"Port"},
     )
     assert kept == {"BackupRetentionPeriod": 3}
-    for refused in ({"Domain": "d"}, {"EngineMode": "serverless"}, {"MonitoringInterval": 60}):
+    for refused in ({"Domain": "d"}, {"EngineMode": "serverless"}, {"MultiAZ": True}):
         with pytest.raises(AwsError, match="Boreal"):
             options.accept(refused, options.CLUSTER, ())
