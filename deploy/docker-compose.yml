@@ -240,6 +240,8 @@ services:
     restart: always
     networks: *all-zones
     ports: ["127.0.0.1:${BOREAL_AWS_PORT:-7300}:7300"]
+    # For SNS subscribers on this machine.
+    extra_hosts: ["host.docker.internal:host-gateway"]
     volumes:
       - aws:/var/lib/boreal/data
       - ${BOREAL_SECRETS:-./secrets}/master-password:/etc/boreal/master-password:ro

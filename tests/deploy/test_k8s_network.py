@@ -38,6 +38,7 @@ FLOWS = {
     ("operator", "control", 7000),
     ("aws", "control", 7000),
     ("aws", "endpoints", 5432),  # the Data API
+    ("aws", "compute", 7101),  # monitoring, IAM logins
     ("etcd", "etcd", 2379),
     ("etcd", "etcd", 2380),
 }
@@ -159,3 +160,10 @@ def test_every_pod_resolves_names_and_only_two_reach_the_api_server(network: Net
             assert network.allows(network.party(component), resolver, DNS)
         calls_api_server = component in {"control", "operator"}
         assert network.allows(network.party(component), STRANGER, 443) == calls_api_server
+
+
+def test_sns_delivers_only_to_namespaces_that_opt_in(network: Network) -> None:
+    labels, namespace = STRANGER
+    subscriber = (labels, namespace | {"boreal.dev/sns-subscribers": "true"})
+    assert network.allows(network.party("aws"), subscriber, 8080)
+    assert not network.allows(network.party("aws"), STRANGER, 8080)

@@ -119,13 +119,13 @@ spec:
       app.kubernetes.io/component: compute
   policyTypes: [Ingress, Egress]
   ingress:
-    # Readers follow the writer, and the control plane asks for settings.
+    # Readers follow the writer, the control plane asks for settings, and the AWS API monitors.
     - from:
         - podSelector:
             matchExpressions:
               - key: app.kubernetes.io/component
                 operator: In
-                values: [compute, control]
+                values: [compute, control, aws]
       ports:
         - {port: 7101, protocol: TCP}
     # The SQL port of both engines. MySQL's readers get the writer's binlog there.
@@ -216,6 +216,18 @@ spec:
               app.kubernetes.io/component: endpoints
       ports:
         - {port: 5432, protocol: TCP}
+    # Samples, metrics, logs and IAM logins.
+    - to:
+        - podSelector:
+            matchLabels:
+              app.kubernetes.io/component: compute
+      ports:
+        - {port: 7101, protocol: TCP}
+    # SNS deliveries. Whoever may subscribe chooses the address, so namespaces must opt in.
+    - to:
+        - namespaceSelector:
+            matchLabels:
+              boreal.dev/sns-subscribers: "true"
 ---
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
