@@ -1,0 +1,1 @@
+"""CloudWatch Logs: the service `logs`, the export of servers' logs, and Enhanced Monitoring."""

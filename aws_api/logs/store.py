@@ -1,0 +1,72 @@
+"""The file that holds all log groups."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final, NoReturn, TypeVar
+
+from aws_api.logs.tables import FORMAT, SCHEMA, Event, Tables
+from aws_api.sqlite_file import SqliteFile
+
+_T = TypeVar("_T")
+
+LIMIT_BYTES: Final = 192 << 20
+_EXPIRE_EVERY_S: Final = 600
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Destination:
+    """A stream that Boreal writes. It and its group are created when they are missing."""
+
+    group: str
+    stream: str
+    retention_days: int | None = None
+    """Of the group, if it is created."""
+
+
+class LogStore:
+    """Log groups, streams and events, bounded by `limit_bytes` and by each group's retention."""
+
+    def __init__(
+        self, path: Path, clock: Callable[[], float], limit_bytes: int = LIMIT_BYTES
+    ) -> None:
+        self._file = SqliteFile(path, schema=SCHEMA, version=FORMAT)
+        self._clock = clock
+        self._limit_bytes = limit_bytes
+
+    async def run(self, work: Callable[[Tables], _T]) -> _T:
+        """Run `work` as one transaction, in a thread. Raises NotNow if the disk is full."""
+        now_ms = int(self._clock() * 1000)
+        return await self._file.run(lambda file: work(Tables(file, now_ms, self._limit_bytes)))
+
+    async def expire(self) -> None:
+        """Delete expired events, in short transactions. Reads leave them out anyway."""
+        while await self.run(Tables.expire):
+            await asyncio.sleep(0)
+
+    async def keep_expiring(self) -> NoReturn:
+        """Call `expire` periodically."""
+        while True:
+            await self.expire()
+            await asyncio.sleep(_EXPIRE_EVERY_S)
+
+    def close(self) -> None:
+        """Close the file."""
+        self._file.close()
+
+
+def deliver(tables: Tables, to: Destination, events: Sequence[Event]) -> None:
+    """Append Boreal's own events in the given order, whatever their times.
+
+    A time is raised to that of the event before, so a reader that follows a token misses none.
+    """
+    group = tables.find_group(to.group) or tables.create_group(to.group, {}, to.retention_days)
+    stream = tables.find_stream(group, to.stream) or tables.create_stream(group, to.stream)
+    ordered, last_ms = [], stream.last_ms or 0
+    for at_ms, message in events:
+        last_ms = max(last_ms, min(at_ms, tables.now_ms))
+        ordered.append(Event(last_ms, message))
+    tables.append(stream, ordered)
