@@ -40,3 +40,9 @@ def mysql(fleet, account):
 @pytest.fixture(params=["postgres", "mysql"])
 def database(request):
     return request.getfixturevalue(request.param)
+
+
+@pytest.fixture(scope="package")
+def monitoring_role():
+    """A `MonitoringRoleArn`."""
+    return "arn:aws:iam::111122223333:role/enhanced-monitoring"
