@@ -13,6 +13,8 @@ from aws_api import sts
 from aws_api.cloudwatch.service import CloudWatch
 from aws_api.cloudwatch.store import MetricStore
 from aws_api.data.api import DataApi
+from aws_api.logs.service import CloudWatchLogs
+from aws_api.logs.store import LogStore
 from aws_api.rds import reconciler
 from aws_api.rds.context import RdsContext
 from aws_api.rds.data_api_targets import target
@@ -37,7 +39,10 @@ async def running(context: RdsContext, directory: Path) -> AsyncIterator[dict[st
         secrets = SecretsManager(context)
         metrics = MetricStore(directory, context.clock)
         stack.callback(metrics.close)
+        log_store = LogStore(directory / "logs.sqlite", context.clock)
+        stack.callback(log_store.close)
         handlers: dict[str, Handler] = {
+            "logs": CloudWatchLogs(log_store, context.region),
             "monitoring": CloudWatch(metrics),
             "rds": partial(handle, context),
             "rds-data": data,
@@ -49,6 +54,7 @@ async def running(context: RdsContext, directory: Path) -> AsyncIterator[dict[st
             partial(reconciler.run, context),
             partial(reconciler.keep_backups, context),
             secrets.rotate_on_schedule,
+            log_store.keep_expiring,
         ]
         stack.push_async_callback(_stop, context, [asyncio.create_task(_keep(x)) for x in loops])
         stack.push_async_callback(data.close)
