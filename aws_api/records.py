@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import json
 import sqlite3
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any, ClassVar, Final, Protocol, TypeVar
@@ -135,13 +136,24 @@ class Records:
 
     def finish_migration(self, records: Iterable[Record]) -> None:
         """Atomically store `records`, delete those of earlier formats, and set the format."""
-        with self._file:
-            self._file.execute("begin")
+        with self.transaction():
             self._file.execute("delete from records where kind not in ('Group', 'Secret')")
             for each in records:
                 self.put(each)
             self._file.execute(f"pragma user_version = {FORMAT}")
         self.format = FORMAT
+
+    @contextmanager
+    def transaction(self) -> Iterator[None]:
+        """Make the changes within it together or, after an exception, not at all. Do not await."""
+        with self._file:
+            self._file.execute("begin")
+            yield
+
+    def count(self, kind: type[Record]) -> int:
+        """Return the number of records of a kind."""
+        rows = self._file.execute("select count(*) from records where kind = ?", (kind.__name__,))
+        return int(rows.fetchone()[0])
 
     def get(self, kind: type[_Kind], name: str) -> _Kind | None:
         """Return the record of that name, if there is one."""

@@ -13,6 +13,8 @@ from aws_api import sts
 from aws_api.cloudwatch.service import CloudWatch
 from aws_api.cloudwatch.store import MetricStore
 from aws_api.data.api import DataApi
+from aws_api.iam import service as iam
+from aws_api.iam.directory import Directory
 from aws_api.logs.service import CloudWatchLogs
 from aws_api.logs.store import LogStore
 from aws_api.rds import reconciler
@@ -41,13 +43,15 @@ async def running(context: RdsContext, directory: Path) -> AsyncIterator[dict[st
         stack.callback(metrics.close)
         log_store = LogStore(directory / "logs.sqlite", context.clock)
         stack.callback(log_store.close)
+        identities = Directory(context.records, context.clock)
         handlers: dict[str, Handler] = {
+            "iam": partial(iam.handle, identities),
             "logs": CloudWatchLogs(log_store, context.region),
             "monitoring": CloudWatch(metrics),
             "rds": partial(handle, context),
             "rds-data": data,
             "secretsmanager": secrets,
-            "sts": sts.answer,
+            "sts": partial(sts.answer, identities),
         }
         loops: list[Loop] = [
             partial(reconciler.watch_catalog, context),

@@ -24,6 +24,7 @@ QUERY_PARAMETERS: Final = frozenset(
 """The parameters that presigning adds to a URL."""
 INCOMPLETE: Final = "IncompleteSignature"
 MISMATCH: Final = "SignatureDoesNotMatch"
+EXPIRED_TOKEN: Final = "ExpiredToken"  # noqa: S105
 _ALGORITHM: Final = "AWS4-HMAC-SHA256"
 _TERMINATOR: Final = "aws4_request"
 _CLOCK_SKEW: Final = timedelta(minutes=5)

@@ -17,7 +17,7 @@ from aws_api.wire.errors import AwsError
 from aws_api.wire.message import BODY_BYTES, Request, Response
 from aws_api.wire.model import Service, guess_service, service
 from aws_api.wire.requests import parse
-from aws_api.wire.signature import Caller, is_signed, verify
+from aws_api.wire.signature import Caller, IssuedSecrets, is_signed, verify
 from boreal.errors import BadUsage, Internal
 from boreal.observability import logs
 
@@ -60,14 +60,16 @@ def application(
     clock: Callable[[], datetime] = _now,
     timeouts: ReadTimeouts = ReadTimeouts(),
     unsigned: UnsignedHandler | None = None,
+    *,
+    issued: IssuedSecrets | None = None,
 ) -> web.Application:
     """Serve `services`, keyed by name in the credential scope: rds, rds-data, monitoring.
 
-    `secret_of` returns an access key's secret or None, and raises BadUsage if the keys cannot be
+    `secret_of` returns a root key's secret or None, and raises BadUsage if the keys cannot be
     read. `clock` returns an aware datetime. Only correctly signed requests that the service model
     allows reach a handler. Run the application with `connections.Runner`.
     """
-    dispatcher = _Dispatcher(services, secret_of, clock, timeouts.body_s, unsigned)
+    dispatcher = _Dispatcher(services, secret_of, clock, timeouts.body_s, unsigned, issued=issued)
 
     @web.middleware
     async def handle_all(
@@ -107,12 +109,15 @@ class _Dispatcher:
         clock: Callable[[], datetime],
         body_s: float,
         unsigned: UnsignedHandler | None,
+        *,
+        issued: IssuedSecrets | None,
     ) -> None:
         self._services = dict(services)
         self._secret_of = secret_of
         self._clock = clock
         self._body_s = body_s
         self._unsigned = unsigned
+        self._issued = issued
 
     async def answer(self, incoming: web.Request) -> web.Response:
         """Handle one request. Every failure becomes an error response."""
@@ -124,7 +129,7 @@ class _Dispatcher:
             request = replace(request, body=await _body(incoming, self._body_s))
             if self._unsigned and not is_signed(request) and (own := await self._unsigned(request)):
                 return to_aiohttp(own)
-            caller = verify(request, self._secret, self._clock())
+            caller = verify(request, self._secret, self._clock(), self._issued)
             caller = replace(caller, origin=f"{incoming.scheme}://{incoming.host}")
             target, handler = self._find(caller, request)
             call = parse(target, request)

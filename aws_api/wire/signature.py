@@ -14,16 +14,23 @@ from aws_api.wire.errors import AwsError
 from aws_api.wire.message import Request
 from aws_api.wire.model import guess_service
 from boreal import sigv4
-from boreal.sigv4 import INCOMPLETE, MISMATCH, Signature, SignatureError
+from boreal.sigv4 import EXPIRED_TOKEN, INCOMPLETE, MISMATCH, Signature, SignatureError
 
 _ERRORS = {
     INCOMPLETE: (400, "IncompleteSignatureException"),
     MISMATCH: (403, "InvalidSignatureException"),
+    EXPIRED_TOKEN: (403, "ExpiredTokenException"),
     "InvalidClientTokenId": (403, "UnrecognizedClientException"),
     "MissingAuthenticationToken": (403, "MissingAuthenticationTokenException"),
     "RequestExpired": (400, "InvalidSignatureException"),
 }
 """By code in the query protocol: the HTTP status, and the code in the JSON protocols."""
+
+IssuedSecrets = Callable[[str, str], str | None]
+"""The secret of a key of IAM or STS, by access key and session token ("" if there is none).
+
+None if there is no such key. It raises SignatureError for an expired one.
+"""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -35,6 +42,9 @@ class Caller:
     service: str
     origin: str = field(default="", compare=False)
     """The scheme and host at which the caller reached the service."""
+    is_root: bool = True
+    """Whether the key is one of the file of access keys, and not of IAM or STS."""
+    session_token: str = field(default="", repr=False, compare=False)
 
 
 def is_signed(request: Request) -> bool:
@@ -42,23 +52,37 @@ def is_signed(request: Request) -> bool:
     return "authorization" in request.headers or "X-Amz-Signature" in dict(request.query)
 
 
-def verify(request: Request, secret_of: Callable[[str], str | None], now: datetime) -> Caller:
+def verify(
+    request: Request,
+    secret_of: Callable[[str], str | None],
+    now: datetime,
+    issued: IssuedSecrets | None = None,
+) -> Caller:
     """Authenticate a request. Raises AwsError if its signature is missing, wrong or expired.
 
-    `secret_of` returns an access key's secret, or None. The body, `host` and all `x-amz-*` headers
-    must be signed. A session token is signed like any other header and is otherwise ignored.
+    `secret_of` returns a root key's secret, or None. The body, `host` and all `x-amz-*` headers
+    must be signed. The session token of a root key is ignored.
     """
+    in_query = dict(request.query).get("X-Amz-Security-Token", "")
+    token = request.headers.get("x-amz-security-token", in_query)
     try:
         signature = _signature(request)
         _check_headers(request, signature)
         signature.check_time(now)
-        _check_secret(request, signature, secret_of(signature.access_key))
+        secret = root_secret = secret_of(signature.access_key)
+        if secret is None and issued:
+            secret = issued(signature.access_key, token)
+        _check_secret(request, signature, secret)
     except SignatureError as error:
         status, json_code = _ERRORS[error.code]
         code = error.code if guess_service(request).has_query_codes else json_code
         raise AwsError(code, error.message, status=status) from None
     return Caller(
-        access_key=signature.access_key, region=signature.region, service=signature.service
+        access_key=signature.access_key,
+        region=signature.region,
+        service=signature.service,
+        is_root=root_secret is not None,
+        session_token=token,
     )
 
 

@@ -1,0 +1,1 @@
+"""IAM: identities and policies, and the decisions on API calls and database logins."""

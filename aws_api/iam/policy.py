@@ -1,0 +1,205 @@
+"""The policy language: parsing and evaluation. Pure.
+
+A document with an element that is not evaluated here is refused: ignoring a `Condition` would
+grant more than its author meant.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from dataclasses import dataclass
+from enum import Enum
+from functools import lru_cache
+from typing import Any, Final
+
+from aws_api.iam.wildcards import Wildcards
+from aws_api.names import ACCOUNT
+from aws_api.wire.errors import AwsError
+
+ROOT_ARN: Final = f"arn:aws:iam::{ACCOUNT}:root"
+ANYONE: Final = "*"
+
+_VERSIONS: Final = ("2012-10-17", "2008-10-17")
+_COMMON: Final = ("Sid", "Effect", "Action", "NotAction", "Condition")
+_ACTION: Final = re.compile(r"\*|[a-z0-9-]+:[\w*?-]+", re.ASCII | re.IGNORECASE)
+_SERVICE: Final = re.compile(r"[a-z0-9.-]+\.amazonaws\.com")
+_OWN_PRINCIPALS: Final = (f"arn:aws:iam::{ACCOUNT}:user/", f"arn:aws:iam::{ACCOUNT}:role/")
+_ARN_COLONS: Final = 5
+_CACHED: Final = 256
+
+
+class Decision(Enum):
+    """The values are those of SimulatePrincipalPolicy."""
+
+    ALLOWED = "allowed"
+    EXPLICIT_DENY = "explicitDeny"
+    IMPLICIT_DENY = "implicitDeny"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _Selection:
+    """`Action` or `Resource`, or their `Not` form."""
+
+    patterns: Wildcards
+    negated: bool
+
+    def __contains__(self, text: str) -> bool:
+        return self.patterns.match(text) != self.negated
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Statement:
+    """A statement of an identity's policy, or of a trust policy."""
+
+    allows: bool
+    actions: _Selection
+    targets: _Selection | frozenset[str]
+    """The resources; in a trust policy the principals: ARNs, service names or `ANYONE`."""
+
+
+Policy = tuple[Statement, ...]
+
+
+def decide(statements: Iterable[Statement], action: str, *targets: str) -> Decision:
+    """An explicit Deny wins; otherwise an Allow is needed. `targets` are names of one thing."""
+    decision, action = Decision.IMPLICIT_DENY, action.lower()
+    for each in statements:
+        if action in each.actions and any(target in each.targets for target in targets):
+            if not each.allows:
+                return Decision.EXPLICIT_DENY
+            decision = Decision.ALLOWED
+    return decision
+
+
+def size_of(document: str) -> int:
+    """Its size as AWS's quotas count it: without white space."""
+    return len("".join(document.split()))
+
+
+@lru_cache(maxsize=_CACHED)
+def parse(document: str) -> Policy:
+    """Parse the policy of a user, group, role or session. Raises AwsError."""
+    return tuple(
+        _statement(each, _resources(each))
+        for each in _statements(document, ("Resource", "NotResource"))
+    )
+
+
+@lru_cache(maxsize=_CACHED)
+def parse_trust(document: str) -> Policy:
+    """Parse a role's trust policy. Raises AwsError."""
+    return tuple(
+        _statement(each, frozenset(_principals(each)))
+        for each in _statements(document, ("Principal",))
+    )
+
+
+def named_identities(trust: Policy) -> set[str]:
+    """The ARNs of the users and roles in a trust policy."""
+    lists = (each.targets for each in trust if isinstance(each.targets, frozenset))
+    return {name for names in lists for name in names if name.startswith(_OWN_PRINCIPALS)}
+
+
+def malformed(message: str) -> AwsError:
+    """The error for a document that is refused."""
+    return AwsError("MalformedPolicyDocumentException", message[:500])
+
+
+def _statements(document: str, further_elements: Collection[str]) -> list[Mapping[str, Any]]:
+    try:
+        content = json.loads(document, object_pairs_hook=_without_duplicates)
+    except (ValueError, RecursionError):
+        raise malformed("Syntax errors in policy: it is not JSON.") from None
+    _check_elements(content, ("Version", "Id", "Statement"), "The policy")
+    if content.get("Version", _VERSIONS[0]) not in _VERSIONS:
+        raise malformed(f"The policy's Version must be {_VERSIONS[0]}.")
+    given = content.get("Statement")
+    if not given:
+        raise malformed("The policy must contain a Statement.")
+    statements = given if isinstance(given, list) else [given]
+    for each in statements:
+        _check_elements(each, (*_COMMON, *further_elements), "A statement of this policy")
+        if each.get("Condition", {}) != {}:
+            raise malformed(
+                "Boreal does not evaluate Condition, and refuses it rather than ignore it. "
+                "Narrow the statement by its Action and Resource."
+            )
+    return statements
+
+
+def _without_duplicates(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    content = dict(pairs)
+    if len(content) < len(pairs):
+        raise malformed("Syntax errors in policy: an object has an element twice.")
+    return content
+
+
+def _check_elements(content: object, known: Collection[str], what: str) -> None:
+    if not isinstance(content, dict):
+        raise malformed(f"{what} must be a JSON object.")
+    for name in content:
+        if name not in known:
+            usable = ", ".join(each for each in known if each != "Condition")
+            raise malformed(f"{what} cannot have {name!r}. Boreal evaluates {usable}.")
+
+
+def _statement(given: Mapping[str, Any], targets: _Selection | frozenset[str]) -> Statement:
+    if given.get("Effect") not in ("Allow", "Deny"):
+        raise malformed("A statement's Effect must be Allow or Deny.")
+    actions, negated = _either(given, "Action")
+    for each in actions:
+        if not _ACTION.fullmatch(each):
+            raise malformed(f"The action {each!r} must be * or SERVICE:NAME, such as rds:Stop*.")
+    return Statement(
+        allows=given["Effect"] == "Allow",
+        actions=_Selection(patterns=Wildcards(map(str.lower, actions)), negated=negated),
+        targets=targets,
+    )
+
+
+def _resources(statement: Mapping[str, Any]) -> _Selection:
+    resources, negated = _either(statement, "Resource")
+    for each in resources:
+        if "${" in each:
+            raise malformed(f"Boreal does not evaluate policy variables. Write out {each!r}.")
+        is_arn = each.startswith("arn:") and (each.count(":") >= _ARN_COLONS or each[-1] == "*")
+        if each != "*" and not is_arn:
+            raise malformed(f'Resource {each!r} must be in ARN format or "*".')
+    return _Selection(patterns=Wildcards(resources), negated=negated)
+
+
+def _principals(statement: Mapping[str, Any]) -> Iterator[str]:
+    given = statement.get("Principal")
+    if not given:
+        raise malformed("Each statement of a trust policy must have a Principal.")
+    kinds = {"AWS": given} if given == ANYONE else given
+    _check_elements(kinds, ("AWS", "Service"), "A Principal")
+    for kind, names in kinds.items():
+        for name in _texts(names, "Principal"):
+            if kind == "AWS":
+                valid = name in {ANYONE, ACCOUNT, ROOT_ARN} or name.startswith(_OWN_PRINCIPALS)
+            else:
+                valid = bool(_SERVICE.fullmatch(name))
+            if not valid:
+                raise malformed(
+                    f"Invalid principal in policy: {name!r}. Name a service, the account "
+                    f"{ACCOUNT}, or one of its users or roles."
+                )
+            yield ROOT_ARN if name == ACCOUNT else name
+
+
+def _either(statement: Mapping[str, Any], name: str) -> tuple[list[str], bool]:
+    """The values of an element or of its `Not` form, and whether it is the latter."""
+    negated = f"Not{name}" in statement
+    if negated == (name in statement):
+        raise malformed(f"A statement must have either {name} or Not{name}.")
+    return _texts(statement[f"Not{name}" if negated else name], name), negated
+
+
+def _texts(given: object, name: str) -> list[str]:
+    texts = given if isinstance(given, list) else [given]
+    if not texts or not all(isinstance(each, str) for each in texts):
+        raise malformed(f"{name} must be a string, or a list of at least one.")
+    return texts

@@ -1,0 +1,45 @@
+"""Entities as responses show them. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import TypeVar
+from urllib.parse import quote
+
+from aws_api.iam.directory import Parameters, Result
+from aws_api.iam.entities import Entity, IamRole
+from aws_api.rds.describe import at
+from aws_api.tags import listed
+
+_E = TypeVar("_E", bound=Entity)
+
+
+def summary(entity: Entity) -> Result:
+    """As in lists, which have no tags."""
+    shown = {
+        "Path": entity.path,
+        f"{entity.KIND}Name": entity.display_name,
+        f"{entity.KIND}Id": entity.id,
+        "Arn": entity.arn,
+        "CreateDate": at(entity.created_at),
+        "Description": entity.description or None,
+    }
+    if isinstance(entity, IamRole):
+        shown["AssumeRolePolicyDocument"] = encoded(entity.trust)
+        shown["MaxSessionDuration"] = entity.max_session_s
+    return shown
+
+
+def details(entity: Entity) -> Result:
+    """As in the responses of Create and Get."""
+    return {**summary(entity), "Tags": listed(entity.tags) or None}
+
+
+def encoded(document: str) -> str:
+    """IAM returns documents percent-encoded."""
+    return quote(document, safe="")
+
+
+def under_prefix(entities: Iterable[_E], parameters: Parameters) -> list[_E]:
+    """Apply a List call's `PathPrefix`."""
+    return [each for each in entities if each.path.startswith(parameters.get("PathPrefix", "/"))]
