@@ -18,6 +18,7 @@ from aws_api.wire.results import cbor_scalar, expect_type, json_scalar, members
 from boreal.errors import Internal
 
 _REQUEST_ID = "x-amzn-RequestId"
+_CBOR_HEADER = {"smithy-protocol": "rpc-v2-cbor"}
 _SPARSE_LISTS = frozenset({"BooleanArray", "DoubleArray", "LongArray", "StringArray"})
 """The Data API's arrays, whose elements may be null. botocore's shapes do not show `sparse`."""
 
@@ -43,6 +44,8 @@ def answer(
         metadata = xml_writer.element("RequestId", xml_writer.text(request_id))
         content += xml_writer.element("ResponseMetadata", metadata)
         return _xml(service, 200, f"{operation}Response", content, request_id)
+    if shape is None and service.protocol is Protocol.CBOR:  # the protocol allows no body then
+        return Response(status=200, headers={_REQUEST_ID: request_id, **_CBOR_HEADER}, body=b"")
     return _encoded(service, 200, _members(service, shape, result), request_id)
 
 
@@ -113,7 +116,7 @@ def _encoded(
     """A response in JSON or CBOR."""
     headers = {_REQUEST_ID: request_id, **(headers or {})}
     if service.protocol is Protocol.CBOR:
-        headers |= {"Content-Type": "application/cbor", "smithy-protocol": "rpc-v2-cbor"}
+        headers |= {"Content-Type": "application/cbor", **_CBOR_HEADER}
         return Response(status=status, headers=headers, body=cbor2.dumps(document))
     version = service.model.metadata.get("jsonVersion")
     headers["Content-Type"] = f"application/x-amz-json-{version}" if version else "application/json"

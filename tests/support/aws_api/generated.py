@@ -36,16 +36,17 @@ _CONTAINERS = frozenset({"structure", "list", "map"})
 def parameters(shape: Shape, depth: int = 0) -> st.SearchStrategy[Any]:
     """What a client may send as `shape`. No structure is empty: a form has no way to say so."""
     least = shape.metadata.get("min", 0)
+    most = min(least + 2, shape.metadata.get("max", least + 2))
     match shape.type_name:
         case "structure":
             return _structure(shape, depth, parameters).filter(lambda found: found or not depth)
         case "list":
             item = parameters(shape.member, depth + 1)
             least = max(least, "location" in shape.serialization)  # a URL has no empty lists
-            return st.lists(item, min_size=least, max_size=least + 2)
+            return st.lists(item, min_size=least, max_size=most)
         case "map":
             key, value = (parameters(part, depth + 1) for part in (shape.key, shape.value))
-            return st.dictionaries(key, value, min_size=max(least, 1), max_size=least + 2)
+            return st.dictionaries(key, value, min_size=max(least, 1), max_size=most)
         case _:
             return _sent(shape, least)
 
@@ -105,7 +106,7 @@ def _string(shape: Shape, least: int, most: int) -> st.SearchStrategy[str]:
 
 
 def _matching(pattern: str, least: int, most: int) -> st.SearchStrategy[str]:
-    pattern = re.sub(r"\\p\{\w\}", "a-z", pattern)
+    pattern = re.sub(r"\\p\{\w+\}", "a-z", pattern).replace(r"\w-_", r"\w\-")
     if re.fullmatch(pattern, "ab01"):  # a name of some kind; to make one by the pattern is slow
         texts = st.text("abcdef012", min_size=1, max_size=9).map("a".__add__)
     else:

@@ -20,6 +20,7 @@ from aws_api.wire.signature import Caller
 ACCESS_KEY = "AKIDEXAMPLE"
 SECRET = "wJalrXUtnFEMI/K7MDENG+bPxRfiCYEXAMPLEKEY"
 REGION = "eu-north-1"
+SERVED = ("rds", "rds-data", "secretsmanager", "sts", "monitoring", "pi", "logs", "sns", "iam")
 DEFAULT_TIMEOUTS = ReadTimeouts()
 
 
@@ -55,8 +56,8 @@ async def serving(
     timeouts: ReadTimeouts = DEFAULT_TIMEOUTS,
     secret_of: Callable[[str], str | None] = {ACCESS_KEY: SECRET}.get,
 ) -> AsyncIterator[str]:
-    """Within it, `handler` serves all four services at the URL that is given."""
-    services = dict.fromkeys(("rds", "rds-data", "secretsmanager", "sts"), handler)
+    """Within it, `handler` serves every service at the URL that is given."""
+    services = dict.fromkeys(SERVED, handler)
     runner = Runner(application(services, secret_of, clock, timeouts))
     await runner.setup()
     try:

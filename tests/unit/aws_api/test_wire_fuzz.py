@@ -9,12 +9,14 @@ raise AwsError.
 from __future__ import annotations
 
 import asyncio
+import gzip
 import json
 from collections.abc import Iterator
 from dataclasses import replace
 from random import Random
 from xml.etree import ElementTree as ET
 
+import cbor2
 from botocore.auth import SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
@@ -28,7 +30,7 @@ from tests.support.aws_api.serving import ACCESS_KEY, REGION, SECRET, Handler, c
 
 SEED = 20260401
 ROUNDS = 350
-PARSED = 3000
+PARSED = 6000
 
 STATEMENT = {
     "resourceArn": "arn:aws:rds:eu-north-1:111122223333:cluster:prod-app",
@@ -36,7 +38,30 @@ STATEMENT = {
     "sql": "SELECT :a",
     "parameters": [{"name": "a", "value": {"arrayValue": {"longValues": [1, 2]}}}],
 }
+METRIC = {"MetricName": "m", "Values": [1, 2.5], "Timestamp": cbor2.CBORTag(1, 1.5)}
 CALLS = {
+    "monitoring": Request(
+        method="POST",
+        path="/service/GraniteServiceVersion20100801/operation/PutMetricData",
+        headers={"content-type": "application/cbor", "smithy-protocol": "rpc-v2-cbor"},
+        body=cbor2.dumps({"Namespace": "n", "MetricData": [METRIC]}, indefinite_containers=True),
+    ),
+    "pi": Request(
+        method="POST",
+        path="/",
+        headers={
+            "content-encoding": "gzip",
+            "x-amz-target": "PerformanceInsightsv20180227.GetResourceMetadata",
+        },
+        body=gzip.compress(b'{"ServiceType": "RDS", "Identifier": "db-A"}', mtime=0),
+    ),
+    "sns": Request(
+        method="POST",
+        path="/",
+        body=b"Action=Publish&Version=2010-03-31&Message=m&MessageAttributes.entry.1.Name=a"
+        b"&MessageAttributes.entry.1.Value.DataType=Binary"
+        b"&MessageAttributes.entry.1.Value.BinaryValue=AAEC",
+    ),
     "rds": Request(
         method="POST",
         path="/",
@@ -131,6 +156,8 @@ def code_of(answer: Response) -> str:
     assert {name.lower() for name in answer.headers} >= {"x-amzn-requestid", "content-type"}
     if b"<" in answer.body[:1]:
         code = ET.fromstring(answer.body).findtext("{*}Error/{*}Code")
+    elif "smithy-protocol" in answer.headers:
+        code = cbor2.loads(answer.body)["__type"]
     else:
         document = json.loads(answer.body)
         code = document.get("__type", answer.headers.get("x-amzn-errortype"))
@@ -154,14 +181,17 @@ async def test_every_bad_request_gets_an_error() -> None:
 
 def test_a_request_is_a_call_or_an_error() -> None:
     chance, refused = Random(SEED), 0
+    for name, request in CALLS.items():
+        assert parse(service(name).speaking(request), request).parameters
     for _ in range(PARSED):
         name = chance.choice(list(CALLS))
         request = replace(CALLS[name], body=mutated(CALLS[name].body, chance))
+        served = service(name).speaking(request)
         try:
-            parse(service(name), request)
+            parse(served, request)
         except AwsError as error:
             refused += 1
-            answer = failure(service(name), error, "an-id")
+            answer = failure(served, error, "an-id")
             headers = {name.lower(): text for name, text in answer.headers.items()}
             code_of(replace(answer, headers=headers))
     assert PARSED // 4 < refused < PARSED

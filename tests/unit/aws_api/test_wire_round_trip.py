@@ -6,6 +6,7 @@ and the server's parser, or the server's serializer and botocore's parser, and m
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -21,17 +22,25 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from aws_api.wire.message import Request
-from aws_api.wire.model import Service, service
+from aws_api.wire.model import Protocol, Service, service
 from aws_api.wire.requests import Call, parse
 from aws_api.wire.responses import answer
 from tests.support.aws_api.generated import parameters, results
-from tests.support.aws_api.serving import raw_query
+from tests.support.aws_api.serving import SERVED, raw_query
 
-SERVED = ("rds", "rds-data", "secretsmanager", "sts")
+LONG = {("iam", "query"), ("logs", "json"), ("monitoring", "json"), ("monitoring", "query")}
+"""Large models whose protocols the others cover."""
 CALLS = [
-    pytest.param(served, operation, id=f"{served.name}-{operation}")
+    pytest.param(
+        replace(served, protocol=Protocol(protocol)),
+        operation,
+        id=f"{served.name}-{protocol}-{operation}",
+        marks=[pytest.mark.long] if (served.name, protocol) in LONG else [],
+    )
     for served in map(service, SERVED)
+    for protocol in served.model.metadata["protocols"]
     for operation in served.model.operation_names
+    if not served.operation(operation).has_event_stream_output
 ]
 
 few = settings(max_examples=3, derandomize=True, database=None)
@@ -39,7 +48,7 @@ few = settings(max_examples=3, derandomize=True, database=None)
 
 def sent(served: Service, operation: str, given_parameters: dict[str, Any]) -> Request:
     """The request that botocore makes."""
-    serializer = create_serializer(served.model.protocol)
+    serializer = create_serializer(served.protocol.value)
     told = serializer.serialize_to_request(
         given_parameters, served.model.operation_model(operation)
     )
@@ -71,7 +80,8 @@ def test_requests_arrive_as_they_were_meant(served: Service, operation: str) -> 
     @few
     @given(parameters(shape) if shape else st.just({}))
     def comes_through(meant: dict[str, Any]) -> None:
-        call = parse(served, sent(served, operation, meant))
+        request = sent(served, operation, meant)
+        call = parse(service(served.name).speaking(request), request)
         assert call == Call(operation=operation, parameters=meant)
 
     comes_through()
@@ -90,8 +100,10 @@ def test_answers_arrive_as_they_were_meant(served: Service, operation: str) -> N
             "headers": HeadersDict(told.headers),
             "body": told.body,
         }
-        found = create_parser(served.model.protocol).parse(response, model.output_shape)
-        assert found.pop("ResponseMetadata")["RequestId"] == "an-id"
+        found = create_parser(served.protocol.value).parse(response, model.output_shape)
+        metadata = found.pop("ResponseMetadata")
+        if told.body:  # botocore's CBOR parser reads no request id without an output shape
+            assert metadata["RequestId"] == "an-id"
         assert tidy(found) == tidy(meant)
 
     comes_through()
