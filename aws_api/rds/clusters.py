@@ -23,7 +23,7 @@ from aws_api.rds.context import Parameters, RdsContext, Result
 from aws_api.rds.filters import matches, with_identifier
 from aws_api.rds.options import SCALING
 from aws_api.rds.parameter_groups import CLUSTER, apply_group, check_group
-from aws_api.rds.refusals import require_runtime
+from aws_api.rds.refusals import require_monitoring_role, require_runtime
 from aws_api.rds.resources import (
     AVAILABLE,
     DELETING,
@@ -115,7 +115,7 @@ async def modify(context: RdsContext, parameters: Parameters) -> Result:
         changes = monitoring.cluster_changes(present, parameters, cluster.engine)
         return changes | storage_types.changes(present, given, context.clock())
 
-    dependent(cluster.spec)  # a refused call must not have applied its group
+    require_monitoring_role(context, dependent(cluster.spec))  # before the group is applied
     if options.CLUSTER_GROUP in given:
         await apply_group(context, cluster, given[options.CLUSTER_GROUP])
 

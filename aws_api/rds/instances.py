@@ -11,7 +11,7 @@ from aws_api.rds import describe, monitoring, options, sizes, validation
 from aws_api.rds.context import Parameters, RdsContext, Result
 from aws_api.rds.filters import matches, with_identifier
 from aws_api.rds.parameter_groups import INSTANCE, check_group
-from aws_api.rds.refusals import require_managed, require_runtime
+from aws_api.rds.refusals import require_managed, require_monitoring_role, require_runtime
 from aws_api.rds.resources import (
     AVAILABLE,
     DELETING,
@@ -73,6 +73,14 @@ def _accept(context: RdsContext, cluster: Cluster, parameters: Parameters) -> di
     return given
 
 
+def _monitoring(
+    context: RdsContext, cluster: Cluster, spec: InstanceSpec, parameters: Parameters
+) -> dict[str, Any]:
+    changes = monitoring.instance_changes(cluster.options, options_of(spec), parameters)
+    require_monitoring_role(context, changes)
+    return changes
+
+
 def _check_engine(engine: Engine, parameters: Parameters) -> None:
     if (asked := parameters.get("Engine", engine.name)) != engine.name:
         raise AwsError(
@@ -106,7 +114,7 @@ async def create(context: RdsContext, parameters: Parameters) -> Result:
             message = f"A cluster has {MAX_INSTANCES} instances at the most."
             raise AwsError("InstanceQuotaExceededFault", message)
         new = new_spec(name, cluster.options, _accept(context, cluster, parameters))
-        set_options(new, monitoring.instance_changes(cluster.options, {}, parameters))
+        set_options(new, _monitoring(context, cluster, new, parameters))
         new.tags.update(given_tags(parameters))
         set_fields(new, transition=["creating", context.clock()])
         cluster = await context.update(cluster, lambda spec: spec.instances.append(new))
@@ -179,10 +187,7 @@ async def modify(context: RdsContext, parameters: Parameters) -> Result:
         context.check_status(instance.cluster, AVAILABLE)
 
     def change(spec: InstanceSpec) -> None:
-        changes = monitoring.instance_changes(
-            instance.cluster.options, options_of(spec), parameters
-        )
-        set_options(spec, given | changes)
+        set_options(spec, given | _monitoring(context, instance.cluster, spec, parameters))
         if resizes:
             spec.size.CopyFrom(sizes.of_instance(new_class, instance.cluster.options))
             _restart(context, spec, "modifying")

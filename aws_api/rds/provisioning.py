@@ -16,7 +16,7 @@ from aws_api.engines.interface import Engine, Family
 from aws_api.rds import describe, master_user, monitoring, options
 from aws_api.rds.context import Parameters, RdsContext, Result
 from aws_api.rds.parameter_groups import CLUSTER, apply_first_group, check_group, family_of_group
-from aws_api.rds.refusals import require_data_api
+from aws_api.rds.refusals import require_data_api, require_monitoring_role
 from aws_api.rds.resources import (
     Cluster,
     Database,
@@ -113,7 +113,9 @@ def cluster_spec(
     )
     _check_free(inventory, spec)
     set_fields(spec, name=name, resource_id=names.resource_id("cluster"), **fields)
-    store_options(spec, {**given, **monitoring.cluster_changes({}, parameters, engine)})
+    monitored = monitoring.cluster_changes({}, parameters, engine)
+    require_monitoring_role(context, monitored)
+    store_options(spec, {**given, **monitored})
     return spec
 
 

@@ -1,13 +1,18 @@
-"""Errors for calls that need what a fleet or an engine lacks: a runtime, or the Data API."""
+"""Errors for calls that need what is lacking: a runtime, the Data API, or an IAM role."""
 
 from __future__ import annotations
 
 from typing import Final
 
 from aws_api.engines.interface import Engine
+from aws_api.iam.directory import Directory
+from aws_api.iam.identities import is_trusted_service
+from aws_api.rds import monitoring
+from aws_api.rds.context import RdsContext
 from aws_api.rds.resources import Instance, Inventory
 from aws_api.wire.errors import AwsError
 
+_MONITORING: Final = "monitoring.rds.amazonaws.com"
 _OPT_IN: Final = (
     "With Docker Compose, `make compose-up RUNTIME=docker` lets the control plane start and stop "
     "containers; on Kubernetes, deploy the operator."
@@ -28,6 +33,19 @@ def require_managed(instance: Instance, code: str = "InvalidDBInstanceStateFault
             code,
             f"{instance.name} runs in containers that the control plane did not start. Restart, "
             "resize or remove it there, with `docker` or `kubectl`.",
+        )
+
+
+def require_monitoring_role(context: RdsContext, changes: monitoring.Options) -> None:
+    """Raise AwsError if the options name a role that Enhanced Monitoring may not assume."""
+    role = changes.get(monitoring.ROLE)
+    if role and not is_trusted_service(
+        Directory(context.records, context.clock), role, _MONITORING
+    ):
+        raise AwsError(  # Terraform retries after AWS's first sentence
+            "InvalidParameterValue",
+            "IAM role ARN value is invalid or does not include the required permissions for: "
+            f"ENHANCED_MONITORING. Create {role} with a trust policy for {_MONITORING}.",
         )
 
 

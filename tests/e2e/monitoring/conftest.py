@@ -12,6 +12,7 @@ from tests.e2e.local import local_cluster
 from tests.e2e.monitoring.database import Database
 from tests.e2e.mysql.cluster import MysqlCluster
 from tests.support.aws_account import Account
+from tests.support.aws_api.roles import trusting
 
 
 @pytest.fixture(scope="package")
@@ -43,6 +44,6 @@ def database(request):
 
 
 @pytest.fixture(scope="package")
-def monitoring_role():
+def monitoring_role(account):
     """A `MonitoringRoleArn`."""
-    return "arn:aws:iam::111122223333:role/enhanced-monitoring"
+    return account.client("iam").create_role(**trusting(name="enhanced-monitoring"))["Role"]["Arn"]

@@ -5,12 +5,16 @@ Method: the RDS handlers on an in-memory catalog.
 
 from __future__ import annotations
 
+import asyncio
 from datetime import UTC, datetime
 
 import pytest
 
+from aws_api.iam import service as iam
+from aws_api.iam.directory import Directory
 from aws_api.rds.monitoring import Monitoring
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, InstanceSpec
+from tests.support.aws_api.roles import trusting
 
 APP = {"DBClusterIdentifier": "app"}
 ROLE = "arn:aws:iam::111122223333:role/monitoring"
@@ -28,6 +32,13 @@ def monitoring(rds, name):
 
 def exports(**change):
     return {"CloudwatchLogsExportConfiguration": change}
+
+
+@pytest.fixture(autouse=True)
+def roles(rds):
+    directory = Directory(rds.records, rds.context.clock)
+    for each in (trusting(), trusting("ec2.amazonaws.com", "other")):
+        asyncio.run(iam.handle(directory, "CreateRole", each, None))
 
 
 @pytest.fixture
@@ -113,7 +124,10 @@ def test_log_exports_are_added_and_removed(rds, app):
         ({"MonitoringInterval": 5}, COMBINATION),
         ({"MonitoringRoleArn": ROLE}, COMBINATION),
         ({**ENHANCED, "MonitoringInterval": 2}, VALUE),
-        ({**ENHANCED, "MonitoringRoleArn": "monitoring"}, VALUE),
+        *(
+            ({**ENHANCED, "MonitoringRoleArn": arn}, VALUE)
+            for arn in ("monitoring", f"{ROLE}-missing", ROLE.replace("monitoring", "other"))
+        ),
         ({**INSIGHTS, "DatabaseInsightsMode": "advanced"}, COMBINATION),
         (exports(EnableLogTypes=["postgresql"]), COMBINATION),
         (exports(EnableLogTypes=["audit"]), COMBINATION),
