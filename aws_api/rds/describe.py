@@ -6,6 +6,7 @@ from collections.abc import Collection, Mapping, Sequence
 from datetime import UTC, datetime, timedelta
 from typing import Any, Final
 
+from aws_api import tags
 from aws_api.names import arn, plain
 from aws_api.rds import monitoring, storage_types
 from aws_api.rds.context import RdsContext
@@ -25,11 +26,6 @@ _log = logs.Log()
 def at(unix_s: float) -> datetime:
     """Convert Unix time to botocore's timestamp."""
     return datetime.fromtimestamp(round(unix_s, 3), UTC)
-
-
-def tags(given: Mapping[str, str]) -> list[dict[str, str]]:
-    """Convert a mapping to AWS's tag list, sorted by key."""
-    return [{"Key": key, "Value": value} for key, value in sorted(given.items())]
 
 
 def zones(context: RdsContext) -> list[str]:
@@ -96,7 +92,7 @@ async def cluster(context: RdsContext, record: Cluster) -> dict[str, Any]:
         "NetworkType": "IPV4",
         "EngineLifecycleSupport": "open-source-rds-extended-support",
         "PerformanceInsightsEnabled": False,
-        "TagList": tags(record.spec.tags),
+        "TagList": tags.listed(record.spec.tags),
         **_plain_options(options),
         **storage_types.shown(options),
     }
@@ -176,7 +172,7 @@ def instance(
         ],
         "DBSubnetGroup": subnet_group(context, owner.options.get("DBSubnetGroupName", "default")),
         "CopyTagsToSnapshot": False,
-        "TagList": tags(record.spec.tags),
+        "TagList": tags.listed(record.spec.tags),
         **_plain_options(record.options),
         **monitoring.effective_options(owner.options, record.options),
     }
@@ -242,5 +238,5 @@ def snapshot(context: RdsContext, record: Snapshot) -> dict[str, Any]:
         "StorageType": options["StorageType"],
         "IAMDatabaseAuthenticationEnabled": options["IAMDatabaseAuthenticationEnabled"],
         "AvailabilityZones": zones(context),
-        "TagList": tags(record.spec.tags),
+        "TagList": tags.listed(record.spec.tags),
     }

@@ -6,23 +6,19 @@ from collections.abc import Callable, Mapping, MutableMapping
 from dataclasses import replace
 from typing import Final
 
-from aws_api.rds import describe
 from aws_api.rds.context import Parameters, RdsContext, Result
 from aws_api.rds.resources import Database, Endpoint, Instance
 from aws_api.records import Group
+from aws_api.tags import added, listed
 from aws_api.wire.errors import AwsError
 
-_MAX_TAGS: Final = 50
 _GROUPS: Final = {"subgrp": "subnet", "cluster-pg": "cluster-parameters", "pg": "parameters"}
 
 
 def given_tags(parameters: Parameters) -> dict[str, str]:
     """The tags in a call's parameters."""
     more = [tag for each in parameters.get("TagSpecifications", ()) for tag in each.get("Tags", ())]
-    tags = {tag["Key"]: tag.get("Value", "") for tag in [*parameters.get("Tags", ()), *more]}
-    if len(tags) > _MAX_TAGS:
-        raise AwsError("InvalidParameterValue", f"There can be {_MAX_TAGS} tags at the most.")
-    return tags
+    return added({}, [*parameters.get("Tags", ()), *more], "InvalidParameterValue")
 
 
 async def _find(context: RdsContext, arn: str) -> Database | Instance | Endpoint | Group:
@@ -83,4 +79,4 @@ async def list_tags(context: RdsContext, parameters: Parameters) -> Result:
     """ListTagsForResource."""
     found = await _find(context, parameters["ResourceName"])
     tags: Mapping[str, str] = found.tags if isinstance(found, Group) else found.spec.tags
-    return {"TagList": describe.tags(tags)}
+    return {"TagList": listed(tags)}

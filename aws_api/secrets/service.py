@@ -11,9 +11,10 @@ from dataclasses import replace
 from datetime import timedelta
 from typing import Any, Final, TypeVar
 
+from aws_api import tags
 from aws_api.rds import master_user
 from aws_api.rds.context import Parameters, RdsContext
-from aws_api.rds.describe import at, tags
+from aws_api.rds.describe import at
 from aws_api.records import Secret
 from aws_api.secrets import filters, store
 from aws_api.secrets.rotation import Rotation
@@ -150,7 +151,7 @@ class SecretsManager:
         if secret.description:
             shown["Description"] = secret.description
         if secret.tags:
-            shown["Tags"] = tags(secret.tags)
+            shown["Tags"] = tags.listed(secret.tags)
         if secret.cluster:
             shown |= {"OwningService": "rds", **self._rotation.describe(secret)}
         if secret.deleted_at:
@@ -221,7 +222,7 @@ class SecretsManager:
             name,
             self._context.clock(),
             description=parameters.get("Description", ""),
-            tags={tag["Key"]: tag.get("Value", "") for tag in parameters.get("Tags", ())},
+            tags=tags.added({}, parameters.get("Tags", ()), "InvalidParameterException"),
         )
         return self._save(made, parameters)
 
@@ -351,16 +352,13 @@ class SecretsManager:
 
     async def _tag(self, parameters: Parameters) -> dict[str, Any]:
         secret = self._undeleted(parameters)
-        new = {tag["Key"]: tag.get("Value", "") for tag in parameters["Tags"]}
-        self._change(secret, tags={**secret.tags, **new})
+        merged = tags.added(secret.tags, parameters["Tags"], "InvalidParameterException")
+        self._change(secret, tags=merged)
         return {}
 
     async def _untag(self, parameters: Parameters) -> dict[str, Any]:
         secret = self._undeleted(parameters)
-        gone = parameters["TagKeys"]
-        self._change(
-            secret, tags={key: each for key, each in secret.tags.items() if key not in gone}
-        )
+        self._change(secret, tags=tags.removed(secret.tags, parameters["TagKeys"]))
         return {}
 
     async def _policy(self, parameters: Parameters) -> dict[str, Any]:
