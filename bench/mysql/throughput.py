@@ -27,7 +27,6 @@ _MATCHED = (
     "innodb_buffer_pool_size",
     "innodb_log_writer_threads",
     "innodb_redo_log_capacity",
-    "performance_schema",
 )
 """The baseline takes these settings from Boreal, so that only the storage differs."""
 _WARM_UP_S = 3
@@ -48,6 +47,7 @@ def measure(engine: MysqlBinaries, boreal: Boreal, plan: Plan) -> dict[str, Any]
     question = f"select {', '.join(f'@@{name}' for name in _MATCHED)}"
     (values,) = retrying(boreal.dsn, lambda session: session.run(question))
     matched = dict(zip(_MATCHED, map(str, values), strict=True))
+    matched["performance_schema"] = "0"  # Boreal's collects nothing by default
     stock = SemiSynchronous(engine, boreal.directory.with_name("stock"), matched)
     try:
         log("starting stock MySQL with six replicas")

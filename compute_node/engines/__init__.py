@@ -30,6 +30,7 @@ from compute_node.cluster_view import ClusterView
 from compute_node.config import ComputeConfig, Settings
 from compute_node.incarnation import Incarnation
 from compute_node.orders import Order, Orders
+from compute_node.sampling import Sampler
 from compute_node.storage.bundle_choice import BundleChoice
 from compute_node.storage.volume_client import BundlePut, VolumeClient
 
@@ -100,6 +101,10 @@ class Instance(ABC):
 
         Raises NotNow if there was activity since `seen`, or if a stop would lose data.
         """
+
+    @abstractmethod
+    def sampler(self) -> AbstractAsyncContextManager[Sampler]:
+        """A session for Performance Insights. It does not count as activity."""
 
     @abstractmethod
     def follow(

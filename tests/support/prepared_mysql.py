@@ -35,6 +35,7 @@ class PreparedMysql:
         self.config = config
         self.binaries = mysql_binaries()
         self._process = None
+        self.is_killed = False
 
     def start(self, settings=None, *, writer=True):
         """Start it with the options of a `UserSettings`, after stopping any earlier run."""

@@ -192,7 +192,7 @@ _STATIC = (
     _number("ngram_token_size", 2, 1, 10, "Characters in a token of the ngram parser."),
     _number("max_digest_length", 1024, 0, 16 * _KIB, "Bytes of a statement's digest."),
     _number("thread_stack", _MIB, _MIB, 16 * _MIB, "Bytes of each thread's stack."),
-    _flag("performance_schema", 0, "Enables the Performance Schema."),
+    _flag("performance_schema", 1, "If not set, only Performance Insights uses it."),
     _flag("skip_show_database", 0, "SHOW DATABASES needs the privilege of that name."),
 )
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Collection, Iterator
-from contextlib import asynccontextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from pathlib import Path
 from typing import Any, NoReturn
 
@@ -30,6 +30,7 @@ from compute_node.engines.mysql.metrics import flush_metrics, page_metrics, stat
 from compute_node.engines.mysql.reader import Reader
 from compute_node.engines.mysql.server.clients import current_activity, end_sessions
 from compute_node.engines.mysql.server.configuration import handover_socket
+from compute_node.engines.mysql.server.sampler import sampling
 from compute_node.engines.mysql.server.user_settings import UserSettings
 from compute_node.engines.mysql.verify.run import verify
 from compute_node.engines.mysql.writer import Writer
@@ -37,6 +38,7 @@ from compute_node.incarnation import IncarnationState
 from compute_node.lease import FormerLease
 from compute_node.metrics import follower_metrics, storage_read_metrics, writer_metrics
 from compute_node.orders import Order, OrderKind, check_order
+from compute_node.sampling import Sampler
 from compute_node.shipping.shipper import storage_addresses
 from compute_node.status import base_status, links_to_wire
 from compute_node.storage.recovery import recover
@@ -174,6 +176,10 @@ class MysqlInstance(Instance):
         finally:
             if self.takes_clients and self.context.server is server:
                 server.lease.end_draining()
+
+    def sampler(self) -> AbstractAsyncContextManager[Sampler]:
+        """It fails at a promotion, which replaces the server."""
+        return sampling(self._require_server().mysqld)
 
     def follow(
         self, reports: AsyncIterator[compute_pb2.FollowerReport]

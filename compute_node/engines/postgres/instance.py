@@ -68,6 +68,7 @@ from compute_node.engines.postgres.server.fault_injection import (
 from compute_node.engines.postgres.server.hot_pages import HotPages
 from compute_node.engines.postgres.server.prewarm import AutoPrewarm
 from compute_node.engines.postgres.server.replica_status import ReplicaStatusFile
+from compute_node.engines.postgres.server.sampler import sampling
 from compute_node.engines.postgres.server.server import Postgres
 from compute_node.engines.postgres.server.statistics import Statistics
 from compute_node.engines.postgres.server.user_settings import UserSettings
@@ -79,6 +80,7 @@ from compute_node.incarnation import IncarnationState
 from compute_node.lease import Lease
 from compute_node.metrics import follower_metrics, storage_read_metrics, writer_metrics
 from compute_node.orders import Order, OrderKind, check_order
+from compute_node.sampling import Sampler
 from compute_node.shipping.disk_fault import DiskFault
 from compute_node.shipping.shipper import storage_addresses
 from compute_node.status import base_status, links_to_wire
@@ -238,6 +240,10 @@ class PostgresInstance(Instance):
     def prepare_pause(self, seen: compute_pb2.Activity) -> AbstractAsyncContextManager[None]:
         """See `auto_pause.prepared`."""
         return prepared(self, self.postgres, self._config.pgdata, seen, writer=bool(self._writer))
+
+    def sampler(self) -> AbstractAsyncContextManager[Sampler]:
+        """It lasts through a promotion."""
+        return sampling(self.postgres.connect())
 
     def follow(
         self, reports: AsyncIterator[compute_pb2.FollowerReport]

@@ -24,10 +24,10 @@ NOW = CatalogVersion()
 @pytest.mark.parametrize(
     ("comment", "migrated"),
     [
-        (None, 5),
-        ("a user's words", 5),
-        ("Boreal itself; catalogs 2 with module", 5),
-        ("Boreal itself; catalogs 5", 5),
+        (None, 6),
+        ("a user's words", 6),
+        ("Boreal itself; catalogs 2 with module", 6),
+        ("Boreal itself; catalogs 5", 6),
         ("Boreal itself; catalogs 99", 99),
     ],
 )
@@ -37,7 +37,7 @@ def test_versions_that_need_a_migration(comment, migrated):
     assert str(version.migrated()) == f"Boreal itself; catalogs {migrated} with module"
 
 
-@pytest.mark.parametrize("number", [5, 99])
+@pytest.mark.parametrize("number", [6, 99])
 def test_a_current_or_newer_version_is_left_alone(number):
     version = CatalogVersion.parse(f"Boreal itself; catalogs {number} with module")
     assert version == version.migrated()

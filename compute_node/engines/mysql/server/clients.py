@@ -46,6 +46,8 @@ async def end_sessions(mysqld: Mysqld) -> int:
     New transactions must be held back already.
     """
     deadline = time.monotonic() + _TRANSACTIONS_S
+    while (stale_s := mysqld.transactions_read_at + _POLL_S - time.monotonic()) > 0:
+        await asyncio.sleep(stale_s)
     while True:
         await kill_sessions(mysqld.session, await mysqld.session.execute(_IDLE_CLIENTS))
         left = await mysqld.session.execute(CLIENTS + " AND command <> 'Killed'")

@@ -11,7 +11,7 @@ from boreal.files import write_atomic
 from boreal.rpc.identity import AUTHORITY_FILE, PUBLIC_CERTIFICATE_FILE, PUBLIC_KEY_FILE
 from compute_node.config import ComputeConfig
 from compute_node.engines.mysql import plugin
-from compute_node.engines.mysql.server import accounts
+from compute_node.engines.mysql.server import accounts, performance_schema
 
 BINLOG = "binlog"
 QUERY_LOGS = {"GENERAL": "general.log", "SLOW": "slow.log"}
@@ -106,6 +106,7 @@ def settings_of(config: ComputeConfig, binaries: MysqlBinaries, *, writer: bool)
     """The server's settings. Users' settings cannot override those that Boreal depends on."""
     return {
         **DEFAULTS,
+        **performance_schema.options(dict(config.settings)),
         **dict(config.settings),
         **VOLUME_SETTINGS,
         **_BINLOG_SETTINGS,

@@ -53,6 +53,10 @@ class Mysqld:
         """The shared session for short statements. Do not close it or leave a transaction open."""
         self._sessions = {self.session}
         self._closed_connections = 0
+        self.is_killed = False
+        """Read only."""
+        self.transactions_read_at = 0.0
+        """When a sampler last read INNODB_TRX, which then stays as it is for 0.1 s."""
 
     @contextmanager
     def own_session(self) -> Iterator[Session]:
@@ -94,6 +98,7 @@ class Mysqld:
 
     async def kill(self) -> None:
         """End it at once. A clean shutdown would only write files that no start reads."""
+        self.is_killed = True
         self._process.send_signal(signal.SIGKILL)
         for session in self._sessions:
             session.close()

@@ -22,6 +22,7 @@ from boreal.memory import memory_limit_bytes
 from boreal.observability import logs
 from boreal.rpc.generated import compute_pb2
 from compute_node.config import ComputeConfig, Settings
+from compute_node.engines.mysql.server import performance_schema
 from compute_node.engines.mysql.server.server import Mysqld
 from compute_node.engines.mysql.server.session import Session
 
@@ -32,7 +33,6 @@ _OWN_DEFAULTS = (
     "max_connections",
     "thread_cache_size",
     "local_infile",
-    "performance_schema",
 )
 """Their defaults are not the server's."""
 _CHECKED_BY_SERVER = frozenset(
@@ -230,6 +230,8 @@ async def _states(
         for name, each in PARAMETERS.items()
         if each.is_static and str(values.get(name, each.default)) != started.get(name, each.default)
     }
+    if (performance_schema.PARAMETER in values) != (performance_schema.PARAMETER in started):
+        awaiting.add(performance_schema.PARAMETER)  # unset is neither 0 nor 1
     states = []
     for name in sorted({*chosen, *awaiting, *problems}):
         state = compute_pb2.SettingState(name=name, problem=problems.get(name, ""))

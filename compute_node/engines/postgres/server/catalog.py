@@ -19,7 +19,7 @@ from typing import Self, cast
 from boreal.observability import logs
 from compute_node.config import ADMIN, MASTER
 from compute_node.engines.postgres.names import DATABASE
-from compute_node.engines.postgres.server import fault_injection
+from compute_node.engines.postgres.server import fault_injection, statement_statistics
 from compute_node.engines.postgres.server.admin_session import AdminSessions, Connection
 from compute_node.engines.postgres.server.replica_status import create_functions_sql
 
@@ -30,7 +30,7 @@ IAM_USERS = "rds_iam"
 on it, which would make its members token users too; the extension performs the grant.
 """
 
-_NUMBER = 5
+_NUMBER = 6
 """Increment it with every change to the statements below."""
 
 _ROLES = (
@@ -108,6 +108,7 @@ def database_sql() -> list[str]:
     return [
         *create_functions_sql().splitlines(),
         *fault_injection.create_functions_sql(MANAGERS),
+        statement_statistics.create_functions_sql(),
         f"grant execute on function {', '.join(functions)} to {MANAGERS}",
         _AS_INITIAL + f" and pg_proc.oid in ({oids})",
     ]
