@@ -107,8 +107,9 @@ async def _serve(config: ServerConfig, context: RdsContext) -> None:
     for number in (signal.SIGTERM, signal.SIGINT):
         asyncio.get_running_loop().add_signal_handler(number, ended.set)
     host, port = config.host, config.port
-    async with services.running(context, config.data_dir / aws.NAME) as handlers:
-        runner = Runner(application(handlers, AccessKeys(config.keys).secret_of))
+    async with services.running(context, config.data_dir / aws.NAME) as running:
+        secret_of = AccessKeys(config.keys).secret_of
+        runner = Runner(application(running.handlers, secret_of, unsigned=running.unsigned))
         await runner.setup()
         try:
             try:
@@ -185,6 +186,12 @@ _PORT = click.IntRange(1, 65535)
     "--endpoint", type=_ADDRESS, help="Its writer endpoint for this service.  [default: --writer]"
 )
 @click.option(
+    "--public-url",
+    default="",
+    metavar="URL",
+    help="This service's URL for SNS subscribers.  [default: the one that Subscribe was sent to]",
+)
+@click.option(
     "--password-file",
     type=click.Path(path_type=Path, exists=True, dir_okay=False),
     help="The master user's initial password. After a rotation the new one is in --data-dir.",
@@ -207,6 +214,7 @@ def main(
     writer: tuple[str, int] | None,
     readers: str | None,
     endpoint: tuple[str, int] | None,
+    public_url: str,
     password_file: Path | None,
     engine_dir: Path | None,
     tls_dir: Path | None,
@@ -236,6 +244,7 @@ def main(
             password=password_file.read_text().strip(),
             parameters=_parameters(PostgresParameters(engine_dir or data_dir / cluster.ENGINE)),
             manages_password=True,
+            public_url=public_url,
             first_placement=_placement(writer, readers, endpoint),
             authority=identity.directory / AUTHORITY_FILE if identity else None,
         )

@@ -5,11 +5,14 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Callable, Coroutine
 from contextlib import AsyncExitStack, asynccontextmanager
+from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import Any, Final, NoReturn
 
-from aws_api import sts
+from aws_api import notifications, sts
+from aws_api.cloudwatch.alarms.calls import AlarmCalls
+from aws_api.cloudwatch.alarms.monitor import Monitor
 from aws_api.cloudwatch.service import CloudWatch
 from aws_api.cloudwatch.store import MetricStore
 from aws_api.data.api import DataApi
@@ -22,7 +25,9 @@ from aws_api.rds.context import RdsContext
 from aws_api.rds.data_api_targets import target
 from aws_api.rds.service import handle
 from aws_api.secrets.service import SecretsManager
-from aws_api.wire.server import Handler
+from aws_api.sns.outbox import Outbox
+from aws_api.sns.service import Sns
+from aws_api.wire.server import Handler, UnsignedHandler
 from boreal.observability import logs
 
 Loop = Callable[[], Coroutine[Any, Any, object]]
@@ -33,9 +38,18 @@ _RESTART_S: Final = 5.0
 _log = logs.Log()
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Services:
+    """What the HTTP server calls."""
+
+    handlers: dict[str, Handler]
+    """By signing name."""
+    unsigned: UnsignedHandler
+
+
 @asynccontextmanager
-async def running(context: RdsContext, directory: Path) -> AsyncIterator[dict[str, Handler]]:
-    """Yield the handlers by signing name. The services keep their files in `directory`."""
+async def running(context: RdsContext, directory: Path) -> AsyncIterator[Services]:
+    """Run the services. They keep their files in `directory`."""
     async with AsyncExitStack() as stack:
         data = DataApi(partial(target, context), strict=context.strict)
         secrets = SecretsManager(context)
@@ -44,13 +58,19 @@ async def running(context: RdsContext, directory: Path) -> AsyncIterator[dict[st
         log_store = LogStore(directory / "logs.sqlite", context.clock)
         stack.callback(log_store.close)
         identities = Directory(context.records, context.clock)
+        notices = notifications.open_file(directory)
+        stack.callback(notices.close)
+        outbox = Outbox(context.records, notices, context.clock, context.deployment.public_url)
+        sns = Sns(context.records, outbox, context.region, context.clock)
+        alarms = Monitor(context.records, notices, metrics, outbox, context.region)
         handlers: dict[str, Handler] = {
             "iam": partial(iam.handle, identities),
             "logs": CloudWatchLogs(log_store, context.region),
-            "monitoring": CloudWatch(metrics),
+            "monitoring": CloudWatch(metrics, AlarmCalls(alarms, notices).operations),
             "rds": partial(handle, context),
             "rds-data": data,
             "secretsmanager": secrets,
+            "sns": sns,
             "sts": partial(sts.answer, identities),
         }
         loops: list[Loop] = [
@@ -58,11 +78,13 @@ async def running(context: RdsContext, directory: Path) -> AsyncIterator[dict[st
             partial(reconciler.run, context),
             partial(reconciler.keep_backups, context),
             secrets.rotate_on_schedule,
+            outbox.deliver,
+            alarms.run,
             log_store.keep_expiring,
         ]
         stack.push_async_callback(_stop, context, [asyncio.create_task(_keep(x)) for x in loops])
         stack.push_async_callback(data.close)
-        yield handlers
+        yield Services(handlers=handlers, unsigned=sns.answer_unsigned)
 
 
 async def _keep(loop: Loop) -> NoReturn:

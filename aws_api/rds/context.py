@@ -45,6 +45,8 @@ class Deployment:
     """Addresses of the first cluster that override the catalog's."""
     authority: Path | None = None
     """See `Login.authority`."""
+    public_url: str = ""
+    """The service's URL in SNS messages; by default the one that each Subscribe call used."""
     encrypted: Callable[[], bool] = lambda: False
     """Whether all volumes are encrypted, by the storage nodes or by their disk."""
 

@@ -1,0 +1,1 @@
+"""CloudWatch's metric alarms. `evaluation` has the rules, `monitor` applies them."""

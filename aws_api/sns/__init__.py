@@ -1,0 +1,1 @@
+"""Amazon SNS: standard topics with HTTP and HTTPS subscribers. Start at `service`."""
