@@ -63,6 +63,13 @@ def check(
         raise InvalidToken(f"it is for {address}, by which this cluster is not known")
 
 
+def credentials_of(token: str) -> tuple[str, str]:
+    """The access key and the session token ("" without one), unverified. Raises InvalidToken."""
+    _, parameters = _parse(token)
+    access_key = parameters.get("X-Amz-Credential", "").rsplit("/", 4)[0]
+    return access_key, parameters.get("X-Amz-Security-Token", "")
+
+
 def _parse(token: str) -> tuple[str, dict[str, str]]:
     """Return the address and the decoded parameters."""
     if len(token) > MAX_BYTES:

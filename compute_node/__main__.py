@@ -18,7 +18,7 @@ from boreal.names import ENGINE_TITLES, ENVIRONMENT_PREFIX
 from boreal.observability import logs
 from boreal.observability.metrics import served
 from boreal.rpc.edge import listen, make_server
-from boreal.rpc.generated import compute_pb2_grpc
+from boreal.rpc.generated import compute_pb2_grpc, logins_pb2_grpc
 from boreal.rpc.health import add_health
 from boreal.rpc.options import identity_options, take_identity
 from boreal.types import InstanceName
@@ -42,6 +42,7 @@ async def serve(config: ComputeConfig, engine_class: type[Engine]) -> None:
     agent = Agent(engine)
     server = make_server()
     compute_pb2_grpc.add_ComputeServicer_to_server(ComputeService(agent), server)
+    logins_pb2_grpc.add_LoginsServicer_to_server(agent.logins, server)
     add_monitoring(server, agent)
     add_health(server, lambda: agent.takes_clients)
     listen(server, f"{config.host}:{config.port}")
@@ -61,6 +62,7 @@ async def serve(config: ComputeConfig, engine_class: type[Engine]) -> None:
         async with metrics:
             await agent.run()
     finally:
+        agent.logins.close()
         await server.stop(grace=1)
 
 
@@ -128,7 +130,7 @@ def _checked(_context: click.Context, _option: click.Parameter, value: Sequence[
     "--access-keys",
     metavar="FILE",
     type=click.Path(path_type=Path, dir_okay=False),
-    help='Members of rds_iam log in with tokens signed by these: JSON, {"ACCESSKEYID": "SECRET"}. '
+    help='The root keys, which may sign IAM tokens for any role: JSON, {"ACCESSKEYID": "SECRET"}. '
     "Read again whenever it has changed.",
 )
 @click.option(

@@ -18,7 +18,9 @@ from boreal.types import VolumeId
 from compute_node.cluster_view import ClusterView
 from compute_node.engines import Engine, Instance, InstanceSpec
 from compute_node.heartbeat import Heartbeats
+from compute_node.iam_auth import checker
 from compute_node.incarnation import Incarnation, IncarnationState
+from compute_node.login_service import LoginService
 from compute_node.metrics import agent_metrics, status_metrics
 from compute_node.orders import (
     ClusterIdentity,
@@ -55,6 +57,7 @@ class Agent:
         self.engine = engine
         self.instance: Instance | None = None
         """None between two incarnations. Read only."""
+        self.logins = LoginService(engine.config)
         self._config = engine.config
         self._heartbeats = Heartbeats(self._config.control, self)
         self._incarnation = Incarnation(self._heartbeats.report_now)
@@ -228,6 +231,7 @@ class Agent:
                 bundle_choice=choice,
                 view=self._view,
                 report_now=self._heartbeats.report_now,
+                check_token=checker(self._config, self.logins.check),
             )
         )
         try:

@@ -7,7 +7,8 @@ reason for refusal, which the server logs but does not send to the client. Then 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+import re
+from collections.abc import Awaitable, Callable
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -23,30 +24,35 @@ YES = b"yes"
 _MAX_REQUEST_BYTES = 64 + 4096 + 2
 _MAX_RESPONSE_BYTES = 500
 _TIMEOUT_S = 5.0
+_ISSUED_KEY = re.compile(r"X-Amz-Credential=(A[KS]IA[A-Z2-7]{16})(?:%2[Ff]|/)")
 
-Check = Callable[[str, str], None]
+Check = Callable[[str, str], Awaitable[None]]
 """Takes a token and a role; raises BorealError if the token is not valid for the role."""
 
 _log = logs.Log()
 
 
-def checker(config: ComputeConfig) -> Check:
-    """The token check for this instance."""
-    if config.access_keys is None:
-        return _refuse
-    # Imported late: it takes 0.1 s, and most instances do not need it.
-    from boreal import iam_token
+def checker(config: ComputeConfig, ask_service: Check) -> Check:
+    """The token check for this instance.
 
-    secret_of = AccessKeys(config.access_keys).secret_of
+    Tokens of root keys are checked here, so they work while the AWS service is down. Those of keys
+    that IAM or STS may have issued go to `ask_service`.
+    """
+    keys = AccessKeys(config.access_keys) if config.access_keys else None
+    if keys:
+        # Imported late: it takes 0.1 s, and most instances do not need it.
+        from boreal import iam_token
 
-    def check(token: str, role: str) -> None:
-        iam_token.check(token, role, config.known_as, secret_of, datetime.now(UTC))
+    async def check(token: str, role: str) -> None:
+        issued = _ISSUED_KEY.search(token)
+        if issued and not (keys and keys.secret_of(issued[1])):
+            await ask_service(token, role)
+        elif keys:
+            iam_token.check(token, role, config.known_as, keys.secret_of, datetime.now(UTC))
+        else:
+            raise InvalidToken("this instance was started without --access-keys")
 
     return check
-
-
-def _refuse(_token: str, _role: str) -> None:
-    raise InvalidToken("this instance was started without --access-keys")
 
 
 class TokenServer:
@@ -76,31 +82,37 @@ class _Request(asyncio.Protocol):
         self._request = b""
         self._transport: asyncio.Transport | None = None
         self._timer: asyncio.TimerHandle | None = None
+        self._reply: asyncio.Task[None] | None = None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = transport  # type: ignore[assignment]  # a stream's is a Transport
         self._timer = asyncio.get_running_loop().call_later(_TIMEOUT_S, self._abort)
 
     def connection_lost(self, _exc: Exception | None) -> None:
-        if self._timer is not None:
-            self._timer.cancel()
+        for each in (self._timer, self._reply):
+            if each is not None:
+                each.cancel()
 
     def data_received(self, data: bytes) -> None:
         self._request += data
         if len(self._request) > _MAX_REQUEST_BYTES:
             self._abort()
         elif self._transport is not None and self._request.count(b"\0") == 2:
-            self._transport.write(self._answer())
-            self._transport.close()
+            self._transport.pause_reading()
+            self._reply = asyncio.create_task(self._respond(self._transport))
+
+    async def _respond(self, transport: asyncio.Transport) -> None:
+        transport.write(await self._answer())
+        transport.close()
 
     def _abort(self) -> None:
         if self._transport is not None:
             self._transport.abort()
 
-    def _answer(self) -> bytes:
+    async def _answer(self) -> bytes:
         role, token, _ = self._request.split(b"\0")
         try:
-            self._check(token.decode(), role.decode())
+            await self._check(token.decode(), role.decode())
         except UnicodeDecodeError:
             return b"it is not in UTF-8"
         except BorealError as error:

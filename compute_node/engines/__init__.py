@@ -28,6 +28,7 @@ from boreal.rpc.generated import compute_pb2
 from boreal.types import Lsn, NodeName
 from compute_node.cluster_view import ClusterView
 from compute_node.config import ComputeConfig, Settings
+from compute_node.iam_auth import Check
 from compute_node.incarnation import Incarnation
 from compute_node.orders import Order, Orders
 from compute_node.sampling import Sampler
@@ -47,6 +48,8 @@ class InstanceSpec:
     """The view at the start; later ones arrive through `Instance.update`."""
     report_now: Callable[[], None]
     """Sends a heartbeat at once. Does not block."""
+    check_token: Check
+    """Decides logins with IAM tokens."""
 
 
 class Instance(ABC):

@@ -35,7 +35,7 @@ from compute_node.engines.mysql.server.server import Mysqld
 from compute_node.engines.mysql.server.statistics import Statistics
 from compute_node.engines.mysql.server.user_settings import UserSettings
 from compute_node.engines.mysql.shim.start_reads import start_reads
-from compute_node.iam_auth import TokenServer, checker
+from compute_node.iam_auth import Check, TokenServer
 from compute_node.incarnation import Incarnation
 from compute_node.lease import Lease
 from compute_node.replica_status import replica_status, write_rows
@@ -73,6 +73,7 @@ class InstanceContext:
     settings: UserSettings
     status: Callable[[], compute_pb2.ComputeStatus]
     report_now: Callable[[], None]
+    check_token: Check
     view: ClusterView
     """The latest. The instance updates it."""
     server: Server | None = None
@@ -118,7 +119,7 @@ class InstanceContext:
                 prefetch=start_reads(state),
             )
             logins = await TokenServer.start(
-                checker(config), socket=config.login_socket, account=account
+                self.check_token, socket=config.login_socket, account=account
             )
             stack.callback(logins.close)
             configured = replace(config, settings=self.settings.options())

@@ -75,6 +75,7 @@ class MysqlInstance(Instance):
             settings=settings,
             status=lambda: self.status(links=False),
             report_now=spec.report_now,
+            check_token=spec.check_token,
             view=spec.view,
         )
         self._stop_requested = asyncio.Event()

@@ -75,7 +75,7 @@ from compute_node.engines.postgres.server.user_settings import UserSettings
 from compute_node.engines.postgres.verify.job import PostgresVerifyJob
 from compute_node.engines.postgres.walsender.server import WalSender
 from compute_node.engines.postgres.writer import Writer
-from compute_node.iam_auth import TokenServer, checker
+from compute_node.iam_auth import TokenServer
 from compute_node.incarnation import IncarnationState
 from compute_node.lease import Lease
 from compute_node.metrics import follower_metrics, storage_read_metrics, writer_metrics
@@ -354,7 +354,7 @@ class PostgresInstance(Instance):
         prewarm = AutoPrewarm(config, self._binaries)
         stack.callback(prewarm.close)
         logins = await TokenServer.start(
-            checker(config), socket=config.login_socket, account=self._binaries.account
+            self._spec.check_token, socket=config.login_socket, account=self._binaries.account
         )
         stack.callback(logins.close)
         capacity = Capacity(config, self._binaries.account)

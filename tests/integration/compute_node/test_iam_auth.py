@@ -21,6 +21,7 @@ from boreal.types import InstanceName
 from compute_node.config import ComputeConfig
 from compute_node.engines.postgres.server.configuration import write_access
 from compute_node.iam_auth import YES, TokenServer, checker
+from compute_node.login_service import LoginService
 from tests.support.prepared_postgres import PreparedPostgres, prepared_postgres
 from tests.support.waiting import TIMEOUT_S
 from tests.unit.shared.test_iam_token import ADDRESS, KEY, ROLE, SECRET, made
@@ -54,7 +55,8 @@ def keys(tmp_path: Path) -> Path:
 @pytest.fixture
 async def place(tmp_path: Path, keys: Path) -> AsyncIterator[Path]:
     path = tmp_path / "logins"
-    check = checker(config_of(tmp_path, keys=keys))
+    config = config_of(tmp_path, keys=keys)
+    check = checker(config, LoginService(config).check)
     logins = await TokenServer.start(check, socket=path, account=Account.current())
     yield path
     logins.close()
@@ -115,9 +117,10 @@ def test_of_a_bad_file_no_key_is_known(keys: Path, content: str | None) -> None:
         known.secret_of(KEY)
 
 
-def test_without_keys_the_reason_is_told(tmp_path: Path) -> None:
+async def test_without_keys_the_reason_is_told(tmp_path: Path) -> None:
+    config = config_of(tmp_path)
     with pytest.raises(InvalidToken, match="--access-keys"):
-        checker(config_of(tmp_path))(made(), ROLE)
+        await checker(config, LoginService(config).check)(made(), ROLE)
 
 
 # --- PostgreSQL's part ----------------------------------------------------------------------------

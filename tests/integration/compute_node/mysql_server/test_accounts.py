@@ -14,6 +14,7 @@ import pytest
 
 from compute_node.config import ADMIN
 from compute_node.iam_auth import TokenServer, checker
+from compute_node.login_service import LoginService
 from tests.support.prepared_mysql import run
 from tests.unit.shared.test_iam_token import made
 
@@ -185,7 +186,9 @@ async def test_an_iam_user_needs_a_valid_token_and_tls(server, master):
     token, config = made(role="jane"), server.config
     assert "Access denied" in await login(token)  # the agent does not answer yet
     logins = await TokenServer.start(
-        checker(config), socket=config.login_socket, account=server.binaries.account
+        checker(config, LoginService(config).check),
+        socket=config.login_socket,
+        account=server.binaries.account,
     )
     try:
         assert await login(token) == "jane@%\n"

@@ -1,0 +1,88 @@
+"""Decides the database logins of IAM users and assumed roles, as the agents pass them on."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from datetime import UTC, datetime
+from functools import partial
+from typing import Final, NoReturn
+
+from grpc import aio
+
+from aws_api import names
+from aws_api.agents import for_each_agent
+from aws_api.iam import principals
+from aws_api.iam.directory import Directory
+from aws_api.rds.context import RdsContext
+from aws_api.rds.resources import Cluster, Instance
+from boreal import iam_token
+from boreal.errors import InvalidToken
+from boreal.names import HOST
+from boreal.rpc.generated.logins_pb2 import LoginAttempt, LoginDecision, StreamLoginsRequest
+from boreal.rpc.generated.logins_pb2_grpc import LoginsStub
+
+_DECIDE_S: Final = 5.0
+
+
+async def serve(context: RdsContext) -> NoReturn:
+    """Serve every live instance. One without IAM authentication logs that as the reason."""
+    await for_each_agent(context, "deciding IAM logins", lambda _: True, partial(_serve, context))
+
+
+async def _serve(context: RdsContext, instance: Instance, channel: aio.Channel) -> None:
+    stub = LoginsStub(channel)
+    attempts = stub.StreamLogins(StreamLoginsRequest())
+    try:
+        async for attempt in attempts:
+            try:
+                check(context, _cluster(context, instance, attempt), attempt)
+                decision = LoginDecision(id=attempt.id, allowed=True)
+            except InvalidToken as error:
+                decision = LoginDecision(id=attempt.id, reason=error.message)
+            await stub.DecideLogin(decision, timeout=_DECIDE_S)
+    finally:
+        attempts.cancel()
+
+
+def _cluster(context: RdsContext, instance: Instance, attempt: LoginAttempt) -> Cluster:
+    """The instance's cluster as it is now. A login does not wait for the control plane."""
+    found = context.watched.entries.get(attempt.cluster) if context.watched else None
+    if not isinstance(found, Cluster) or found.resource_id != instance.cluster.resource_id:
+        raise InvalidToken("the AWS service does not know this instance")
+    return found
+
+
+def check(context: RdsContext, cluster: Cluster, attempt: LoginAttempt) -> None:
+    """Raise InvalidToken, with the reason, unless the login is allowed."""
+    directory = Directory(context.records, context.clock)
+    access_key, session_token = iam_token.credentials_of(attempt.token)
+    iam_token.check(
+        attempt.token,
+        attempt.role,
+        {*attempt.addresses, *_addresses(cluster)},
+        lambda key: principals.secret_of(directory, key, session_token),
+        datetime.fromtimestamp(context.clock(), UTC),
+    )
+    if not cluster.options["IAMDatabaseAuthenticationEnabled"]:
+        raise InvalidToken(
+            f"IAM authentication is off for {cluster.name}; switch it on with "
+            "`aws rds modify-db-cluster --enable-iam-database-authentication`"
+        )
+    user = names.arn(context.region, "dbuser", f"{cluster.resource_id}/{attempt.role}", "rds-db")
+    principal = principals.of_key(directory, access_key, session_token)
+    if refusal := principal.refusal("rds-db:connect", user):
+        raise InvalidToken(refusal)
+
+
+def _addresses(cluster: Cluster) -> Iterable[str]:
+    """The endpoints that the RDS API reports."""
+    placement = cluster.state.placement
+    hosts = {
+        *(placement.writer_host, placement.reader_host),
+        *(each.spec.host for each in cluster.endpoints),
+        *(each.host for each in placement.instances.values()),
+    }
+    if HOST in hosts:
+        hosts.add("localhost")
+    ports = (placement.port, placement.reader_port)
+    return (f"{host}:{port}" for host in hosts for port in ports if host and port)
