@@ -18,6 +18,9 @@ from aws_api.cloudwatch.store import MetricStore
 from aws_api.data.api import DataApi
 from aws_api.iam import service as iam
 from aws_api.iam.directory import Directory
+from aws_api.insights.collector import Collector
+from aws_api.insights.service import PerformanceInsights
+from aws_api.insights.store import InsightsStore
 from aws_api.logs.service import CloudWatchLogs
 from aws_api.logs.store import LogStore
 from aws_api.rds import reconciler
@@ -55,6 +58,9 @@ async def running(context: RdsContext, directory: Path) -> AsyncIterator[Service
         secrets = SecretsManager(context)
         metrics = MetricStore(directory, context.clock)
         stack.callback(metrics.close)
+        samples = InsightsStore(directory / "insights.sqlite", context.clock)
+        stack.push_async_callback(samples.close)
+        insights = Collector(context, samples, metrics)
         log_store = LogStore(directory / "logs.sqlite", context.clock)
         stack.callback(log_store.close)
         identities = Directory(context.records, context.clock)
@@ -67,6 +73,7 @@ async def running(context: RdsContext, directory: Path) -> AsyncIterator[Service
             "iam": partial(iam.handle, identities),
             "logs": CloudWatchLogs(log_store, context.region),
             "monitoring": CloudWatch(metrics, AlarmCalls(alarms, notices).operations),
+            "pi": PerformanceInsights(samples, context.inventory, insights.limitations),
             "rds": partial(handle, context),
             "rds-data": data,
             "secretsmanager": secrets,
@@ -78,6 +85,9 @@ async def running(context: RdsContext, directory: Path) -> AsyncIterator[Service
             partial(reconciler.run, context),
             partial(reconciler.keep_backups, context),
             secrets.rotate_on_schedule,
+            insights.collect,
+            insights.maintain,
+            insights.publish,
             outbox.deliver,
             alarms.run,
             log_store.keep_expiring,

@@ -21,9 +21,11 @@ from boreal_cli.verbs import (
     settings,
     sql,
 )
+from boreal_cli.verbs.top import top
 
 _ELSEWHERE = (
     "status",
+    "top",
     "events",
     "failover",
     "backtrack",
@@ -80,6 +82,7 @@ for _verb in (
     fleet.down,
     fleet.delete,
     inspect.status,
+    top,
     inspect.events,
     inspect.verify,
     *sql.CLIENTS,

@@ -165,7 +165,25 @@ def report(
 
     `only` filters: its keys are those of `DIMENSIONS`, its values ids of `Ranked`.
     """
-    period_s = next((s for s in _PERIODS_S if window_s <= s * _MOST_POINTS), _PERIODS_S[-1])
+    *finer, longest_s = _PERIODS_S
+    for period_s in (each for each in finer if window_s <= each * _MOST_POINTS):
+        try:
+            return _report(client, target, window_s, period_s, by, limit, only or {})
+        except BadUsage as error:
+            if "PeriodInSeconds" not in error.message:  # a full store drops fine periods early
+                raise
+    return _report(client, target, window_s, longest_s, by, limit, only or {})
+
+
+def _report(
+    client: AwsClient,
+    target: Target,
+    window_s: int,
+    period_s: int,
+    by: str,
+    limit: int,
+    only: Mapping[str, str],
+) -> Report:
     end_s = math.floor(time.time())
     scope = {
         "ServiceType": "RDS",
@@ -174,7 +192,7 @@ def report(
         "EndTime": datetime.fromtimestamp(end_s, UTC),
         "PeriodInSeconds": period_s,
     }
-    filters = {DIMENSIONS[name][2]: value for name, value in (only or {}).items()}
+    filters = {DIMENSIONS[name][2]: value for name, value in only.items()}
     ranking = {**scope, "Metric": _LOAD, "Filter": filters}
     times, points, by_wait = _series(client, scope, filters)
     waits = _ranked(client, ranking, "wait", 25, target.engine)

@@ -1,0 +1,1 @@
+"""Performance Insights: collects samples of active sessions, stores them, and answers `pi`."""

@@ -1,0 +1,104 @@
+"""Bounds the number of rows in a bucket of samples. Pure.
+
+Folding merges small rows by dropping their details. It never changes the total, or the total of a
+wait event.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass
+from typing import Final, TypeVar
+
+COLUMNS: Final = (
+    "wait",
+    "statement",
+    "tokenized",
+    "host",
+    "application",
+    "user",
+    "database",
+    "session_type",
+)
+"""The values of a row, in order."""
+
+_V = TypeVar("_V")
+_STATEMENT: Final = COLUMNS.index("statement")
+_TOKENIZED: Final = COLUMNS.index("tokenized")
+_EXAMPLES: Final = 3
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Limits:
+    """What one bucket may hold."""
+
+    rows: int
+    """Exceeded only by a bucket with more than half as many wait events."""
+    tokenized: int
+    statements: int
+    """With their literals. Any other is replaced by its tokenized form."""
+    least_samples: int = 1
+    """A statement with fewer is replaced too, unless it is among the first three."""
+
+
+def fold(
+    rows: Mapping[tuple[_V, ...], int], limits: Limits, other: _V
+) -> Mapping[tuple[_V, ...], int]:
+    """Fit session counts by row into the limits. `other` stands for a dropped value."""
+    if len(rows) <= min(limits.statements, limits.tokenized) and limits.least_samples == 1:
+        return rows
+    rows = _merged(rows.items(), _keep_tokenized(rows, limits.tokenized, other))
+    rows = _merged(rows.items(), _keep_statements(rows, limits))
+    if len(rows) <= limits.rows:
+        return rows
+    largest = Counter(rows).most_common()
+    kept, rest = dict(largest[: limits.rows // 2]), dict(largest[limits.rows // 2 :])
+    steps: list[Callable[[tuple[_V, ...]], tuple[_V, ...]]] = [
+        lambda row: (row[0], row[_TOKENIZED], *row[_TOKENIZED:]),
+        lambda row: (*row[:3], other, other, *row[5:]),  # host and application
+        lambda row: (*row[:3], *[other] * 5),
+        *(_keep_tokenized(rows, most, other) for most in (25, 10, 5, 2, 0)),
+    ]
+    for step in steps:
+        rest = _merged(rest.items(), step)
+        if len(kept) + len(rest) <= limits.rows:
+            break
+    return Counter(kept) + Counter(rest)
+
+
+def _merged(
+    rows: Iterable[tuple[tuple[_V, ...], int]], change: Callable[[tuple[_V, ...]], tuple[_V, ...]]
+) -> dict[tuple[_V, ...], int]:
+    merged: dict[tuple[_V, ...], int] = {}
+    for row, count in rows:
+        changed = change(row)
+        merged[changed] = merged.get(changed, 0) + count
+    return merged
+
+
+def _keep_tokenized(
+    rows: Mapping[tuple[_V, ...], int], most: int, other: _V
+) -> Callable[[tuple[_V, ...]], tuple[_V, ...]]:
+    totals: Counter[_V] = Counter()
+    for row, count in rows.items():
+        totals[row[_TOKENIZED]] += count
+    kept = {value for value, _ in totals.most_common(most)}
+    return lambda row: row if row[_TOKENIZED] in kept else (row[0], other, other, *row[3:])
+
+
+def _keep_statements(
+    rows: Mapping[tuple[_V, ...], int], limits: Limits
+) -> Callable[[tuple[_V, ...]], tuple[_V, ...]]:
+    totals: Counter[_V] = Counter()
+    for row, count in rows.items():
+        if row[_STATEMENT] != row[_TOKENIZED]:
+            totals[row[_STATEMENT]] += count
+    kept = {
+        value
+        for rank, (value, count) in enumerate(totals.most_common(limits.statements))
+        if count >= limits.least_samples or rank < _EXAMPLES
+    }
+    return lambda row: (
+        row if row[_STATEMENT] in kept else (row[0], row[_TOKENIZED], *row[_TOKENIZED:])
+    )

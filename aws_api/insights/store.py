@@ -1,0 +1,115 @@
+"""The store of samples: batches the writes, and keeps the file within its retention and bound."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from sqlite3 import Connection
+from typing import Final, NoReturn, TypeVar
+
+from aws_api.insights import queries, retention, schema, writing
+from aws_api.insights.samples import Sample, Source
+from aws_api.sqlite_file import SqliteFile
+from boreal.errors import NotNow
+from boreal.observability import logs
+
+BOUND_BYTES: Final = 192 << 20
+FLUSH_S: Final = 15
+_EXPIRE_S: Final = 600
+_BATCH_BYTES: Final = 4 << 20
+"""A batch of this size is written early."""
+_MOST_WAITING_BYTES: Final = 32 << 20
+
+_T = TypeVar("_T")
+_log = logs.Log()
+
+
+class InsightsStore:
+    """Samples wait in memory until the next flush. A read flushes first, so it sees them all."""
+
+    def __init__(
+        self, path: Path, clock: Callable[[], float], *, bound_bytes: int = BOUND_BYTES
+    ) -> None:
+        """`clock` gives Unix time."""
+        self._file = SqliteFile(path, schema=schema.SCHEMA, version=schema.VERSION)
+        self._clock = clock
+        self._bound_bytes = bound_bytes
+        self._waiting: dict[Source, list[Sample]] = {}
+        self._waiting_bytes = 0
+        self._batch_full = asyncio.Event()
+        self._expired_s = 0.0
+        self._failure = ""
+
+    def add(self, source: Source, sample: Sample) -> None:
+        """Take a sample. While the disk is too slow it is dropped, which leaves a gap."""
+        if self._waiting_bytes < _MOST_WAITING_BYTES:
+            self._waiting.setdefault(source, []).append(sample)
+            self._waiting_bytes += sample.size_bytes
+        if self._waiting_bytes >= _BATCH_BYTES:
+            self._batch_full.set()
+
+    async def read(self, query: Callable[[Connection], _T]) -> _T:
+        """Run functions of `queries` in one transaction. Raises NotNow if the disk fails."""
+
+        def run(db: Connection) -> _T:
+            queries.prepare(db)
+            return query(db)
+
+        await self.flush()
+        return await self._file.run(run)
+
+    async def flush(self) -> None:
+        """Write the waiting samples. If the disk is full they are lost, and reads go on."""
+        batch, self._waiting, self._waiting_bytes = self._waiting, {}, 0
+        self._batch_full.clear()
+        now_s = self._clock()
+
+        def write(db: Connection) -> None:
+            for source, samples in batch.items():
+                writing.add(db, source, samples)
+                retention.make_room(db, now_s, self._bound_bytes)
+            writing.roll_up(db, now_s)
+
+        if batch:
+            await self._write(write)
+
+    async def maintain(self, retention_days: Mapping[str, int]) -> None:
+        """Flush, and now and then delete what is past its retention, given by resource id."""
+        await self.flush()
+        now_s = self._clock()
+
+        def expire(db: Connection) -> None:
+            writing.roll_up(db, now_s)
+            retention.expire(db, now_s, retention_days)
+
+        if abs(now_s - self._expired_s) >= _EXPIRE_S:
+            self._expired_s = now_s
+            await self._write(expire)
+
+    async def keep(self, retention_days: Callable[[], Mapping[str, int]]) -> NoReturn:
+        """Call `maintain` periodically."""
+        while True:
+            timer = asyncio.get_running_loop().call_later(FLUSH_S, self._batch_full.set)
+            try:
+                await self._batch_full.wait()
+            finally:
+                timer.cancel()
+            await self.maintain(retention_days())
+
+    async def close(self) -> None:
+        """Flush, and close the file."""
+        try:
+            await self.flush()
+        finally:
+            self._file.close()
+
+    async def _write(self, work: Callable[[Connection], None]) -> None:
+        try:
+            await self._file.run(work)
+        except NotNow as error:
+            if error.message != self._failure:
+                _log.warning("samples of Performance Insights are lost", why=error.message)
+            self._failure = error.message
+        else:
+            self._failure = ""
