@@ -13,6 +13,7 @@ from typing import Any, Final, NoReturn
 from aws_api import notifications, sts
 from aws_api.cloudwatch.alarms.calls import AlarmCalls
 from aws_api.cloudwatch.alarms.monitor import Monitor
+from aws_api.cloudwatch.collector import Collector as MetricCollector
 from aws_api.cloudwatch.service import CloudWatch
 from aws_api.cloudwatch.store import MetricStore
 from aws_api.data.api import DataApi
@@ -72,7 +73,9 @@ async def running(context: RdsContext, directory: Path) -> AsyncIterator[Service
         handlers: dict[str, Handler] = {
             "iam": partial(iam.handle, identities),
             "logs": CloudWatchLogs(log_store, context.region),
-            "monitoring": CloudWatch(metrics, AlarmCalls(alarms, notices).operations),
+            "monitoring": CloudWatch(
+                metrics, AlarmCalls(alarms, notices).operations, region=context.region
+            ),
             "pi": PerformanceInsights(samples, context.inventory, insights.limitations),
             "rds": partial(handle, context),
             "rds-data": data,
@@ -84,6 +87,7 @@ async def running(context: RdsContext, directory: Path) -> AsyncIterator[Service
             partial(reconciler.watch_catalog, context),
             partial(reconciler.run, context),
             partial(reconciler.keep_backups, context),
+            MetricCollector(context, metrics).run,
             secrets.rotate_on_schedule,
             insights.collect,
             insights.maintain,

@@ -43,7 +43,7 @@ async def serve(config: ComputeConfig, engine_class: type[Engine]) -> None:
     server = make_server()
     compute_pb2_grpc.add_ComputeServicer_to_server(ComputeService(agent), server)
     logins_pb2_grpc.add_LoginsServicer_to_server(agent.logins, server)
-    add_monitoring(server, agent)
+    finish_monitoring = add_monitoring(server, agent)
     add_health(server, lambda: agent.takes_clients)
     listen(server, f"{config.host}:{config.port}")
     await server.start()
@@ -61,6 +61,7 @@ async def serve(config: ComputeConfig, engine_class: type[Engine]) -> None:
     try:
         async with metrics:
             await agent.run()
+            await finish_monitoring()
     finally:
         agent.logins.close()
         await server.stop(grace=1)

@@ -21,7 +21,7 @@ from compute_node.heartbeat import Heartbeats
 from compute_node.iam_auth import checker
 from compute_node.incarnation import Incarnation, IncarnationState
 from compute_node.login_service import LoginService
-from compute_node.metrics import agent_metrics, status_metrics
+from compute_node.metrics import IoCounts, agent_metrics, status_metrics
 from compute_node.orders import (
     ClusterIdentity,
     Order,
@@ -66,6 +66,9 @@ class Agent:
         self._bundle_choice = (VolumeId(""), BundleChoice())
         """For the volume that was served last."""
         self._starts = 0
+        self._ended_io = IoCounts()
+        self.storage: VolumeClient | None = None
+        """That of `instance`. Read only."""
         self._stopping = asyncio.Event()
 
     @property
@@ -80,6 +83,12 @@ class Agent:
     def takes_clients(self) -> bool:
         """Whether clients may connect, in either role."""
         return self.instance is not None and self.instance.takes_clients
+
+    @property
+    def server_pid(self) -> int:
+        """The process id of the database server; 0 while none runs. Any thread may read it."""
+        instance = self.instance
+        return instance.server_pid if instance else 0
 
     def request_stop(self) -> None:
         """Make `run` shut down cleanly."""
@@ -115,6 +124,10 @@ class Agent:
         if self.instance is not None:
             yield from status_metrics(self.instance.status(links=False))
             yield from self.instance.metrics()
+
+    def io_counts(self) -> IoCounts:
+        """The sums over all incarnations."""
+        return self._ended_io.plus(self.instance.io_counts() if self.instance else IoCounts())
 
     def next_heartbeat(self) -> control_pb2.ComputeHeartbeatRequest:
         """The next heartbeat."""
@@ -234,8 +247,10 @@ class Agent:
                 check_token=checker(self._config, self.logins.check),
             )
         )
+        self.storage = storage
         try:
             await instance.run()
         finally:
-            self.instance = None
+            self._ended_io = self.io_counts()
+            self.instance = self.storage = None
             choice.ended(instance.bundle_end, served=instance.has_served or self._stopping.is_set())

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator, Sequence
+from typing import NamedTuple
 
 from prometheus_client import Metric
 
@@ -16,9 +17,39 @@ from boreal.rpc.generated import compute_pb2
 from boreal.types import Lsn
 from compute_node.incarnation import IncarnationState
 from compute_node.lease import Lease
+from compute_node.shipping.group_commit import GroupCounts
 from compute_node.shipping.link import LinkState
 from compute_node.shipping.shipper import Shipper
 from compute_node.storage.volume_client import VolumeClient
+
+
+class IoCounts(NamedTuple):
+    """What Aurora bills, and the buffer misses that it would bill without local files."""
+
+    read_ios: int = 0
+    write_ios: int = 0
+    buffer_misses: int = 0
+
+    def plus(self, other: IoCounts) -> IoCounts:
+        """The sums."""
+        return IoCounts(*map(sum, zip(self, other, strict=True)))
+
+
+def read_io_metrics(pages: int, page_bytes: int) -> Iterator[Metric]:
+    """Pages read from storage, as Aurora bills them."""
+    yield counter(
+        "boreal_read_ios_total",
+        "Pages read from storage, including prefetches and direct connections.",
+        pages,
+    )
+    yield counter("boreal_read_io_bytes_total", "The size of those pages.", pages * page_bytes)
+
+
+def client_metrics(clients: int, deadlocks: int, uptime_s: float) -> Iterator[Metric]:
+    """Statistics that every engine's server has."""
+    yield gauge("boreal_server_clients", "Sessions of clients, without Boreal's own.", clients)
+    yield counter("boreal_server_deadlocks_total", "Deadlocks that were detected.", deadlocks)
+    yield gauge("boreal_server_uptime_seconds", "Time since the database server started.", uptime_s)
 
 
 def agent_metrics(
@@ -138,7 +169,23 @@ def writer_metrics(shipper: Shipper, lease: Lease, pgmrpl: Lsn) -> Iterator[Metr
         "WAL per append to a storage node.",
         shipper.batch_bytes,
     )
+    yield from _group_metrics(shipper.groups)
     yield from _link_metrics(shipper)
+
+
+def _group_metrics(groups: GroupCounts) -> Iterator[Metric]:
+    yield counter(
+        "boreal_write_ios_total",
+        "Groups of WAL sent to storage, each in units of 4 KiB; the six copies count once.",
+        groups.write_ios,
+    )
+    yield counter("boreal_write_io_bytes_total", "The WAL in those groups.", groups.sent_bytes)
+    yield counter("boreal_write_groups_total", "Groups that a write quorum has.", groups.durable)
+    yield counter(
+        "boreal_write_group_seconds_total",
+        "Time from sending a group until a write quorum had it.",
+        groups.took_s,
+    )
 
 
 def _link_metrics(shipper: Shipper) -> Iterator[Metric]:

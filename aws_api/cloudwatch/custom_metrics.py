@@ -61,12 +61,12 @@ def _values(datum: Mapping[str, Any]) -> list[StatisticSet]:
         message = "A datum needs exactly one of Value, StatisticValues, and Values with its Counts."
         raise AwsError("InvalidParameterCombination", message)
     if summary := datum.get("StatisticValues"):
-        found = StatisticSet(
-            *(_number(summary[name]) for name in ("SampleCount", "Sum", "Minimum", "Maximum"))
+        count, total, minimum, maximum = (
+            _number(summary[name]) for name in ("SampleCount", "Sum", "Minimum", "Maximum")
         )
-        if found.count < 1 / _LARGEST or found.minimum > found.maximum:
+        if count < 1 / _LARGEST or minimum > maximum:
             raise _refused("SampleCount must be above 0, and Minimum must not exceed Maximum.")
-        return [found]
+        return [StatisticSet(count, total, minimum, maximum)]
     values = datum["Values"] if "Values" in datum else [datum["Value"]]
     counts = datum.get("Counts", [1.0] * len(values))
     if not 0 < len(values) <= _MAX_VALUES or len(counts) != len(values) or min(counts) < 0:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
@@ -137,6 +138,34 @@ class Series:
     statistic: str = ""
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Window:
+    """The periods that a read asks for."""
+
+    start_s: int
+    end_s: int
+    period_s: int
+    unit: str | None = None
+    with_values: bool = False
+    """Whether percentiles are wanted, which need the finest resolution."""
+
+
+class Budget:
+    """The work that one call may still cause, counted in points."""
+
+    def __init__(self, points: int = 1_000_000) -> None:
+        self._left = points
+
+    def spend(self, points: int) -> None:
+        """Raises AwsError once it is used up."""
+        self._left -= points
+        if self._left < 0:
+            raise invalid(
+                "The request needs too many data points. Ask for fewer metrics, a shorter time "
+                "range, or a longer period with a start time that is a multiple of it."
+            )
+
+
 def invalid(message: str) -> AwsError:
     """The error for a query that cannot be answered."""
     return AwsError("ValidationError", message)
@@ -153,8 +182,17 @@ def check_statistic(name: str) -> None:
 
 def check_period(period_s: int) -> None:
     """Raise AwsError unless CloudWatch allows that period."""
-    if period_s not in {1, 5, 10, 20, 30} and (period_s <= 0 or period_s % 60):
+    if period_s not in {1, 5, 10, 20, 30} and (not 0 < period_s < 1 << 31 or period_s % 60):
         raise invalid("The period must be 1, 5, 10, 20, 30 or a multiple of 60 seconds.")
+
+
+def window_of(start_s: float, end_s: float, period_s: int) -> Window:
+    """Round a time range as CloudWatch does. Raises AwsError for an invalid period."""
+    check_period(period_s)
+    step_s = min(period_s, 60)
+    return Window(
+        start_s=int(start_s // step_s * step_s), end_s=math.ceil(end_s), period_s=period_s
+    )
 
 
 def dimensions_of(given: Iterable[Mapping[str, str]]) -> Dimensions:

@@ -10,14 +10,16 @@ from typing import Any, Final
 from aws_api.cloudwatch import custom_metrics, queries
 from aws_api.cloudwatch.model import (
     STATISTICS,
+    Budget,
     Metric,
     Series,
     check_statistic,
     invalid,
     metric_of,
+    window_of,
 )
 from aws_api.cloudwatch.store import MetricStore
-from aws_api.cloudwatch.tables import DAY_S, HOUR_S, Budget
+from aws_api.cloudwatch.tables import DAY_S, HOUR_S
 from aws_api.names import ACCOUNT
 from aws_api.wire.errors import AwsError
 from boreal.errors import NotNow
@@ -33,8 +35,10 @@ _MAX_DATA_POINTS: Final = 100_800
 class CloudWatch:
     """The handler. `more` has further operations by name, which take the call's parameters."""
 
-    def __init__(self, store: MetricStore, more: Mapping[str, Operation] | None = None) -> None:
-        self._store = store
+    def __init__(
+        self, store: MetricStore, more: Mapping[str, Operation] | None = None, *, region: str = ""
+    ) -> None:
+        self._store, self._region = store, region
         self._operations: dict[str, Operation] = {
             "ListMetrics": self._list_metrics,
             "GetMetricData": self._get_data,
@@ -78,7 +82,10 @@ class CloudWatch:
             raise invalid("MaxDatapoints must be at least 1.")
         skipped = _offset(parameters, "InvalidNextToken")
         found = await queries.evaluate(
-            self._store, parameters["MetricDataQueries"], *_time_range(parameters)
+            self._store,
+            parameters["MetricDataQueries"],
+            *_time_range(parameters),
+            region=self._region,
         )
         descending = parameters.get("ScanBy") != "TimestampAscending"
         more = sum(len(each.points) for each in found) > skipped + most
@@ -103,7 +110,7 @@ class CloudWatch:
                 f"You have requested more than {_MAX_STATISTICS_POINTS} data points. "
                 "Increase the period or shorten the time range.",
             )
-        window = queries.window_of(start_s, end_s, parameters["Period"])
+        window = window_of(start_s, end_s, parameters["Period"])
         window = replace(window, unit=parameters.get("Unit"), with_values=bool(extended))
         found = await self._store.read(metric_of(parameters), window, Budget())
         points = [

@@ -5,19 +5,20 @@ from __future__ import annotations
 import json
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from sqlite3 import Connection
 from typing import Any, Final
 
 from aws_api.cloudwatch import tables
-from aws_api.cloudwatch.model import RDS, USAGE, Metric, Sample, StatisticSet
-from aws_api.cloudwatch.tables import DAY_S, HOUR_S, Budget, Limits, Window
+from aws_api.cloudwatch.model import RDS, USAGE, Budget, Metric, Sample, StatisticSet, Window
+from aws_api.cloudwatch.tables import DAY_S, Limits
 from aws_api.sqlite_file import SqliteFile
 
 LIMITS: Final = {
-    "usage": Limits(size_bytes=48 << 20, series=5_000, idle_s=HOUR_S),
-    "rds": Limits(size_bytes=96 << 20, series=20_000, idle_s=HOUR_S),
+    "usage": Limits(size_bytes=48 << 20, series=5_000),
+    "rds": Limits(size_bytes=96 << 20, series=20_000),
     "custom": Limits(size_bytes=32 << 20, series=2_000, idle_s=DAY_S),
 }
 """By file."""
@@ -95,6 +96,9 @@ class MetricStore:
     ) -> dict[tuple[int, str], StatisticSet]:
         """Statistics by the period's start and the unit, ascending. Raises AwsError."""
         file = self._files[_file_of(metric.namespace, metric.name)]
+        if window.end_s > self.clock():  # then a coarser resolution can answer for the last period
+            beyond_s = (window.start_s - window.end_s) % window.period_s
+            window = replace(window, end_s=window.end_s + beyond_s)
         return await file.run(lambda db: tables.read(db, metric, window, budget))
 
     async def expire(self) -> None:

@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from sqlite3 import Connection
 from typing import Any, Final
 
-from aws_api.cloudwatch.model import Metric, Rollup, Sample, StatisticSet, invalid, merged
+from aws_api.cloudwatch.model import Budget, Metric, Rollup, Sample, StatisticSet, Window, merged
 from aws_api.sqlite_file import used_bytes
 from aws_api.wire.errors import AwsError
 
@@ -76,36 +76,8 @@ class Limits:
 
     size_bytes: int
     series: int
-    idle_s: int
-    """At the limit, a new series replaces one that had no sample for this long."""
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Window:
-    """The periods that a read asks for."""
-
-    start_s: int
-    end_s: int
-    period_s: int
-    unit: str | None = None
-    with_values: bool = False
-    """Whether percentiles are wanted, which need the finest resolution."""
-
-
-class Budget:
-    """The work that one call may still cause, counted in points."""
-
-    def __init__(self, points: int = 1_000_000) -> None:
-        self._left = points
-
-    def spend(self, points: int) -> None:
-        """Raises AwsError once it is used up."""
-        self._left -= points
-        if self._left < 0:
-            raise invalid(
-                "The request needs too many data points. Ask for fewer metrics, a shorter time "
-                "range, or a longer period with a start time that is a multiple of it."
-            )
+    idle_s: int = 0
+    """At the limit, a new series replaces the one whose last sample is oldest, if it is so old."""
 
 
 def write(db: Connection, samples: Iterable[Sample], limits: Limits, now_s: float) -> None:
@@ -174,7 +146,7 @@ def _make_room_for_series(db: Connection, limits: Limits, now_s: float) -> None:
     if db.execute("select count(*) from series").fetchone()[0] < limits.series:
         return
     oldest, until_s = db.execute("select id, until_s from series order by until_s").fetchone()
-    if until_s > now_s - limits.idle_s:
+    if limits.idle_s and until_s > now_s - limits.idle_s:
         raise AwsError(
             "LimitExceeded",
             f"Boreal stores at most {limits.series} such metrics. A new one replaces one that has "

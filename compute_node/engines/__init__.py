@@ -30,6 +30,7 @@ from compute_node.cluster_view import ClusterView
 from compute_node.config import ComputeConfig, Settings
 from compute_node.iam_auth import Check
 from compute_node.incarnation import Incarnation
+from compute_node.metrics import IoCounts
 from compute_node.orders import Order, Orders
 from compute_node.sampling import Sampler
 from compute_node.storage.bundle_choice import BundleChoice
@@ -78,6 +79,11 @@ class Instance(ABC):
 
     @property
     @abstractmethod
+    def server_pid(self) -> int:
+        """The process id of its server; 0 while none runs. Any thread may read it."""
+
+    @property
+    @abstractmethod
     def has_served(self) -> bool:
         """Whether it reached the role it was last ordered to take, so its bundle is usable."""
 
@@ -93,6 +99,14 @@ class Instance(ABC):
     @abstractmethod
     def metrics(self) -> Iterator[Metric]:
         """The metrics of its server and role. Runs on the event loop."""
+
+    @abstractmethod
+    async def refresh_statistics(self) -> None:
+        """Return once `metrics` has new statistics of the server. The caller bounds the wait."""
+
+    @abstractmethod
+    def io_counts(self) -> IoCounts:
+        """Counts since it was created. They never fall, and can be read after `run` has ended."""
 
     @abstractmethod
     async def activity(self) -> compute_pb2.Activity:

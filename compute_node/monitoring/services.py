@@ -2,13 +2,21 @@
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
+
 from grpc import aio
 
-from boreal.rpc.generated import insights_pb2_grpc
+from boreal.rpc.generated import insights_pb2_grpc, metrics_pb2_grpc
 from compute_node.agent import Agent
 from compute_node.monitoring.insights_service import InsightsService
+from compute_node.monitoring.metrics_service import MetricsService
+from compute_node.monitoring.usage import UsageMeter
 
 
-def add_monitoring(server: aio.Server, agent: Agent) -> None:
-    """Add each service, before the server starts."""
+def add_monitoring(server: aio.Server, agent: Agent) -> Callable[[], Awaitable[None]]:
+    """Add each service, before the server starts. Await the result when the agent has ended."""
+    usage = UsageMeter(agent.engine.config, lambda: agent.server_pid)
+    metrics = MetricsService(agent, usage)
+    metrics_pb2_grpc.add_MetricsServicer_to_server(metrics, server)
     insights_pb2_grpc.add_InsightsServicer_to_server(InsightsService(agent), server)
+    return metrics.finish

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from dataclasses import dataclass
 
 from boreal.types import Lsn
 
@@ -12,8 +13,22 @@ MIN_DELAY_S = 0.001
 MAX_DELAY_S = 0.010
 FULL_MESSAGE_BYTES = 128 * 1024
 """A walsender message of this size (MAX_SEND_SIZE, walsender.c) is part of a larger write."""
+WRITE_IO_BYTES = 4096
+"""Aurora bills WAL that is sent together in these units, and its six copies once."""
 _SMOOTHING = 8
 """The number of groups over which the latency is averaged."""
+
+
+@dataclass(slots=True)
+class GroupCounts:
+    """Sums over the groups so far."""
+
+    write_ios: int = 0
+    sent_bytes: int = 0
+    durable: int = 0
+    """The groups that a write quorum has."""
+    took_s: float = 0.0
+    """The time from sending each of those to its quorum."""
 
 
 class GroupCommit:
@@ -32,6 +47,8 @@ class GroupCommit:
         """The WAL below `start` is durable. `send` is called whenever `end` advances."""
         self.end = start
         """The end of the WAL that may be sent. Read only."""
+        self.counts = GroupCounts()
+        """Read only."""
         self._send = send
         self._timers = timers
         self._log_end = self._vdl = start
@@ -55,6 +72,8 @@ class GroupCommit:
             took_s = self._loop.time() - self._began_at
             self._took_s += (took_s - self._took_s) / _SMOOTHING
             self._began_at = None
+            self.counts.durable += 1
+            self.counts.took_s += took_s
         self._flush()
 
     def stop(self) -> None:
@@ -77,10 +96,12 @@ class GroupCommit:
                 delay_s = min(max(self._took_s, MIN_DELAY_S), MAX_DELAY_S)
                 self._timer = self._loop.call_later(delay_s, self._on_timer)
             return
-        self.end = self._log_end
+        size_bytes, self.end = self._log_end - self.end, self._log_end
         self._last_group, self._arrivals = self._arrivals, 0
         self._began_at = self._loop.time()
         self._send()
+        self.counts.write_ios += -(-size_bytes // WRITE_IO_BYTES)
+        self.counts.sent_bytes += size_bytes
 
     def _on_timer(self) -> None:
         self._timer = None

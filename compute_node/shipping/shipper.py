@@ -20,7 +20,7 @@ from boreal.rpc.generated import control_pb2
 from boreal.types import Lsn, NodeName, VolumeId
 from compute_node.shipping.commit_latency import CommitLatency
 from compute_node.shipping.disk_fault import DiskFault, InjectedDiskFault
-from compute_node.shipping.group_commit import GroupCommit
+from compute_node.shipping.group_commit import GroupCommit, GroupCounts
 from compute_node.shipping.link import (
     LinkReport,
     LinkTiming,
@@ -201,6 +201,11 @@ class Shipper:
     def durability(self) -> Durations:
         """The commit latency histogram. Read only."""
         return self._durability.took
+
+    @property
+    def groups(self) -> GroupCounts:
+        """Sums over the groups of WAL that were sent. Read only."""
+        return self._outbox.group_commit.counts
 
     @property
     def batch_bytes(self) -> Sizes:

@@ -136,6 +136,8 @@ class VolumeClient:
         # Separate statistics: the latency of a range says nothing about that of a page.
         self.range_reads = ReadPath(limits.ranges, clock)
         self.bulk_reads = ReadPath(limits.bulk, clock)
+        self.pages_read = 0
+        """Existing pages that were read, hedged reads counted once. Read only."""
         self._background: set[asyncio.Task[Any]] = set()
 
     # --- membership ---
@@ -241,7 +243,7 @@ class VolumeClient:
 
         path = self.page_reads if count == 1 else self.range_reads
         what = Run(relation, first, count)
-        return await self._read(path, what, ask, node, pages=True, vital=vital)
+        return self._counted(await self._read(path, what, ask, node, pages=True, vital=vital))
 
     async def get_runs(
         self, runs: Sequence[tuple[RelationFork, BlockNumber, int]], lsn: Lsn
@@ -260,7 +262,7 @@ class VolumeClient:
             )
 
         what = f"{len(runs)} runs of pages"
-        pages = iter(await self._read(self.range_reads, what, ask, None, pages=True))
+        pages = iter(self._counted(await self._read(self.range_reads, what, ask, None, pages=True)))
         return [list(islice(pages, blocks)) for _, _, blocks in runs]
 
     async def list_relations(
@@ -475,6 +477,10 @@ class VolumeClient:
         return max(answers.values())[1]
 
     # --- internals ---
+
+    def _counted(self, pages: list[bytes | None]) -> list[bytes | None]:
+        self.pages_read += len(pages) - pages.count(None)
+        return pages
 
     async def _read(
         self,

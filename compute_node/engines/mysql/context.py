@@ -78,6 +78,7 @@ class InstanceContext:
     """The latest. The instance updates it."""
     server: Server | None = None
     """Set while `running` yields."""
+    _ended_misses: int = 0
 
     @asynccontextmanager
     async def running(
@@ -134,14 +135,19 @@ class InstanceContext:
             tasks.spawn(self.settings.follow(mysqld), "settings")
             tasks.spawn(self._refresh(mysqld), "refresh")
             await remove_orphaned_directories(path, state, mysqld.session)
-            statistics = Statistics(mysqld.session)
-            if config.metrics_port is not None:
-                tasks.spawn(statistics.run(), "statistics")
+            statistics = Statistics(mysqld.session, regularly=config.metrics_port is not None)
+            tasks.spawn(statistics.run(), "statistics")
             self.server = Server(mysqld=mysqld, pages=pages, lease=lease, statistics=statistics)
             try:
                 yield self.server
             finally:
-                self.server = None
+                self._ended_misses, self.server = self.buffer_misses, None
+
+    @property
+    def buffer_misses(self) -> int:
+        """Those of all its servers, as last polled."""
+        latest = self.server.statistics.latest if self.server else None
+        return self._ended_misses + (latest.pages_read if latest else 0)
 
     def write_replica_status(self) -> None:
         """Refresh `information_schema.replica_host_status`. Call it when a role changes."""

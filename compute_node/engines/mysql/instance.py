@@ -16,6 +16,7 @@ import pymysql
 from prometheus_client import Metric
 
 from boreal.engines.mysql.binaries import MysqlBinaries
+from boreal.engines.mysql.items import PAGE_BYTES
 from boreal.errors import BorealError, NotNow, NotWriter, StaleEpoch
 from boreal.observability import logs
 from boreal.rpc.edge import volume_ref
@@ -36,7 +37,13 @@ from compute_node.engines.mysql.verify.run import verify
 from compute_node.engines.mysql.writer import Writer
 from compute_node.incarnation import IncarnationState
 from compute_node.lease import FormerLease
-from compute_node.metrics import follower_metrics, storage_read_metrics, writer_metrics
+from compute_node.metrics import (
+    IoCounts,
+    follower_metrics,
+    read_io_metrics,
+    storage_read_metrics,
+    writer_metrics,
+)
 from compute_node.orders import Order, OrderKind, check_order
 from compute_node.sampling import Sampler
 from compute_node.shipping.shipper import storage_addresses
@@ -100,6 +107,12 @@ class MysqlInstance(Instance):
         return self._incarnation.state is IncarnationState.WRITER
 
     @property
+    def server_pid(self) -> int:
+        """That of `mysqld`, once it answers."""
+        server = self.context.server
+        return server.mysqld.pid if server else 0
+
+    @property
     def has_served(self) -> bool:
         """False during a promotion, and before a reader has caught up."""
         return self._promoted.is_set() or (self._reader is not None and self._reader.takes_clients)
@@ -135,6 +148,7 @@ class MysqlInstance(Instance):
     def metrics(self) -> Iterator[Metric]:
         """Metrics of page reads and the current role."""
         yield from storage_read_metrics(self._storage)
+        yield from read_io_metrics(self._storage.pages_read, PAGE_BYTES)
         if server := self.context.server:
             yield from page_metrics(server.pages)
             if server.statistics.latest is not None:
@@ -145,6 +159,18 @@ class MysqlInstance(Instance):
                 yield from follower_metrics(writer.publisher.followers, writer.shipper.vdl)
         if self._reader:
             yield from self._reader.metrics()
+
+    async def refresh_statistics(self) -> None:
+        """Query the status variables. Raises NotNow while no server runs."""
+        await self._require_server().statistics.refresh()
+
+    def io_counts(self) -> IoCounts:
+        """Of its servers in both roles."""
+        return IoCounts(
+            read_ios=self._storage.pages_read,
+            write_ios=self._writer.shipper.groups.write_ios if self._writer else 0,
+            buffer_misses=self.context.buffer_misses,
+        )
 
     # --- requests --------------------------------------------------------------------------------
 

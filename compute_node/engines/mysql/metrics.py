@@ -8,10 +8,11 @@ from pathlib import Path
 
 from prometheus_client import Metric
 
-from boreal.observability.metrics import counters, gauge, histograms
+from boreal.observability.metrics import counter, counters, gauge, histograms
 from compute_node.engines.mysql.pages import PageService
 from compute_node.engines.mysql.server.statistics import ServerStatistics
 from compute_node.engines.mysql.shim import Counters
+from compute_node.metrics import client_metrics
 
 _BLOCK_BYTES = 512
 """The unit of st_blocks on every file system (stat(2))."""
@@ -46,6 +47,27 @@ def statistics_metrics(latest: ServerStatistics) -> Iterator[Metric]:
     yield gauge(
         "boreal_mysql_sessions", "Sessions of MySQL, the agent's own included.", latest.sessions
     )
+    yield counter(
+        "boreal_mysql_write_commits_total",
+        "Committed InnoDB transactions that changed data.",
+        latest.write_commits,
+    )
+    yield counter("boreal_mysql_queries_total", "Statements of any kind.", latest.queries)
+    yield counters(
+        "boreal_mysql_statements_total",
+        "Statements by kind, the agent's own included.",
+        ("kind",),
+        (((kind,), count) for kind, count in latest.statements.items()),
+    )
+    yield counter(
+        "boreal_mysql_aborted_clients_total",
+        "Connections that ended without being closed properly.",
+        latest.aborted_clients,
+    )
+    yield gauge(
+        "boreal_mysql_history_length", "Undo logs that are not yet purged.", latest.history_length
+    )
+    yield from client_metrics(latest.clients, latest.deadlocks, latest.uptime_s)
 
 
 def flush_metrics(run_dir: Path) -> Iterator[Metric]:

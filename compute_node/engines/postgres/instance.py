@@ -32,7 +32,7 @@ from boreal.errors import (
 from boreal.observability import logs
 from boreal.rpc.edge import identity_directory, volume_ref
 from boreal.rpc.generated import compute_pb2
-from boreal.types import Epoch, Lsn, NodeName
+from boreal.types import PAGE_BYTES, Epoch, Lsn, NodeName
 from compute_node.cluster_view import ClusterView
 from compute_node.config import ComputeConfig
 from compute_node.engines import Instance, InstanceSpec
@@ -78,7 +78,13 @@ from compute_node.engines.postgres.writer import Writer
 from compute_node.iam_auth import TokenServer
 from compute_node.incarnation import IncarnationState
 from compute_node.lease import Lease
-from compute_node.metrics import follower_metrics, storage_read_metrics, writer_metrics
+from compute_node.metrics import (
+    IoCounts,
+    follower_metrics,
+    read_io_metrics,
+    storage_read_metrics,
+    writer_metrics,
+)
 from compute_node.orders import Order, OrderKind, check_order
 from compute_node.sampling import Sampler
 from compute_node.shipping.disk_fault import DiskFault
@@ -129,7 +135,7 @@ class PostgresInstance(Instance):
         self._hot_pages = HotPages(
             self.postgres, spec.incarnation, lambda: self._view.writer_address
         )
-        self._statistics = Statistics(self.postgres)
+        self._statistics = Statistics(self.postgres, regularly=config.metrics_port is not None)
         self._cache: BoundedCache | None = None
         self._reader: Reader | None = None
         """Set during the restore. It stops running when the promotion begins."""
@@ -167,6 +173,11 @@ class PostgresInstance(Instance):
         if self._incarnation.state is IncarnationState.PROMOTING:
             return False  # the reader's quorum probe has stopped
         return self._reader is not None and self._reader.cut_off
+
+    @property
+    def server_pid(self) -> int:
+        """The postmaster's."""
+        return self.postgres.pid
 
     @property
     def has_served(self) -> bool:
@@ -210,11 +221,25 @@ class PostgresInstance(Instance):
         if self._context is not None:
             yield from page_metrics(self._context.pages)
         yield from storage_read_metrics(self._storage)
+        yield from read_io_metrics(self.io_counts().read_ios, PAGE_BYTES)
         if writer := self._writer:
             yield from writer_metrics(writer.shipper, writer.lease, writer.pgmrpl)
             yield from follower_metrics(writer.publisher.followers, self._vdl)
         elif self._reader:
             yield from replay_metrics(self._reader, self._vdl, self._hot_pages.listed)
+
+    async def refresh_statistics(self) -> None:
+        """Query pg_stat_database."""
+        await self._statistics.refresh()
+
+    def io_counts(self) -> IoCounts:
+        """Backends count the pages that they read over direct connections themselves."""
+        direct = self._context.pages.direct.pages if self._context else 0
+        return IoCounts(
+            read_ios=self._storage.pages_read + direct,
+            write_ios=self._writer.shipper.groups.write_ios if self._writer else 0,
+            buffer_misses=self._statistics.latest.blocks_read if self._statistics.latest else 0,
+        )
 
     # --- requests --------------------------------------------------------------------------------
 
@@ -311,8 +336,7 @@ class PostgresInstance(Instance):
         spawn(self._exchange_files(), "replica status")
         spawn(context.capacity.run(self.postgres), "capacity")
         spawn(self._hot_pages.run(), "hot pages")
-        if self._config.metrics_port is not None:
-            spawn(self._statistics.run(), "statistics")
+        spawn(self._statistics.run(), "statistics")
         if self._config.cache_bytes:
             spawn(self._bound_cache(context.pages), "cache")
         following = spawn(self._follow_orders(context, reader, reading, spawn), "orders")

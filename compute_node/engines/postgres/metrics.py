@@ -15,7 +15,7 @@ from boreal.types import Lsn
 from compute_node.engines.postgres.pages.service import PagePath, PageService
 from compute_node.engines.postgres.reader import Reader
 from compute_node.engines.postgres.server.statistics import DatabaseStatistics
-from compute_node.metrics import reader_metrics
+from compute_node.metrics import client_metrics, reader_metrics
 
 _BLOCK_BYTES = 512
 """The unit of st_blocks on every file system (stat(2))."""
@@ -81,6 +81,12 @@ def statistics_metrics(latest: DatabaseStatistics) -> Iterator[Metric]:
         "Sessions of PostgreSQL, the agent's own included.",
         latest.sessions,
     )
+    yield gauge(
+        "boreal_postgres_oldest_xid_age",
+        "The age of the oldest transaction id that is not frozen.",
+        latest.oldest_xid_age,
+    )
+    yield from client_metrics(latest.clients, latest.deadlocks, latest.uptime_s)
 
 
 def page_metrics(pages: PageService) -> Iterator[Metric]:

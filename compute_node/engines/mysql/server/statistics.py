@@ -2,64 +2,94 @@
 
 from __future__ import annotations
 
-import asyncio
+from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import NoReturn
 
 import pymysql
 
 from boreal.observability import logs
-from boreal.waiting import until_beat_s
+from compute_node.engines.mysql.server.clients import CLIENTS
 from compute_node.engines.mysql.server.session import Session
+from compute_node.server_statistics import Poller
 
-_EVERY_S = 5.0
-"""Scrapes come every 15 seconds or so."""
 _COMMITS = ("trx_rw_commits", "trx_ro_commits", "trx_nl_ro_commits")
-_COUNTERS = (*_COMMITS, "trx_rollbacks", "buffer_pool_read_requests", "buffer_pool_reads")
+_COUNTERS = (
+    *_COMMITS,
+    *("trx_rollbacks", "buffer_pool_read_requests", "buffer_pool_reads"),
+    *("lock_deadlocks", "trx_rseg_history_len"),
+)
+_STATEMENTS = {
+    "select": ("Com_select",),
+    "insert": ("Com_insert", "Com_insert_select", "Com_replace", "Com_replace_select"),
+    "update": ("Com_update", "Com_update_multi"),
+    "delete": ("Com_delete", "Com_delete_multi"),
+    "ddl": (
+        *(f"Com_{verb}_{kind}" for verb in ("create", "alter", "drop") for kind in ("db", "table")),
+        *(f"Com_{verb}_{kind}" for verb in ("create", "drop") for kind in ("index", "view")),
+        *("Com_rename_table", "Com_truncate"),
+    ),
+}
+_STATUS = (
+    *("Threads_connected", "Uptime", "Queries", "Aborted_clients"),
+    *(name for names in _STATEMENTS.values() for name in names),
+)
 _ENABLE = "SET GLOBAL innodb_monitor_enable = 'module_trx'"
-_QUERY = f"SELECT name, count FROM information_schema.innodb_metrics WHERE name IN {_COUNTERS}"  # noqa: S608
+_QUERY = f"""
+    SELECT name, count FROM information_schema.innodb_metrics WHERE name IN {_COUNTERS}
+    UNION ALL SELECT 'clients', count(*) FROM ({CLIENTS}) AS clients"""  # noqa: S608
+_STATUS_QUERY = f"SHOW GLOBAL STATUS WHERE Variable_name IN {_STATUS}"
 
 _log = logs.Log()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ServerStatistics:
-    """Counts since the server's start."""
+    """Counts since the server's start, and from `sessions` on the present state."""
 
     commits: int
+    write_commits: int
     rollbacks: int
     pages_hit: int
     pages_read: int
+    deadlocks: int
+    aborted_clients: int
+    queries: int
+    statements: Mapping[str, int]
+    """By kind."""
     sessions: int
-    """The current number."""
+    clients: int
+    history_length: int
+    uptime_s: int
 
 
-class Statistics:
+class Statistics(Poller[ServerStatistics]):
     """Polls the statistics of one running server."""
 
-    def __init__(self, session: Session) -> None:
+    def __init__(self, session: Session, *, regularly: bool) -> None:
+        super().__init__(self._ask, regularly=regularly)
         self._session = session
-        self.latest: ServerStatistics | None = None
-        """None until the first result."""
 
-    async def run(self) -> NoReturn:
-        """Poll until cancelled."""
-        while True:
-            try:
-                if self.latest is None:
-                    await self._session.execute(_ENABLE)
-                self.latest = await self._ask()
-            except pymysql.Error as error:
-                _log.info("could not query MySQL's statistics", reason=str(error))
-            await asyncio.sleep(until_beat_s(_EVERY_S))
-
-    async def _ask(self) -> ServerStatistics:
-        counts: dict[str, int] = dict(await self._session.execute(_QUERY))
-        ((_, sessions),) = await self._session.execute("SHOW STATUS LIKE 'Threads_connected'")
+    async def _ask(self) -> ServerStatistics | None:
+        try:
+            if self.latest is None:
+                await self._session.execute(_ENABLE)
+            rows = await self._session.execute(_QUERY) + await self._session.execute(_STATUS_QUERY)
+        except pymysql.Error as error:
+            _log.info("could not query MySQL's statistics", reason=str(error))
+            return None
+        counts = {name: int(value) for name, value in rows}
         return ServerStatistics(
             commits=sum(counts[name] for name in _COMMITS),
+            write_commits=counts["trx_rw_commits"],
             rollbacks=counts["trx_rollbacks"],
             pages_hit=max(0, counts["buffer_pool_read_requests"] - counts["buffer_pool_reads"]),
             pages_read=counts["buffer_pool_reads"],
-            sessions=int(sessions),
+            deadlocks=counts["lock_deadlocks"],
+            aborted_clients=counts["Aborted_clients"],
+            queries=counts["Queries"],
+            statements={kind: sum(map(counts.__getitem__, x)) for kind, x in _STATEMENTS.items()},
+            sessions=counts["Threads_connected"],
+            clients=counts["clients"],
+            history_length=counts["trx_rseg_history_len"],
+            uptime_s=counts["Uptime"],
         )

@@ -2,67 +2,114 @@
 
 from __future__ import annotations
 
-import asyncio
+from contextlib import AsyncExitStack
 from dataclasses import dataclass
-from typing import LiteralString, NoReturn
+from typing import LiteralString, NoReturn, cast
 
 import psycopg
 
 from boreal.observability import logs
+from compute_node.config import ADMIN
 from compute_node.engines.postgres.server.server import Connection, Postgres
+from compute_node.server_statistics import Poller
 
-EVERY_S = 5.0
-"""Scrapes come every 15 seconds or so."""
+_COUNTERS = 5
 _QUERY: LiteralString = """
-    select sum(xact_commit)::int8, sum(xact_rollback)::int8, sum(blks_hit)::int8,
-           sum(blks_read)::int8, sum(numbackends)::int8
-    from pg_stat_database"""
+    select
+        (select array_agg(
+                    array[datid::int8, xact_commit, xact_rollback, blks_hit, blks_read, deadlocks])
+         from pg_stat_database),
+        count(datid),
+        count(*) filter (where backend_type = 'client backend' and usename <> %s),
+        (select max(age(datfrozenxid)) from pg_database where datconnlimit <> -2),
+        extract(epoch from now() - pg_postmaster_start_time())::float8
+    from pg_stat_activity"""
+"""A datconnlimit of -2 marks an interrupted DROP DATABASE."""
 
 _log = logs.Log()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DatabaseStatistics:
-    """Sums over all databases in pg_stat_database."""
+    """Counts of all databases since the first poll, and the present state."""
 
     commits: int
     rollbacks: int
     blocks_hit: int
     blocks_read: int
+    deadlocks: int
     sessions: int
-    """The current number of backends."""
+    clients: int
+    """The sessions that are not the agent's or PostgreSQL's own."""
+    oldest_xid_age: int
+    uptime_s: float
 
 
-class Statistics:
+class Totals:
+    """Sums counters of databases that may be dropped or reset. Pure.
+
+    What the first result holds is not counted: PostgreSQL keeps it across a clean restart.
+    """
+
+    def __init__(self) -> None:
+        self._seen: dict[int, list[int]] | None = None
+        self._sums = [0] * _COUNTERS
+
+    def add(self, rows: list[list[int]]) -> list[int]:
+        """Take each database's oid and counters, and return the sums so far."""
+        current = {oid: counters for oid, *counters in rows}
+        for oid, counters in current.items() if self._seen is not None else ():
+            before = (self._seen or {}).get(oid, [0] * _COUNTERS)
+            was_reset = any(now < then for now, then in zip(counters, before, strict=True))
+            for index, now in enumerate(counters):
+                self._sums[index] += now if was_reset else now - before[index]
+        self._seen = current
+        return list(self._sums)
+
+
+class Statistics(Poller[DatabaseStatistics]):
     """Polls the statistics of one running PostgreSQL.
 
     It is separate from `Postgres.check_health`, which can end the incarnation: this query reads
     catalog pages that may have to come from storage, and may be slow.
     """
 
-    def __init__(self, postgres: Postgres) -> None:
+    def __init__(self, postgres: Postgres, *, regularly: bool) -> None:
+        super().__init__(self._ask, regularly=regularly)
         self._postgres = postgres
-        self.latest: DatabaseStatistics | None = None
-        """None until the first result."""
+        self._stack = AsyncExitStack()
+        self._connection: Connection | None = None
+        self._totals = Totals()
 
     async def run(self) -> NoReturn:
         """Poll until cancelled."""
-        while True:
-            try:
-                async with self._postgres.connect() as connection:
-                    while True:
-                        self.latest = await _ask(connection)
-                        await asyncio.sleep(EVERY_S)
-            except psycopg.Error as error:  # it is shutting down, or terminated this session
-                _log.info("could not query pg_stat_database", reason=str(error).strip())
-            await asyncio.sleep(EVERY_S)
+        try:
+            await super().run()
+        finally:
+            await self._stack.aclose()
 
-
-async def _ask(connection: Connection) -> DatabaseStatistics:
-    row = await (await connection.execute(_QUERY)).fetchone()
-    if row is None:
-        raise psycopg.DataError("an aggregate without a row")
-    commits, rollbacks, hit, read, sessions = (int(str(value or 0)) for value in row)
-    return DatabaseStatistics(
-        commits=commits, rollbacks=rollbacks, blocks_hit=hit, blocks_read=read, sessions=sessions
-    )
+    async def _ask(self) -> DatabaseStatistics | None:
+        try:
+            if self._connection is None:
+                self._connection = await self._stack.enter_async_context(self._postgres.connect())
+            row = await (await self._connection.execute(_QUERY, (ADMIN,), prepare=True)).fetchone()
+        except psycopg.Error as error:  # it is shutting down, or terminated this session
+            _log.info("could not query pg_stat_database", reason=str(error).strip())
+            self._connection = None
+            await self._stack.aclose()
+            return None
+        rows, sessions, clients, age, uptime_s = cast(
+            "tuple[list[list[int]], int, int, int, float]", row
+        )
+        commits, rollbacks, hit, read, deadlocks = self._totals.add(rows)
+        return DatabaseStatistics(
+            commits=commits,
+            rollbacks=rollbacks,
+            blocks_hit=hit,
+            blocks_read=read,
+            deadlocks=deadlocks,
+            sessions=sessions,
+            clients=clients,
+            oldest_xid_age=age,
+            uptime_s=uptime_s,
+        )

@@ -1,0 +1,1 @@
+"""CloudWatch's metric math, search expressions and dynamic labels. Pure."""

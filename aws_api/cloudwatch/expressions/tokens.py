@@ -1,0 +1,80 @@
+"""The tokenizer of metric math and of search expressions. Linear in the length of the text."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Final, NamedTuple
+
+from aws_api.cloudwatch.model import invalid
+from aws_api.wire.errors import AwsError
+
+MAX_CHARACTERS: Final = 2048
+_MAX_DEPTH: Final = 32
+_ESCAPE: Final = re.compile(r"\\(.)", re.DOTALL)
+
+
+class Token(NamedTuple):
+    """`kind` is the name of the pattern's group, or `end`."""
+
+    kind: str
+    text: str
+    position: int
+
+
+def unquoted(text: str) -> str:
+    """The content of a quoted string, in which a backslash escapes any character."""
+    return _ESCAPE.sub(r"\1", text[1:-1])
+
+
+class Tokens:
+    """A cursor for a recursive-descent parser. Its errors are AwsErrors that name the position."""
+
+    def __init__(self, pattern: re.Pattern[str], text: str, what: str) -> None:
+        """`pattern` has a named group for each kind of token; `space` is skipped."""
+        if len(text) > MAX_CHARACTERS:
+            raise invalid(f"The {what} is longer than {MAX_CHARACTERS} characters.")
+        self._what, self._depth = what, 0
+        self._rest = self._scan(pattern, text)
+        self.next = next(self._rest)
+
+    def _scan(self, pattern: re.Pattern[str], text: str) -> Iterator[Token]:
+        position = 0
+        while position < len(text):
+            found = pattern.match(text, position)
+            if found is None:
+                raise self.unexpected(Token("", text[position], position))
+            if found.lastgroup != "space":
+                yield Token(found.lastgroup or "", found.group(), position)
+            position = found.end()
+        while True:
+            yield Token("end", "", position)
+
+    def take(self) -> Token:
+        """Return the next token and advance."""
+        token, self.next = self.next, next(self._rest)
+        return token
+
+    def accept(self, *texts: str) -> str | None:
+        """Take the next token if it is one of these."""
+        return self.take().text if self.next.text in texts else None
+
+    def expect(self, text: str) -> None:
+        """Take the next token, which must be this one. The end is the empty text."""
+        if self.accept(text) is None:
+            raise self.unexpected(self.next)
+
+    def unexpected(self, token: Token) -> AwsError:
+        """The error for a token that does not fit."""
+        found = repr(token.text[:40]) if token.text else "end"
+        return invalid(f"Unexpected {found} at character {token.position + 1} of the {self._what}.")
+
+    @contextmanager
+    def nested(self) -> Iterator[None]:
+        """Enter a level of recursion."""
+        self._depth += 1
+        if self._depth > _MAX_DEPTH:
+            raise invalid(f"The {self._what} is nested deeper than {_MAX_DEPTH} levels.")
+        yield
+        self._depth -= 1

@@ -1,0 +1,120 @@
+"""Turns the agents' meters into a cluster's billed sums. Pure.
+
+Invariant: a `Ledger` says how far each meter has been counted, and is stored in one transaction
+with the samples that count it. Meters are cumulative, so a reading that is lost or repeated changes
+no sum.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field, replace
+from typing import Any, Final
+
+from aws_api.cloudwatch.capacity import capacity_range, used_capacity
+from aws_api.cloudwatch.instance_metrics import is_serverless
+from aws_api.cloudwatch.model import RDS, USAGE, Dimensions, Rollup, Sample, StatisticSet
+from aws_api.cloudwatch.tables import DAY_S
+from aws_api.rds.resources import Cluster, Instance
+from boreal.rpc.generated.metrics_pb2 import Meter, MeterTotals, MetricsReading
+
+_VOLUME_REPORTING_S: Final = 300
+_FIELDS: Final = tuple(MeterTotals.DESCRIPTOR.fields_by_name)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Ledger:
+    """What has been counted for one cluster. Its fields are part of the stored format."""
+
+    from_s: float
+    until_s: float
+    """MeteredSeconds covers the time between these two."""
+    meters: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
+    """By the catalog's name of the instance: its meter's `id`, `run`, `totals`, and `seen_s`."""
+    volume_id: str = ""
+    volume_bytes: int = 0
+    """As last measured. It holds while no writer runs."""
+
+
+def count_reading(
+    ledger: Ledger, instance: Instance, reading: MetricsReading, time_s: float
+) -> tuple[Ledger, list[Sample]]:
+    """Count what the instance has used since its meter was last counted."""
+    meter, cluster = reading.meter, instance.cluster
+    seen = ledger.meters.get(instance.spec.name, {})
+    grown = _growth(seen if seen.get("id") == meter.id else {}, meter)
+    samples = list(_usage(instance, grown, reading.memory_bytes, time_s))
+    from_s = min(ledger.from_s, max(meter.began_unix_s, cluster.created_at))
+    if from_s < ledger.from_s:  # the meter ran before the service knew of the cluster
+        samples.append(_total(cluster, "MeteredSeconds", "Seconds", ledger.from_s - from_s, time_s))
+    totals = {name: getattr(meter.totals, name) for name in _FIELDS}
+    counted = {"id": meter.id, "run": meter.run, "totals": totals, "seen_s": time_s}
+    ledger = replace(ledger, from_s=from_s, meters={**ledger.meters, instance.spec.name: counted})
+    if reading.volume_bytes:
+        ledger = replace(ledger, volume_id=reading.volume_id, volume_bytes=reading.volume_bytes)
+    return ledger, samples
+
+
+def count_time(
+    ledger: Ledger, cluster: Cluster, now_s: float, time_s: float
+) -> tuple[Ledger, list[Sample]]:
+    """Count the time until `now_s` and report the volume's size, whether or not anything runs."""
+    samples, time_s = [], max(time_s, cluster.created_at)
+    if now_s > ledger.until_s:
+        samples.append(_total(cluster, "MeteredSeconds", "Seconds", now_s - ledger.until_s, time_s))
+    if ledger.volume_bytes and ledger.volume_id == cluster.state.volume_id:
+        size = _volume(cluster, "VolumeBytesUsed", "Bytes", ledger.volume_bytes, time_s)
+        samples.append(replace(size, rollup=Rollup.PEAK))
+    present = {each.spec.name for each in cluster.instances}
+    meters = {
+        name: each
+        for name, each in ledger.meters.items()
+        if name in present or each["seen_s"] > now_s - DAY_S
+    }
+    return replace(ledger, until_s=max(now_s, ledger.until_s), meters=meters), samples
+
+
+def _growth(seen: Mapping[str, Any], meter: Meter) -> dict[str, float]:
+    """A run that follows a crash starts below what was seen, and all of it is new."""
+    grown = {}
+    for name in _FIELDS:
+        counted = seen["totals"][name] if seen else 0
+        if seen and seen["run"] != meter.run:
+            counted = min(counted, getattr(meter.base, name))
+        grown[name] = max(0, getattr(meter.totals, name) - counted)
+    return grown
+
+
+def _usage(
+    instance: Instance, grown: Mapping[str, float], memory_bytes: int, time_s: float
+) -> Iterator[Sample]:
+    cluster, seconds = instance.cluster, grown["running_s"]
+    yield _volume(cluster, "VolumeReadIOPs", "Count", grown["read_ios"], time_s)
+    yield _volume(cluster, "VolumeWriteIOPs", "Count", grown["write_ios"], time_s)
+    yield _total(cluster, "BufferMisses", "Count", grown["buffer_misses"], time_s)
+    if not is_serverless(instance):
+        by_class = (("DBInstanceClass", instance.options["DBInstanceClass"]),)
+        yield _total(cluster, "InstanceSeconds", "Seconds", seconds, time_s, by_class)
+    elif seconds:
+        cpus = grown["cpu_s"] / seconds
+        units = used_capacity(cpus, memory_bytes, *capacity_range(cluster.options))
+        yield _total(cluster, "ACUSeconds", "Seconds", units * seconds, time_s)
+
+
+def _volume(cluster: Cluster, name: str, unit: str, value: float, time_s: float) -> Sample:
+    sample = _total(cluster, name, unit, value, time_s)
+    return replace(sample, namespace=RDS, reporting_s=_VOLUME_REPORTING_S)
+
+
+def _total(
+    cluster: Cluster, name: str, unit: str, value: float, time_s: float, more: Dimensions = ()
+) -> Sample:
+    return Sample(
+        namespace=USAGE,
+        name=name,
+        dimension_sets=((("DBClusterIdentifier", cluster.name), *more),),
+        unit=unit,
+        time_s=time_s,
+        values=StatisticSet.of(value),
+        rollup=Rollup.TOTAL,
+    )

@@ -1,0 +1,74 @@
+"""An instance's billed usage. It outlasts a clean exit, such as a pause, in a file."""
+
+from __future__ import annotations
+
+import json
+import time
+import uuid
+from pathlib import Path
+from typing import Final
+
+from boreal.files import write_atomic
+from boreal.observability import logs
+from boreal.rpc.generated import metrics_pb2
+from compute_node.metrics import IoCounts
+
+_FILE: Final = "meter.json"
+_FORMAT: Final = 1
+
+_log = logs.Log()
+
+
+class Meter:
+    """Adds this run's counts to those that the last clean exit saved."""
+
+    def __init__(self, instance_dir: Path) -> None:
+        """Without a usable file, a new meter begins."""
+        self._path = instance_dir / _FILE
+        self._started = time.monotonic()
+        self._saved = _load(self._path) or metrics_pb2.Meter(
+            id=uuid.uuid4().hex, began_unix_s=time.time()
+        )
+        self._saved.run = uuid.uuid4().hex
+
+    def read(self, cpu_s: float, io: IoCounts) -> metrics_pb2.Meter:
+        """The meter, given the counts of this run."""
+        base = self._saved.base
+        totals = metrics_pb2.MeterTotals(
+            running_s=base.running_s + time.monotonic() - self._started,
+            cpu_s=base.cpu_s + cpu_s,
+            read_ios=base.read_ios + io.read_ios,
+            write_ios=base.write_ios + io.write_ios,
+            buffer_misses=base.buffer_misses + io.buffer_misses,
+        )
+        meter = metrics_pb2.Meter(totals=totals)
+        meter.MergeFrom(self._saved)
+        return meter
+
+    def save(self, meter: metrics_pb2.Meter) -> None:
+        """Keep it for the next run. Blocks. A failure is logged: the agent must exit anyway."""
+        content = {
+            "format": _FORMAT,
+            "id": meter.id,
+            "began_unix_s": meter.began_unix_s,
+            "totals": {field.name: value for field, value in meter.totals.ListFields()},
+        }
+        try:
+            write_atomic(self._path, json.dumps(content) + "\n")
+        except OSError as error:
+            _log.warning("the usage counters were not saved", why=str(error))
+
+
+def _load(path: Path) -> metrics_pb2.Meter | None:
+    try:
+        saved = json.loads(path.read_text())
+        if saved["format"] == _FORMAT:
+            base = metrics_pb2.MeterTotals(**saved["totals"])
+            return metrics_pb2.Meter(id=saved["id"], began_unix_s=saved["began_unix_s"], base=base)
+        why = f"it has format {saved['format']}"
+    except FileNotFoundError:
+        return None
+    except (OSError, ValueError, LookupError, TypeError) as error:
+        why = repr(error)
+    _log.warning("the usage counters start from zero", file=str(path), why=why)
+    return None

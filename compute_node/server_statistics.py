@@ -1,0 +1,44 @@
+"""Keeps the latest statistics of a database server, for scrapes and for CloudWatch."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from typing import Final, Generic, NoReturn, TypeVar
+
+_T = TypeVar("_T")
+_EVERY_S: Final = 5.0
+"""Scrapes come every 15 seconds or so."""
+
+
+class Poller(Generic[_T]):
+    """Polls on request, and regularly if the agent is scraped. Only one poll runs at a time."""
+
+    def __init__(self, poll: Callable[[], Awaitable[_T | None]], *, regularly: bool) -> None:
+        """`poll` returns None if the server does not answer."""
+        self._poll = poll
+        self._every_s = _EVERY_S if regularly else None
+        self._wanted = asyncio.Event()
+        self._polled = asyncio.Event()
+        self.latest: _T | None = None
+        """None until the first result."""
+        if regularly:
+            self._wanted.set()
+
+    async def run(self) -> NoReturn:
+        """Poll until cancelled."""
+        while True:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(self._every_s):
+                    await self._wanted.wait()
+            self._wanted.clear()
+            if (result := await self._poll()) is not None:
+                self.latest = result
+                self._polled.set()
+
+    async def refresh(self) -> None:
+        """Return once there is a new result. The caller bounds the wait."""
+        self._polled.clear()
+        self._wanted.set()
+        await self._polled.wait()
