@@ -74,9 +74,10 @@ def _compiled(pattern: str) -> re.Pattern[str]:
     Some nest repetitions: (?:-?[a-zA-Z0-9]+)*. Backtracking would take minutes on a 30-letter name
     that does not match. A possessive inner quantifier accepts the same strings.
     """
+    flags = re.UNICODE if r"\p{" in pattern else re.ASCII  # Java's \w and \d are ASCII
     for theirs, ours in _JAVA_CLASSES.items():
         pattern = pattern.replace(theirs, ours)
-    return re.compile(re.sub(r"\]\+\)(?=[*+{])", "]++)", pattern))
+    return re.compile(re.sub(r"\]\+\)(?=[*+{])", "]++)", pattern), flags)
 
 
 def check_members(shape: StructureShape, members: Collection[str], path: str) -> None:

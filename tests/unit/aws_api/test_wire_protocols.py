@@ -156,6 +156,13 @@ def test_a_form_cannot_repeat_a_key_of_a_map():
         parse(service("sns"), Request(method="POST", path="/", body=body))
 
 
+def test_a_word_in_a_pattern_is_ascii_and_a_letter_is_not():
+    model = service("iam").model
+    check(model.shape_for("tagKeyType"), "größe", "Key")
+    with pytest.raises(InvalidRequest):
+        check(model.shape_for("userNameType"), "größe", "UserName")
+
+
 @pytest.mark.parametrize("name", SERVED)
 def test_every_pattern_of_a_model_can_be_checked(name):
     """The patterns are Java's. None may fail to compile, and few match a control character."""
