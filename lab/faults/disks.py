@@ -31,9 +31,15 @@ def enable_fault(config: ClusterConfig, names: Iterable[str]) -> None:
         _flag(config, name).touch()
 
 
+def disable_fault(config: ClusterConfig, names: Iterable[str]) -> None:
+    """Switch the preloaded fault off."""
+    for name in names:
+        _flag(config, name).unlink(missing_ok=True)
+
+
 def restore(config: ClusterConfig, name: str) -> None:
     """Restart a node without the library."""
-    _flag(config, name).unlink(missing_ok=True)
+    disable_fault(config, [name])
     LocalProcesses(config.data_dir).restart(name, command_line(config, name))
 
 
