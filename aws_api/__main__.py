@@ -109,7 +109,11 @@ async def _serve(config: ServerConfig, context: RdsContext) -> None:
     host, port = config.host, config.port
     async with services.running(context, config.data_dir / aws.NAME) as running:
         secret_of = AccessKeys(config.keys).secret_of
-        runner = Runner(application(running.handlers, secret_of, unsigned=running.unsigned))
+        runner = Runner(
+            application(
+                running.handlers, secret_of, unsigned=running.unsigned, issued=running.issued
+            )
+        )
         await runner.setup()
         try:
             try:

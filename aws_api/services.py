@@ -17,6 +17,7 @@ from aws_api.cloudwatch.collector import Collector as MetricCollector
 from aws_api.cloudwatch.service import CloudWatch
 from aws_api.cloudwatch.store import MetricStore
 from aws_api.data.api import DataApi
+from aws_api.iam import authorization, logins, principals
 from aws_api.iam import service as iam
 from aws_api.iam.directory import Directory
 from aws_api.insights.collector import Collector
@@ -32,6 +33,7 @@ from aws_api.secrets.service import SecretsManager
 from aws_api.sns.outbox import Outbox
 from aws_api.sns.service import Sns
 from aws_api.wire.server import Handler, UnsignedHandler
+from aws_api.wire.signature import IssuedSecrets
 from boreal.observability import logs
 
 Loop = Callable[[], Coroutine[Any, Any, object]]
@@ -47,8 +49,9 @@ class Services:
     """What the HTTP server calls."""
 
     handlers: dict[str, Handler]
-    """By signing name."""
+    """By signing name. They authorize each call."""
     unsigned: UnsignedHandler
+    issued: IssuedSecrets
 
 
 @asynccontextmanager
@@ -88,6 +91,7 @@ async def running(context: RdsContext, directory: Path) -> AsyncIterator[Service
             partial(reconciler.run, context),
             partial(reconciler.keep_backups, context),
             MetricCollector(context, metrics).run,
+            partial(logins.serve, context),
             secrets.rotate_on_schedule,
             insights.collect,
             insights.maintain,
@@ -98,7 +102,11 @@ async def running(context: RdsContext, directory: Path) -> AsyncIterator[Service
         ]
         stack.push_async_callback(_stop, context, [asyncio.create_task(_keep(x)) for x in loops])
         stack.push_async_callback(data.close)
-        yield Services(handlers=handlers, unsigned=sns.answer_unsigned)
+        yield Services(
+            handlers=authorization.guarded(context, handlers),
+            unsigned=sns.answer_unsigned,
+            issued=partial(principals.secret_of, identities),
+        )
 
 
 async def _keep(loop: Loop) -> NoReturn:

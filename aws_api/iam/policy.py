@@ -45,8 +45,20 @@ class _Selection:
     patterns: Wildcards
     negated: bool
 
-    def __contains__(self, text: str) -> bool:
-        return self.patterns.match(text) != self.negated
+    def covers(self, *names: str) -> bool:
+        """`names` are those of one thing."""
+        return any(map(self.patterns.match, names)) != self.negated
+
+
+@dataclass(frozen=True, slots=True)
+class _Principals:
+    """`Principal`: ARNs, service names or `ANYONE`."""
+
+    names: frozenset[str]
+
+    def covers(self, *names: str) -> bool:
+        """`names` are those of one caller."""
+        return not self.names.isdisjoint(names)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -55,8 +67,7 @@ class Statement:
 
     allows: bool
     actions: _Selection
-    targets: _Selection | frozenset[str]
-    """The resources; in a trust policy the principals: ARNs, service names or `ANYONE`."""
+    targets: _Selection | _Principals
 
 
 Policy = tuple[Statement, ...]
@@ -66,7 +77,7 @@ def decide(statements: Iterable[Statement], action: str, *targets: str) -> Decis
     """An explicit Deny wins; otherwise an Allow is needed. `targets` are names of one thing."""
     decision, action = Decision.IMPLICIT_DENY, action.lower()
     for each in statements:
-        if action in each.actions and any(target in each.targets for target in targets):
+        if each.actions.covers(action) and each.targets.covers(*targets):
             if not each.allows:
                 return Decision.EXPLICIT_DENY
             decision = Decision.ALLOWED
@@ -91,14 +102,14 @@ def parse(document: str) -> Policy:
 def parse_trust(document: str) -> Policy:
     """Parse a role's trust policy. Raises AwsError."""
     return tuple(
-        _statement(each, frozenset(_principals(each)))
+        _statement(each, _Principals(frozenset(_principals(each))))
         for each in _statements(document, ("Principal",))
     )
 
 
 def named_identities(trust: Policy) -> set[str]:
     """The ARNs of the users and roles in a trust policy."""
-    lists = (each.targets for each in trust if isinstance(each.targets, frozenset))
+    lists = (each.targets.names for each in trust if isinstance(each.targets, _Principals))
     return {name for names in lists for name in names if name.startswith(_OWN_PRINCIPALS)}
 
 
@@ -145,7 +156,7 @@ def _check_elements(content: object, known: Collection[str], what: str) -> None:
             raise malformed(f"{what} cannot have {name!r}. Boreal evaluates {usable}.")
 
 
-def _statement(given: Mapping[str, Any], targets: _Selection | frozenset[str]) -> Statement:
+def _statement(given: Mapping[str, Any], targets: _Selection | _Principals) -> Statement:
     if given.get("Effect") not in ("Allow", "Deny"):
         raise malformed("A statement's Effect must be Allow or Deny.")
     actions, negated = _either(given, "Action")

@@ -38,32 +38,28 @@ class Principal:
     session_statements: Policy | None = None
     """If there are session policies, they must allow a call, too."""
 
-    def decide(self, action: str, resource: str) -> Decision:
-        """What the identity's policies say, without those of the session."""
-        if self.identity is None:
-            return Decision.ALLOWED
-        return policy.decide(self.statements, action, resource)
-
-    def refusal(self, action: str, resource: str, *, granted: bool = False) -> str:
+    def refusal(self, action: str, resource: str, *aliases: str, granted: bool = False) -> str:
         """AWS's message if it may not do that, or else "".
 
         `granted`: the resource's own policy allows it, so the identity's need not.
         """
-        decisions = {"identity-based": self.decide(action, resource)}
-        if granted and decisions["identity-based"] is Decision.IMPLICIT_DENY:
-            decisions.clear()
+        if self.identity is None:
+            return ""
+        own = policy.decide(self.statements, action, resource, *aliases)
+        session = Decision.ALLOWED
         if self.session_statements is not None:
-            decisions["session"] = policy.decide(self.session_statements, action, resource)
-        for kind, decision in decisions.items():
-            if decision is Decision.EXPLICIT_DENY:
-                article = "a" if kind == "session" else "an"
-                why = f"with an explicit deny in {article} {kind} policy"
-                return f"{self.not_authorized(action, resource)} {why}"
-        for kind, decision in decisions.items():
-            if decision is Decision.IMPLICIT_DENY:
-                why = f"because no {kind} policy allows the {action} action"
-                return f"{self.not_authorized(action, resource)} {why}"
-        return ""
+            session = policy.decide(self.session_statements, action, resource, *aliases)
+        if own is Decision.EXPLICIT_DENY:
+            why = "with an explicit deny in an identity-based policy"
+        elif session is Decision.EXPLICIT_DENY:
+            why = "with an explicit deny in a session policy"
+        elif own is Decision.IMPLICIT_DENY and not granted:
+            why = f"because no identity-based policy allows the {action} action"
+        elif session is Decision.IMPLICIT_DENY:
+            why = f"because no session policy allows the {action} action"
+        else:
+            return ""
+        return f"{self.not_authorized(action, resource)} {why}"
 
     def not_authorized(self, action: str, resource: str) -> str:
         """The beginning of AWS's message."""

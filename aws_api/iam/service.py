@@ -18,6 +18,7 @@ from aws_api.iam import (
 from aws_api.iam.directory import Directory, Parameters, Result
 from aws_api.iam.entities import IDENTITIES, IamGroup, IamPolicy, IamRole, IamUser
 from aws_api.iam.principals import Principal
+from aws_api.paging import position
 from aws_api.wire.errors import AwsError
 from aws_api.wire.model import service
 from aws_api.wire.signature import Caller
@@ -113,7 +114,6 @@ _OF_THE_CALLER: Final = frozenset(
 )
 """Operations whose `UserName` defaults to the caller's."""
 _PAGE_SIZE: Final = 100
-_MARKER_DIGITS: Final = 9
 
 
 async def handle(
@@ -153,10 +153,8 @@ def _result_members(operation: str) -> Mapping[str, Any]:
 
 def _page(result: Result, parameters: Parameters) -> Result:
     """Apply MaxItems and Marker, a number of entries, to the result's lists taken as one."""
-    marker = parameters.get("Marker", "0")
-    if not marker.isdecimal() or len(marker) > _MARKER_DIGITS:
-        raise AwsError("InvalidInputException", "Invalid Marker.")
-    start, page, before = int(marker), dict(result), 0
+    start = position(parameters.get("Marker"), "InvalidInputException")
+    page, before = dict(result), 0
     end = start + parameters.get("MaxItems", _PAGE_SIZE)
     for name, entries in result.items():
         if isinstance(entries, list):

@@ -26,14 +26,23 @@ class Account:
         words = shlex.split(" ".join(lines))
         self.variables = dict(word.split("=", 1) for word in words if word != "export")
 
-    def client(self, service: str) -> Any:
-        """Of boto3."""
+    @property
+    def root_key(self) -> dict[str, str]:
+        return {
+            "AccessKeyId": self.variables["AWS_ACCESS_KEY_ID"],
+            "SecretAccessKey": self.variables["AWS_SECRET_ACCESS_KEY"],
+        }
+
+    def client(self, service: str, key: dict[str, Any] | None = None) -> Any:
+        """Of boto3. `key` is as IAM or STS return it; the default is the root key."""
+        key = key or self.root_key
         return boto3.client(
             service,
             endpoint_url=self.variables["AWS_ENDPOINT_URL"],
             region_name=self.variables["AWS_REGION"],
-            aws_access_key_id=self.variables["AWS_ACCESS_KEY_ID"],
-            aws_secret_access_key=self.variables["AWS_SECRET_ACCESS_KEY"],
+            aws_access_key_id=key["AccessKeyId"],
+            aws_secret_access_key=key["SecretAccessKey"],
+            aws_session_token=key.get("SessionToken"),
             verify=self.variables.get("AWS_CA_BUNDLE"),
         )
 

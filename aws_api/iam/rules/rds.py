@@ -1,0 +1,176 @@
+"""Rules of RDS and its Data API."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from functools import partial
+from typing import Final
+
+from aws_api import names
+from aws_api.iam.rules import secrets
+from aws_api.iam.rules.call import Call, Permission, Rule, anywhere
+from aws_api.rds.resources import Inventory
+from aws_api.wire.errors import AwsError
+
+KINDS: Final[Mapping[str, str]] = {
+    "DBClusterIdentifier": "cluster",
+    "NewDBClusterIdentifier": "cluster",
+    "SourceDBClusterIdentifier": "cluster",
+    "ResourceArn": "cluster",
+    "DBInstanceIdentifier": "db",
+    "NewDBInstanceIdentifier": "db",
+    "TargetDBInstanceIdentifier": "db",
+    "DBClusterSnapshotIdentifier": "cluster-snapshot",
+    "SourceDBClusterSnapshotIdentifier": "cluster-snapshot",
+    "TargetDBClusterSnapshotIdentifier": "cluster-snapshot",
+    "FinalDBSnapshotIdentifier": "cluster-snapshot",
+    "SnapshotIdentifier": "cluster-snapshot",
+    "DBClusterEndpointIdentifier": "cluster-endpoint",
+    "DBClusterParameterGroupName": "cluster-pg",
+    "SourceDBClusterParameterGroupIdentifier": "cluster-pg",
+    "TargetDBClusterParameterGroupIdentifier": "cluster-pg",
+    "DBParameterGroupName": "pg",
+    "DBInstanceParameterGroupName": "pg",
+    "SourceDBParameterGroupIdentifier": "pg",
+    "TargetDBParameterGroupIdentifier": "pg",
+    "DBSubnetGroupName": "subgrp",
+    "SubscriptionName": "es",
+}
+"""By parameter: the kind of resource that it names, whichever kind an ARN in it claims."""
+
+
+def _arn(call: Call, kind: str, given: str) -> str:
+    """Handlers lower an identifier's case and take it from an ARN, some of them twice."""
+    return call.context.arn(kind, names.plain(names.plain(given)))
+
+
+def _named(call: Call) -> Iterator[Permission]:
+    """The action on every resource that a parameter names."""
+    for name, kind in KINDS.items():
+        if name in call.parameters:
+            yield call.on(_arn(call, kind, call.parameters[name]))
+    if role := call.parameters.get("MonitoringRoleArn"):
+        yield Permission("iam:PassRole", role)
+
+
+def _creating(parameter: str, call: Call) -> Iterator[Permission]:
+    new = _arn(call, KINDS[parameter], call.parameters[parameter])
+    yield from call.on_new(new, tagging="AddTagsToResource")
+    yield from _named(call)
+
+
+def _listing(parameter: str, call: Call) -> Iterator[Permission]:
+    """Without its identifier a call lists all of a kind. Filters can add to an identifier."""
+    if not call.parameters.get(parameter) or call.parameters.get("Filters"):
+        yield call.on(call.arn(KINDS[parameter], "*"))
+    yield from _named(call)
+
+
+def _tagging(call: Call) -> Iterator[Permission]:
+    match call.parameters["ResourceName"].split(":", 6):
+        case [_, _, "rds", _, _, kind, name] if kind in KINDS.values():
+            yield call.on(_arn(call, kind, name))
+        case _:
+            raise AwsError("InvalidParameterValue", "ResourceName is not an ARN of RDS.")
+
+
+def _delete_cluster(call: Call) -> Iterator[Permission]:
+    yield from _named(call)
+    if call.parameters.get("FinalDBSnapshotIdentifier"):
+        for each in _named(call):
+            yield call.on(each.resource, operation="CreateDBClusterSnapshot")
+
+
+def _restore_to_time(call: Call) -> Iterator[Permission]:
+    yield from _creating("DBClusterIdentifier", call)
+    if "SourceDBClusterIdentifier" not in call.parameters:
+        wanted = call.parameters.get("SourceDbClusterResourceId")
+        found = [each for each in _watched(call).clusters.values() if each.resource_id == wanted]
+        if not found:
+            message = "Name a DB cluster by SourceDBClusterIdentifier."
+            raise AwsError("DBClusterNotFoundFault", message)
+        yield call.on(call.arn("cluster", found[0].name))
+
+
+def _watched(call: Call) -> Inventory:
+    if call.context.watched is None:
+        raise AwsError("ServiceUnavailable", "The control plane has not answered yet.", status=503)
+    return call.context.watched
+
+
+def _delete_backup(call: Call) -> Iterator[Permission]:
+    yield call.on(call.arn("cluster-auto-backup", call.parameters["DbClusterResourceId"]))
+
+
+def _of_group(noun: str, parameters_call: str) -> dict[str, Rule]:
+    return {
+        f"Create{noun}": partial(_creating, f"{noun}Name"),
+        f"Copy{noun}": partial(_creating, f"Target{noun}Identifier"),
+        f"Describe{noun}s": partial(_listing, f"{noun}Name"),
+        **dict.fromkeys((f"Modify{noun}", f"Reset{noun}", f"Delete{noun}"), _named),
+        parameters_call: _named,
+    }
+
+
+RULES: Final[Mapping[str, Rule]] = {
+    **dict.fromkeys(
+        (
+            *("ModifyDBCluster", "FailoverDBCluster", "StopDBCluster", "StartDBCluster"),
+            *("BacktrackDBCluster", "DescribeDBClusterBacktracks"),
+            *("EnableHttpEndpoint", "DisableHttpEndpoint"),
+            *("ModifyDBInstance", "DeleteDBInstance", "RebootDBInstance"),
+            *("DescribeDBLogFiles", "DownloadDBLogFilePortion"),
+            *("DeleteDBClusterSnapshot", "DescribeDBClusterSnapshotAttributes"),
+            *("ModifyDBSubnetGroup", "DeleteDBSubnetGroup"),
+            *("ModifyDBClusterEndpoint", "DeleteDBClusterEndpoint"),
+            *("ModifyEventSubscription", "DeleteEventSubscription"),
+            *("AddSourceIdentifierToSubscription", "RemoveSourceIdentifierFromSubscription"),
+        ),
+        _named,
+    ),
+    "CreateDBCluster": partial(_creating, "DBClusterIdentifier"),
+    "RestoreDBClusterFromSnapshot": partial(_creating, "DBClusterIdentifier"),
+    "RestoreDBClusterToPointInTime": _restore_to_time,
+    "CreateDBInstance": partial(_creating, "DBInstanceIdentifier"),
+    "CreateDBClusterSnapshot": partial(_creating, "DBClusterSnapshotIdentifier"),
+    "CopyDBClusterSnapshot": partial(_creating, "TargetDBClusterSnapshotIdentifier"),
+    "CreateDBSubnetGroup": partial(_creating, "DBSubnetGroupName"),
+    "CreateDBClusterEndpoint": partial(_creating, "DBClusterEndpointIdentifier"),
+    "CreateEventSubscription": partial(_creating, "SubscriptionName"),
+    "DescribeDBClusters": partial(_listing, "DBClusterIdentifier"),
+    "DescribeDBClusterAutomatedBackups": partial(_listing, "DBClusterIdentifier"),
+    "DescribeDBClusterEndpoints": partial(_listing, "DBClusterEndpointIdentifier"),
+    "DescribeDBInstances": partial(_listing, "DBInstanceIdentifier"),
+    "DescribeDBClusterSnapshots": partial(_listing, "DBClusterSnapshotIdentifier"),
+    "DescribeDBSubnetGroups": partial(_listing, "DBSubnetGroupName"),
+    "DescribeEventSubscriptions": partial(_listing, "SubscriptionName"),
+    "DeleteDBCluster": _delete_cluster,
+    "DeleteDBClusterAutomatedBackup": _delete_backup,
+    **_of_group("DBClusterParameterGroup", "DescribeDBClusterParameters"),
+    **_of_group("DBParameterGroup", "DescribeDBParameters"),
+    **dict.fromkeys(
+        ("AddTagsToResource", "RemoveTagsFromResource", "ListTagsForResource"), _tagging
+    ),
+    **dict.fromkeys(
+        (
+            *("DescribeDBEngineVersions", "DescribeOrderableDBInstanceOptions", "DescribeEvents"),
+            *("DescribePendingMaintenanceActions", "DescribeGlobalClusters"),
+            "DescribeEventCategories",
+        ),
+        anywhere,
+    ),
+}
+
+
+def _statement(call: Call) -> Iterator[Permission]:
+    yield call.on(_arn(call, "cluster", call.parameters["resourceArn"]))
+    yield secrets.to_read(call.context, call.parameters["secretArn"])
+
+
+DATA_API_RULES: Final[Mapping[str, Rule]] = dict.fromkeys(
+    (
+        *("ExecuteStatement", "BatchExecuteStatement"),
+        *("BeginTransaction", "CommitTransaction", "RollbackTransaction"),
+    ),
+    _statement,
+)
