@@ -13,6 +13,7 @@ from boreal_cli.experiment import experiment
 from boreal_cli.verbs import (
     aws,
     clusters,
+    console,
     cost,
     fleet,
     inspect,
@@ -42,6 +43,7 @@ _ELSEWHERE = (
     "settings",
     "health",
     "cost",
+    "console",
 )
 """The verbs that work with --control."""
 
@@ -103,6 +105,7 @@ for _verb in (
     aws.aws_env,
     aws.aws_keys,
     cost.cost,
+    console.console,
     processes.certificates,
     processes.logs,
     processes.kill,

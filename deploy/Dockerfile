@@ -26,6 +26,7 @@ COPY CMakeLists.txt ./
 COPY build_support/ build_support/
 COPY boreal/ boreal/
 COPY boreal_cli/ boreal_cli/
+COPY boreal_console/ boreal_console/
 COPY storage_node/ storage_node/
 COPY compute_node/ compute_node/
 COPY control_plane/ control_plane/

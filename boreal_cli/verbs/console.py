@@ -1,0 +1,63 @@
+"""The verb that serves the web console."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import click
+
+from boreal.errors import BadUsage
+from boreal.names import HOST
+from boreal_cli.common import GlobalOptions, data_dir_option, not_empty, on_command_line, place_of
+
+_PORT = 7400
+
+
+@click.command()
+@data_dir_option
+@click.option(
+    "--port", type=click.IntRange(0, 65535), default=_PORT, show_default=True, help="0: a free one."
+)
+@click.option(
+    "--host",
+    default=HOST,
+    show_default=True,
+    callback=not_empty,
+    help="The address to listen at. There is no TLS, so prefer an SSH tunnel to another address.",
+)
+@click.option("--no-open", is_flag=True, help="Only print the login link; start no browser.")
+@click.pass_context
+def console(context: click.Context, data_dir: Path, port: int, host: str, no_open: bool) -> None:
+    """Serve the web console until Ctrl-C, and print a link that logs in once."""
+    import asyncio
+    from contextlib import suppress
+    from importlib.util import find_spec
+
+    if find_spec("nicegui") is None:
+        raise BadUsage("the console needs NiceGUI; install it with: pip install 'boreal[console]'")
+    from boreal.local.cluster import ClusterConfig
+    from boreal_cli.aws import environment
+    from boreal_console import server
+    from boreal_console.fleet import Setup
+
+    place = place_of(data_dir)
+    # The console's commands inherit the environment, so they need only the command line's options.
+    named = isinstance(place, ClusterConfig) and on_command_line(context, "data_dir")
+    with server.listen(host, port) as listener, suppress(KeyboardInterrupt):
+        setup = Setup(
+            place=place,
+            aws_variables=environment(place),
+            before_verb=_global_options(context.find_root()),
+            after_verb=("--data-dir", str(data_dir)) if named else (),
+        )
+        asyncio.run(server.serve(setup, listener, host, click.echo, browse=not no_open))
+
+
+def _global_options(root: click.Context) -> tuple[str, ...]:
+    given: GlobalOptions = root.obj
+    options = {
+        "control": ("--control", str(given.control)),
+        "tls_dir": ("--tls-dir", str(given.tls_dir and given.tls_dir.absolute())),
+        "insecure": ("--insecure",),
+    }
+    return tuple(word for name in options if on_command_line(root, name) for word in options[name])

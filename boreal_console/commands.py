@@ -1,0 +1,133 @@
+"""Commands that change something. The text that a dialog shows is derived from what is run."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import shlex
+import signal
+import sys
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from typing import Any, Final
+
+from botocore import xform_name
+
+from boreal.errors import Failed
+from boreal.names import FIRST
+from boreal_console.fleet import Fleet, Setup
+
+_AWS_CALL_S: Final = 120.0
+_OUTPUT_CHARACTERS: Final = 2000
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class BorealCommand:
+    """A `boreal` command. It runs as a child process, without a shell."""
+
+    arguments: tuple[str, ...]
+    note: str = ""
+    """How the user's input was understood."""
+
+    @property
+    def text(self) -> str:
+        """For a POSIX shell."""
+        return shlex.join(("boreal", *self.arguments))
+
+    async def run(self, _fleet: Fleet) -> str:
+        """Return its last line, unless that is a connection string, which has the password."""
+        process = await asyncio.create_subprocess_exec(
+            *(sys.executable, "-P", "-m", "boreal.command.main", *self.arguments),
+            stdin=asyncio.subprocess.DEVNULL,
+            stdout=asyncio.subprocess.PIPE,
+            stderr=asyncio.subprocess.PIPE,
+        )
+        try:
+            output, errors = await process.communicate()  # every verb bounds its own waits
+        except asyncio.CancelledError:
+            if process.returncode is None:
+                process.send_signal(signal.SIGINT)
+            await process.communicate()
+            raise
+        if process.returncode:
+            message = errors.decode(errors="replace").rpartition("error: ")[2].strip()
+            raise Failed(message[-_OUTPUT_CHARACTERS:] or f"exit code {process.returncode}")
+        last = output.decode(errors="replace").strip().rpartition("\n")[2]
+        return "" if "://" in last else last[:_OUTPUT_CHARACTERS]
+
+
+def boreal(
+    setup: Setup, verb: str, *arguments: str, cluster: str = FIRST, note: str = ""
+) -> BorealCommand:
+    """The command with the options that select this fleet and `cluster`."""
+    selected = () if cluster == FIRST else ("--cluster", cluster)
+    words = (*setup.before_verb, verb, *setup.after_verb, *selected, *arguments)
+    return BorealCommand(arguments=words, note=note)
+
+
+@dataclass(frozen=True, slots=True)
+class AwsCommand:
+    """A call of the AWS API, by boto3's names."""
+
+    service: str
+    operation: str
+    parameters: Mapping[str, Any]
+    note: str = ""
+
+    @property
+    def text(self) -> str:
+        """The same call by AWS's CLI, for a POSIX shell."""
+        words = ["aws", self.service, self.operation.replace("_", "-")]
+        for name, value in self.parameters.items():
+            words += _option(xform_name(name, "-"), value)
+        return shlex.join(words)
+
+    async def run(self, fleet: Fleet) -> str:
+        """Make the call."""
+        await fleet.with_aws(
+            lambda client: client.call(self.service, self.operation, **self.parameters), _AWS_CALL_S
+        )
+        return ""
+
+
+def _option(name: str, value: object) -> list[str]:
+    if isinstance(value, bool):
+        return [f"--{name}" if value else f"--no-{name}"]
+    text = value if isinstance(value, str) else json.dumps(value)
+    return [f"--{name}={text}"] if text.startswith("-") else [f"--{name}", text]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ManualCommand:
+    """A command that the user has to run, and why the console cannot."""
+
+    text: str
+    note: str
+
+
+Command = BorealCommand | AwsCommand | ManualCommand
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Field:
+    """An input of an action's dialog."""
+
+    name: str
+    label: str
+    value: str = ""
+    hint: str = ""
+    choices: Mapping[str, str] | None = None
+    """Labels by value; None for free text."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Action:
+    """What a button offers. Its dialog shows the command, and runs it after a confirmation."""
+
+    label: str
+    title: str
+    effect: str
+    command: Callable[[Mapping[str, str]], Command]
+    """Of the fields' values. Raises BadUsage for invalid ones."""
+    fields: tuple[Field, ...] = ()
+    destructive: bool = False

@@ -1,0 +1,120 @@
+"""The console's sources of data: the control plane, the AWS API and, locally, process states."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass
+from typing import Any, Final, TypeVar
+
+from boreal.client.aws import AwsClient
+from boreal.client.control import ControlClient, Place
+from boreal.errors import BadUsage, UnknownOutcome
+from boreal.load_aware_timeout import stretched_s
+from boreal.local import cluster
+from boreal.local.cluster import ClusterConfig
+from boreal.local.process_record import ProcessState, look
+from boreal.names import FIRST
+from boreal.rpc.generated.catalog_pb2 import CatalogEntry, CatalogListing, ClusterSpec
+from boreal_console.blocking import in_daemon_thread
+
+_T = TypeVar("_T")
+_READ_S: Final = 10.0
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Setup:
+    """How `boreal console` was told where the fleet is."""
+
+    place: Place
+    aws_variables: Mapping[str, str]
+    before_verb: tuple[str, ...] = ()
+    """The options that another `boreal` command needs, in this environment, to reach the fleet."""
+    after_verb: tuple[str, ...] = ()
+
+
+class Fleet:
+    """Shared by all browser tabs. No read connects to a database, so none resumes a cluster."""
+
+    def __init__(self, setup: Setup, control: ControlClient) -> None:
+        self.setup = setup
+        self.control = control
+        self.known = CatalogListing()
+        """The last listing. With it the AWS API's pages work while the control plane is down."""
+        self._aws: AwsClient | None = None
+
+    @property
+    def is_local(self) -> bool:
+        """Whether its processes run on this machine, outside containers."""
+        return isinstance(self.setup.place, ClusterConfig)
+
+    async def listing(self) -> CatalogListing:
+        """The catalog now."""
+        try:
+            async with asyncio.timeout(stretched_s(2.0)):
+                self.known = await self.control.catalog.listing()
+        except TimeoutError:
+            raise UnknownOutcome("the control plane does not answer") from None
+        return self.known
+
+    async def entry(self, name: str) -> CatalogEntry:
+        """A cluster as of the last listing. Raises BadUsage if there is none."""
+        entry = _cluster(self.known, name) or _cluster(await self.listing(), name)
+        if entry is None:
+            raise BadUsage(f"There is no cluster {name!r}. Choose another one.")
+        return entry
+
+    async def identifier(self, name: str) -> str:
+        """A cluster's DBClusterIdentifier."""
+        return identifier_of((await self.entry(name)).spec)
+
+    def config(self, name: str) -> ClusterConfig | None:
+        """The configuration of a local cluster; None with --control."""
+        if not isinstance(place := self.setup.place, ClusterConfig):
+            return None
+        return cluster.load(cluster.directory_of(place.fleet, "" if name == FIRST else name))
+
+    def processes(self, name: str, processes: Iterable[str]) -> dict[str, ProcessState]:
+        """The states of a local cluster's processes; none with --control."""
+        config = self.config(name)
+        return {each: look(config.home_of(each), each).state for each in processes if config}
+
+    async def with_aws(self, work: Callable[[AwsClient], _T], within_s: float = _READ_S) -> _T:
+        """Run blocking calls of the AWS API. Raises BorealError."""
+        client = self.aws_client()
+        try:
+            async with asyncio.timeout(stretched_s(within_s)):
+                return await in_daemon_thread(lambda: work(client))
+        except TimeoutError:
+            raise UnknownOutcome(f"the AWS API at {client.url} does not answer") from None
+
+    async def aws(self, service: str, operation: str, **parameters: Any) -> dict[str, Any]:
+        """One call that reads."""
+        return await self.with_aws(lambda client: client.call(service, operation, **parameters))
+
+    def aws_client(self) -> AwsClient:
+        """Raises BadUsage without the AWS variables, which only some pages need."""
+        self._aws = self._aws or AwsClient(self.setup.aws_variables)
+        return self._aws
+
+
+def identifier_of(spec: ClusterSpec) -> str:
+    """The AWS API's name of a cluster or snapshot. The catalog's may have been shortened."""
+    return str(json.loads(spec.attributes.get("aws", "{}")).get("name", spec.name))
+
+
+def _cluster(listing: CatalogListing, name: str) -> CatalogEntry | None:
+    found = (each for each in listing.entries if each.spec.name == name and not each.spec.snapshot)
+    return next(found, None)
+
+
+def described(client: AwsClient, cluster: str) -> dict[str, Any]:
+    """The DBCluster of that identifier. Blocks."""
+    answer = client.call("rds", "describe_db_clusters", DBClusterIdentifier=cluster)
+    return dict(answer["DBClusters"][0])
+
+
+def instances_of(cluster: Mapping[str, Any]) -> list[str]:
+    """The identifiers of a DBCluster's instances."""
+    return [each["DBInstanceIdentifier"] for each in cluster["DBClusterMembers"]]

@@ -1,0 +1,137 @@
+"""What surrounds every page: the navigation, the choice of cluster, and the services' health."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Final
+
+from nicegui import ui
+
+from boreal.errors import BadUsage, BorealError
+from boreal.names import CONTROL
+from boreal_console import actions
+from boreal_console.fleet import Fleet
+from boreal_console.formatting import sentence
+from boreal_console.nodes import BAD, GOOD, Node, choice, icon, node, notice, offer
+from boreal_console.pages import clusters, cost, editor, load, logs, metrics, snapshots, topology
+from boreal_console.selection import Selection
+from boreal_console.tab import Tab
+
+
+@dataclass(frozen=True, slots=True)
+class Page:
+    """An entry of the navigation."""
+
+    path: str
+    title: str
+    icon: str
+    build: Callable[[Tab], None]
+    of_cluster: bool = True
+
+
+PAGES: Final = (
+    Page("/", "Clusters", "account_tree", clusters.build, of_cluster=False),
+    Page("/cost", "Cost", "payments", cost.build, of_cluster=False),
+    Page("/topology", "Topology", "hub", topology.build),
+    Page("/load", "Database load", "stacked_bar_chart", load.build),
+    Page("/metrics", "Metrics and alarms", "show_chart", metrics.build),
+    Page("/logs", "Events and logs", "subject", logs.build),
+    Page("/sql", "SQL editor", "terminal", editor.build),
+    Page("/snapshots", "Snapshots", "history", snapshots.build),
+)
+_THEMES: Final = {"": "Auto", "light": "Light", "dark": "Dark"}
+_EVERY_S: Final = 2.0
+
+
+def build(fleet: Fleet, page: Page, selection: Selection) -> None:
+    """Build a page in its frame."""
+    ui.page_title(" · ".join([page.title, *[selection.cluster] * page.of_cluster, "Boreal"]))
+    tab = Tab(fleet, page.path, selection)
+    _Frame(tab, page)
+
+
+class _Frame:
+    def __init__(self, tab: Tab, page: Page) -> None:
+        self._tab, self._page = tab, page
+        self._down: dict[str, Node | None] = {}
+        """By the title of each service that was asked: the notice if it is down."""
+        skip = node("a.skip", "Skip to content", href="#content")
+        with ui.element("div").classes("shell"):
+            with ui.element("nav").classes("sidebar").props("aria-label=Pages"):
+                self._top = tab.view(ui.element("div").classes("contents"))
+                self._top_start = (skip, node(".brand", node("span.mark"), "Boreal"))
+                self._clusters = ui.select(
+                    [tab.selection.cluster], label="Cluster", value=tab.selection.cluster
+                ).props("outlined dense options-dense")
+                self._clusters.on_value_change(lambda event: self._open(event.value))
+                self._bottom = tab.view(ui.element("div").classes("contents"))
+            with ui.element("main").classes("stack"):
+                tab.view(ui.element("div").classes("contents")).show([self._heading()])
+                tab.live(self._ask_control, _EVERY_S, ui.element("div").classes("contents"))
+                tab.live(self._ask_aws, 2 * _EVERY_S, ui.element("div").classes("contents"))
+                page.build(tab)
+        self._show()
+
+    def _heading(self) -> Node:
+        cluster = node("span.of", self._tab.selection.cluster) if self._page.of_cluster else None
+        return node("h1", self._page.title, cluster, id="content", tabindex="-1")
+
+    def _open(self, cluster: str) -> None:
+        path = self._page.path if self._page.of_cluster else "/topology"
+        ui.navigate.to(self._tab.link(path, cluster))
+
+    def _show(self) -> None:
+        tab = self._tab
+        services = (
+            node(f".service.{BAD if down else GOOD}", title, node("span", "down" if down else "up"))
+            for title, down in sorted(self._down.items(), reverse=True)
+        )
+        theme = choice("Theme", _THEMES, tab.selection.theme, self._choose_theme)
+        self._top.show([*self._top_start, *(self._link(p) for p in PAGES if not p.of_cluster)])
+        links = (self._link(each) for each in PAGES if each.of_cluster)
+        self._bottom.show([*links, node(".foot", node(".services", *services), theme)])
+
+    async def _choose_theme(self, theme: str) -> None:
+        await self._tab.select(theme=theme)
+
+    def _link(self, page: Page) -> Node:
+        current = "page" if page is self._page else "false"
+        href = self._tab.link(page.path)
+        return node("a", icon(page.icon), page.title, href=href, aria_current=current)
+
+    async def _ask_control(self) -> list[Node | None]:
+        problem = None
+        try:
+            listing = await self._tab.fleet.listing()
+        except BorealError:
+            message = (
+                "The control plane does not answer. Reads and writes go on, but nothing can fail "
+                "over or change until it is back."
+            )
+            problem = notice(message, BAD, self._restart(CONTROL, "the control plane"))
+        else:
+            names = {each.spec.name for each in listing.entries if not each.spec.snapshot}
+            if (options := sorted({*names, self._tab.selection.cluster})) != self._clusters.options:
+                self._clusters.set_options(options)
+        return self._found("Control plane", problem)
+
+    async def _ask_aws(self) -> list[Node | None]:
+        problem = None
+        try:
+            await self._tab.fleet.aws("sts", "get_caller_identity")
+        except BadUsage as error:
+            problem = notice(sentence(error.message))
+        except BorealError:
+            message = "The AWS API does not answer. Load, metrics, logs and cost need it."
+            problem = notice(message, BAD, self._restart("aws", "the AWS API"))
+        return self._found("AWS API", problem)
+
+    def _found(self, service: str, problem: Node | None) -> list[Node | None]:
+        self._down[service] = problem
+        self._show()
+        return [problem]
+
+    def _restart(self, process: str, title: str) -> Node | None:
+        fleet = self._tab.fleet
+        return offer(actions.restart_service(fleet, process, title)) if fleet.is_local else None

@@ -1,0 +1,145 @@
+"""The clusters and snapshots of the fleet, as a tree of what was cloned from what."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from boreal.engines import POSTGRES
+from boreal.names import ENGINE_TITLES, FIRST
+from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterState
+from boreal.types import format_lsn
+from boreal_console import actions
+from boreal_console.fleet import identifier_of
+from boreal_console.formatting import UNKNOWN, counted, local_time
+from boreal_console.nodes import (
+    BAD,
+    GOOD,
+    IDLE,
+    WARNING,
+    Child,
+    Node,
+    badge,
+    card,
+    figure,
+    icon,
+    node,
+    offer,
+    table,
+)
+from boreal_console.tab import Tab
+
+_TONES: Final = {
+    ClusterState.AVAILABLE: GOOD,
+    ClusterState.PAUSED: IDLE,
+    ClusterState.STOPPED: IDLE,
+}
+_HEADINGS: Final = ("Name", "Status", "Engine", "Instances", "Endpoint", "Created", ">")
+
+
+def build(tab: Tab) -> None:
+    """Add the page's content."""
+
+    async def content() -> list[Node]:
+        entries = (await tab.fleet.listing()).entries
+        storage = (await tab.fleet.control.of(FIRST).cluster_status()).storage
+        rows = (_row(tab, entry, lines) for entry, lines in tree(entries))
+        create = offer(actions.create(tab.fleet), "primary")
+        return [
+            _figures(entries, [each.alive for each in storage]),
+            card("Clusters, clones and snapshots", table(_HEADINGS, rows), aside=[create]),
+        ]
+
+    tab.live(content, 2.0)
+
+
+def tree(entries: Sequence[CatalogEntry]) -> Iterator[tuple[CatalogEntry, tuple[bool, ...]]]:
+    """Depth first. With each entry, for each level below the roots: whether a sibling follows.
+
+    An entry whose source was deleted is a root, even if another cluster has that name now.
+    """
+    uids = {each.spec.name: each.spec.uid for each in entries}
+    children = defaultdict(list)
+    for each in sorted(entries, key=lambda each: each.spec.created_unix_ms):
+        source, uid = each.spec.origin.source, each.spec.origin.source_uid
+        children[source if source in uids and uid in {"", uids[source]} else ""].append(each)
+    stack: list[tuple[CatalogEntry, tuple[bool, ...]]] = [(x, ()) for x in reversed(children[""])]
+    while stack:
+        yield (top := stack.pop())
+        below = reversed(children[top[0].spec.name])
+        stack += ((each, (*top[1], index > 0)) for index, each in enumerate(below))
+
+
+def phase(entry: CatalogEntry) -> Node:
+    """The state of a cluster or snapshot."""
+    state = entry.state
+    if state.error:
+        return node("div", badge("failing", BAD), node(".detail", state.error))
+    if entry.spec.snapshot and state.phase == ClusterState.AVAILABLE:
+        return badge("snapshot", IDLE)
+    return badge(ClusterState.Phase.Name(state.phase).lower(), _TONES.get(state.phase, WARNING))
+
+
+def _figures(entries: Sequence[CatalogEntry], alive: Sequence[bool]) -> Node:
+    clusters = [each for each in entries if not each.spec.snapshot]
+    instances = [each for cluster in clusters for each in cluster.state.instances]
+    clones = sum(each.spec.HasField("origin") for each in clusters)
+    serving = sum(each.serving for each in instances)
+    return node(
+        ".figures",
+        figure("Clusters", str(len(clusters)), f"including {counted(clones, 'clone')}"),
+        figure("Instances", str(len(instances)), f"{serving} serving"),
+        figure("Snapshots", str(len(entries) - len(clusters)), "copy-on-write"),
+        figure(
+            "Storage nodes",
+            f"{sum(alive)} of {len(alive)}",
+            "up, shared by all clusters",
+            "" if all(alive) else WARNING,
+        ),
+    )
+
+
+def _row(tab: Tab, entry: CatalogEntry, lines: tuple[bool, ...]) -> list[Child]:
+    spec, placement, fleet = entry.spec, entry.state.placement, tab.fleet
+    first = actions.restore(fleet, spec.name) if spec.snapshot else actions.clone(fleet, spec.name)
+    drop = offer(actions.drop(fleet, spec.name), "small") if spec.name != FIRST else None
+    endpoint = f"{placement.writer_host}:{placement.port}" if placement.port else UNKNOWN
+    return [
+        _name(tab, entry, lines),
+        phase(entry),
+        ENGINE_TITLES.get(spec.engine or POSTGRES, spec.engine),
+        _instances(entry),
+        node("code", endpoint),
+        local_time(spec.created_unix_ms / 1000, "%Y-%m-%d %H:%M") if spec.created_unix_ms else "",
+        node(".actions", drop, offer(first, "small")),
+    ]
+
+
+def _name(tab: Tab, entry: CatalogEntry, lines: tuple[bool, ...]) -> Node:
+    spec = entry.spec
+    guides = [
+        node(f"span.guide.{'more' if more else ''}.{'turn' if level == len(lines) else ''}")
+        for level, more in enumerate(lines, 1)
+    ]
+    name = node("strong", spec.name)
+    if not spec.snapshot:
+        name = node("a", spec.name, href=tab.link("/topology", spec.name))
+    details = [f"AWS: {identifier_of(spec)}"] if identifier_of(spec) != spec.name else []
+    if entry.state.origin_lsn:
+        details.append(f"from {spec.origin.source} at {format_lsn(entry.state.origin_lsn)}")
+    text = node("div", name, node(".detail", " · ".join(details)))
+    return node(".branch", *guides, icon("photo_camera" if spec.snapshot else "dns"), text)
+
+
+def _instances(entry: CatalogEntry) -> Child:
+    chips = [
+        node(
+            f"span.chip.{GOOD if each.serving else IDLE}",
+            f"{each.name} writer"
+            if each.serving and each.name == entry.state.writer
+            else each.name,
+        )
+        for each in entry.state.instances
+    ]
+    return node(".chips", *chips) if chips else UNKNOWN

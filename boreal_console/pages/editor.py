@@ -1,0 +1,145 @@
+"""The SQL editor."""
+
+from __future__ import annotations
+
+import asyncio
+
+from nicegui import ui
+
+from boreal.errors import BadUsage, BorealError
+from boreal_console.dialogs import command_box, text_input
+from boreal_console.formatting import counted, number, sentence
+from boreal_console.nodes import BAD, GOOD, WARNING, badge, button, card, empty, node, notice
+from boreal_console.sql import execution, routes
+from boreal_console.sql.execution import MOST_ROWS, TEXT_CHARACTERS, TIME_LIMIT_S, Outcome, Result
+from boreal_console.tab import Tab
+
+_ROWS_PER_PAGE = 50
+_CELL = """
+<q-td :props="props" :class="{null: props.value === null}">{{ props.value ?? 'NULL' }}</q-td>
+"""
+
+
+def build(tab: Tab) -> None:
+    """Add the page's content."""
+    _Editor(tab)
+
+
+class _Editor:
+    def __init__(self, tab: Tab) -> None:
+        self._tab = tab
+        self._cancelled: asyncio.Event | None = None
+        """Exists while a statement runs."""
+        with ui.element("section").classes("panel editor").props("aria-label=Editor"):
+            with ui.element("div").classes("fields"):
+                self._options = {
+                    "database": text_input("Database", hint="the default one"),
+                    "user": text_input("User", hint="the master user"),
+                    "password": text_input("Password", hint="the stored one", password=True),
+                }
+                if not tab.fleet.is_local:
+                    self._options["address"] = text_input("Endpoint", hint="HOST:PORT")
+            self._text = ui.textarea("SQL", placeholder="select now()")
+            self._text.props("outlined stack-label autofocus spellcheck=false rows=8")
+            for modifier in ("ctrl", "meta"):
+                self._text.on(f"keydown.{modifier}.enter.prevent", self._run, args=[])
+            self._buttons = tab.view(ui.element("div").classes("toolbar"))
+        self._output = ui.element("div").classes("stack")
+        self._show_buttons()
+        explanation = "Statements run on the writer at once, and resume a paused cluster."
+        with self._output:
+            intro = card("Results", empty("table_rows", "Nothing has run yet", explanation))
+            tab.view(ui.element("div")).show([intro])
+        ui.context.client.on_disconnect(self._cancel)
+
+    def _show_buttons(self) -> None:
+        running = self._cancelled is not None
+        limits = f"Ctrl+Enter runs. Up to {MOST_ROWS:,} rows and {TIME_LIMIT_S:g} seconds."
+        self._buttons.show(
+            [
+                button("Run", self._run, "button.primary", aria_disabled=str(running).lower()),
+                button("Cancel", self._cancel, "button", aria_disabled=str(not running).lower()),
+                node("span", badge("running", WARNING) if running else limits, role="status"),
+            ]
+        )
+
+    def _cancel(self) -> None:
+        if self._cancelled:
+            self._cancelled.set()
+
+    async def _run(self) -> None:
+        text = (self._text.value or "").strip()
+        if self._cancelled or not text:
+            return
+        self._cancelled = asyncio.Event()
+        self._show_buttons()
+        try:
+            outcome, command = await self._execute(text, self._cancelled)
+        finally:
+            self._cancelled = None
+            self._show_buttons()
+        if not self._output.is_deleted:
+            self._show(outcome, command)
+
+    async def _execute(self, text: str, cancelled: asyncio.Event) -> tuple[Outcome, str]:
+        given = routes.Options(**{name: each.value or "" for name, each in self._options.items()})
+        try:
+            if len(text) > TEXT_CHARACTERS:
+                raise BadUsage(f"the text has more than {TEXT_CHARACTERS:,} characters")
+            tab = self._tab
+            session, command = await routes.route(tab.fleet, tab.selection.cluster, given, text)
+        except BorealError as error:
+            refused = Outcome()
+            refused.error = error.message
+            return refused, ""
+        return await execution.run(session, text, cancelled), command
+
+    def _show(self, outcome: Outcome, command: str) -> None:
+        state = badge("failed", BAD) if outcome.error else badge("done", GOOD)
+        took = node("span.detail", f"{number(outcome.seconds * 1000)} ms, with the login")
+        left_out = outcome.statements - len(outcome.results)
+        messages = [
+            *outcome.messages,
+            *[f"{left_out} earlier results are not shown."] * (left_out > 0),
+        ]
+        self._output.clear()
+        with self._output, ui.element("section").classes("panel").props("aria-label=Results"):
+            self._tab.view(ui.element("div")).show(
+                [
+                    node("header", node("h2", "Results"), node(".actions", took, state)),
+                    notice(sentence(outcome.error)) if outcome.error else None,
+                    *(notice(each, WARNING) for each in messages),
+                ]
+            )
+            for each in outcome.results:
+                self._show_result(each)
+            if command:
+                self._tab.view(ui.element("div").classes("inset")).show([command_box(command)])
+
+    def _show_result(self, result: Result) -> None:
+        """Quasar's table pages in the browser. It renders cells and labels as text."""
+        if result.columns:
+            columns = [
+                {"name": f"c{n}", "field": f"c{n}", "label": name, "align": "left"}
+                for n, name in enumerate(result.columns)
+            ]
+            rows = [
+                {"row": index, **{f"c{n}": cell for n, cell in enumerate(row)}}
+                for index, row in enumerate(result.rows)
+            ]
+            pages = _ROWS_PER_PAGE if len(rows) > _ROWS_PER_PAGE else None
+            grid = ui.table(columns=columns, rows=rows, row_key="row", pagination=pages)
+            grid.props("flat dense hide-no-data").classes("result")
+            grid.add_slot("body-cell", _CELL)
+        self._tab.view(ui.element("div")).show([node("p.quiet", _summary(result))])
+
+
+def _summary(result: Result) -> str:
+    if not result.columns:
+        return result.status
+    kept = len(result.rows)
+    return (
+        counted(kept, "row")
+        if kept == result.count
+        else f"The first {kept:,} of {result.count:,} rows"
+    )

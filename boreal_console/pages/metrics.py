@@ -1,0 +1,122 @@
+"""A cluster's CloudWatch metrics, one line for each instance, below its alarms."""
+
+from __future__ import annotations
+
+import time
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from itertools import cycle
+from typing import Any, Final
+
+from boreal.client.aws import AwsClient
+from boreal_console import alarms
+from boreal_console.charts import LINE_COLORS, Series, chart, legend
+from boreal_console.fleet import described, instances_of
+from boreal_console.formatting import number
+from boreal_console.nodes import Node, card, node
+from boreal_console.tab import Tab
+
+
+@dataclass(frozen=True, slots=True)
+class _Metric:
+    name: str
+    title: str
+    unit: str
+    scale: float = 1.0
+    of_cluster: bool = False
+
+
+_METRICS: Final = (
+    _Metric("CPUUtilization", "CPU", "%"),
+    _Metric("DatabaseConnections", "Connections", "connections"),
+    _Metric("CommitThroughput", "Commits", "per second"),
+    _Metric("CommitLatency", "Commit latency", "ms"),
+    _Metric("WriteIOPS", "Write I/Os", "per second"),
+    _Metric("ReadIOPS", "Read I/Os", "per second"),
+    _Metric("AuroraReplicaLag", "Replica lag", "ms"),
+    _Metric("BufferCacheHitRatio", "Buffer cache hits", "%"),
+    _Metric("ServerlessDatabaseCapacity", "Serverless capacity", "ACUs"),
+    _Metric("FreeableMemory", "Freeable memory", "GiB", 2**-30),
+    _Metric("Deadlocks", "Deadlocks", "per second"),
+    _Metric("VolumeBytesUsed", "Volume size", "MiB", 2**-20, of_cluster=True),
+)
+_PERIODS_S: Final = {"5m": 10, "15m": 30, "1h": 60, "6h": 300, "24h": 900, "7d": 3600}
+
+
+def build(tab: Tab) -> None:
+    """Add the page's content."""
+
+    async def alarm_list() -> list[Node]:
+        cluster = await tab.fleet.identifier(tab.selection.cluster)
+        found = await tab.fleet.with_aws(lambda client: alarms.fetch(client, cluster))
+        return [alarms.listing(cluster, found, [each.name for each in _METRICS])]
+
+    async def charts() -> list[Node]:
+        cluster = await tab.fleet.identifier(tab.selection.cluster)
+        period_s = _PERIODS_S[tab.selection.range]
+        end_s = (int(time.time()) // period_s + 1) * period_s
+        times = range(end_s - tab.selection.range_s, end_s, period_s)
+        found = await tab.fleet.with_aws(lambda client: _fetch(client, cluster, times))
+        panels = node(".charts", *(_panel(each, found[each], times) for each in _METRICS))
+        return [card("Metrics", panels, aside=[tab.range_choice()])]
+
+    tab.live(alarm_list, 3.0)
+    tab.live(charts, 10.0)
+
+
+def _fetch(client: AwsClient, cluster: str, times: range) -> Mapping[_Metric, list[Series]]:
+    lines = dict(enumerate(_lines(cluster, instances_of(described(client, cluster)))))
+    answer = client.every_page(
+        "cloudwatch",
+        "get_metric_data",
+        MetricDataQueries=[_query(n, x, name, times.step) for n, (x, name, _) in lines.items()],
+        StartTime=times.start,
+        EndTime=times.stop,
+    )
+    values: dict[str, dict[int, float]] = defaultdict(dict)
+    for result in answer["MetricDataResults"]:
+        stamps = (int(each.timestamp()) for each in result["Timestamps"])
+        values[result["Id"]].update(zip(stamps, result["Values"], strict=True))
+    found = defaultdict(list)
+    for index, (metric, name, color) in lines.items():
+        if known := values[f"m{index}"]:
+            # CloudWatch aligns periods to the start time, which it may have rounded down.
+            first_s = times.start + (min(known) - times.start) % times.step
+            steps = range(first_s, times.stop, times.step)
+            points = [(s, known[s] * metric.scale if s in known else None) for s in steps]
+            found[metric].append(Series(name=name, color=color, points=points))
+    return found
+
+
+def _lines(cluster: str, instances: Sequence[str]) -> Iterator[tuple[_Metric, str, str]]:
+    for metric in _METRICS:
+        for name, color in zip([cluster] if metric.of_cluster else instances, cycle(LINE_COLORS)):
+            yield metric, name, color
+
+
+def _query(index: int, metric: _Metric, identifier: str, period_s: int) -> dict[str, Any]:
+    dimension = "DBClusterIdentifier" if metric.of_cluster else "DBInstanceIdentifier"
+    named = {
+        "Namespace": "AWS/RDS",
+        "MetricName": metric.name,
+        "Dimensions": [{"Name": dimension, "Value": identifier}],
+    }
+    return {
+        "Id": f"m{index}",
+        "MetricStat": {"Metric": named, "Period": period_s, "Stat": "Average"},
+    }
+
+
+def _panel(metric: _Metric, series: Sequence[Series], times: range) -> Node:
+    heading = node("header", node("h3", metric.title), node("code", metric.name))
+    body = [node(".chart.none", "No data in this range")]
+    if series:
+        latest = legend((each.name, each.color, number(_latest(each))) for each in series)
+        body = [chart(metric.title, metric.unit, series, (times.start, times[-1])), latest]
+    return node(".metric", heading, *body, role="group", aria_label=metric.title)
+
+
+def _latest(series: Series) -> float | None:
+    """The last period may not have a sample yet. An older value is not the present one."""
+    return next((value for _, value in reversed(series.points[-3:]) if value is not None), None)

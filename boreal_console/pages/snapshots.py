@@ -1,0 +1,95 @@
+"""A cluster's history: how far back it reaches, its snapshots and clones, and backtrack."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from boreal.client.history import History, history_of
+from boreal.rpc.generated.catalog_pb2 import CatalogEntry
+from boreal.types import format_lsn
+from boreal_console import actions
+from boreal_console.commands import Action
+from boreal_console.formatting import UNKNOWN, local_time, size
+from boreal_console.nodes import Child, Node, card, empty, figure, node, offer, table
+from boreal_console.pages.clusters import phase, tree
+from boreal_console.tab import Tab
+
+
+def build(tab: Tab) -> None:
+    """Add the page's content."""
+    fleet, name = tab.fleet, tab.selection.cluster
+
+    async def content() -> list[Node]:
+        await fleet.entry(name)
+        history = history_of(await fleet.control.of(name).cluster_status())
+        below = _descendants((await fleet.listing()).entries, name)
+        return [
+            _history(tab, history),
+            _snapshots(tab, [each for each in below if each.spec.snapshot]),
+            _clones(tab, [each for each in below if not each.spec.snapshot]),
+        ]
+
+    tab.live(content, 2.0)
+
+
+def _descendants(entries: Sequence[CatalogEntry], name: str) -> list[CatalogEntry]:
+    """What was made from the cluster or from its snapshots, the newest first."""
+    sources, found = {name}, []
+    for entry, levels in tree(entries):
+        if levels and entry.spec.origin.source in sources:
+            found.append(entry)
+            sources |= {entry.spec.name} if entry.spec.snapshot else set()
+    return sorted(found, key=lambda each: -each.spec.created_unix_ms)
+
+
+def _history(tab: Tab, history: History) -> Node:
+    at = history.oldest_at
+    figures = node(
+        ".figures.plain",
+        figure(
+            "Earliest restorable time",
+            local_time(at.timestamp()) if at else UNKNOWN,
+            at.tzname() if at else "there is no state to go back to yet",
+        ),
+        figure("Earliest LSN", format_lsn(history.oldest) if history.oldest else UNKNOWN),
+        figure("WAL kept", size(history.log_bytes), "on each storage node"),
+    )
+    backtrack = offer(actions.backtrack(tab.fleet, tab.selection.cluster))
+    return card("History", figures, aside=[backtrack])
+
+
+def _snapshots(tab: Tab, entries: Sequence[CatalogEntry]) -> Node:
+    rows = [
+        _row(tab, each, node("strong", each.spec.name), actions.restore(tab.fleet, each.spec.name))
+        for each in entries
+    ]
+    none = empty("photo_camera", "No snapshots", "A snapshot keeps a state beyond the history.")
+    take = offer(actions.snapshot(tab.fleet, tab.selection.cluster), "primary")
+    return card("Snapshots", _table(rows) if rows else none, aside=[take])
+
+
+def _clones(tab: Tab, entries: Sequence[CatalogEntry]) -> Node:
+    rows = [
+        _row(tab, each, node("a", each.spec.name, href=tab.link("/topology", each.spec.name)))
+        for each in entries
+    ]
+    explanation = "A clone is a cluster of the present state, or of any time in the history."
+    none = empty("account_tree", "No clones", explanation)
+    clone = offer(actions.clone(tab.fleet, tab.selection.cluster))
+    return card("Clones and restores", _table(rows) if rows else none, aside=[clone])
+
+
+def _table(rows: Sequence[Sequence[Child]]) -> Node:
+    return node(".even", table(("Name", "Status", "From", "LSN", "Created", ">"), rows))
+
+
+def _row(tab: Tab, entry: CatalogEntry, name: Node, *more: Action) -> list[Child]:
+    offered = (actions.drop(tab.fleet, entry.spec.name), *more)
+    return [
+        name,
+        phase(entry),
+        entry.spec.origin.source,
+        node("code", format_lsn(entry.state.origin_lsn) if entry.state.origin_lsn else UNKNOWN),
+        local_time(entry.spec.created_unix_ms / 1000),
+        node(".actions", *(offer(each, "small") for each in offered)),
+    ]

@@ -1,0 +1,191 @@
+"""One cluster as three zones with its instances and storage nodes, and the state of its quorums."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from boreal.names import FIRST, ZONES
+from boreal.quorum import SIX_WAY
+from boreal.types import format_lsn
+from boreal_console import actions
+from boreal_console.commands import Action
+from boreal_console.fleet import Fleet
+from boreal_console.formatting import UNKNOWN, number, size
+from boreal_console.members import Condition, Instance, Members, StorageNode, members_of
+from boreal_console.nodes import BAD, GOOD, IDLE, WARNING, Node, badge, card, figure, node, offer
+from boreal_console.pages.logs import events_table
+from boreal_console.tab import Tab
+
+_TONES: Final = {
+    Condition.UP: GOOD,
+    Condition.BUSY: WARNING,
+    Condition.FROZEN: WARNING,
+    Condition.DOWN: BAD,
+    Condition.RESTING: IDLE,
+}
+_VERBS: Final = {
+    Condition.UP: ("kill", "pause"),
+    Condition.BUSY: ("kill", "pause"),
+    Condition.FROZEN: ("kill", "resume"),
+    Condition.DOWN: ("restart",),
+    Condition.RESTING: (),
+}
+_EVERY_S: Final = 0.5
+_EVENTS: Final = 5
+
+
+def build(tab: Tab) -> None:
+    """Add the page's content."""
+    fleet, name = tab.fleet, tab.selection.cluster
+
+    async def members() -> list[Node]:
+        status = await fleet.control.of(name).cluster_status()
+        entry = await fleet.entry(name)
+        processes = fleet.processes(name, (*ZONES, *(each.name for each in entry.spec.instances)))
+        found = members_of(entry, status, processes)
+        failover = offer(actions.failover(fleet, name)) if len(found.instances) > 1 else None
+        aside = (offer(actions.add_reader(fleet, name)), failover)
+        return [_figures(found), card("Zones", _zones(fleet, name, found), aside=aside)]
+
+    async def events() -> list[Node]:
+        found = await fleet.control.of(name).events()
+        more = node("a", "All events", href=tab.link("/logs"))
+        return [card("Latest events", events_table(found[-_EVENTS:]), aside=[more])]
+
+    tab.live(members, _EVERY_S)
+    tab.live(events, 1.0)
+
+
+def _figures(members: Members) -> Node:
+    if writer := members.writer:
+        role = figure("Writer", writer.name, f"epoch {members.epoch}")
+    elif all(each.condition is Condition.RESTING for each in members.instances):
+        states = [f"the cluster is {each.state}" for each in members.instances]
+        role = figure("Writer", "none", states[0] if states else "the cluster has no instances")
+    else:
+        role = figure("Writer", "none", "connections wait for the next one", WARNING)
+    return node(
+        ".figures",
+        role,
+        _quorum(members, "Write quorum", SIX_WAY.write, "commits wait"),
+        _quorum(members, "Read quorum", SIX_WAY.read, "no recovery"),
+        figure("Durable LSN", _lsn(members.vdl), f"on at least {SIX_WAY.write} storage nodes"),
+    )
+
+
+def _quorum(members: Members, label: str, needed: int, consequence: str) -> Node:
+    up = members.available
+    tone = BAD if up < needed else WARNING if up == needed else GOOD
+    pips = (
+        node(f"span.pip.{'on' if n <= up else ''}.{'needed' if n == needed else ''}")
+        for n in range(1, SIX_WAY.copies + 1)
+    )
+    text = f"needs {needed}: {consequence}" if up < needed else f"needs {needed}"
+    detail = node(".pips", *pips, text)
+    verdict = "Lost" if up < needed else "Held"
+    return figure(label, f"{verdict}, {up} of {SIX_WAY.copies}", detail, tone)
+
+
+def _zones(fleet: Fleet, cluster: str, members: Members) -> Node:
+    """Instances report no zone. They are drawn in turn, which is where Compose puts them."""
+    zones = sorted({each.zone for each in members.nodes})
+    nodes = sorted(members.nodes, key=lambda each: each.zone)
+    column = {each.name: index % len(zones) for index, each in enumerate(members.instances)}
+    instances = (
+        node(
+            ".instances",
+            *(_instance(fleet, cluster, x) for x in members.instances if column[x.name] == index),
+        )
+        for index in range(len(zones))
+    )
+    source = (column[members.writer.name] + 0.5) / len(zones) if members.writer else None
+    return node(
+        ".zones",
+        node(".tier.bands", *(node(".zone", f"Zone {each}") for each in zones)),
+        node(".tier", *instances),
+        _links(source, nodes),
+        node(
+            ".tier",
+            *(
+                node(".pair", *(_node(fleet, members, x) for x in nodes if x.zone == zone))
+                for zone in zones
+            ),
+        ),
+    )
+
+
+def _links(source: float | None, nodes: Sequence[StorageNode]) -> Node:
+    """The writer's WAL streams. Positions are fractions of the width."""
+    ends = ((index + 0.5) / len(nodes) for index in range(len(nodes)))
+    paths = (
+        node(f"path.{_TONES[each.condition]}", d=f"M{source} 0C{source} .6 {end} .4 {end} 1")
+        for end, each in zip(ends, nodes, strict=True)
+        if source is not None
+    )
+    return node(
+        "svg.links", *paths, viewBox="0 0 1 1", preserveAspectRatio="none", aria_hidden="true"
+    )
+
+
+def _instance(fleet: Fleet, cluster: str, instance: Instance) -> Node:
+    facts = {"LSN": _lsn(instance.lsn)}
+    if instance.lag_ms is not None:
+        facts["Replica lag"] = f"{number(instance.lag_ms)} ms"
+    else:
+        facts["Failover tier"] = str(instance.tier)
+    effect = "A reader takes over, if there is one." if instance.writer else ""
+    offered = list(_signals(fleet, cluster, instance.name, instance.condition, effect))
+    if instance.condition is Condition.UP and not instance.writer:
+        offered.append(actions.failover(fleet, cluster, instance.name))
+        offered.append(actions.remove_reader(fleet, cluster, instance.name))
+    role = "writer" if instance.writer else "reader" if instance.lag_ms is not None else ""
+    return _member(instance, role, facts, offered)
+
+
+def _node(fleet: Fleet, members: Members, storage: StorageNode) -> Node:
+    facts = {
+        "Behind": UNKNOWN if storage.lag_bytes is None else size(storage.lag_bytes),
+        "Ack": UNKNOWN if storage.ack_ms is None else f"{number(storage.ack_ms)} ms",
+    }
+    if storage.failure:
+        facts["Failure"] = storage.failure
+    left = members.available - (storage.condition is Condition.UP)
+    outcome = "commits go on" if left >= SIX_WAY.write else "commits of ALL clusters will wait"
+    effect = f"That leaves {left} of {SIX_WAY.copies} storage nodes, so {outcome}."
+    offered = _signals(fleet, FIRST, storage.name, storage.condition, effect)
+    return _member(storage, "", facts, list(offered))
+
+
+def _signals(
+    fleet: Fleet, cluster: str, name: str, condition: Condition, effect: str
+) -> Iterator[Action]:
+    verbs: Sequence[str] = _VERBS[condition]
+    if fleet.known.runtime == "kubernetes":  # it cannot freeze a pod, and restarts one by itself
+        verbs = ("kill",)
+    elif not fleet.is_local and condition is Condition.DOWN:  # from outside, frozen looks the same
+        verbs = ("restart", "resume")
+    for verb in verbs:
+        yield actions.signal(
+            fleet, verb, name, cluster, effect if verb in {"kill", "pause"} else ""
+        )
+
+
+def _member(
+    member: Instance | StorageNode, role: str, facts: dict[str, str], offered: Sequence[Action]
+) -> Node:
+    tone = _TONES[member.condition]
+    title = node("h3", member.name, node("span.role", role))
+    pairs = (node("div", node("dt", name), node("dd", value)) for name, value in facts.items())
+    return node(
+        f".member.{tone}.{role}",
+        node("header", title, badge(member.state, tone)),
+        node("dl", *pairs),
+        node(".actions", *(offer(each, "small") for each in offered)),
+        role="group",
+        aria_label=member.name,
+    )
+
+
+def _lsn(lsn: int) -> str:
+    return format_lsn(lsn) if lsn else UNKNOWN

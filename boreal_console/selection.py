@@ -1,0 +1,71 @@
+"""What a browser tab shows. All of it is in the URL, so that a link shows the same. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, fields
+from typing import Final
+from urllib.parse import urlencode
+
+from boreal.client.insights import DIMENSIONS
+from boreal.errors import BadUsage
+from boreal.names import FIRST, check_name
+
+RANGES_S: Final = {"5m": 300, "15m": 900, "1h": 3600, "6h": 21_600, "24h": 86_400, "7d": 604_800}
+_CHOICES: Final[Mapping[str, tuple[str, ...]]] = {
+    "range": tuple(RANGES_S),
+    "by": tuple(DIMENSIONS),
+    "theme": ("", "light", "dark"),
+}
+_MOST_CHARACTERS: Final = 1024
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Selection:
+    """The URL's query parameters."""
+
+    cluster: str = FIRST
+    """Its name in the catalog."""
+    range: str = "5m"
+    theme: str = ""
+    """Empty: the system's."""
+    instance: str = ""
+    """A DBInstanceIdentifier; empty: the writer."""
+    by: str = "sql"
+    """The dimension by which load is ranked."""
+    key: str = ""
+    """The selected row of that ranking."""
+    log: str = ""
+    """The selected log group."""
+    filter: str = ""
+    """A filter pattern for that log group."""
+
+    @classmethod
+    def parse(cls, query: Mapping[str, str]) -> Selection:
+        """Raises BadUsage for a parameter that is unknown or invalid."""
+        known = [each.name for each in fields(cls)]
+        for name, value in query.items():
+            if name not in known:
+                raise BadUsage(f"{name[:80]!r} is not a parameter; use {', '.join(known)}")
+            if len(value) > _MOST_CHARACTERS:
+                raise BadUsage(f"{name} has more than {_MOST_CHARACTERS} characters")
+            if name in _CHOICES and value not in _CHOICES[name]:
+                choices = ", ".join(filter(None, _CHOICES[name]))
+                raise BadUsage(f"{name} cannot be {value[:80]!r}; use {choices}")
+        check_name(query.get("cluster", FIRST))
+        return cls(**query)
+
+    @property
+    def range_s(self) -> int:
+        """The length of the time range, which ends now."""
+        return RANGES_S[self.range]
+
+    def of_cluster(self, name: str) -> Selection:
+        """Without what applies to only one page or cluster."""
+        return Selection(cluster=name, range=self.range, theme=self.theme)
+
+    def url(self, path: str) -> str:
+        """Defaults are left out."""
+        values = ((each, getattr(self, each.name)) for each in fields(self))
+        query = urlencode({each.name: value for each, value in values if value != each.default})
+        return f"{path}?{query}" if query else path

@@ -1,0 +1,152 @@
+"""One run of the editor's text, whatever carries it: its limits, its result, and its end."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+import time
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final, Protocol
+
+from boreal.errors import BorealError
+from boreal_console.blocking import in_daemon_thread
+
+MOST_ROWS: Final = 1000
+MOST_RESULTS: Final = 20
+CELL_CHARACTERS: Final = 2000
+MOST_CHARACTERS: Final = 500_000
+"""Of all cells together."""
+TEXT_CHARACTERS: Final = 60_000
+TIME_LIMIT_S: Final = 45.0
+"""The Data API's."""
+CONNECT_S: Final = 30
+"""A paused cluster resumes meanwhile."""
+APPLICATION: Final = "boreal console"
+ROLLED_BACK: Final = "The transaction was still open, and was rolled back. End it with COMMIT."
+_CANCEL_S: Final = 10.0
+_CANCEL_AGAIN_S: Final = 0.5
+_CELL_OVERHEAD: Final = 8
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Login:
+    """Where a driver connects, and as whom."""
+
+    host: str
+    port: int
+    user: str
+    password: str = field(repr=False)
+    database: str
+    authority: Path | None
+    """The certificate authority that the server must prove itself by; None: no TLS."""
+
+
+@dataclass(slots=True, kw_only=True)
+class Result:
+    """What one statement returned."""
+
+    columns: list[str]
+    rows: list[list[str | None]] = field(default_factory=list)
+    count: int = 0
+    """Of all rows, with those that were not kept."""
+    status: str = ""
+
+
+class Outcome:
+    """Collects results within the limits.
+
+    Further rows are read and dropped, because stopping there would undo what the statement wrote.
+    """
+
+    def __init__(self) -> None:
+        self.results: list[Result] = []
+        """The last `MOST_RESULTS`."""
+        self.statements = 0
+        self.messages: list[str] = []
+        self.error = ""
+        self.seconds = 0.0
+        self.stopping = threading.Event()
+        """Set once the run is to end."""
+        self._room = MOST_CHARACTERS
+
+    def begin(self, columns: Iterable[str] = ()) -> Result:
+        """Add the next statement's result."""
+        self.statements += 1
+        self.results = [*self.results[1 - MOST_RESULTS :], Result(columns=list(columns))]
+        return self.results[-1]
+
+    def add_row(self, cells: Iterable[str | None]) -> None:
+        """Add a row to the last result. `cells` is consumed only if there is room."""
+        result = self.results[-1]
+        result.count += 1
+        if len(result.rows) < MOST_ROWS and self._room > 0:
+            result.rows.append(row := [each and _shortened(each) for each in cells])
+            self._room -= sum(len(each or "") + _CELL_OVERHEAD for each in row)
+
+    def add_message(self, text: str) -> None:
+        """Add a notice or a warning; the last ones are kept."""
+        self.messages = [*self.messages[1 - MOST_RESULTS :], _shortened(text)]
+
+
+def _shortened(text: str) -> str:
+    return text if len(text) <= CELL_CHARACTERS else f"{text[:CELL_CHARACTERS]}…"
+
+
+class Session(Protocol):
+    """Runs one text. Both methods block, in different threads, and raise BorealError."""
+
+    def execute(self, text: str, outcome: Outcome) -> None:
+        """Connect, run it unless `outcome.stopping` is set by then, and disconnect."""
+
+    def cancel(self) -> None:
+        """Ask the server to stop the statement, if one runs."""
+
+
+async def run(
+    session: Session, text: str, cancelled: asyncio.Event, limit_s: float = TIME_LIMIT_S
+) -> Outcome:
+    """Run until the text ends, `cancelled` is set or the time is up. Errors are in the outcome."""
+    outcome, began = Outcome(), time.monotonic()
+    work = in_daemon_thread(lambda: _execute(session, text, outcome))
+    waiter = asyncio.ensure_future(cancelled.wait())
+    try:
+        await asyncio.wait((work, waiter), timeout=limit_s, return_when=asyncio.FIRST_COMPLETED)
+    finally:
+        waiter.cancel()
+        if not work.done():
+            if not cancelled.is_set():
+                outcome.add_message(f"Cancelled at the time limit of {limit_s:g} s.")
+            await _stop(session, outcome, work)
+    if work.done():
+        work.result()
+    outcome.seconds = time.monotonic() - began
+    return outcome
+
+
+def _execute(session: Session, text: str, outcome: Outcome) -> None:
+    try:
+        session.execute(text, outcome)
+    except BorealError as error:
+        outcome.error = _shortened(error.message)
+
+
+async def _stop(session: Session, outcome: Outcome, work: asyncio.Future[None]) -> None:
+    """A request that arrives between two statements has no effect, so it is repeated."""
+    outcome.stopping.set()
+    problem = ""
+    try:
+        async with asyncio.timeout(_CANCEL_S):
+            while not work.done():
+                try:
+                    await in_daemon_thread(session.cancel)
+                except BorealError as error:
+                    problem = f" ({error.message})"
+                await asyncio.wait((work,), timeout=_CANCEL_AGAIN_S)
+    except TimeoutError:
+        if not work.done():
+            outcome.error = (
+                f"The server did not confirm the cancellation{problem}. The statement may still "
+                "run, and may commit."
+            )

@@ -1,0 +1,111 @@
+"""Runs the editor's text on MySQL."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pymysql
+from pymysql.constants import CLIENT, CR, SERVER_STATUS
+from pymysql.converters import encoders
+from pymysql.cursors import SSCursor
+
+from boreal.errors import Failed, UnknownOutcome
+from boreal_console.formatting import counted
+from boreal_console.sql.execution import (
+    APPLICATION,
+    CELL_CHARACTERS,
+    CONNECT_S,
+    ROLLED_BACK,
+    TIME_LIMIT_S,
+    Login,
+    Outcome,
+)
+
+
+class MysqlSession:
+    """See `Session`. Values are MySQL's own text; binary ones are hexadecimal."""
+
+    def __init__(self, login: Login) -> None:
+        self._login = login
+        self._running: tuple[int, str] | None = None
+        """The connection's id, and the server at which that id is valid."""
+
+    def execute(self, text: str, outcome: Outcome) -> None:
+        """Each statement commits by itself, unless the text begins a transaction."""
+        try:
+            with self._connect() as connection:
+                self._running = (connection.thread_id(), _server_of(connection))
+                if outcome.stopping.is_set():
+                    raise Failed("cancelled before it began")
+                _collect(connection, text, outcome)
+        except pymysql.MySQLError as error:
+            if self._running and error.args[:1] == (CR.CR_SERVER_LOST,):
+                message = f"the statement may or may not have committed: {_message(error)}"
+                raise UnknownOutcome(message) from None
+            raise Failed(_message(error)) from None
+        finally:
+            self._running = None
+
+    def cancel(self) -> None:
+        """KILL QUERY, from a second connection, unless a failover leads that one elsewhere."""
+        if not (running := self._running):
+            return
+        try:
+            with self._connect() as connection, connection.cursor() as cursor:
+                if _server_of(connection) == running[1]:
+                    cursor.execute("kill query %s", running[:1])
+        except pymysql.MySQLError as error:
+            raise Failed(_message(error)) from None
+
+    def _connect(self) -> pymysql.Connection[Any]:
+        login = self._login
+        return pymysql.connect(
+            host=login.host,
+            port=login.port,
+            user=login.user,
+            password=login.password.encode(),
+            database=login.database or None,
+            ssl_ca=str(login.authority) if login.authority else None,
+            ssl_verify_cert=bool(login.authority),
+            program_name=APPLICATION,
+            client_flag=CLIENT.MULTI_STATEMENTS,
+            conv=dict(encoders),  # no decoders
+            autocommit=True,
+            connect_timeout=CONNECT_S,
+            read_timeout=2 * TIME_LIMIT_S,
+            write_timeout=CONNECT_S,
+        )
+
+
+def _server_of(connection: pymysql.Connection[Any]) -> str:
+    with connection.cursor() as cursor:
+        cursor.execute("select @@hostname, @@port, @@server_uuid")
+        return str(cursor.fetchone())
+
+
+def _collect(connection: pymysql.Connection[Any], text: str, outcome: Outcome) -> None:
+    with connection.cursor(SSCursor) as cursor:
+        cursor.execute(text)
+        while True:
+            result = outcome.begin(each[0] for each in cursor.description or ())
+            for row in cursor.fetchall_unbuffered():
+                outcome.add_row(map(_text, row))
+            if not cursor.description:
+                result.status = f"OK, {counted(cursor.rowcount, 'row')} affected"
+            if not cursor.nextset():
+                break
+    if outcome.stopping.is_set():
+        outcome.add_message("Cancelled. MySQL's SLEEP() and BENCHMARK() then end without an error.")
+    for level, code, message in connection.show_warnings():
+        outcome.add_message(f"{level} {code}: {message}")
+    connection.ping(reconnect=False)  # a result set does not update the status
+    if connection.server_status & SERVER_STATUS.SERVER_STATUS_IN_TRANS:
+        outcome.add_message(ROLLED_BACK)
+
+
+def _text(value: str | bytes | None) -> str | None:
+    return f"0x{value[:CELL_CHARACTERS].hex()}" if isinstance(value, bytes) else value
+
+
+def _message(error: pymysql.MySQLError) -> str:
+    return f"ERROR {error.args[0]}: {error.args[1]}" if len(error.args) == 2 else str(error)

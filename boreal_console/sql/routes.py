@@ -1,0 +1,118 @@
+"""Chooses how the editor reaches a cluster's writer, and as which user.
+
+Locally it connects to the endpoint as `boreal psql` does. With --control the password is in the
+cluster's secret. PostgreSQL is then reached through the Data API, unless an address or a user is
+given; MySQL has no Data API.
+"""
+
+from __future__ import annotations
+
+import json
+import shlex
+from dataclasses import dataclass, field
+from urllib.parse import urlsplit
+
+from boreal.client.control import command_identity
+from boreal.engines import MYSQL, POSTGRES
+from boreal.errors import BadUsage
+from boreal.local.cluster import POSTGRES_PORT, ClusterConfig
+from boreal.names import DATABASES, FIRST, MASTER_USER
+from boreal.rpc.generated.catalog_pb2 import CatalogEntry
+from boreal_console.commands import AwsCommand, boreal
+from boreal_console.fleet import Fleet, described, identifier_of
+from boreal_console.sql.data_api import DataApiSession
+from boreal_console.sql.execution import Login, Session
+from boreal_console.sql.mysql import MysqlSession
+from boreal_console.sql.postgres import PostgresSession
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Options:
+    """What the user entered; empty for the default. None of it is ever in the URL."""
+
+    database: str = ""
+    user: str = ""
+    password: str = field(default="", repr=False)
+    address: str = ""
+
+
+async def route(fleet: Fleet, cluster: str, given: Options, text: str) -> tuple[Session, str]:
+    """A session, and the command that would run `text` in a shell. Raises BorealError."""
+    if config := fleet.config(cluster):
+        return _local(fleet, config, given, text)
+    entry = await fleet.entry(cluster)
+    engine = entry.spec.engine or POSTGRES
+    if given.user or given.password:
+        user, password, database = given.user or MASTER_USER, given.password, given.database
+    else:
+        found = await fleet.with_aws(lambda client: described(client, identifier_of(entry.spec)))
+        if not (secret := found.get("MasterUserSecret", {}).get("SecretArn")):
+            raise BadUsage("no secret holds this cluster's password; enter a user and a password")
+        database = given.database or found.get("DatabaseName", "")
+        if engine == POSTGRES and not given.address:
+            return _data_api(fleet, found["DBClusterArn"], secret, database, text)
+        stored = await fleet.aws("secretsmanager", "get_secret_value", SecretId=secret)
+        user, password = map(json.loads(stored["SecretString"]).get, ("username", "password"))
+    host, port = _address(fleet, entry, given.address)
+    login = _login(fleet, engine, (host, port), (user, password), database)
+    words = ["mysql", "--password"] if engine == MYSQL else ["psql"]
+    words += [f"--host={host}", f"--port={port}", *_arguments(engine, user, login.database, text)]
+    return _session(engine, login), shlex.join(words)
+
+
+def _local(fleet: Fleet, config: ClusterConfig, given: Options, text: str) -> tuple[Session, str]:
+    engine = config.engine
+    account = (given.user or MASTER_USER, given.password or config.master_password)
+    endpoint = (config.hosts.writer, config.postgres_port)
+    arguments = _arguments(engine, given.user, given.database, text)
+    verb = "mysql" if engine == MYSQL else "psql"
+    command = boreal(fleet.setup, verb, *arguments, cluster=config.name or FIRST)
+    return _session(engine, _login(fleet, engine, endpoint, account, given.database)), command.text
+
+
+def _data_api(fleet: Fleet, arn: str, secret: str, database: str, text: str) -> tuple[Session, str]:
+    database = database or DATABASES[POSTGRES]
+    parameters = {"resourceArn": arn, "secretArn": secret, "database": database, "sql": text}
+    command = AwsCommand("rds-data", "execute_statement", parameters)
+    return DataApiSession(fleet.aws_client(), arn, secret, database), command.text
+
+
+def _login(
+    fleet: Fleet, engine: str, endpoint: tuple[str, int], account: tuple[str, str], database: str
+) -> Login:
+    identity = command_identity(fleet.setup.place)
+    return Login(
+        host=endpoint[0],
+        port=endpoint[1],
+        user=account[0],
+        password=account[1],
+        database=database or DATABASES[engine],
+        authority=identity.directory / "ca.crt" if identity else None,
+    )
+
+
+def _session(engine: str, login: Login) -> Session:
+    return MysqlSession(login) if engine == MYSQL else PostgresSession(login)
+
+
+def _arguments(engine: str, user: str, database: str, text: str) -> list[str]:
+    names = (
+        ("user", "database", "execute") if engine == MYSQL else ("username", "dbname", "command")
+    )
+    pairs = zip(names, (user, database, text), strict=True)
+    return [f"--{name}={value}" for name, value in pairs if value]
+
+
+def _address(fleet: Fleet, entry: CatalogEntry, given: str) -> tuple[str, int]:
+    """Without a runtime the catalog has no address; Compose publishes one beside the control's."""
+    placement = entry.state.placement
+    if not given and placement.port:
+        return placement.writer_host, placement.port
+    try:
+        url = urlsplit(f"//{given or fleet.setup.place.control_address}")
+        port = url.port if given else POSTGRES_PORT
+    except ValueError:
+        port = None
+    if not (given or entry.spec.name == FIRST) or not port or not url.hostname:
+        raise BadUsage("enter the address of the cluster's writer endpoint as HOST:PORT")
+    return url.hostname, port

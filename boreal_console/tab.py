@@ -1,0 +1,136 @@
+"""One browser tab: its selection, its polled regions, and the commands that were run from it."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import replace
+from typing import Final
+
+from nicegui import ui
+
+from boreal.errors import BorealError
+from boreal_console import dialogs
+from boreal_console.commands import Action
+from boreal_console.fleet import Fleet
+from boreal_console.formatting import sentence
+from boreal_console.nodes import BAD, GOOD, WARNING, Node, badge, button, choice, icon, node, notice
+from boreal_console.selection import RANGES_S, Selection
+from boreal_console.view import View
+
+Content = Callable[[], Awaitable[Sequence[Node | None]]]
+_MOST_OUTCOMES: Final = 3
+_SUCCESS_SHOWN_S: Final = 8.0
+
+
+class Tab:
+    """Pages build themselves through this. It lives as long as the page is open."""
+
+    def __init__(self, fleet: Fleet, path: str, selection: Selection) -> None:
+        self.fleet = fleet
+        self.path = path
+        self.selection = selection
+        self._regions: list[_Region] = []
+        self._root = ui.element("div")
+        self._outcomes: dict[object, Node] = {}
+        self._activity = self.view(ui.element("div").classes("activity").props("role=status"))
+        self._dark = ui.dark_mode({"dark": True, "light": False}.get(selection.theme))
+
+    def view(self, parent: ui.element) -> View:
+        """A view whose buttons work."""
+        return View(parent, self._clicked)
+
+    def live(self, content: Content, every_s: float, parent: ui.element | None = None) -> None:
+        """Add a region that shows `content`, again and again, and after every change."""
+        view = self.view(parent or ui.element("div").classes("stack"))
+        self._regions.append(region := _Region(view, content))
+        with self._root:
+            ui.timer(every_s, region.poll)
+
+    async def select(self, **changes: str) -> None:
+        """Change the selection and the URL."""
+        self.selection = replace(self.selection, **changes)
+        with self._root:
+            ui.navigate.history.replace(self.selection.url(self.path))
+        self._dark.value = {"dark": True, "light": False}.get(self.selection.theme)
+        await self.refresh()
+
+    async def refresh(self) -> None:
+        """Poll all regions now."""
+        if not self._root.is_deleted:
+            await asyncio.gather(*(each.refresh() for each in self._regions))
+
+    def link(self, path: str, cluster: str = "") -> str:
+        """The URL of another page, with this tab's time range and theme."""
+        return self.selection.of_cluster(cluster or self.selection.cluster).url(path)
+
+    def range_choice(self) -> Node:
+        """The buttons of the time range."""
+        options = {each: each for each in RANGES_S}
+        return choice("Time range", options, self.selection.range, lambda x: self.select(range=x))
+
+    async def _clicked(self, clicked: Node) -> None:
+        with self._root:  # the button itself may be gone after the next poll
+            if isinstance(clicked.on_click, Action):
+                await self._perform(clicked.on_click)
+            elif clicked.on_click and inspect.isawaitable(result := clicked.on_click()):
+                await result
+
+    async def _perform(self, action: Action) -> None:
+        if not (command := await dialogs.confirmed(action)):
+            return
+        key = object()
+
+        def report(state: str, tone: str, message: str = "") -> None:
+            close = button(icon("close"), lambda: self._report(key, None), aria_label="Dismiss")
+            header = node("header", badge(state, tone), node("strong", action.title), close)
+            detail = node("p", message) if message else None
+            self._report(key, node(".outcome", header, node("code", command.text), detail))
+
+        report("running", WARNING)
+        try:
+            report("done", GOOD, await command.run(self.fleet))
+        except BorealError as error:
+            report("failed", BAD, sentence(error.message))
+        else:
+            if not self._root.is_deleted:
+                ui.timer(_SUCCESS_SHOWN_S, lambda: self._report(key, None), once=True)
+        await self.refresh()
+
+    def _report(self, key: object, outcome: Node | None) -> None:
+        if outcome:
+            self._outcomes[key] = outcome
+        else:
+            self._outcomes.pop(key, None)
+        self._outcomes = dict(list(self._outcomes.items())[-_MOST_OUTCOMES:])
+        self._activity.show(list(self._outcomes.values()))
+
+
+class _Region:
+    """After an error it shows that, above the last content, which is dimmed."""
+
+    def __init__(self, view: View, content: Content) -> None:
+        self._view = view
+        self._content = content
+        self._last: Sequence[Node | None] = ()
+        self._started = 0
+        self._running = 0
+
+    async def poll(self) -> None:
+        if not self._running:
+            await self.refresh()
+
+    async def refresh(self) -> None:
+        self._started = number = self._started + 1
+        self._running += 1
+        try:
+            content, problem = await self._content(), None
+        except BorealError as error:
+            content, problem = self._last, notice(sentence(error.message))
+        finally:
+            self._running -= 1
+        if number == self._started:  # a later one has a newer selection
+            self._last = content
+            shown = node(".contents.stale" if problem else ".contents", *content)
+            self._view.show([node(".contents", problem), shown])
