@@ -25,6 +25,7 @@ from boreal.engines.postgres.installation import client_program
 from boreal.names import HOST, connection_string
 from tests.deploy.docker_engine import compose, docker, engine, need_base_image, run
 from tests.e2e.local import BOREAL
+from tests.support.aws_account import Account
 from tests.support.ports import free_ports
 from tests.support.services import unavailable
 from tests.support.waiting import TIMEOUT_S, until
@@ -188,10 +189,15 @@ class ComposedCluster:
             timeout=timeout_s,
             check=False,
             cwd="/",
+            env=os.environ | self.account().variables,
         )
         if done.returncode != 0:
             raise AssertionError(f"boreal {' '.join(arguments)}: {done.stdout}{done.stderr}")
         return done.stdout
+
+    def account(self) -> Account:
+        """Somebody who sourced its `aws.env`."""
+        return Account((self.secrets / "aws.env").read_text())
 
     def experiment(self, *arguments: str) -> str:
         """`boreal experiment run --against compose`; what it printed."""

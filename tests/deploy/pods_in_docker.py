@@ -109,7 +109,7 @@ class PodsInDocker:
         yield from (f"--cap-drop={capability}" for capability in inside["capabilities"]["drop"])
         yield f"--memory={pod.container['resources']['limits']['memory'].removesuffix('i')}"
         yield from (f"--env={name}={value}" for name, value in pod.environment.items())
-        for name in {"writer", "reader"} & set(pod.ports):
+        for name in {"writer", "reader", "https", "control"} & set(pod.ports):
             yield f"--publish={HOST}::{pod.ports[name]}"
         yield from self._mounts(pod)
 

@@ -26,8 +26,9 @@ from psycopg.conninfo import conninfo_to_dict, make_conninfo
 from lab.workloads.ledger_run import LedgerRun
 from tests.deploy.composed import REPOSITORY, ComposedCluster, composed_cluster
 from tests.deploy.docker_engine import docker, run
+from tests.deploy.monitored import check_monitoring, token_of_a_new_user
 from tests.e2e.local import BOREAL
-from tests.support.aws_account import Account
+from tests.support.aws_api.subscriber import subscribing
 from tests.support.ports import free_ports
 from tests.support.waiting import TIMEOUT_S, until
 
@@ -313,7 +314,7 @@ def test_a_clone_has_an_instance_of_its_own(running: Running) -> None:
 def test_awss_tools_work(running: Running) -> None:
     cluster = running.cluster
     whole(cluster)
-    account = account_of(cluster)
+    account = cluster.account()
 
     def settled() -> dict[str, Any] | None:
         """The cluster, once the service knows all instances and nothing is under way."""
@@ -345,18 +346,42 @@ def test_awss_tools_work(running: Running) -> None:
 def test_a_token_lets_in(running: Running) -> None:
     cluster = running.cluster
     cluster.query("create role jane login; grant rds_iam to jane")
-    rds = account_of(cluster).client("rds")
+    rds = cluster.account().client("rds")
     where = conninfo_to_dict(cluster.dsn)
     token = rds.generate_db_auth_token(where["host"], int(str(where["port"])), "jane")
     dsn = make_conninfo(cluster.dsn, user="jane", password=token, sslmode="require")
     assert cluster.query("select session_user::text", dsn) == [("jane",)]
+    dsn = make_conninfo(dsn, password=token_of_a_new_user(cluster.account(), "jane"))
+    assert cluster.query("select session_user::text", dsn) == [("jane",)]
     cluster.query("drop role jane")
+
+
+def test_it_is_monitored(running: Running) -> None:
+    cluster = running.cluster
+    check_monitoring(cluster.account(), "postgres", cluster.boreal, cluster.query)
+
+
+def test_sns_reaches_a_subscriber_on_this_machine(running: Running) -> None:
+    sns = running.cluster.account().client("sns")
+    bridge = docker("network", "inspect", "bridge", "--format={{(index .IPAM.Config 0).Gateway}}")
+    topic = {"TopicArn": sns.create_topic(Name="alerts")["TopicArn"]}
+    with subscribing(bridge.strip(), running.cluster.secrets / "tls" / "ca.crt") as subscriber:
+        url = f"http://host.docker.internal:{subscriber.server_port}/"
+        sns.subscribe(**topic, Protocol="http", Endpoint=url)
+
+        def confirmed() -> bool:
+            (found,) = sns.list_subscriptions_by_topic(**topic)["Subscriptions"]
+            return found["SubscriptionArn"].startswith("arn:")
+
+        until(confirmed, "the confirmation")
+        sns.publish(**topic, Message="hello")
+        until(lambda: subscriber.messages == ["hello"], "the delivery")
 
 
 def test_without_a_runtime_the_refusal_says_how_to_opt_in(running: Running) -> None:
     assert "docker.sock" not in str(running.cluster.inspect("control")["Mounts"])
     with pytest.raises(AssertionError, match="RUNTIME=docker"):
-        account_of(running.cluster).aws(
+        running.cluster.account().aws(
             "rds create-db-instance --db-instance-identifier more --db-cluster-identifier main "
             "--db-instance-class db.serverless --engine aurora-postgresql"
         )
@@ -372,16 +397,12 @@ def cluster(running: Running) -> ComposedCluster:
     return running.cluster
 
 
-def account_of(cluster: ComposedCluster) -> Account:
-    return Account((cluster.secrets / "aws.env").read_text())
-
-
 def described(rds, name: str) -> dict[str, Any]:
     return rds.describe_db_clusters(DBClusterIdentifier=name)["DBClusters"][0]
 
 
 def add_reader(cluster: ComposedCluster, name: str, identifier: str) -> None:
-    account_of(cluster).client("rds").create_db_instance(
+    cluster.account().client("rds").create_db_instance(
         DBClusterIdentifier=name,
         DBInstanceIdentifier=identifier,
         DBInstanceClass="db.t3.medium",
@@ -395,7 +416,7 @@ def await_containers(cluster: ComposedCluster, *names: str) -> None:
 
 
 def test_auroras_first_commands_create_a_cluster(cluster: ComposedCluster) -> None:
-    account = account_of(cluster)
+    account = cluster.account()
     rds = account.client("rds")
     account.aws(
         "rds create-db-cluster --db-cluster-identifier prod-app --engine aurora-postgresql "
@@ -437,7 +458,7 @@ def test_auroras_first_commands_create_a_cluster(cluster: ComposedCluster) -> No
 
 
 def test_instances_are_resized_rebooted_stopped_and_deleted(cluster: ComposedCluster) -> None:
-    rds = account_of(cluster).client("rds")
+    rds = cluster.account().client("rds")
     reader = {"DBInstanceIdentifier": "prod-app-reader"}
 
     def size() -> dict[str, float]:
@@ -473,10 +494,10 @@ def test_the_first_cluster_gets_a_reader_but_cannot_be_stopped(cluster: Composed
     add_reader(cluster, "main", "fourth")
     cluster.boreal("wait", "--readers=3")
     await_containers(cluster, "main-db-4")
-    account_of(cluster).client("rds").delete_db_instance(DBInstanceIdentifier="fourth")
+    cluster.account().client("rds").delete_db_instance(DBInstanceIdentifier="fourth")
     await_containers(cluster)
     with pytest.raises(AssertionError, match="Docker Compose runs its instances"):
-        account_of(cluster).aws("rds stop-db-cluster --db-cluster-identifier main")
+        cluster.account().aws("rds stop-db-cluster --db-cluster-identifier main")
 
 
 def test_a_taken_port_is_refused_and_leaves_nothing(cluster: ComposedCluster) -> None:
@@ -521,7 +542,7 @@ def test_the_control_plane_is_killed_at_each_step(cluster: ComposedCluster) -> N
 
 def test_a_clone_is_listed_by_aws_and_outlives_compose_down(cluster: ComposedCluster) -> None:
     port = int(re.findall(r":(\d+)/postgres", cluster.boreal("clone", "kept"))[0])
-    assert described(account_of(cluster).client("rds"), "kept")["Port"] == port
+    assert described(cluster.account().client("rds"), "kept")["Port"] == port
     cluster.query("create table kept as select 1 as n", cluster.dsn_at(port))
     cluster.make("compose-down", timeout_s=TIMEOUT_S)
     assert cluster.runtime_containers() == {}

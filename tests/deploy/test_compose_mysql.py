@@ -6,12 +6,13 @@ Method: `make compose-up ENGINE=mysql RUNTIME=docker`; the fault is `docker kill
 from __future__ import annotations
 
 import re
+from functools import partial
 
 import pytest
 
 from tests.deploy.composed import composed_cluster
+from tests.deploy.monitored import check_monitoring
 from tests.e2e.mysql.cluster import query
-from tests.support.aws_account import Account
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.containers, pytest.mark.timeout(900, func_only=True)]
@@ -25,7 +26,7 @@ def cluster(image_builds):
 
 def dsn_of(cluster, name):
     """A MySQL cluster's writer endpoint, as the AWS API reports it."""
-    rds = Account((cluster.secrets / "aws.env").read_text()).client("rds")
+    rds = cluster.account().client("rds")
     (found,) = rds.describe_db_clusters(DBClusterIdentifier=name)["DBClusters"]
     assert found["Engine"] == "aurora-mysql"
     return cluster.dsn_at(found["Port"], "mysql")
@@ -43,6 +44,12 @@ def test_the_writer_is_killed(cluster):
     question = "select count(*), @@super_read_only from items"
     until(lambda: query(reader, question) == [(2, 1)], "a reader to have both rows")
     cluster.start(former)
+
+
+def test_it_is_monitored(cluster):
+    check_monitoring(
+        cluster.account(), "mysql", cluster.boreal, partial(query, dsn_of(cluster, "main"))
+    )
 
 
 def test_the_runtime_starts_clusters_of_both_engines(cluster):

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import json
 import os
+import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
@@ -16,11 +17,15 @@ from pathlib import Path
 import psycopg
 import pytest
 
+from boreal.names import HOST
 from tests.deploy.docker_engine import engine, need_base_image
 from tests.deploy.manifests import Pod
+from tests.deploy.monitored import check_monitoring, token_of_a_new_user
 from tests.deploy.pods_in_docker import PodsInDocker, pods_in_docker
+from tests.e2e.local import BOREAL
 from tests.kubernetes.programs import program
-from tests.support.waiting import until
+from tests.support.aws_account import Account
+from tests.support.waiting import TIMEOUT_S, until
 
 pytestmark = [pytest.mark.containers, pytest.mark.timeout(900, func_only=True)]
 
@@ -100,3 +105,26 @@ def test_commits_survive_their_writer(pods: PodsInDocker, scratch: Path) -> None
             return connection.execute("SELECT count(*) FROM kept").fetchone() == (1001,)
 
     until(readers_see_it, "a reader to have all of it")
+
+
+def test_they_are_monitored(pods: PodsInDocker, scratch: Path) -> None:
+    """From outside, as through `kubectl port-forward`."""
+    secrets, one = scratch / "k8s" / "overlays" / "kind" / "secrets", pods.manifests.one
+    account = Account((secrets / "aws.env").read_text())
+    account.variables["AWS_ENDPOINT_URL"] = f"https://localhost:{pods.port(one('aws'), 'https')}"
+    control = f"--control={HOST}:{pods.port(one('control'), 'control')}"
+
+    def boreal(*arguments: str) -> str:
+        command = [BOREAL, control, f"--tls-dir={secrets / 'control'}", *arguments]
+        variables = os.environ | account.variables
+        return subprocess.check_output(command, env=variables, text=True, timeout=TIMEOUT_S)
+
+    with session(pods, "writer", scratch) as connection:
+        check_monitoring(account, "postgres", boreal, connection.execute)
+        connection.execute("create role jane login; grant rds_iam to jane")
+    token = token_of_a_new_user(account, "jane")
+    port = pods.port(one("endpoints"), "writer")
+    with psycopg.connect(
+        host=HOST, port=port, dbname="postgres", user="jane", password=token
+    ) as own:
+        assert own.execute("select session_user::text").fetchone() == ("jane",)

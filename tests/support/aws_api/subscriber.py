@@ -1,20 +1,23 @@
-"""An HTTP subscriber of SNS topics, on a free port of 127.0.0.1."""
+"""An HTTP subscriber of SNS topics, on a free port."""
 
 from __future__ import annotations
 
 import json
+import ssl
 import threading
 from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-from urllib.request import ProxyHandler, build_opener
+from urllib.request import HTTPSHandler, ProxyHandler, build_opener
 
 
 class Subscriber(ThreadingHTTPServer):
     """Confirms its subscriptions. `messages` are its notifications' texts, in order of arrival."""
 
-    def __init__(self):
-        super().__init__(("127.0.0.1", 0), _Handler)
-        self.url = f"http://127.0.0.1:{self.server_port}/"
+    def __init__(self, host, authority):
+        super().__init__((host, 0), _Handler)
+        self.url = f"http://{host}:{self.server_port}/"
+        trusted = ssl.create_default_context(cafile=authority)
+        self.opener = build_opener(ProxyHandler({}), HTTPSHandler(context=trusted))
         self.messages = []
 
     def documents(self, key):
@@ -27,7 +30,7 @@ class _Handler(BaseHTTPRequestHandler):
     def do_POST(self):
         body = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
         if body["Type"] == "SubscriptionConfirmation":
-            build_opener(ProxyHandler({})).open(body["SubscribeURL"], timeout=30).close()
+            self.server.opener.open(body["SubscribeURL"], timeout=30).close()
         elif body["Type"] == "Notification":
             self.server.messages.append(body["Message"])
         self.send_response(200)
@@ -38,9 +41,9 @@ class _Handler(BaseHTTPRequestHandler):
 
 
 @contextmanager
-def subscribing():
-    """A running Subscriber."""
-    with Subscriber() as server:
+def subscribing(host="127.0.0.1", authority=None):
+    """A running Subscriber. `authority` is the ca.crt of a service that listens with TLS."""
+    with Subscriber(host, authority) as server:
         thread = threading.Thread(target=server.serve_forever)
         thread.start()
         try:
