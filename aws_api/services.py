@@ -28,7 +28,9 @@ from aws_api.logs.store import LogStore
 from aws_api.rds import reconciler
 from aws_api.rds.context import RdsContext
 from aws_api.rds.data_api_targets import target
-from aws_api.rds.service import handle
+from aws_api.rds.events import calls as event_calls
+from aws_api.rds.events.collector import EventCollector
+from aws_api.rds.service import HANDLERS, handle
 from aws_api.secrets.service import SecretsManager
 from aws_api.sns.outbox import Outbox
 from aws_api.sns.service import Sns
@@ -73,6 +75,7 @@ async def running(context: RdsContext, directory: Path) -> AsyncIterator[Service
         outbox = Outbox(context.records, notices, context.clock, context.deployment.public_url)
         sns = Sns(context.records, outbox, context.region, context.clock)
         alarms = Monitor(context.records, notices, metrics, outbox, context.region)
+        events = EventCollector(context, notices, outbox)
         handlers: dict[str, Handler] = {
             "iam": partial(iam.handle, identities),
             "logs": CloudWatchLogs(log_store, context.region),
@@ -80,7 +83,7 @@ async def running(context: RdsContext, directory: Path) -> AsyncIterator[Service
                 metrics, AlarmCalls(alarms, notices).operations, region=context.region
             ),
             "pi": PerformanceInsights(samples, context.inventory, insights.limitations),
-            "rds": partial(handle, context),
+            "rds": partial(handle, context, handlers={**HANDLERS, **event_calls.handlers(events)}),
             "rds-data": data,
             "secretsmanager": secrets,
             "sns": sns,
@@ -98,6 +101,7 @@ async def running(context: RdsContext, directory: Path) -> AsyncIterator[Service
             insights.publish,
             outbox.deliver,
             alarms.run,
+            events.run,
             log_store.keep_expiring,
         ]
         stack.push_async_callback(_stop, context, [asyncio.create_task(_keep(x)) for x in loops])

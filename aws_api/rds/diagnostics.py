@@ -1,63 +1,17 @@
-"""Handlers for the clusters' events and the instances' log files."""
+"""Handlers for the instances' log files."""
 
 from __future__ import annotations
 
 import asyncio
-from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Final
 
-from aws_api.rds import describe
 from aws_api.rds.context import Parameters, RdsContext, Result
-from aws_api.rds.resources import Cluster, Instance
+from aws_api.rds.resources import Instance
 from aws_api.wire.errors import AwsError
 from boreal.observability import log_files
-from boreal.rpc.generated import control_pb2
 
 _PORTION_BYTES: Final = 1 << 20
-_CATEGORIES: Final = {
-    "FAILOVER": "failover",
-    "INSTANCE": "notification",
-    "BACKTRACK": "backtrack",
-    "VOLUME": "creation",
-}
-
-
-async def events(context: RdsContext, parameters: Parameters) -> Result:
-    """DescribeEvents: the control plane's events."""
-    now = datetime.fromtimestamp(context.clock(), UTC)
-    until = parameters.get("EndTime", now)
-    since = parameters.get("StartTime", until - timedelta(minutes=parameters.get("Duration", 60)))
-    named = parameters.get("SourceIdentifier")
-    if parameters.get("SourceType", "db-cluster") != "db-cluster":
-        return {"Events": []}
-    inventory = await context.inventory()
-    found = [
-        _event(context, cluster, event)
-        for cluster in ([inventory.cluster(named)] if named else inventory.clusters.values())
-        for event in await context.control.of(cluster.spec.name).events()
-    ]
-    asked = set(parameters.get("EventCategories", ()))
-    return {
-        "Events": [
-            event
-            for event in sorted(found, key=lambda event: event["Date"])
-            if since <= event["Date"] <= until
-            and (not asked or asked.intersection(event["EventCategories"]))
-        ]
-    }
-
-
-def _event(context: RdsContext, cluster: Cluster, event: control_pb2.Event) -> Result:
-    kind = control_pb2.Event.Kind.Name(event.kind).partition("_")[0]
-    return {
-        "SourceIdentifier": cluster.name,
-        "SourceType": "db-cluster",
-        "SourceArn": context.arn("cluster", cluster.name),
-        "Message": event.message,
-        "Date": describe.at(event.unix_ms / 1000),
-        "EventCategories": [_CATEGORIES.get(kind, "notification")],
-    }
 
 
 async def _log_of(instance: Instance) -> Path:

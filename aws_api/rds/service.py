@@ -67,20 +67,24 @@ HANDLERS: Final[Mapping[str, Handler]] = {
     "CreateDBClusterEndpoint": endpoints.create,
     "ModifyDBClusterEndpoint": endpoints.modify,
     "DeleteDBClusterEndpoint": endpoints.delete,
-    "DescribeEvents": diagnostics.events,
     "DescribeDBLogFiles": diagnostics.logs,
     "DownloadDBLogFilePortion": diagnostics.log_portion,
 }
-"""Any other operation is refused."""
+"""With those of `events.calls`. Any other operation is refused."""
 
 _MARKER_DIGITS: Final = 9
 
 
 async def handle(
-    context: RdsContext, operation: str, parameters: dict[str, Any], caller: object
+    context: RdsContext,
+    operation: str,
+    parameters: dict[str, Any],
+    caller: object,
+    *,
+    handlers: Mapping[str, Handler] = HANDLERS,
 ) -> Mapping[str, Any]:
     """Handle a call. Raises AwsError."""
-    handler = HANDLERS.get(operation)
+    handler = handlers.get(operation)
     if handler is None:
         raise AwsError("InvalidAction", f"Boreal has no {operation}.")
     validation.check_counts(operation, parameters, strict=context.strict())

@@ -1,4 +1,4 @@
-"""Tags of clusters, instances, snapshots, endpoints and groups."""
+"""Tags of clusters, instances, snapshots, endpoints, groups and event subscriptions."""
 
 from __future__ import annotations
 
@@ -7,11 +7,13 @@ from dataclasses import replace
 from typing import Final
 
 from aws_api.rds.context import Parameters, RdsContext, Result
+from aws_api.rds.events.model import EventSubscription
 from aws_api.rds.resources import Database, Endpoint, Instance
 from aws_api.records import Group
 from aws_api.tags import added, listed
 from aws_api.wire.errors import AwsError
 
+_Stored = Group | EventSubscription
 _GROUPS: Final = {"subgrp": "subnet", "cluster-pg": "cluster-parameters", "pg": "parameters"}
 
 
@@ -21,7 +23,7 @@ def given_tags(parameters: Parameters) -> dict[str, str]:
     return added({}, [*parameters.get("Tags", ()), *more], "InvalidParameterValue")
 
 
-async def _find(context: RdsContext, arn: str) -> Database | Instance | Endpoint | Group:
+async def _find(context: RdsContext, arn: str) -> Database | Instance | Endpoint | _Stored:
     parts = arn.split(":", 6)
     if len(parts) < 7 or parts[2] != "rds":
         raise AwsError("InvalidParameterValue", f"Invalid resource name: {arn}")
@@ -35,7 +37,10 @@ async def _find(context: RdsContext, arn: str) -> Database | Instance | Endpoint
             return (await context.inventory()).endpoint(name)
         case "cluster-snapshot":
             return (await context.inventory()).snapshot(name)
-    found = context.records.get(Group, f"{_GROUPS.get(kind, kind)}:{name}")
+        case "es":
+            found: _Stored | None = context.records.get(EventSubscription, name)
+        case _:
+            found = context.records.get(Group, f"{_GROUPS.get(kind, kind)}:{name}")
     if found is None:
         raise AwsError("InvalidParameterValue", f"There is no resource {arn}.")
     return found
@@ -45,7 +50,7 @@ async def _change(
     context: RdsContext, arn: str, change: Callable[[MutableMapping[str, str]], None]
 ) -> Result:
     found = await _find(context, arn)
-    if isinstance(found, Group):
+    if isinstance(found, _Stored):
         tags = dict(found.tags)
         change(tags)
         context.records.put(replace(found, tags=tags))
@@ -78,5 +83,5 @@ async def remove(context: RdsContext, parameters: Parameters) -> Result:
 async def list_tags(context: RdsContext, parameters: Parameters) -> Result:
     """ListTagsForResource."""
     found = await _find(context, parameters["ResourceName"])
-    tags: Mapping[str, str] = found.tags if isinstance(found, Group) else found.spec.tags
+    tags: Mapping[str, str] = found.tags if isinstance(found, _Stored) else found.spec.tags
     return {"TagList": listed(tags)}

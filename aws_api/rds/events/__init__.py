@@ -1,0 +1,1 @@
+"""RDS events and subscriptions. `derivation` finds them, `collector` sends them."""

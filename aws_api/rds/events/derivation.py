@@ -1,0 +1,239 @@
+"""Derives RDS events from the control plane's event log and from changes of the catalog. Pure.
+
+The log has failovers, backtracks and lost instances. Creation, deletion, stop and pause show as a
+difference between a resource's last settled phase and its current one, whichever front end caused
+it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from enum import StrEnum
+from typing import Final
+
+from aws_api.rds.events.model import CLUSTER, INSTANCE, Event, sources
+from aws_api.rds.resources import AVAILABLE, STOPPED, Cluster, Instance, Inventory, Snapshot
+from boreal.rpc.generated.catalog_pb2 import ClusterSpec, ClusterState
+from boreal.rpc.generated.control_pb2 import Event as Logged
+
+
+class Phase(StrEnum):
+    """The settled phases of a resource. Between two it keeps the earlier one."""
+
+    NEW = "new"
+    RUNNING = "running"
+    PAUSED = "paused"
+    STOPPED = "stopped"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Observation:
+    """What is remembered of a resource. It is stored."""
+
+    source_type: str
+    source: str
+    phase: str = Phase.NEW
+    last_logged: int = 0
+    """Of a cluster: the id of the last entry of its log that became an event."""
+    instance_class: str = ""
+    restarts: int = 0
+    """Of an instance: `InstanceSpec.restarts` when it last ran."""
+    restart_reported: bool = False
+    """Whether the restart in progress has its event. It can show in the log twice."""
+
+
+Progress = Mapping[str, Observation]
+"""By resource id."""
+_Kind = tuple[str, int, str]
+"""The category, the number of the RDS-EVENT, and the message."""
+
+_CREATED: Final[Mapping[str, _Kind]] = {
+    CLUSTER: ("creation", 170, "DB cluster created"),
+    INSTANCE: ("creation", 5, "DB instance created"),
+}
+_DELETED: Final[Mapping[str, _Kind]] = {
+    INSTANCE: ("deletion", 3, "DB instance deleted"),
+    CLUSTER: ("deletion", 171, "DB cluster deleted"),
+}
+_LEFT: Final[Mapping[tuple[str, str], _Kind]] = {
+    (CLUSTER, Phase.STOPPED): ("notification", 151, "DB cluster started"),
+    (INSTANCE, Phase.STOPPED): ("notification", 88, "DB instance started"),
+}
+_ENTERED: Final[Mapping[tuple[str, str], _Kind]] = {
+    (CLUSTER, Phase.STOPPED): ("notification", 150, "DB cluster stopped"),
+    (INSTANCE, Phase.STOPPED): ("notification", 87, "DB instance stopped"),
+    (INSTANCE, Phase.PAUSED): (
+        "notification,serverless",
+        372,
+        "Successfully paused the DB instance",
+    ),
+}
+_RESUMED: Final = ("notification,serverless", 374, "Successfully resumed the DB instance")
+_RESTARTED: Final = ("availability", 6, "DB instance restarted")
+_RESIZED: Final = (
+    "configuration change",
+    14,
+    "Finished applying modification to DB instance class",
+)
+_BACKUP: Final[Mapping[bool, tuple[_Kind, _Kind]]] = {
+    False: (
+        ("backup", 74, "Creating manual cluster snapshot"),
+        ("backup", 75, "Manual cluster snapshot created"),
+    ),
+    True: (
+        ("backup", 168, "Creating automated cluster snapshot"),
+        ("backup", 169, "Automated cluster snapshot created"),
+    ),
+}
+"""By whether the snapshot is automated: its start and its end."""
+_FAILOVERS: Final = {
+    Logged.FAILOVER_STARTED: 72,  # "same AZ": instances have no zones
+    Logged.FAILOVER_COMPLETED: 71,
+    Logged.FAILOVER_FAILED: 69,
+}
+_LOGGED_CATEGORIES: Final = {"FAILOVER": "failover", "BACKTRACK": "backtrack", "VOLUME": "creation"}
+
+
+def derive(
+    before: Progress | None, inventory: Inventory, logs: Mapping[str, Sequence[Logged]], now: float
+) -> tuple[list[Event], Progress]:
+    """The new events in order, and the progress to pass next time.
+
+    `logs` has the new entries by the cluster's resource id. `before` is None the first time, when
+    only the logs are known to be changes.
+    """
+    logged: list[Event] = []
+    changes: list[Event] = []
+    after: dict[str, Observation] = {}
+    for source_type, resources in sources(inventory).items():
+        for resource in resources.values():
+            old = (before or {}).get(resource.resource_id)
+            seen = old or _first_observation(source_type, resource)
+            seen = _read_log(replace(seen, source=resource.name), resource, logs, logged)
+            kinds, after[resource.resource_id] = _compare(seen, resource, is_new=old is None)
+            changes += (_event(seen, kind, now) for kind in kinds)
+    logged.sort(key=lambda each: each.at)
+    if before is None:
+        return logged, after
+    gone = [before[key] for key in before if key not in after]
+    deleted = [
+        _event(x, kind, now) for key, kind in _DELETED.items() for x in gone if x.source_type == key
+    ]
+    return [*logged, *deleted, *changes], after
+
+
+def _first_observation(source_type: str, resource: Cluster | Instance | Snapshot) -> Observation:
+    seen = Observation(source_type=source_type, source=resource.name)
+    return _as_running(seen, resource) if isinstance(resource, Instance) else seen
+
+
+def _as_running(seen: Observation, instance: Instance) -> Observation:
+    return replace(
+        seen,
+        instance_class=instance.options["DBInstanceClass"],
+        restarts=instance.spec.restarts,
+        restart_reported=False,
+    )
+
+
+def _event(seen: Observation, kind: _Kind, at: float) -> Event:
+    category, number, message = kind
+    return Event(
+        at=at,
+        source_type=seen.source_type,
+        source=seen.source,
+        category=category,
+        code=f"RDS-EVENT-{number:04}",
+        message=message,
+    )
+
+
+def _logged_event(seen: Observation, entry: Logged, category: str) -> Event:
+    event = _event(
+        seen, (category, _FAILOVERS.get(entry.kind, 0), entry.message), entry.unix_ms / 1000
+    )
+    return (
+        event if entry.kind in _FAILOVERS else replace(event, code=f"BOREAL-EVENT-{entry.kind:04}")
+    )
+
+
+def _read_log(
+    seen: Observation,
+    resource: Cluster | Instance | Snapshot,
+    logs: Mapping[str, Sequence[Logged]],
+    events: list[Event],
+) -> Observation:
+    """Append the events that the log has for a resource."""
+    if isinstance(resource, Instance):
+        for entry in logs.get(resource.cluster.resource_id, ()):
+            # An earlier instance may have had the same name.
+            if (
+                entry.instance == resource.spec.name
+                and entry.unix_ms >= resource.spec.created_unix_ms
+            ):
+                seen = _read_instance_entry(seen, resource, entry, events)
+        return seen
+    for entry in logs.get(resource.resource_id, ()):
+        name = Logged.Kind.Name(entry.kind) if entry.kind in Logged.Kind.values() else ""
+        category = _LOGGED_CATEGORIES.get(name.partition("_")[0], "notification")
+        events.append(_logged_event(seen, entry, category))
+        seen = replace(seen, last_logged=entry.id)
+    return seen
+
+
+def _read_instance_entry(
+    seen: Observation, instance: Instance, entry: Logged, events: list[Event]
+) -> Observation:
+    if entry.kind == Logged.INSTANCE_LOST:
+        events.append(_logged_event(seen, entry, "failure"))
+    if entry.kind != Logged.INSTANCE_RESTARTED:
+        return replace(seen, restart_reported=False)
+    if entry.message.endswith("unreachable"):
+        return seen
+    if not seen.restart_reported and seen.phase not in {Phase.PAUSED, Phase.STOPPED}:
+        events.append(_event(seen, _RESTARTED, entry.unix_ms / 1000))
+    # A writer that "is back" has another entry once it serves, and a reboot shows in the catalog.
+    shows_again = "is back" in entry.message or instance.spec.restarts != seen.restarts
+    return replace(seen, restart_reported=shows_again)
+
+
+def _compare(
+    seen: Observation, resource: Cluster | Instance | Snapshot, *, is_new: bool
+) -> tuple[list[_Kind], Observation]:
+    phase = _phase(resource)
+    after = replace(seen, phase=phase or seen.phase)
+    if isinstance(resource, Snapshot):
+        started, finished = _BACKUP[resource.automated]
+        return [started] * is_new + [finished] * (after.phase != seen.phase), after
+    kinds = list(_transition(seen.source_type, seen.phase, after.phase))
+    if isinstance(resource, Instance) and phase is Phase.RUNNING:
+        after = _as_running(after, resource)
+        rebooted = after.restarts != seen.restarts and seen.phase == Phase.RUNNING
+        kinds += [_RESTARTED] * (rebooted and not seen.restart_reported)
+        kinds += [_RESIZED] * (after.instance_class != seen.instance_class)
+    return kinds, after
+
+
+def _transition(source_type: str, old: str, new: str) -> Iterator[_Kind]:
+    if old == new:
+        return
+    if old == Phase.NEW:
+        yield _CREATED[source_type]
+    if (old, new) == (Phase.PAUSED, Phase.RUNNING):
+        yield _RESUMED
+    if left := _LEFT.get((source_type, old)):
+        yield left
+    if entered := _ENTERED.get((source_type, new)):
+        yield entered
+
+
+def _phase(resource: Cluster | Instance | Snapshot) -> Phase | None:
+    """None while it is between two phases."""
+    if resource.status == STOPPED:
+        return Phase.STOPPED
+    if resource.status != AVAILABLE:
+        return None
+    if isinstance(resource, Instance) and resource.cluster.spec.power == ClusterSpec.PAUSED:
+        return Phase.PAUSED if resource.cluster.state.phase == ClusterState.PAUSED else None
+    return Phase.RUNNING

@@ -1,0 +1,79 @@
+"""Events, their sources and categories, and event subscriptions. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Final
+
+from aws_api.rds.resources import Cluster, Instance, Inventory, Snapshot
+
+CLUSTER: Final = "db-cluster"
+INSTANCE: Final = "db-instance"
+SNAPSHOT: Final = "db-cluster-snapshot"
+ARN_KINDS: Final = {CLUSTER: "cluster", INSTANCE: "db", SNAPSHOT: "cluster-snapshot"}
+CATEGORIES: Final[Mapping[str, tuple[str, ...]]] = {
+    CLUSTER: (
+        *("backtrack", "configuration change", "creation", "deletion", "failover", "failure"),
+        *("global-failover", "maintenance", "migration", "notification", "serverless"),
+    ),
+    INSTANCE: (
+        *("availability", "backtrack", "backup", "configuration change", "creation", "deletion"),
+        *("failover", "failure", "low storage", "maintenance", "notification", "read replica"),
+        *("recovery", "restoration", "security", "security patching", "serverless"),
+    ),
+    SNAPSHOT: ("backup", "notification"),
+}
+"""AWS's, by source type. Some are for things that never happen here, such as maintenance."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Event:
+    """An event. The fields are the columns of its table, in order."""
+
+    at: float
+    source_type: str
+    source: str
+    category: str
+    """Several are joined by commas."""
+    code: str
+    """RDS-EVENT-0071; BOREAL-EVENT-0004 if AWS has no such event."""
+    message: str
+
+    @property
+    def categories(self) -> list[str]:
+        """Its EventCategories."""
+        return self.category.split(",")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class EventSubscription:
+    """An RDS event subscription. An empty filter matches every event."""
+
+    name: str
+    topic: str
+    created_at: float
+    enabled: bool = True
+    source_type: str = ""
+    sources: Sequence[str] = ()
+    categories: Sequence[str] = ()
+    tags: Mapping[str, str] = field(default_factory=dict)
+
+    def wants(self, event: Event) -> bool:
+        """Whether the event is sent to its topic."""
+        return (
+            self.enabled
+            and event.at >= self.created_at
+            and self.source_type in {"", event.source_type}
+            and (not self.sources or event.source in self.sources)
+            and (not self.categories or not set(self.categories).isdisjoint(event.categories))
+        )
+
+
+def sources(inventory: Inventory) -> dict[str, Mapping[str, Cluster | Instance | Snapshot]]:
+    """The resources by source type and identifier."""
+    return {
+        CLUSTER: inventory.clusters,
+        INSTANCE: inventory.instances,
+        SNAPSHOT: inventory.snapshots,
+    }
