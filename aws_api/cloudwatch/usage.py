@@ -75,7 +75,10 @@ def count_time(
 
 
 def _growth(seen: Mapping[str, Any], meter: Meter) -> dict[str, float]:
-    """A run that follows a crash starts below what was seen, and all of it is new."""
+    """A run that follows a crash starts below what was seen, and all of it is new.
+
+    If that run also ends before it is read, part of it is missed. Nothing is counted twice.
+    """
     grown = {}
     for name in _FIELDS:
         counted = seen["totals"][name] if seen else 0

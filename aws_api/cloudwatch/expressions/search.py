@@ -16,11 +16,11 @@ from aws_api.cloudwatch.model import Budget, Metric, invalid
 from aws_api.names import ACCOUNT
 
 _TOKEN: Final = re.compile(
-    r"""(?P<space>\s++) | (?P<quoted>"(?:[^"\\]|\\.)*+") | (?P<sign>[{}(),=])
+    r"""(?P<space>\s++) | (?P<quoted>"(?:[^"\\]|\\.)*") | (?P<sign>[{}(),=])
       | (?P<word>[^\s"{}(),=*]++)""",
     re.VERBOSE | re.DOTALL,
 )
-_WORD: Final = re.compile(r"[A-Z](?:[A-Z](?![a-z]))++|[A-Z]?[a-z]++|[A-Z]|[0-9]++|[^\x00-\x7f]++")
+_WORD: Final = re.compile(r"[A-Z]+(?![a-z])|[A-Z]?[a-z]++|[0-9]++|[^\x00-\x7f]++")
 _CHUNK: Final = re.compile(r"[^\W_]++")
 _ACCOUNT: Final = ":aws.AccountId"
 _ANYWHERE: Final = ""

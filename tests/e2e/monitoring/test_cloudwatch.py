@@ -10,6 +10,7 @@ import time
 from contextlib import ExitStack
 from datetime import UTC, datetime
 
+import psutil
 import pytest
 
 from boreal.local.cluster import directory_of
@@ -127,7 +128,8 @@ def test_sums_are_exact_across_a_stop_of_the_service_and_pauses(fleet, account):
         until(lambda: metrics.total("VolumeWriteIOPs") == first["write_ios"], "the last reading")
         until(lambda: metrics.latest("ServerlessDatabaseCapacity") == 0, "zero capacity")
 
-        fleet.boreal("kill", "aws")
+        service = psutil.Process(fleet.pid("aws"))
+        fleet.kill_pid(service.pid, service.name())
         second = write_and_pause("two")
         assert 1 <= (second["write_ios"] - first["write_ios"]) * 4096 / BULK_BYTES < 1.3
         fleet.boreal("aws-env")

@@ -572,3 +572,18 @@ async def test_a_fenced_writer_loses_contact_and_learns_of_it_though_idle() -> N
         with pytest.raises(StaleEpoch):
             await f.task
         assert sorted(f.shipper.contacts)[3] <= fenced
+
+
+def test_write_ios_are_groups_in_units_of_4_kib() -> None:
+    groups = GroupCommit(START, lambda: None, ManualTimers())
+    end = START
+    for size_bytes, write_ios in ((1, 1), (4096, 2), (4097, 4)):
+        end = Lsn(end + size_bytes)
+        groups.arrived(end, size_bytes)
+        groups.durable(end)
+        assert groups.counts.write_ios == write_ios
+    for _ in range(11):  # the first is sent at once, and the others together after it
+        end = Lsn(end + 100)
+        groups.arrived(end, 100)
+    groups.durable(groups.end)
+    assert (groups.counts.write_ios, groups.counts.sent_bytes) == (6, end - START)

@@ -1,0 +1,150 @@
+"""Goal: agents' readings become the right samples, and billed sums count everything once.
+
+Method: made-up readings through the pure functions, and the agent's real meter file.
+"""
+
+from __future__ import annotations
+
+import random
+from dataclasses import replace
+
+import pytest
+
+from aws_api.cloudwatch import instance_metrics, usage
+from aws_api.cloudwatch.capacity import used_capacity
+from aws_api.rds.resources import from_entry
+from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec, ClusterState, InstanceSpec
+from boreal.rpc.generated.metrics_pb2 import MetricsReading
+from compute_node.engines.postgres.server.statistics import Totals
+from compute_node.metrics import IoCounts
+from compute_node.monitoring.meter import Meter
+
+COMMITS = "boreal_postgres_transactions_total commit"
+LATENCY = "boreal_commit_latency_seconds"
+GIB = 1 << 30
+
+
+@pytest.fixture
+def instance():
+    spec = ClusterSpec(name="shop", created_unix_ms=1000, instances=[InstanceSpec(name="db-1")])
+    return from_entry(CatalogEntry(spec=spec, state=ClusterState(volume_id="v1")), 0).instances[0]
+
+
+def reading(seconds, cpu_s=0, values=(), **fields):
+    meter = {"id": "m", "run": "r", "totals": {"running_s": seconds, "cpu_s": cpu_s}}
+    usual = {"role": "WRITER", "cpus": 2, "memory_limit_bytes": 4 * GIB, "memory_bytes": GIB}
+    return MetricsReading(meter=meter, values=dict(values), **usual | fields)
+
+
+def by_name(samples):
+    return {each.name: each.values.maximum for each in samples}
+
+
+def test_rates_latencies_and_levels(instance):
+    before = reading(10, 1, {COMMITS: 100, f"{LATENCY}_sum": 1, f"{LATENCY}_count": 10})
+    values = {COMMITS: 600, f"{LATENCY}_sum": 3, f"{LATENCY}_count": 510}
+    now = reading(20, 7, values, follower_lag_s=[0.001, 0.02])
+    found = instance_metrics.samples(instance, before, now, 0)
+    assert by_name(found) == pytest.approx(
+        {
+            "CommitThroughput": 50,
+            "CommitLatency": 4,
+            "CPUUtilization": 30,
+            "FreeableMemory": 3 * GIB,
+            "ServerlessDatabaseCapacity": 2.5,
+            "ACUUtilization": 100 * 2.5 / 256,
+            "AuroraReplicaLagMinimum": 1,
+            "AuroraReplicaLagMaximum": 20,
+        }
+    )
+    assert (("DBClusterIdentifier", "shop"), ("Role", "WRITER")) in found[0].dimension_sets
+    idle = instance_metrics.samples(instance, now, reading(30, 7, values), 0)
+    assert by_name(idle)["CommitThroughput"] == 0
+    assert "CommitLatency" not in by_name(idle)
+
+
+@pytest.mark.parametrize(
+    "now",
+    [
+        reading(20, values={COMMITS: 5}),
+        reading(20, values={COMMITS: 500}, incarnation="next"),
+        reading(20, values={COMMITS: 500}, role="READER"),
+        reading(20),
+    ],
+    ids=["reset", "restart", "role", "no answer"],
+)
+def test_a_break_in_the_counters_is_a_gap(instance, now):
+    found = by_name(instance_metrics.samples(instance, reading(10, values={COMMITS: 100}), now, 0))
+    assert "CommitThroughput" not in found
+    assert "CPUUtilization" in found
+
+
+@pytest.mark.parametrize(
+    ("cpus", "memory", "bounds", "units"),
+    [
+        (0, 0, (0, 8), 0.5),
+        (0, 0, (2, 8), 2),
+        (0.26, 0, (0, 8), 1.5),
+        (0.1, 5 * GIB, (0, 8), 2.5),
+        (9, 0, (0, 8), 8),
+    ],
+)
+def test_capacity(cpus, memory, bounds, units):
+    assert used_capacity(cpus, memory, *bounds) == units
+
+
+def test_each_io_is_counted_once_unless_a_crash_hides_it(instance, tmp_path):
+    chance, ledger = random.Random(2), usage.Ledger(from_s=0, until_s=0)
+    expected = counted = 0
+
+    def read(meter, ios):
+        nonlocal ledger, counted
+        now = MetricsReading(meter=meter.read(0, IoCounts(write_ios=ios)))
+        ledger, samples = usage.count_reading(ledger, instance, now, 0)
+        counted += by_name(samples)["VolumeWriteIOPs"]
+
+    for _ in range(40):
+        meter, ios, seen = Meter(tmp_path), 0, 0
+        for _ in range(chance.randrange(4)):
+            ios += chance.randrange(100)
+            if chance.random() < 0.5:
+                read(meter, ios)
+                seen = ios
+        if chance.random() < 0.3:  # it crashes
+            expected += seen
+            read(Meter(tmp_path), 0)
+        else:
+            meter.save(meter.read(0, IoCounts(write_ios=ios)))
+            expected += ios
+    read(Meter(tmp_path), 0)
+    assert counted == expected
+
+
+def test_a_damaged_meter_file_starts_a_new_meter(tmp_path):
+    meter = Meter(tmp_path)
+    meter.save(saved := meter.read(1, IoCounts(read_ios=5)))
+    assert Meter(tmp_path).read(1, IoCounts(read_ios=1)).totals.read_ios == 6
+    (tmp_path / "meter.json").write_text('{"format": 1, "totals": [')
+    assert Meter(tmp_path).read(0, IoCounts()).id != saved.id
+
+
+def test_metered_time_reaches_back_to_the_meter_and_includes_pauses(instance):
+    now = reading(40, volume_id="v1", volume_bytes=GIB)
+    now.meter.began_unix_s = 30
+    provisioned = replace(instance, options={"DBInstanceClass": "db.r6g.large"})
+    ledger, samples = usage.count_reading(
+        usage.Ledger(from_s=100, until_s=100), provisioned, now, 99
+    )
+    assert by_name(samples)["MeteredSeconds"] == 70
+    assert by_name(samples)["InstanceSeconds"] == 40
+    ledger, samples = usage.count_time(ledger, instance.cluster, 5000, 4999)
+    assert by_name(samples) == {"MeteredSeconds": 4900, "VolumeBytesUsed": GIB}
+    instance.cluster.state.volume_id = "after a backtrack"
+    assert usage.count_time(ledger, instance.cluster, 4000, 3999)[1] == []
+
+
+def test_postgres_counters_survive_a_drop_and_a_reset():
+    totals = Totals()
+    assert totals.add([[1, 50, 0, 0, 0, 0], [2, 900, 0, 0, 0, 0]])[0] == 0
+    assert totals.add([[1, 60, 0, 0, 0, 0], [3, 5, 0, 0, 0, 0]])[0] == 15
+    assert totals.add([[1, 2, 0, 0, 0, 0], [3, 5, 0, 0, 0, 0]])[0] == 17
