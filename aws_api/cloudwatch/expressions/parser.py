@@ -84,7 +84,7 @@ class _Parser:
         if token.kind == "number" and math.isfinite(float(token.text)):
             self.steps.append(float(token.text))
         elif token.kind == "string":
-            self.steps.append(unquoted(token.text))
+            self.steps.append(unquoted(token.text, outer=True))
         elif token.kind == "id":
             self.steps.append(Reference(token.text))
         elif token.kind == "word":

@@ -23,9 +23,12 @@ class Token(NamedTuple):
     position: int
 
 
-def unquoted(text: str) -> str:
-    """The content of a quoted string, in which a backslash escapes any character."""
-    return _ESCAPE.sub(r"\1", text[1:-1])
+def unquoted(text: str, *, outer: bool = False) -> str:
+    """The content of a quoted string, in which a backslash escapes any character.
+
+    An `outer` string holds a search expression, and keeps all escapes but those of its own quote.
+    """
+    return _ESCAPE.sub(lambda x: x[0] if outer and x[1] != text[0] else x[1], text[1:-1])
 
 
 class Tokens:
