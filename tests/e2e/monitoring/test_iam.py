@@ -52,7 +52,7 @@ def ready(database):
     if database.engine == "mysql":
         how = "identified with AWSAuthenticationPlugin as 'RDS'"
         database.cluster.run(*(f"create user if not exists {each} {how}" for each in ROLES))
-    elif not database.cluster.query(f"select from pg_roles where rolname = '{JANE}'"):
+    elif not database.cluster.query(f"select 1 from pg_roles where rolname = '{JANE}'"):
         for each in ROLES:
             database.cluster.query(f"create role {each} login; grant rds_iam to {each}")
     database.modify(EnableIAMDatabaseAuthentication=True)

@@ -69,7 +69,12 @@ async def serving(
 
 @contextmanager
 def client(
-    service: str, url: str, *, access_key: str = ACCESS_KEY, secret: str = SECRET
+    service: str,
+    url: str,
+    *,
+    access_key: str = ACCESS_KEY,
+    secret: str = SECRET,
+    session_token: str | None = None,
 ) -> Iterator[Any]:
     """A boto3 client for `url`, without proxies or retries."""
     made = boto3.client(
@@ -78,6 +83,7 @@ def client(
         region_name=REGION,
         aws_access_key_id=access_key,
         aws_secret_access_key=secret,
+        aws_session_token=session_token,
         config=Config(retries={"total_max_attempts": 1}, proxies={}, parameter_validation=False),
     )
     try:
