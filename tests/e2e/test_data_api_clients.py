@@ -7,43 +7,23 @@ cluster, with Boreal's defaults and in strict mode. The programs assert what the
 from __future__ import annotations
 
 import json
-import os
-import shutil
-import subprocess
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 from tests.e2e.local import LocalCluster
 from tests.support.aws_account import Account
-from tests.support.services import require
+from tests.support.npm import installed, run
 
 pytestmark = pytest.mark.long
 
 ARN = "arn:aws:rds:us-west-2:111122223333:cluster:main"
 
 
-def run(command: list[str], directory: Path, variables: Mapping[str, str]) -> None:
-    done = subprocess.run(
-        command,
-        cwd=directory,
-        env={**os.environ, **variables, "AWS_EC2_METADATA_DISABLED": "true"},
-        capture_output=True,
-        text=True,
-        timeout=300,
-        check=False,
-    )
-    assert done.returncode == 0, done.stdout + done.stderr
-
-
 @pytest.fixture(scope="module")
 def programs(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    require("npm")
-    directory = tmp_path_factory.mktemp("npm") / "programs"
-    shutil.copytree(Path(__file__).with_name("data_api_clients"), directory)
-    run(["npm", "install", "--ignore-scripts", "--no-audit", "--no-fund"], directory, {})
-    return directory
+    return installed(Path(__file__).with_name("data_api_clients"), tmp_path_factory.mktemp("npm"))
 
 
 @pytest.fixture(scope="module")
