@@ -8,19 +8,39 @@ from __future__ import annotations
 import asyncio
 import os
 import signal
-from contextlib import ExitStack, asynccontextmanager
+import struct
+from contextlib import ExitStack, asynccontextmanager, closing
+from functools import partial
 
 import psycopg
 import pytest
 
 from compute_node.config import MASTER
 from compute_node.engines.postgres.server import sampler
+from compute_node.engines.postgres.server.statement_statistics import create_functions_sql
 from tests.support.admin_sessions import AdminSessionFactory
 from tests.support.compute_node.samples import Samples, in_background
 from tests.support.prepared_postgres import prepared_postgres
 from tests.support.waiting import until
 
 _END_CLIENTS = f"select pg_terminate_backend(pid) from pg_stat_activity where usename = '{MASTER}'"
+_THROTTLED = """
+import hashlib, threading, time
+if child := os.fork():  # only forked processes are throttled
+    os._exit(os.waitpid(child, 0)[1] != 0)
+event, seen = ctypes.c_uint32.in_dll(libc, "wait_event"), threading.Event()
+event.value = 5
+def watch():
+    signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGVTALRM])
+    while event.value:
+        time.sleep(0.001)
+    seen.set()
+threading.Thread(target=watch, daemon=True).start()
+while not seen.is_set() and time.process_time() < 2:
+    hashlib.pbkdf2_hmac("sha256", b"", b"", 20_000)  # it releases the GIL
+signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGVTALRM])
+result = [seen.is_set(), event.value]
+"""
 
 
 @pytest.fixture(scope="module")
@@ -161,6 +181,24 @@ async def test_a_limitation_names_the_parameter(postgres, admin, setting):
         configure(f"alter system reset {name}", expected=False)
     assert name in message.limitation
     assert not message.HasField("statistics")
+
+
+@pytest.mark.long
+async def test_sessions_are_sampled_without_pg_stat_statements():
+    with prepared_postgres() as postgres, postgres.connect() as admin:
+        admin.execute(create_functions_sql().replace("'pg_stat_statements'", "'not_installed'"))
+        session = postgres.connect(user=MASTER)
+        async with sampled(postgres) as samples:
+            sleep = partial(session.execute, "select pg_sleep(600)")
+            with closing(session), in_background(partial(admin.execute, _END_CLIENTS), sleep):
+                (found,) = (await samples.showing({"Timeout:PgSleep": 1})).values()
+            assert "has no pg_stat_statements" in (await samples.next_minute()).limitation
+    assert samples.texts[found.tokenized_id] == "select pg_sleep(?)"
+
+
+async def test_a_throttled_backend_has_no_wait_event(driver):
+    (driver.data / "pages.budget").write_bytes(struct.pack("=qq", 100, 0))  # 0.1 CPUs
+    assert await driver.run(_THROTTLED) == [True, 5]
 
 
 async def test_a_frozen_backend_is_given_up(postgres, admin, monkeypatch):

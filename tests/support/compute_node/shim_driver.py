@@ -45,6 +45,7 @@ int MyBackendType = 4, postmaster_alive_fds[2] = {-1, -1};
 int Mode = 2;
 bool session_auth_is_superuser;
 void *MyLatch;
+uint32_t wait_event, *my_wait_event_info = &wait_event;
 int WaitLatchOrSocket(void) { return 0; }
 void ProcessInterrupts(void) { QueryCancelPending = 0; }
 void HandleStartupProcInterrupts(void) { }

@@ -33,7 +33,7 @@ _log = logs.Log()
 async def end_blocking_session(session: Session) -> None:
     """If the applier waits for a lock, end the session with the oldest transaction.
 
-    Without the Performance Schema MySQL does not say who holds a metadata lock. A transaction that
+    Without the MDL instrument MySQL does not say who holds a metadata lock. A transaction that
     began during the wait is not the cause, so it is left alone.
     """
     if await session.execute(_APPLIER_WAITS):

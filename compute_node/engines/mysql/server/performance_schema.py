@@ -39,7 +39,9 @@ _MANAGED_OPTIONS: Final[Mapping[str, str]] = {
 }
 """They take 25 MiB, where MySQL's own defaults take 230 MiB."""
 
-_STATEMENTS: Final = "name LIKE 'statement/%' AND name NOT LIKE 'statement/sp/%'"
+_STATEMENTS: Final = """name LIKE 'statement/%' AND name NOT LIKE 'statement/sp/%'
+    AND name <> 'statement/abstract/relay_log'"""
+"""Not those within stored programs, nor the replication applier's."""
 _CONSUMERS: Final = (
     *("global_instrumentation", "thread_instrumentation", "statements_digest"),
     *("events_statements_current", "events_waits_current"),

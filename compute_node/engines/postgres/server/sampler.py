@@ -33,6 +33,7 @@ _SETTINGS: Final = f"""
     set log_min_duration_sample = -1; set log_transaction_sample_rate = 0; set log_temp_files = -1;
     set log_statement_stats = off; set log_parser_stats = off; set log_planner_stats = off;
     set log_executor_stats = off; set pg_stat_statements.track = none; set jit = off;
+    set debug_print_parse = off; set debug_print_rewritten = off; set debug_print_plan = off;
     set work_mem = '16MB'; set statement_timeout = '{TIMEOUT_S}s'"""
 
 _SESSIONS: Final = f"""
@@ -122,15 +123,27 @@ class PostgresSampler:
         """Top-level statements only, as those are what a sample shows."""
         (obstacles,) = await self.run(_OBSTACLES)
         self.limitation = _limitation(*obstacles)
-        return None if self.limitation else list(map(Totals._make, await self.run(_TOTALS)))
+        if self.limitation:
+            return None
+        try:
+            return list(map(Totals._make, await self.run(_TOTALS)))
+        except psycopg.DatabaseError as error:
+            self.limitation = f"{_NO_STATISTICS} reading them fails: {self._survived(error)}."
+            return None
 
     async def texts(self, engine_ids: Collection[str]) -> Mapping[str, str]:
         """PostgreSQL reads its whole file of texts for this."""
         try:
             return dict(await self.run(_TEXTS, [list(engine_ids)])) if engine_ids else {}
-        except psycopg.DataError as error:  # one text from a SQL_ASCII database fails them all
-            _log.info("pg_stat_statements' texts are unreadable", why=type(error).__name__)
+        except psycopg.DatabaseError as error:  # one text that is not UTF-8 fails them all
+            _log.info("pg_stat_statements' texts are unreadable", why=self._survived(error))
             return {}
+
+    def _survived(self, error: psycopg.DatabaseError) -> str:
+        """The message of an error after which sampling can go on. Raises any other again."""
+        if self._connection.closed:
+            raise error
+        return str(error.diag.message_primary)
 
     async def run(self, query: str, arguments: Sequence[object] | None = None) -> list[Any]:
         """The rows of a statement. Raises psycopg.Error, also if the backend is frozen."""

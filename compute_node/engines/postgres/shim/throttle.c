@@ -61,10 +61,14 @@ on_tick(int signal)
 	if (millicores > 0)
 	{
 		const int64_t until = charge((charged_ns - before) * 1000 / millicores);
+		const uint32_t wait_event = **pg.my_wait_event_info;
 
 		at = (struct timespec){.tv_sec = until / (1000 * MS), .tv_nsec = until % (1000 * MS)};
+		if (may_sleep()) /* it waits for CPU, not for the I/O that the tick interrupted */
+			**pg.my_wait_event_info = 0;
 		while (may_sleep() && clock_nanosleep(CLOCK_MONOTONIC, TIMER_ABSTIME, &at, NULL) == EINTR)
 			continue;
+		**pg.my_wait_event_info = wait_event;
 	}
 	errno = error;
 }
