@@ -55,6 +55,8 @@ class Subscriptions:
         topic = find_topic(self._records, parameters["TopicArn"]).name
         endpoint = parameters.get("Endpoint", "")
         endpoints.check(parameters["Protocol"], endpoint)
+        if not origin.isascii():  # it goes into every message, and may not even be UTF-8
+            raise invalid("The Host header must be ASCII")
         given = attributes.changed(attributes.SUBSCRIPTION, {}, parameters.get("Attributes", {}))
         old = next((each for each in self.every(topic) if each.endpoint == endpoint), None)
         if old and old.status == Status.CONFIRMED:

@@ -109,7 +109,7 @@ def derive(
     for source_type, resources in sources(inventory).items():
         for resource in resources.values():
             old = (before or {}).get(resource.resource_id)
-            seen = old or _first_observation(source_type, resource)
+            seen = old or _first_observation(source_type, resource, existed=before is None)
             seen = _read_log(replace(seen, source=resource.name), resource, logs, logged)
             kinds, after[resource.resource_id] = _compare(seen, resource, is_new=old is None)
             changes += (_event(seen, kind, now) for kind in kinds)
@@ -123,8 +123,11 @@ def derive(
     return [*logged, *deleted, *changes], after
 
 
-def _first_observation(source_type: str, resource: Cluster | Instance | Snapshot) -> Observation:
-    seen = Observation(source_type=source_type, source=resource.name)
+def _first_observation(
+    source_type: str, resource: Cluster | Instance | Snapshot, *, existed: bool
+) -> Observation:
+    phase = Phase.RUNNING if existed and resource.status != "creating" else Phase.NEW
+    seen = Observation(source_type=source_type, source=resource.name, phase=phase)
     return _as_running(seen, resource) if isinstance(resource, Instance) else seen
 
 
@@ -236,4 +239,9 @@ def _phase(resource: Cluster | Instance | Snapshot) -> Phase | None:
         return None
     if isinstance(resource, Instance) and resource.cluster.spec.power == ClusterSpec.PAUSED:
         return Phase.PAUSED if resource.cluster.state.phase == ClusterState.PAUSED else None
-    return Phase.RUNNING
+    starting = {ClusterState.STOPPED, ClusterState.STARTING}
+    return (
+        None
+        if isinstance(resource, Cluster) and resource.state.phase in starting
+        else Phase.RUNNING
+    )

@@ -86,6 +86,7 @@ def test_a_failover_during_an_outage_of_the_service_is_delivered(
         fleet.boreal("aws-env")
         until(lambda: "0071" in codes(database.name), "the failover's end")
         assert codes(database.name) == ["0072", "0071"]
+        database.cluster.boreal("wait", "--readers=1")
         database.cluster.boreal("failover", f"--target={first}")
     until(lambda: "0003" in codes(reader), "the reader's deletion")
     assert codes(database.name) == ["0072", "0071"] * 2

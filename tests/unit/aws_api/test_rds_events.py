@@ -70,11 +70,13 @@ def test_the_events_of_a_fleet_arrive_once_and_in_order(notifying, subscriber, t
     for power, phase, expected in [
         (ClusterSpec.STOPPED, ClusterState.STOPPING, ""),
         (ClusterSpec.STOPPED, ClusterState.STOPPED, "0150 0087"),
+        (ClusterSpec.RUNNING, ClusterState.STARTING, ""),
         (ClusterSpec.RUNNING, ClusterState.AVAILABLE, "0151 0088"),
         (ClusterSpec.PAUSED, ClusterState.PAUSED, "0372"),
         (ClusterSpec.RUNNING, ClusterState.AVAILABLE, "0374"),
     ]:
         main.spec.power, main.state.phase = power, phase
+        main.state.instances[0].serving = phase == ClusterState.AVAILABLE
         assert codes(notifying, subscriber) == expected
 
     catalog.down = True
