@@ -35,7 +35,8 @@ def arn(kind, name, of="rds"):
 
 async def is_served(name, handler, operation):
     try:
-        await handler(operation, {}, Caller(access_key="root", region="", service=name))
+        invalid = {"MaxRecords": -1}  # so that no call of RDS does any work
+        await handler(operation, invalid, Caller(access_key="root", region="", service=name))
     except AwsError as error:
         return not re.match(f"Boreal has no {operation}|The {operation} operation", error.message)
     except KeyError:  # it looks for a required parameter
