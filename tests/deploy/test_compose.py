@@ -28,8 +28,8 @@ from tests.deploy.composed import REPOSITORY, ComposedCluster, composed_cluster
 from tests.deploy.docker_engine import docker, run
 from tests.deploy.monitored import check_monitoring, token_of_a_new_user
 from tests.e2e.local import BOREAL
-from tests.support.aws_api.subscriber import subscribing
 from tests.support.ports import free_ports
+from tests.support.sns_subscriber import Subscriber
 from tests.support.waiting import TIMEOUT_S, until
 
 # The first test also waits for the image, whose steps have bounds of their own.
@@ -365,7 +365,8 @@ def test_sns_reaches_a_subscriber_on_this_machine(running: Running) -> None:
     sns = running.cluster.account().client("sns")
     bridge = docker("network", "inspect", "bridge", "--format={{(index .IPAM.Config 0).Gateway}}")
     topic = {"TopicArn": sns.create_topic(Name="alerts")["TopicArn"]}
-    with subscribing(bridge.strip(), running.cluster.secrets / "tls" / "ca.crt") as subscriber:
+    authority = running.cluster.secrets / "tls" / "ca.crt"
+    with Subscriber(host=bridge.strip(), authority=authority) as subscriber:
         url = f"http://host.docker.internal:{subscriber.server_port}/"
         sns.subscribe(**topic, Protocol="http", Endpoint=url)
 
@@ -375,7 +376,7 @@ def test_sns_reaches_a_subscriber_on_this_machine(running: Running) -> None:
 
         until(confirmed, "the confirmation")
         sns.publish(**topic, Message="hello")
-        until(lambda: subscriber.messages == ["hello"], "the delivery")
+        assert [each.document["Message"] for each in subscriber.wait(1)] == ["hello"]
 
 
 def test_without_a_runtime_the_refusal_says_how_to_opt_in(running: Running) -> None:

@@ -23,7 +23,7 @@ from rattler import Channel, Subdir, VirtualPackage, install, solve
 
 from tests.e2e.test_aws import described, names
 from tests.support.aws_account import Account
-from tests.support.aws_api.subscriber import subscribing
+from tests.support.sns_subscriber import Subscriber
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(1800)]
@@ -51,7 +51,7 @@ def exports(cluster):
 
 @pytest.fixture
 def subscriber():
-    with subscribing() as running:
+    with Subscriber() as running:
         yield running
 
 
@@ -90,6 +90,12 @@ def tofu(exports, subscriber, tmp_path):
     shutil.rmtree(prefix)  # about a gigabyte
 
 
+def documents(subscriber):
+    """The alarms and events that it got. RDS also tests a new subscription, with plain text."""
+    messages = (each["Message"] for each in subscriber.notifications())
+    return [json.loads(each) for each in messages if each.startswith("{")]
+
+
 def logins(account, user):
     """Functions that connect to `app`: as its master user, and as `reports` with a token."""
     app = described(account.client("rds"), "app")
@@ -107,7 +113,7 @@ def logins(account, user):
 
 def check_the_user_and_the_alarm(account, user, subscriber):
     def last_state():
-        alarms = subscriber.documents("NewStateValue")
+        alarms = [each for each in documents(subscriber) if "NewStateValue" in each]
         return alarms[-1]["NewStateValue"] if alarms else None
 
     with pytest.raises(ClientError, match="AccessDenied"):
@@ -139,7 +145,7 @@ def test_apply_plan_and_destroy(exports, subscriber, tofu):
     tofu("apply", "-auto-approve", "-var=work_mem=16384")
     tofu("plan", "-detailed-exitcode", "-var=work_mem=16384")
     account.client("rds").failover_db_cluster(DBClusterIdentifier="app")
-    until(lambda: any("RDS-EVENT-0071" in each for each in subscriber.messages), "the failover")
+    until(lambda: "RDS-EVENT-0071" in str(documents(subscriber)), "the failover")
     tofu("destroy", "-auto-approve")
     assert names(account.client("rds")) == ["main"]
     assert not account.client("cloudwatch").describe_alarms()["MetricAlarms"]

@@ -1,13 +1,15 @@
-"""An HTTP subscriber of SNS on the loopback interface. It checks signatures as AWS documents."""
+"""An HTTP subscriber of SNS on this machine. It checks signatures as AWS documents."""
 
 from __future__ import annotations
 
 import base64
 import json
+import ssl
 import threading
 import urllib.request
 from dataclasses import dataclass
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from urllib.parse import urlsplit
 
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes
@@ -29,20 +31,24 @@ _SIGNED = {
 }
 
 
-def get(url):
+def get(url, authority=None):
     """The body of an unsigned GET. Raises HTTPError."""
-    assert url.startswith("http://127.0.0.1:")
-    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+    assert urlsplit(url).hostname in {"127.0.0.1", "localhost"}
+    handlers = [urllib.request.ProxyHandler({})]
+    if authority:
+        trusted = ssl.create_default_context(cafile=authority)
+        handlers.append(urllib.request.HTTPSHandler(context=trusted))
+    opener = urllib.request.build_opener(*handlers)
     with opener.open(url, timeout=TIMEOUT_S) as response:
         return response.read()
 
 
-def verify(document):
+def verify(document, authority=None):
     """Raise InvalidSignature unless the served certificate signed this message."""
     names = _SIGNED.get(document["Type"], _SIGNED["Confirmation"])
     text = "".join(f"{name}\n{document[name]}\n" for name in names if name in document)
     digest = {"1": hashes.SHA1, "2": hashes.SHA256}[document["SignatureVersion"]]()
-    key = x509.load_pem_x509_certificate(get(document["SigningCertURL"])).public_key()
+    key = x509.load_pem_x509_certificate(get(document["SigningCertURL"], authority)).public_key()
     key.verify(base64.b64decode(document["Signature"]), text.encode(), padding.PKCS1v15(), digest)
 
 
@@ -62,9 +68,11 @@ class Received:
 class Subscriber(ThreadingHTTPServer):
     """Within `with`, it records the requests to `url`, and confirms subscriptions."""
 
-    def __init__(self, *, confirms=True):
-        super().__init__(("127.0.0.1", 0), _Handler)
-        self.url = f"http://127.0.0.1:{self.server_port}/hook"
+    def __init__(self, *, confirms=True, host="127.0.0.1", authority=None):
+        """`authority` is the ca.crt of a service that listens with TLS."""
+        super().__init__((host, 0), _Handler)
+        self.url = f"http://{host}:{self.server_port}/hook"
+        self.authority = authority
         self.confirms = confirms
         self.received = []
         self.statuses = []
@@ -122,8 +130,8 @@ class _Handler(BaseHTTPRequestHandler):
         body = self.rfile.read(int(self.headers["Content-Length"]))
         status = server.statuses.pop(0) if kind == "Notification" and server.statuses else 200
         if kind == "SubscriptionConfirmation" and server.confirms:
-            verify(json.loads(body))
-            get(json.loads(body)["SubscribeURL"])
+            verify(json.loads(body), server.authority)
+            get(json.loads(body)["SubscribeURL"], server.authority)
         headers = {name.lower(): value for name, value in self.headers.items()}
         server.received.append(Received(headers, body, status))
         if kind == "Notification":
