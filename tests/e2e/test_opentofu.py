@@ -90,12 +90,6 @@ def tofu(exports, subscriber, tmp_path):
     shutil.rmtree(prefix)  # about a gigabyte
 
 
-def documents(subscriber):
-    """The alarms and events that it got. RDS also tests a new subscription, with plain text."""
-    messages = (each["Message"] for each in subscriber.notifications())
-    return [json.loads(each) for each in messages if each.startswith("{")]
-
-
 def logins(account, user):
     """Functions that connect to `app`: as its master user, and as `reports` with a token."""
     app = described(account.client("rds"), "app")
@@ -113,7 +107,7 @@ def logins(account, user):
 
 def check_the_user_and_the_alarm(account, user, subscriber):
     def last_state():
-        alarms = [each for each in documents(subscriber) if "NewStateValue" in each]
+        alarms = [each for each in subscriber.messages() if "NewStateValue" in each]
         return alarms[-1]["NewStateValue"] if alarms else None
 
     with pytest.raises(ClientError, match="AccessDenied"):
@@ -145,7 +139,7 @@ def test_apply_plan_and_destroy(exports, subscriber, tofu):
     tofu("apply", "-auto-approve", "-var=work_mem=16384")
     tofu("plan", "-detailed-exitcode", "-var=work_mem=16384")
     account.client("rds").failover_db_cluster(DBClusterIdentifier="app")
-    until(lambda: "RDS-EVENT-0071" in str(documents(subscriber)), "the failover")
+    until(lambda: "RDS-EVENT-0071" in str(subscriber.messages()), "the failover")
     tofu("destroy", "-auto-approve")
     assert names(account.client("rds")) == ["main"]
     assert not account.client("cloudwatch").describe_alarms()["MetricAlarms"]
