@@ -23,6 +23,7 @@ from aws_api.iam.directory import Directory
 from aws_api.insights.collector import Collector
 from aws_api.insights.service import PerformanceInsights
 from aws_api.insights.store import InsightsStore
+from aws_api.logs import exports
 from aws_api.logs.service import CloudWatchLogs
 from aws_api.logs.store import LogStore
 from aws_api.rds import reconciler
@@ -103,6 +104,9 @@ async def running(context: RdsContext, directory: Path) -> AsyncIterator[Service
             alarms.run,
             events.run,
             log_store.keep_expiring,
+            partial(exports.export_logs, context, log_store),
+            partial(exports.export_os_metrics, context, log_store),
+            partial(exports.forget_deleted, context, log_store),
         ]
         stack.push_async_callback(_stop, context, [asyncio.create_task(_keep(x)) for x in loops])
         stack.push_async_callback(data.close)

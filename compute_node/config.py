@@ -80,6 +80,11 @@ class ComputeConfig:
         return self.data_dir / "run"
 
     @property
+    def log_dir(self) -> Path:
+        """The directory of the server's logs (`server_logs`). A start keeps it."""
+        return self.data_dir / "logs"
+
+    @property
     def page_socket(self) -> Path:
         """The socket on which the shim requests pages."""
         return self.run_dir / "pages"

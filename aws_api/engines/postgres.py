@@ -33,6 +33,12 @@ _Session = psycopg.AsyncConnection[tuple[object, ...]]
 
 _LAST_MINOR: Final = 14
 _MANAGERS: Final = sql.Identifier("rds_superuser")
+_UNLOGGED: Final = (
+    "set log_statement = none; set log_min_error_statement = panic;"
+    " set log_min_duration_statement = -1; set log_min_duration_sample = -1;"
+    " set log_transaction_sample_rate = 0; set log_error_verbosity = terse"
+)
+"""Keeps a session's later statements out of the server's log: a hash allows guessing a password."""
 _DATA_TYPES: Final = {"bool": "boolean", "real": "float", "enum": "string"}
 """RDS's names, where they differ from PostgreSQL's."""
 _OF_THE_EXTENSION: Final = {
@@ -141,8 +147,9 @@ async def _create_role(session: _Session, name: str) -> bool:
 
 
 async def _alter_password(session: _Session, name: str, password: str) -> None:
-    # Hashed here, so that the server's log never has it.
+    # Hashed here, so that the server never has it.
     hashed = session.pgconn.encrypt_password(password.encode(), name.encode(), b"scram-sha-256")
+    await session.execute(_UNLOGGED)
     await session.execute(
         sql.SQL("alter role {} password {}").format(
             sql.Identifier(name), sql.Literal(hashed.decode())

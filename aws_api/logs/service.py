@@ -7,12 +7,13 @@ from dataclasses import replace
 from itertools import pairwise
 from typing import Any, Final, TypeVar
 
-from aws_api import names
+from aws_api import names, paging
 from aws_api.logs import reading
 from aws_api.logs.arguments import group_name, invalid, name_in
 from aws_api.logs.store import LogStore
 from aws_api.logs.tables import DAY_MS, Event, Group, Stream, Tables
 from aws_api.rds.context import Parameters, Result
+from aws_api.tags import MAX_TAGS, removed
 from aws_api.wire.errors import AwsError
 from boreal.errors import NotNow
 
@@ -20,7 +21,6 @@ _T = TypeVar("_T")
 
 _CLASS: Final = "STANDARD"
 _PAGE_SIZE: Final = 50
-_MAX_TAGS: Final = 50
 _RETENTION_DAYS: Final = (
     *(1, 3, 5, 7, 14, 30, 60, 90, 120, 150, 180, 365, 400, 545, 731),
     *(1096, 1827, 2192, 2557, 2922, 3288, 3653),
@@ -135,11 +135,8 @@ def _chosen_groups(found: list[str], parameters: Parameters) -> list[str]:
 
 
 def _paged(found: Sequence[_T], parameters: Parameters) -> tuple[Sequence[_T], str | None]:
-    token = parameters.get("nextToken", "0")
-    if not token.isdecimal() or len(token) > 9:
-        raise invalid("The specified nextToken is invalid.")
-    end = int(token) + parameters.get("limit", _PAGE_SIZE)
-    return found[int(token) : end], str(end) if end < len(found) else None
+    most = parameters.get("limit", _PAGE_SIZE)
+    return paging.page(found, parameters.get("nextToken"), most, "InvalidParameterException")
 
 
 def _create_group(tables: Tables, parameters: Parameters) -> None:
@@ -201,15 +198,14 @@ def _tagged(tables: Tables, parameters: Parameters) -> Group:
 def _tag(tables: Tables, parameters: Parameters) -> None:
     group = _tagged(tables, parameters)
     tags = {**group.tags, **parameters["tags"]}
-    if len(tags) > _MAX_TAGS:
-        raise AwsError("TooManyTagsException", f"A log group has at most {_MAX_TAGS} tags.")
+    if len(tags) > MAX_TAGS:
+        raise AwsError("TooManyTagsException", f"A log group has at most {MAX_TAGS} tags.")
     tables.update_group(replace(group, tags=tags))
 
 
 def _untag(tables: Tables, parameters: Parameters) -> None:
     group = _tagged(tables, parameters)
-    gone = set(parameters.get("tagKeys") or parameters.get("tags", ()))
-    kept = {key: value for key, value in group.tags.items() if key not in gone}
+    kept = removed(group.tags, parameters.get("tagKeys") or parameters.get("tags", ()))
     tables.update_group(replace(group, tags=kept))
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from itertools import accumulate
 from pathlib import Path
 from typing import Final, NoReturn, TypeVar
 
@@ -62,11 +63,17 @@ def deliver(tables: Tables, to: Destination, events: Sequence[Event]) -> None:
     """Append Boreal's own events in the given order, whatever their times.
 
     A time is raised to that of the event before, so a reader that follows a token misses none.
+    An event with the time 0 gets that of the next one that has a time, or else the present.
     """
     group = tables.find_group(to.group) or tables.create_group(to.group, {}, to.retention_days)
     stream = tables.find_stream(group, to.stream) or tables.create_stream(group, to.stream)
     ordered, last_ms = [], stream.last_ms or 0
-    for at_ms, message in events:
+    times = accumulate((each.at_ms for each in events[::-1]), _or, initial=tables.now_ms)
+    for at_ms, (_, message) in zip(reversed(list(times)), events, strict=False):
         last_ms = max(last_ms, min(at_ms, tables.now_ms))
         ordered.append(Event(last_ms, message))
     tables.append(stream, ordered)
+
+
+def _or(next_ms: int, own_ms: int) -> int:
+    return own_ms or next_ms

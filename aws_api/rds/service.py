@@ -9,7 +9,7 @@ from typing import Any, Final
 from aws_api.rds import (
     backups,
     clusters,
-    diagnostics,
+    db_log_files,
     endpoints,
     instances,
     offerings,
@@ -67,8 +67,8 @@ HANDLERS: Final[Mapping[str, Handler]] = {
     "CreateDBClusterEndpoint": endpoints.create,
     "ModifyDBClusterEndpoint": endpoints.modify,
     "DeleteDBClusterEndpoint": endpoints.delete,
-    "DescribeDBLogFiles": diagnostics.logs,
-    "DownloadDBLogFilePortion": diagnostics.log_portion,
+    "DescribeDBLogFiles": db_log_files.describe_all,
+    "DownloadDBLogFilePortion": db_log_files.download,
 }
 """With those of `events.calls`. Any other operation is refused."""
 

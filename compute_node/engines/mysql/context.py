@@ -30,7 +30,6 @@ from compute_node.engines.mysql.data_directory import (
 from compute_node.engines.mysql.pages import PageService
 from compute_node.engines.mysql.server.capacity import Capacity
 from compute_node.engines.mysql.server.configuration import data_directory, handover_socket
-from compute_node.engines.mysql.server.query_logs import rotate_query_logs
 from compute_node.engines.mysql.server.server import Mysqld
 from compute_node.engines.mysql.server.statistics import Statistics
 from compute_node.engines.mysql.server.user_settings import UserSettings
@@ -130,6 +129,7 @@ class InstanceContext:
             stack.push_async_callback(tasks.end)
             tasks.spawn(pages.watch(), "pages")
             tasks.spawn(mysqld.watch(), "mysqld")
+            tasks.spawn(mysqld.keep_logs(), "logs")
             await mysqld.wait_ready()
             await self.settings.start(mysqld)
             tasks.spawn(self.settings.follow(mysqld), "settings")
@@ -164,5 +164,4 @@ class InstanceContext:
             self.write_replica_status()
             if await capacity.refresh():
                 self.settings.resized()
-            await rotate_query_logs(self.config.run_dir, mysqld)
             await asyncio.sleep(until_beat_s(_REFRESH_S))

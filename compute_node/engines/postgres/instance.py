@@ -337,6 +337,7 @@ class PostgresInstance(Instance):
         spawn(context.capacity.run(self.postgres), "capacity")
         spawn(self._hot_pages.run(), "hot pages")
         spawn(self._statistics.run(), "statistics")
+        spawn(self.postgres.log.keep_rotating(), "log rotation")
         if self._config.cache_bytes:
             spawn(self._bound_cache(context.pages), "cache")
         following = spawn(self._follow_orders(context, reader, reading, spawn), "orders")

@@ -12,10 +12,9 @@ from boreal.rpc.identity import AUTHORITY_FILE, PUBLIC_CERTIFICATE_FILE, PUBLIC_
 from compute_node.config import ComputeConfig
 from compute_node.engines.mysql import plugin
 from compute_node.engines.mysql.server import accounts, performance_schema
+from compute_node.server_logs import GENERAL, SLOW_QUERY, ServerLog, prepare_directory
 
 BINLOG = "binlog"
-QUERY_LOGS = {"GENERAL": "general.log", "SLOW": "slow.log"}
-"""In `run_dir`, by their names in FLUSH LOGS."""
 _RSA_KEYS = ("rsa_private.pem", "rsa_public.pem")
 
 VOLUME_SETTINGS = {
@@ -119,8 +118,8 @@ def settings_of(config: ComputeConfig, binaries: MysqlBinaries, *, writer: bool)
             for method in ("caching_sha2", "sha256")
             for half, name in zip(("private", "public"), _RSA_KEYS, strict=True)
         },
-        "general_log_file": str(config.run_dir / QUERY_LOGS["GENERAL"]),
-        "slow_query_log_file": str(config.run_dir / QUERY_LOGS["SLOW"]),
+        "general_log_file": str(ServerLog(config.log_dir, GENERAL).path),
+        "slow_query_log_file": str(ServerLog(config.log_dir, SLOW_QUERY).path),
         "datadir": str(data_directory(config)),
         "tmpdir": str(config.run_dir),
         "socket": str(sql_socket(config)),
@@ -184,6 +183,7 @@ def write_configuration(config: ComputeConfig, binaries: MysqlBinaries, *, write
         for name in (AUTHORITY_FILE, PUBLIC_CERTIFICATE_FILE, PUBLIC_KEY_FILE):
             write_for(binaries, config.run_dir / name, (config.tls_dir / name).read_bytes())
     _ensure_rsa_keys(config, binaries)
+    prepare_directory(config.log_dir, binaries.account)
     plugin.link_libraries(config, binaries)
     path = config.run_dir / "my.cnf"
     write_for(binaries, path, option_file(settings_of(config, binaries, writer=writer)).encode())

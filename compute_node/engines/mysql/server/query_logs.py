@@ -1,27 +1,64 @@
-"""Bounds the general log and the slow query log, which MySQL never rotates."""
+"""MySQL's error, slow query and general logs, which it never rotates by itself."""
 
 from __future__ import annotations
 
+import asyncio
+import sys
+from contextlib import suppress
 from pathlib import Path
+from typing import Final
 
 import pymysql
 
 from boreal.observability import logs
-from compute_node.engines.mysql.server.configuration import QUERY_LOGS
-from compute_node.engines.mysql.server.server import Mysqld
+from compute_node.engines.mysql.server.session import Session
+from compute_node.server_logs import ERROR, GENERAL, SLOW_QUERY, ServerLog, Tail
 
-MAX_BYTES = 64 * 1024 * 1024
+_FLUSHED_AS: Final = {ERROR: "ERROR", SLOW_QUERY: "SLOW", GENERAL: "GENERAL"}
+_COPIED_BYTES: Final = 1 << 20
 
 _log = logs.Log()
 
 
-async def rotate_query_logs(run_dir: Path, mysqld: Mysqld) -> None:
-    """Rename a log that exceeds `MAX_BYTES` to NAME.1, replacing the one before."""
-    for kind, name in QUERY_LOGS.items():
-        path = run_dir / name
-        try:
-            if path.exists() and path.stat().st_size > MAX_BYTES:
-                path.replace(run_dir / f"{name}.1")
-                await mysqld.session.execute(f"FLUSH LOCAL {kind} LOGS")
-        except (OSError, pymysql.Error) as error:
-            _log.warning("a query log was not rotated", log=name, why=str(error))
+class Rotation:
+    """Rotates the logs of one run of the server."""
+
+    def __init__(self, directory: Path, session: Session) -> None:
+        self._logs = {name: ServerLog(directory, kind) for kind, name in _FLUSHED_AS.items()}
+        self._session = session
+        self._renamed: set[str] = set()
+        """Those that the server has yet to open again."""
+
+    async def rotate(self) -> None:
+        """Rotate the logs that have reached their limit."""
+        for name, log in self._logs.items():
+            if await log.rotate_if_due():
+                self._renamed.add(name)
+        for name in sorted(self._renamed):
+            try:
+                await self._session.execute(f"FLUSH LOCAL {name} LOGS")
+                self._renamed.remove(name)
+            except pymysql.Error as error:
+                _log.warning("a rotated log was not reopened", log=name, why=str(error))
+
+
+class ErrorLogCopy:
+    """Copies the error log to the agent's standard error. Create it before the server starts.
+
+    MySQL writes to only one of the two, and through a pipe it would wait for a frozen agent.
+    """
+
+    def __init__(self, directory: Path) -> None:
+        log = ServerLog(directory, ERROR)
+        self.source = log.path
+        self._tail = Tail(log, log.position_before_end(0))
+
+    async def copy(self) -> None:
+        """Copy what is new."""
+        with suppress(OSError, ValueError):  # a full disk or a closed file must not be fatal
+            while self._tail.may_have_news():
+                piece = await asyncio.to_thread(self._tail.read, _COPIED_BYTES)
+                sys.stderr.write(piece.data.decode(errors="replace"))
+                sys.stderr.flush()
+                if not (piece.data and piece.has_more):
+                    break

@@ -12,6 +12,7 @@ import pymysql
 
 from boreal.engines.mysql.binaries import MysqlBinaries
 from boreal.errors import ProcessFailed
+from boreal.waiting import until_beat_s
 from compute_node.config import ComputeConfig
 from compute_node.engines.mysql.server.configuration import (
     data_directory,
@@ -19,7 +20,9 @@ from compute_node.engines.mysql.server.configuration import (
     sql_socket,
     write_configuration,
 )
+from compute_node.engines.mysql.server.query_logs import ErrorLogCopy, Rotation
 from compute_node.engines.mysql.server.session import Session
+from compute_node.server_logs import POLL_S
 from compute_node.server_process import ServerProcess, done_or_frozen
 
 PROGRAM = "mysqld"
@@ -42,8 +45,10 @@ class Mysqld:
         self.started_with = config.settings
         """The user settings at its start. Read only."""
         options = write_configuration(config, binaries, writer=writer)
+        self._error_log = ErrorLogCopy(config.log_dir)
+        log = f"--log-error={self._error_log.source}"
         self._process = ServerProcess(
-            [str(binaries.tool(PROGRAM)), f"--defaults-file={options}"],
+            [str(binaries.tool(PROGRAM)), f"--defaults-file={options}", log],
             env=binaries.environment(environment),
             cwd=data_directory(config),
             **binaries.account.popen_arguments(),
@@ -103,3 +108,12 @@ class Mysqld:
         for session in self._sessions:
             session.close()
         await self._process.exited()
+        await self._error_log.copy()
+
+    async def keep_logs(self) -> NoReturn:
+        """Copy the error log to standard error, and rotate all logs."""
+        rotation = Rotation(self._config.log_dir, self.session)
+        while True:
+            await self._error_log.copy()
+            await rotation.rotate()
+            await asyncio.sleep(until_beat_s(POLL_S))

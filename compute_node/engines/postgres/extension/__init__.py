@@ -14,6 +14,8 @@ from boreal import libraries
 
 SOCKET_VARIABLE = "BOREAL_LOGIN_SOCKET"
 """Names the socket where the agent checks IAM tokens (`server.logins`)."""
+LOG_VARIABLE = "BOREAL_EXPORTED_LOG"
+"""Names the file to which the extension copies the server's log."""
 
 
 def install(into: Path) -> Path:

@@ -8,6 +8,7 @@
  *	subscriptions.c		holds subscriptions back after a promotion
  *	iam_auth.c			IAM database authentication
  *	rds_settings.c		rds.force_ssl and rds.logical_replication
+ *	exported_log.c		the server's log in Aurora's format, for log exports
  *	hot_pages.c			lists and prewarms shared buffers
  *	index_prefetch.c	heap prefetch for index scans
  */
@@ -32,6 +33,7 @@ _PG_init(void)
 	DefineCustomStringVariable("rds.extensions", "Lists the available extensions.",
 							   "AWS drivers detect Aurora by aurora_stat_utils in it.", &extensions,
 							   "aurora_stat_utils", PGC_POSTMASTER, 0, NULL, NULL, NULL);
+	init_exported_log();
 	init_event_triggers();
 	init_iam_auth(); /* first: an unauthenticated client learns nothing else */
 	init_replication();

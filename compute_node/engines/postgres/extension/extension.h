@@ -34,6 +34,7 @@ extern void init_replication(void);
 extern void init_subscriptions(void);
 extern void init_hot_pages(void);
 extern void init_commands(void);
+extern void init_exported_log(void);
 
 /* Switch to the bootstrap superuser, and back. */
 extern SavedUser become_superuser(void);

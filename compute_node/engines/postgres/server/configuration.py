@@ -17,6 +17,7 @@ from boreal.errors import BadUsage, CorruptData
 from boreal.instance_size import read_size
 from boreal.memory import memory_limit_bytes
 from boreal.rpc.identity import AUTHORITY_FILE, PUBLIC_CERTIFICATE_FILE, PUBLIC_KEY_FILE
+from compute_node import server_logs
 from compute_node.config import ADMIN, ComputeConfig
 from compute_node.engines.postgres import extension
 from compute_node.engines.postgres.names import LOCALE, SHIPPER_NAME
@@ -234,6 +235,7 @@ def prepare_directories(config: ComputeConfig, binaries: PostgresBinaries) -> No
         path.mkdir(parents=True, exist_ok=True)
         path.chmod(0o700)
         binaries.account.own(path)
+    server_logs.prepare_directory(config.log_dir, binaries.account)
     if config.tls_dir is not None:
         for name in (AUTHORITY_FILE, PUBLIC_CERTIFICATE_FILE, PUBLIC_KEY_FILE):
             _write(config.run_dir / name, (config.tls_dir / name).read_text(), binaries)

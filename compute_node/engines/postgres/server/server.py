@@ -30,6 +30,7 @@ from compute_node.engines.postgres.server.configuration import (
     write_settings,
 )
 from compute_node.engines.postgres.server.orphans import kill_orphans
+from compute_node.server_logs import POSTGRESQL, ServerLog
 from compute_node.server_process import ServerProcess, done_or_frozen
 
 _APPLICATION = "boreal_agent"
@@ -62,6 +63,7 @@ class Postgres:
         self._shim = library
         self.started_with = config.settings
         """The user settings at its start. Read only."""
+        self.log = ServerLog(config.log_dir, POSTGRESQL)
         self._process: ServerProcess | None = None
         self._shared: Connection | None = None
         self._opening = asyncio.Lock()
@@ -84,6 +86,7 @@ class Postgres:
             tls=_client_tls(self._config),
         )
         ours[extension.SOCKET_VARIABLE] = str(self._config.login_socket)
+        ours[extension.LOG_VARIABLE] = str(self.log.path)
         environment = self._binaries.environment(ours)
         self._process = ServerProcess(
             [str(self._binaries.tool("postgres")), "-D", str(self._config.pgdata)],

@@ -19,6 +19,7 @@ from boreal.instance_size import Size, write_size
 from compute_node.engines.mysql.server import query_logs
 from compute_node.engines.mysql.server.capacity import Capacity
 from compute_node.engines.mysql.server.user_settings import UserSettings
+from compute_node.server_logs import ROTATE_AT_BYTES
 from tests.support.prepared_mysql import run
 
 _SIZED_BY_THE_SERVER = {"optimizer_switch", "table_open_cache", "table_definition_cache"}
@@ -106,13 +107,16 @@ async def test_tls_can_be_required_where_there_is_tls(server, settings):
 async def test_a_query_log_is_rotated(server, settings):
     settings.take({"general_log": "1"})
     await settings._apply(server)
-    log = server.config.run_dir / "general.log"
+    log = server.config.log_dir / "general.log"
     with log.open("r+b") as file:
-        file.truncate(query_logs.MAX_BYTES + 1)
-    await query_logs.rotate_query_logs(log.parent, server)
+        file.truncate(ROTATE_AT_BYTES)
+    with server.own_session() as session:
+        await query_logs.Rotation(log.parent, session).rotate()
+        await session.execute("select 'of the agent'")
     shown(server, "port")
     assert "@@global.port" in log.read_text()
-    assert log.with_name("general.log.1").stat().st_size > query_logs.MAX_BYTES
+    assert "of the agent" not in log.read_text()
+    assert log.with_name("general.log.0").stat().st_size >= ROTATE_AT_BYTES
 
 
 def test_the_instance_size_decides_the_defaults(server, tmp_path):

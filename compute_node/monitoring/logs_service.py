@@ -1,0 +1,130 @@
+"""The gRPC service `Logs` (proto/logs.proto)."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import time
+from collections.abc import AsyncIterator
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, Final
+
+from grpc import aio
+
+from boreal.errors import BadUsage
+from boreal.rpc.generated import logs_pb2, logs_pb2_grpc
+from boreal.waiting import until_beat_s
+from compute_node.monitoring import os_metrics
+from compute_node.monitoring.usage import UsageMeter
+from compute_node.server_logs import POLL_S, Piece, ServerLog, Tail, directory_id
+
+_Context = aio.ServicerContext[Any, Any]
+
+_STREAMED_BYTES: Final = 256 << 10
+_PORTION_BYTES: Final = 1 << 20
+_INTERVALS_S: Final = range(1, 61)
+
+
+class LogsService(logs_pb2_grpc.LogsServicer):
+    """It never looks inside a log, so a busy one costs the agent little."""
+
+    def __init__(self, directory: Path, meter: UsageMeter, stopped: asyncio.Event) -> None:
+        """`directory` has the logs. The streams end when `stopped` is set."""
+        self._directory = directory
+        self._meter = meter
+        self._stopped = stopped
+
+    async def _sleep(self, seconds: float) -> bool:
+        """Return whether the agent is still running."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(seconds):
+                await self._stopped.wait()
+        return not self._stopped.is_set()
+
+    async def FollowLogs(
+        self, request: logs_pb2.FollowLogsRequest, context: _Context
+    ) -> AsyncIterator[logs_pb2.ServerLogPiece]:
+        """Stream the logs in turns, so that a backlog in one does not hold up the others."""
+        while not (present := await asyncio.to_thread(directory_id, self._directory)):
+            if not await self._sleep(POLL_S):
+                return
+        followers = [_Follower(self._directory, present, each) for each in request.cursors]
+        while True:
+            is_last, has_more = self._stopped.is_set(), False
+            for follower in followers:
+                if follower.tail.may_have_news():
+                    piece = await asyncio.to_thread(follower.tail.read, _STREAMED_BYTES)
+                    has_more |= piece.has_more and bool(piece.data)
+                    yield follower.to_wire(piece, is_last=is_last)
+            if is_last:
+                return
+            if not has_more:
+                await self._sleep(until_beat_s(POLL_S))
+
+    async def ReadLog(
+        self, request: logs_pb2.ReadLogRequest, context: _Context
+    ) -> logs_pb2.ReadLogResponse:
+        """Read one piece."""
+        return await asyncio.to_thread(self._read, request)
+
+    def _read(self, request: logs_pb2.ReadLogRequest) -> logs_pb2.ReadLogResponse:
+        log, position = ServerLog(self._directory, request.log_type), request.position
+        if not request.HasField("position"):
+            position = log.position_before_end(_PORTION_BYTES)
+        piece = log.read(position, _PORTION_BYTES)
+        size_bytes, written_at = log.extent()
+        return logs_pb2.ReadLogResponse(
+            piece=_to_wire(piece, request.log_type, directory_id(self._directory)),
+            has_more=piece.has_more,
+            size_bytes=size_bytes,
+            written_unix_ms=round(written_at * 1000),
+        )
+
+    async def StreamOsMetrics(
+        self, request: logs_pb2.StreamOsMetricsRequest, context: _Context
+    ) -> AsyncIterator[logs_pb2.OsMetrics]:
+        """Each sample covers the time since the one before."""
+        interval_s = request.interval_s
+        if interval_s not in _INTERVALS_S:
+            raise BadUsage(f"the interval is from 1 to {_INTERVALS_S[-1]} seconds")
+        reader = await asyncio.to_thread(os_metrics.Reader, self._meter, self._directory.parent)
+        before = await asyncio.to_thread(reader.read)
+        while await self._sleep(until_beat_s(interval_s)):
+            if time.monotonic() - before.at < os_metrics.SHORTEST_S:
+                continue
+            before, document = await asyncio.to_thread(reader.sample, before)
+            yield logs_pb2.OsMetrics(
+                unix_ms=round(time.time() * 1000), document=json.dumps(document)
+            )
+
+
+class _Follower:
+    """One log of a call of FollowLogs."""
+
+    def __init__(self, directory: Path, present_id: str, cursor: logs_pb2.LogCursor) -> None:
+        known = cursor.directory_id == present_id
+        self.tail = Tail(ServerLog(directory, cursor.log_type), cursor.position if known else 0)
+        self._log_type = cursor.log_type
+        self._directory_id = present_id
+        self._first_gap = None if known else bool(cursor.directory_id)
+        """A caller without a cursor has missed nothing; one with another directory's may have."""
+
+    def to_wire(self, piece: Piece, *, is_last: bool) -> logs_pb2.ServerLogPiece:
+        """Convert the next piece. `is_last`: the server has exited."""
+        wire = _to_wire(piece, self._log_type, self._directory_id)
+        wire.settled |= is_last and not piece.has_more
+        if self._first_gap is not None:
+            wire.after_gap, self._first_gap = self._first_gap, None
+        return wire
+
+
+def _to_wire(piece: Piece, log_type: str, directory: str) -> logs_pb2.ServerLogPiece:
+    return logs_pb2.ServerLogPiece(
+        start=logs_pb2.LogCursor(
+            log_type=log_type, directory_id=directory, position=piece.position
+        ),
+        data=piece.data,
+        after_gap=piece.after_gap,
+        settled=piece.settled,
+    )

@@ -1,0 +1,211 @@
+"""The database server's log files, which outlive its runs and the agent's.
+
+The server appends to TYPE.log, so it never waits for the agent. At `ROTATE_AT_BYTES` the agent
+renames that file to TYPE.log.N, where N rises from 0, and deletes the oldest. A *position* is N and
+an offset in one number; TYPE.log counts as the next N. Reading blocks: do it in a thread.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import secrets
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import BinaryIO, Final, NoReturn
+
+from boreal.accounts import Account
+from boreal.errors import BadUsage
+from boreal.observability import logs
+from boreal.waiting import until_beat_s
+
+POSTGRESQL, ERROR, SLOW_QUERY, GENERAL = LOG_TYPES = ("postgresql", "error", "slowquery", "general")
+"""Aurora's names."""
+ROTATE_AT_BYTES: Final = 16 << 20
+ROTATED_FILES: Final = 3
+POLL_S: Final = 1.0
+_OFFSET_BITS: Final = 36
+_SETTLED_S: Final = 0.25
+"""A long event may become visible in parts. After this long without a write it is complete."""
+_CLOSED_S: Final = 1.0
+"""A process that opened a file before its rotation has written to it after this long."""
+_ID_PREFIX: Final = "id-"
+
+_log = logs.Log()
+
+
+def prepare_directory(directory: Path, account: Account) -> None:
+    """Create the directory of the logs, unless it exists, for a server of that account."""
+    directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+    if not directory_id(directory):
+        (directory / f"{_ID_PREFIX}{secrets.token_hex(8)}").touch(exist_ok=False)
+    account.own(directory)
+
+
+def directory_id(directory: Path) -> str:
+    """What tells this directory from one that has replaced it; empty before a first start."""
+    return min((each.name for each in directory.glob(f"{_ID_PREFIX}*")), default="")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Piece:
+    """Consecutive bytes of one file."""
+
+    position: int
+    data: bytes = b""
+    after_gap: bool = False
+    """Whether the position that was asked for is no longer in the log."""
+    has_more: bool = False
+    settled: bool = False
+    """Whether it ends the file, and the server is not writing there."""
+
+    @property
+    def end(self) -> int:
+        """The position that follows it."""
+        return self.position + len(self.data)
+
+
+class ServerLog:
+    """One log. It has no state, so any number may read while one rotates. Raises OSError."""
+
+    def __init__(self, directory: Path, log_type: str, rotate_at_bytes: int = ROTATE_AT_BYTES):
+        if log_type not in LOG_TYPES:
+            raise BadUsage(f"the types of logs are {', '.join(LOG_TYPES)}")
+        self.path = directory / f"{log_type}.log"
+        self._rotate_at_bytes = rotate_at_bytes
+
+    def state(self) -> tuple[int, int]:
+        """The inode and size of the file that is written; zeros if there is none. It is cheap."""
+        try:
+            found = self.path.lstat()
+        except FileNotFoundError:
+            return 0, 0
+        return found.st_ino, found.st_size
+
+    async def rotate_if_due(self) -> bool:
+        """Return whether it was rotated. A failure is logged."""
+        try:
+            if self.state()[1] < self._rotate_at_bytes:
+                return False
+            await asyncio.to_thread(self._rotate)
+        except OSError as error:
+            _log.warning("a log was not rotated", log=self.path.name, why=str(error))
+            return False
+        return True
+
+    async def keep_rotating(self) -> NoReturn:
+        """For a server that opens the file for each write."""
+        while True:
+            await self.rotate_if_due()
+            await asyncio.sleep(until_beat_s(POLL_S))
+
+    def _rotate(self) -> None:
+        numbers = self._numbers()
+        for number in numbers[:-ROTATED_FILES]:
+            self._rotated(number).unlink(missing_ok=True)
+        self.path.replace(self._rotated(numbers[-1]))
+
+    def _rotated(self, number: int) -> Path:
+        return self.path.with_name(f"{self.path.name}.{number}")
+
+    def _numbers(self) -> list[int]:
+        """Of the rotated files, oldest first, and then of the file that is written."""
+        suffixes = (each.suffix[1:] for each in self.path.parent.glob(f"{self.path.name}.*"))
+        numbers = sorted(int(each) for each in suffixes if each.isdecimal())
+        return [*numbers, numbers[-1] + 1 if numbers else 0]
+
+    @contextmanager
+    def _opened(self, number: int, newest: int) -> Iterator[BinaryIO | None]:
+        """If the newest file is rotated meanwhile, its new name exists by the second `_open`."""
+        with _open(self.path if number == newest else None) as written:
+            with _open(self._rotated(number)) as rotated:
+                yield rotated or written
+
+    def _files(self) -> list[tuple[int, os.stat_result]]:
+        """The number and status of each file, oldest first."""
+        numbers, found = self._numbers(), []
+        for number in numbers:
+            with self._opened(number, numbers[-1]) as file:
+                found += [(number, os.fstat(file.fileno()))] if file else []
+        return found
+
+    def extent(self) -> tuple[int, float]:
+        """The size of all its files, and the Unix time of the last write."""
+        found = [status for _, status in self._files()]
+        return sum(x.st_size for x in found), max((x.st_mtime for x in found), default=0.0)
+
+    def position_before_end(self, distance_bytes: int) -> int:
+        """A position in the newest file."""
+        for number, status in self._files()[-1:]:
+            return number << _OFFSET_BITS | max(0, status.st_size - distance_bytes)
+        return 0
+
+    def read(self, position: int, most_bytes: int) -> Piece:
+        """Read from `position` on, or from the next that the log has."""
+        wanted, offset = divmod(position, 1 << _OFFSET_BITS)
+        files = self._files()
+        if not files:
+            return Piece(position=position, settled=True)
+        files = [each for each in files if each[0] >= wanted] or files  # somebody deleted some
+        number, status = files[0]
+        after_gap = number != wanted or offset > status.st_size  # the latter: the machine crashed
+        offset = min(offset, status.st_size) if number == wanted else 0
+        if offset == status.st_size and files[1:] and _is_older(status.st_ctime, _CLOSED_S):
+            after_gap |= files[1][0] != number + 1
+            files, offset = files[1:], 0
+            number, status = files[0]
+        with self._opened(number, files[-1][0]) as file:
+            most_bytes = min(most_bytes, status.st_size - offset)
+            data = os.pread(file.fileno(), most_bytes, offset) if file else b""
+        at_end = offset + len(data) == status.st_size
+        return Piece(
+            position=number << _OFFSET_BITS | offset,
+            data=data,
+            after_gap=after_gap,
+            has_more=not at_end or len(files) > 1,
+            settled=at_end and _is_older(status.st_mtime, _SETTLED_S),
+        )
+
+
+class Tail:
+    """Follows a log from a position."""
+
+    def __init__(self, log: ServerLog, position: int) -> None:
+        self.log = log
+        self._position = position
+        self._read_at: tuple[int, int] | None = None
+        """The log's state when everything had been read and had settled."""
+
+    def may_have_news(self) -> bool:
+        """Whether `read` may find something. It is cheap enough for the event loop."""
+        return self._read_at != self.log.state()
+
+    def read(self, most_bytes: int) -> Piece:
+        """The next piece, which may be empty."""
+        state = self.log.state()
+        piece = self.log.read(self._position, most_bytes)
+        self._position = piece.end
+        self._read_at = state if piece.settled and not piece.has_more else None
+        return piece
+
+
+@contextmanager
+def _open(path: Path | None) -> Iterator[BinaryIO | None]:
+    """The directory is the server's, so a link there must not make the agent read another file."""
+    file = None
+    with suppress(FileNotFoundError):
+        if path is not None:
+            file = os.fdopen(os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK), "rb", 0)
+    try:
+        yield file
+    finally:
+        if file is not None:
+            file.close()
+
+
+def _is_older(unix_time: float, seconds: float) -> bool:
+    """A time in the future counts: the clock was set back."""
+    return abs(time.time() - unix_time) >= seconds
