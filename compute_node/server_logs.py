@@ -120,9 +120,9 @@ class ServerLog:
     @contextmanager
     def _opened(self, number: int, newest: int) -> Iterator[BinaryIO | None]:
         """If the newest file is rotated meanwhile, its new name exists by the second `_open`."""
-        with _open(self.path if number == newest else None) as written:
-            with _open(self._rotated(number)) as rotated:
-                yield rotated or written
+        path = self.path if number == newest else None
+        with _open(path) as written, _open(self._rotated(number)) as rotated:
+            yield rotated or written
 
     def _files(self) -> list[tuple[int, os.stat_result]]:
         """The number and status of each file, oldest first."""

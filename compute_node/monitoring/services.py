@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable
 
 from grpc import aio
 
-from boreal.rpc.generated import insights_pb2_grpc, metrics_pb2_grpc
+from boreal.rpc.generated import insights_pb2_grpc, logs_pb2_grpc, metrics_pb2_grpc
 from compute_node.agent import Agent
 from compute_node.monitoring.insights_service import InsightsService
+from compute_node.monitoring.logs_service import LogsService
 from compute_node.monitoring.metrics_service import MetricsService
 from compute_node.monitoring.usage import UsageMeter
 
@@ -19,4 +21,12 @@ def add_monitoring(server: aio.Server, agent: Agent) -> Callable[[], Awaitable[N
     metrics = MetricsService(agent, usage)
     metrics_pb2_grpc.add_MetricsServicer_to_server(metrics, server)
     insights_pb2_grpc.add_InsightsServicer_to_server(InsightsService(agent), server)
-    return metrics.finish
+    stopped = asyncio.Event()
+    logs = LogsService(agent.engine.config.log_dir, usage, stopped)
+    logs_pb2_grpc.add_LogsServicer_to_server(logs, server)
+
+    async def finish() -> None:
+        stopped.set()
+        await metrics.finish()
+
+    return finish

@@ -1,0 +1,209 @@
+"""Goal: what a server logs reaches `aws logs` exactly once, and Enhanced Monitoring is measured.
+
+Method: real clusters of both engines, boto3 and the AWS CLI. Statements carry numbered marks,
+which are counted in the exported log after a failover, a crash and a restart of the AWS service.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import time
+from contextlib import closing, suppress
+
+import psutil
+import psycopg
+import pytest
+
+from tests.support.waiting import until
+
+pytestmark = pytest.mark.monitoring
+
+EXPORTS = {"postgres": ["postgresql"], "mysql": ["error", "general", "slowquery"]}
+SLOW_LOG = {"postgres": "postgresql", "mysql": "slowquery"}
+SLOW = {
+    "postgres": {"log_min_duration_statement": "100"},
+    "mysql": {"slow_query_log": "1", "long_query_time": "0.1", "log_output": "FILE"},
+}
+EVERYTHING = {
+    "postgres": {"log_statement": "all", "log_min_duration_statement": "0"},
+    "mysql": {"general_log": "1", "slow_query_log": "1", "long_query_time": "0"},
+}
+
+
+@pytest.fixture(scope="module")
+def logs(account):
+    return account.client("logs")
+
+
+@pytest.fixture
+def configure(database):
+    """Export all logs. The function changes settings until the test ends."""
+    enabled = {"EnableLogTypes": EXPORTS[database.engine]}
+    database.modify(CloudwatchLogsExportConfiguration=enabled)
+    changed = []
+
+    def change(by_engine):
+        settings = by_engine[database.engine]
+        changed.extend(f"--reset={name}" for name in settings)
+        database.cluster.boreal("settings", *(f"{name}={x}" for name, x in settings.items()))
+
+    yield change
+    if changed:
+        database.cluster.boreal("settings", *changed)
+
+
+def group(database, log_type=None):
+    return f"/aws/rds/cluster/{database.name}/{log_type or SLOW_LOG[database.engine]}"
+
+
+def search(logs, name, pattern="", **more):
+    """The events that match; None if there are none."""
+    with suppress(logs.exceptions.ResourceNotFoundException):
+        pages = logs.get_paginator("filter_log_events")
+        found = pages.paginate(logGroupName=name, filterPattern=pattern, **more)
+        return found.build_full_result()["events"] or None
+    return None
+
+
+def slow_statement(database, mark):
+    sleep = "pg_sleep" if database.engine == "postgres" else "sleep"
+    statement = f"select '{mark}',\n  {sleep}(0.12)"
+    database.cluster.query(statement)
+    return statement
+
+
+def await_logging(database, logs, mark):
+    """A setting takes a moment to reach the server."""
+
+    def is_logged():
+        slow_statement(database, mark)
+        return search(logs, group(database), f'"{mark}"')
+
+    until(is_logged, "a slow statement to be exported")
+
+
+def test_a_slow_statement_is_one_event(database, configure, logs, account):
+    configure(SLOW)
+    await_logging(database, logs, "ready")
+    database.cluster.query("select 'a-fast-one'")
+    statement = slow_statement(database, "a-slow-one")
+    (event,) = until(lambda: search(logs, group(database), '"a-slow-one"'), "its export")
+    assert abs(event["timestamp"] / 1000 - time.time()) < 120
+    assert not search(logs, group(database), '"a-fast-one"')
+    instance = database.writer()["DBInstanceIdentifier"]
+    if database.engine == "postgres":
+        assert event["logStreamName"] == f"{instance}.0"
+        prefix = r"[-\d]{10} [:\d]{8} UTC:[.\d]+\(\d+\):boreal@boreal:\[\d+\]:"
+        assert re.match(prefix + r"LOG:  duration: [.\d]+ ms  ", event["message"])
+        assert event["message"].endswith(statement.replace("\n", "\n\t"))
+    else:
+        assert event["logStreamName"] == instance
+        assert re.match(r"# Time: .*\n# User@Host: boreal.*\n# Query_time: ", event["message"])
+        assert event["message"].endswith(f"{statement};")
+        download = {"DBInstanceIdentifier": instance, "FilenameContains": "slowquery"}
+        (file,) = database.rds.describe_db_log_files(**download)["DescribeDBLogFiles"]
+        portion = database.rds.download_db_log_file_portion(
+            DBInstanceIdentifier=instance, LogFileName=file["LogFileName"], NumberOfLines=2
+        )
+        assert portion["LogFileData"] == f"{statement};\n"
+    names = f"--log-group-name {group(database)} --log-stream-name {event['logStreamName']}"
+    assert account.aws(f"logs get-log-events {names}")["events"][-1]["message"] == event["message"]
+
+
+def test_no_event_is_lost_or_repeated(database, configure, logs, fleet):
+    configure(SLOW)
+    await_logging(database, logs, "steady")
+    cluster, marks = database.cluster, [f"mark-{number}" for number in range(5)]
+    with database.reader():
+        slow_statement(database, marks[0])
+        until(lambda: search(logs, group(database), f'"{marks[0]}"'), "the first mark")
+        fleet.boreal("kill", "aws")
+        slow_statement(database, marks[1])
+        cluster.boreal("failover")
+        slow_statement(database, marks[2])
+        fleet.boreal("aws-env")
+        slow_statement(database, marks[3])
+        cluster.boreal("kill", crashed := cluster.writer_name())
+        slow_statement(database, marks[4])
+        cluster.boreal("start", crashed)
+
+        def found():
+            events = search(logs, group(database), '"mark-"')
+            return events if events and len(events) >= len(marks) else None
+
+        events = until(found, "all marks")
+    assert sorted(re.search(r"mark-\d", each["message"])[0] for each in events) == marks
+    assert len({each["logStreamName"] for each in events}) == 2
+    assert not search(logs, group(database), '"Boreal: part of the log"')
+
+
+def test_a_crash_is_in_the_log(database, configure, logs):
+    cluster, writer = database.cluster, database.cluster.writer_name()
+    if database.engine == "postgres":
+        with closing(cluster.connect()) as session:
+            psutil.Process(session.info.backend_pid).kill()
+        name, words = group(database), "terminated by signal 9"
+    else:
+        psutil.Process(cluster.instance_status(writer).postgres_pid).send_signal(11)
+        name, words = group(database, "error"), "got signal 11"
+    until(lambda: search(logs, name, f'"{words}"'), "the crash to be exported")
+    until(lambda: words in cluster.boreal("logs", writer, "--lines=2000"), "standard error")
+    cluster.query("select 1")
+
+
+def test_boreal_logs_no_password_and_none_of_its_polling(database, configure, logs, account):
+    master = {"DBClusterIdentifier": database.name}
+    configure(EVERYTHING)
+    began_ms = int(time.time()) * 1000
+    until(
+        lambda: database.cluster.query("select 'all'") and search(logs, group(database), "'all'"),
+        "every statement to be logged",
+    )
+    password = database.cluster.config.master_password
+    database.rds.modify_db_cluster(**master, MasterUserPassword=password, ApplyImmediately=True)
+    changed = "log_statement = none" if database.engine == "postgres" else "IDENTIFIED BY <secret>"
+    for log_type in set(EXPORTS[database.engine]) - {"error"}:
+        name = group(database, log_type)
+        until(lambda name=name: search(logs, name, f'"{changed}"'), "the change of the password")
+        await_logging(database, logs, f"after-{log_type}")
+        text = "\n".join(each["message"] for each in search(logs, name, startTime=began_ms))
+        for hidden in (password, "SCRAM-SHA-256$", "boreal_admin@boreal", "boreal_admin["):
+            assert hidden not in text
+
+
+def test_a_name_or_a_statement_cannot_forge_an_event(postgres, logs):
+    postgres.modify(CloudwatchLogsExportConfiguration={"EnableLogTypes": ["postgresql"]})
+    forged = "\n2030-01-01 00:00:00 UTC::@:[1]:LOG:  forged"
+    with pytest.raises(psycopg.OperationalError):
+        postgres.cluster.connect(user=f"x{forged}")
+    with postgres.cluster.connect() as session, pytest.raises(psycopg.errors.SyntaxError):
+        session.execute(f"the-last{forged}")
+    until(lambda: search(logs, group(postgres), '"the-last"'), "the failed statement")
+    events = [each["message"] for each in search(logs, group(postgres), "forged")]
+    assert any("FATAL" in each for each in events)
+    assert not any(each.startswith("2030") for each in events)
+
+
+def test_enhanced_monitoring_follows_the_load(database, logs, monitoring_role):
+    database.modify(MonitoringInterval=1, MonitoringRoleArn=monitoring_role)
+    writer = database.writer()
+    stream = {"logStreamNames": [writer["DbiResourceId"]], "startTime": int(time.time() * 1000)}
+    work = {
+        "postgres": "select count(*) from generate_series(1, 2000) a, generate_series(1, 2000) b",
+        "mysql": "select benchmark(2000000, md5('x'))",
+    }
+
+    def busy_sample():
+        database.cluster.query(work[database.engine])
+        return search(logs, "RDSOSMetrics", "{ $.processList[0].cpuUsedPc > 0.5 }", **stream)
+
+    sample = json.loads(until(busy_sample, "a sample with load")[0]["message"])
+    assert sample["instanceID"] == writer["DBInstanceIdentifier"]
+    cpu, memory, first = sample["cpuUtilization"], sample["memory"], sample["processList"][0]
+    assert cpu["total"] >= first["cpuUsedPc"] - 0.1
+    assert cpu["user"] + cpu["system"] + cpu["idle"] == pytest.approx(100)
+    assert 50 << 10 < memory["total"] - memory["free"] < 4 << 20
+    assert first["name"].startswith(("postgres", "mysqld"))
+    (found,) = logs.describe_log_groups(logGroupNamePrefix="RDSOS")["logGroups"]
+    assert found["retentionInDays"] == 30
