@@ -57,9 +57,9 @@ class LogsService(logs_pb2_grpc.LogsServicer):
                     piece = await asyncio.to_thread(follower.tail.read, _STREAMED_BYTES)
                     has_more |= piece.has_more and bool(piece.data)
                     yield follower.to_wire(piece, is_last=is_last)
-            if is_last:
-                return
             if not has_more:
+                if is_last:
+                    return
                 await self._sleep(until_beat_s(POLL_S))
 
     async def ReadLog(

@@ -6,15 +6,19 @@ which are counted in the exported log after a failover, a crash and a restart of
 
 from __future__ import annotations
 
+import asyncio
 import json
 import re
 import time
 from contextlib import closing, suppress
+from urllib.parse import urlsplit
 
 import psutil
 import psycopg
 import pytest
 
+from aws_api import engines
+from aws_api.engines.interface import Login, MasterUser
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.monitoring
@@ -94,7 +98,7 @@ def test_a_slow_statement_is_one_event(database, configure, logs, account):
     instance = database.writer()["DBInstanceIdentifier"]
     if database.engine == "postgres":
         assert event["logStreamName"] == f"{instance}.0"
-        prefix = r"[-\d]{10} [:\d]{8} UTC:[.\d]+\(\d+\):boreal@boreal:\[\d+\]:"
+        prefix = r"[-\d]{10} [:\d]{8} UTC:[.\d]+\(\d+\):boreal@postgres:\[\d+\]:"
         assert re.match(prefix + r"LOG:  duration: [.\d]+ ms  ", event["message"])
         assert event["message"].endswith(statement.replace("\n", "\n\t"))
     else:
@@ -126,7 +130,7 @@ def test_no_event_is_lost_or_repeated(database, configure, logs, fleet):
         slow_statement(database, marks[3])
         cluster.boreal("kill", crashed := cluster.writer_name())
         slow_statement(database, marks[4])
-        cluster.boreal("start", crashed)
+        cluster.boreal("restart", crashed)
 
         def found():
             events = search(logs, group(database), '"mark-"')
@@ -152,8 +156,7 @@ def test_a_crash_is_in_the_log(database, configure, logs):
     cluster.query("select 1")
 
 
-def test_boreal_logs_no_password_and_none_of_its_polling(database, configure, logs, account):
-    master = {"DBClusterIdentifier": database.name}
+def test_boreal_logs_no_password_and_none_of_its_polling(database, configure, logs):
     configure(EVERYTHING)
     began_ms = int(time.time()) * 1000
     until(
@@ -161,14 +164,19 @@ def test_boreal_logs_no_password_and_none_of_its_polling(database, configure, lo
         "every statement to be logged",
     )
     password = database.cluster.config.master_password
-    database.rds.modify_db_cluster(**master, MasterUserPassword=password, ApplyImmediately=True)
+    url = urlsplit(database.cluster.dsn)
+    login = Login(
+        host=url.hostname, port=url.port, user="boreal", password=password, authority=None
+    )
+    same = MasterUser(name="boreal", password=password, database="", needs_database=False)
+    asyncio.run(engines.in_catalog(database.engine).apply_master_user(login, same))
     changed = "log_statement = none" if database.engine == "postgres" else "IDENTIFIED BY <secret>"
     for log_type in set(EXPORTS[database.engine]) - {"error"}:
         name = group(database, log_type)
         until(lambda name=name: search(logs, name, f'"{changed}"'), "the change of the password")
         await_logging(database, logs, f"after-{log_type}")
         text = "\n".join(each["message"] for each in search(logs, name, startTime=began_ms))
-        for hidden in (password, "SCRAM-SHA-256$", "boreal_admin@boreal", "boreal_admin["):
+        for hidden in (password, "SCRAM-SHA-256$", "boreal_admin@postgres", "boreal_admin["):
             assert hidden not in text
 
 
