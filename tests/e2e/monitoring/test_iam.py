@@ -153,17 +153,23 @@ def test_the_data_api_needs_its_action_and_the_secret(postgres, user, account):
     assert data.execute_statement(**call)["records"] == [[{"stringValue": "iam_data"}]]
 
 
-def test_readers_and_a_restarted_service_decide_too(ready, user, account, fleet):
+def test_readers_ask_too(ready, user):
     user.may(allow(CONNECT, dbuser(ready)))
     with ready.reader():
         assert logs_in(ready, user.key, at="ReaderEndpoint")
-        assert not logs_in(ready, user.key, JOHN, at="ReaderEndpoint")
+        assert_refused(ready, "is not authorized", user.key, JOHN, at="ReaderEndpoint")
+
+
+@pytest.mark.long
+def test_only_root_logs_in_until_a_frozen_service_is_replaced(ready, user, account, fleet):
+    user.may(allow(CONNECT, dbuser(ready)))
     known = replace(ready, rds=_Described(ready))
-    fleet.boreal("kill", "aws")
+    fleet.boreal("pause", "aws")
     try:
         assert logs_in(known, account.root_key)
-        assert_refused(known, "the AWS service is not connected", user.key)
+        assert_refused(known, "the AWS service does not answer", user.key)
     finally:
+        fleet.boreal("kill", "aws")
         fleet.boreal("aws-env")
     assert logs_in(ready, user.key)
 
