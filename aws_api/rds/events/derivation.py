@@ -13,7 +13,15 @@ from enum import StrEnum
 from typing import Final
 
 from aws_api.rds.events.model import CLUSTER, INSTANCE, Event, sources
-from aws_api.rds.resources import AVAILABLE, STOPPED, Cluster, Instance, Inventory, Snapshot
+from aws_api.rds.resources import (
+    AVAILABLE,
+    DELETING,
+    STOPPED,
+    Cluster,
+    Instance,
+    Inventory,
+    Snapshot,
+)
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, ClusterState
 from boreal.rpc.generated.control_pb2 import Event as Logged
 
@@ -188,7 +196,7 @@ def _read_log(
 def _read_instance_entry(
     seen: Observation, instance: Instance, entry: Logged, events: list[Event]
 ) -> Observation:
-    if entry.kind == Logged.INSTANCE_LOST:
+    if entry.kind == Logged.INSTANCE_LOST and not _is_down_on_purpose(seen, instance):
         events.append(_logged_event(seen, entry, "failure"))
     if entry.kind != Logged.INSTANCE_RESTARTED:
         return replace(seen, restart_reported=False)
@@ -199,6 +207,16 @@ def _read_instance_entry(
     # A writer that "is back" has another entry once it serves, and a reboot shows in the catalog.
     shows_again = "is back" in entry.message or instance.spec.restarts != seen.restarts
     return replace(seen, restart_reported=shows_again)
+
+
+def _is_down_on_purpose(seen: Observation, instance: Instance) -> bool:
+    """The log can call an instance lost that was told to stop. That must not alert anybody."""
+    return (
+        seen.phase in {Phase.PAUSED, Phase.STOPPED}
+        or instance.cluster.spec.power != ClusterSpec.RUNNING
+        or instance.status == DELETING
+        or instance.spec.restarts != seen.restarts
+    )
 
 
 def _compare(

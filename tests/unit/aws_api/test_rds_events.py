@@ -108,6 +108,11 @@ def test_a_restart_is_one_event_however_often_it_shows(notifying, subscriber, to
     back(started_over=False)
     assert codes(notifying, subscriber) == "B0006"
 
+    main.spec.power = ClusterSpec.PAUSED
+    log(notifying, Event.INSTANCE_LOST)
+    assert codes(notifying, subscriber) == ""
+    main.spec.power = ClusterSpec.RUNNING
+
     for as_writer in (True, False):
         main.spec.instances[0].restarts += 1
         if as_writer:
