@@ -142,7 +142,7 @@ def filter_events(tables: Tables, parameters: Parameters) -> Result:
     names = _chosen_streams(tables, group, parameters)
     token = _token(parameters, from_head=True)
     times = _times(tables, group, parameters, with_end=True)
-    column, key = ("stream_id", *names) if len(names) == 1 else ("group_id", group.id)
+    column, key = ("stream_id", min(names)) if len(names) == 1 else ("group_id", group.id)
     found, last = _page(
         _rows(tables, column, key, times, token) if names else iter(()),
         parameters.get("limit", _PAGE_EVENTS),

@@ -21,7 +21,7 @@ _OPENED: Final = rb"/[^\n,]{1,900}+, Version: "
 """MySQL's heading, each time it opens a query log."""
 _STARTS: Final = {
     "postgresql": rb"[^\t]",
-    "error": _TIME + rb"Z ",
+    "error": _TIME + rb"Z |boreal shim: |An IAM token was not accepted: ",
     "slowquery": rb"# Time: " + _TIME + rb"Z\n# User@Host: |" + _OPENED,
     "general": _TIME + rb"Z\t|" + _OPENED,
 }

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import sys
+import threading
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -52,13 +53,17 @@ class ErrorLogCopy:
         log = ServerLog(directory, ERROR)
         self.source = log.path
         self._tail = Tail(log, log.position_before_end(0))
+        self._lock = threading.Lock()
+        """The thread of a cancelled `copy` may still be running."""
 
     async def copy(self) -> None:
         """Copy what is new."""
         with suppress(OSError, ValueError):  # a full disk or a closed file must not be fatal
-            while self._tail.may_have_news():
-                piece = await asyncio.to_thread(self._tail.read, _COPIED_BYTES)
-                sys.stderr.write(piece.data.decode(errors="replace"))
+            if self._tail.may_have_news():
+                await asyncio.to_thread(self._copy)
+
+    def _copy(self) -> None:
+        with self._lock:
+            while data := self._tail.read(_COPIED_BYTES).data:
+                sys.stderr.write(data.decode(errors="replace"))
                 sys.stderr.flush()
-                if not (piece.data and piece.has_more):
-                    break

@@ -123,7 +123,7 @@ async def test_it_leaves_no_instrument_on_and_nothing_in_the_logs(server, master
         finally:
             run(admin, "set global general_log = off")
     assert run(master, _ENABLED) == before
-    assert "processlist" not in (server.config.run_dir / "general.log").read_text()
+    assert "processlist" not in (server.config.log_dir / "general.log").read_text()
 
 
 @pytest.mark.long
