@@ -6,8 +6,10 @@ ECharts escapes the names in its own tooltip, so no formatter here writes HTML. 
 from __future__ import annotations
 
 import zlib
+from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
+from statistics import fmean
 from typing import Any, Final
 
 from boreal_console.nodes import CHART, Child, Node, node
@@ -55,6 +57,16 @@ def wait_color(name: str) -> str:
     return _WAITS.get(name) or shades[zlib.crc32(name.encode()) % len(shades)]
 
 
+def bars(
+    times: Sequence[int], points: Sequence[float | None], bar_s: int
+) -> list[tuple[float, float | None]]:
+    """The mean of each `bar_s` seconds, at their middle. `times` are the ends of periods."""
+    groups: dict[int, list[float]] = defaultdict(list)
+    for end_s, value in zip(times, points, strict=True):
+        groups[(end_s - 1) // bar_s] += [] if value is None else [value]
+    return [((n + 0.5) * bar_s, fmean(each) if each else None) for n, each in groups.items()]
+
+
 def swatch(color: str) -> Node:
     """A colour's sample."""
     return node("span.swatch", style=f"background: {color}")
@@ -74,12 +86,12 @@ def chart(
     *,
     stacked: bool = False,
 ) -> Node:
-    """Lines, or stacked areas."""
+    """Lines, or stacked bars."""
     options = {
         "animation": False,
         "aria": {"enabled": True, "label": {"description": f"{title}, in {unit}, over time"}},
         "textStyle": {"fontFamily": "Roboto, sans-serif"},
-        "grid": {"left": 48, "right": 16, "top": 32, "bottom": 26},
+        "grid": {"left": 36, "right": 16, "top": 32, "bottom": 26},
         "tooltip": {
             "trigger": "axis",
             "confine": True,
@@ -98,12 +110,12 @@ def chart(
         "yAxis": {
             "type": "value",
             "name": unit,
-            "nameTextStyle": {"align": "left", "padding": [0, 0, 0, -40]},
-            "splitNumber": 4 if stacked else 3,
+            "nameTextStyle": {"align": "left", "padding": [0, 0, 0, -30]},
+            "splitNumber": 4 if stacked else 2,
             "axisLabel": {":formatter": "v => v.toLocaleString('en-US', {notation: 'compact'})"},
             "splitLine": {"lineStyle": {"color": "#8d99a82e"}},
         },
-        "series": [_area(each) if stacked else _line(each) for each in series],
+        "series": [_bar(each) if stacked else _line(each) for each in series],
     }
     return Node(tag=CHART, classes="chart tall" if stacked else "chart", attributes=options)
 
@@ -123,13 +135,12 @@ def _line(series: Series) -> dict[str, Any]:
         "symbolSize": 0,
         "showAllSymbol": True,
         "lineStyle": {"width": 1.75},
-        "areaStyle": {"opacity": 0.07},
         "emphasis": {"disabled": True},
         "data": data,
     }
 
 
-def _area(series: Series) -> dict[str, Any]:
+def _bar(series: Series) -> dict[str, Any]:
     return {
         "type": "bar",
         "name": series.name,

@@ -42,6 +42,10 @@ PAGES: Final = (
 )
 _THEMES: Final = {"": "Auto", "light": "Light", "dark": "Dark"}
 _EVERY_S: Final = 2.0
+_TOP: Final = (
+    node("a.skip", "Skip to content", href="#content"),
+    node(".brand", node("span.mark"), "Boreal"),
+)
 
 
 def build(fleet: Fleet, page: Page, selection: Selection) -> None:
@@ -56,22 +60,21 @@ class _Frame:
         self._tab, self._page = tab, page
         self._down: dict[str, Node | None] = {}
         """By the title of each service that was asked: the notice if it is down."""
-        skip = node("a.skip", "Skip to content", href="#content")
         with ui.element("div").classes("shell"):
             with ui.element("nav").classes("sidebar").props("aria-label=Pages"):
                 self._top = tab.view(ui.element("div").classes("contents"))
-                self._top_start = (skip, node(".brand", node("span.mark"), "Boreal"))
                 self._clusters = ui.select(
                     [tab.selection.cluster], label="Cluster", value=tab.selection.cluster
                 ).props("outlined dense options-dense")
                 self._clusters.on_value_change(lambda event: self._open(event.value))
                 self._bottom = tab.view(ui.element("div").classes("contents"))
-            with ui.element("main").classes("stack"):
+            with ui.element("div").classes("page stack"):
                 tab.view(ui.element("div").classes("contents")).show([self._heading()])
                 tab.live(self._ask_control, _EVERY_S, ui.element("div").classes("contents"))
                 tab.live(self._ask_aws, 2 * _EVERY_S, ui.element("div").classes("contents"))
                 page.build(tab)
         self._show()
+        tab.on_select = self._show
 
     def _heading(self) -> Node:
         cluster = node("span.of", self._tab.selection.cluster) if self._page.of_cluster else None
@@ -87,13 +90,10 @@ class _Frame:
             node(f".service.{BAD if down else GOOD}", title, node("span", "down" if down else "up"))
             for title, down in sorted(self._down.items(), reverse=True)
         )
-        theme = choice("Theme", _THEMES, tab.selection.theme, self._choose_theme)
-        self._top.show([*self._top_start, *(self._link(p) for p in PAGES if not p.of_cluster)])
+        theme = choice("Theme", _THEMES, tab.selection.theme, lambda x: tab.select(theme=x))
+        self._top.show([*_TOP, *(self._link(p) for p in PAGES if not p.of_cluster)])
         links = (self._link(each) for each in PAGES if each.of_cluster)
         self._bottom.show([*links, node(".foot", node(".services", *services), theme)])
-
-    async def _choose_theme(self, theme: str) -> None:
-        await self._tab.select(theme=theme)
 
     def _link(self, page: Page) -> Node:
         current = "page" if page is self._page else "false"

@@ -20,6 +20,7 @@ from boreal_console.selection import RANGES_S, Selection
 from boreal_console.view import View
 
 Content = Callable[[], Awaitable[Sequence[Node | None]]]
+_DARK: Final = {"dark": True, "light": False}
 _MOST_OUTCOMES: Final = 3
 _SUCCESS_SHOWN_S: Final = 8.0
 
@@ -31,11 +32,13 @@ class Tab:
         self.fleet = fleet
         self.path = path
         self.selection = selection
+        self.on_select: Callable[[], None] = lambda: None
+        """Updates the frame's links at once, even if a service is slow to answer."""
         self._regions: list[_Region] = []
         self._root = ui.element("div")
         self._outcomes: dict[object, Node] = {}
         self._activity = self.view(ui.element("div").classes("activity").props("role=status"))
-        self._dark = ui.dark_mode({"dark": True, "light": False}.get(selection.theme))
+        self._dark = ui.dark_mode(_DARK.get(selection.theme))
 
     def view(self, parent: ui.element) -> View:
         """A view whose buttons work."""
@@ -53,7 +56,8 @@ class Tab:
         self.selection = replace(self.selection, **changes)
         with self._root:
             ui.navigate.history.replace(self.selection.url(self.path))
-        self._dark.value = {"dark": True, "light": False}.get(self.selection.theme)
+        self._dark.value = _DARK.get(self.selection.theme)
+        self.on_select()
         await self.refresh()
 
     async def refresh(self) -> None:

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from typing import Final
 
 from boreal.engines import POSTGRES
@@ -11,6 +10,7 @@ from boreal.names import ENGINE_TITLES, FIRST
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterState
 from boreal.types import format_lsn
 from boreal_console import actions
+from boreal_console.clone_tree import tree
 from boreal_console.fleet import identifier_of
 from boreal_console.formatting import UNKNOWN, counted, local_time
 from boreal_console.nodes import (
@@ -52,23 +52,6 @@ def build(tab: Tab) -> None:
         ]
 
     tab.live(content, 2.0)
-
-
-def tree(entries: Sequence[CatalogEntry]) -> Iterator[tuple[CatalogEntry, tuple[bool, ...]]]:
-    """Depth first. With each entry, for each level below the roots: whether a sibling follows.
-
-    An entry whose source was deleted is a root, even if another cluster has that name now.
-    """
-    uids = {each.spec.name: each.spec.uid for each in entries}
-    children = defaultdict(list)
-    for each in sorted(entries, key=lambda each: each.spec.created_unix_ms):
-        source, uid = each.spec.origin.source, each.spec.origin.source_uid
-        children[source if source in uids and uid in {"", uids[source]} else ""].append(each)
-    stack: list[tuple[CatalogEntry, tuple[bool, ...]]] = [(x, ()) for x in reversed(children[""])]
-    while stack:
-        yield (top := stack.pop())
-        below = reversed(children[top[0].spec.name])
-        stack += ((each, (*top[1], index > 0)) for index, each in enumerate(below))
 
 
 def phase(entry: CatalogEntry) -> Node:

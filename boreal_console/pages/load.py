@@ -2,17 +2,15 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass
-from statistics import fmean
 from typing import Final
 
 from boreal.client import insights
 from boreal.client.aws import AwsClient
 from boreal.client.durations import format_seconds
 from boreal.client.insights import Ranked, Report, Target
-from boreal_console.charts import Series, chart, legend, wait_color
+from boreal_console.charts import Series, bars, chart, legend, wait_color
 from boreal_console.commands import Action, AwsCommand
 from boreal_console.fleet import described, instances_of
 from boreal_console.formatting import number
@@ -106,16 +104,6 @@ def _instances(tab: Tab, load: _Load) -> Node | None:
     return choice(
         "Instance", options, load.target.instance, lambda x: tab.select(instance=x, key="")
     )
-
-
-def bars(
-    times: Sequence[int], points: Sequence[float | None], bar_s: int
-) -> list[tuple[float, float | None]]:
-    """The mean of each `bar_s` seconds, at their middle. `times` are the ends of periods."""
-    groups: dict[int, list[float]] = defaultdict(list)
-    for end_s, value in zip(times, points, strict=True):
-        groups[(end_s - 1) // bar_s] += [] if value is None else [value]
-    return [((n + 0.5) * bar_s, fmean(each) if each else None) for n, each in groups.items()]
 
 
 def _chart(tab: Tab, load: _Load, report: Report) -> Node:

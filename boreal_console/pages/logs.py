@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import time
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -136,7 +137,18 @@ def _file(client: AwsClient, cluster: Mapping[str, Any], containing: str) -> lis
         NumberOfLines=10_000 if containing else _MOST_LINES,
     )
     lines = reversed(answer.get("LogFileData", "").splitlines())
-    return [_Line(text=each) for each in lines if containing in each][:_MOST_LINES]
+    return [_Line(text=x) for x in map(_readable, lines) if containing in x][:_MOST_LINES]
+
+
+def _readable(line: str) -> str:
+    """The agent writes JSON between the server's lines. This gives it their order: time first."""
+    try:
+        fields = dict(json.loads(line))
+        at, level, event = (str(fields.pop(name)) for name in ("timestamp", "level", "event"))
+    except (ValueError, TypeError, KeyError, RecursionError):
+        return line
+    rest = " ".join(f"{name}={value}" for name, value in fields.items() if name != "process")
+    return f"{at[:23].replace('T', ' ')} UTC agent {level.upper()}:  {event}  {rest}"
 
 
 def _exported(client: AwsClient, group: str, selection: Selection) -> tuple[list[_Line], bool]:

@@ -85,7 +85,9 @@ def _fetch(client: AwsClient, cluster: str, times: range) -> Mapping[_Metric, li
             first_s = times.start + (min(known) - times.start) % times.step
             steps = range(first_s, times.stop, times.step)
             points = [(s, known[s] * metric.scale if s in known else None) for s in steps]
-            found[metric].append(Series(name=name, color=color, points=points))
+            found[metric].append(
+                Series(name=name.removeprefix(f"{cluster}-"), color=color, points=points)
+            )
     return found
 
 

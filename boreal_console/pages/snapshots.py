@@ -8,10 +8,11 @@ from boreal.client.history import History, history_of
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry
 from boreal.types import format_lsn
 from boreal_console import actions
+from boreal_console.clone_tree import descendants
 from boreal_console.commands import Action
 from boreal_console.formatting import UNKNOWN, local_time, size
 from boreal_console.nodes import Child, Node, card, empty, figure, node, offer, table
-from boreal_console.pages.clusters import phase, tree
+from boreal_console.pages.clusters import phase
 from boreal_console.tab import Tab
 
 
@@ -22,7 +23,7 @@ def build(tab: Tab) -> None:
     async def content() -> list[Node]:
         await fleet.entry(name)
         history = history_of(await fleet.control.of(name).cluster_status())
-        below = _descendants((await fleet.listing()).entries, name)
+        below = descendants((await fleet.listing()).entries, name)
         return [
             _history(tab, history),
             _snapshots(tab, [each for each in below if each.spec.snapshot]),
@@ -30,16 +31,6 @@ def build(tab: Tab) -> None:
         ]
 
     tab.live(content, 2.0)
-
-
-def _descendants(entries: Sequence[CatalogEntry], name: str) -> list[CatalogEntry]:
-    """What was made from the cluster or from its snapshots, the newest first."""
-    sources, found = {name}, []
-    for entry, levels in tree(entries):
-        if levels and entry.spec.origin.source in sources:
-            found.append(entry)
-            sources |= {entry.spec.name} if entry.spec.snapshot else set()
-    return sorted(found, key=lambda each: -each.spec.created_unix_ms)
 
 
 def _history(tab: Tab, history: History) -> Node:

@@ -33,6 +33,10 @@ _VERBS: Final = {
 }
 _EVERY_S: Final = 0.5
 _EVENTS: Final = 5
+_CAPTION: Final = (
+    "The writer streams its WAL to all six storage nodes. Instances report no zone, and are drawn "
+    "in turn."
+)
 
 
 def build(tab: Tab) -> None:
@@ -46,7 +50,8 @@ def build(tab: Tab) -> None:
         found = members_of(entry, status, processes)
         failover = offer(actions.failover(fleet, name)) if len(found.instances) > 1 else None
         aside = (offer(actions.add_reader(fleet, name)), failover)
-        return [_figures(found), card("Zones", _zones(fleet, name, found), aside=aside)]
+        zones = card("Zones", _zones(fleet, name, found), node("p.quiet", _CAPTION), aside=aside)
+        return [_figures(found), zones]
 
     async def events() -> list[Node]:
         found = await fleet.control.of(name).events()
@@ -88,7 +93,6 @@ def _quorum(members: Members, label: str, needed: int, consequence: str) -> Node
 
 
 def _zones(fleet: Fleet, cluster: str, members: Members) -> Node:
-    """Instances report no zone. They are drawn in turn, which is where Compose puts them."""
     zones = sorted({each.zone for each in members.nodes})
     nodes = sorted(members.nodes, key=lambda each: each.zone)
     column = {each.name: index % len(zones) for index, each in enumerate(members.instances)}

@@ -1,0 +1,35 @@
+"""What was cloned from what. Pure."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+
+from boreal.rpc.generated.catalog_pb2 import CatalogEntry
+
+
+def tree(entries: Sequence[CatalogEntry]) -> Iterator[tuple[CatalogEntry, tuple[bool, ...]]]:
+    """Depth first. With each entry, for each level below the roots: whether a sibling follows.
+
+    An entry whose source was deleted is a root, even if another cluster has that name now.
+    """
+    uids = {each.spec.name: each.spec.uid for each in entries}
+    children = defaultdict(list)
+    for each in sorted(entries, key=lambda each: each.spec.created_unix_ms):
+        source, uid = each.spec.origin.source, each.spec.origin.source_uid
+        children[source if source in uids and uid in {"", uids[source]} else ""].append(each)
+    stack: list[tuple[CatalogEntry, tuple[bool, ...]]] = [(x, ()) for x in reversed(children[""])]
+    while stack:
+        yield (top := stack.pop())
+        below = reversed(children[top[0].spec.name])
+        stack += ((each, (*top[1], index > 0)) for index, each in enumerate(below))
+
+
+def descendants(entries: Sequence[CatalogEntry], name: str) -> list[CatalogEntry]:
+    """What was made from the cluster or from its snapshots, the newest first."""
+    sources, found = {name}, []
+    for entry, levels in tree(entries):
+        if levels and entry.spec.origin.source in sources:
+            found.append(entry)
+            sources |= {entry.spec.name} if entry.spec.snapshot else set()
+    return sorted(found, key=lambda each: -each.spec.created_unix_ms)

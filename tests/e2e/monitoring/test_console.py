@@ -1,0 +1,342 @@
+"""The console works in a browser, offline, and never takes users' text for markup.
+
+Method: headless Chromium uses `boreal console` on the shared fleet. Every test also fails on a
+script error, an alert, or a request to another origin.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import shlex
+import shutil
+from contextlib import asynccontextmanager
+
+import aiohttp
+import pytest
+import pytest_asyncio
+from playwright.async_api import async_playwright, expect
+
+from tests.e2e.monitoring import workload
+from tests.e2e.monitoring.console import button, group, perform, run_sql, running_console
+from tests.support.services import require
+from tests.support.waiting import TIMEOUT_S, until
+
+pytestmark = [pytest.mark.monitoring, pytest.mark.asyncio(loop_scope="module")]
+expect.set_options(timeout=TIMEOUT_S * 1000)
+
+MARKUP = "<script>alert(1)</script><img src=x onerror=alert(2)>"
+"""Short enough for an identifier, which Performance Insights keeps while it removes literals."""
+
+
+@pytest.fixture(scope="module")
+def console(fleet):
+    with running_console("console", BOREAL_DATA_DIR=str(fleet.directory)) as running:
+        yield running
+
+
+@pytest_asyncio.fixture(scope="module", loop_scope="module")
+async def browser():
+    require("chromium")
+    async with async_playwright() as playwright:
+        chromium = await playwright.chromium.launch(executable_path=shutil.which("chromium"))
+        yield await chromium.new_context(viewport={"width": 1440, "height": 900})
+        await chromium.close()
+
+
+@asynccontextmanager
+async def logged_in(browser, console):
+    page, problems = await browser.new_page(), []
+    own = (console.origin, console.origin.replace("http", "ws"), "data:")
+    page.set_default_timeout(TIMEOUT_S * 1000)
+    page.on("pageerror", lambda error: problems.append(error.message))
+    page.on("dialog", lambda dialog: problems.append(dialog.message))
+    page.on("console", lambda message: message.type == "error" and problems.append(message.text))
+    for kind in ("request", "websocket"):
+        page.on(kind, lambda sent: sent.url.startswith(own) or problems.append(sent.url))
+    await page.goto(console.new_link())
+    await page.wait_for_url(f"{console.origin}/")
+    yield page
+    assert await page.locator("#app :is(img, script)").count() == 0
+    await page.close()
+    assert problems == []
+
+
+@pytest_asyncio.fixture(loop_scope="module")
+async def page(browser, console):
+    async with logged_in(browser, console) as opened:
+        yield opened
+
+
+async def visit(page, target):
+    await page.goto(re.match(r"http://[^/]+", page.url)[0] + target)
+    await page.wait_for_function("window.did_handshake")
+
+
+async def test_login_host_and_origin(console, fleet):
+    socket_url = f"{console.origin}/_nicegui_ws/socket.io/?EIO=4&transport=websocket"
+    async with aiohttp.ClientSession(cookie_jar=aiohttp.DummyCookieJar()) as http:
+
+        async def get(url=console.origin, **headers):
+            async with http.get(url, headers=headers) as response:
+                return response
+
+        assert (await get()).status == 401
+        (given,) = (await get(console.first_link)).cookies.values()
+        assert (given["httponly"], given["samesite"]) == (True, "strict")
+        assert (await get(console.first_link)).status == 401
+        own = {"Cookie": f"{given.key}={given.value}", "Origin": console.origin}
+        assert "frame-ancestors 'none'" in (await get(**own)).headers["Content-Security-Policy"]
+        assert (await get(f"{console.origin}/load?range=2h", **own)).status == 400
+        async with http.ws_connect(socket_url, headers=own) as socket:
+            assert "sid" in await socket.receive_str()
+        for wrong in ({"Host": "other.example"}, {"Origin": "http://127.0.0.1:1"}, {"Cookie": ""}):
+            assert (await get(**own | wrong)).status == (401 if "Cookie" in wrong else 403)
+            with pytest.raises(aiohttp.WSServerHandshakeError, match="403"):
+                await http.ws_connect(socket_url, headers=own | wrong)
+    port = console.origin.rpartition(":")[2]
+    assert f"port {port} is taken" in fleet.boreal("console", f"--port={port}", check=False)
+
+
+@pytest.fixture
+def reader(postgres):
+    with postgres.reader() as identifier:
+        yield identifier.removeprefix("main-")
+
+
+async def test_a_failover_by_keyboard(page, reader):
+    await visit(page, "/topology")
+    await expect(group(page, reader)).to_contain_text("serving")
+    await page.keyboard.press("Tab")
+    await expect(page.get_by_role("link", name="Skip to content")).to_be_focused()
+    for key in ("Enter", "Tab", "Tab"):
+        await page.keyboard.press(key)
+    failover, dialog = button(page, "Fail over main"), page.get_by_role("dialog")
+    await expect(failover).to_be_focused()
+    await expect(failover).to_have_css("outline-style", "solid")
+    for keys in (["Enter"], ["Tab", "Enter"]):  # Enter alone cancels
+        await page.keyboard.press("Enter")
+        await expect(dialog.get_by_label("Command")).to_have_text("boreal failover")
+        await expect(button(dialog, "Cancel")).to_be_focused()
+        await expect(page.locator(".outcome")).to_have_count(0)
+        for key in keys:
+            await page.keyboard.press(key)
+        await expect(dialog).to_have_count(0)
+        await expect(failover).to_be_focused()
+    await expect(group(page, "Writer")).to_contain_text(reader)
+    await expect(page.get_by_text("failover completed").first).to_be_visible()
+    await expect(page.locator(".outcome")).to_contain_text(f"{reader} is the writer")
+    await expect(failover).to_be_focused()
+
+
+async def test_killed_and_frozen_nodes_lose_the_write_quorum(page, fleet):
+    await visit(page, "/topology")
+    assert await perform(page, "Kill sn-3") == "boreal kill sn-3"
+    await expect(group(page, "sn-3")).to_contain_text("down")
+    assert fleet.status()["storage"][2]["process"] == "dead"
+    await perform(page, "Freeze sn-4")
+    await expect(group(page, "Write quorum")).to_contain_text("Held, 4 of 6")
+    fleet.boreal("pause", "sn-5")
+    try:
+        await expect(group(page, "Write quorum")).to_contain_text("Lost, 3 of 6")
+        await expect(group(page, "Read quorum")).to_contain_text("Held, 3 of 6")
+    finally:
+        fleet.boreal("resume", "sn-5")
+    await perform(page, "Resume sn-4")
+    await perform(page, "Start sn-3")
+    await expect(group(page, "Write quorum")).to_contain_text("Held, 6 of 6")
+
+
+async def test_markup_stays_text(page, database, account):
+    quoted, sleep, export = (f'"{MARKUP}"', "pg_sleep", "postgresql")
+    if database.engine == "mysql":
+        quoted, sleep, export = (f"`{MARKUP}`", "sleep", "slowquery")
+    database.modify(
+        EnablePerformanceInsights=True,
+        CloudwatchLogsExportConfiguration={"EnableLogTypes": [export]},
+    )
+    where = f"?cluster={database.name}"
+    await visit(page, f"/sql{where}")
+    results = await run_sql(page, f"select '{MARKUP}' as {quoted}")
+    await expect(results.get_by_role("columnheader")).to_have_text(MARKUP)
+    await expect(results.get_by_role("cell")).to_have_text(MARKUP)
+    command = shlex.split(await results.get_by_label("Command").inner_text())
+    assert command[-1].endswith(f"=select '{MARKUP}' as {quoted}")
+    await run_sql(page, f"select {quoted}")
+    await expect(results.get_by_role("alert")).to_contain_text(MARKUP)
+
+    logged = ""
+    if database.engine == "mysql":
+        database.cluster.boreal("settings", "slow_query_log=ON")
+        logged = "set long_query_time = 1; "
+    await run_sql(page, f"{logged}select {sleep}(3) as {quoted}")
+    await expect(results).to_contain_text("1 row")
+    await visit(page, f"/load{where}")
+    await page.get_by_role("button", name="<script>").first.click()
+    await expect(page.locator(".selected pre")).to_contain_text(MARKUP)
+    await page.reload()
+    await expect(page.locator(".selected pre")).to_contain_text(MARKUP)
+
+    await visit(page, f"/logs{where}&log={export}")
+    await page.get_by_label("Filter").fill('"<script>"')
+    await page.wait_for_url(re.compile("filter=%22%3Cscript"))
+    await expect(page.locator(".log li").first).to_contain_text(MARKUP)
+
+
+async def test_a_chart_s_tooltip_and_an_alarm_s_name_stay_text(page, account):
+    await visit(page, "/metrics")
+    command = await perform(page, "Create alarm", {"Name": MARKUP, "Threshold": "80"})
+    await expect(page.get_by_role("cell", name=MARKUP, exact=True)).to_be_visible()
+    await perform(page, f"Delete {MARKUP}")
+    assert MARKUP not in str(account.client("cloudwatch").describe_alarms())
+    account.aws(command.removeprefix("aws "))  # the command that was shown does the same
+    await perform(page, f"Delete {MARKUP}")
+
+    # No API names a series so today, so the test renames one in the browser.
+    chart = group(page, "Connections").locator(".chart:has(svg path)")
+    await chart.evaluate(
+        """(element, name) => {
+            const { chart } = getElement(element), [series] = chart.getOption().series;
+            chart.setOption({ series: [{ name }] });
+            const dataIndex = series.data.findIndex((each) => (each.value ?? each)[1] !== null);
+            chart.dispatchAction({ type: "showTip", seriesIndex: 0, dataIndex });
+            window.tooltip = element.querySelector(".chart-tooltip").textContent;
+        }""",
+        MARKUP,
+    )
+    assert MARKUP in await page.evaluate("window.tooltip")
+
+
+@pytest.fixture
+def under_load(fleet, database):
+    database.modify(EnablePerformanceInsights=True)
+    with workload.known_load(fleet, database):
+        yield database
+
+
+async def test_load_ranks_the_slow_statement_and_the_commit_wait_first(page, under_load):
+    await visit(page, f"/load?cluster={under_load.name}")
+    waits = group(page, "Load by wait event").get_by_role("listitem")
+    await expect(waits.first).to_contain_text(workload.COMMIT_WAIT[under_load.engine])
+    await expect(page.locator(".statement").first).to_contain_text(workload.SLOW_MARK)
+    await button(page, "15m").click()
+    await button(page, "Waits").click()
+    await page.wait_for_url(re.compile("range=15m&by=wait"))
+    await expect(page.locator(".statement").first).to_have_text(
+        workload.COMMIT_WAIT[under_load.engine]
+    )
+
+
+@pytest.fixture
+def past(postgres):
+    """An LSN at which a table had one row. It has two now."""
+    query = postgres.cluster.query
+    query("create table console_past as select 1 as n")
+    ((lsn,),) = query("select pg_current_wal_flush_lsn()::text")
+    query("insert into console_past values (2)")
+    yield lsn
+    query("drop table console_past")
+
+
+async def test_snapshot_restore_backtrack_and_a_paused_clone(page, fleet, past):
+    await visit(page, "/snapshots")
+    await perform(page, "Snapshot main", {"Name": "console-kept"})
+    await perform(page, "Backtrack main", {"To": past})
+    assert await asyncio.to_thread(fleet.query, "select n from console_past") == [(1,)]
+    assert await perform(page, "Restore console-kept", {"Name": "console-dev"}) == (
+        "boreal restore console-dev --snapshot console-kept"
+    )
+    assert fleet.config.master_password not in await page.content()
+
+    def pause_soon(spec):
+        spec.pause_after_s = 1
+
+    def entry():
+        return fleet.catalog(lambda catalog: catalog.get("console-dev"))
+
+    await asyncio.to_thread(
+        fleet.catalog, lambda catalog: catalog.update("console-dev", pause_soon)
+    )
+    await visit(page, "/topology?cluster=console-dev")
+    await expect(group(page, "Writer")).to_contain_text("the cluster is paused")
+    before = await asyncio.to_thread(entry)
+    for path, text in {
+        "load": "Performance Insights is off",
+        "metrics": "Volume size",
+        "logs": "Writer's log file",
+        "snapshots": "No snapshots",
+        "cost": "As configured",
+    }.items():
+        await visit(page, f"/{path}?cluster=console-dev")
+        await expect(page.get_by_text(text, exact=True)).to_be_visible()
+        await expect(page.get_by_role("alert")).to_have_count(0)
+    assert (await asyncio.to_thread(entry)).spec == before.spec  # a resume would change it
+
+    await visit(page, "/")
+    await expect(page.get_by_text("from console-kept at")).to_be_visible()
+    for name in ("console-dev", "console-kept"):
+        await perform(page, f"Delete {name}")
+    await expect(page.get_by_text("console-")).to_have_count(0)
+
+
+@pytest.mark.parametrize(
+    ("process", "title", "path", "content"),
+    [("control", "control plane", "/topology", "Zones"), ("aws", "AWS API", "/metrics", "Alarms")],
+)
+async def test_a_service_that_is_down_shows_and_recovers(
+    page, fleet, process, title, path, content
+):
+    await visit(page, path)
+    await expect(page.get_by_role("region", name=content)).to_be_visible()
+    fleet.boreal("kill", process)
+    await expect(page.get_by_text(f"The {title} does not answer.")).to_be_visible()
+    await expect(page.locator(".stale").first).to_be_attached()
+    await perform(page, f"Restart the {title}")
+    await expect(page.get_by_role("alert")).to_have_count(0)
+    await expect(page.locator(".stale")).to_have_count(0)
+
+
+@pytest.fixture
+def managed(account):
+    """A cluster whose password is in a secret, as that of `main` is in containers."""
+    rds, name = account.client("rds"), "console-app"
+    common = {"DBClusterIdentifier": name, "Engine": "aurora-postgresql"}
+    rds.create_db_cluster(**common, MasterUsername="dbadmin", ManageMasterUserPassword=True)
+    rds.create_db_instance(**common, DBInstanceIdentifier=name, DBInstanceClass="db.serverless")
+
+    def status():
+        (instance,) = rds.describe_db_instances(DBInstanceIdentifier=name)["DBInstances"]
+        return instance["DBInstanceStatus"]
+
+    until(lambda: status() == "available", name)
+    return name
+
+
+async def test_with_only_the_apis(browser, fleet, account, managed):
+    config = fleet.config
+    remote = (f"--control={config.control_address}", f"--tls-dir={config.command_tls_dir}")
+    with running_console(*remote, "console", **account.variables) as console:
+        async with logged_in(browser, console) as page:
+            await visit(page, f"/topology?cluster={managed}")
+            await button(page, "Kill sn-1").click()
+            await expect(page.get_by_role("dialog")).to_contain_text("The console cannot do this")
+            await expect(button(page, "Kill")).to_have_count(0)
+
+            await visit(page, f"/sql?cluster={managed}")
+            results = await run_sql(page, "select user, array[[1, null]], null, true")
+            cells = ["dbadmin", "[[1, null]]", "NULL", "true"]
+            await expect(results.get_by_role("cell")).to_have_text(cells)
+            await expect(results.get_by_label("Command")).to_contain_text("aws rds-data")
+            await run_sql(page, "select pg_sleep(40)::text")
+            await button(page, "Cancel").click()
+            await expect(results.get_by_role("alert")).to_contain_text("cancel")
+
+            (found,) = account.aws(f"rds describe-db-clusters --db-cluster-identifier {managed}")[
+                "DBClusters"
+            ]
+            await page.get_by_label("Endpoint").fill(f"{found['Endpoint']}:{found['Port']}")
+            await run_sql(page, "select user, interval '1 day'")
+            await expect(results.get_by_role("cell")).to_have_text(["dbadmin", "1 day"])
+
+            await visit(page, "/")
+            assert "--control" in await perform(page, f"Delete {managed}")

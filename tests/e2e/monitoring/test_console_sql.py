@@ -1,0 +1,78 @@
+"""The SQL editor's runs are bounded, can be cancelled, and report what became of a transaction.
+
+Method: its sessions run against both engines, without a browser.
+"""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from boreal_console.fleet import Fleet, Setup
+from boreal_console.sql import execution, routes
+from tests.support.waiting import until_async
+
+pytestmark = pytest.mark.monitoring
+
+SLEEP = {"postgres": "select pg_sleep(600)", "mysql": "select 1 from (select 1) t where sleep(600)"}
+SLEEPING = {
+    "postgres": "select 1 from pg_stat_activity where wait_event = 'PgSleep'",
+    "mysql": "select 1 from performance_schema.processlist where state = 'User sleep'",
+}
+
+
+@pytest.fixture
+def run(fleet, database):
+    async def run(text, cancelled=None, limit_s=execution.TIME_LIMIT_S, **options):
+        local = Fleet(Setup(place=fleet.config, aws_variables={}), control=None)
+        session, _ = await routes.route(local, database.name, routes.Options(**options), text)
+        return await execution.run(session, text, cancelled or asyncio.Event(), limit_s)
+
+    return run
+
+
+async def test_several_statements_and_their_values(run):
+    outcome = await run("select 1.50 as a, null as a, '100%s ü', ''; select 1 where 1 = 0")
+    first, second = outcome.results
+    assert (first.columns[:2], first.rows) == (["a", "a"], [["1.50", None, "100%s ü", ""]])
+    assert (len(second.columns), second.rows, outcome.error, outcome.messages) == (1, [], "", [])
+
+
+async def test_rows_and_cells_are_bounded(run):
+    outcome = await run(
+        "with recursive t(n) as (select 1 union all select n + 1 from t where n < 100) "
+        "select a.n from t a, t b; select repeat('x', 1000000)"
+    )
+    many, long = outcome.results
+    assert (len(many.rows), many.count) == (execution.MOST_ROWS, 10_000)
+    assert long.rows == [["x" * execution.CELL_CHARACTERS + "…"]]
+
+
+async def test_an_open_transaction_is_rolled_back_with_a_warning(run):
+    await run("create table console_open (n int)")
+    outcome = await run("begin; insert into console_open values (1); select 1")
+    assert outcome.messages == [execution.ROLLED_BACK]
+    outcome = await run("select count(*) from console_open; drop table console_open")
+    assert outcome.results[0].rows == [["0"]]
+
+
+async def test_errors(run, database):
+    assert "missing_table" in (await run("select 1; select * from missing_table")).error
+    assert "nobody" in (await run("select 1", user="nobody", password="wrong")).error
+    if database.engine == "postgres":
+        assert "boreal psql" in (await run("copy (select 1) to stdout")).error
+
+
+async def test_cancel_and_the_time_limit_stop_the_statement(run, database):
+    async def sleeps():
+        return bool((await run(SLEEPING[database.engine])).results[0].rows)
+
+    cancelled = asyncio.Event()
+    running = asyncio.ensure_future(run(SLEEP[database.engine], cancelled))
+    await until_async(sleeps, "the statement")
+    cancelled.set()
+    assert "did not confirm" not in (await running).error
+    assert not await sleeps()
+    assert "time limit" in (await run(SLEEP[database.engine], limit_s=0.5)).messages[0]
+    assert not await sleeps()

@@ -1,0 +1,142 @@
+"""The console's pure parts: URLs, commands, the clone tree, quorums, bars and result limits.
+
+Method: values in, values out.
+"""
+
+from __future__ import annotations
+
+import shlex
+
+import pytest
+
+from boreal.client.control import RemoteCluster
+from boreal.errors import BadUsage
+from boreal.local.process_record import ProcessState
+from boreal.names import ZONES
+from boreal.rpc.generated.catalog_pb2 import CatalogEntry
+from boreal.rpc.generated.control_pb2 import ClusterStatus
+from boreal_console import actions
+from boreal_console.charts import bars
+from boreal_console.clone_tree import descendants, tree
+from boreal_console.commands import AwsCommand
+from boreal_console.fleet import Fleet, Setup
+from boreal_console.members import members_of
+from boreal_console.selection import Selection
+from boreal_console.sql import execution
+
+
+def remote_fleet(runtime=""):
+    place = RemoteCluster(control_address="db:7000")
+    options = ("--control", "db:7000", "--tls-dir", "/my certificates")
+    fleet = Fleet(Setup(place=place, aws_variables={}, before_verb=options), control=None)
+    fleet.known.runtime = runtime
+    return fleet
+
+
+def entry(name, source="", *, source_uid="", snapshot=False):
+    origin = {"source": source, "source_uid": source_uid or source}
+    return CatalogEntry(spec={"name": name, "uid": name, "origin": origin, "snapshot": snapshot})
+
+
+def test_a_url_has_what_differs_from_the_defaults():
+    assert Selection().url("/load") == "/load"
+    assert Selection(range="1h", filter='"a&b"').url("/logs") == "/logs?range=1h&filter=%22a%26b%22"
+
+
+@pytest.mark.parametrize(
+    "query", [{"range": "2h"}, {"rnage": "1h"}, {"cluster": "../x"}, {"filter": "x" * 2000}]
+)
+def test_an_invalid_url_is_refused(query):
+    with pytest.raises(BadUsage):
+        Selection.parse(query)
+
+
+def test_an_aws_command_is_quoted_for_a_shell():
+    name = "it's $(x) `y`"
+    parameters = {"AlarmName": name, "ActionsEnabled": False, "Unit": "-x", "OKActions": [name]}
+    assert shlex.split(AwsCommand("cloudwatch", "put_metric_alarm", parameters).text) == [
+        *("aws", "cloudwatch", "put-metric-alarm", "--alarm-name", name),
+        *("--no-actions-enabled", "--unit=-x", "--ok-actions", f'["{name}"]'),
+    ]
+
+
+def test_a_boreal_command_has_the_time_that_was_understood():
+    command = actions.backtrack(remote_fleet(), "dev").command({"to": "2026-01-02 3pm UTC"})
+    assert command.text == (
+        "boreal --control db:7000 --tls-dir '/my certificates' backtrack --cluster dev "
+        "--to '2026-01-02 15:00:00+00:00'"
+    )
+
+
+@pytest.mark.parametrize("given", [{"name": "--help"}, {"name": ""}, {"at": "01/02/2026"}])
+def test_invalid_input_makes_no_command(given):
+    with pytest.raises(BadUsage):
+        actions.clone(remote_fleet(), "main").command({"name": "dev", "at": "", **given})
+
+
+@pytest.mark.parametrize(
+    ("runtime", "cluster", "process", "expected"),
+    [
+        ("", "main", "sn-3", "docker kill sn-3"),
+        ("docker", "main", "db-2", "docker kill db-2"),
+        ("docker", "dev", "db-1", "docker kill dev-db-1"),
+        ("kubernetes", "dev", "dev-db-0", "kubectl --namespace boreal delete pod dev-db-0"),
+    ],
+)
+def test_containers_are_killed_by_the_user(runtime, cluster, process, expected):
+    command = actions.signal(remote_fleet(runtime), "kill", process, cluster).command({})
+    assert command.text == expected
+    assert not hasattr(command, "run")
+
+
+def test_the_clone_tree():
+    entries = [
+        entry("main"),
+        entry("monday", "main", snapshot=True),
+        entry("dev", "main"),
+        entry("restored", "monday"),
+        entry("of-dev", "dev"),
+        entry("orphan", "dev", source_uid="an earlier dev"),
+    ]
+    assert [(each.spec.name, more) for each, more in tree(entries)] == [
+        ("main", ()),
+        ("monday", (True,)),
+        ("restored", (True, False)),
+        ("dev", (False,)),
+        ("of-dev", (False, False)),
+        ("orphan", ()),
+    ]
+    assert {each.spec.name for each in descendants(entries, "main")} == {
+        "monday",
+        "restored",
+        "dev",
+    }
+
+
+def test_only_nodes_with_a_usable_copy_count_towards_a_quorum():
+    status = ClusterStatus(volume={"volume_id": "v"})
+    for name, zone in list(ZONES.items())[:5]:
+        copy = {"volume_id": "v", "promised_epoch": 2, "scl": 90, "vdl": 100}
+        status.storage.add(node={"name": name, "zone": zone}, alive=True, segments=[copy])
+    status.storage[1].segments[0].promised_epoch = 0
+    status.storage[2].segments[0].volume_id = "another"
+    members = members_of(entry("main"), status, {"sn-4": ProcessState.PAUSED})
+    states = ["up", "rebuilding", "no copy yet", "frozen", "up", "no heartbeat"]
+    assert [each.state for each in members.nodes] == states
+    assert (members.available, members.nodes[0].lag_bytes) == (2, 10)
+
+
+def test_a_bar_is_the_mean_of_its_samples_and_a_gap_stays_one():
+    points = [1, 3, None, 4, None, None]
+    assert bars(range(11, 17), points, 2) == [(11, 2), (13, 4), (15, None)]
+
+
+def test_results_are_bounded_and_all_rows_are_counted():
+    outcome = execution.Outcome()
+    for _ in range(execution.MOST_RESULTS + 5):
+        outcome.begin(["a"])
+    for _ in range(2000):
+        outcome.add_row(["x" * 5000])
+    result = outcome.results[-1]
+    assert (len(outcome.results), result.count) == (execution.MOST_RESULTS, 2000)
+    assert sum(len(row[0]) for row in result.rows) < 1.01 * execution.MOST_CHARACTERS
