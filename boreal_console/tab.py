@@ -122,7 +122,8 @@ class _Region:
         self._running = 0
 
     async def poll(self) -> None:
-        if not self._running:
+        """A page that was left is kept for a while, in case it reconnects. It asks nothing."""
+        if not self._running and self._view.parent.client.has_socket_connection:
             await self.refresh()
 
     async def refresh(self) -> None:

@@ -129,19 +129,28 @@ async def test_a_failover_by_keyboard(page, reader):
     await expect(failover).to_be_focused()
 
 
-async def test_killed_and_frozen_nodes_lose_the_write_quorum(page, fleet):
+@pytest.fixture
+def repaired(fleet):
+    """A test that fails halfway must not leave the shared fleet broken."""
+    yield
+    status = fleet.status()
+    for each in (status["control"], *status["storage"]):
+        if each["process"] != "running":
+            fleet.boreal("restart", each["name"])
+    fleet.boreal("aws-env")
+
+
+async def test_killed_and_frozen_nodes_lose_the_write_quorum(page, fleet, repaired):
     await visit(page, "/topology")
     assert await perform(page, "Kill sn-3") == "boreal kill sn-3"
     await expect(group(page, "sn-3")).to_contain_text("down")
-    assert fleet.status()["storage"][2]["process"] == "dead"
+    assert (await asyncio.to_thread(fleet.status))["storage"][2]["process"] == "dead"
     await perform(page, "Freeze sn-4")
     await expect(group(page, "Write quorum")).to_contain_text("Held, 4 of 6")
     fleet.boreal("pause", "sn-5")
-    try:
-        await expect(group(page, "Write quorum")).to_contain_text("Lost, 3 of 6")
-        await expect(group(page, "Read quorum")).to_contain_text("Held, 3 of 6")
-    finally:
-        fleet.boreal("resume", "sn-5")
+    await expect(group(page, "Write quorum")).to_contain_text("Lost, 3 of 6")
+    await expect(group(page, "Read quorum")).to_contain_text("Held, 3 of 6")
+    fleet.boreal("resume", "sn-5")
     await perform(page, "Resume sn-4")
     await perform(page, "Start sn-3")
     await expect(group(page, "Write quorum")).to_contain_text("Held, 6 of 6")
@@ -284,7 +293,7 @@ async def test_snapshot_restore_backtrack_and_a_paused_clone(page, fleet, past):
     [("control", "control plane", "/topology", "Zones"), ("aws", "AWS API", "/metrics", "Alarms")],
 )
 async def test_a_service_that_is_down_shows_and_recovers(
-    page, fleet, process, title, path, content
+    page, fleet, repaired, process, title, path, content
 ):
     await visit(page, path)
     await expect(page.get_by_role("region", name=content)).to_be_visible()
