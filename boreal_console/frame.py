@@ -77,7 +77,9 @@ class _Frame:
         tab.on_select = self._show
 
     def _heading(self) -> Node:
-        cluster = node("span.of", f" {self._tab.selection.cluster}") if self._page.of_cluster else None
+        cluster = (
+            node("span.of", f" {self._tab.selection.cluster}") if self._page.of_cluster else None
+        )
         return node("h1", self._page.title, cluster, id="content", tabindex="-1")
 
     def _open(self, cluster: str) -> None:

@@ -127,13 +127,13 @@ def _file(client: AwsClient, cluster: Mapping[str, Any], containing: str) -> lis
         return []
     instance = {"DBInstanceIdentifier": members[0]["DBInstanceIdentifier"]}
     files = client.call("rds", "describe_db_log_files", **instance)["DescribeDBLogFiles"]
-    if not files:
+    if not (names := [x["LogFileName"] for x in files if x["LogFileName"].startswith("error/")]):
         return []
     answer = client.call(
         "rds",
         "download_db_log_file_portion",
         **instance,
-        LogFileName=files[0]["LogFileName"],
+        LogFileName=names[0],
         NumberOfLines=10_000 if containing else _MOST_LINES,
     )
     lines = reversed(answer.get("LogFileData", "").splitlines())
