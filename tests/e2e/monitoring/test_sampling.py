@@ -10,14 +10,17 @@ import itertools
 import signal
 import threading
 import time
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 
 import psutil
 import pytest
+from grpc import aio
 
 from boreal.client.control import connect
+from boreal.local.cluster import directory_of
 from boreal.rpc.generated import compute_pb2, compute_pb2_grpc, insights_pb2, insights_pb2_grpc
 from compute_node.config import MASTER
+from tests.e2e.local import LocalCluster
 from tests.support.compute_node.samples import in_background, load
 from tests.support.waiting import until
 
@@ -112,6 +115,22 @@ def test_sampling_is_not_activity(database):
     with streamed(cluster, cluster.writer_name()) as samples:
         later(samples)
         assert activity(cluster) == before
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("engine", ["postgres", "mysql"])
+def test_a_sampled_cluster_pauses(fleet, engine):
+    fleet.boreal("create", "idle", f"--engine={engine}", "--pause-after=5s")
+    try:
+        cluster = LocalCluster(directory_of(fleet.directory, "idle"))
+        with ExitStack() as stream:
+            with cluster.held():
+                agent = psutil.Process(cluster.pid("db-1"))
+                stream.enter_context(pytest.raises(aio.AioRpcError))  # when the agent ends
+                stream.enter_context(streamed(cluster, "db-1"))
+            until(lambda: not agent.is_running(), "the pause")
+    finally:
+        fleet.boreal("drop", "idle", "--yes")
 
 
 @pytest.mark.long

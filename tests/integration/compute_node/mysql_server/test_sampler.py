@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from contextlib import ExitStack, asynccontextmanager
 
+import pymysql
 import pytest
 
 from compute_node.config import MASTER
@@ -124,6 +125,17 @@ async def test_it_leaves_no_instrument_on_and_nothing_in_the_logs(server, master
             run(admin, "set global general_log = off")
     assert run(master, _ENABLED) == before
     assert "processlist" not in (server.config.log_dir / "general.log").read_text()
+
+
+async def test_sampling_begins_when_clients_have_all_their_connections(server, master):
+    with server.admin() as admin, ExitStack() as clients:
+        clients.callback(run, admin, "set global max_connections = @before")
+        run(admin, "set @before = @@max_connections", "set global max_connections = 15")
+        with pytest.raises(pymysql.OperationalError, match="Too many connections"):
+            [clients.enter_context(server.connect()) for _ in range(15)]
+        async with sampled(server) as samples:
+            run(master, "select 1")
+            assert "SELECT ?" in await samples.statistics()
 
 
 @pytest.mark.long
