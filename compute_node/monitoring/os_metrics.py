@@ -23,7 +23,7 @@ from compute_node.monitoring.usage import Process, Usage, UsageMeter, read_proc
 
 SHORTEST_S: Final = 0.5
 """Rates over less time would be noise."""
-_LISTED_PROCESSES: Final = 20
+_LISTED_PROCESSES: Final = 10
 _LISTED_INTERFACES: Final = 8
 _SECTOR_KIB: Final = 0.5
 _MACHINE_CPU: Final = {"nice": 1, "wait": 4, "irq": 5, "steal": 7, "guest": 8}

@@ -74,7 +74,8 @@ ask_agent(const char *request, size_t request_bytes, char answer[ANSWER_BYTES])
 static int
 refuse_token(const char *why)
 {
-	fprintf(stderr, "An IAM token was not accepted: %s.\n", why);
+	/* One line: the reason may quote the client, and a further line could pass for a log entry. */
+	fprintf(stderr, "An IAM token was not accepted: %.*s.\n", (int) strcspn(why, "\n"), why);
 	return LOGIN_REFUSED;
 }
 
