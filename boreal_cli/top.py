@@ -52,15 +52,21 @@ def run(place: Place, choice: Choice, *, enable: bool, once: bool, as_json: bool
             return
         view = View(choice.window_s, coloured=bool(console.color_system) and not console.no_color)
         if once or not console.is_interactive or not console.file.isatty():
-            width = console.width if console.file.isatty() else _PIPED_WIDTH
-            console.width = width
-            console.print(view.page(report, width))
+            _print(console, view, report)
             return
         with (
             suppress(KeyboardInterrupt),
             Live(console=console, screen=True, auto_refresh=False) as live,
         ):
             _follow(client, choice, report, view, live)
+
+
+def _print(console: Console, view: View, report: Report) -> None:
+    if not console.file.isatty():
+        console.width = _PIPED_WIDTH
+    with console.capture() as page:
+        console.print(view.page(report, console.width))
+    click.echo("\n".join(line.rstrip() for line in page.get().splitlines()))
 
 
 def _enable(client: AwsClient, choice: Choice) -> None:

@@ -27,6 +27,7 @@ _STATISTICS_WIDTH: Final = 90
 """A narrower terminal has no room for calls, latency and rows."""
 _EIGHTHS: Final = " ▁▂▃▄▅▆▇█"
 _GAP: Final = "·"
+_LIMITED: Final = "A server setting prevents statistics; `boreal logs aws` says which."
 
 
 class _Mark(NamedTuple):
@@ -61,6 +62,7 @@ class View:
 
     def page(self, report: Report, width: int, height: int = 0, notice: str = "") -> RenderableType:
         """One screen. Without a `height` it is as long as it needs to be."""
+        notice = notice or (_LIMITED if report.limited else "")
         heading = [self._heading(report), Text(printable(notice), style="yellow")]
         if report.load is None:
             why = "No samples in this window: the instance is paused, stopped or starting."
@@ -69,7 +71,7 @@ class View:
         legend = self._legend(report, width)
         rows = _CHART_ROWS
         if height:
-            free = height - _OTHER_ROWS - len(legend) - len(report.top)
+            free = height - _OTHER_ROWS - len(legend) - len(report.top) - len(notice) // width
             rows = max(_LEAST_CHART_ROWS, min(_MOST_CHART_ROWS, free))
         chart = self._chart(report, max(1, width - _AXIS_WIDTH - 1), rows)
         ranking = self._table(report, width) if report.top else Text("No session was active.")

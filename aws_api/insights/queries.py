@@ -255,13 +255,12 @@ def _buckets(scope: Scope, *, whole: bool = False) -> str:
 
     With `whole`, the periods do not matter.
     """
-    tier = tier_of(scope.period_s)
-    spans = [(tier, scope.start_s, scope.end_s)]
+    span = (tier_of(scope.period_s), scope.start_s, scope.end_s)
     selects = [
         f"select {BUCKET} from buckets {'' if each is own else 'indexed by pending_buckets'}"
         f" where source = {scope.source} and resolution_s = {each.resolution_s}"
         f" and time_s >= {start_s} and time_s < {end_s} {'' if each is own else 'and pending'}"
-        for own, start_s, end_s in (_coarsened(*spans[0]) if whole else spans)
+        for own, start_s, end_s in (_coarsened(*span) if whole else [span])
         for each in TIERS[: TIERS.index(own) + 1]
     ]
     return f"({' union all '.join(selects)})"

@@ -16,6 +16,7 @@ from aws_api.wire.errors import AwsError
 
 Parameters = Mapping[str, Any]
 
+INVALID: Final = "InvalidArgumentException"
 LOADS: Final = ("db.load", "db.sampledload")
 """They are equal, because every active session is sampled."""
 PERIODS_S: Final = (1, 60, 300, 3600, 86400)
@@ -27,7 +28,7 @@ _ECHOED: Final = 100
 
 def invalid(message: str) -> AwsError:
     """The error for any request that cannot be answered."""
-    return AwsError("InvalidArgumentException", message)
+    return AwsError(INVALID, message)
 
 
 def scope_of(parameters: Parameters, source: StoredSource, *, shortest_s: int = 1) -> Scope:

@@ -13,10 +13,12 @@ from aws_api.insights.schema import DAY_S, HOURS, SECONDS, TIERS, Tier
 from aws_api.sqlite_file import used_bytes
 
 _HIGH_WATER: Final = 0.95
-"""Of the bound. The rest is room for the next batch."""
+"""Of the bound. The rest is room for roll-ups."""
 _LOW_WATER: Final = 0.88
 _STEP: Final = 0.1
 """The share of a tier's time that one step of `make_room` deletes."""
+_ROLLED_UP_S: Final = 75
+"""A step deletes only seconds that are part of a minute, if the oldest is older than this."""
 
 
 def expire(db: Connection, now_s: float, retention_days: Mapping[str, int]) -> None:
@@ -39,7 +41,7 @@ def make_room(db: Connection, now_s: float, bound_bytes: int) -> None:
         return
     writing.roll_up(db, now_s)
     while used_bytes(db) > bound_bytes * _LOW_WATER and (oldest := _oldest(db)):
-        tier = _tier_to_shorten({each: now_s - time_s for each, time_s in oldest.items()})
+        tier = _tier_to_shorten(db, {each: now_s - time_s for each, time_s in oldest.items()})
         step_s = max(tier.resolution_s, (now_s - oldest[tier]) * _STEP)
         for (source,) in db.execute("select id from sources").fetchall():
             _delete(db, source, tier, oldest[tier] + step_s)
@@ -55,13 +57,28 @@ def _oldest(db: Connection) -> dict[Tier, int]:
     return {tier: time_s for tier, time_s in found.items() if time_s is not None}
 
 
-def _tier_to_shorten(ages_s: Mapping[Tier, float]) -> Tier:
-    spare = [
-        tier for tier, age_s in ages_s.items() if tier is not HOURS and age_s > tier.reserved_s
-    ]
-    if spare:
+def _tier_to_shorten(db: Connection, ages_s: Mapping[Tier, float]) -> Tier:
+    """A burst of long statements must not erase the hours, nor years of hours the last minutes."""
+    fine = [tier for tier in ages_s if tier is not HOURS]
+    if spare := [tier for tier in fine if ages_s[tier] > tier.reserved_s]:
         return max(spare, key=lambda tier: ages_s[tier] / tier.kept_s)
-    return max(ages_s, key=lambda tier: tier.resolution_s)
+    if not fine or (HOURS in ages_s and 2 * _bytes_of_hours(db) > used_bytes(db)):
+        return HOURS
+    return SECONDS if ages_s.get(SECONDS, 0) > _ROLLED_UP_S else fine[-1]
+
+
+def _bytes_of_hours(db: Connection) -> float:
+    """An estimate."""
+    own = "source in (select id from sources) and resolution_s = 3600"
+    return sum(
+        float(db.execute(f"select total({size}) from {table} where {condition}").fetchone()[0])
+        for table, size, condition in (
+            ("buckets", 30, own),
+            ("load", 35, own),
+            ("statistics", 60, own),
+            ("terms", "200 + coalesce(length(text), 0)", "used_3600 >= 0"),
+        )
+    )
 
 
 def _delete(db: Connection, source: int, tier: Tier, before_s: float) -> None:

@@ -53,7 +53,7 @@ class Sample:
     """The interval of `counters`, which ends at `time_s`; 0 if there is none."""
     counters: Mapping[Term, tuple[float, ...]]
     size_bytes: int
-    """An estimate of its memory."""
+    """An upper estimate of the room that it takes, in memory or in the file."""
 
 
 class StreamDecoder:
@@ -78,7 +78,8 @@ class StreamDecoder:
         counters = self._statistics(message.statistics) if message.statistics.statements else {}
         while self._text_bytes > _TEXT_CACHE_BYTES:
             self._text_bytes -= len(self._texts.popitem(last=False)[1]) + _ENTRY_BYTES
-        text_bytes = sum(len(row[1].text or "") for row in folded if row[1])
+        terms = {*counters, *(term for row in folded for term in row[1:3])}
+        text_bytes = sum(len(term.text.encode()) for term in terms if term and term.text)
         return Sample(
             time_s=message.time_s,
             rows=folded,

@@ -28,7 +28,7 @@ class Tier:
     kept_s: int
     """At most; a source's retention and the file's bound can shorten it."""
     reserved_s: int
-    """The file's bound takes these last."""
+    """A full file keeps this much, if it can make room by deleting hours."""
     limits: Limits
     statistics: int
     """Statements with counters in one bucket."""

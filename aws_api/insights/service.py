@@ -7,11 +7,12 @@ from dataclasses import dataclass
 from sqlite3 import Connection
 from typing import Any, Final
 
+from aws_api import paging
 from aws_api.insights import answers, queries, statistics
 from aws_api.insights.answers import Result
 from aws_api.insights.dimensions import GROUPS
 from aws_api.insights.queries import StoredSource
-from aws_api.insights.requests import LOADS, Parameters, invalid
+from aws_api.insights.requests import INVALID, LOADS, Parameters, invalid
 from aws_api.insights.schema import TIERS
 from aws_api.insights.store import InsightsStore
 from aws_api.rds.resources import Instance, Inventory
@@ -20,7 +21,6 @@ from boreal.errors import BorealError
 
 _NO_SAMPLES: Final = -1
 """A source id that the store never has."""
-_TOKEN_DIGITS: Final = 9
 _STATEMENT_GROUPS: Final = ("db.sql", "db.sql_tokenized")
 _METRIC_TYPES: Final = ("os", "db", "db.sql.stats", statistics.PREFIX)
 
@@ -107,14 +107,9 @@ def _without_samples(identifier: str, instance: Instance | None, *, needed: bool
 
 
 def _page(result: Result, member: str, parameters: Parameters) -> Result:
-    """A token is a number of entries."""
-    token = parameters.get("NextToken", "0")
-    if not token.isdecimal() or len(token) > _TOKEN_DIGITS:
-        raise invalid("The NextToken is invalid.")
-    entries = result[member]
-    end = int(token) + (parameters.get("MaxResults") or len(entries))
-    more = str(end) if end < len(entries) else None
-    return {**result, member: entries[int(token) : end], "NextToken": more}
+    most = parameters.get("MaxResults") or len(result[member])
+    entries, token = paging.page(result[member], parameters.get("NextToken"), most, INVALID)
+    return {**result, member: entries, "NextToken": token}
 
 
 def _resource_metrics(db: Connection, call: _Call) -> Result:

@@ -67,8 +67,9 @@ class InsightsStore:
 
         def write(db: Connection) -> None:
             for source, samples in batch.items():
+                needed_bytes = 2 * sum(each.size_bytes for each in samples)  # half-empty pages
+                retention.make_room(db, now_s, self._bound_bytes - needed_bytes)
                 writing.add(db, source, samples)
-                retention.make_room(db, now_s, self._bound_bytes)
             writing.roll_up(db, now_s)
 
         if batch:

@@ -105,6 +105,8 @@ class Report:
     """The largest first, then `OTHER` if there are more. They add up to the total."""
     by: str
     top: list[Ranked]
+    limited: bool = False
+    """Whether statements lack statistics because a setting of the server prevents them."""
 
     def to_json(self) -> dict[str, Any]:
         """The output of `boreal top --json`."""
@@ -160,36 +162,39 @@ def report(
     by: str = "sql",
     limit: int = 10,
     only: Mapping[str, str] | None = None,
+    end_s: int | None = None,
 ) -> Report:
     """The load of the last `window_s` seconds by wait, and the top `limit` (up to 25) of `by`.
 
     `only` filters: its keys are those of `DIMENSIONS`, its values ids of `Ranked`.
+    The window ends at the Unix time `end_s`, by default now.
     """
+    end_s = math.floor(time.time()) if end_s is None else end_s
+    window = (max(end_s - window_s, 0), end_s)
     *finer, longest_s = _PERIODS_S
     for period_s in (each for each in finer if window_s <= each * _MOST_POINTS):
         try:
-            return _report(client, target, window_s, period_s, by, limit, only or {})
+            return _report(client, target, window, period_s, by, limit, only or {})
         except BadUsage as error:
             if "PeriodInSeconds" not in error.message:  # a full store drops fine periods early
                 raise
-    return _report(client, target, window_s, longest_s, by, limit, only or {})
+    return _report(client, target, window, longest_s, by, limit, only or {})
 
 
 def _report(
     client: AwsClient,
     target: Target,
-    window_s: int,
+    window: tuple[int, int],
     period_s: int,
     by: str,
     limit: int,
     only: Mapping[str, str],
 ) -> Report:
-    end_s = math.floor(time.time())
     scope = {
         "ServiceType": "RDS",
         "Identifier": target.resource_id,
-        "StartTime": datetime.fromtimestamp(max(end_s - window_s, 0), UTC),
-        "EndTime": datetime.fromtimestamp(end_s, UTC),
+        "StartTime": datetime.fromtimestamp(window[0], UTC),
+        "EndTime": datetime.fromtimestamp(window[1], UTC),
         "PeriodInSeconds": period_s,
     }
     filters = {DIMENSIONS[name][2]: value for name, value in only.items()}
@@ -208,7 +213,17 @@ def _report(
         waits=_stacked(points, by_wait, means),
         by=by,
         top=top,
+        limited=by == "sql" and _is_limited(client, target, top),
     )
+
+
+def _is_limited(client: AwsClient, target: Target, top: list[Ranked]) -> bool:
+    if not top or top[0].calls_per_s is not None:
+        return False
+    metadata = client.call(
+        "pi", "get_resource_metadata", ServiceType="RDS", Identifier=target.resource_id
+    )
+    return bool(metadata["Features"]["SQL_DIGEST_STATISTICS"]["Status"] == "UNKNOWN")
 
 
 def statement_text(client: AwsClient, target: Target, ranked: Ranked, by: str = "sql") -> str:

@@ -77,6 +77,7 @@ def top(
       waits      for each wait event, the largest first: name, load, points
       by, top    for each row, the largest first: id, label, load, waits,
                  calls_per_s, latency_ms, rows_per_call
+      limited    whether a setting of the server prevents those three
     A point is null where nothing was sampled.
     """
     from boreal_cli.top import Choice, run
