@@ -35,14 +35,28 @@ class IoCounts(NamedTuple):
         return IoCounts(*map(sum, zip(self, other, strict=True)))
 
 
-def read_io_metrics(pages: int, page_bytes: int) -> Iterator[Metric]:
-    """Pages read from storage, as Aurora bills them."""
+def read_io_metrics(
+    storage: VolumeClient, direct_pages: int = 0, direct_reads: int = 0, direct_s: float = 0
+) -> Iterator[Metric]:
+    """Pages read from storage, by the agent and by the server over direct connections."""
+    pages, page_bytes = storage.pages_read + direct_pages, storage.engine.pages.page_bytes
+    took = [path.answers.reading() for path in (storage.page_reads, storage.range_reads)]
     yield counter(
         "boreal_read_ios_total",
         "Pages read from storage, including prefetches and direct connections.",
         pages,
     )
     yield counter("boreal_read_io_bytes_total", "The size of those pages.", pages * page_bytes)
+    yield counter(
+        "boreal_read_calls_total",
+        "The calls that read those pages.",
+        direct_reads + sum(each.observations for each in took),
+    )
+    yield counter(
+        "boreal_read_call_seconds_total",
+        "The time that those calls took.",
+        direct_s + sum(each.total for each in took),
+    )
 
 
 def client_metrics(clients: int, deadlocks: int, uptime_s: float) -> Iterator[Metric]:

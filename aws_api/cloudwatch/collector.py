@@ -116,8 +116,11 @@ class Collector:
             known = changed.get(cluster.resource_id) or self._ledgers.get(cluster.resource_id)
             return known or Ledger(from_s=now_s, until_s=now_s)
 
+        existing = {each.resource_id for each in inventory.clusters.values()}
         for each in readings:
             cluster = each.instance.cluster
+            if cluster.resource_id not in existing and cluster.resource_id not in self._ledgers:
+                continue  # it was deleted: without its ledger, everything would count again
             changed[cluster.resource_id], samples = usage.count_reading(
                 ledger_of(cluster), each.instance, each.now, each.time_s
             )
@@ -134,7 +137,6 @@ class Collector:
             if new_period and cluster.state.phase == ClusterState.PAUSED:
                 for instance in cluster.instances:
                     others += instance_metrics.paused_samples(instance, PERIOD_S, time_s)
-        existing = {each.resource_id for each in inventory.clusters.values()}
         await self._commit(billed, changed, gone=self._ledgers.keys() - existing - changed.keys())
         self._period = period
         await self._store.put(others)

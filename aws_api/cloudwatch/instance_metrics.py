@@ -42,11 +42,6 @@ def _hit_ratio(engine: str) -> _Ratio:
     return _Ratio("BufferCacheHitRatio", "Percent", (hit,), (hit, read), 100)
 
 
-def _read_latency(part: str) -> tuple[str, ...]:
-    """The server's waits for storage. They include direct connections, and no prefetches."""
-    return (f"boreal_page_request_seconds_{part} storage",)
-
-
 _RATIOS: Final = (
     _rate("CommitThroughput", "boreal_postgres_transactions_total commit"),
     _rate("CommitThroughput", "boreal_mysql_write_commits_total"),
@@ -62,7 +57,9 @@ _RATIOS: Final = (
     _rate("Deadlocks", "boreal_server_deadlocks_total"),
     _rate("ReadIOPS", "boreal_read_ios_total"),
     _rate("ReadThroughput", "boreal_read_io_bytes_total", unit="Bytes/Second"),
-    _Ratio("ReadLatency", "Seconds", _read_latency("sum"), _read_latency("count")),
+    _Ratio(
+        "ReadLatency", "Seconds", ("boreal_read_call_seconds_total",), ("boreal_read_calls_total",)
+    ),
     _rate("WriteIOPS", "boreal_write_ios_total"),
     _rate("WriteThroughput", "boreal_write_io_bytes_total", unit="Bytes/Second"),
     _Ratio(

@@ -7,6 +7,7 @@ from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Any, Final
 
+from aws_api import paging
 from aws_api.cloudwatch import custom_metrics, queries
 from aws_api.cloudwatch.model import (
     STATISTICS,
@@ -66,13 +67,13 @@ class CloudWatch:
             parameters.get("Namespace"), parameters.get("MetricName"), within_s
         )
         found = [each for each in listed if _has(each, parameters.get("Dimensions", ()))]
-        start = _offset(parameters, "InvalidParameterValue")
-        end = start + _LISTED_AT_ONCE
-        page = [_described(each) for each in found[start:end]]
+        page, token = paging.page(
+            found, parameters.get("NextToken"), _LISTED_AT_ONCE, "InvalidParameterValue"
+        )
         linked = parameters.get("IncludeLinkedAccounts")
         return {
-            "Metrics": page,
-            "NextToken": str(end) if end < len(found) else None,
+            "Metrics": [_described(each) for each in page],
+            "NextToken": token,
             "OwningAccounts": [ACCOUNT] * len(page) if linked else None,
         }
 
@@ -80,7 +81,7 @@ class CloudWatch:
         most = min(parameters.get("MaxDatapoints", _MAX_DATA_POINTS), _MAX_DATA_POINTS)
         if most < 1:
             raise invalid("MaxDatapoints must be at least 1.")
-        skipped = _offset(parameters, "InvalidNextToken")
+        skipped = paging.position(parameters.get("NextToken"), "InvalidNextToken")
         found = await queries.evaluate(
             self._store,
             parameters["MetricDataQueries"],
@@ -134,13 +135,6 @@ def _time_range(parameters: Parameters) -> tuple[float, float]:
     if start_s >= end_s:
         raise AwsError("InvalidParameterValue", "StartTime must be before EndTime.")
     return start_s, end_s
-
-
-def _offset(parameters: Parameters, code: str) -> int:
-    token = parameters.get("NextToken") or "0"
-    if not token.isdecimal() or len(token) > 9:
-        raise AwsError(code, "The NextToken is invalid.")
-    return int(token)
 
 
 def _has(metric: Metric, filters: Sequence[Mapping[str, str]]) -> bool:

@@ -16,7 +16,6 @@ import pymysql
 from prometheus_client import Metric
 
 from boreal.engines.mysql.binaries import MysqlBinaries
-from boreal.engines.mysql.items import PAGE_BYTES
 from boreal.errors import BorealError, NotNow, NotWriter, StaleEpoch
 from boreal.observability import logs
 from boreal.rpc.edge import volume_ref
@@ -148,7 +147,7 @@ class MysqlInstance(Instance):
     def metrics(self) -> Iterator[Metric]:
         """Metrics of page reads and the current role."""
         yield from storage_read_metrics(self._storage)
-        yield from read_io_metrics(self._storage.pages_read, PAGE_BYTES)
+        yield from read_io_metrics(self._storage)
         if server := self.context.server:
             yield from page_metrics(server.pages)
             if server.statistics.latest is not None:

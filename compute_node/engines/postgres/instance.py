@@ -32,7 +32,7 @@ from boreal.errors import (
 from boreal.observability import logs
 from boreal.rpc.edge import identity_directory, volume_ref
 from boreal.rpc.generated import compute_pb2
-from boreal.types import PAGE_BYTES, Epoch, Lsn, NodeName
+from boreal.types import Epoch, Lsn, NodeName
 from compute_node.cluster_view import ClusterView
 from compute_node.config import ComputeConfig
 from compute_node.engines import Instance, InstanceSpec
@@ -220,8 +220,11 @@ class PostgresInstance(Instance):
             yield from statistics_metrics(self._statistics.latest)
         if self._context is not None:
             yield from page_metrics(self._context.pages)
+            direct = self._context.pages.direct
+            yield from read_io_metrics(
+                self._storage, direct.pages, sum(direct.took), direct.sum_us / 1e6
+            )
         yield from storage_read_metrics(self._storage)
-        yield from read_io_metrics(self.io_counts().read_ios, PAGE_BYTES)
         if writer := self._writer:
             yield from writer_metrics(writer.shipper, writer.lease, writer.pgmrpl)
             yield from follower_metrics(writer.publisher.followers, self._vdl)

@@ -107,6 +107,33 @@ def test_roles_follow_a_failover(account, database):
 
 
 @pytest.mark.long
+def test_a_scan_on_a_clone_reads_each_page_once(fleet, account, database):
+    with database.cluster.connect() as connection, connection.cursor() as cursor:
+        cursor.execute("create table scanned (filler varchar(1000))")
+        cursor.execute("insert into scanned values (repeat('x', 1000))")
+        for _ in range(14):
+            cursor.execute("insert into scanned select filler from scanned")
+        cursor.execute("analyze table scanned" if database.engine == "mysql" else "vacuum scanned")
+    database.cluster.take_bundle()  # or the clone would have the pages from its replay
+    fleet.boreal("clone", "scanner", f"--from={database.name}")
+    try:
+        clone = type(database.cluster)(directory_of(fleet.directory, "scanner"))
+        metrics = Metrics(account, "scanner")
+        since = metrics.await_period()
+        assert clone.query("select sum(length(filler)) from scanned") == [(1000 << 14,)]
+        metrics.await_period()
+        page_bytes = 16384 if database.engine == "mysql" else 8192
+        reads = sum(metrics.points("VolumeReadIOPs", since, "Sum").values())
+        assert 1 <= reads * page_bytes / (1000 << 14) < 2
+        assert metrics.count("ReadIOPS", since) == pytest.approx(reads, rel=0.2)
+        assert min(metrics.points("ReadLatency", since).values()) > 0
+        assert metrics.latest("VolumeBytesUsed") > 1000 << 14
+    finally:
+        fleet.boreal("drop", "scanner", "--yes")
+        database.cluster.query("drop table scanned")
+
+
+@pytest.mark.long
 def test_sums_are_exact_across_a_stop_of_the_service_and_pauses(fleet, account):
     fleet.boreal("create", "metered", "--pause-after=5s")
     try:
