@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from nicegui import html, ui
+from nicegui import ui
+from nicegui.elements.mixins.text_element import TextElement
 
 from boreal.errors import BadUsage
 from boreal_console.commands import Action, AwsCommand, BorealCommand, Command, Field, ManualCommand
@@ -72,7 +73,7 @@ class _Dialog:
 
 
 def _button(label: str, classes: str) -> ui.element:
-    return html.button(label).classes(f"button {classes}")
+    return TextElement(tag="button", text=label).classes(f"button {classes}")
 
 
 async def confirmed(action: Action) -> BorealCommand | AwsCommand | None:

@@ -8,6 +8,7 @@ from typing import Final
 
 from nicegui import ui
 
+from boreal.client.aws import AwsClient
 from boreal.errors import BadUsage, BorealError
 from boreal.names import CONTROL
 from boreal_console import actions
@@ -42,6 +43,7 @@ PAGES: Final = (
 )
 _THEMES: Final = {"": "Auto", "light": "Light", "dark": "Dark"}
 _EVERY_S: Final = 2.0
+_PING_S: Final = 4.0
 _TOP: Final = (
     node("a.skip", "Skip to content", href="#content"),
     node(".brand", node("span.mark"), "Boreal"),
@@ -53,6 +55,11 @@ def build(fleet: Fleet, page: Page, selection: Selection) -> None:
     ui.page_title(" · ".join([page.title, *[selection.cluster] * page.of_cluster, "Boreal"]))
     tab = Tab(fleet, page.path, selection)
     _Frame(tab, page)
+
+
+def _ping(client: AwsClient) -> None:
+    """Every key may make this call."""
+    client.call("sts", "get_caller_identity")
 
 
 class _Frame:
@@ -121,7 +128,7 @@ class _Frame:
     async def _ask_aws(self) -> list[Node | None]:
         problem = None
         try:
-            await self._tab.fleet.aws("sts", "get_caller_identity")
+            await self._tab.fleet.with_aws(_ping, _PING_S)
         except BadUsage as error:
             problem = notice(sentence(error.message))
         except BorealError:

@@ -111,16 +111,16 @@ def _switch(cluster: str, kind: str) -> Node:
 
 def _usage(bill: Bill) -> Node:
     headings = ("Read I/Os>", "Write I/Os>", "Volume>", "ACU hours>", "Instance hours>")
-    rows = (
-        (
+    rows: list[list[Child]] = [
+        [
             node("strong", each.name),
             format_seconds(round(each.usage.metered_s)),
             *(f"{count:,.0f}" for count in (each.usage.read_ios, each.usage.write_ios)),
             size(each.usage.volume_bytes),
             *(f"{s / 3600:,.2f}" for s in (each.usage.acu_s, sum(each.usage.instance_s.values()))),
-        )
+        ]
         for each in bill.clusters
-    )
+    ]
     return table(("Cluster", "Measured for", *headings), rows)
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, Final, TypeAlias
 
 import pymysql
 from pymysql.constants import CLIENT, CR, SERVER_STATUS
@@ -20,6 +20,10 @@ from boreal_console.sql.execution import (
     Login,
     Outcome,
 )
+
+_Connection: TypeAlias = Any
+"""PyMySQL's stubs lack several of its connection's members."""
+_NO_DECODERS: Final[dict[Any, Any]] = dict(encoders)
 
 
 class MysqlSession:
@@ -57,7 +61,7 @@ class MysqlSession:
         except pymysql.MySQLError as error:
             raise Failed(_message(error)) from None
 
-    def _connect(self) -> pymysql.Connection[Any]:
+    def _connect(self) -> _Connection:
         login = self._login
         return pymysql.connect(
             host=login.host,
@@ -69,7 +73,7 @@ class MysqlSession:
             ssl_verify_cert=bool(login.authority),
             program_name=APPLICATION,
             client_flag=CLIENT.MULTI_STATEMENTS,
-            conv=dict(encoders),  # no decoders
+            conv=_NO_DECODERS,
             autocommit=True,
             connect_timeout=CONNECT_S,
             read_timeout=2 * TIME_LIMIT_S,
@@ -77,13 +81,13 @@ class MysqlSession:
         )
 
 
-def _server_of(connection: pymysql.Connection[Any]) -> str:
+def _server_of(connection: _Connection) -> str:
     with connection.cursor() as cursor:
         cursor.execute("select @@hostname, @@port, @@server_uuid")
         return str(cursor.fetchone())
 
 
-def _collect(connection: pymysql.Connection[Any], text: str, outcome: Outcome) -> None:
+def _collect(connection: _Connection, text: str, outcome: Outcome) -> None:
     with connection.cursor(SSCursor) as cursor:
         cursor.execute(text)
         while True:

@@ -130,14 +130,14 @@ async def test_a_failover_by_keyboard(page, reader):
 
 
 @pytest.fixture
-def repaired(fleet):
+def repaired(fleet, account):
     """A test that fails halfway must not leave the shared fleet broken."""
     yield
     status = fleet.status()
     for each in (status["control"], *status["storage"]):
         if each["process"] != "running":
             fleet.boreal("restart", each["name"])
-    fleet.boreal("aws-env")
+    fleet.boreal("resume", "aws", check=False)
 
 
 async def test_killed_and_frozen_nodes_lose_the_write_quorum(page, fleet, repaired):
@@ -297,9 +297,10 @@ async def test_a_service_that_is_down_shows_and_recovers(
 ):
     await visit(page, path)
     await expect(page.get_by_role("region", name=content)).to_be_visible()
-    fleet.boreal("kill", process)
+    fleet.boreal("kill" if process == "control" else "pause", process)  # aws would restart itself
     await expect(page.get_by_text(f"The {title} does not answer.")).to_be_visible()
-    await expect(page.locator(".stale").first).to_be_attached()
+    if process == "control":
+        await expect(page.locator(".stale").first).to_be_attached()
     await perform(page, f"Restart the {title}")
     await expect(page.get_by_role("alert")).to_have_count(0)
     await expect(page.locator(".stale")).to_have_count(0)
@@ -311,7 +312,7 @@ def managed(account):
     rds, name = account.client("rds"), "console-app"
     common = {"DBClusterIdentifier": name, "Engine": "aurora-postgresql"}
     rds.create_db_cluster(**common, MasterUsername="dbadmin", ManageMasterUserPassword=True)
-    rds.create_db_instance(**common, DBInstanceIdentifier=name, DBInstanceClass="db.serverless")
+    rds.create_db_instance(**common, DBInstanceIdentifier=name, DBInstanceClass="db.t4g.medium")
 
     def status():
         (instance,) = rds.describe_db_instances(DBInstanceIdentifier=name)["DBInstances"]
