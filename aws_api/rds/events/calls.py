@@ -39,7 +39,7 @@ def handlers(collector: EventCollector) -> Mapping[str, Handler]:
 async def _describe_events(
     collector: EventCollector, context: RdsContext, parameters: Parameters
 ) -> Result:
-    filters.matches(parameters, {})
+    """`Filters` has no effect here, as on AWS."""
     end, start = parameters.get("EndTime"), parameters.get("StartTime")
     until = end.timestamp() if end else context.clock()
     since = start.timestamp() if start else until - 60 * parameters.get("Duration", 60)

@@ -1,4 +1,4 @@
-# The AWS API: RDS, its Data API, Secrets Manager. Nothing else depends on it.
+# The AWS API: RDS and its monitoring services. Only the logins of IAM users depend on it.
 apiVersion: v1
 kind: Service
 metadata:
@@ -14,7 +14,8 @@ spec:
       port: 7300
       targetPort: https
 ---
-# Parameter groups and secrets. After a rotation, the only copy of the master user's password.
+# Monitoring data, IAM, parameter groups and secrets. After a rotation, the only copy
+# of the master user's password.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
@@ -60,6 +61,7 @@ spec:
             - --metrics-port=9101
             - --writer=boreal-writer.$(BOREAL_NAMESPACE).svc:5432
             - --readers=boreal-reader.$(BOREAL_NAMESPACE).svc
+            - --public-url=https://boreal-aws.$(BOREAL_NAMESPACE).svc:7300
             - --endpoint=boreal-writer:5432
             - --password-file=/etc/boreal/master-password
             - --access-keys=/etc/boreal/access-keys.json
