@@ -210,7 +210,7 @@ def _either(statement: Mapping[str, Any], name: str) -> tuple[list[str], bool]:
 
 
 def _texts(given: object, name: str) -> list[str]:
-    texts = given if isinstance(given, list) else [given]
+    texts: list[Any] = given if isinstance(given, list) else [given]
     if not texts or not all(isinstance(each, str) for each in texts):
         raise malformed(f"{name} must be a string, or a list of at least one.")
     return texts

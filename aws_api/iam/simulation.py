@@ -10,6 +10,8 @@ from aws_api.iam.entities import IDENTITIES
 from aws_api.wire.errors import AwsError
 
 _MAX_DECISIONS: Final = 100
+_MAX_PAIR_CHARACTERS: Final = 16_384
+"""Matching takes a step for each character and statement, on the event loop."""
 _MAX_POLICY_CHARACTERS: Final = 10_240
 
 
@@ -30,9 +32,13 @@ def of_documents(directory: Directory, parameters: Parameters) -> Result:
 def _simulate(statements: policy.Policy, parameters: Parameters) -> Result:
     actions, resources = parameters["ActionNames"], parameters.get("ResourceArns") or ["*"]
     documents = parameters.get("PolicyInputList", ())
-    if len(actions) * len(resources) > _MAX_DECISIONS:
-        message = f"A simulation can have {_MAX_DECISIONS} pairs of action and resource."
-        raise AwsError("InvalidInputException", message)
+    characters = len("".join(actions)) * len(resources) + len("".join(resources)) * len(actions)
+    if len(actions) * len(resources) > _MAX_DECISIONS or characters > _MAX_PAIR_CHARACTERS:
+        raise AwsError(
+            "InvalidInputException",
+            f"A simulation can have {_MAX_DECISIONS} pairs of action and resource, of "
+            f"{_MAX_PAIR_CHARACTERS} characters in all.",
+        )
     if sum(map(policy.size_of, documents)) > _MAX_POLICY_CHARACTERS:
         message = f"PolicyInputList can have {_MAX_POLICY_CHARACTERS} characters in all."
         raise AwsError("InvalidInputException", message)

@@ -35,7 +35,7 @@ def arn(kind, name, of="rds"):
 
 async def is_served(name, handler, operation):
     try:
-        invalid = {"MaxRecords": -1}  # so that no call of RDS does any work
+        invalid = {"MaxRecords": -1} if name == "rds" else {}  # so that it does no work
         await handler(operation, invalid, Caller(access_key="root", region="", service=name))
     except AwsError as error:
         return not re.match(f"Boreal has no {operation}|The {operation} operation", error.message)

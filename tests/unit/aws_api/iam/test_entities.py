@@ -166,3 +166,9 @@ def test_a_simulation_gives_the_decisions(aws):
     )["EvaluationResults"]
     decisions = [each["EvalDecision"] for each in results]
     assert decisions == ["allowed", "explicitDeny", "implicitDeny", "allowed"]
+
+
+@pytest.mark.parametrize("resources", [["*"] * 101, ["x" * 2048] * 9])
+def test_a_large_simulation_is_refused(aws, resources):
+    call = {"PolicyInputList": [ANYTHING], "ActionNames": ["rds:X"], "ResourceArns": resources}
+    assert "A simulation can have" in aws.refusal("iam:SimulateCustomPolicy", **call).message
