@@ -187,7 +187,7 @@ class _Described:
 @pytest.mark.long
 def test_a_clone_is_another_resource_and_a_login_resumes_it(ready, user, fleet):
     user.may(allow(CONNECT, dbuser(ready)))
-    ready.cluster.boreal("clone", "iam-clone", "--pause-after=2s")
+    fleet.boreal("clone", "iam-clone", f"--from={ready.name}", "--pause-after=2s")
     try:
         cluster = type(ready.cluster)(directory_of(fleet.directory, "iam-clone"))
         clone = replace(ready, name="iam-clone", cluster=cluster)
