@@ -227,7 +227,8 @@ def _process_list(before: Counters, now: Counters) -> list[Document]:
     for each in heapq.nlargest(_LISTED_PROCESSES, others, lambda x: (used_s(x), x.memory.resident)):
         with suppress(OSError):  # it has exited
             parent = agent if each is others[0] else others[0]
-            listed.append(entry(each, _title(each.pid), parent.pid))
+            if title := _title(each.pid):  # one that is exiting has none
+                listed.append(entry(each, title, parent.pid))
     return [*listed, entry(agent, "RDS processes", os.getppid())]
 
 

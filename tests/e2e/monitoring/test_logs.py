@@ -89,7 +89,7 @@ def await_logging(database, logs, mark):
 
 def test_a_slow_statement_is_one_event(database, configure, logs, account):
     configure(SLOW)
-    await_logging(database, logs, "ready")
+    await_logging(database, logs, "a-first-one")
     database.cluster.query("select 'a-fast-one'")
     statement = slow_statement(database, "a-slow-one")
     (event,) = until(lambda: search(logs, group(database), '"a-slow-one"'), "its export")
