@@ -11,6 +11,7 @@ from aws_api import paging
 from aws_api.cloudwatch import custom_metrics, queries
 from aws_api.cloudwatch.model import (
     STATISTICS,
+    USAGE,
     Budget,
     Metric,
     Series,
@@ -62,7 +63,10 @@ class CloudWatch:
     async def _list_metrics(self, parameters: Parameters) -> dict[str, Any]:
         if parameters.get("OwningAccount", ACCOUNT) != ACCOUNT:
             raise AwsError("InvalidParameterValue", f"Boreal has only the account {ACCOUNT}.")
-        within_s = 3 * HOUR_S if "RecentlyActive" in parameters else 14 * DAY_S
+        # `boreal cost` finds the instance classes of its whole period here.
+        within_s = (93 if parameters.get("Namespace") == USAGE else 14) * DAY_S
+        if "RecentlyActive" in parameters:
+            within_s = 3 * HOUR_S
         listed = await self._store.metrics(
             parameters.get("Namespace"), parameters.get("MetricName"), within_s
         )

@@ -32,22 +32,24 @@ class Stream:
     """The samples that one caller has yet to get, and the texts that it has."""
 
     def __init__(self) -> None:
-        self._backlog: asyncio.Queue[Sample] = asyncio.Queue(MAX_BACKLOG)
+        self._backlog: asyncio.Queue[Sample | None] = asyncio.Queue(MAX_BACKLOG)
         self._last_s = 0
         self._sent: dict[str, int] = {}
         """The hash of each text that was sent in this period of `_RESEND_S`, by id."""
 
-    def put(self, sample: Sample) -> None:
-        """Add a sample without waiting."""
+    def put(self, sample: Sample | None) -> None:
+        """Add a sample without waiting. None ends the stream."""
         if self._backlog.full():
             self._backlog.get_nowait()
         self._backlog.put_nowait(sample)
 
-    async def get(self) -> insights_pb2.InsightsSample:
-        """The next message, with the texts that the caller lacks."""
+    async def get(self) -> insights_pb2.InsightsSample | None:
+        """The next message, with the texts that the caller lacks; None at the end."""
         sample = await self._backlog.get()
-        while sample.message.time_s <= self._last_s:  # the clock was set back
+        while sample and sample.message.time_s <= self._last_s:  # the clock was set back
             sample = await self._backlog.get()
+        if sample is None:
+            return None
         message = insights_pb2.InsightsSample()
         message.CopyFrom(sample.message)
         if message.time_s // _RESEND_S != self._last_s // _RESEND_S or len(self._sent) > _MAX_SENT:
@@ -71,6 +73,7 @@ class InsightsService(insights_pb2_grpc.InsightsServicer):
         self._sampling: asyncio.Task[None] | None = None
         """It ends by itself and is never cancelled, which would interrupt a statement."""
         self._last_failure = ""
+        self._closed = False
 
     async def StreamSamples(
         self, request: insights_pb2.StreamSamplesRequest, context: aio.ServicerContext[Any, Any]
@@ -83,10 +86,16 @@ class InsightsService(insights_pb2_grpc.InsightsServicer):
         try:
             if self._sampling is None or self._sampling.done():
                 self._sampling = asyncio.create_task(self._run(), name="sampling")
-            while True:
-                yield await stream.get()
+            while not self._closed and (message := await stream.get()) is not None:
+                yield message
         finally:
             self._streams.remove(stream)
+
+    def close(self) -> None:
+        """End the streams, for which the gRPC server would wait when it stops."""
+        self._closed = True
+        for stream in self._streams:
+            stream.put(None)
 
     async def _run(self) -> None:
         expected = (BorealError, OSError, *self._agent.engine.errors)

@@ -20,13 +20,15 @@ def add_monitoring(server: aio.Server, agent: Agent) -> Callable[[], Awaitable[N
     usage = UsageMeter(agent.engine.config, lambda: agent.server_pid)
     metrics = MetricsService(agent, usage)
     metrics_pb2_grpc.add_MetricsServicer_to_server(metrics, server)
-    insights_pb2_grpc.add_InsightsServicer_to_server(InsightsService(agent), server)
+    insights = InsightsService(agent)
+    insights_pb2_grpc.add_InsightsServicer_to_server(insights, server)
     stopped = asyncio.Event()
     logs = LogsService(agent.engine.config.log_dir, usage, stopped)
     logs_pb2_grpc.add_LogsServicer_to_server(logs, server)
 
     async def finish() -> None:
         stopped.set()
+        insights.close()
         await metrics.finish()
 
     return finish

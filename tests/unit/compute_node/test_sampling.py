@@ -150,3 +150,11 @@ async def test_a_slow_caller_loses_the_oldest_samples_but_no_text():
         put(stream, time_s, a="x")
     first = await stream.get()
     assert (first.time_s, dict(first.texts)) == (11, {"a": "x"})
+
+
+async def test_a_stream_that_is_ended_returns_what_it_has_first():
+    stream = Stream()
+    put(stream, 1, a="x")
+    stream.put(None)
+    assert (await stream.get()).time_s == 1
+    assert await stream.get() is None

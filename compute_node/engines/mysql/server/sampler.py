@@ -97,6 +97,8 @@ _OFF: Final = (
     "Statement statistics, applications and table I/O waits are missing, because the parameter "
     "performance_schema is 0."
 )
+_CLIENT_ERRORS: Final = range(2000, 3000)
+"""The connection is lost."""
 _NO_DIGESTS: Final = "Statement statistics are missing, because max_digest_length is 0."
 _FULL: Final = f"New statements have no statistics, because {_DIGESTS} is full. Truncate it."
 
@@ -165,10 +167,13 @@ class MysqlSampler:
         if not (self._has_schema and self._max_digests):
             return None
         await self._enable_instruments()
-        ((entries,),) = await self._execute(_TOTALS)
-        totals = list(map(Totals._make, json.loads(entries)))
+        rows = await self._read_digests(_TOTALS)
+        if not rows:
+            return None
+        totals = list(map(Totals._make, json.loads(rows[0][0])))
         if self._is_managed:
             self._truncate = len(totals) >= _NEARLY_FULL * self._max_digests
+            self.limitation = ""
         else:  # one row is for all that do not fit
             self.limitation = _FULL if len(totals) + 1 >= self._max_digests else ""
         return totals
@@ -176,11 +181,21 @@ class MysqlSampler:
     async def texts(self, engine_ids: Collection[str]) -> Mapping[str, str]:
         """Afterwards it empties a table of digests that is nearly full, as MySQL evicts none."""
         query = _TEXTS.format(", ".join(["%s"] * len(engine_ids)))
-        rows = await self._execute(query, list(engine_ids)) if engine_ids else []
+        rows = await self._read_digests(query, list(engine_ids)) if engine_ids else []
         if self._truncate:
             with _unless_locked():
                 await self._execute(f"TRUNCATE {_DIGESTS}")
         return {digest: _decoded(text) for digest, text in rows}
+
+    async def _read_digests(self, query: str, arguments: Arguments = None) -> list[Row]:
+        """No rows if the server refuses, as when it is overloaded: sessions are still sampled."""
+        try:
+            return await self._execute(query, arguments)
+        except pymysql.DatabaseError as error:
+            if not isinstance(error.args[0], int) or error.args[0] in _CLIENT_ERRORS:
+                raise
+            self.limitation = f"Statement statistics are missing: {error.args[-1]}."
+            return []
 
     async def _execute(self, statement: str, arguments: Arguments = None) -> list[Row]:
         if self._mysqld.is_killed:  # the session would connect to the next server

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import math
 import random
+from dataclasses import replace
 
 import pytest
 
@@ -176,3 +177,11 @@ async def test_retention_is_that_of_cloudwatch(watch):
         await watch.store.expire()
         kept = [x for x in (10, 60, 300, 3600) if await watch.statistics("Orders", x, end=3600)]
         assert kept == periods
+
+
+async def test_usage_is_listed_for_as_long_as_it_is_billed(watch):
+    load = sample("Load", 5, 1, Rollup.MEAN)
+    await watch.store.put([load, replace(load, namespace=USAGE, name="InstanceSeconds")])
+    watch.now += 62 * DAY_S
+    assert not (await watch.call("ListMetrics", Namespace="AWS/RDS"))["Metrics"]
+    assert len((await watch.call("ListMetrics", Namespace=USAGE))["Metrics"]) == 1
