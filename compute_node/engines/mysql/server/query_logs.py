@@ -13,7 +13,7 @@ import pymysql
 
 from boreal.observability import logs
 from compute_node.engines.mysql.server.session import Session
-from compute_node.server_logs import ERROR, GENERAL, SLOW_QUERY, ServerLog, Tail
+from compute_node.server_logs import ERROR, GENERAL, SLOW_QUERY, ServerLog, Tail, directory_id
 
 _FLUSHED_AS: Final = {ERROR: "ERROR", SLOW_QUERY: "SLOW", GENERAL: "GENERAL"}
 _COPIED_BYTES: Final = 1 << 20
@@ -44,15 +44,22 @@ class Rotation:
 
 
 class ErrorLogCopy:
-    """Copies the error log to the agent's standard error. Create it before the server starts.
+    """Copies the error log to the agent's standard error.
 
     MySQL writes to only one of the two, and through a pipe it would wait for a frozen agent.
+    The copied position is kept in a file, so the next agent copies what a killed one has left.
     """
 
     def __init__(self, directory: Path) -> None:
         log = ServerLog(directory, ERROR)
         self.source = log.path
-        self._tail = Tail(log, log.position_before_end(0))
+        # Beside the directory, because the server's account can write within it.
+        self._copied = directory.with_name(f"{directory.name}.copied")
+        self._directory_id, position = directory_id(directory), 0
+        with suppress(OSError, ValueError):
+            known_id, known_position = self._copied.read_text().split()
+            position = int(known_position) if known_id == self._directory_id else 0
+        self._tail = Tail(log, position)
         self._lock = threading.Lock()
         """The thread of a cancelled `copy` may still be running."""
 
@@ -64,6 +71,7 @@ class ErrorLogCopy:
 
     def _copy(self) -> None:
         with self._lock:
-            while data := self._tail.read(_COPIED_BYTES).data:
-                sys.stderr.write(data.decode(errors="replace"))
+            while (piece := self._tail.read(_COPIED_BYTES)).data:
+                sys.stderr.write(piece.data.decode(errors="replace"))
                 sys.stderr.flush()
+                self._copied.write_text(f"{self._directory_id} {piece.end}\n")
