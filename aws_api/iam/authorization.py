@@ -79,6 +79,8 @@ def _check(service: _Service, call: Call) -> None:
     if rule is None:
         raise AwsError("InvalidAction", f"Boreal has no {call.operation}.")
     for each in rule(call):
+        if not (each.needs_allow or call.principal.is_denied(each.action, each.resource)):
+            continue
         if len(each.resource) > _MAX_ARN_CHARACTERS:
             refusal = f"No resource has an ARN of over {_MAX_ARN_CHARACTERS} characters."
         else:

@@ -61,6 +61,11 @@ class Principal:
             return ""
         return f"{self.not_authorized(action, resource)} {why}"
 
+    def is_denied(self, action: str, resource: str) -> bool:
+        """Whether one of its policies, or of its session's, has an explicit Deny."""
+        statements = (*self.statements, *(self.session_statements or ()))
+        return policy.decide(statements, action, resource) is Decision.EXPLICIT_DENY
+
     def not_authorized(self, action: str, resource: str) -> str:
         """The beginning of AWS's message."""
         return f"User: {self.arn} is not authorized to perform: {action} on resource: {resource}"

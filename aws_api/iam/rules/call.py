@@ -18,6 +18,8 @@ class Permission:
     resource: str
     aliases: tuple[str, ...] = ()
     """Other ARNs by which a policy may name that resource."""
+    needs_allow: bool = True
+    """If not, it is missing only under an explicit Deny."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -41,11 +41,13 @@ CLOUDWATCH_RULES: Final[Mapping[str, Rule]] = {
 
 def _log_group(call: Call) -> Iterator[Permission]:
     """Policies name a group by its ARN, or by that followed by `:*`, which covers its streams."""
-    parameters, stream = call.parameters, call.parameters.get("logStreamName", "")
+    parameters = call.parameters
+    streams = parameters.get("logStreamNames") or [parameters.get("logStreamName", "")]
     keys = parameters.keys() & {"logGroupName", "logGroupIdentifier", "resourceArn"}
     for name in [name_in(parameters[key]) for key in keys] or [""]:
         group = call.arn("log-group", name)
-        yield call.on(f"{group}:log-stream:{stream}", group)
+        for stream in streams:
+            yield call.on(f"{group}:log-stream:{stream}", group)
 
 
 def _create_log_group(call: Call) -> Iterator[Permission]:

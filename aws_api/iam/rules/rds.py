@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
+from dataclasses import replace
 from functools import partial
 from typing import Final
 
 from aws_api import names
 from aws_api.iam.rules import secrets
 from aws_api.iam.rules.call import Call, Permission, Rule, anywhere
-from aws_api.rds.resources import Inventory
+from aws_api.rds.resources import Cluster, Inventory
 from aws_api.wire.errors import AwsError
 
 KINDS: Final[Mapping[str, str]] = {
@@ -83,13 +84,34 @@ def _delete_cluster(call: Call) -> Iterator[Permission]:
 
 def _restore_to_time(call: Call) -> Iterator[Permission]:
     yield from _creating("DBClusterIdentifier", call)
-    if "SourceDBClusterIdentifier" not in call.parameters:
-        wanted = call.parameters.get("SourceDbClusterResourceId")
-        found = [each for each in _watched(call).clusters.values() if each.resource_id == wanted]
-        if not found:
-            message = "Name a DB cluster by SourceDBClusterIdentifier."
-            raise AwsError("DBClusterNotFoundFault", message)
-        yield call.on(call.arn("cluster", found[0].name))
+    if "SourceDBClusterIdentifier" in call.parameters:
+        source = _watched(call).cluster(call.parameters["SourceDBClusterIdentifier"])
+    elif found := _by_resource_id(call, call.parameters.get("SourceDbClusterResourceId", "")):
+        source = found
+        yield call.on(call.arn("cluster", source.name))
+    else:
+        raise AwsError("DBClusterNotFoundFault", "Name a DB cluster by SourceDBClusterIdentifier.")
+    yield from _copying_password(call, source)
+
+
+def _restore_snapshot(call: Call) -> Iterator[Permission]:
+    yield from _creating("DBClusterIdentifier", call)
+    snapshot = _watched(call).snapshot(call.parameters["SnapshotIdentifier"])
+    if source := _by_resource_id(call, snapshot.cluster_resource_id):
+        yield from _copying_password(call, source)
+
+
+def _copying_password(call: Call, source: Cluster) -> Iterator[Permission]:
+    """A restore copies the master password to a new secret, which a Deny of the source's does not
+    cover. No Allow is needed: policies written for AWS have none.
+    """
+    if secret := call.context.private(source.key).secret:
+        yield replace(secrets.to_read(call.context, secret), needs_allow=False)
+
+
+def _by_resource_id(call: Call, resource_id: str) -> Cluster | None:
+    clusters = _watched(call).clusters.values()
+    return next((each for each in clusters if each.resource_id == resource_id), None)
 
 
 def _watched(call: Call) -> Inventory:
@@ -129,7 +151,7 @@ RULES: Final[Mapping[str, Rule]] = {
         _named,
     ),
     "CreateDBCluster": partial(_creating, "DBClusterIdentifier"),
-    "RestoreDBClusterFromSnapshot": partial(_creating, "DBClusterIdentifier"),
+    "RestoreDBClusterFromSnapshot": _restore_snapshot,
     "RestoreDBClusterToPointInTime": _restore_to_time,
     "CreateDBInstance": partial(_creating, "DBInstanceIdentifier"),
     "CreateDBClusterSnapshot": partial(_creating, "DBClusterSnapshotIdentifier"),

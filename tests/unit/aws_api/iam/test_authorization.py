@@ -170,6 +170,25 @@ def test_a_secret_is_one_resource_by_name_partial_arn_or_batch(aws):
     assert [each["ErrorCode"] for each in batch["Errors"]] == ["AccessDeniedException"]
 
 
+@pytest.mark.parametrize("operation", ["ToPointInTime", "FromSnapshot"])
+def test_a_restore_does_not_copy_a_denied_password(aws, operation):
+    secret = aws.rds.create("prod")["MasterUserSecret"]["SecretArn"]
+    aws.rds("CreateDBClusterSnapshot", DBClusterIdentifier="prod", DBClusterSnapshotIdentifier="s")
+    source = {"SourceDBClusterIdentifier": "PROD", "UseLatestRestorableTime": True}
+    if operation == "FromSnapshot":
+        source = {"SnapshotIdentifier": "s", "Engine": "aurora-postgresql"}
+    key, call = aws.user("anna", allow("*"), deny("*", secret)), f"rds:RestoreDBCluster{operation}"
+    assert secret in aws.refusal(call, key, DBClusterIdentifier="new", **source).message
+    aws.may("anna", allow("rds:*"))
+    assert aws.allows(call, key, DBClusterIdentifier="new", **source)
+
+
+def test_each_named_log_stream_is_checked(aws):
+    key = aws.user("anna", allow("*"), deny("*", arn("log-group", "g:log-stream:b", "logs")))
+    assert aws.allows("logs:FilterLogEvents", key, logGroupName="g", logStreamNames=["a"])
+    assert not aws.allows("logs:FilterLogEvents", key, logGroupName="g", logStreamNames=["a", "b"])
+
+
 def test_an_iam_name_stands_for_the_stored_arn(aws):
     aws.user("Admin", Path="/staff/")
     key = aws.user("anna", allow("*"), deny("*", f"arn:aws:iam::{ACCOUNT}:user/staff/*"))
