@@ -184,4 +184,5 @@ async def test_usage_is_listed_for_as_long_as_it_is_billed(watch):
     await watch.store.put([load, replace(load, namespace=USAGE, name="InstanceSeconds")])
     watch.now += 62 * DAY_S
     assert not (await watch.call("ListMetrics", Namespace="AWS/RDS"))["Metrics"]
-    assert len((await watch.call("ListMetrics", Namespace=USAGE))["Metrics"]) == 1
+    listed = (await watch.call("ListMetrics", Namespace=USAGE))["Metrics"]
+    assert {each["MetricName"] for each in listed} == {"InstanceSeconds"}
