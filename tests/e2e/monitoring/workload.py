@@ -11,6 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 
 import psutil
+from pymysql.constants import CLIENT
 
 from lab.faults import disks
 from tests.e2e.local import NODES
@@ -63,13 +64,15 @@ def known_load(fleet, database):
         # Each takes another time, or one sample could find them all between two statements.
         *(_SLOW_STATEMENT[database.engine].format(f"1.{2 + n}3") for n in range(SLOW_SESSIONS)),
         *[_LOCKED_STATEMENT] * LOCKED_SESSIONS,
-        *[f"insert into {table} (amount) values (7)" for table in _TABLES]
+        *[_commits(database.engine, table) for table in _TABLES]
         * (COMMITTING_SESSIONS // len(_TABLES)),
     ]
+    options = {"client_flag": CLIENT.MULTI_STATEMENTS} if database.engine == "mysql" else {}
     stop = threading.Event()
     with ExitStack() as stack:
         holder, *sessions = (
-            stack.enter_context(cluster.connect()).cursor() for _ in range(1 + len(statements))
+            stack.enter_context(cluster.connect(**options)).cursor()
+            for _ in range(1 + len(statements))
         )
         if database.engine == "mysql":
             for session in sessions:
@@ -87,6 +90,14 @@ def known_load(fleet, database):
         yield
     for each in running:
         each.result()
+
+
+def _commits(engine, table):
+    """Many in one request: on a busy machine a session would else idle after each group commit."""
+    insert = f"insert into {table} (amount) values (7)"
+    if engine == "mysql":
+        return "; ".join([insert] * 20)
+    return f"do $$ begin for n in 1..20 loop {insert}; commit; end loop; end $$"
 
 
 def _repeat(session, statement, stop):
