@@ -137,11 +137,10 @@ def _monitored(boreal: Boreal, run: Load) -> dict[str, float]:
 
 
 def _round(boreal: Boreal, run: Load, number: int) -> dict[str, float]:
-    turns = [lambda: _monitored(boreal, run), lambda: {"off_tps": run()}]
     found: dict[str, float] = {}
-    for turn in reversed(turns) if number % 2 else turns:
+    for monitored in (False, True) if number % 2 else (True, False):
         harness.drain(boreal)
-        found |= turn()
+        found |= _monitored(boreal, run) if monitored else {"off_tps": run()}
     harness.log(f"round {number + 1}: {found['on_tps']:,.0f} tps on, {found['off_tps']:,.0f} off")
     return found
 

@@ -91,7 +91,7 @@ def _values(
         StartTime=since,
         EndTime=until + timedelta(seconds=period_s),
     )
-    found = defaultdict(list)
+    found: dict[str, list[float]] = defaultdict(list)
     for each in answer["MetricDataResults"]:
         found[each["Id"]] += each["Values"]
     return found
