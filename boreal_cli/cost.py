@@ -37,10 +37,7 @@ def lines(bill: Bill, width: int) -> Iterator[Line]:
             rows.append([Cell("all", "bold"), *_amounts(STANDARD, bill.standard), ""])
             rows.append(["", *_amounts(IO_OPTIMIZED, bill.io_optimized), ""])
         yield from table(_COLUMNS, rows, width)
-    for name in sorted({name for each in bill.clusters for name in each.unpriced_classes}):
-        yield line(Cell(f"{name} has no price and is not counted; add one with --prices", "yellow"))
-    if bill.unmetered:
-        yield line(Cell(f"No measurements in this period: {', '.join(bill.unmetered)}", "yellow"))
+    yield from (line(Cell(each, "yellow")) for each in bill.omissions)
 
 
 def _usage_row(bill: ClusterBill) -> list[str]:
@@ -50,7 +47,7 @@ def _usage_row(bill: ClusterBill) -> list[str]:
         bill.name,
         format_seconds(max(1, round(usage.metered_s / unit_s)) * unit_s),
         *(f"{count:,.0f}" for count in (usage.read_ios, usage.write_ios)),
-        f"{usage.volume_bytes / 2**30:,.2f}",
+        "-" if usage.volume_bytes is None else f"{usage.volume_bytes / 2**30:,.2f}",
         *(f"{s / 3600:,.2f}" for s in (usage.acu_s, sum(usage.instance_s.values()))),
         f"{usage.buffer_misses:,.0f}",
     ]

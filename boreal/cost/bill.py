@@ -27,8 +27,8 @@ class Usage:
     acu_s: float = 0
     instance_s: Mapping[str, float]
     """By class, of provisioned instances."""
-    volume_bytes: float = 0
-    """The latest size."""
+    volume_bytes: float | None = None
+    """The latest size. It is unknown until an instance has run while the service did."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -64,8 +64,8 @@ class ClusterBill:
 
     @property
     def cheaper(self) -> str | None:
-        """The cheaper storage type. None if a missing price could change the answer."""
-        if self.unpriced_classes:
+        """The cheaper storage type. None if a missing price or size could change the answer."""
+        if self.unpriced_classes or self.usage.volume_bytes is None:
             return None
         return IO_OPTIMIZED if self.io_optimized.total < self.standard.total else STANDARD
 
@@ -100,6 +100,18 @@ class Bill:
     def io_optimized(self) -> Charges:
         """If all were I/O-Optimized."""
         return _added(each.io_optimized for each in self.clusters)
+
+    @property
+    def omissions(self) -> list[str]:
+        """What the amounts lack, in sentences."""
+        unpriced = sorted({name for each in self.clusters for name in each.unpriced_classes})
+        unsized = [each.name for each in self.clusters if each.usage.volume_bytes is None]
+        found = {
+            "Not counted, because the price file (BOREAL_PRICES) lacks them": unpriced,
+            "Storage is not counted until an instance reports its size": unsized,
+            "No measurements in this period": self.unmetered,
+        }
+        return [f"{what}: {', '.join(names)}." for what, names in found.items() if names]
 
     def to_json(self) -> dict[str, Any]:
         """See `boreal cost --help`."""
@@ -137,7 +149,7 @@ def _charges(usage: Usage, rates: Rates) -> Charges:
     provisioned = sum(s * (rates.of_class(name) or 0) for name, s in usage.instance_s.items())
     return Charges(
         compute=(usage.acu_s * rates.acu_hour + provisioned) / 3600 / months,
-        storage=usage.volume_bytes / 2**30 * rates.gib_month,
+        storage=(usage.volume_bytes or 0) / 2**30 * rates.gib_month,
         io=(usage.read_ios + usage.write_ios) / 1e6 * rates.million_ios / months,
     )
 

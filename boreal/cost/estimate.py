@@ -63,7 +63,7 @@ def _usage(client: AwsClient, cluster: str, since: datetime, until: datetime) ->
     return Usage(
         **{key: sum(sums[key]) for key in _SUMS},
         instance_s={_class_of(x): sum(sums[key]) for key, x in classes.items() if any(sums[key])},
-        volume_bytes=sizes[0] if sizes else 0,
+        volume_bytes=sizes[0] if sizes else None,
     )
 
 

@@ -55,10 +55,10 @@ def cost(
       prices        date, region, currency
       month_hours   730
       clusters      for each: name, storage_type, standard, io_optimized,
-                    cheaper (aurora or aurora-iopt1; null if a price is
-                    missing), unpriced_classes, and usage: metered_s,
+                    cheaper (aurora or aurora-iopt1; null if a price or the
+                    size is missing), unpriced_classes, and usage: metered_s,
                     read_ios, write_ios, buffer_misses, acu_s, instance_s
-                    (by class), volume_bytes
+                    (by class), volume_bytes (null if unknown)
       unmetered     the clusters without measurements in the period
       standard, io_optimized
                     compute, storage, io and total; here of all clusters

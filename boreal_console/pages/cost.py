@@ -42,12 +42,11 @@ def build(tab: Tab) -> None:
             none = empty("payments", "No measurements yet", "The first ones take about a minute.")
             return [card(title, none, aside=[tab.range_choice()])]
         parts = legend((name, color, None) for name, color in _PARTS.items())
-        unmetered = f"No measurements in this range: {', '.join(bill.unmetered)}."
         return [
             _figures(bill),
             card(title, _bills(bill), aside=[parts, tab.range_choice()]),
-            card("Measured usage", _usage(bill), node("p.quiet", unmetered * bool(bill.unmetered))),
-            _unpriced(bill),
+            card("Measured usage", _usage(bill)),
+            *(notice(each, WARNING) for each in bill.omissions),
         ]
 
     tab.live(content, 10.0)
@@ -116,15 +115,9 @@ def _usage(bill: Bill) -> Node:
             node("strong", each.name),
             format_seconds(round(each.usage.metered_s)),
             *(f"{count:,.0f}" for count in (each.usage.read_ios, each.usage.write_ios)),
-            size(each.usage.volume_bytes),
+            "unknown" if each.usage.volume_bytes is None else size(each.usage.volume_bytes),
             *(f"{s / 3600:,.2f}" for s in (each.usage.acu_s, sum(each.usage.instance_s.values()))),
         ]
         for each in bill.clusters
     ]
     return table(("Cluster", "Measured for", *headings), rows)
-
-
-def _unpriced(bill: Bill) -> Node | None:
-    classes = sorted({name for each in bill.clusters for name in each.unpriced_classes})
-    message = f"Not counted: {', '.join(classes)}. Add prices to the file in $BOREAL_PRICES."
-    return notice(message, WARNING) if classes else None

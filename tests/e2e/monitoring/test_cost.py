@@ -28,6 +28,7 @@ def test_commits_are_billed_and_the_storage_type_is_shown(fleet, database, tmp_p
         cursor.execute("drop table billed")
     until(lambda: bill()["usage"]["write_ios"] >= before + COMMITS, "the commits to be billed")
 
+    until(lambda: bill()["usage"]["volume_bytes"], "the volume's size")
     database.modify(StorageType="aurora-iopt1")
     found = bill()
     usage, months = found["usage"], found["usage"]["metered_s"] / 3600 / 730

@@ -21,7 +21,12 @@ HOUR = 3600
 
 
 def bill_of(**usage):
-    return project("app", STANDARD, Usage(**{"metered_s": HOUR, "instance_s": {}} | usage), PRICES)
+    return project(
+        "app",
+        STANDARD,
+        Usage(**{"metered_s": HOUR, "instance_s": {}, "volume_bytes": 0} | usage),
+        PRICES,
+    )
 
 
 def test_an_hour_is_projected_to_730():
@@ -48,13 +53,19 @@ def test_a_paused_cluster_pays_only_for_storage():
     assert bill_of(volume_bytes=10 << 30).standard.total == pytest.approx(1)
 
 
+def test_an_unknown_size_is_not_taken_for_zero():
+    bill = Bill(prices=PRICES, clusters=[bill_of(volume_bytes=None, write_ios=1)], unmetered=[])
+    assert bill.clusters[0].cheaper is None
+    assert bill.omissions == ["Storage is not counted until an instance reports its size: app."]
+
+
 def test_other_sizes_are_scaled_and_other_families_are_named():
     assert PRICES.standard.of_class("db.r6g.4xlarge") == pytest.approx(8 * 0.26)
     assert PRICES.standard.of_class("db.t4g.large") == pytest.approx(2 * 0.073)
     bill = bill_of(instance_s={"db.x2g.large": HOUR}, write_ios=1)
     assert (bill.unpriced_classes, bill.cheaper) == (["db.x2g.large"], None)
     shown = "\n".join(map(painted, lines(Bill(prices=PRICES, clusters=[bill], unmetered=[]), 100)))
-    assert "db.x2g.large has no price" in shown
+    assert "lacks them: db.x2g.large" in shown
     assert "cheaper" not in shown
 
 
