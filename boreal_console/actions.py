@@ -197,5 +197,5 @@ def _name(given: Mapping[str, str]) -> str:
 def _moment(text: str) -> tuple[RecoveryTarget, str]:
     """The command gets the absolute time, so that `5 mins ago` is what the dialog showed."""
     now = datetime.now()  # noqa: DTZ005 - without a zone, the machine's rules for each date apply
-    target = recovery_target.parse(text, now)
+    target = recovery_target.parse(text, now.replace(microsecond=0))
     return target, f"That is {recovery_target.describe(target.at, now)}." if target.at else ""

@@ -11,7 +11,7 @@ from boreal.client.durations import format_seconds
 from boreal.errors import BadUsage
 from boreal_console.commands import Action, AwsCommand, Field
 from boreal_console.fleet import described, instances_of
-from boreal_console.formatting import UNKNOWN, local_time
+from boreal_console.formatting import UNKNOWN, counted, local_time
 from boreal_console.nodes import BAD, GOOD, IDLE, Child, Node, badge, card, node, offer, table
 
 Alarm = Mapping[str, Any]
@@ -79,11 +79,11 @@ def _condition(alarm: Alarm) -> str:
     operator, periods = alarm["ComparisonOperator"], alarm["EvaluationPeriods"]
     statistic = alarm.get("Statistic") or alarm.get("ExtendedStatistic")
     what = f"{statistic} of {alarm['MetricName']}" if "MetricName" in alarm else "Expression"
-    length = f" of {format_seconds(alarm['Period'])}" if "Period" in alarm else ""
-    return (
-        f"{what} {_SIGNS.get(operator, operator)} {alarm.get('Threshold', 0):,.12g} in "
-        f"{alarm.get('DatapointsToAlarm', periods)} of {periods} periods{length}"
-    )
+    needed = alarm.get("DatapointsToAlarm", periods)
+    when = f"in {needed} of {counted(periods, 'period')}"
+    if needed == periods and "Period" in alarm:
+        when = f"for {format_seconds(periods * alarm['Period'])}"
+    return f"{what} {_SIGNS.get(operator, operator)} {alarm.get('Threshold', 0):,.12g} {when}"
 
 
 def _create(cluster: str, metrics: Sequence[str], taken: set[str]) -> Action:

@@ -91,7 +91,7 @@ def chart(
         "animation": False,
         "aria": {"enabled": True, "label": {"description": f"{title}, in {unit}, over time"}},
         "textStyle": {"fontFamily": "Roboto, sans-serif"},
-        "grid": {"left": 36, "right": 16, "top": 32, "bottom": 26},
+        "grid": {"left": 36, "right": 16, "top": 32, "bottom": 30},
         "tooltip": {
             "trigger": "axis",
             "confine": True,
@@ -103,7 +103,7 @@ def chart(
             "min": span_s[0] * 1000,
             "max": span_s[1] * 1000,
             "splitNumber": 6 if stacked else 4,
-            "axisLabel": {"hideOverlap": True, "formatter": _TIME_LABELS},
+            "axisLabel": {"hideOverlap": True, "margin": 12, "formatter": _TIME_LABELS},
             "axisLine": {"lineStyle": {"color": "#8d99a866"}},
             "axisTick": {"show": False},
         },

@@ -79,7 +79,7 @@ class AwsCommand:
         """The same call by AWS's CLI, for a POSIX shell."""
         words = ["aws", self.service, self.operation.replace("_", "-")]
         for name, value in self.parameters.items():
-            words += _option(xform_name(name, "-"), value)
+            words += option(xform_name(name, "-"), value)
         return shlex.join(words)
 
     async def run(self, fleet: Fleet) -> str:
@@ -90,7 +90,8 @@ class AwsCommand:
         return ""
 
 
-def _option(name: str, value: object) -> list[str]:
+def option(name: str, value: object) -> list[str]:
+    """A long option's words. A value that looks like an option is joined to it."""
     if isinstance(value, bool):
         return [f"--{name}" if value else f"--no-{name}"]
     text = value if isinstance(value, str) else json.dumps(value)

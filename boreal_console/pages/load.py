@@ -113,11 +113,11 @@ def _chart(tab: Tab, load: _Load, report: Report) -> Node:
         explanation = "They appear a few seconds after an instance starts. A paused one has none."
         return card(title, empty("schedule", "No samples in this range", explanation), aside=aside)
     bar_s = max(_BAR_S[tab.selection.range], report.period_s)
-    series = [
+    series = [  # by name, so that the layers keep their places when the ranking changes
         Series(name=x.name, color=wait_color(x.name), points=bars(report.times, x.points, bar_s))
-        for x in report.waits
+        for x in sorted(report.waits, key=lambda x: (x.name == insights.OTHER, x.name))
     ]
-    span_s = (report.times[0] // bar_s * bar_s, -(-report.times[-1] // bar_s) * bar_s)
+    span_s = ((report.times[0] - 1) // bar_s * bar_s, -(-report.times[-1] // bar_s) * bar_s)
     unit = f"sessions, mean of {format_seconds(bar_s)}"
     waits = legend((each.name, wait_color(each.name), number(each.load)) for each in report.waits)
     total = node(".total", node("b", number(report.load)), "on average")

@@ -18,7 +18,7 @@ from boreal.errors import BadUsage
 from boreal.local.cluster import POSTGRES_PORT, ClusterConfig
 from boreal.names import DATABASES, FIRST, MASTER_USER
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry
-from boreal_console.commands import AwsCommand, boreal
+from boreal_console.commands import AwsCommand, boreal, option
 from boreal_console.fleet import Fleet, described, identifier_of
 from boreal_console.sql.data_api import DataApiSession
 from boreal_console.sql.execution import Login, Session
@@ -100,7 +100,7 @@ def _arguments(engine: str, user: str, database: str, text: str) -> list[str]:
         ("user", "database", "execute") if engine == MYSQL else ("username", "dbname", "command")
     )
     pairs = zip(names, (user, database, text), strict=True)
-    return [f"--{name}={value}" for name, value in pairs if value]
+    return [word for name, value in pairs if value for word in option(name, value)]
 
 
 def _address(fleet: Fleet, entry: CatalogEntry, given: str) -> tuple[str, int]:

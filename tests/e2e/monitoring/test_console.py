@@ -170,7 +170,8 @@ async def test_markup_stays_text(page, database, account):
     await expect(results.get_by_role("columnheader")).to_have_text(MARKUP)
     await expect(results.get_by_role("cell")).to_have_text(MARKUP)
     command = shlex.split(await results.get_by_label("Command").inner_text())
-    assert command[-1].endswith(f"=select '{MARKUP}' as {quoted}")
+    assert command[-1] == f"select '{MARKUP}' as {quoted}"
+    assert database.cluster.boreal(command[1], *command[-2:]).count(MARKUP) == 2
     await run_sql(page, f"select {quoted}")
     await expect(results.get_by_role("alert")).to_contain_text(MARKUP)
 

@@ -6,8 +6,10 @@ Method: values in, values out.
 from __future__ import annotations
 
 import shlex
+import sys
 
 import pytest
+from click.testing import CliRunner
 
 from boreal.client.control import RemoteCluster
 from boreal.errors import BadUsage
@@ -15,6 +17,7 @@ from boreal.local.process_record import ProcessState
 from boreal.names import ZONES
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry
 from boreal.rpc.generated.control_pb2 import ClusterStatus
+from boreal_cli.main import main
 from boreal_console import actions
 from boreal_console.charts import bars
 from boreal_console.clone_tree import descendants, tree
@@ -36,6 +39,12 @@ def remote_fleet(runtime=""):
 def entry(name, source="", *, source_uid="", snapshot=False):
     origin = {"source": source, "source_uid": source_uid or source}
     return CatalogEntry(spec={"name": name, "uid": name, "origin": origin, "snapshot": snapshot})
+
+
+def test_without_nicegui_the_command_says_what_to_install(monkeypatch, tmp_path):
+    monkeypatch.setitem(sys.modules, "nicegui", None)
+    done = CliRunner().invoke(main, ["console", f"--data-dir={tmp_path}"])
+    assert (done.exit_code, "boreal[console]" in done.output) == (2, True)
 
 
 def test_a_url_has_what_differs_from_the_defaults():
