@@ -10,7 +10,7 @@ from typing import Final
 
 from nicegui import ui
 
-from boreal.errors import BorealError
+from boreal.errors import BorealError, UnknownOutcome
 from boreal_console import dialogs
 from boreal_console.commands import Action
 from boreal_console.fleet import Fleet
@@ -95,6 +95,8 @@ class Tab:
         report("running", WARNING)
         try:
             report("done", GOOD, await command.run(self.fleet))
+        except UnknownOutcome as error:
+            report("outcome unknown", BAD, sentence(error.message))
         except BorealError as error:
             report("failed", BAD, sentence(error.message))
         else:

@@ -95,7 +95,8 @@ class _Editor:
         return await execution.run(session, text, cancelled), command
 
     def _show(self, outcome: Outcome, command: str) -> None:
-        state = badge("failed", BAD) if outcome.error else badge("done", GOOD)
+        problem = "outcome unknown" if outcome.unknown else "failed"
+        state = badge(problem, BAD) if outcome.error else badge("done", GOOD)
         took = node("span.detail", f"{number(outcome.seconds * 1000)} ms, with the login")
         left_out = outcome.statements - len(outcome.results)
         messages = [

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, Protocol
 
-from boreal.errors import BorealError
+from boreal.errors import BorealError, UnknownOutcome
 from boreal_console.blocking import in_daemon_thread
 
 MOST_ROWS: Final = 1000
@@ -66,6 +66,8 @@ class Outcome:
         self.statements = 0
         self.messages: list[str] = []
         self.error = ""
+        self.unknown = False
+        """Whether, despite the error, the text may have committed."""
         self.seconds = 0.0
         self.stopping = threading.Event()
         """Set once the run is to end."""
@@ -130,6 +132,7 @@ def _execute(session: Session, text: str, outcome: Outcome) -> None:
         session.execute(text, outcome)
     except BorealError as error:
         outcome.error = _shortened(error.message)
+        outcome.unknown = isinstance(error, UnknownOutcome)
 
 
 async def _stop(session: Session, outcome: Outcome, work: asyncio.Future[None]) -> None:
@@ -146,6 +149,7 @@ async def _stop(session: Session, outcome: Outcome, work: asyncio.Future[None]) 
                 await asyncio.wait((work,), timeout=_CANCEL_AGAIN_S)
     except TimeoutError:
         if not work.done():
+            outcome.unknown = True
             outcome.error = (
                 f"The server did not confirm the cancellation{problem}. The statement may still "
                 "run, and may commit."

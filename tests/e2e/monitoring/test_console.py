@@ -123,9 +123,9 @@ async def test_a_failover_by_keyboard(page, reader):
             await page.keyboard.press(key)
         await expect(dialog).to_have_count(0)
         await expect(failover).to_be_focused()
+    await expect(page.locator(".outcome")).to_contain_text(f"{reader} is the writer")
     await expect(group(page, "Writer")).to_contain_text(reader)
     await expect(page.get_by_text("failover completed").first).to_be_visible()
-    await expect(page.locator(".outcome")).to_contain_text(f"{reader} is the writer")
     await expect(failover).to_be_focused()
 
 
