@@ -9,7 +9,7 @@ from pathlib import Path
 
 from boreal.client.control import connect, if_reachable
 from boreal.errors import BadUsage
-from boreal.local import cluster
+from boreal.local import aws, cluster
 from boreal.local.aws import NAME as AWS
 from boreal.local.cluster import ClusterConfig, where_option
 from boreal.local.command_lines import (
@@ -24,7 +24,7 @@ from boreal.local.data_dir import delete_files, has_cluster, prepared, remove_pa
 from boreal.local.processes import LocalProcesses
 from boreal.local.tls_files import certify
 from boreal.names import CACHE_RECORD, CONTROL, ENDPOINTS
-from boreal_cli.aws import serve_if_used
+from boreal_cli.aws import serve, serve_if_used
 from boreal_cli.interrupt import on_interrupt
 from boreal_cli.prepare import UpOptions, prepare_config
 from boreal_cli.reporter import Reporter, Silent
@@ -172,6 +172,10 @@ def restart(
 def _restart(
     config: ClusterConfig, name: str, processes: LocalProcesses, reporter: Reporter
 ) -> int:
+    if name == AWS and (service := aws.find(config.fleet)):
+        pid = processes.restart(name, aws.command_line(config, service))
+        serve(config)  # waits until it listens
+        return pid
     writes = is_instance(name) and asyncio.run(_wrote_last(config, name))
     pid = processes.restart(name, command_line(config, name))
     asyncio.run(Start(config, processes, reporter).await_one(name, pid, writes=writes))
