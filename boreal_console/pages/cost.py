@@ -73,7 +73,8 @@ def _figures(bill: Bill) -> Node:
 
 def _bills(bill: Bill) -> Node:
     most = max(charges.total for each in bill.clusters for charges in _both(each).values()) or 1
-    rows = (_row(each, kind, most) for each in bill.clusters for kind in _both(each))
+    clusters = sorted(bill.clusters, key=lambda each: -round(each.standard.total))
+    rows = (_row(each, kind, most) for each in clusters for kind in _both(each))
     amounts = (*(f"{name}>" for name in _PARTS), f"Total, {bill.prices.currency}>")
     return node(".bills", table(("Cluster", "Storage type", "", *amounts, ">"), rows))
 
