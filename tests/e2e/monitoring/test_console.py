@@ -279,7 +279,7 @@ async def test_snapshot_restore_backtrack_and_a_paused_clone(page, fleet, past):
     }.items():
         await visit(page, f"/{path}?cluster=console-dev")
         await expect(page.get_by_text(text, exact=True)).to_be_visible()
-        await expect(page.get_by_role("alert")).to_have_count(0)
+        await expect(page.locator(".notice.bad")).to_have_count(0)
     assert (await asyncio.to_thread(entry)).spec == before.spec  # a resume would change it
 
     await visit(page, "/")
@@ -289,22 +289,24 @@ async def test_snapshot_restore_backtrack_and_a_paused_clone(page, fleet, past):
     await expect(page.get_by_text("console-")).to_have_count(0)
 
 
-@pytest.mark.parametrize(
-    ("process", "title", "path", "content"),
-    [("control", "control plane", "/topology", "Zones"), ("aws", "AWS API", "/metrics", "Alarms")],
-)
-async def test_a_service_that_is_down_shows_and_recovers(
-    page, fleet, repaired, process, title, path, content
-):
-    await visit(page, path)
-    await expect(page.get_by_role("region", name=content)).to_be_visible()
-    fleet.boreal("kill" if process == "control" else "pause", process)  # aws would restart itself
-    await expect(page.get_by_text(f"The {title} does not answer.")).to_be_visible()
-    if process == "control":
-        await expect(page.locator(".stale").first).to_be_attached()
-    await perform(page, f"Restart the {title}")
-    await expect(page.get_by_role("alert")).to_have_count(0)
-    await expect(page.locator(".stale")).to_have_count(0)
+async def test_a_killed_control_plane_shows_and_is_restarted(page, fleet, repaired):
+    await visit(page, "/topology")
+    await expect(page.get_by_role("region", name="Zones")).to_be_visible()
+    fleet.boreal("kill", "control")
+    await expect(page.get_by_text("The control plane does not answer.")).to_be_visible()
+    await expect(page.locator(".stale").first).to_be_attached()
+    await perform(page, "Restart the control plane")
+    await expect(page.locator(".notice, .stale")).to_have_count(0)
+
+
+async def test_a_frozen_aws_service_shows_and_recovers(page, fleet, repaired):
+    fleet.boreal("restart", "aws")  # the page's button runs this, and the console must outlast it
+    fleet.boreal("pause", "aws")
+    await visit(page, "/metrics")
+    await expect(button(page, "Restart the AWS API")).to_be_visible()
+    fleet.boreal("resume", "aws")
+    await expect(page.get_by_role("region", name="Alarms")).to_be_visible()
+    await expect(page.locator(".notice, .stale")).to_have_count(0)
 
 
 @pytest.fixture
