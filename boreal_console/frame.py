@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
@@ -43,7 +44,8 @@ PAGES: Final = (
 )
 _THEMES: Final = {"": "Auto", "light": "Light", "dark": "Dark"}
 _EVERY_S: Final = 2.0
-_PING_S: Final = 4.0
+_PING_S: Final = 8.0
+"""Not stretched on a busy machine: the notice must not take a minute to appear."""
 _TOP: Final = (
     node("a.skip", "Skip to content", href="#content"),
     node(".brand", node("span.mark"), "Boreal"),
@@ -128,10 +130,10 @@ class _Frame:
     async def _ask_aws(self) -> list[Node | None]:
         problem = None
         try:
-            await self._tab.fleet.with_aws(_ping, _PING_S)
+            await asyncio.wait_for(self._tab.fleet.with_aws(_ping), _PING_S)
         except BadUsage as error:
             problem = notice(sentence(error.message))
-        except BorealError:
+        except (BorealError, TimeoutError):
             message = "The AWS API does not answer. Load, metrics, logs and cost need it."
             problem = notice(message, BAD, self._restart("aws", "the AWS API"))
         return self._found("AWS API", problem)
