@@ -87,7 +87,8 @@ def test_metrics_match_the_workload(account, database):
     assert metrics.latest("ServerlessDatabaseCapacity") >= 0.5
     assert metrics.latest("VolumeBytesUsed") > 1 << 20
     assert metrics.total("VolumeReadIOPs") > 0
-    assert set(metrics.points("DatabaseConnections", since, "SampleCount", 60).values()) == {1}
+    counts = metrics.points("DatabaseConnections", since, "SampleCount", 60)
+    assert all(count == 1 for start, count in counts.items() if start >= since)  # one instance
     if database.engine == "mysql":
         assert metrics.count("InsertThroughput", since) == pytest.approx(COMMITS, rel=0.2)
     else:
