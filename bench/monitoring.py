@@ -1,20 +1,25 @@
-"""`python -m bench.monitoring`: transactions per second with all monitoring on, and with none.
+"""`python -m bench.monitoring`: transactions per second with all monitoring on, and off.
 
-One cluster runs both in turns. "On" is Performance Insights, every log export but the general log,
-Enhanced Monitoring each second, metrics and an alarm. "Off" has no AWS service at all. The order
-alternates from round to round, so that a drift of the machine or of the tables cancels out.
+One load runs throughout, and Performance Insights, the log exports and Enhanced Monitoring are
+switched on and off every few seconds. Separate runs would differ by more than the effect. The order
+within each round is random, so that checkpoints do not favour one side. CloudWatch's metrics and an
+alarm cannot be switched off, so the CPU time of the whole AWS service is reported too.
 """
 
 from __future__ import annotations
 
 import json
 import math
-from collections.abc import Callable, Iterator, Sequence
+import random
+import time
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import closing, contextmanager
-from datetime import UTC, datetime, timedelta
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 from statistics import fmean, stdev
-from typing import Any
 
 import click
 import psutil
@@ -26,14 +31,16 @@ from boreal.client.aws import AwsClient
 from boreal.engines import MYSQL
 from boreal.errors import ProcessFailed
 from boreal.local import aws, cluster
-from boreal.local.processes import LocalProcesses
 from boreal.names import FIRST
-from boreal.waiting import wait_until
 from boreal_cli.aws import serve
+from lab.sessions import Session, connect
 
 _TABLES = sysbench.Tables(count=4, rows=50_000)
 _SCALE = 10
 _TIMEOUT_S = 120.0
+_WARM_UP_S = 10
+_SWITCH_S = 1.5
+"""Not measured: an agent follows a change at its next sample."""
 _TRUST = {
     "Version": "2012-10-17",
     "Statement": {
@@ -43,50 +50,51 @@ _TRUST = {
     },
 }
 
-Load = Callable[[], float]
-"""Runs one turn, and returns its transactions per second."""
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Workload:
+    """A filled cluster of one engine."""
+
+    boreal: Boreal
+    metadata: Mapping[str, object]
+    run: Callable[[], object]
+    commits: str
+    """A query for a counter of the load's transactions, in its last column."""
+    exports: Sequence[str]
 
 
 @contextmanager
-def _loaded(engine: str, directory: Path, clients: int, seconds: int) -> Iterator[tuple[Any, ...]]:
-    """Yield a filled cluster, its `Load` and the run's metadata."""
+def _workload(engine: str, directory: Path, clients: int, seconds: int) -> Iterator[Workload]:
     if engine == MYSQL:
         sysbench.require()
         slow = ("--setting=slow_query_log=ON", "--setting=long_query_time=1")
         with harness.fresh_mysql(directory, slow) as (_, boreal, metadata):
             sysbench.fill(boreal.target, _TABLES)
-
-            def run_sysbench() -> float:
-                return sysbench.run(boreal.target, _TABLES, clients=clients, seconds=seconds).tps
-
-            yield boreal, run_sysbench, metadata
+            yield Workload(
+                boreal=boreal,
+                metadata=metadata,
+                run=partial(sysbench.run, boreal.target, _TABLES, clients=clients, seconds=seconds),
+                commits="show global status like 'Com_commit'",
+                exports=("error", "slowquery"),
+            )
         return
     options = ("--setting=log_min_duration_statement=1s",)
     with harness.fresh_cluster(directory, options) as (binaries, boreal, metadata):
         load.fill(binaries, boreal.target, _SCALE, _TIMEOUT_S)
         arguments = ("-N", "--no-vacuum", f"--client={clients}", f"--time={seconds}")
+        yield Workload(
+            boreal=boreal,
+            metadata=metadata,
+            run=partial(load.pgbench, binaries, boreal.target, arguments, seconds + _TIMEOUT_S),
+            commits="select pg_snapshot_xmax(pg_current_snapshot())::text",
+            exports=("postgresql",),
+        )
 
-        def run_pgbench() -> float:
-            output = load.pgbench(binaries, boreal.target, arguments, seconds + _TIMEOUT_S)
-            return load.parse_summary(output).tps
 
-        yield boreal, run_pgbench, metadata
-
-
-def _enable(client: AwsClient, engine: str) -> None:
+def _prepare(client: AwsClient) -> str:
+    """Create an alarm and the monitoring role. Return the role's ARN."""
     trust = json.dumps(_TRUST)
     role = client.call("iam", "create_role", RoleName="monitoring", AssumeRolePolicyDocument=trust)
-    client.call(
-        "rds",
-        "modify_db_cluster",
-        DBClusterIdentifier=FIRST,
-        EnablePerformanceInsights=True,
-        MonitoringInterval=1,
-        MonitoringRoleArn=role["Role"]["Arn"],
-        CloudwatchLogsExportConfiguration={
-            "EnableLogTypes": ["error", "slowquery"] if engine == MYSQL else ["postgresql"]
-        },
-    )
     client.call(
         "cloudwatch",
         "put_metric_alarm",
@@ -100,6 +108,19 @@ def _enable(client: AwsClient, engine: str) -> None:
         Threshold=1,
         ComparisonOperator="GreaterThanThreshold",
     )
+    return str(role["Role"]["Arn"])
+
+
+def _switch(client: AwsClient, role: str, exports: Sequence[str], *, on: bool) -> None:
+    client.call(
+        "rds",
+        "modify_db_cluster",
+        DBClusterIdentifier=FIRST,
+        EnablePerformanceInsights=on,
+        MonitoringInterval=int(on),
+        **({"MonitoringRoleArn": role} if on else {}),
+        CloudwatchLogsExportConfiguration={"EnableLogTypes" if on else "DisableLogTypes": exports},
+    )
 
 
 def _load_points(client: AwsClient, since: datetime) -> list[float]:
@@ -112,70 +133,73 @@ def _load_points(client: AwsClient, since: datetime) -> list[float]:
         Identifier=instance["DbiResourceId"],
         MetricQueries=[{"Metric": "db.load.avg"}],
         StartTime=since,
-        EndTime=datetime.now(UTC) + timedelta(seconds=1),
+        EndTime=datetime.now(UTC),
         PeriodInSeconds=1,
     )["MetricList"]
     return [point["Value"] for point in found["DataPoints"] if "Value" in point]
 
 
-def _monitored(boreal: Boreal, run: Load) -> dict[str, float]:
-    """One turn with the service, from its first samples on."""
-    started = datetime.now(UTC)
-    with closing(AwsClient(serve(cluster.load(boreal.directory)).environment)) as client:
-        wait_until(
-            lambda: len(_load_points(client, started)) > 1,
-            timeout_s=_TIMEOUT_S,
-            otherwise=lambda: ProcessFailed("Performance Insights takes no samples"),
-            poll_s=0.5,
-        )
-        service = psutil.Process(boreal.pids()[aws.NAME])
-        began, _ = datetime.now(UTC), service.cpu_percent()
-        tps, cpu_percent = run(), service.cpu_percent()
-        sampled = fmean(_load_points(client, began))
-    LocalProcesses(boreal.directory).stop(aws.NAME)
-    return {"on_tps": tps, "service_cpu_percent": cpu_percent, "sampled_load": sampled}
-
-
-def _round(boreal: Boreal, run: Load, number: int) -> dict[str, float]:
-    found: dict[str, float] = {}
-    for monitored in (False, True) if number % 2 else (True, False):
-        harness.drain(boreal)
-        found |= _monitored(boreal, run) if monitored else {"off_tps": run()}
-    harness.log(f"round {number + 1}: {found['on_tps']:,.0f} tps on, {found['off_tps']:,.0f} off")
-    return found
+def _rounds(
+    workload: Workload, client: AwsClient, running: Future[object], seconds: int, session: Session
+) -> Iterator[dict[str, float]]:
+    """Measure until the load ends. The round in which it does is left out."""
+    role, chance = _prepare(client), random.Random(1)
+    service = psutil.Process(workload.boreal.pids()[aws.NAME])
+    time.sleep(_WARM_UP_S)
+    while True:
+        found = {}
+        for side in chance.sample(("on", "off"), 2):
+            _switch(client, role, workload.exports, on=side == "on")
+            time.sleep(_SWITCH_S)
+            service.cpu_percent()
+            began, before = time.monotonic(), int(session.run(workload.commits)[0][-1])
+            time.sleep(seconds)
+            commits = int(session.run(workload.commits)[0][-1]) - before
+            found[f"{side}_tps"] = commits / (time.monotonic() - began)
+            found[f"{side}_service_cpu_percent"] = service.cpu_percent()
+        if running.done():
+            running.result()
+            return
+        harness.log(f"{found['on_tps']:,.0f} tps on, {found['off_tps']:,.0f} off")
+        yield found
 
 
 def summary(rounds: Sequence[dict[str, float]]) -> str:
     """The geometric mean of the rounds' ratios, with its standard error."""
     logs = [math.log(each["on_tps"] / each["off_tps"]) for each in rounds]
     ratio, error = math.exp(fmean(logs)), stdev(logs) / math.sqrt(len(logs))
-    cpu_percent = fmean(each["service_cpu_percent"] for each in rounds)
+    on, off = (fmean(x[f"{side}_service_cpu_percent"] for x in rounds) for side in ("on", "off"))
     return (
-        f"With monitoring: {ratio:.3f} x (standard error {ratio * error:.3f}). "
-        f"The AWS service used {cpu_percent:.1f} % of a core."
+        f"With monitoring: {ratio:.3f} x (standard error {ratio * error:.3f}, {len(logs)} rounds). "
+        f"The AWS service used {on:.1f} % of a core, and {off:.1f} % without."
     )
 
 
 @click.command(context_settings={"show_default": True})
 @harness.engine_option
 @click.option("--clients", default=8, type=click.IntRange(1, 64))
-@click.option("--seconds", default=10, type=click.IntRange(2), help="Of each turn.")
-@click.option("--rounds", default=12, type=click.IntRange(2))
+@click.option("--seconds", default=3, type=click.IntRange(1, 10), help="Of each side of a round.")
+@click.option("--minutes", default=4, type=click.IntRange(2), help="Of the whole load.")
 @harness.dir_option
 @harness.results_option
 def main(
-    *, engine: str, clients: int, seconds: int, rounds: int, directory: Path, results: Path
+    *, engine: str, clients: int, seconds: int, minutes: int, directory: Path, results: Path
 ) -> None:
     """Measure a temporary cluster with `pgbench -N` or sysbench, and write a JSON file."""
-    with harness.command_errors(), _loaded(engine, directory, clients, seconds) as loaded:
-        boreal, run, metadata = loaded
-        with closing(AwsClient(serve(cluster.load(boreal.directory)).environment)) as client:
-            _enable(client, engine)
-        run()  # warms the caches
-        found = [_round(boreal, run, number) for number in range(rounds)]
-        plan = {"engine": engine, "clients": clients, "seconds": seconds}
-        path = harness.write_result(results, "monitoring", {**metadata, **plan, "rounds": found})
-    print(summary(found), f"Written to {path}", sep="\n")
+    began = datetime.now(UTC)
+    with (
+        harness.command_errors(),
+        ThreadPoolExecutor(1) as pool,  # ends last: the load stops with the cluster
+        _workload(engine, directory, clients, 60 * minutes) as workload,
+        closing(AwsClient(serve(cluster.load(workload.boreal.directory)).environment)) as client,
+        closing(connect(workload.boreal.dsn, 60 * minutes + _TIMEOUT_S)) as session,
+    ):
+        rounds = list(_rounds(workload, client, pool.submit(workload.run), seconds, session))
+        if len(_load_points(client, began)) < seconds * len(rounds):
+            raise ProcessFailed("Performance Insights did not sample while it was on")
+        plan = {"engine": engine, "clients": clients, "seconds": seconds, "rounds": rounds}
+        path = harness.write_result(results, "monitoring", {**workload.metadata, **plan})
+    print(summary(rounds), f"Written to {path}", sep="\n")
 
 
 if __name__ == "__main__":
