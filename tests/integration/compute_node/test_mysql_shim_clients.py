@@ -141,7 +141,9 @@ def test_a_handed_over_client_is_a_tcp_client_with_its_own_address(server, tls):
 
 
 def test_a_handed_over_client_is_not_localhost(server):
-    with offered(server) as (client, _), pytest.raises(pymysql.OperationalError, match="denied"):
+    # MySQL refuses an unknown account through a plugin that it picks at random.
+    refusal = r"denied|mysql_native_password' is not loaded"
+    with offered(server) as (client, _), pytest.raises(pymysql.OperationalError, match=refusal):
         pymysql.connect(user="root", defer_connect=True).connect(client)
 
 
