@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
@@ -22,6 +22,7 @@ from boreal.names import DEFAULT_TIER, FIRST, check_name, connection_string
 from boreal.rpc.generated import control_pb2
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec, ClusterState, Origin
 from boreal.types import format_lsn
+from boreal_cli.imports.record import Stage, record_of
 from boreal_cli.prepare import check_prerequisites
 from boreal_cli.reporter import Reporter
 from boreal_cli.starting import Start
@@ -135,6 +136,13 @@ async def listed(place: Place) -> Sequence[control_pb2.ClusterSummary]:
         return await of_control_plane(remote.clusters(), place)
 
 
+async def unfinished_imports(place: Place) -> dict[str, Stage]:
+    """The stage of each, by cluster."""
+    async with connect(place) as control:
+        entries = (await of_control_plane(control.catalog.listing(), place)).entries
+    return {each.spec.name: record.stage for each in entries if (record := record_of(each.spec))}
+
+
 def port_of(place: Place, name: str) -> int | None:
     """The writer endpoint's, of a cluster on this machine."""
     if not isinstance(place, ClusterConfig):
@@ -143,14 +151,21 @@ def port_of(place: Place, name: str) -> int | None:
     return cluster.load(home).postgres_port if (home / "cluster.json").exists() else None
 
 
-def to_lines(place: Place, found: Sequence[control_pb2.ClusterSummary], width: int) -> list[Line]:
+def to_lines(
+    place: Place,
+    found: Sequence[control_pb2.ClusterSummary],
+    imports: Mapping[str, Stage],
+    width: int,
+) -> list[Line]:
     """A table of them."""
     rows = [
         (
             Cell(each.name, "bold"),
             each.writer or Cell("a snapshot" if each.snapshot else "rests", "dim"),
             str(port_of(place, each.name) or ""),
-            each.source,
+            Cell(f"import: {imports[each.name]}", "yellow")
+            if each.name in imports
+            else each.source,
             format_lsn(each.lsn) if each.lsn else "",
             each.engine or POSTGRES,
             _at(each.made_unix_ms)[:_SECONDS] if each.made_unix_ms else "",
@@ -160,7 +175,9 @@ def to_lines(place: Place, found: Sequence[control_pb2.ClusterSummary], width: i
     return table(_COLUMNS, rows, width)
 
 
-def to_json(place: Place, found: Sequence[control_pb2.ClusterSummary]) -> list[dict[str, object]]:
+def to_json(
+    place: Place, found: Sequence[control_pb2.ClusterSummary], imports: Mapping[str, Stage]
+) -> list[dict[str, object]]:
     """For programs; null where nothing is known, or there is nothing."""
     return [
         {
@@ -172,6 +189,7 @@ def to_json(place: Place, found: Sequence[control_pb2.ClusterSummary]) -> list[d
             "postgres_port": port_of(place, each.name),
             "volume": each.volume_id or None,
             "source": each.source or None,
+            "import": imports.get(each.name),
             "lsn": format_lsn(each.lsn) if each.lsn else None,
             "made_at": _at(each.made_unix_ms) if each.made_unix_ms else None,
         }

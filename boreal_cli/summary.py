@@ -16,8 +16,9 @@ from boreal.names import DATABASES
 class Terminal:
     """Prints progress to the terminal."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, err: bool = False) -> None:
         self._began = time.monotonic()
+        self._err = err
 
     @property
     def elapsed_s(self) -> float:
@@ -26,11 +27,11 @@ class Terminal:
 
     def phase(self, text: str, seconds: float) -> None:
         """One line."""
-        click.echo(f"  {text:<52}{seconds:6.1f} s")
+        click.echo(f"  {text:<52}{seconds:6.1f} s", err=self._err)
 
     def notice(self, text: str) -> None:
         """One that stands out."""
-        click.secho(f"  note: {text}", fg="yellow")
+        click.secho(f"  note: {text}", fg="yellow", err=self._err)
 
 
 def card(config: ClusterConfig) -> str:

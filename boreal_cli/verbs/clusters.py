@@ -16,8 +16,8 @@ from boreal_cli.common import agrees, cluster_option, data_dir_option, not_empty
 _PAUSE_S = 300
 _WHEN = f"{FORMS}. Local time, unless it says otherwise."
 
-_PORT = click.option("--port", type=click.IntRange(1, 65534), help="The writer endpoint's.")
-_PAUSE = click.option(
+port_option = click.option("--port", type=click.IntRange(1, 65534), help="The writer endpoint's.")
+pause_option = click.option(
     "--pause-after",
     type=Duration(bare_seconds=True),
     default=_PAUSE_S,
@@ -25,6 +25,9 @@ _PAUSE = click.option(
     metavar="TIME",
     help="Stop its instances once nobody has been connected for so long; the next connection "
     "starts them again. 10min, 1h, or a number of seconds; 0 or never: never stop them.",
+)
+encrypt_option = click.option(
+    "--encrypt", is_flag=True, help="Encrypt its volume, and those of its clones, at rest."
 )
 _FROM = click.option(
     "--from",
@@ -76,11 +79,9 @@ def history(data_dir: Path, as_json: bool) -> None:
 @click.command()
 @data_dir_option
 @click.argument("name")
-@_PORT
-@_PAUSE
-@click.option(
-    "--encrypt", is_flag=True, help="Encrypt its volume, and those of its clones, at rest."
-)
+@port_option
+@pause_option
+@encrypt_option
 @click.option(
     "--engine",
     type=click.Choice(list(ENGINE_TITLES)),
@@ -108,8 +109,8 @@ def create(
 @click.argument("name")
 @_FROM
 @_AT
-@_PORT
-@_PAUSE
+@port_option
+@pause_option
 def clone(
     data_dir: Path,
     name: str,
@@ -136,8 +137,8 @@ def clone(
 @click.argument("name")
 @click.option("--to", "moment", type=When(), help=_WHEN)
 @click.option("--snapshot", metavar="NAME", callback=not_empty, help="What `boreal snapshot` kept.")
-@_PORT
-@_PAUSE
+@port_option
+@pause_option
 @click.pass_context
 def restore(
     context: click.Context,
@@ -194,10 +195,11 @@ def clusters(data_dir: Path, as_json: bool) -> None:
 
     place = place_of(data_dir)
     found = asyncio.run(all_of_them.listed(place))
+    imports = asyncio.run(all_of_them.unfinished_imports(place))
     if as_json:
-        click.echo(json.dumps(all_of_them.to_json(place, found), indent=2))
+        click.echo(json.dumps(all_of_them.to_json(place, found, imports), indent=2))
     else:
-        show(all_of_them.to_lines(place, found, room()))
+        show(all_of_them.to_lines(place, found, imports, room()))
 
 
 @click.command()
@@ -213,6 +215,8 @@ def drop(data_dir: Path, name: str, yes: bool) -> None:
 
     from boreal.names import FIRST
     from boreal_cli.clusters import drop as run
+    from boreal_cli.imports.destination import Destination
+    from boreal_cli.imports.run import release_source
     from boreal_cli.summary import Terminal
 
     place = place_of(data_dir)
@@ -220,4 +224,5 @@ def drop(data_dir: Path, name: str, yes: bool) -> None:
         raise BadUsage("that is the first cluster; `boreal delete` deletes it and all others")
     if not yes and not agrees(f"Delete {name} with all its data?"):
         raise BadUsage("nothing was deleted; answer y, or say --yes in a script")
+    release_source(Destination(place=place, name=name), Terminal())
     asyncio.run(run(place, name, Terminal()))

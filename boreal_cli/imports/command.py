@@ -1,0 +1,95 @@
+"""The dialogue of `boreal import`: what it asks, and what it prints after each step."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+import click
+
+from boreal.errors import BadUsage
+from boreal_cli.common import agrees
+from boreal_cli.imports import run, view
+from boreal_cli.imports.destination import Destination
+from boreal_cli.imports.kinds import open_source
+from boreal_cli.imports.record import Stage
+from boreal_cli.imports.source import LiveSource, Severity
+from boreal_cli.summary import Terminal
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Command:
+    """One run of the verb."""
+
+    destination: Destination
+    given: str
+    """The value of --from; it may hold a password."""
+    yes: bool
+    as_json: bool
+
+    def begin(
+        self, *, check_only: bool, port: int | None, pause_after_s: int, encrypt: bool
+    ) -> None:
+        """Check the source and, unless `check_only`, import it."""
+        name = self.destination.name
+        source = open_source(self.given, self.destination.place)
+        self.destination.check_available()
+        if not check_only:
+            self.destination.check_password()
+        findings = source.check()
+        severities = {finding.severity for finding in findings}
+        result = {"source": source.address, "findings": view.findings_json(findings)}
+        view.show_findings(findings, err=self.as_json)
+        if check_only or Severity.REFUSED in severities:
+            self._print({**result, "stage": "checked"})
+            if Severity.REFUSED in severities:
+                raise BadUsage("this source cannot be imported as it is; nothing was changed")
+            return
+        if Severity.LEFT_BEHIND in severities:
+            self._confirm("Import it without these?")
+        dsn = run.begin(
+            self.destination,
+            source,
+            self.given,
+            port=port,
+            pause_after_s=pause_after_s,
+            encrypt=encrypt,
+            reporter=Terminal(err=self.as_json),
+        )
+        if isinstance(source, LiveSource):
+            self._print({**result, "stage": Stage.FOLLOWING, "dsn": dsn}, view.next_step(name), dsn)
+        else:
+            self._print({**result, "stage": "finished", "dsn": dsn}, dsn)
+
+    def status(self) -> None:
+        """Show the stage and the lag."""
+        record, status = run.status(self.destination, self.given)
+        lines = view.status_lines(self.destination.name, record, status)
+        self._print(view.status_json(record, status), *lines)
+
+    def finish(self, wait_s: float) -> None:
+        """Cut over."""
+        seconds = run.finish(self.destination, self.given, wait_s, Terminal(err=self.as_json))
+        self._print(
+            {"stage": "finished", "cutover_s": round(seconds, 3)},
+            f"The cut-over took {seconds:.1f} s. Point your clients at {self.destination.name}.",
+        )
+
+    def abort(self) -> None:
+        """Remove all that the import has made."""
+        self.destination.unfinished()
+        self._confirm(f"End the import, and delete {self.destination.name} with all its data?")
+        run.abort(self.destination, self.given, Terminal(err=self.as_json))
+        self._print({"stage": "aborted"})
+
+    def _confirm(self, question: str) -> None:
+        if not self.yes and (self.as_json or not agrees(question)):
+            raise BadUsage("nothing was changed; answer y, or say --yes in a script")
+
+    def _print(self, result: Mapping[str, object], *lines: str) -> None:
+        if self.as_json:
+            click.echo(json.dumps({"name": self.destination.name, **result}, indent=2))
+        else:
+            for line in lines:
+                click.echo(line)

@@ -1,0 +1,18 @@
+"""Chooses the kind of source by the form of `--from`."""
+
+from __future__ import annotations
+
+import re
+
+from boreal.client.control import Place
+from boreal.errors import BadUsage
+from boreal_cli.imports.source import Source
+
+_SCHEME = re.compile(r"([A-Za-z][A-Za-z0-9+.-]*)://")
+
+
+def open_source(given: str, place: Place) -> Source:
+    """The source that a URL or a path names. It connects to nothing yet. BadUsage."""
+    scheme = found[1].lower() if (found := _SCHEME.match(given)) else ""
+    # `given` may hold a password, so no message repeats it.
+    raise BadUsage(f"--from cannot read {scheme or 'such'} sources into {place.name or 'here'}")

@@ -1,0 +1,55 @@
+"""An unfinished import, as the attributes of its cluster's catalog entry record it.
+
+The record is created with the entry and removed last, so a cluster without one is complete.
+"""
+
+from __future__ import annotations
+
+import json
+from dataclasses import asdict, dataclass, field
+from enum import StrEnum
+
+from boreal.errors import BadUsage
+from boreal.rpc.generated.catalog_pb2 import ClusterSpec
+
+ATTRIBUTE = "import"
+
+
+class Stage(StrEnum):
+    """How far an import has come."""
+
+    COPYING = "copying"
+    """The command is copying, or was killed while it did."""
+    FOLLOWING = "following"
+    """The copy is complete, and the cluster applies the source's changes."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Record:
+    """What later commands need to know. Every client of the catalog can read it."""
+
+    stage: Stage
+    source: str
+    """`Source.address`."""
+    live: bool
+    token: str
+    pause_after_s: int
+    """The cluster's auto-pause once the import has finished."""
+    notes: dict[str, str] = field(default_factory=dict)
+
+    def store(self, spec: ClusterSpec) -> None:
+        """Put it into `spec`."""
+        spec.attributes[ATTRIBUTE] = json.dumps(asdict(self))
+
+
+def record_of(spec: ClusterSpec) -> Record | None:
+    """The cluster's unfinished import, if it has one."""
+    if ATTRIBUTE not in spec.attributes:
+        return None
+    try:
+        fields = json.loads(spec.attributes[ATTRIBUTE])
+        return Record(**{**fields, "stage": Stage(fields["stage"])})
+    except (ValueError, KeyError, TypeError) as error:
+        raise BadUsage(
+            f"the import into {spec.name} was begun by another version of Boreal; use that one"
+        ) from error

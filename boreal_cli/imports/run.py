@@ -1,0 +1,131 @@
+"""The steps of an import, for every kind of source: begin, status, finish and abort."""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+import time
+
+from boreal.errors import BadUsage, BorealError
+from boreal_cli import clusters
+from boreal_cli.imports.destination import Destination
+from boreal_cli.imports.kinds import open_source
+from boreal_cli.imports.record import Record, Stage, record_of
+from boreal_cli.imports.source import LiveSource, Source, Status
+from boreal_cli.interrupt import Interrupted
+from boreal_cli.reporter import Reporter, Silent
+
+_TOKEN_BYTES = 6
+
+
+def begin(
+    destination: Destination,
+    source: Source,
+    given: str,
+    *,
+    port: int | None,
+    pause_after_s: int,
+    encrypt: bool,
+    reporter: Reporter,
+) -> str:
+    """Create the cluster and copy a checked source into it; return its connection string.
+
+    A failure or Ctrl-C aborts the import.
+    """
+    record = Record(
+        stage=Stage.COPYING,
+        source=source.address,
+        live=isinstance(source, LiveSource),
+        token=secrets.token_hex(_TOKEN_BYTES),
+        pause_after_s=pause_after_s,
+    )
+    spec = clusters.new_spec(destination.name, "", None)
+    spec.engine, spec.encrypted = source.engine, encrypt
+    record.store(spec)
+    try:
+        dsn = clusters.create(destination.place, spec, port, 0, reporter)
+        if record.live:
+            destination.keep_source(given)
+        source.copy(destination.job(reporter))
+    except KeyboardInterrupt:
+        raise Interrupted(f"interrupted; {_undo(destination, record, given, reporter)}") from None
+    except BaseException:
+        reporter.notice(f"the import failed; {_undo(destination, record, given, reporter)}")
+        raise
+    if record.live:
+        destination.advance(record, Stage.FOLLOWING)
+    else:
+        destination.complete(record)
+    return dsn
+
+
+def _undo(destination: Destination, record: Record, given: str, reporter: Reporter) -> str:
+    """Abort the import of `record`, and say what is left."""
+    try:
+        entry = destination.entry()
+        found = record_of(entry.spec) if entry else None
+        if found and found.token == record.token:  # else the name is another command's
+            abort(destination, given, reporter)
+    except BorealError as error:
+        return f"it could not be undone: {error.message}"
+    return "nothing is left of it"
+
+
+def status(destination: Destination, given: str) -> tuple[Record, Status]:
+    """The stage of the import, and its lag."""
+    _, record = destination.unfinished()
+    if record.stage is Stage.COPYING:
+        return record, Status()
+    destination.check_password()
+    return record, _live_source(destination, record, given).status(destination.job(Silent()))
+
+
+def finish(destination: Destination, given: str, wait_s: float, reporter: Reporter) -> float:
+    """Cut over; return the seconds that it took."""
+    began = time.monotonic()
+    _, record = destination.unfinished()
+    if record.stage is Stage.COPYING:
+        raise BadUsage(
+            f"the copy into {destination.name} is not complete. If its command no longer runs, "
+            f"`boreal import {destination.name} --abort` removes it"
+        )
+    destination.check_password()
+    _live_source(destination, record, given).finish(destination.job(reporter), wait_s)
+    destination.complete(record)
+    return time.monotonic() - began
+
+
+def abort(destination: Destination, given: str, reporter: Reporter) -> None:
+    """Clean up the source, then drop the cluster. It stays if the source cannot be cleaned up."""
+    _, record = destination.unfinished()
+    if record.live:
+        source = _live_source(destination, record, given)
+        try:
+            source.abort(destination.job(reporter))
+        except BorealError as error:
+            raise BadUsage(
+                f"{error.message}\nRepeat `boreal import {destination.name} --abort` when the "
+                f"source answers, or give it up with `boreal drop {destination.name}`"
+            ) from error
+    asyncio.run(clusters.drop(destination.place, destination.name, reporter))
+
+
+def release_source(destination: Destination, reporter: Reporter) -> None:
+    """Before a cluster is dropped: clean up the source of its unfinished import, or say how."""
+    entry = destination.entry()
+    record = record_of(entry.spec) if entry else None
+    if entry is None or record is None or not record.live or entry.spec.deletion_protection:
+        return
+    source = _live_source(destination, record, "")
+    try:
+        source.abort(destination.job(reporter))
+    except BorealError as error:
+        hint = source.cleanup_hint(record.token)
+        reporter.notice(f"{record.source} was not cleaned up: {error.message}\n{hint}".strip())
+
+
+def _live_source(destination: Destination, record: Record, given: str) -> LiveSource:
+    source = open_source(given or destination.kept_source() or record.source, destination.place)
+    if source.address != record.source or not isinstance(source, LiveSource):
+        raise BadUsage(f"{destination.name} is imported from {record.source}; --from must match")
+    return source

@@ -1,0 +1,95 @@
+"""The verb that moves an existing database in."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import click
+
+from boreal.client.durations import Duration
+from boreal.errors import BadUsage
+from boreal.names import ENVIRONMENT_PREFIX, check_name
+from boreal_cli.common import data_dir_option, not_empty, on_command_line, place_of
+from boreal_cli.verbs.clusters import encrypt_option, pause_option, port_option
+
+_ONLY_AT_BEGIN = ("check", "port", "pause_after", "encrypt")
+
+
+@click.command("import")
+@data_dir_option
+@click.argument("name")
+@click.option(
+    "--from",
+    "source",
+    default="",
+    metavar="URL|PATH",
+    callback=not_empty,
+    help="A running server (postgresql://USER@HOST/DATABASE, mysql://...), or a dump or a backup.",
+)
+@click.option("--check", is_flag=True, help="Only list what would be refused or left behind.")
+@click.option("--finish", is_flag=True, help="Cut over, once writes to the source have stopped.")
+@click.option("--abort", is_flag=True, help="Clean up the source, and delete the cluster.")
+@click.option(
+    "--wait",
+    type=Duration(bare_seconds=True),
+    default=60,
+    show_default=True,
+    metavar="TIME",
+    help="How long --finish waits for writes to stop and for the last of them to arrive.",
+)
+@port_option
+@pause_option
+@encrypt_option
+@click.option(
+    "--master-password-file",
+    type=click.Path(path_type=Path, dir_okay=False, exists=True),
+    envvar=f"{ENVIRONMENT_PREFIX}_MASTER_PASSWORD_FILE",
+    help="Holds the master user's password; needed with --control.",
+)
+@click.option("--yes", is_flag=True, help="Do not ask; for scripts.")
+@click.option("--json", "as_json", is_flag=True, help="For programs.")
+def import_(
+    *,
+    data_dir: Path,
+    name: str,
+    source: str,
+    check: bool,
+    finish: bool,
+    abort: bool,
+    wait: int,
+    port: int | None,
+    pause_after: int,
+    encrypt: bool,
+    master_password_file: Path | None,
+    yes: bool,
+    as_json: bool,
+) -> None:
+    """Move an existing database into a new cluster, from a running server or from files.
+
+    Checks the source first, and lists what would be left behind. The cluster follows a running
+    server until --finish. Without options, shows the stage and the lag of an unfinished import.
+    """
+    from boreal_cli.imports.command import Command
+    from boreal_cli.imports.destination import Destination
+
+    check_name(name)
+    if finish and abort:
+        raise BadUsage("say --finish or --abort, not both")
+    begins = bool(source) and not finish and not abort
+    context = click.get_current_context()
+    for option in _ONLY_AT_BEGIN:
+        if not begins and on_command_line(context, option):
+            raise BadUsage(
+                f"--{option.replace('_', '-')} is for the start of an import, with --from"
+            )
+    password = master_password_file.read_text().strip() if master_password_file else ""
+    destination = Destination(place=place_of(data_dir), name=name, master_password=password)
+    command = Command(destination=destination, given=source, yes=yes, as_json=as_json)
+    if begins:
+        command.begin(check_only=check, port=port, pause_after_s=pause_after, encrypt=encrypt)
+    elif finish:
+        command.finish(wait)
+    elif abort:
+        command.abort()
+    else:
+        command.status()
