@@ -81,9 +81,14 @@ class Destination:
             remember=remember,
         )
 
-    def advance(self, record: Record, stage: Stage) -> None:
-        """Record that the import has reached `stage`."""
-        self._change(record, lambda now, spec: replace(now, stage=stage).store(spec))
+    def follow(self, record: Record) -> None:
+        """Record that the copy is complete."""
+        volume_id = self.unfinished()[0].state.volume_id
+
+        def change(now: Record, spec: ClusterSpec) -> None:
+            replace(now, stage=Stage.FOLLOWING, volume_id=volume_id).store(spec)
+
+        self._change(record, change)
 
     def complete(self, record: Record) -> None:
         """Make it an ordinary cluster."""

@@ -35,6 +35,8 @@ class Record:
     token: str
     pause_after_s: int
     """The cluster's auto-pause once the import has finished."""
+    volume_id: str = ""
+    """The cluster's when the copy was complete. A backtrack changes it."""
     notes: dict[str, str] = field(default_factory=dict)
 
     def store(self, spec: ClusterSpec) -> None:

@@ -5,17 +5,22 @@ from __future__ import annotations
 import asyncio
 import secrets
 import time
+from copy import deepcopy
+from functools import partial
 
 from boreal.errors import BadUsage, BorealError
+from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec
 from boreal_cli import clusters
 from boreal_cli.imports.destination import Destination
 from boreal_cli.imports.kinds import open_source
 from boreal_cli.imports.record import Record, Stage, record_of
-from boreal_cli.imports.source import LiveSource, Source, Status
+from boreal_cli.imports.source import CopyInterrupted, LiveSource, Source, Status
 from boreal_cli.interrupt import Interrupted
 from boreal_cli.reporter import Reporter, Silent
 
 _TOKEN_BYTES = 6
+_ATTEMPTS = 3
+_BACKTRACKED = "the cluster was backtracked, and may lack changes; use --abort and import again"
 
 
 def begin(
@@ -30,8 +35,28 @@ def begin(
 ) -> str:
     """Create the cluster and copy a checked source into it; return its connection string.
 
-    A failure or Ctrl-C aborts the import.
+    A failure or Ctrl-C aborts the import. After the restart of a server it starts over.
     """
+    spec = clusters.new_spec(destination.name, "", None)
+    spec.engine, spec.encrypted = source.engine, encrypt
+    attempt = partial(_attempt, destination, source, given, spec, port, pause_after_s, reporter)
+    for _ in range(_ATTEMPTS - 1):
+        try:
+            return attempt()
+        except CopyInterrupted as error:
+            reporter.notice(f"starting over: {error.message}")
+    return attempt()
+
+
+def _attempt(
+    destination: Destination,
+    source: Source,
+    given: str,
+    spec: ClusterSpec,
+    port: int | None,
+    pause_after_s: int,
+    reporter: Reporter,
+) -> str:
     record = Record(
         stage=Stage.COPYING,
         source=source.address,
@@ -39,8 +64,7 @@ def begin(
         token=secrets.token_hex(_TOKEN_BYTES),
         pause_after_s=pause_after_s,
     )
-    spec = clusters.new_spec(destination.name, "", None)
-    spec.engine, spec.encrypted = source.engine, encrypt
+    spec = deepcopy(spec)
     record.store(spec)
     try:
         dsn = clusters.create(destination.place, spec, port, 0, reporter)
@@ -53,7 +77,7 @@ def begin(
         reporter.notice(f"the import failed; {_undo(destination, record, given, reporter)}")
         raise
     if record.live:
-        destination.advance(record, Stage.FOLLOWING)
+        destination.follow(record)
     else:
         destination.complete(record)
     return dsn
@@ -73,9 +97,11 @@ def _undo(destination: Destination, record: Record, given: str, reporter: Report
 
 def status(destination: Destination, given: str) -> tuple[Record, Status]:
     """The stage of the import, and its lag."""
-    _, record = destination.unfinished()
+    entry, record = destination.unfinished()
     if record.stage is Stage.COPYING:
         return record, Status()
+    if _was_backtracked(entry, record):
+        return record, Status(problems=(_BACKTRACKED,))
     destination.check_password()
     return record, _live_source(destination, record, given).status(destination.job(Silent()))
 
@@ -83,7 +109,9 @@ def status(destination: Destination, given: str) -> tuple[Record, Status]:
 def finish(destination: Destination, given: str, wait_s: float, reporter: Reporter) -> float:
     """Cut over; return the seconds that it took."""
     began = time.monotonic()
-    _, record = destination.unfinished()
+    entry, record = destination.unfinished()
+    if _was_backtracked(entry, record):
+        raise BadUsage(_BACKTRACKED)
     if record.stage is Stage.COPYING:
         raise BadUsage(
             f"the copy into {destination.name} is not complete. If its command no longer runs, "
@@ -122,6 +150,10 @@ def release_source(destination: Destination, reporter: Reporter) -> None:
     except BorealError as error:
         hint = source.cleanup_hint(record.token)
         reporter.notice(f"{record.source} was not cleaned up: {error.message}\n{hint}".strip())
+
+
+def _was_backtracked(entry: CatalogEntry, record: Record) -> bool:
+    return bool(record.volume_id) and entry.state.volume_id != record.volume_id
 
 
 def _live_source(destination: Destination, record: Record, given: str) -> LiveSource:

@@ -11,10 +11,17 @@ from typing import Protocol, runtime_checkable
 from rich.console import Console
 from rich.progress import BarColumn, DownloadColumn, Progress, TextColumn
 
+from boreal.errors import Failed
 from boreal.names import MASTER_USER
 from boreal_cli.reporter import Reporter
 
 _NAMES_SHOWN = 8
+
+
+class CopyInterrupted(Failed):
+    """A server went away during `Source.copy`, and is back. The caller aborts and starts over."""
+
+    retryable = True
 
 
 class Severity(StrEnum):

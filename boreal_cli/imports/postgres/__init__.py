@@ -1,0 +1,1 @@
+"""Imports from a running PostgreSQL: `oneshot` copies it, and `live` also follows its changes."""

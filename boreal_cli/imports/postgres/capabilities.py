@@ -1,0 +1,60 @@
+"""What the instances of a new cluster will have, known before it exists."""
+
+from __future__ import annotations
+
+import locale
+import re
+from dataclasses import dataclass
+from typing import Self
+
+from boreal.client.control import Place
+from boreal.engines.postgres import extensions
+from boreal.engines.postgres.installation import BUNDLED, bundled, obtain
+from boreal.local.cluster import ClusterConfig
+
+_EVERYWHERE = re.compile(r"C|POSIX|C\.utf-?8", re.IGNORECASE)
+_TRUSTED = re.compile(
+    r"^\s*(trusted\s*=\s*'?(true|on)|superuser\s*=\s*'?(false|off))", re.MULTILINE
+)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Capabilities:
+    """Remote instances are taken to run Boreal's image."""
+
+    extensions: frozenset[str]
+    """Those that the master user may create."""
+    icu: bool
+    is_local: bool
+
+    @classmethod
+    def of(cls, place: Place) -> Self:
+        """Inspect the fleet's installation."""
+        local = place if isinstance(place, ClusterConfig) else None
+        installed = obtain(local.postgres, local.engine_dir) if local else bundled()
+        controls = (installed.home / installed.share / "extension").glob("*.control")
+        trusted = {
+            path.stem
+            for path in controls
+            if _TRUSTED.search(extensions.control_file(path.stem, path.read_text()))
+        }
+        own = local is not None and local.postgres != BUNDLED
+        return cls(
+            extensions=frozenset({*trusted, "vector"}),
+            icu=own and b"ucol_open" in (installed.home / "bin" / "postgres").read_bytes(),
+            is_local=local is not None,
+        )
+
+    def has_locale(self, name: str) -> bool:
+        """Whether the instances' C library has it."""
+        if _EVERYWHERE.fullmatch(name):
+            return True
+        if not self.is_local or not name:
+            return False
+        before = locale.setlocale(locale.LC_COLLATE)
+        try:
+            locale.setlocale(locale.LC_COLLATE, name)
+        except locale.Error:
+            return False
+        locale.setlocale(locale.LC_COLLATE, before)
+        return True

@@ -1,0 +1,96 @@
+"""The copy of one database as of one snapshot: schema, rows, sequences and large objects."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager
+from functools import partial
+
+from boreal.errors import EngineError
+from boreal_cli.imports.postgres import schema, tables
+from boreal_cli.imports.postgres.capabilities import Capabilities
+from boreal_cli.imports.postgres.checks import relations
+from boreal_cli.imports.postgres.databases import configure_database, create_database, read_database
+from boreal_cli.imports.postgres.server import Server, Session, column, explained, run, value
+from boreal_cli.imports.source import Job, printable, progress
+from boreal_cli.reporter import Reporter
+
+LARGE_OBJECTS = "select count(*) from pg_largeobject_metadata"
+BEGIN_SNAPSHOT = "begin isolation level repeatable read read only"
+
+
+def major_version(session: Session) -> int:
+    """Such as 16."""
+    return session.info.server_version // 10_000
+
+
+@contextmanager
+def phase(reporter: Reporter, text: str) -> Iterator[None]:
+    """Report how long the block took, if it succeeds."""
+    began = time.monotonic()
+    yield
+    reporter.phase(printable(text), time.monotonic() - began)
+
+
+def copy_database(server: Server, source: Session, job: Job, capabilities: Capabilities) -> None:
+    """Copy what the open transaction of `source` sees, and end that. The roles exist already."""
+    database, found = read_database(source), tables.read_tables(source)
+    # TRUNCATE and table rewrites would hide rows from the snapshot.
+    tables.lock_tables(source, found, "access share")
+    views = column(source, relations("relkind = 'm' and relispopulated"))
+    snapshot = f"--snapshot={value(source, 'select pg_export_snapshot()')}"
+    dump = partial(schema.dump, server, major_version(source), snapshot)
+    with Server.of(job.target).session() as target:
+        create_database(target, database, capabilities)
+    with Server.of(job.target, database.name).session() as target, ExitStack() as dumps:
+        restore = schema.Restore(target, job.reporter)
+        with phase(job.reporter, f"{database.name}: schema"):
+            restore.run(dumps.enter_context(dump("--section=pre-data")))
+            indexes = dumps.enter_context(dump("--section=post-data"))
+        with phase(job.reporter, f"{database.name}: rows of {len(found)} tables"):
+            _copy_tables(source, target, found)
+            tables.set_sequences(target, tables.read_sequences(source))
+            if value(source, LARGE_OBJECTS):
+                with dump("--section=data", "--exclude-table-data=*.*") as large_objects:
+                    restore.run(large_objects)
+        run(source, "commit")  # the rest takes long, and must not hold up the source's vacuum
+        with phase(job.reporter, f"{database.name}: indexes, constraints, privileges"):
+            restore.run(each for each in indexes if not each.startswith(b"REFRESH MATERIALIZED"))
+            run(target, "analyze")
+            restore.finish()
+            configure_database(target, database, job.reporter)
+            _refresh(target, views, job.reporter)
+
+
+def _copy_tables(source: Session, target: Session, found: Sequence[tables.Table]) -> None:
+    """Progress is in bytes on the source's disk, which a table's text only approximates."""
+    with progress("copying rows", sum(table.size_bytes for table in found)) as show:
+        before_bytes = 0
+
+        def advance(table: tables.Table, sent_bytes: int) -> None:
+            show(before_bytes + min(sent_bytes, table.size_bytes))
+
+        for table in found:
+            tables.copy_rows(source, target, table, partial(advance, table))
+            before_bytes += table.size_bytes
+
+
+def _refresh(target: Session, views: Sequence[str], reporter: Reporter) -> None:
+    """Populate materialized views. One that reads another fails until that one is populated."""
+    # Their queries run as their owners, and may depend on both settings.
+    run(target, "reset search_path; set row_security = on")
+    waiting = list(views)
+    while waiting:
+        errors = {}
+        for view in waiting:
+            try:
+                with explained(f"{view} is not populated"):
+                    run(target, f"refresh materialized view {view}")
+            except EngineError as error:
+                errors[view] = error.message
+        if len(errors) == len(waiting):
+            for message in errors.values():
+                reporter.notice(message)
+            return
+        waiting = list(errors)

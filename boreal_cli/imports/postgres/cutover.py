@@ -1,0 +1,154 @@
+"""The cut-over: proves that the new cluster has all that the source has.
+
+It first watches the source until nothing writes. Then it locks the tables in SHARE mode, which lets
+queries go on, so that the source holds still while the last changes arrive. A writer that waits for
+those locks shows that writes have not stopped: the locks are released, and the watch begins again.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+
+from psycopg import errors
+
+from boreal.errors import NotNow
+from boreal_cli.imports.postgres import tables
+from boreal_cli.imports.postgres.checks import THIS_DATABASE
+from boreal_cli.imports.postgres.contents import phase
+from boreal_cli.imports.postgres.replication import Replication
+from boreal_cli.imports.postgres.server import Session, column, run, value
+from boreal_cli.imports.source import printable
+from boreal_cli.reporter import Reporter
+
+# ruff: noqa: S608 - the queries are composed of constants
+
+_QUIET_S = 1.0
+_POLL_S = 0.02
+_LOCK_TIMEOUT = "3s"
+"""Autovacuum gives way after deadlock_timeout, one second by default."""
+_WRITERS = f"""
+select distinct coalesce('pid ' || pid, 'a prepared transaction') from pg_locks
+where database = {THIS_DATABASE} and pid is distinct from pg_backend_pid()
+and mode in ('RowExclusiveLock', 'ShareRowExclusiveLock', 'ExclusiveLock', 'AccessExclusiveLock')
+and relation in (
+  select r.oid from pg_class r join pg_namespace n on n.oid = relnamespace
+  where relkind in ('r', 'p') and {tables.USER_SCHEMA})
+and (pid is null or pid in (select pid from pg_stat_activity where usesysid is not null))
+"""
+"""Sessions that hold or wait for a lock that writing takes. Autovacuum has no user."""
+
+
+class _StillWritten(NotNow):
+    """The message says how that shows."""
+
+
+class Cutover:
+    """One run of `--finish`. `observer` and `source` are two sessions with the source."""
+
+    def __init__(
+        self,
+        replication: Replication,
+        *,
+        source: Session,
+        observer: Session,
+        target: Session,
+        reporter: Reporter,
+        wait_s: float,
+    ) -> None:
+        self._replication, self._reporter = replication, reporter
+        self._source, self._observer, self._target = source, observer, target
+        self._deadline = time.monotonic() + wait_s
+        self._tables = tables.read_tables(source)
+
+    def run(self, check_schema: Callable[[], None], commit: Callable[[], None]) -> None:
+        """Call `commit` while the source is locked and both have the same rows and sequences.
+
+        NotNow if writes go on, or the last ones do not arrive in time.
+        """
+        while True:
+            try:
+                with phase(self._reporter, "writes to the source have stopped"):
+                    self._await_quiet()
+                with self._locked():
+                    self._equalize(check_schema)
+                    commit()
+            except _StillWritten as error:
+                if time.monotonic() > self._deadline:
+                    raise NotNow(
+                        f"the source is still written to ({error.message}). Stop its clients and "
+                        "repeat --finish; the import goes on meanwhile"
+                    ) from None
+            else:
+                return
+
+    def _await_quiet(self) -> None:
+        sequences = tables.read_sequences(self._observer)
+        applied = self._replication.applied_lsn(self._target)
+        until = time.monotonic() + _QUIET_S
+        while time.monotonic() < until:
+            time.sleep(_POLL_S)
+            self._check_no_writer()
+        self._check_sequences(sequences)
+        if applied != self._replication.applied_lsn(self._target):
+            lag_bytes = self._replication.lag_bytes(self._observer)
+            raise _StillWritten(f"changes are still arriving, with a lag of {lag_bytes:,} bytes")
+
+    @contextmanager
+    def _locked(self) -> Iterator[None]:
+        # An extension's tables belong to a superuser, and cannot be locked.
+        ours = [table for table in self._tables if table.condition is None]
+        with self._source.transaction():
+            run(self._source, f"set local lock_timeout = '{_LOCK_TIMEOUT}'")
+            try:
+                tables.lock_tables(self._source, ours, "share")
+            except (errors.LockNotAvailable, errors.DeadlockDetected):
+                raise _StillWritten("a transaction or a VACUUM holds a lock on a table") from None
+            yield
+
+    def _equalize(self, check_schema: Callable[[], None]) -> None:
+        sequences = tables.read_sequences(self._source)
+        with phase(self._reporter, "the schema is unchanged"):
+            check_schema()
+        with phase(self._reporter, "the last change has arrived"):
+            self._await_last_change()
+        for table in self._tables:
+            if table.published is not tables.Published.ALL:
+                self._check_no_writer()
+                self._compare(table)
+        tables.set_sequences(self._target, sequences)
+        self._check_sequences(sequences)
+        self._check_no_writer()
+
+    def _await_last_change(self) -> None:
+        # The commit of this transaction makes the source flush its WAL beyond the LSN.
+        lsn = value(self._observer, "select pg_current_wal_insert_lsn()::text, txid_current()")
+        until = max(self._deadline, time.monotonic() + 10 * _QUIET_S)
+        while lag_bytes := self._replication.lag_bytes(self._observer, lsn):
+            self._check_no_writer()
+            if time.monotonic() > until:
+                raise NotNow(
+                    f"the new cluster is still {lag_bytes:,} bytes behind. Repeat --finish when "
+                    "`boreal import NAME` shows no problem and little lag"
+                )
+            time.sleep(_POLL_S)
+
+    def _compare(self, table: tables.Table) -> None:
+        began = time.monotonic()
+        with ThreadPoolExecutor(1) as thread:
+            theirs = thread.submit(tables.checksum, self._source, table)
+            is_equal = tables.checksum(self._target, table) == theirs.result()
+        if not is_equal:
+            tables.replace_rows(self._source, self._target, table)
+        outcome = "is equal" if is_equal else "is copied again"
+        self._reporter.phase(printable(f"{table.name} {outcome}"), time.monotonic() - began)
+
+    def _check_no_writer(self) -> None:
+        if writers := column(self._observer, _WRITERS):
+            raise _StillWritten(f"by {', '.join(writers[:5])}")
+
+    def _check_sequences(self, before: list[tuple[str, int, bool]]) -> None:
+        if tables.read_sequences(self._observer) != before:
+            raise _StillWritten("a sequence advances")

@@ -1,0 +1,87 @@
+"""A PostgreSQL server that nobody writes to, copied once and without replication."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from functools import cached_property
+
+from boreal.client.control import Place
+from boreal.engines import POSTGRES
+from boreal.names import DATABASE
+from boreal_cli.imports.postgres.capabilities import Capabilities
+from boreal_cli.imports.postgres.checks import check_contents
+from boreal_cli.imports.postgres.contents import BEGIN_SNAPSHOT, copy_database, major_version
+from boreal_cli.imports.postgres.databases import check_database, read_database
+from boreal_cli.imports.postgres.roles import check_roles, create_roles, read_roles
+from boreal_cli.imports.postgres.server import Server, column, run
+from boreal_cli.imports.source import Finding, Job, left_behind, note, refused
+
+OLDEST_VERSION = 13
+_DATABASES = """
+select datname from pg_database where datname not in ('template0', 'template1') and {} order by 1
+"""
+_USABLE = "datallowconn and datconnlimit <> -2"
+
+
+class OneShot:
+    """A `Source`: the database that `conninfo` names, or all databases if it names none."""
+
+    engine = POSTGRES
+
+    def __init__(self, conninfo: str, place: Place) -> None:
+        self._server = Server.parse(conninfo)
+        self._first = self._server.at(self._server.database or DATABASE)
+        self._place = place
+
+    @property
+    def address(self) -> str:
+        """The URL without the password."""
+        return self._server.address
+
+    def check(self) -> Sequence[Finding]:
+        """Inspect the roles and each database."""
+        with self._first.session() as source:
+            if (major := major_version(source)) < OLDEST_VERSION:
+                return [refused(f"PostgreSQL {major} is older than {OLDEST_VERSION}; use pg_dump")]
+            findings = check_roles(read_roles(source))
+            names = column(source, _DATABASES.format("true"))
+        if others := [name for name in names if name not in {*self._databases, DATABASE}]:
+            findings.append(left_behind("other databases", others))
+        if DATABASE not in self._databases:
+            findings.append(note(f"what the source's database {DATABASE} holds is not copied"))
+        findings.append(note("the server's configuration is not copied; see `boreal settings`"))
+        for name in self._databases:
+            findings += self._check_database(name)
+        return list(dict.fromkeys(findings))
+
+    def copy(self, job: Job) -> None:
+        """Copy the roles, then each database as of one snapshot."""
+        self._copy_roles(job)
+        for name in self._databases:
+            server = self._server.at(name)
+            with server.session() as source:
+                run(source, BEGIN_SNAPSHOT)
+                copy_database(server, source, job, self._capabilities)
+
+    def _copy_roles(self, job: Job) -> None:
+        with self._first.session() as source, Server.of(job.target).session() as target:
+            create_roles(target, read_roles(source))
+
+    def _check_database(self, name: str) -> Iterator[Finding]:
+        with self._server.at(name).session() as source:
+            yield from check_database(read_database(source), self._capabilities)
+            for finding in check_contents(source, self._capabilities):
+                where = "" if self._server.database else f"{name}: "
+                names = tuple(where + each for each in finding.objects)
+                yield Finding(severity=finding.severity, text=finding.text, objects=names)
+
+    @cached_property
+    def _databases(self) -> list[str]:
+        if self._server.database:
+            return [self._server.database]
+        with self._first.session() as source:
+            return column(source, _DATABASES.format(_USABLE))
+
+    @cached_property
+    def _capabilities(self) -> Capabilities:
+        return Capabilities.of(self._place)

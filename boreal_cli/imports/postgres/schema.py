@@ -1,0 +1,143 @@
+"""The schema: read by pg_dump, and restored with the rights of the master user.
+
+The master user owns every object until the rows and indexes are in. Only then do owners,
+privileges and event triggers follow, so none of them can get in the way of the copy.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import re
+import subprocess
+import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import IO
+
+from boreal.errors import EngineError, ProcessFailed
+from boreal_cli.imports.files.script import Statement, items
+from boreal_cli.imports.postgres.programs import client_for
+from boreal_cli.imports.postgres.roles import ADMIN
+from boreal_cli.imports.postgres.server import Server, Session, column, explained, run
+from boreal_cli.imports.postgres.tables import USER_SCHEMA
+from boreal_cli.imports.source import printable
+from boreal_cli.reporter import Reporter
+
+_OPTIONS = (
+    *("--no-password", "--encoding=UTF8", "--lock-wait-timeout=30s", "--no-tablespaces"),
+    *("--no-publications", "--no-subscriptions", "--no-security-labels"),
+)
+_NAME = rb'(?:"(?:[^"]|"")+"|[\w$]+)'
+_SKIPPED = re.compile(
+    rb"SET transaction_timeout |GRANT MAINTAIN ON |ALTER .* OWNER TO %b;\Z" % ADMIN.encode(),
+    re.DOTALL,
+)
+"""PostgreSQL 16 has neither that setting nor that privilege, and only Boreal is that role."""
+_EVENT_TRIGGER = re.compile(rb"(CREATE|ALTER|COMMENT ON) EVENT TRIGGER ")
+_OWNER = re.compile(rb"ALTER .* OWNER TO %b;\Z" % _NAME, re.DOTALL)
+_PRIVILEGE = re.compile(
+    rb"GRANT |REVOKE |ALTER DEFAULT PRIVILEGES |(RE)?SET SESSION AUTHORIZATION"
+    rb"|ALTER TABLE ONLY %b\.%b FORCE ROW LEVEL SECURITY;" % (_NAME, _NAME)
+)
+_MAINTAIN = re.compile(rb"\A((?:GRANT|ALTER DEFAULT PRIVILEGES .* GRANT) [A-Z,]+),MAINTAIN\b")
+_NOT_OURS_TO_GRANT = ("42501", "42883", "42P01")
+"""SQLSTATEs for a system object that belongs to the superuser, or that this version lacks."""
+_OWNERS_NEED = f"""
+select format('create on schema %I', nspname) from pg_namespace n
+where {USER_SCHEMA} and pg_has_role(nspowner, 'usage')
+union all
+select format('usage on foreign data wrapper %I', fdwname) from pg_foreign_data_wrapper
+where has_foreign_data_wrapper_privilege(oid, 'usage with grant option')
+"""  # noqa: S608
+_SHOWN_CHARACTERS = 100
+
+
+@contextmanager
+def dump(server: Server, major: int, *options: str) -> Iterator[Iterator[bytes]]:
+    """Run pg_dump to its end, into a temporary file; yield its statements. ProcessFailed."""
+    environment = dict(os.environ)
+    if password := server.parameters.get("password"):
+        environment["PGPASSWORD"] = password
+    program = client_for("pg_dump", major)
+    with tempfile.TemporaryFile() as script:
+        done = subprocess.run(
+            [program, *_OPTIONS, *options, f"--dbname={server.public_conninfo}"],
+            env=environment,
+            stdin=subprocess.DEVNULL,
+            stdout=script,
+            stderr=subprocess.PIPE,
+            check=False,
+        )
+        if done.returncode != 0:
+            said = printable(done.stderr.decode(errors="replace").strip()[:2000])
+            raise ProcessFailed(f"pg_dump failed on {server.address}: {said}")
+        script.seek(0)
+        yield _statements(script)
+
+
+def _statements(script: IO[bytes]) -> Iterator[bytes]:
+    return (item.text for item in items(script) if isinstance(item, Statement))
+
+
+def digest(server: Server, major: int, *options: str) -> str:
+    """A hash of the schema's definition."""
+    total = hashlib.sha256()
+    with dump(server, major, "--schema-only", *options) as statements:
+        for statement in statements:
+            total.update(statement)
+    return total.hexdigest()
+
+
+class Restore:
+    """Runs pg_dump's statements in one database of the new cluster."""
+
+    def __init__(self, target: Session, reporter: Reporter) -> None:
+        self._target, self._reporter = target, reporter
+        self._owners: list[bytes] = []
+        self._privileges: list[bytes] = []
+        self._event_triggers: list[bytes] = []
+
+    def run(self, statements: Iterator[bytes]) -> None:
+        """Run them, except those that wait for `finish`."""
+        for statement in statements:
+            if _SKIPPED.match(statement):
+                continue
+            if _EVENT_TRIGGER.match(statement):
+                self._event_triggers.append(statement)
+            elif _OWNER.match(statement):
+                self._owners.append(statement)
+            elif _PRIVILEGE.match(statement):
+                self._privileges.append(_MAINTAIN.sub(rb"\1", statement))
+            else:
+                self._execute(statement)
+
+    def finish(self) -> None:
+        """Assign owners and privileges, and create event triggers."""
+        # Unless a superuser assigns it, an object's new owner must have been able to create it.
+        needed = column(self._target, _OWNERS_NEED)
+        for privilege in needed:
+            run(self._target, f"grant {privilege} to public")
+        for statement in self._owners:
+            self._execute(statement)
+        for privilege in needed:
+            run(self._target, f"revoke {privilege} from public")
+        for statement in self._privileges:
+            self._grant(statement)
+        for statement in self._event_triggers:
+            self._execute(statement)
+
+    def _grant(self, statement: bytes) -> None:
+        try:
+            self._execute(re.sub(rb"\A((?:RE)?SET) SESSION AUTHORIZATION", rb"\1 ROLE", statement))
+        except EngineError as error:
+            is_grant = statement.startswith((b"GRANT", b"REVOKE"))
+            if not is_grant or error.sqlstate not in _NOT_OURS_TO_GRANT:
+                raise
+            self._reporter.notice(f"left behind: {error.message}")
+
+    def _execute(self, statement: bytes) -> None:
+        # What follows OPTIONS may be a foreign server's password.
+        start = statement.partition(b"\n")[0].partition(b" OPTIONS")[0].decode(errors="replace")
+        with explained(f"cannot restore `{start[:_SHOWN_CHARACTERS]}`"):
+            self._target.execute(statement)

@@ -1,0 +1,167 @@
+"""Tables and sequences: how each one's changes arrive, and copying their contents."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from enum import StrEnum
+
+from boreal_cli.imports.postgres.server import Session, column, explained, literal, run, value
+
+USER_SCHEMA = "n.nspname !~ '^pg_' and n.nspname <> 'information_schema'"
+"""A condition on pg_namespace n."""
+_CHUNK_BYTES = 128 * 1024
+_SEQUENCES_PER_QUERY = 200
+
+RELATIONS = f"""
+select c.*, format('%I.%I', n.nspname, c.relname) as name, config.condition
+from pg_class c join pg_namespace n on n.oid = c.relnamespace
+left join (
+  select unnest(extconfig) as oid, unnest(extcondition) as condition from pg_extension
+) config on config.oid = c.oid
+where {USER_SCHEMA} and (config.oid is not null or not exists (
+  select from pg_depend where classid = 'pg_class'::regclass and objid = c.oid and deptype = 'e'))
+"""  # noqa: S608
+"""Users' relations, and those of extensions that hold users' rows (pg_extension_config_dump)."""
+_TABLES = f"""
+select name,
+  array(select quote_ident(attname) from pg_attribute
+        where attrelid = r.oid and attnum > 0 and not attisdropped and attgenerated = ''
+        order by attnum),
+  condition,
+  case
+    when relpersistence <> 'p' or condition is not null then 'nothing'
+    when exists (
+      select from pg_index where indrelid = r.oid and indisvalid and indimmediate
+      and case relreplident when 'i' then indisreplident when 'n' then false else indisprimary end
+      and not exists (
+        select from pg_attribute where attrelid = r.oid and attgenerated <> ''
+        and (attnum = any (indkey) or relreplident = 'f'))
+    ) then 'all'
+    when exists (select from pg_index where indrelid = r.oid and (indisunique or indisexclusion))
+      then 'truncates'
+    else 'inserts'
+  end,
+  exists (select from pg_constraint where confrelid = r.oid),
+  pg_table_size(oid)
+from ({RELATIONS}) r where relkind = 'r' order by 1
+"""  # noqa: S608
+
+
+class Published(StrEnum):
+    """Which changes of a table are replicated. Unless all are, the cut-over compares the table.
+
+    Publishing updates or deletes of a table without a replica identity makes them fail on the
+    source. REPLICA IDENTITY FULL without a key is not used either: it scans the table for each
+    change, and fails on types without equality.
+    """
+
+    ALL = "all"
+    INSERTS = "inserts"
+    """No key. If it is only appended to, the cut-over has nothing to copy."""
+    TRUNCATES = "truncates"
+    """No usable key, but a unique index, which an insert after a missed delete would violate."""
+    NOTHING = "nothing"
+    """Unlogged, or an extension's."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Table:
+    """A table or a partition that has rows of its own. Names are quoted."""
+
+    name: str
+    columns: tuple[str, ...]
+    """Without generated ones."""
+    condition: str | None
+    """Only for an extension's table: the WHERE clause, maybe empty, for the rows of users."""
+    published: Published
+    is_referenced: bool
+    size_bytes: int
+
+    @property
+    def rows(self) -> str:
+        """A FROM clause."""
+        return f"from only {self.name} {self.condition or ''}"
+
+
+def read_tables(source: Session) -> list[Table]:
+    """In the order of their names."""
+    return [
+        Table(
+            name=name,
+            columns=tuple(columns),
+            condition=condition,
+            published=Published(published),
+            is_referenced=is_referenced,
+            size_bytes=size_bytes or 0,
+        )
+        for name, columns, condition, published, is_referenced, size_bytes in run(source, _TABLES)
+    ]
+
+
+def lock_tables(source: Session, tables: Sequence[Table], mode: str) -> None:
+    """Lock them until the transaction ends."""
+    if tables:
+        run(source, f"lock {', '.join(f'only {table.name}' for table in tables)} in {mode} mode")
+
+
+def copy_rows(
+    source: Session, target: Session, table: Table, advance: Callable[[int], None] = lambda _: None
+) -> None:
+    """Stream the table's rows to the target. `advance` gets the bytes sent so far."""
+    columns = ", ".join(table.columns)
+    # The source's own encoding keeps bytes that no conversion would accept.
+    encoding = f"(encoding {literal(source.info.parameter_status('server_encoding') or 'UTF8')})"
+    reading = f"copy (select {columns} {table.rows}) to stdout {encoding}"
+    writing = f"copy {table.name} {f'({columns})' if columns else ''} from stdin {encoding}"
+    chunk, sent_bytes = bytearray(), 0
+    with (
+        explained(f"cannot copy {table.name}"),
+        source.cursor().copy(reading.encode()) as rows,
+        target.cursor().copy(writing.encode()) as sink,
+    ):
+        for row in rows:
+            chunk += row
+            if len(chunk) >= _CHUNK_BYTES:
+                sink.write(bytes(chunk))
+                sent_bytes += len(chunk)
+                chunk.clear()
+                advance(sent_bytes)
+        sink.write(bytes(chunk))
+
+
+def replace_rows(source: Session, target: Session, table: Table) -> None:
+    """Copy the table again, in one transaction."""
+    can_truncate = not table.is_referenced and table.condition is None
+    with target.transaction():
+        run(target, f"truncate only {table.name}" if can_truncate else f"delete {table.rows}")
+        copy_rows(source, target, table)
+
+
+def checksum(session: Session, table: Table) -> str:
+    """The number of rows, and the sum of their 64-bit hashes."""
+    row = f'row({", ".join(table.columns)})::text collate "C"'
+    return str(
+        value(session, f"select (count(*), sum(hashtextextended({row}, 0)))::text {table.rows}")
+    )
+
+
+def read_sequences(source: Session) -> list[tuple[str, int, bool]]:
+    """The quoted name, `last_value` and `is_called` of each."""
+    names = column(source, f"select name from ({RELATIONS}) r where relkind = 'S' order by 1")  # noqa: S608
+    queries = [f"select {literal(name)}, last_value, is_called from {name}" for name in names]  # noqa: S608
+    return [
+        row
+        for start in range(0, len(queries), _SEQUENCES_PER_QUERY)
+        for row in run(source, " union all ".join(queries[start : start + _SEQUENCES_PER_QUERY]))
+    ]
+
+
+def set_sequences(target: Session, sequences: Sequence[tuple[str, int, bool]]) -> None:
+    """Give them the states that `read_sequences` has returned."""
+    if sequences:
+        target.execute(
+            "select count(setval(name::regclass, last_value, is_called))"
+            " from unnest(%s::text[], %s::bigint[], %s::bool[]) s (name, last_value, is_called)",
+            [list(each) for each in zip(*sequences, strict=True)],
+        )
