@@ -1,0 +1,89 @@
+"""A stock PostgreSQL as the source of an import, and comparisons with the imported cluster."""
+
+from __future__ import annotations
+
+import json
+from contextlib import contextmanager
+
+import psycopg
+from psycopg import sql
+
+from boreal.local.cluster import directory_of
+from boreal.local.ports import free_ports
+from tests.e2e.local import LocalCluster
+from tests.support.stock_postgres import stock_postgres
+
+PASSWORD = "p@ss'w rd-of-the-source"
+_ESCAPED = "p%40ss%27w%20rd-of-the-source"
+_RELATIONS = """
+select format('%I.%I', nspname, relname), relkind from pg_class c
+join pg_namespace n on n.oid = relnamespace
+where relkind in ('r', 'S') and nspname !~ '^pg_' and nspname <> 'information_schema'
+"""
+
+
+def settings_and_port():
+    (port,) = free_ports(1)
+    return {"wal_level": "logical", "listen_addresses": "127.0.0.1", "port": str(port)}, port
+
+
+class Source:
+    """`manager` is like the master user of a managed service: no superuser."""
+
+    def __init__(self, server, port):
+        self.server, self.port = server, port
+        rules = "local all all trust\nhost all all 127.0.0.1/32 scram-sha-256\n"
+        (server.data / "pg_hba.conf").write_text(rules)
+        password = sql.Literal(PASSWORD).as_string()
+        server.run(
+            "set password_encryption = 'scram-sha-256'",
+            f"alter role postgres password {password}",
+            f"create role manager login replication createdb password {password}",
+            "select pg_reload_conf()",
+        )
+
+    def url(self, database, user="postgres"):
+        return f"postgresql://{user}:{_ESCAPED}@127.0.0.1:{self.port}/{database}"
+
+    def connect(self, database, user="postgres"):
+        return psycopg.connect(self.url(database, user), autocommit=True, client_encoding="UTF8")
+
+    def leftovers(self, database):
+        """The slots of the server, and the publications of the database."""
+        names = "select slot_name from pg_replication_slots union select pubname from pg_publication"
+        return [name for (name,) in self.server.run(names, database=database)]
+
+
+@contextmanager
+def bundled_source():
+    settings, port = settings_and_port()
+    with stock_postgres(settings) as server:
+        yield Source(server, port)
+
+
+def imported(fleet, name, database, **login):
+    """A session with the imported cluster."""
+    cluster = LocalCluster(directory_of(fleet.directory, name))
+    cluster.query("select 1")  # waits for a restart
+    return cluster.connect(dbname=database, client_encoding="UTF8", **login)
+
+
+def contents(session):
+    """A digest of each table's rows, and the state of each sequence."""
+    session.execute("set timezone = 'UTC'; set datestyle = iso; set row_security = off")
+    half = "('x' || left(md5(t::text), 15))::bit(60)::bigint"
+    return {
+        name: session.execute(
+            f"select last_value, is_called from {name}".encode()
+            if kind == "S"
+            else f"select count(*), sum({half}) from only {name} t".encode()
+        ).fetchone()
+        for name, kind in session.execute(_RELATIONS.encode()).fetchall()
+    }
+
+
+def as_json(fleet, *arguments, **options):
+    """The result of a verb with --json, without the progress before it or an error after it."""
+    said = fleet.boreal(*arguments, "--json", **options)
+    start = min(at for at in (said.find("{\n"), said.find("[\n")) if at >= 0)
+    return json.JSONDecoder().raw_decode(said, start)[0]

@@ -1,0 +1,267 @@
+"""Goal: a running PostgreSQL moves in with all rows, or is refused, and is never harmed.
+
+Method: `boreal import` from a stock server on loopback. Rows, sequences and pg_dump's schema are
+compared afterwards, and the source must have no slot or publication left.
+"""
+
+from __future__ import annotations
+
+import signal
+import subprocess
+import threading
+from contextlib import contextmanager
+from datetime import UTC, datetime
+
+import pytest
+
+from boreal.engines.postgres.installation import client_program
+from boreal.local.cluster import directory_of
+from tests.e2e.imports.postgres_source import PASSWORD, as_json, bundled_source, contents, imported
+from tests.e2e.local import BOREAL, LocalCluster
+from tests.support.waiting import TIMEOUT_S, until
+
+pytestmark = pytest.mark.imports
+
+SHOP = '''
+create role "Shop ""Owner""" nologin;
+create role clerk login password 'clerk-secret' connection limit 7 in role pg_monitor;
+create role auditor;
+alter role clerk set search_path = "Odd %s", public;
+alter database shop owner to "Shop ""Owner""";
+alter database shop set datestyle = 'SQL, DMY';
+create extension hstore;
+create schema "Odd %s";
+create type mood as enum ('sad', 'glad');
+create table orders (
+  id bigint generated always as identity primary key, note text, mood mood, day date, tags hstore,
+  price float8, twice float8 generated always as (price * 2) stored);
+insert into orders (note, mood, day, tags, price)
+  select e'caf\\u00e9\\t\\\\.\\n' || n, 'glad', '2020-02-03', 'a=>b', n / 7.0
+  from generate_series(1, 500) n;
+create table "Odd %s"."it's; --" (id serial primary key, "order" bigint references orders);
+insert into "Odd %s"."it's; --" ("order") values (1);
+create table history (n int, what json);
+create table edited (n int unique, what text);
+create table tally (n int);
+insert into edited values (1, 'a'), (2, 'b');
+insert into tally values (1), (1), (2);
+create unlogged table scratch (n int primary key);
+create table no_columns ();
+insert into no_columns default values;
+create table parts (n int primary key) partition by range (n);
+create table low partition of parts for values from (0) to (10);
+create table high partition of parts for values from (10) to (maxvalue);
+insert into parts values (1), (11);
+create table private (n int primary key, who name);
+insert into private values (1, 'clerk'), (2, 'nobody');
+alter table private enable row level security, force row level security, owner to auditor;
+create policy own on private using (who = current_user);
+create table audit (n serial primary key);
+create function audit() returns trigger language plpgsql
+  as $$ begin insert into public.audit default values; return new; end $$;
+create trigger audit after insert on orders for each row execute function audit();
+alter table orders enable always trigger audit, owner to "Shop ""Owner""";
+create function ddl() returns event_trigger language plpgsql
+  as $$ begin insert into public.history values (-1); end $$;
+create materialized view z_count as select count(*) from parts;
+create materialized view a_count as select * from z_count;
+grant select on orders to clerk with grant option;
+grant select on private to clerk;
+set role clerk; grant select on orders to auditor; reset role;
+alter default privileges for role auditor grant select on tables to clerk;
+comment on table orders is 'a; \\! b';
+create event trigger ddl on ddl_command_end when tag in ('GRANT', 'ALTER TABLE')
+  execute function ddl();
+'''
+CHANGES = """
+update orders set note = 'changed' where id = 2; delete from orders where id = 3;
+update parts set n = 12 where n = 1; insert into private values (3, 'clerk');
+delete from edited where n = 1; insert into edited values (1, 'again');
+update tally set n = 3 where n = 2; insert into scratch values (1);
+"""
+
+
+@pytest.fixture(scope="module")
+def source():
+    with bundled_source() as running:
+        yield running
+
+
+@pytest.fixture
+def small(source, name):
+    """The URL of a database `name` with one table, for a user who is no superuser."""
+    source.server.run(f'create database "{name}" owner manager')
+    with source.connect(name, "manager") as session:
+        session.execute("create table t (n serial primary key); insert into t default values")
+    return source.url(name, "manager")
+
+
+@contextmanager
+def writing(source, database, statement):
+    """Repeat the statement. No write may fail."""
+    stop, done = threading.Event(), []
+
+    def write():
+        with source.connect(database) as session:
+            while not stop.wait(0.02):
+                session.execute(statement)
+        done.append(True)
+
+    thread = threading.Thread(target=write)
+    thread.start()
+    try:
+        yield
+    finally:
+        stop.set()
+        thread.join()
+    assert done
+
+
+def schema_of(dsn):
+    command = [client_program("pg_dump"), "--schema-only", dsn]
+    dump = subprocess.run(command, capture_output=True, check=True).stdout
+    return [line for line in dump.splitlines() if not line.startswith((b"\\", b"--"))]
+
+
+def findings(result, severity):
+    return " ".join(
+        f"{each['text']}: {' '.join(each['objects'])}"
+        for each in result["findings"]
+        if each["severity"] == severity
+    )
+
+
+def test_a_database_moves_in_under_load_and_across_restarts(fleet, source, name):
+    source.server.run("create database shop template template0 encoding 'LATIN1' locale 'C'")
+    with source.connect("shop") as session:
+        session.execute(SHOP.encode())
+    load = "insert into orders (note) values ('new'); insert into history values (1, '{}')"
+    cluster = LocalCluster(directory_of(fleet.directory, name))
+    with writing(source, "shop", load):
+        said = fleet.boreal("import", name, "--from", source.url("shop"), "--yes")
+        source.server.run(CHANGES, database="shop")
+        cluster.kill_cold()
+        cluster.query("select 1")
+        refusal = fleet.boreal("import", name, "--finish", "--wait=1", check=False)
+    assert "still written to" in refusal
+    assert "import: following" in fleet.boreal("clusters")
+    assert cluster.entry().spec.pause_after_s == 0
+    source.server.stop()
+    source.server.start()
+    source.server.run("insert into orders (note) values ('last')", database="shop")
+    until(lambda: not as_json(fleet, "import", name)["problems"], "the subscription to work")
+    public = said + str(cluster.entry()) + cluster.boreal("logs", "db-1")
+
+    finished = fleet.boreal("import", name, "--finish")
+
+    assert "public.history is equal" in finished
+    assert "public.tally is copied again" in finished
+    assert source.leftovers("shop") == []
+    assert schema_of(f"{cluster.dsn.rpartition('/')[0]}/shop") == schema_of(source.url("shop"))
+    with imported(fleet, name, "shop", user="clerk", password="clerk-secret") as clerk:
+        assert clerk.execute("select n from private order by 1").fetchall() == [(1,), (3,)]
+        assert clerk.execute("show search_path").fetchone() == ('"Odd %s", public',)
+        assert clerk.execute("show server_encoding").fetchone() == ("LATIN1",)
+    with imported(fleet, name, "shop") as new, source.connect("shop") as old:
+        for session in (new, old):
+            session.execute("set session_replication_role = replica")
+            session.execute("alter table private no force row level security")
+        assert contents(new) == contents(old)
+        assert new.execute("table a_count").fetchall() == [(2,)]
+        superusers = new.execute("select rolname from pg_roles where rolsuper").fetchall()
+        assert superusers == [("boreal_admin",)]
+        assert new.execute("select count(*) from pg_subscription").fetchone() == (0,)
+    assert PASSWORD[-13:] not in public  # the part that no quoting changes
+    assert "import" not in cluster.entry().spec.attributes
+    assert cluster.entry().spec.pause_after_s > 0
+    assert not (cluster.directory / "import-source").exists()
+
+
+def test_a_schema_change_prevents_the_cut_over_and_abort_cleans_up(fleet, source, name, small):
+    assert "say --yes" in fleet.boreal("import", name, "--from", small, check=False)
+    result = as_json(fleet, "import", name, "--from", small, "--yes")
+    assert "cannot read; set them with ALTER ROLE" in findings(result, "left behind")
+    # The definition stays the same, and logical replication sends nothing.
+    source.server.run("alter table t alter n type int using n + 100", database=name)
+
+    assert "schema has changed" in fleet.boreal("import", name)
+    assert "schema has changed" in fleet.boreal("import", name, "--finish", check=False)
+
+    fleet.boreal("import", name, "--abort", "--yes")
+    assert source.leftovers(name) == []
+    assert name not in fleet.boreal("clusters")
+
+
+@contextmanager
+def held_up(fleet, source, name, url):
+    """An import whose slot waits for a transaction."""
+    command = [BOREAL, "import", f"--data-dir={fleet.directory}", name, "--from", url, "--yes"]
+    with source.connect(name) as session:
+        session.execute("begin; insert into t default values")
+        with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
+            try:
+                until(lambda: len(source.leftovers(name)) == 4, "the slot and three publications")
+                yield process
+            finally:
+                process.kill()
+
+
+def test_dropping_a_killed_import_cleans_up_the_source(fleet, source, name, small):
+    with held_up(fleet, source, name, small) as process:
+        process.kill()
+        assert "import: copying" in fleet.boreal("clusters")
+        assert "not complete" in fleet.boreal("import", name, "--finish", check=False)
+        fleet.boreal("drop", name, "--yes")
+        assert source.leftovers(name) == []
+
+
+@pytest.mark.long
+def test_ctrl_c_leaves_nothing(fleet, source, name, small):
+    with held_up(fleet, source, name, small) as process:
+        process.send_signal(signal.SIGINT)
+        assert process.wait(TIMEOUT_S) == 130
+    assert source.leftovers(name) == []
+    assert name not in fleet.boreal("clusters")
+
+
+@pytest.mark.long
+def test_the_copy_starts_over_when_the_source_restarts(fleet, source, name, small):
+    with held_up(fleet, source, name, small) as process:
+        source.server.stop()
+        source.server.start()
+        assert "starting over" in process.communicate(timeout=TIMEOUT_S)[0]
+        assert process.returncode == 0
+    fleet.boreal("import", name, "--finish")
+    with imported(fleet, name, name) as new, source.connect(name) as old:
+        assert contents(new) == contents(old)
+    assert source.leftovers(name) == []
+
+
+@pytest.mark.long
+def test_a_backtracked_import_cannot_finish(fleet, source, name, small):
+    fleet.boreal("import", name, "--from", small, "--yes")
+    fleet.boreal("backtrack", f"--cluster={name}", f"--to={datetime.now(UTC)}")
+    assert "backtracked" in fleet.boreal("import", name, "--finish", check=False)
+
+
+def test_the_check_names_all_obstacles_and_changes_nothing(fleet, source, name, small):
+    source.server.run(
+        "create extension adminpack",
+        "create table foreign_owned (n int)",
+        "create function raw(int) returns int language internal as 'int4abs'",
+        "select lo_create(0)",
+        "create table hidden (n int); alter table hidden owner to manager",
+        "alter table hidden enable row level security, force row level security",
+        'create materialized view "view\x1b[2J" as select 1',
+        "revoke execute on function pg_sleep from public",
+        f"alter database \"{name}\" set app.key = 'x'",
+        database=name,
+    )
+    result = as_json(fleet, "import", name, "--from", small, "--yes", check=False)
+    for word in ("adminpack", "publish these", "raw(integer)", "large objects", "public.hidden"):
+        assert word in findings(result, "refused")
+    for word in ("materialized", "pg_sleep", "app.key"):
+        assert word in findings(result, "left behind")
+    assert "\x1b" not in fleet.boreal("import", name, "--from", small, "--check", check=False)
+    assert source.leftovers(name) == []
+    assert name not in fleet.boreal("clusters")
