@@ -14,5 +14,9 @@ _SCHEME = re.compile(r"([A-Za-z][A-Za-z0-9+.-]*)://")
 def open_source(given: str, place: Place) -> Source:
     """The source that a URL or a path names. It connects to nothing yet. BadUsage."""
     scheme = found[1].lower() if (found := _SCHEME.match(given)) else ""
+    if scheme in {"postgres", "postgresql"}:
+        from boreal_cli.imports.postgres.live import LivePostgres
+
+        return LivePostgres(scheme + given[len(scheme) :], place)
     # `given` may hold a password, so no message repeats it.
     raise BadUsage(f"--from cannot read {scheme or 'such'} sources into {place.name or 'here'}")

@@ -72,8 +72,10 @@ _CHECKS = (
     ),
     (
         left_behind("tablespaces; their tables and indexes are copied into the volume"),
-        ("select spcname from pg_tablespace where oid in (select reltablespace from pg_class)"
-        " and spcname <> 'pg_global'"),
+        (
+            "select spcname from pg_tablespace where oid in (select reltablespace from pg_class)"
+            " and spcname <> 'pg_global'"
+        ),
     ),
     (
         left_behind("the rows of materialized views, which are computed again after the copy"),
@@ -87,10 +89,13 @@ _CHECKS = (
     ),
     (
         left_behind("publications, subscriptions and logical replication slots"),
-        ("select 'publication ' || pubname from pg_publication union all"
-        f" select 'subscription ' || subname from pg_subscription where subdbid = {THIS_DATABASE}"
-        " union all select 'slot ' || slot_name from pg_replication_slots"
-        " where database = current_database()"),
+        (
+            "select 'publication ' || pubname from pg_publication union all"
+            f" select 'subscription ' || subname from pg_subscription "
+            f"where subdbid = {THIS_DATABASE}"
+            " union all select 'slot ' || slot_name from pg_replication_slots"
+            " where database = current_database()"
+        ),
     ),
     (
         left_behind("prepared transactions that are not committed before the import ends"),

@@ -60,7 +60,7 @@ def copy_database(server: Server, source: Session, job: Job, capabilities: Capab
             run(target, "analyze")
             restore.finish()
             configure_database(target, database, job.reporter)
-            _refresh(target, views, job.reporter)
+            refresh_views(target, views, job.reporter)
 
 
 def _copy_tables(source: Session, target: Session, found: Sequence[tables.Table]) -> None:
@@ -76,7 +76,7 @@ def _copy_tables(source: Session, target: Session, found: Sequence[tables.Table]
             before_bytes += table.size_bytes
 
 
-def _refresh(target: Session, views: Sequence[str], reporter: Reporter) -> None:
+def refresh_views(target: Session, views: Sequence[str], reporter: Reporter) -> None:
     """Populate materialized views. One that reads another fails until that one is populated."""
     # Their queries run as their owners, and may depend on both settings.
     run(target, "reset search_path; set row_security = on")

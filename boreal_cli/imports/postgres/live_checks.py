@@ -22,8 +22,10 @@ from boreal_cli.imports.source import Finding, note, refused
 _REQUIRED = (
     (
         "current_setting('wal_level') = 'logical'",
-        ("the source's wal_level is not `logical`; set it (on RDS: rds.logical_replication) and "
-        "restart the source"),
+        (
+            "the source's wal_level is not `logical`; set it (on RDS: rds.logical_replication) and "
+            "restart the source"
+        ),
     ),
     ("not pg_is_in_recovery()", "the source is a standby; name its primary"),
     (

@@ -19,7 +19,7 @@ from boreal.errors import EngineError, ProcessFailed
 from boreal_cli.imports.files.script import Statement, items
 from boreal_cli.imports.postgres.programs import client_for
 from boreal_cli.imports.postgres.roles import ADMIN
-from boreal_cli.imports.postgres.server import Server, Session, column, explained, run
+from boreal_cli.imports.postgres.server import Server, Session, column, explained
 from boreal_cli.imports.postgres.tables import USER_SCHEMA
 from boreal_cli.imports.source import printable
 from boreal_cli.reporter import Reporter
@@ -115,13 +115,15 @@ class Restore:
     def finish(self) -> None:
         """Assign owners and privileges, and create event triggers."""
         # Unless a superuser assigns it, an object's new owner must have been able to create it.
-        needed = column(self._target, _OWNERS_NEED)
+        # As bytes, because a dump may have set any client_encoding.
+        query = f"select convert_to(p, pg_client_encoding()) from ({_OWNERS_NEED}) n (p)"  # noqa: S608
+        needed = column(self._target, query)
         for privilege in needed:
-            run(self._target, f"grant {privilege} to public")
+            self._execute(b"grant %b to public" % privilege)
         for statement in self._owners:
             self._execute(statement)
         for privilege in needed:
-            run(self._target, f"revoke {privilege} from public")
+            self._execute(b"revoke %b from public" % privilege)
         for statement in self._privileges:
             self._grant(statement)
         for statement in self._event_triggers:

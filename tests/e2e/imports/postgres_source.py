@@ -50,7 +50,9 @@ class Source:
 
     def leftovers(self, database):
         """The slots of the server, and the publications of the database."""
-        names = "select slot_name from pg_replication_slots union select pubname from pg_publication"
+        names = (
+            "select slot_name from pg_replication_slots union select pubname from pg_publication"
+        )
         return [name for (name,) in self.server.run(names, database=database)]
 
 
