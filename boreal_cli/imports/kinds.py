@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import os
 import re
+from pathlib import Path
 
 from boreal.client.control import Place
 from boreal.errors import BadUsage
@@ -18,5 +20,9 @@ def open_source(given: str, place: Place) -> Source:
         from boreal_cli.imports.postgres.live import LivePostgres
 
         return LivePostgres(scheme + given[len(scheme) :], place)
-    # `given` may hold a password, so no message repeats it.
-    raise BadUsage(f"--from cannot read {scheme or 'such'} sources into {place.name or 'here'}")
+    # `given` may hold a password, so no message repeats what resembles a connection string.
+    if not scheme and (not re.search("[@=]", given) or os.path.lexists(given)):
+        from boreal_cli.imports.files.source import FileSource
+
+        return FileSource(Path(given), place)
+    raise BadUsage("--from takes a postgresql:// or mysql:// URL, or the path of an existing file")

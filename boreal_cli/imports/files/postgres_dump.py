@@ -1,0 +1,172 @@
+"""The output of pg_dump or pg_dumpall, restored with the rights of the master user."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+
+from boreal.client.control import Place
+from boreal.errors import EngineError
+from boreal.names import DATABASE
+from boreal_cli.imports.files import archive
+from boreal_cli.imports.files.compression import CHUNK_BYTES, decompressed
+from boreal_cli.imports.files.dump_plan import DumpPlan, Property
+from boreal_cli.imports.files.script import Statement, items
+from boreal_cli.imports.files.syntax import shown
+from boreal_cli.imports.files.text import normalized
+from boreal_cli.imports.postgres.capabilities import Capabilities
+from boreal_cli.imports.postgres.contents import phase, refresh_views
+from boreal_cli.imports.postgres.databases import Database, check_database, create_database
+from boreal_cli.imports.postgres.programs import client_for
+from boreal_cli.imports.postgres.roles import create_roles
+from boreal_cli.imports.postgres.schema import Restore
+from boreal_cli.imports.postgres.server import Server, Session, explained, run
+from boreal_cli.imports.source import Finding, Job, left_behind, note, progress, refused
+
+_REFRESH = b"REFRESH MATERIALIZED VIEW "
+_Statements = Iterator[tuple[str, Statement]]
+
+
+class PostgresDump:
+    """Reads the whole dump once to check it, and again to restore it."""
+
+    def __init__(self, path: Path, place: Place, *, is_archive: bool) -> None:
+        self._path, self._is_archive = path, is_archive
+        self._capabilities = Capabilities.of(place)
+        self._plan = DumpPlan()
+
+    def check(self) -> Sequence[Finding]:
+        """What would be left behind. BorealError if the dump is truncated or damaged."""
+        if self._path.is_dir():
+            archive.check_data_files(self._path)
+        with self._read("checking the dump") as (self._plan, statements):
+            for _statement in statements:
+                pass
+        return list(self._findings())
+
+    def copy(self, job: Job) -> None:
+        """Create the roles and databases, fill each database, then give it its properties."""
+        with Server.of(job.target).session() as target:
+            create_roles(target, self._plan.roles.all())
+            for database in self._databases():
+                create_database(target, database, self._capabilities)
+        with self._read("restoring the dump") as (_plan, statements):
+            for name, group in itertools.groupby(statements, key=lambda pair: pair[0]):
+                if name in self._plan.databases:  # else the dump only passes through it
+                    with (
+                        phase(job.reporter, f"{name}: schema, rows, indexes, privileges"),
+                        Server.of(job.target, name).session() as target,
+                    ):
+                        _restore(target, (statement for _, statement in group), job)
+        with Server.of(job.target).session() as target:
+            for each in self._plan.properties:
+                _apply(target, each, job)
+
+    @contextmanager
+    def _read(self, what: str) -> Iterator[tuple[DumpPlan, _Statements]]:
+        size_bytes = None if self._path.is_dir() else self._path.stat().st_size
+        if self._is_archive:
+            pg_restore = client_for("pg_restore", archive.reader_version(self._path))
+            with (
+                progress(what, size_bytes) as advance,
+                archive.as_sql(pg_restore, self._path, advance) as script,
+            ):
+                plan = DumpPlan()
+                yield plan, plan.statements(items(script))
+        else:
+            with progress(what, size_bytes) as advance, decompressed(self._path, advance) as script:
+                text = normalized(script)
+                plan = DumpPlan(had_crlf=text.had_crlf)
+                yield plan, plan.statements(items(text.content))
+
+    def _databases(self) -> list[Database]:
+        """Their other properties stay statements."""
+        return [
+            Database(
+                name=name,
+                locale=locale,
+                owner="",
+                connection_limit=-1,
+                comment=None,
+                grants=(),
+                settings=(),
+            )
+            for name, locale in self._plan.databases.items()
+        ]
+
+    def _findings(self) -> Iterator[Finding]:
+        plan = self._plan
+        yield from plan.roles.findings()
+        yield from (left_behind(kind, list(names)) for kind, names in plan.left_behind.items())
+        for database in self._databases():
+            yield from check_database(database, self._capabilities)
+        if set(plan.databases) == {DATABASE}:
+            yield note(
+                f"everything goes into the database {DATABASE}, which has the locale C.UTF-8; "
+                "`pg_dump --create` keeps a database's name and locale"
+            )
+        elif plan.databases:
+            yield note("databases", list(plan.databases))
+        if plan.had_crlf:
+            yield note("the dump has CRLF line ends; function bodies and comments get LF")
+        if settings := [each.setting for each in plan.properties if each.setting]:
+            yield note("settings that are kept only if the master user may set them", settings)
+        if lacking := sorted(plan.extensions - self._capabilities.extensions):
+            yield refused(
+                "extensions that the instances lack, or that need a superuser; remove them from "
+                "the dump, or run a PostgreSQL that has them (`boreal up --postgres`)",
+                lacking,
+            )
+
+
+def _restore(target: Session, statements: Iterable[Statement], job: Job) -> None:
+    restore, views = Restore(target, job.reporter), []
+    for statement in _with_inserts_joined(statements):
+        if statement.data is not None:
+            with (
+                explained(f"cannot restore `{shown(statement.text)}`"),
+                target.cursor().copy(statement.text) as sink,
+            ):
+                for chunk in statement.data:
+                    sink.write(chunk)
+        elif statement.text.startswith(_REFRESH):
+            views.append(statement.text[len(_REFRESH) : -1])
+        else:
+            restore.run(iter([statement.text]))
+    run(target, "analyze")
+    restore.finish()
+    encoding = target.info.encoding.replace("ascii", "utf-8")  # SQL_ASCII converts nothing
+    run(target, "reset client_encoding")
+    refresh_views(target, [view.decode(encoding, "replace") for view in views], job.reporter)
+
+
+def _with_inserts_joined(statements: Iterable[Statement]) -> Iterator[Statement]:
+    """A commit for each row of `pg_dump --inserts` would wait for the storage nodes each time."""
+    joined, line = bytearray(), 0
+    for statement in statements:
+        is_insert = statement.text.startswith(b"INSERT")
+        if joined and (not is_insert or len(joined) >= CHUNK_BYTES):
+            yield Statement(text=bytes(joined), line=line)
+            joined.clear()
+        if is_insert:
+            line = line if joined else statement.line
+            joined += statement.text + b"\n"
+        else:
+            yield statement
+    if joined:
+        yield Statement(text=bytes(joined), line=line)
+
+
+def _apply(target: Session, change: Property, job: Job) -> None:
+    # A setting's value may be a secret.
+    what = f"the setting {change.setting}" if change.setting else f"`{shown(change.text)}`"
+    try:
+        with explained(f"cannot restore {what}"):
+            target.execute(change.set_encoding)
+            target.execute(change.text)
+    except EngineError as error:
+        if not change.setting:
+            raise
+        job.reporter.notice(f"left behind: {error.message}")
