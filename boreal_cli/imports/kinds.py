@@ -20,6 +20,10 @@ def open_source(given: str, place: Place) -> Source:
         from boreal_cli.imports.postgres.live import LivePostgres
 
         return LivePostgres(scheme + given[len(scheme) :], place)
+    if scheme == "mysql":
+        from boreal_cli.imports.mysql.live import LiveMysql
+
+        return LiveMysql(given, place)
     # `given` may hold a password, so no message repeats what resembles a connection string.
     if not scheme and (not re.search("[@=]", given) or os.path.lexists(given)):
         from boreal_cli.imports.files.source import FileSource

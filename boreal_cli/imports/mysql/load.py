@@ -26,12 +26,15 @@ def load_dump(
     """
     with target_session(target, DEFAULT_DATABASE) as session:
         dump = Dump(_definers(session), enable_events=enable_events)
+        session.rows("SET restrict_fk_on_non_standard_key = OFF")  # MySQL 8.0 allows such keys
         script = Script(chunks)
         warned: list[str] = []
         for statement in script:
             for sql in dump.translate(statement):
                 try:
-                    warning = _run(session, sql)
+                    _, warnings = session.run(sql)
+                    is_rows = sql.startswith((b"INSERT", b"REPLACE"))
+                    warning = first_warning(session) if warnings and is_rows else ""
                 except SqlFailed as error:
                     raise Failed(f"line {statement.line} of the dump failed on {error}") from None
                 if warning and not warned:
@@ -49,10 +52,7 @@ def _definers(session: Session) -> set[tuple[str, str]]:
     return set(session.rows(f"SELECT user, host FROM mysql.user EXCEPT {protected}"))  # noqa: S608
 
 
-def _run(session: Session, sql: bytes) -> str:
-    """Return the first warning about a row: a dump turns the strict mode off."""
-    _, warnings = session.run(sql)
-    if not warnings or not sql.startswith((b"INSERT", b"REPLACE")):
-        return ""
+def first_warning(session: Session) -> str:
+    """That of the last INSERT, if any. Outside the strict mode, it may have changed a value."""
     shown = session.rows("SHOW WARNINGS")
     return next((text for _, number, text in shown if number != _INVALID_CHARACTERS), "")

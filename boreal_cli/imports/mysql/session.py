@@ -15,8 +15,8 @@ from boreal_cli.imports.mysql.script import MAX_STATEMENT_BYTES
 from boreal_cli.imports.source import Target, printable
 
 Row = tuple[Any, ...]
-ACCESS_DENIED = frozenset({1044, 1045, 1142, 1143, 1227, 1370, 1698})
 
+_ACCESS_DENIED = frozenset({1044, 1045, 1142, 1143, 1227, 1370, 1698})
 _CONNECT_TIMEOUT_S = 15
 _TARGET_TIMEOUT_S = 24 * 3600
 """A dump may hold a statement that builds a large index."""
@@ -34,6 +34,7 @@ class SqlFailed(Failed):
     def __init__(self, message: str, number: int) -> None:
         super().__init__(message)
         self.number = number
+        self.is_denial = number in _ACCESS_DENIED
 
 
 class Session:

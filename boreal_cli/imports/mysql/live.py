@@ -1,0 +1,110 @@
+"""A running MySQL as a source: a snapshot of it, then its binlog."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Sequence
+
+from boreal.client.control import Place
+from boreal.engines import MYSQL
+from boreal.engines.mysql.installation import obtain
+from boreal.local.cluster import ClusterConfig
+from boreal_cli.imports.mysql import address, cutover, inventory
+from boreal_cli.imports.mysql.accounts import read_accounts
+from boreal_cli.imports.mysql.channel import Channel
+from boreal_cli.imports.mysql.check import check
+from boreal_cli.imports.mysql.load import DEFAULT_DATABASE
+from boreal_cli.imports.mysql.schema import Schema
+from boreal_cli.imports.mysql.session import Session, SqlFailed, target_session
+from boreal_cli.imports.mysql.snapshot import Snapshot
+from boreal_cli.imports.source import Finding, Job, Status
+
+
+class LiveMysql:
+    """See `LiveSource`. It creates nothing on the source."""
+
+    engine = MYSQL
+
+    def __init__(self, url: str, place: Place) -> None:
+        self._address = address.parse(url)
+        self._installation = place.mysql if isinstance(place, ClusterConfig) else None
+        self.address = str(self._address)
+
+    def check(self) -> Sequence[Finding]:
+        """See `Source.check`."""
+        return check(self._address)
+
+    def copy(self, job: Job) -> None:
+        """See `Source.copy`."""
+        mysqldump = obtain(self._installation).home / "bin" / "mysqldump"
+        began = time.monotonic()
+        with self._address.connect() as source, target_session(job.target) as target:
+            accounts = read_accounts(source)
+            accounts.create(target)  # before the objects of which they are the definers
+            snapshot = Snapshot(self._address, source)
+            databases = inventory.databases(source)
+            if DEFAULT_DATABASE in databases:
+                _adopt_collation(source, target)
+            schema = Schema(mysqldump=mysqldump, address=self._address, databases=databases)
+            schema.copy_all_but_triggers(job)
+            rows = snapshot.copy_rows(job)
+            schema.copy_triggers(job)
+            snapshot.check_definitions()
+            source.rows("COMMIT")
+            accounts.grant(target, job.reporter)
+            copied = f"copied {rows:,} rows in {len(snapshot.tables):,} tables"
+            job.reporter.phase(copied, time.monotonic() - began)
+
+            began = time.monotonic()
+            uuid, scheduler = source.rows("SELECT @@server_uuid, @@event_scheduler")[0]
+            job.remember(
+                {
+                    cutover.ACCOUNTS: accounts.digest(),
+                    cutover.SOURCE_UUID: uuid,
+                    cutover.SCHEDULER: scheduler,
+                }
+            )
+            Channel(target).start(self._address, source, snapshot.position)
+            job.reporter.phase("following the source's binlog", time.monotonic() - began)
+
+    def status(self, job: Job) -> Status:
+        """See `LiveSource.status`."""
+        with target_session(job.target) as target:
+            channel = Channel(target)
+            if not channel.exists():
+                interrupted = "the cut-over was interrupted; repeat --finish"
+                problem = interrupted if cutover.FINAL in job.notes else cutover.NOT_FOLLOWING
+                return Status(problems=(problem,))
+            problem = channel.failure() or channel.delay()
+            try:
+                with self._address.connect() as source:
+                    if channel.has_applied(inventory.position(source)):
+                        return Status(
+                            lag_bytes=0, lag_s=0.0, problems=(problem,) if problem else ()
+                        )
+                    lag_bytes = channel.lag_bytes(source)
+            except SqlFailed as error:
+                lag_bytes, problem = None, problem or error.message
+            problems = (problem,) if problem else ()
+            return Status(lag_bytes=lag_bytes, lag_s=channel.lag_s(), problems=problems)
+
+    def finish(self, job: Job, wait_s: float) -> None:
+        """See `LiveSource.finish`."""
+        with self._address.connect() as source, target_session(job.target) as target:
+            cutover.Cutover(job, source, target).run(wait_s)
+
+    def abort(self, job: Job) -> None:
+        """Nothing is on the source, and the channel ends with the cluster."""
+
+    def cleanup_hint(self, token: str) -> str:  # noqa: ARG002
+        """There is nothing to clean up."""
+        return ""
+
+
+def _adopt_collation(source: Session, target: Session) -> None:
+    """Every cluster has this database already, so the dump's CREATE DATABASE has no effect."""
+    collation = source.value(
+        "SELECT default_collation_name FROM information_schema.schemata WHERE schema_name = %s",
+        (DEFAULT_DATABASE,),
+    )
+    target.rows(f"ALTER DATABASE {DEFAULT_DATABASE} COLLATE %s", (collation,))
