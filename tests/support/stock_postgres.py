@@ -226,13 +226,17 @@ def stock_postgres(
     defaults: Mapping[str, str] = _DEFAULTS,
     *,
     postgres: str = BUNDLED,
+    binaries: PostgresBinaries | None = None,
     environment: Mapping[str, str] | None = None,
 ) -> Iterator[StockPostgres]:
-    """Run a fresh cluster with these settings on top of the defaults; stop and remove it after."""
+    """Run a fresh cluster with these settings on top of the defaults; stop and remove it after.
+
+    `binaries` replaces `postgres`, for another major version.
+    """
     home = Path(tempfile.mkdtemp(prefix="boreal-pg-"))
     try:
         home.chmod(0o755)
-        engine = laid_out(postgres)
+        engine = binaries or laid_out(postgres)
         engine.account.own(home)
         server = StockPostgres(engine, home, settings or {}, environment, defaults)
         try:

@@ -8,8 +8,11 @@ from contextlib import contextmanager
 import psycopg
 from psycopg import sql
 
+from boreal.accounts import Account
+from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.local.cluster import directory_of
 from boreal.local.ports import free_ports
+from boreal_cli.imports.postgres.programs import home_of
 from tests.e2e.local import LocalCluster
 from tests.support.stock_postgres import stock_postgres
 
@@ -20,11 +23,6 @@ select format('%I.%I', nspname, relname), relkind from pg_class c
 join pg_namespace n on n.oid = relnamespace
 where relkind in ('r', 'S') and nspname !~ '^pg_' and nspname <> 'information_schema'
 """
-
-
-def settings_and_port():
-    (port,) = free_ports(1)
-    return {"wal_level": "logical", "listen_addresses": "127.0.0.1", "port": str(port)}, port
 
 
 class Source:
@@ -57,9 +55,11 @@ class Source:
 
 
 @contextmanager
-def bundled_source():
-    settings, port = settings_and_port()
-    with stock_postgres(settings) as server:
+def running_source(major=16, **more):
+    (port,) = free_ports(1)
+    settings = {"wal_level": "logical", "listen_addresses": "127.0.0.1", "port": str(port), **more}
+    other = PostgresBinaries(home=home_of(major), account=Account.unprivileged())
+    with stock_postgres(settings, binaries=None if major == 16 else other) as server:
         yield Source(server, port)
 
 

@@ -16,7 +16,7 @@ import pytest
 
 from boreal.engines.postgres.installation import client_program
 from boreal.local.cluster import directory_of
-from tests.e2e.imports.postgres_source import PASSWORD, as_json, bundled_source, contents, imported
+from tests.e2e.imports.postgres_source import PASSWORD, as_json, contents, imported, running_source
 from tests.e2e.local import BOREAL, LocalCluster
 from tests.support.waiting import TIMEOUT_S, until
 
@@ -83,7 +83,7 @@ update tally set n = 3 where n = 2; insert into scratch values (1);
 
 @pytest.fixture(scope="module")
 def source():
-    with bundled_source() as running:
+    with running_source() as running:
         yield running
 
 

@@ -1,0 +1,63 @@
+"""Goal: a database under pgbench moves in from each version with all rows, and a short stall.
+
+Method: pgbench writes to a source whose user is no superuser, during the copy and a failover of the
+new cluster. The stall, from pgbench's end to the first commit on Boreal, is printed (`-s`).
+$BOREAL_IMPORT_MB is the size, and $BOREAL_IMPORT_TPS limits pgbench's rate; 0: no limit.
+"""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import time
+
+import pytest
+
+from boreal.engines.postgres.installation import client_program
+from tests.e2e.imports.postgres_source import as_json, contents, imported, running_source
+from tests.support.waiting import until
+
+pytestmark = [pytest.mark.imports, pytest.mark.long]
+
+SIZE_MB = int(os.environ.get("BOREAL_IMPORT_MB", "15"))
+TPS = int(os.environ.get("BOREAL_IMPORT_TPS", "50"))
+MB_PER_SCALE = 15
+LIMIT_S = 300 + SIZE_MB
+LITTLE_LAG_BYTES = 256 * 1024
+
+
+@pytest.mark.timeout(3 * LIMIT_S)
+@pytest.mark.parametrize("major", [13, 15, 16, 18])
+def test_pgbench_moves_in(fleet, name, major):
+    with running_source(major, fsync="on", autovacuum="on") as source:
+        source.server.run("create database bench owner manager")
+        url, pgbench = source.url("bench", "manager"), client_program("pgbench")
+        scale = max(1, round(SIZE_MB / MB_PER_SCALE))
+        subprocess.run([pgbench, "-iq", f"-s{scale}", url], check=True, capture_output=True)
+        with source.connect("bench", "manager") as session:
+            session.execute("alter table pgbench_history add id bigserial")
+        load = [pgbench, "-n", "-c4", f"-T{2 * LIMIT_S}", *([f"-R{TPS}"] if TPS else []), url]
+
+        def is_close():
+            status = as_json(fleet, "import", name)
+            print(status)
+            return not status["problems"] and status["lag_bytes"] < LITTLE_LAG_BYTES
+
+        with subprocess.Popen(load, stdout=subprocess.DEVNULL) as writes:
+            try:
+                print(fleet.boreal("import", name, "--from", url, "--yes", timeout_s=LIMIT_S))
+                fleet.boreal("add-reader", f"--cluster={name}")
+                fleet.boreal("failover", f"--cluster={name}")
+                until(is_close, "the new cluster to catch up", timeout_s=LIMIT_S)
+                assert writes.poll() is None, "a write to the source has failed"
+            finally:
+                writes.terminate()
+        stopped = time.monotonic()
+        print(fleet.boreal("import", name, "--finish"))
+        with imported(fleet, name, "bench") as new, source.connect("bench") as old:
+            new.execute("update pgbench_branches set bid = bid where bid = 1")
+            print(f"PostgreSQL {major}: writes stalled for {time.monotonic() - stopped:.1f} s")
+            found = contents(new)
+            assert found == contents(old)
+        assert found["public.pgbench_history"][0] > 0
+        assert source.leftovers("bench") == []
