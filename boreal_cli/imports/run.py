@@ -7,6 +7,7 @@ import secrets
 import time
 from copy import deepcopy
 from functools import partial
+from urllib.parse import quote
 
 from boreal.errors import BadUsage, BorealError
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec
@@ -14,7 +15,7 @@ from boreal_cli import clusters
 from boreal_cli.imports.destination import Destination
 from boreal_cli.imports.kinds import open_source
 from boreal_cli.imports.record import Record, Stage, record_of
-from boreal_cli.imports.source import CopyInterrupted, LiveSource, Source, Status
+from boreal_cli.imports.source import DATABASE_NOTE, CopyInterrupted, LiveSource, Source, Status
 from boreal_cli.interrupt import Interrupted
 from boreal_cli.reporter import Reporter, Silent
 
@@ -70,7 +71,8 @@ def _attempt(
         dsn = clusters.create(destination.place, spec, port, 0, reporter)
         if record.live:
             destination.keep_source(given)
-        source.copy(destination.job(reporter))
+        job = destination.job(reporter)
+        source.copy(job)
     except KeyboardInterrupt:
         raise Interrupted(f"interrupted; {_undo(destination, record, given, reporter)}") from None
     except BaseException:
@@ -80,6 +82,8 @@ def _attempt(
         destination.follow(record)
     else:
         destination.complete(record)
+    if database := job.notes.get(DATABASE_NOTE):
+        return f"{dsn.rpartition('/')[0]}/{quote(database, safe='')}"
     return dsn
 
 

@@ -15,6 +15,8 @@ from boreal.errors import Failed
 from boreal.names import MASTER_USER
 from boreal_cli.reporter import Reporter
 
+DATABASE_NOTE = "database"
+"""A key of `Job.notes`: the database for the connection string that the user gets."""
 _NAMES_SHOWN = 8
 
 

@@ -7,6 +7,7 @@ those locks shows that writes have not stopped: the locks are released, and the 
 
 from __future__ import annotations
 
+import itertools
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -27,6 +28,9 @@ from boreal_cli.reporter import Reporter
 
 _QUIET_S = 1.0
 _POLL_S = 0.02
+_RETRY_S = 0.1
+_LAST_CHANGE_S = 10.0
+"""The wait for the last change, if writes stopped only just before the deadline."""
 _LOCK_TIMEOUT = "3s"
 """Autovacuum gives way after deadlock_timeout, one second by default."""
 _WRITERS = f"""
@@ -68,7 +72,7 @@ class Cutover:
 
         NotNow if writes go on, or the last ones do not arrive in time.
         """
-        while True:
+        for attempt in itertools.count():
             try:
                 with phase(self._reporter, "writes to the source have stopped"):
                     self._await_quiet()
@@ -81,6 +85,9 @@ class Cutover:
                         f"the source is still written to ({error.message}). Stop its clients and "
                         "repeat --finish; the import goes on meanwhile"
                     ) from None
+                if attempt == 0:
+                    self._reporter.notice(f"waiting for writes to stop ({error.message})")
+                time.sleep(_RETRY_S)
             else:
                 return
 
@@ -125,7 +132,7 @@ class Cutover:
     def _await_last_change(self) -> None:
         # The commit of this transaction makes the source flush its WAL beyond the LSN.
         lsn = value(self._observer, "select pg_current_wal_insert_lsn()::text, txid_current()")
-        until = max(self._deadline, time.monotonic() + 10 * _QUIET_S)
+        until = max(self._deadline, time.monotonic() + _LAST_CHANGE_S)
         while lag_bytes := self._replication.lag_bytes(self._observer, lsn):
             self._check_no_writer()
             if time.monotonic() > until:

@@ -21,7 +21,7 @@ from boreal_cli.imports.postgres.replication import (
 )
 from boreal_cli.imports.postgres.server import Server, Session, literal, run, value
 from boreal_cli.imports.postgres.tables import Table, read_tables
-from boreal_cli.imports.source import CopyInterrupted, Finding, Job, Status
+from boreal_cli.imports.source import DATABASE_NOTE, CopyInterrupted, Finding, Job, Status
 
 _RESTART_S = 120.0
 _CONNECT_S = 30.0
@@ -81,6 +81,7 @@ class LivePostgres(OneShot):
                 self._server, source, replication, f"--snapshot={snapshot}"
             )
             job.remember({_SCHEMA: digest, _ROLES: live_checks.roles_digest(source)})
+            job.remember({DATABASE_NOTE: self._server.database})
             suspended = read_suspended(source)
             self._copy_roles(job)
             copy_database(self._server, source, job, self._capabilities)

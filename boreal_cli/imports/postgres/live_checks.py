@@ -47,6 +47,14 @@ _CHECKS = (
         relations("relkind = 'r' and condition is null and not pg_has_role(relowner, 'usage')"),
     ),
     (
+        refused("the owner of these tables has revoked its own privileges; grant them again"),
+        relations(
+            "relkind = 'r' and relacl is not null and not array(select privilege_type"
+            " from aclexplode(relacl) where grantee = relowner)"
+            " @> '{SELECT,INSERT,UPDATE,DELETE,TRUNCATE}'"
+        ),
+    ),
+    (
         refused("event triggers that are enabled ALWAYS or REPLICA would fire during the import"),
         "select evtname from pg_event_trigger where evtenabled in ('A', 'R')",
     ),

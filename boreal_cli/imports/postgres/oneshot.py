@@ -7,9 +7,10 @@ from functools import cached_property
 
 from boreal.client.control import Place
 from boreal.engines import POSTGRES
-from boreal.names import DATABASE
+from boreal.errors import BorealError
+from boreal.names import DATABASE, MASTER_USER
 from boreal_cli.imports.postgres.capabilities import Capabilities
-from boreal_cli.imports.postgres.checks import check_contents
+from boreal_cli.imports.postgres.checks import check_contents, matching, relations
 from boreal_cli.imports.postgres.contents import BEGIN_SNAPSHOT, copy_database, major_version
 from boreal_cli.imports.postgres.databases import check_database, read_database
 from boreal_cli.imports.postgres.roles import check_roles, create_roles, read_roles
@@ -18,9 +19,14 @@ from boreal_cli.imports.source import Finding, Job, left_behind, note, refused
 
 OLDEST_VERSION = 13
 _DATABASES = """
-select datname from pg_database where datname not in ('template0', 'template1') and {} order by 1
+select datname from pg_database where datname <> 'template0' and {} order by 1
 """
-_USABLE = "datallowconn and datconnlimit <> -2"
+_USABLE = "datallowconn and datconnlimit <> -2 and datname <> 'template1'"
+_INITIAL = (DATABASE, "template1")
+_NAMESAKE = (
+    left_behind("the password, memberships and settings of the role that is the master user here"),
+    f"select rolname from pg_roles where rolname = '{MASTER_USER}'",  # noqa: S608
+)
 
 
 class OneShot:
@@ -44,11 +50,10 @@ class OneShot:
             if (major := major_version(source)) < OLDEST_VERSION:
                 return [refused(f"PostgreSQL {major} is older than {OLDEST_VERSION}; use pg_dump")]
             findings = check_roles(read_roles(source))
+            findings += matching(source, _NAMESAKE)
             names = column(source, _DATABASES.format("true"))
-        if others := [name for name in names if name not in {*self._databases, DATABASE}]:
+        if others := [name for name in names if self._is_left_behind(name)]:
             findings.append(left_behind("other databases", others))
-        if DATABASE not in self._databases:
-            findings.append(note(f"what the source's database {DATABASE} holds is not copied"))
         findings.append(note("the server's configuration is not copied; see `boreal settings`"))
         for name in self._databases:
             findings += self._check_database(name)
@@ -66,6 +71,18 @@ class OneShot:
     def _copy_roles(self, job: Job) -> None:
         with self._first.session() as source, Server.of(job.target).session() as target:
             create_roles(target, read_roles(source))
+
+    def _is_left_behind(self, database: str) -> bool:
+        """Whether it is not copied, although it may hold something."""
+        if database in self._databases:
+            return False
+        if database not in _INITIAL:
+            return True
+        try:
+            with self._server.at(database).session() as source:
+                return bool(column(source, relations("true")))
+        except BorealError:
+            return True
 
     def _check_database(self, name: str) -> Iterator[Finding]:
         with self._server.at(name).session() as source:

@@ -15,6 +15,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import IO
 
+from psycopg.errors import Diagnostic
+
 from boreal.errors import EngineError, ProcessFailed
 from boreal_cli.imports.files.script import Statement, items
 from boreal_cli.imports.postgres.programs import client_for
@@ -43,6 +45,8 @@ _PRIVILEGE = re.compile(
 _MAINTAIN = re.compile(rb"\A((?:GRANT|ALTER DEFAULT PRIVILEGES .* GRANT) [A-Z,]+),MAINTAIN\b")
 _NOT_OURS_TO_GRANT = ("42501", "42883", "42P01")
 """SQLSTATEs for a system object that belongs to the superuser, or that this version lacks."""
+_NOT_GRANTED = ("01006", "01007")
+"""The same as warnings, if the master user has some privilege on the object."""
 _OWNERS_NEED = f"""
 select format('create on schema %I', nspname) from pg_namespace n
 where {USER_SCHEMA} and pg_has_role(nspowner, 'usage')
@@ -124,10 +128,16 @@ class Restore:
             self._execute(statement)
         for privilege in needed:
             self._execute(b"revoke %b from public" % privilege)
+        self._target.add_notice_handler(self._on_notice)
         for statement in self._privileges:
             self._grant(statement)
+        self._target.remove_notice_handler(self._on_notice)
         for statement in self._event_triggers:
             self._execute(statement)
+
+    def _on_notice(self, notice: Diagnostic) -> None:
+        if notice.sqlstate in _NOT_GRANTED:
+            self._reporter.notice(printable(f"left behind: {notice.message_primary}"))
 
     def _grant(self, statement: bytes) -> None:
         try:
