@@ -9,6 +9,7 @@ from boreal.client.control import Place
 from boreal.engines import MYSQL
 from boreal.engines.mysql.installation import obtain
 from boreal.local.cluster import ClusterConfig
+from boreal.waiting import wait_until
 from boreal_cli.imports.mysql import address, cutover, inventory
 from boreal_cli.imports.mysql.accounts import read_accounts
 from boreal_cli.imports.mysql.channel import Channel
@@ -17,7 +18,9 @@ from boreal_cli.imports.mysql.load import DEFAULT_DATABASE
 from boreal_cli.imports.mysql.schema import Schema
 from boreal_cli.imports.mysql.session import Session, SqlFailed, target_session
 from boreal_cli.imports.mysql.snapshot import Snapshot
-from boreal_cli.imports.source import Finding, Job, Status
+from boreal_cli.imports.source import CopyInterrupted, Finding, Job, Status
+
+_RESTART_S = 30.0
 
 
 class LiveMysql:
@@ -36,6 +39,28 @@ class LiveMysql:
 
     def copy(self, job: Job) -> None:
         """See `Source.copy`."""
+        try:
+            self._copy(job)
+        except SqlFailed as error:
+            if not error.is_disconnection:
+                raise
+            failure = error
+            wait_until(
+                lambda: self._both_answer(job),
+                timeout_s=_RESTART_S,
+                otherwise=lambda: failure,
+                poll_s=1.0,
+            )
+            raise CopyInterrupted(error.message) from None
+
+    def _both_answer(self, job: Job) -> bool:
+        try:
+            with self._address.connect(), target_session(job.target):
+                return True
+        except SqlFailed:
+            return False
+
+    def _copy(self, job: Job) -> None:
         mysqldump = obtain(self._installation).home / "bin" / "mysqldump"
         began = time.monotonic()
         with self._address.connect() as source, target_session(job.target) as target:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from boreal.errors import Failed
 from boreal_cli.imports.mysql.dump import Dump
 from boreal_cli.imports.mysql.script import Script
 from boreal_cli.imports.mysql.session import Session, SqlFailed, target_session
@@ -22,7 +21,7 @@ def load_dump(
     """Run a dump, given as pieces of any size. Whatever is not loaded as it is gets a notice.
 
     A dump without USE goes into the database that its header names, else into `boreal`.
-    BadUsage if it is truncated, Failed at the first statement that the server refuses.
+    BadUsage if it is truncated, SqlFailed at the first statement that the server refuses.
     """
     with target_session(target, DEFAULT_DATABASE) as session:
         dump = Dump(_definers(session), enable_events=enable_events)
@@ -36,7 +35,7 @@ def load_dump(
                     is_rows = sql.startswith((b"INSERT", b"REPLACE"))
                     warning = first_warning(session) if warnings and is_rows else ""
                 except SqlFailed as error:
-                    raise Failed(f"line {statement.line} of the dump failed on {error}") from None
+                    raise error.during(f"line {statement.line} of the dump") from None
                 if warning and not warned:
                     warned = [f"values may have changed, first at line {statement.line}: {warning}"]
             script.backslash_escapes = session.backslash_escapes

@@ -17,6 +17,7 @@ from boreal_cli.imports.source import Target, printable
 Row = tuple[Any, ...]
 
 _ACCESS_DENIED = frozenset({1044, 1045, 1142, 1143, 1227, 1370, 1698})
+_DISCONNECTED = frozenset({1053, 2003, 2006, 2013})
 _CONNECT_TIMEOUT_S = 15
 _TARGET_TIMEOUT_S = 24 * 3600
 """A dump may hold a statement that builds a large index."""
@@ -35,6 +36,11 @@ class SqlFailed(Failed):
         super().__init__(message)
         self.number = number
         self.is_denial = number in _ACCESS_DENIED
+        self.is_disconnection = number in _DISCONNECTED
+
+    def during(self, what: str) -> SqlFailed:
+        """The same error, with what was being done."""
+        return SqlFailed(printable(f"{what} failed on {self.message}"), self.number)
 
 
 class Session:

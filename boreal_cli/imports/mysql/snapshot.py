@@ -70,7 +70,7 @@ class Snapshot:
                 try:
                     rows += self._copy_table(name, target, job, advance)
                 except SqlFailed as error:
-                    raise Failed(printable(f"copying {name} failed on {error}")) from None
+                    raise error.during(f"copying {name}") from None
                 # This releases the table's metadata lock, for which the source's DDL would wait.
                 self._source.rows("ROLLBACK TO SAVEPOINT tables")
         return rows

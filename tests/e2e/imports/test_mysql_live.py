@@ -8,10 +8,14 @@ from __future__ import annotations
 
 import json
 import signal
+from concurrent.futures import ThreadPoolExecutor
 
 import pymysql
 import pytest
 
+from boreal.errors import NotNow
+from boreal_cli.imports.mysql.address import parse
+from boreal_cli.imports.mysql.snapshot import Snapshot
 from tests.e2e.imports.mysql_source import (
     SHOP,
     await_caught_up,
@@ -68,6 +72,19 @@ def test_the_check_names_what_cannot_be_imported(fleet, name):
         assert "Access denied" in denied
         assert "s3cret" not in denied
     assert not fleet.catalog(lambda catalog: catalog.find(name))
+
+
+def test_a_snapshot_holds_no_lock_and_notices_a_swap_of_tables():
+    with stock_mysql() as source:
+        address = parse(url_of(source) + "?ssl-mode=REQUIRED")
+        source.run("create database d", "create table d.a (id int)", "create table d.b (id int)")
+        with address.connect() as session:
+            snapshot = Snapshot(address, session)
+            source.run("set lock_wait_timeout = 5", "insert into d.a values (1)")
+            snapshot.check_definitions()
+            source.run("rename table d.a to d.c, d.b to d.a, d.c to d.b")
+            with pytest.raises(NotNow, match="altered or renamed"):
+                snapshot.check_definitions()
 
 
 def test_a_managed_server_without_gtids_moves_in(fleet, name):
@@ -174,8 +191,9 @@ def test_only_the_writer_follows_and_a_failover_loses_nothing(fleet, name, setti
     [
         ("create definer = boreal_admin@localhost procedure shop.p() do 1", "SYSTEM_USER"),
         ("create table shop.small (id int) row_format = compressed", "does not support"),
+        ("grant super on *.* to app", "Access denied"),
     ],
-    ids=["definer", "compressed"],
+    ids=["definer", "compressed", "super"],
 )
 def test_a_change_that_the_master_user_could_not_make_stops_the_import(
     fleet, name, statement, reason
@@ -191,3 +209,40 @@ def test_a_change_that_the_master_user_could_not_make_stops_the_import(
         sessions = "select id from information_schema.processlist where user = 'mover'"
         until(lambda: not source.run(sessions), "the source to be left alone")
     assert not fleet.catalog(lambda catalog: catalog.find(name))
+
+
+@pytest.mark.long
+def test_an_interrupted_copy_starts_over_and_later_grants_arrive(fleet, name):
+    with stock_mysql() as source, ThreadPoolExecutor(1) as pool:
+        url = url_of(source)
+        source.run(*SHOP, "drop event tick", "create table wide (id serial, x text)")
+        source.run(
+            "insert into shop.wide (x) select repeat('x', 400) from shop.numbers a, shop.numbers b "
+            "where b.id < 100"
+        )
+        importing = pool.submit(fleet.boreal, "import", name, f"--from={url}", "--yes")
+        reading = (
+            "select id from information_schema.processlist where info like 'SELECT CONCAT%wide`'"
+        )
+        until(lambda: source.run(reading) != [], "the copy of the rows")
+        source.stop(signal.SIGKILL)
+        source.start()
+        assert "starting over" in importing.result()
+        cluster = imported(fleet, name)
+        cluster.boreal("kill", cluster.writer_name())  # before any change was applied
+        source.run(
+            "create user late",
+            "grant all on shop.* to late",
+            "grant delete on shop.orders to app",
+            "grant reading to late",
+            "set default role all to late",
+            "flush privileges",
+            "drop user app",
+            "create user boreal identified by 'not the master password'",
+            "alter user boreal account lock",
+            "set global super_read_only = on",
+        )
+        fleet.boreal("import", name, "--finish")
+        assert contents(cluster.connect(), "shop") == contents(source.connect(), "shop")
+    assert cluster.run("select user from mysql.user where user in ('app', 'late')") == [("late",)]
+    assert cluster.run("select db from mysql.db where user = 'late'") == [("shop",)]

@@ -43,7 +43,7 @@ def test_a_database_under_sysbench_moves_in(fleet, name, version, gtids, capsys)
     with stock_mysql(settings, engine=binaries_of(version)) as source:
         url = url_of(source)
         source.run(*SHOP, "drop event tick")
-        sysbench.fill(Target("127.0.0.1", source.port, "owner", "owner-pw", "shop"), TABLES)
+        sysbench.fill(Target.parse(f"mysql://owner:owner-pw@127.0.0.1:{source.port}/shop"), TABLES)
         command = (
             *(sysbench.require(), "oltp_write_only", f"--mysql-socket={source.socket}"),
             *("--mysql-user=root", "--mysql-db=shop", "--threads=4", f"--rate={RATE}"),
