@@ -162,14 +162,19 @@ class Replication:
     # --- on the new cluster ---
 
     def subscribe(self, target: Session, conninfo: str, *, enabled: bool = True) -> None:
-        """Create the subscription for the existing slot. It connects to the source."""
+        """Create the subscription for the existing slot. It connects to the source.
+
+        If each commit waited for storage, it could not keep up with a source that has many clients.
+        The source still hears only of durable changes (shim/decoding.h in the compute node).
+        """
         try:
             with explained("the new cluster cannot subscribe to the source"):
                 run_secret(
                     target,
                     f"create subscription {self.name} connection {literal(conninfo)}"
                     f" publication {self.publications}"
-                    f" with (create_slot = false, copy_data = false, enabled = {enabled})",
+                    f" with (create_slot = false, copy_data = false, enabled = {enabled},"
+                    " synchronous_commit = off)",
                 )
         except Unreachable as error:
             if target.broken:

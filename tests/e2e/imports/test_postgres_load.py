@@ -1,7 +1,7 @@
 """Goal: a database under pgbench moves in from each version with all rows, and a short stall.
 
-Method: pgbench writes to a source whose user is no superuser, during the copy and a failover of the
-new cluster. The stall, from pgbench's end to the first commit on Boreal, is printed (`-s`).
+Method: pgbench writes to a source whose user is no superuser, during the copy, a switchover and
+a crash of the new cluster. The stall, from pgbench's end to the first commit there, is printed.
 $BOREAL_IMPORT_MB is the size, and $BOREAL_IMPORT_TPS limits pgbench's rate; 0: no limit.
 """
 
@@ -48,6 +48,7 @@ def test_pgbench_moves_in(fleet, name, major):
                 print(fleet.boreal("import", name, "--from", url, "--yes", timeout_s=LIMIT_S))
                 fleet.boreal("add-reader", f"--cluster={name}")
                 fleet.boreal("failover", f"--cluster={name}")
+                fleet.boreal("kill", f"--cluster={name}", "db-2")
                 until(is_close, "the new cluster to catch up", timeout_s=LIMIT_S)
                 assert writes.poll() is None, "a write to the source has failed"
             finally:
