@@ -22,6 +22,8 @@ from boreal_cli.imports.source import printable, progress
 
 _READERS = (((1, 15), 16), ((1, 16), 18))
 """The newest archive version that a pg_restore reads (K_VERS_MAX, pg_backup_archiver.h)."""
+_MAGIC_BYTES = 4
+"""A shorter file is not recognized as compressed."""
 _DATA_FILE = re.compile(r"(blob_)?\d+\.dat(\.\w+)?")
 _END_OF_ROWS = re.compile(rb"(\\\.\n|;\n|\A)\n\n\Z")
 """After COPY's rows, after INSERT statements, or after none of them."""
@@ -48,12 +50,13 @@ def check_data_files(directory: Path) -> None:
     done_bytes = 0
     with progress("checking the dump's files", sum(p.stat().st_size for p in paths)) as advance:
         for path in paths:
-            is_large_object, tail = path.name.startswith("blob_"), b""
+            is_compressed, tail = path.suffix != ".dat", b""
             # A large object may itself be a compressed file, so the name has to decide.
-            with decompressed(path, max_layers=int(path.suffix != ".dat")) as content:
+            with decompressed(path, max_layers=int(is_compressed)) as content:
                 for chunk in chunks_of(content):
                     tail = (tail + chunk)[-8:]
-            if not is_large_object and not _END_OF_ROWS.search(tail):
+            lacks_end = not path.name.startswith("blob_") and not _END_OF_ROWS.search(tail)
+            if lacks_end or (is_compressed and path.stat().st_size < _MAGIC_BYTES):
                 raise CorruptData(f"the dump's file {path.name} is truncated")
             advance(done_bytes := done_bytes + path.stat().st_size)
 
