@@ -138,11 +138,11 @@ class Cutover:
             enabled = set()
         for schema, event, status, definer, *context in target.rows(_EVENTS):
             name = Name(schema, event)
-            if status in {"ENABLED", "DISABLED"}:
+            state = "ENABLE" if name in enabled else "DISABLE"
+            if status == f"{state}D":
                 continue
             # ALTER EVENT would replace the definer and these settings by the session's.
             account = "@".join(map(identifier, definer.rsplit("@", 1)))
-            state = "ENABLE" if name in enabled else "DISABLE"
             encoded = target.value(
                 f"SELECT CAST(CONVERT(%s USING {context[2]}) AS BINARY)",
                 (f"ALTER DEFINER = {account} EVENT {name.sql} {state}",),

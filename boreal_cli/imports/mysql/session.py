@@ -101,7 +101,7 @@ class Session:
     def run(self, sql: bytes) -> tuple[int, int]:
         """Run text in the session's character set; return the rows changed and the warnings."""
         with self._translated(), self._connection.cursor() as cursor:
-            return cursor.execute(sql), cursor.warning_count  # type: ignore[arg-type]
+            return cursor.execute(sql), cursor.warning_count
 
     @property
     def backslash_escapes(self) -> bool:
