@@ -67,6 +67,21 @@ def _attempt(
     )
     spec = deepcopy(spec)
     record.store(spec)
+    job = None
+
+    def undo() -> str:
+        """Abort the import, and say what is left."""
+        try:
+            entry = destination.entry()
+            found = record_of(entry.spec) if entry else None
+            if found and found.token == record.token:
+                abort(destination, given, reporter)
+            elif job and isinstance(source, LiveSource):  # another command has dropped the cluster
+                source.abort(job)
+        except BorealError as error:
+            return f"it could not be undone: {error.message}"
+        return "nothing is left of it"
+
     try:
         dsn = clusters.create(destination.place, spec, port, 0, reporter)
         if record.live:
@@ -74,9 +89,9 @@ def _attempt(
         job = destination.job(reporter)
         source.copy(job)
     except KeyboardInterrupt:
-        raise Interrupted(f"interrupted; {_undo(destination, record, given, reporter)}") from None
+        raise Interrupted(f"interrupted; {undo()}") from None
     except BaseException:
-        reporter.notice(f"the import failed; {_undo(destination, record, given, reporter)}")
+        reporter.notice(f"the import failed; {undo()}")
         raise
     if record.live:
         destination.follow(record)
@@ -85,18 +100,6 @@ def _attempt(
     if database := job.notes.get(DATABASE_NOTE):
         return f"{dsn.rpartition('/')[0]}/{quote(database, safe='')}"
     return dsn
-
-
-def _undo(destination: Destination, record: Record, given: str, reporter: Reporter) -> str:
-    """Abort the import of `record`, and say what is left."""
-    try:
-        entry = destination.entry()
-        found = record_of(entry.spec) if entry else None
-        if found and found.token == record.token:  # else the name is another command's
-            abort(destination, given, reporter)
-    except BorealError as error:
-        return f"it could not be undone: {error.message}"
-    return "nothing is left of it"
 
 
 def status(destination: Destination, given: str) -> tuple[Record, Status]:

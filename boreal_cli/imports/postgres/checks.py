@@ -33,7 +33,7 @@ def _objects(catalog: str, condition: str = "true") -> str:
 _NEED_SUPERUSER = (
     _objects(
         "pg_proc",
-        "prokind <> 'a' and (proleakproof"
+        "prokind <> 'a' and pronamespace <> 'pg_catalog'::regnamespace and (proleakproof"
         " or prolang in (select oid from pg_language where not lanpltrusted))",
     ),
     _objects("pg_cast", "castmethod = 'b'"),
@@ -100,6 +100,10 @@ _CHECKS = (
     (
         left_behind("prepared transactions that are not committed before the import ends"),
         "select gid from pg_prepared_xacts where database = current_database()",
+    ),
+    (
+        left_behind("functions that were added to pg_catalog"),
+        _objects("pg_proc", "pronamespace = 'pg_catalog'::regnamespace"),
     ),
     (
         left_behind("security labels"),

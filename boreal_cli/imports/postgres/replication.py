@@ -208,7 +208,11 @@ class Replication:
 
 def subscription_conninfo(server: Server, source: Session) -> str:
     """How the instances connect: as `source` did, wherever libpq found its password."""
-    found = {"user": source.info.user, "port": source.info.port, "password": source.info.password}
+    found = {
+        "user": source.info.user,
+        "port": str(source.info.port),
+        "password": source.info.password,
+    }
     # Amounts of money travel as text, which the new cluster reads in the C locale.
     options = f"{server.parameters.get('options', '')} -c lc_monetary=C".strip()
     return make_conninfo("", **{**server.parameters, **found, "options": options})

@@ -32,17 +32,21 @@ _OPTIONS = (
 )
 _NAME = rb'(?:"(?:[^"]|"")+"|[\w$]+)'
 _SKIPPED = re.compile(
-    rb"SET transaction_timeout |GRANT MAINTAIN ON |ALTER .* OWNER TO %b;\Z" % ADMIN.encode(),
+    rb"SET transaction_timeout |ALTER .* OWNER TO %b;\Z" % ADMIN.encode(),
     re.DOTALL,
 )
-"""PostgreSQL 16 has neither that setting nor that privilege, and only Boreal is that role."""
+"""PostgreSQL 16 lacks that setting, and only Boreal is that role."""
 _EVENT_TRIGGER = re.compile(rb"(CREATE|ALTER|COMMENT ON) EVENT TRIGGER ")
 _OWNER = re.compile(rb"ALTER .* OWNER TO %b;\Z" % _NAME, re.DOTALL)
 _PRIVILEGE = re.compile(
     rb"GRANT |REVOKE |ALTER DEFAULT PRIVILEGES |(RE)?SET SESSION AUTHORIZATION"
     rb"|ALTER TABLE ONLY %b\.%b FORCE ROW LEVEL SECURITY;" % (_NAME, _NAME)
 )
-_MAINTAIN = re.compile(rb"\A((?:GRANT|ALTER DEFAULT PRIVILEGES .* GRANT) [A-Z,]+),MAINTAIN\b")
+_TABLE_PRIVILEGES = re.compile(
+    rb"((?:ALTER DEFAULT PRIVILEGES FOR ROLE %b (?:IN SCHEMA %b )?)?(?:GRANT|REVOKE) )"
+    rb"([A-Z,]+)( ON TABLE.*)" % (_NAME, _NAME),
+    re.DOTALL,
+)
 _NOT_OURS_TO_GRANT = ("42501", "42883", "42P01")
 """SQLSTATEs for a system object that belongs to the superuser, or that this version lacks."""
 _NOT_GRANTED = ("01006", "01007")
@@ -93,6 +97,14 @@ def digest(server: Server, major: int, *options: str) -> str:
     return total.hexdigest()
 
 
+def without_maintain(statement: bytes) -> list[bytes]:
+    """The statement without the privilege that came with PostgreSQL 17; none if it has no other."""
+    if not (found := _TABLE_PRIVILEGES.fullmatch(statement)):
+        return [statement]
+    others = [each for each in found[2].split(b",") if each != b"MAINTAIN"]
+    return [found[1] + b",".join(others) + found[3]] if others else []
+
+
 class Restore:
     """Runs pg_dump's statements in one database of the new cluster."""
 
@@ -112,7 +124,7 @@ class Restore:
             elif _OWNER.match(statement):
                 self._owners.append(statement)
             elif _PRIVILEGE.match(statement):
-                self._privileges.append(_MAINTAIN.sub(rb"\1", statement))
+                self._privileges += without_maintain(statement)
             else:
                 self._execute(statement)
 

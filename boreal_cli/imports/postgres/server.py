@@ -71,9 +71,10 @@ class Server:
             found = {key: str(value) for key, value in conninfo_to_dict(conninfo).items()}
         except (psycopg.Error, UnicodeError):
             found = {}
+        host = found.get("host", "")
         # An unescaped @ or / moves a part of the password into these.
-        misread = "@" in found.get("host", "") + found.get("dbname", "")
-        if not found.get("host") or misread or not found.get("port", "0").isdecimal():
+        misread = "@" in host + found.get("dbname", "") or not found.get("port", "0").isdecimal()
+        if not host or "," in host or misread:
             raise BadUsage(
                 "--from must have the form postgresql://USER:PASSWORD@HOST:PORT/DATABASE, with one "
                 "host. Percent-encode special characters, or put the password into $PGPASSWORD"

@@ -216,6 +216,20 @@ def test_dropping_a_killed_import_cleans_up_the_source(fleet, source, name, smal
 
 
 @pytest.mark.long
+def test_drop_says_how_to_clean_up_a_source_that_is_down(fleet, source, name, small):
+    fleet.boreal("import", name, "--from", small, "--yes")
+    source.server.stop()
+    try:
+        assert "--abort` when the" in fleet.boreal("import", name, "--abort", "--yes", check=False)
+        said = fleet.boreal("drop", name, "--yes")
+    finally:
+        source.server.start()
+    assert source.leftovers(name)
+    source.server.run(*(line for line in said.splitlines() if line.endswith(";")), database=name)
+    assert source.leftovers(name) == []
+
+
+@pytest.mark.long
 def test_ctrl_c_leaves_nothing(fleet, source, name, small):
     with held_up(fleet, source, name, small) as process:
         process.send_signal(signal.SIGINT)

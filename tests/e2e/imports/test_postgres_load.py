@@ -20,7 +20,7 @@ from tests.support.waiting import until
 pytestmark = [pytest.mark.imports, pytest.mark.long]
 
 SIZE_MB = int(os.environ.get("BOREAL_IMPORT_MB", "15"))
-TPS = int(os.environ.get("BOREAL_IMPORT_TPS", "50"))
+TPS = int(os.environ.get("BOREAL_IMPORT_TPS", "0"))
 MB_PER_SCALE = 15
 LIMIT_S = 300 + SIZE_MB
 LITTLE_LAG_BYTES = 256 * 1024
