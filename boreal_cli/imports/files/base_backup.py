@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import shutil
+import subprocess
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack
 from pathlib import Path
@@ -17,7 +18,6 @@ from boreal.engines.postgres.installation import MAJOR_VERSION
 from boreal.errors import BadUsage, CorruptData, ProcessFailed, Unreachable
 from boreal.local.cluster import ClusterConfig
 from boreal_cli.imports.files import recovery, unpack
-from boreal_cli.imports.files.recognize import base_tar
 from boreal_cli.imports.files.scratch import Scratch
 from boreal_cli.imports.postgres.checks import relations
 from boreal_cli.imports.postgres.oneshot import OLDEST_VERSION, OneShot
@@ -39,13 +39,7 @@ class BaseBackup:
     def __init__(self, data: Path, home: Scratch, place: Place, stack: ExitStack) -> None:
         major = _major_version(data)
         account = Account.unprivileged()
-        for path in (
-            *data.rglob("*"),
-            data,
-            *data.parents[: len(data.parts) - len(home.path.parts)],
-        ):
-            path.chmod(0o700 if path.is_dir() else 0o600)
-            account.own(path)
+        _hand_over(home.path, account)
         binaries = _binaries(major, account, home, place)
         self._is_verified = _verify(binaries, data)
         conninfo = make_conninfo(
@@ -88,6 +82,19 @@ class BaseBackup:
             yield left_behind("transactions that were prepared and not committed", prepared)
 
 
+def _hand_over(home: Path, account: Account) -> None:
+    """`home` goes last: until then the account cannot replace anything in it."""
+    for path in (*home.rglob("*"), home):
+        path.chmod(0o700 if path.is_dir() else 0o600)
+        account.own(path)
+    entered = subprocess.run(["test", "-x", home], check=False, **account.popen_arguments())
+    if entered.returncode != 0:
+        raise BadUsage(
+            f"the account {account.name}, which recovers the backup, cannot enter {home.parent}. "
+            "Set TMPDIR to a directory that it can"
+        )
+
+
 def _binaries(major: int, account: Account, home: Scratch, place: Place) -> PostgresBinaries:
     """For version 16 the instances' own, which has their extensions."""
     if major != MAJOR_VERSION:
@@ -99,7 +106,7 @@ def _binaries(major: int, account: Account, home: Scratch, place: Place) -> Post
 
 def unpack_tars(base: Path, data: Path) -> None:
     """Unpack base.tar, and add the WAL and the manifest that lie next to it."""
-    beside = sorted(base.parent.iterdir()) if base == base_tar(base.parent) else []
+    beside = sorted(base.parent.iterdir()) if base.name.startswith("base.") else []
     if tablespaces := [each.name for each in beside if _TABLESPACE_TAR.fullmatch(each.name)]:
         raise unpack.tablespaces_refused(tablespaces)
     unpack.extract(base, data)

@@ -63,6 +63,8 @@ _OF_ROLE = pattern(
     rb"SET (?P<setting>(?:<name>)(?:\.<name>)*) "
 )
 _OTHER_ROLE_STATEMENT = re.compile(rb"(?i)(CREATE|ALTER)\s+(ROLE|USER)\s+(?!MAPPING\s)")
+_FOREIGN_TABLE = pattern(rb"CREATE FOREIGN TABLE (<name>\.<name>)")
+_ROWS = pattern(rb"(?:COPY|INSERT INTO) (<name>\.<name>)")
 _EXTENSION = pattern(rb"CREATE EXTENSION (?:IF NOT EXISTS )?(<name>)")
 
 
@@ -90,6 +92,7 @@ class DumpPlan:
         self.had_crlf = had_crlf
         self._database = DATABASE
         self._set_encoding = b"SET client_encoding = 'UTF8';"
+        self._foreign_tables: set[tuple[str, bytes]] = set()
         self._open_dumps = 0
         self._may_clean = True
 
@@ -119,7 +122,10 @@ class DumpPlan:
 
     def _is_run(self, statement: Statement) -> bool:
         text = statement.text
-        if text.startswith(b"INSERT"):
+        if rows := _ROWS.match(text):
+            if (self._database, rows[1]) in self._foreign_tables:  # they would go to its server
+                self._leave("the rows of foreign tables", shown(rows[1]))
+                return False
             self._check_line_ends(statement)
         elif self._is_skipped(text) or self.roles.define(text) or self._is_global(text):
             return False
@@ -135,13 +141,19 @@ class DumpPlan:
         if self._database == _TEMPLATE:
             self._leave("the contents of databases that belong to the superuser", _TEMPLATE)
             return False
+        self._record(text)
+        return True
+
+    def _record(self, text: bytes) -> None:
+        """Remember what a statement that is run needs and makes."""
         self.databases.setdefault(self._database, Locale())
         self.roles.notice(text)
         if found := _EXTENSION.match(text):
             self.extensions.add(name_of(found[1]))
+        elif found := _FOREIGN_TABLE.match(text):
+            self._foreign_tables.add((self._database, found[1]))
         elif found := _MAINTAIN.match(text):
             self._leave("the privilege MAINTAIN, which PostgreSQL 16 lacks", shown(found[1]))
-        return True
 
     def _is_skipped(self, text: bytes) -> bool:
         if (self._may_clean and _CLEANUP.match(text)) or _NEEDLESS.match(text):

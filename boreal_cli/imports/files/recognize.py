@@ -19,6 +19,7 @@ _POSTGRES = re.compile(rb"^-- PostgreSQL database (cluster )?dump\r*$", re.MULTI
 _MYSQL = re.compile(rb"^(-- (MySQL|MariaDB) dump |/\*![0-9]{5} SET )", re.MULTILINE)
 _WIDE_TEXT = re.compile(rb"\xff\xfe|\xfe\xff|\0\0\xfe\xff|([^\0]\0){8}|(\0[^\0]){8}")
 _OTHERS = (
+    (rb"[^\n]*\r-- [^\n]*\Z", "text whose line ends were converted to CR. Dump again"),
     (rb"PAR1", "a Parquet file, as RDS exports a snapshot to S3. Restore the snapshot and dump it"),
     (rb"SQLite format 3\0", "an SQLite database"),
     (rb"XBSTCK01", "an XtraBackup stream"),

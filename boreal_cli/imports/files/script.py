@@ -99,6 +99,8 @@ class _Lexer:
         self._number += 1
         if len(self._earlier) + len(self._line) > _MAX_STATEMENT_BYTES:
             raise CorruptData(f"the statement at line {self._number} is longer than 1 GB")
+        if b"\0" in self._line:  # libpq would silently drop what follows it
+            raise CorruptData(f"the dump is damaged: line {self._number} has a zero byte")
         return bool(self._line)
 
     def _find(self, pattern: re.Pattern[bytes]) -> re.Match[bytes]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import weakref
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Protocol
@@ -17,6 +17,8 @@ from boreal_cli.imports.files.postgres_dump import PostgresDump
 from boreal_cli.imports.files.recognize import Kind, base_tar, recognize
 from boreal_cli.imports.files.scratch import Scratch, scratch
 from boreal_cli.imports.source import Finding, Job, note
+
+_UNPACKED: Collection[Kind] = (Kind.BASE_BACKUP, Kind.TAR_BASE_BACKUP, Kind.PACKED_DIRECTORY)
 
 
 class _Reader(Protocol):
@@ -62,7 +64,7 @@ class FileSource:
         path = self._path
         if self._kind is Kind.MYSQL_DUMP:
             return MysqlDump(path)
-        if self._kind in {Kind.BASE_BACKUP, Kind.TAR_BASE_BACKUP, Kind.PACKED_DIRECTORY}:
+        if self._kind in _UNPACKED:
             home = self._temporary.enter_context(scratch())
             path = self._unpack(home)
             if self._kind is not Kind.DIRECTORY_DUMP:

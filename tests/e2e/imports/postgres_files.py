@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
 import subprocess
 from contextlib import contextmanager
 
@@ -10,6 +9,7 @@ from boreal_cli.imports.files.source import FileSource
 from tests.e2e.imports.postgres_source import contents, imported
 
 DATABASE = "it's a shop"
+_IMPORT_TIMEOUT_S = 800
 ROLES = """
 create role app login password 'app-secret'; create role "Odd ""Role"; create role reader;
 create role rds_superuser; create role rdsadmin superuser;
@@ -44,7 +44,8 @@ create event trigger e on ddl_command_end execute function s.e();
 """
 _FACTS = (
     (
-        "select relname, relowner::regrole::text, relacl::text, relrowsecurity from pg_class"
+        "select relname, relowner::regrole::text, relrowsecurity,"
+        " replace(relacl::text, 'Dxtm', 'Dxt') from pg_class"  # MAINTAIN is new in version 17
         " where relnamespace = 's'::regnamespace order by 1"
     ),
     (
@@ -78,16 +79,16 @@ def state(session):
 
 def assert_imports(fleet, name, server, path, database=DATABASE):
     """Import `path`, which must stay as it is, and compare the result; return the output."""
-    before = digest(path)
-    said = fleet.boreal("import", name, f"--from={path}", "--yes")
+    before = times_of_change(path)
+    said = fleet.boreal("import", name, f"--from={path}", "--yes", timeout_s=_IMPORT_TIMEOUT_S)
     assert state(imported(fleet, name, database)) == state(server.connect(DATABASE))
-    assert digest(path) == before
+    assert times_of_change(path) == before
     return said
 
 
-def digest(path):
-    paths = [each for each in (path, *sorted(path.rglob("*"))) if each.is_file()]
-    return [(each, hashlib.sha256(each.read_bytes()).digest()) for each in paths]
+def times_of_change(path):
+    paths = (path, *sorted(path.rglob("*")))
+    return [(each, each.stat().st_mtime_ns, each.stat().st_ctime_ns) for each in paths]
 
 
 @contextmanager

@@ -117,3 +117,14 @@ def test_a_killed_command_leaves_no_server_and_no_copy(fleet, name, backup, temp
             os.close(stdin)
     until(lambda: not any(temporary.iterdir()), "the copy to be removed")
     assert not postmaster.is_running() or postmaster.status() == psutil.STATUS_ZOMBIE
+
+
+def test_a_missing_locale_is_named(fleet, server, tmp_path):
+    set_locale = f"update pg_database set datctype = '{{}}' where datname = $${DATABASE}$$"
+    server.run(set_locale.format("xx_XX.UTF-8"))
+    try:
+        path = back_up(server, tmp_path / "one", "--format=tar", "-Zgzip:1", "--wal-method=fetch")
+    finally:
+        server.run(set_locale.format("C.UTF-8"))
+    with pytest.raises(BadUsage, match='locale "xx_XX'):
+        check(fleet, path / "base.tar.gz")

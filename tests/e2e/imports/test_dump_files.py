@@ -24,6 +24,16 @@ from tests.support.stock_postgres import stock_postgres
 
 pytestmark = pytest.mark.imports
 
+FROM_RDS = b"""
+SET transaction_timeout = 0;
+CREATE EXTENSION IF NOT EXISTS plpgsql WITH SCHEMA pg_catalog;
+COMMENT ON EXTENSION plpgsql IS 'PL/pgSQL procedural language';
+REVOKE ALL ON SCHEMA public FROM rdsadmin;
+GRANT pg_monitor TO rds_superuser WITH ADMIN OPTION GRANTED BY rdsadmin;
+GRANT rds_password TO app GRANTED BY rdsadmin;
+ALTER ROLE rdsadmin SET "rds.force_admin_logging_level" TO 'disabled';
+"""
+
 
 @pytest.fixture(scope="module")
 def server():
@@ -42,8 +52,10 @@ def file(tmp_path):
 
 
 def test_pg_dumpall_from_windows_keeps_roles_without_their_excess_rights(fleet, name, server, file):
-    text = client(server, "pg_dumpall", "--clean").replace(b"\n", b"\r\n")
+    text = client(server, "pg_dumpall", "--clean").replace(b"C.UTF-8", b"xx_XX.UTF-8")
+    text = (text + FROM_RDS).replace(b"\n", b"\r\n")
     said = assert_imports(fleet, name, server, file(lzma.compress(codecs.BOM_UTF8 + text)))
+    assert "xx_XX.UTF-8. It gets UTF8 with C.UTF-8" in said
     assert "reader in pg_read_server_files" in said
     assert "pg_catalog.pg_read_file" in said
     with imported(fleet, name, DATABASE, user="app", password="app-secret") as app:

@@ -22,6 +22,7 @@ import pytest
 from boreal.errors import BadUsage, BorealError, CorruptData
 from boreal_cli.imports.files import script, unpack
 from boreal_cli.imports.files.compression import CHUNK_BYTES, decompressed
+from boreal_cli.imports.files.dump_plan import DumpPlan
 from boreal_cli.imports.files.recognize import Kind, recognize
 from boreal_cli.imports.files.text import normalized
 
@@ -123,6 +124,7 @@ def test_kinds(file, content, kind):
         (b"", "empty"),
         (b"id,name\n1,x\n", "text without the header"),
         (b"PAR1\0", "Parquet"),
+        (DUMP.replace(b"\n", b"\r"), "converted to CR"),
         (b"\x7fELF\0", "7f 45 4c 46"),
         (DUMP.decode().encode("utf-16"), "PowerShell"),
         (DUMP.decode().encode("utf-16-be"), "PowerShell"),
@@ -131,7 +133,7 @@ def test_kinds(file, content, kind):
         (tarred(("notes", b"")), "'notes'"),
         (tarred(("0" * 24, b"")), "tar file of WAL"),
     ],
-    ids=range(10),
+    ids=range(11),
 )
 def test_other_files_are_named(file, content, found):
     with pytest.raises(BadUsage, match=found):
@@ -201,3 +203,21 @@ def test_rows_are_never_taken_for_statements():
 def test_an_unfinished_script_is_refused(text):
     with pytest.raises(CorruptData):
         lexed(text)
+
+
+def test_a_zero_byte_cannot_hide_statements():
+    with pytest.raises(CorruptData, match="line 2"):
+        lexed(b"SELECT 1;\n-- \0\0\0\nSELECT 2;")
+
+
+def test_nothing_in_a_dump_is_sent_to_other_servers():
+    text = b"""CREATE FOREIGN TABLE s.f (a int) SERVER x;
+COPY s.f (a) FROM stdin;\n1\n\\.
+INSERT INTO s.f VALUES (1);
+CREATE SUBSCRIPTION far CONNECTION 'password=secret' PUBLICATION p;
+ALTER SUBSCRIPTION far ENABLE;
+"""
+    plan = DumpPlan()
+    ((_, run),) = plan.statements(script.items(io.BytesIO(text)))
+    assert run.text.startswith(b"CREATE FOREIGN TABLE")
+    assert [list(names) for names in plan.left_behind.values()] == [["s.f"], ["SUBSCRIPTION far"]]
