@@ -9,7 +9,7 @@ from __future__ import annotations
 import signal
 import subprocess
 import threading
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from datetime import UTC, datetime
 
 import pytest
@@ -196,7 +196,7 @@ def test_a_schema_change_prevents_the_cut_over_and_abort_cleans_up(fleet, source
 def held_up(fleet, source, name, url):
     """An import whose slot waits for a transaction."""
     command = [BOREAL, "import", f"--data-dir={fleet.directory}", name, "--from", url, "--yes"]
-    with source.connect(name) as session:
+    with closing(source.connect(name)) as session:
         session.execute("begin; insert into t default values")
         with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
             try:
@@ -254,7 +254,12 @@ def test_the_copy_starts_over_when_the_source_restarts(fleet, source, name, smal
 @pytest.mark.long
 def test_a_backtracked_import_cannot_finish(fleet, source, name, small):
     fleet.boreal("import", name, "--from", small, "--yes")
-    fleet.boreal("backtrack", f"--cluster={name}", f"--to={datetime.now(UTC)}")
+    before = datetime.now(UTC)
+    source.server.run("insert into t default values", database=name)
+    with imported(fleet, name, name) as new:
+        until(lambda: new.execute("select from t where n = 2").fetchone(), "the row to arrive")
+        new.execute("create table durable ()")  # unlike the subscription, it waits for storage
+    fleet.boreal("backtrack", f"--cluster={name}", f"--to={before}")
     assert "backtracked" in fleet.boreal("import", name, "--finish", check=False)
 
 
