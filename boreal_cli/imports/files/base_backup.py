@@ -68,6 +68,8 @@ class BaseBackup:
     def _check_databases(self) -> Iterator[Finding]:
         with self._server.at("template1").session() as session:
             names = column(session, _DATABASES)
+            if in_template := column(session, relations("relkind in ('r', 'p', 'v', 'm')")):
+                yield left_behind("the contents of template1", in_template)
         unlogged, prepared = [], []
         for name in names:
             with self._server.at(name).session() as session:

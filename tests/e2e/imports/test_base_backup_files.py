@@ -121,10 +121,10 @@ def test_a_killed_command_leaves_no_server_and_no_copy(fleet, name, backup, temp
 
 def test_a_missing_locale_is_named(fleet, server, tmp_path):
     set_locale = f"update pg_database set datctype = '{{}}' where datname = $${DATABASE}$$"
-    server.run(set_locale.format("xx_XX.UTF-8"))
+    server.run(set_locale.format("xx_XX.UTF-8"), database="template1")
     try:
         path = back_up(server, tmp_path / "one", "--format=tar", "-Zgzip:1", "--wal-method=fetch")
     finally:
-        server.run(set_locale.format("C.UTF-8"))
+        server.run(set_locale.format("C.UTF-8"), database="template1")
     with pytest.raises(BadUsage, match='locale "xx_XX'):
         check(fleet, path / "base.tar.gz")
