@@ -154,10 +154,19 @@ def _block_writes(lock: Session, tables: Mapping[Name, Table]) -> None:
 
 
 def _lock(lock: Session, tables: Mapping[Name, Table]) -> None:
-    try:
-        lock.rows("FLUSH TABLES WITH READ LOCK")
-    except SqlFailed as error:
-        if not error.is_denial:
-            raise
-        if tables:
-            lock.rows("LOCK TABLES " + ", ".join(f"{name.sql} READ" for name in tables))
+    """Take the first lock that the account may. Steady writes can starve the last kind."""
+    names = [name.sql for name in tables]
+    for statement in (
+        "FLUSH TABLES WITH READ LOCK",
+        f"FLUSH TABLES {', '.join(names)} WITH READ LOCK",
+    ):
+        try:
+            lock.rows(statement)
+        except SqlFailed as error:
+            if not error.is_denial:
+                raise
+            if not names:
+                return
+        else:
+            return
+    lock.rows("LOCK TABLES " + ", ".join(f"{name} READ" for name in names))

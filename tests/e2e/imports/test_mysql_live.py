@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 import signal
+import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
 import pymysql
@@ -246,3 +247,23 @@ def test_an_interrupted_copy_starts_over_and_later_grants_arrive(fleet, name):
         assert contents(cluster.connect(), "shop") == contents(source.connect(), "shop")
     assert cluster.run("select user from mysql.user where user in ('app', 'late')") == [("late",)]
     assert cluster.run("select db from mysql.db where user = 'late'") == [("shop",)]
+
+
+@pytest.mark.long
+def test_a_dump_of_the_whole_server_loads_without_its_accounts(fleet, name, tmp_path):
+    dump = tmp_path / "all.sql"
+    with stock_mysql(GTIDS) as source:
+        source.run(*SHOP, "drop event tick")
+        command = (
+            *(source.engine.tool("mysqldump"), "--no-defaults", f"--socket={source.socket}"),
+            *("--user=root", "--all-databases", "--routines", "--events", "--source-data"),
+        )
+        subprocess.run([*command, f"--result-file={dump}"], check=True)
+        # The other tables have floating-point numbers, which mysqldump rounds.
+        rounded = {"odd `%s; é", "numbers", "no_key"}
+        expected = contents(source.connect(), "shop", without=rounded)
+    assert "owner@%" in fleet.boreal("import", name, f"--from={dump}", "--yes")
+    cluster = imported(fleet, name)
+    assert contents(cluster.connect(), "shop", without=rounded) == expected
+    assert cluster.run("select twice, shop.label() from shop.a_double") == [(6, "a;b")]
+    assert cluster.run("select user from mysql.user where user in ('root', 'owner')") == []
