@@ -12,7 +12,7 @@ from pathlib import Path
 from boreal.client.control import Place, connect, of_control_plane
 from boreal.client.recovery_target import RecoveryTarget
 from boreal.engines import POSTGRES
-from boreal.errors import BadUsage
+from boreal.errors import BadUsage, UnknownCall
 from boreal.local import cluster
 from boreal.local.cluster import ClusterConfig
 from boreal.local.command_lines import control_plane_runs
@@ -139,7 +139,10 @@ async def listed(place: Place) -> Sequence[control_pb2.ClusterSummary]:
 async def unfinished_imports(place: Place) -> dict[str, Stage]:
     """The stage of each, by cluster."""
     async with connect(place) as control:
-        entries = (await of_control_plane(control.catalog.listing(), place)).entries
+        try:
+            entries = (await of_control_plane(control.catalog.listing(), place)).entries
+        except UnknownCall:  # a control plane from before the catalog
+            return {}
     return {each.spec.name: record.stage for each in entries if (record := record_of(each.spec))}
 
 

@@ -10,6 +10,7 @@ from functools import partial
 from urllib.parse import quote
 
 from boreal.errors import BadUsage, BorealError
+from boreal.names import check_name
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec
 from boreal_cli import clusters
 from boreal_cli.imports.destination import Destination
@@ -147,6 +148,7 @@ def abort(destination: Destination, given: str, reporter: Reporter) -> None:
 
 def release_source(destination: Destination, reporter: Reporter) -> None:
     """Before a cluster is dropped: clean up the source of its unfinished import, or say how."""
+    check_name(destination.name)
     entry = destination.entry()
     record = record_of(entry.spec) if entry else None
     if entry is None or record is None or not record.live or entry.spec.deletion_protection:
