@@ -165,7 +165,9 @@ class Replication:
         """Create the subscription for the existing slot. It connects to the source.
 
         If each commit waited for storage, it could not keep up with a source that has many clients.
-        The source still hears only of durable changes (shim/decoding.h in the compute node).
+        The source still hears only of durable changes (shim/decoding.h in the compute node). That
+        holds for flushed commits, hence `local`: with `off`, a restarted apply worker could confirm
+        one that its predecessor had not flushed.
         """
         try:
             with explained("the new cluster cannot subscribe to the source"):
@@ -174,7 +176,7 @@ class Replication:
                     f"create subscription {self.name} connection {literal(conninfo)}"
                     f" publication {self.publications}"
                     f" with (create_slot = false, copy_data = false, enabled = {enabled},"
-                    " synchronous_commit = off)",
+                    " synchronous_commit = local)",
                 )
         except Unreachable as error:
             if target.broken:
