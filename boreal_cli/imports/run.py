@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import secrets
+import signal
 import time
 from copy import deepcopy
 from functools import partial
@@ -83,6 +84,10 @@ def _attempt(
             return f"it could not be undone: {error.message}"
         return "nothing is left of it"
 
+    # A slot that is left behind fills the source's disk, so a closed terminal undoes it too.
+    for number in (signal.SIGTERM, signal.SIGHUP):
+        if signal.getsignal(number) is signal.SIG_DFL:  # not under nohup
+            signal.signal(number, signal.default_int_handler)
     try:
         dsn = clusters.create(destination.place, spec, port, 0, reporter)
         if record.live:

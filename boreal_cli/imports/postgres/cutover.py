@@ -79,6 +79,7 @@ class Cutover:
                 with self._locked():
                     self._equalize(check_schema)
                     commit()
+                    self._report_late_writers()
             except _StillWritten as error:
                 if time.monotonic() > self._deadline:
                     raise NotNow(
@@ -155,6 +156,13 @@ class Cutover:
     def _check_no_writer(self) -> None:
         if writers := column(self._observer, _WRITERS):
             raise _StillWritten(f"by {', '.join(writers[:5])}")
+
+    def _report_late_writers(self) -> None:
+        if writers := column(self._observer, _WRITERS):
+            self._reporter.notice(
+                f"WARNING: {', '.join(writers[:5])} began to write to the source during the last "
+                "step of the cut-over. Those changes are NOT in the new cluster"
+            )
 
     def _check_sequences(self, before: list[tuple[str, int, bool]]) -> None:
         if tables.read_sequences(self._observer) != before:

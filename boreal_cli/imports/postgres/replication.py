@@ -215,6 +215,8 @@ def subscription_conninfo(server: Server, source: Session) -> str:
         "port": str(source.info.port),
         "password": source.info.password,
     }
+    if mode := source.info.get_parameters().get("sslmode"):  # it may come from $PGSSLMODE
+        found["sslmode"] = mode
     # Amounts of money travel as text, which the new cluster reads in the C locale.
     options = f"{server.parameters.get('options', '')} -c lc_monetary=C".strip()
     return make_conninfo("", **{**server.parameters, **found, "options": options})
