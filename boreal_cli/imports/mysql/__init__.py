@@ -1,1 +1,1 @@
-"""MySQL sources: a running server (`live`), and the output of mysqldump (`load`)."""
+"""Loads the output of mysqldump."""

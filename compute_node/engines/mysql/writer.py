@@ -22,7 +22,6 @@ from compute_node.engines.mysql.context import InstanceContext, Server
 from compute_node.engines.mysql.data_directory import NewRedo
 from compute_node.engines.mysql.replication.binlog_purge import BinlogPurger
 from compute_node.engines.mysql.replication.publisher import Publisher
-from compute_node.engines.mysql.server import import_channel
 from compute_node.shipping.bundle_scheduler import BundleScheduler
 from compute_node.shipping.gc_horizons import GcHorizons
 from compute_node.shipping.read_point import keep_read_point
@@ -134,7 +133,6 @@ class Writer:
         async with asyncio.TaskGroup() as group:
             group.create_task(self.publisher.run(server.mysqld), name="publisher")
             group.create_task(purger.run(server.mysqld), name="binlog purge")
-            group.create_task(_resume_import(server), name="import")
             group.create_task(self.bundles.run(), name="bundles")
             group.create_task(
                 keep_read_point(self._horizons, self._context.storage, server.pages),
@@ -146,11 +144,6 @@ class Writer:
                 self._horizons.advance(self.shipper.held_everywhere, None)
                 self.shipper.set_pgmrpl(self._horizons.pgmrpl)
                 await asyncio.sleep(until_beat_s(_BEAT_S))
-
-
-async def _resume_import(server: Server) -> None:
-    with server.mysqld.own_session() as session:
-        await import_channel.resume(session)
 
 
 class _WalConnection(asyncio.Protocol):

@@ -23,10 +23,8 @@ is_account(Session *session, const char *name)
 bool
 is_client(Session *session)
 {
-	/* A writer applies only the binlog of an import's source, which is the user's SQL. */
-	if (is_replication_applier(session))
-		return !options.reader;
-	return !is_account(session, ADMIN) && !is_account(session, REPLICATION);
+	return !is_replication_applier(session) && !is_account(session, ADMIN) &&
+		   !is_account(session, REPLICATION);
 }
 
 /* True if it has raised an error. */
