@@ -96,7 +96,7 @@ test-safety: setup ## the long tests of durability and fencing
 test-monitoring: setup  ## Performance Insights, CloudWatch, logs, IAM, cost and the console, on both engines
 	@$(PYTEST) tests/e2e/monitoring -m 'monitoring and not long' $(ARGS)
 
-test-imports: setup  ## boreal import from running servers and from files, on both engines
+test-imports: setup  ## boreal import from a running PostgreSQL and from files
 	@$(PYTEST) tests/e2e/imports -m 'imports and not long' $(ARGS)
 
 test-packaging: setup  ## install a wheel and a git URL as an ordinary user, and start a cluster

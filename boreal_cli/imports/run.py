@@ -84,10 +84,7 @@ def _attempt(
             return f"it could not be undone: {error.message}"
         return "nothing is left of it"
 
-    # A slot that is left behind fills the source's disk, so a closed terminal undoes it too.
-    for number in (signal.SIGTERM, signal.SIGHUP):
-        if signal.getsignal(number) is signal.SIG_DFL:  # not under nohup
-            signal.signal(number, signal.default_int_handler)
+    _interrupt_on_termination()
     try:
         dsn = clusters.create(destination.place, spec, port, 0, reporter)
         if record.live:
@@ -106,6 +103,13 @@ def _attempt(
     if database := job.notes.get(DATABASE_NOTE):
         return f"{dsn.rpartition('/')[0]}/{quote(database, safe='')}"
     return dsn
+
+
+def _interrupt_on_termination() -> None:
+    """A slot that is left behind fills the source's disk, so SIGTERM and SIGHUP act as Ctrl-C."""
+    for number in (signal.SIGTERM, signal.SIGHUP):
+        if signal.getsignal(number) is signal.SIG_DFL:  # not under nohup
+            signal.signal(number, signal.default_int_handler)
 
 
 def status(destination: Destination, given: str) -> tuple[Record, Status]:
