@@ -230,9 +230,10 @@ def test_drop_says_how_to_clean_up_a_source_that_is_down(fleet, source, name, sm
 
 
 @pytest.mark.long
-def test_ctrl_c_leaves_nothing(fleet, source, name, small):
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
+def test_ctrl_c_and_sigterm_leave_nothing(fleet, source, name, small, number):
     with held_up(fleet, source, name, small) as process:
-        process.send_signal(signal.SIGINT)
+        process.send_signal(number)
         assert process.wait(TIMEOUT_S) == 130
     assert source.leftovers(name) == []
     assert name not in fleet.boreal("clusters")
