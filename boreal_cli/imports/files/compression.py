@@ -66,7 +66,7 @@ def decompressed(
     """Open a file's content. Reads raise CorruptData if it is truncated or fails its checksum.
 
     The checksum is at the end, so only a caller that reads everything has verified anything.
-    `advance` is told how much of the file has been read.
+    `advance` gets the progress in reading the file.
     """
     with ExitStack() as stack:
         try:

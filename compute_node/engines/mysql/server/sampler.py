@@ -1,6 +1,6 @@
 """Reads sessions and statement digests for Performance Insights.
 
-Waits are told from a thread's state, InnoDB's transactions and one wait instrument. Instrumenting
+Waits derive from a thread's state, InnoDB's transactions and one wait instrument. Instrumenting
 files and mutexes would cost throughput.
 """
 
