@@ -45,7 +45,7 @@ ENGINE_OF = for _ in $$(seq 120); do $(REMOTE) clusters --json 2>/dev/null && br
 DSN = $(BIN)/python -c 'import sys; from boreal import names; print(names.connection_string(*sys.argv[1:]))' \
       "$$($(call ENGINE_OF,$(1)))" 127.0.0.1 $(2) "$$(cat $(SECRETS)/master-password)"
 
-.PHONY: test test-unit test-integration test-e2e test-safety test-monitoring test-imports test-backups test-packaging test-kubernetes
+.PHONY: test test-unit test-integration test-e2e test-safety test-monitoring test-imports test-backups test-regions test-packaging test-kubernetes
 .PHONY: setup constraints up down long chaos lab lab-mysql simulate oracle check format bench bench-mysql soak failover lag readers proto clean
 .PHONY: image kubernetes wheels secrets compose-up compose-clone compose-down containers
 
@@ -101,6 +101,9 @@ test-imports: setup  ## boreal import from running servers and from files
 
 test-backups: setup  ## continuous backup and restore, in a directory and on an S3 server
 	@$(PYTEST) tests/e2e/backups -m 'backups and not long' $(ARGS)
+
+test-regions: setup  ## Global Database: linked fleets, switchover and region failover
+	@$(PYTEST) tests/e2e/regions -m 'regions and not long' $(ARGS)
 
 test-packaging: setup  ## install a wheel and a git URL as an ordinary user, and start a cluster
 	@$(PYTEST) -m packaging $(ARGS)

@@ -8,9 +8,12 @@ So a promotion opens a new term, and a replicator adopts no epoch of a later ter
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from typing import Final, NewType
 
-from boreal.types import Epoch
+from boreal.quorum.lineage import Lineage
+from boreal.quorum.segment import SegmentState
+from boreal.types import Epoch, Lsn
 
 Term = NewType("Term", int)
 """`count * 256 + region`: two regions that promote at once never open the same term."""
@@ -32,3 +35,27 @@ def next_term(highest: Term, region: int = 0) -> Term:
 def term_start(term: Term) -> Epoch:
     """The epoch above all of earlier terms. No writer gets it; the term's first has the next."""
     return Epoch(term << _EPOCH_BITS)
+
+
+def can_follow(fenced: Collection[SegmentState], volume_term: Term, source: Lineage) -> bool:
+    """Whether a volume can take a new primary's WAL in place, so that nothing in it is undone.
+
+    `fenced` are a write quorum's answers to a fence with the start of the primary's term. `source`
+    is the lineage of the primary's durable records, of which some are in that term. `volume_term`
+    is the latest term that the volume was ever allowed to take.
+
+    The volume's WAL must be a prefix of the primary's. That is not enough if the primary has never
+    seen `volume_term`: a node that is absent now may hold that term's WAL, and a later recovery
+    would prefer it to the earlier terms' WAL that the other nodes are still to receive.
+    """
+    if all(term_of(entry.epoch) != volume_term for entry in source.entries):
+        return False
+    return divergence(fenced, source) is None
+
+
+def divergence(fenced: Collection[SegmentState], source: Lineage) -> Lsn | None:
+    """The LSN from which the WAL that a recovery would keep differs from `source`; else None."""
+    chosen = max(fenced, key=lambda state: state.position)
+    if chosen.scl <= chosen.lineage.entries[0].start:
+        return None
+    return chosen.lineage.below(chosen.scl).parts_from(source.below(chosen.scl))

@@ -50,8 +50,10 @@ class CatalogListing(_message.Message):
 
     ENTRIES_FIELD_NUMBER: _builtins.int
     RUNTIME_FIELD_NUMBER: _builtins.int
+    REGION_FIELD_NUMBER: _builtins.int
     runtime: _builtins.str
     """local, docker or kubernetes; empty: instances are started from outside"""
+    region: _builtins.str
     @_builtins.property
     def entries(self) -> _containers.RepeatedCompositeFieldContainer[Global___CatalogEntry]: ...
     def __init__(
@@ -59,10 +61,11 @@ class CatalogListing(_message.Message):
         *,
         entries: _abc.Iterable[Global___CatalogEntry] | None = ...,
         runtime: _builtins.str = ...,
+        region: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["entries", b"entries", "runtime", b"runtime"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["entries", b"entries", "region", b"region", "runtime", b"runtime"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -344,6 +347,8 @@ class Origin(_message.Message):
     SOURCE_UID_FIELD_NUMBER: _builtins.int
     ARCHIVE_FIELD_NUMBER: _builtins.int
     PHYSICAL_IMPORT_FIELD_NUMBER: _builtins.int
+    GLOBAL_CLUSTER_FIELD_NUMBER: _builtins.int
+    SOURCE_REGION_FIELD_NUMBER: _builtins.int
     source: _builtins.str
     """a cluster or a snapshot; empty: the first cluster"""
     lsn: _builtins.int
@@ -355,6 +360,12 @@ class Origin(_message.Message):
     """Instead of all above: a running PostgreSQL, by base backup and WAL. The cluster's instances are
     readers until Control.Promote.
     """
+    global_cluster: _builtins.str
+    """Instead of all above: the cluster is a secondary of the global cluster of this name. It has the
+    primary's engine, and is encrypted if that is.
+    """
+    source_region: _builtins.str
+    """With `source`, which must then be a snapshot: the linked region that has it. It is copied."""
     @_builtins.property
     def archive(self) -> Global___ArchiveOrigin:
         """Instead of `source`: a backup. `lsn` or `unix_us` is the target; neither: the latest state. The
@@ -370,10 +381,12 @@ class Origin(_message.Message):
         source_uid: _builtins.str = ...,
         archive: Global___ArchiveOrigin | None = ...,
         physical_import: _builtins.bool = ...,
+        global_cluster: _builtins.str = ...,
+        source_region: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["archive", b"archive"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["archive", b"archive", "lsn", b"lsn", "physical_import", b"physical_import", "source", b"source", "source_uid", b"source_uid", "unix_us", b"unix_us"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["archive", b"archive", "global_cluster", b"global_cluster", "lsn", b"lsn", "physical_import", b"physical_import", "source", b"source", "source_region", b"source_region", "source_uid", b"source_uid", "unix_us", b"unix_us"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -669,6 +682,7 @@ class ClusterState(_message.Message):
     HELD_FIELD_NUMBER: _builtins.int
     BACKUP_FIELD_NUMBER: _builtins.int
     RESTORE_FIELD_NUMBER: _builtins.int
+    MEMBERSHIP_FIELD_NUMBER: _builtins.int
     phase: Global___ClusterState.Phase.ValueType
     observed_generation: _builtins.int
     """the last spec that the runtime was given"""
@@ -696,6 +710,10 @@ class ClusterState(_message.Message):
     def restore(self) -> Global___RestoreState:
         """set while the replicator fills its volume, and after that failed"""
 
+    @_builtins.property
+    def membership(self) -> Global___Membership:
+        """set on a member of a global cluster"""
+
     def __init__(
         self,
         *,
@@ -710,14 +728,57 @@ class ClusterState(_message.Message):
         held: _builtins.bool = ...,
         backup: Global___BackupState | None = ...,
         restore: Global___RestoreState | None = ...,
+        membership: Global___Membership | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["backup", b"backup", "placement", b"placement", "restore", b"restore"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["backup", b"backup", "membership", b"membership", "placement", b"placement", "restore", b"restore"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["backup", b"backup", "error", b"error", "held", b"held", "instances", b"instances", "observed_generation", b"observed_generation", "origin_lsn", b"origin_lsn", "phase", b"phase", "placement", b"placement", "restore", b"restore", "volume_id", b"volume_id", "writer", b"writer"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["backup", b"backup", "error", b"error", "held", b"held", "instances", b"instances", "membership", b"membership", "observed_generation", b"observed_generation", "origin_lsn", b"origin_lsn", "phase", b"phase", "placement", b"placement", "restore", b"restore", "volume_id", b"volume_id", "writer", b"writer"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ClusterState: _TypeAlias = ClusterState  # noqa: Y015
+
+@_typing.final
+class Membership(_message.Message):
+    """See regions.proto."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    GLOBAL_CLUSTER_FIELD_NUMBER: _builtins.int
+    GLOBAL_UID_FIELD_NUMBER: _builtins.int
+    PRIMARY_FIELD_NUMBER: _builtins.int
+    PRIMARY_REGION_FIELD_NUMBER: _builtins.int
+    PRIMARY_CLUSTER_FIELD_NUMBER: _builtins.int
+    READ_REPLICAS_FIELD_NUMBER: _builtins.int
+    FOREIGN_PASSWORD_FIELD_NUMBER: _builtins.int
+    global_cluster: _builtins.str
+    global_uid: _builtins.str
+    primary: _builtins.bool
+    """a secondary has no writer, and is AVAILABLE once a reader takes clients"""
+    primary_region: _builtins.str
+    primary_cluster: _builtins.str
+    read_replicas: _builtins.bool
+    """as in GlobalCluster"""
+    foreign_password: _builtins.bool
+    """Regions.GetMasterPassword has the master user's password"""
+    def __init__(
+        self,
+        *,
+        global_cluster: _builtins.str = ...,
+        global_uid: _builtins.str = ...,
+        primary: _builtins.bool = ...,
+        primary_region: _builtins.str = ...,
+        primary_cluster: _builtins.str = ...,
+        read_replicas: _builtins.bool = ...,
+        foreign_password: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["foreign_password", b"foreign_password", "global_cluster", b"global_cluster", "global_uid", b"global_uid", "primary", b"primary", "primary_cluster", b"primary_cluster", "primary_region", b"primary_region", "read_replicas", b"read_replicas"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Membership: _TypeAlias = Membership  # noqa: Y015
 
 @_typing.final
 class BackupState(_message.Message):
@@ -875,6 +936,7 @@ class Placement(_message.Message):
     INTERNAL_ENDPOINT_FIELD_NUMBER: _builtins.int
     LOOPBACK_NETWORK_FIELD_NUMBER: _builtins.int
     ERROR_FIELD_NUMBER: _builtins.int
+    GLOBAL_HOST_FIELD_NUMBER: _builtins.int
     INSTANCES_FIELD_NUMBER: _builtins.int
     writer_host: _builtins.str
     """For clients. AWS knows one port for a cluster, so all hosts are served at `port`."""
@@ -888,6 +950,8 @@ class Placement(_message.Message):
     """local runtime only: see boreal.loopback"""
     error: _builtins.str
     """why an instance could not be provided, while the others were"""
+    global_host: _builtins.str
+    """leads to a global cluster's writer, in whichever region"""
     @_builtins.property
     def custom_hosts(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """those that custom endpoints can have"""
@@ -907,11 +971,12 @@ class Placement(_message.Message):
         internal_endpoint: _builtins.str = ...,
         loopback_network: _builtins.int = ...,
         error: _builtins.str = ...,
+        global_host: _builtins.str = ...,
         instances: _abc.Mapping[_builtins.str, Global___InstancePlacement] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["custom_hosts", b"custom_hosts", "error", b"error", "instances", b"instances", "internal_endpoint", b"internal_endpoint", "loopback_network", b"loopback_network", "port", b"port", "reader_host", b"reader_host", "reader_port", b"reader_port", "writer_host", b"writer_host"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["custom_hosts", b"custom_hosts", "error", b"error", "global_host", b"global_host", "instances", b"instances", "internal_endpoint", b"internal_endpoint", "loopback_network", b"loopback_network", "port", b"port", "reader_host", b"reader_host", "reader_port", b"reader_port", "writer_host", b"writer_host"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

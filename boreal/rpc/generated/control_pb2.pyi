@@ -10,6 +10,7 @@ the first one.
 
 from boreal.rpc.generated import common_pb2 as _common_pb2
 from boreal.rpc.generated import compute_pb2 as _compute_pb2
+from boreal.rpc.generated import regions_pb2 as _regions_pb2
 from boreal.rpc.generated import replicator_pb2 as _replicator_pb2
 from collections import abc as _abc
 from google.protobuf import descriptor as _descriptor
@@ -300,6 +301,9 @@ class ReplicatorHeartbeatRequest(_message.Message):
     REPLICAS_FIELD_NUMBER: _builtins.int
     KNOWN_VERSION_FIELD_NUMBER: _builtins.int
     WAIT_MS_FIELD_NUMBER: _builtins.int
+    GLOBAL_MEMBERS_FIELD_NUMBER: _builtins.int
+    REGION_ADDRESS_FIELD_NUMBER: _builtins.int
+    AUTHORITY_FIELD_NUMBER: _builtins.int
     incarnation: _builtins.str
     address: _builtins.str
     """of its Replicator service"""
@@ -309,10 +313,16 @@ class ReplicatorHeartbeatRequest(_message.Message):
     known_version: _builtins.str
     wait_ms: _builtins.int
     """0: answer at once"""
+    region_address: _builtins.str
+    """of its replication port, for other regions; empty: it has none"""
+    authority: _builtins.bytes
+    """the fleet's ca.crt"""
     @_builtins.property
     def backups(self) -> _containers.RepeatedCompositeFieldContainer[_replicator_pb2.BackupReport]: ...
     @_builtins.property
     def replicas(self) -> _containers.RepeatedCompositeFieldContainer[_replicator_pb2.ReplicaReport]: ...
+    @_builtins.property
+    def global_members(self) -> _containers.RepeatedCompositeFieldContainer[_replicator_pb2.MemberReport]: ...
     def __init__(
         self,
         *,
@@ -324,10 +334,13 @@ class ReplicatorHeartbeatRequest(_message.Message):
         replicas: _abc.Iterable[_replicator_pb2.ReplicaReport] | None = ...,
         known_version: _builtins.str = ...,
         wait_ms: _builtins.int = ...,
+        global_members: _abc.Iterable[_replicator_pb2.MemberReport] | None = ...,
+        region_address: _builtins.str = ...,
+        authority: _builtins.bytes = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "archive_url", b"archive_url", "backups", b"backups", "incarnation", b"incarnation", "known_version", b"known_version", "pid", b"pid", "replicas", b"replicas", "wait_ms", b"wait_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "archive_url", b"archive_url", "authority", b"authority", "backups", b"backups", "global_members", b"global_members", "incarnation", b"incarnation", "known_version", b"known_version", "pid", b"pid", "region_address", b"region_address", "replicas", b"replicas", "wait_ms", b"wait_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -342,16 +355,24 @@ class ReplicatorHeartbeatResponse(_message.Message):
     MEMBERS_FIELD_NUMBER: _builtins.int
     BACKUPS_FIELD_NUMBER: _builtins.int
     REPLICAS_FIELD_NUMBER: _builtins.int
+    REGION_FIELD_NUMBER: _builtins.int
+    LINKS_FIELD_NUMBER: _builtins.int
+    GLOBAL_MEMBERS_FIELD_NUMBER: _builtins.int
     version: _builtins.str
     """if it equals `known_version`, all else is left out"""
     fleet: _builtins.str
     """the uid of the first cluster"""
+    region: _builtins.str
     @_builtins.property
     def members(self) -> _containers.RepeatedCompositeFieldContainer[Global___StorageNode]: ...
     @_builtins.property
     def backups(self) -> _containers.RepeatedCompositeFieldContainer[_replicator_pb2.BackupTask]: ...
     @_builtins.property
     def replicas(self) -> _containers.RepeatedCompositeFieldContainer[_replicator_pb2.ReplicaTask]: ...
+    @_builtins.property
+    def links(self) -> _containers.RepeatedCompositeFieldContainer[_regions_pb2.Link]: ...
+    @_builtins.property
+    def global_members(self) -> _containers.RepeatedCompositeFieldContainer[_replicator_pb2.MemberTask]: ...
     def __init__(
         self,
         *,
@@ -360,10 +381,13 @@ class ReplicatorHeartbeatResponse(_message.Message):
         members: _abc.Iterable[Global___StorageNode] | None = ...,
         backups: _abc.Iterable[_replicator_pb2.BackupTask] | None = ...,
         replicas: _abc.Iterable[_replicator_pb2.ReplicaTask] | None = ...,
+        region: _builtins.str = ...,
+        links: _abc.Iterable[_regions_pb2.Link] | None = ...,
+        global_members: _abc.Iterable[_replicator_pb2.MemberTask] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["backups", b"backups", "fleet", b"fleet", "members", b"members", "replicas", b"replicas", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["backups", b"backups", "fleet", b"fleet", "global_members", b"global_members", "links", b"links", "members", b"members", "region", b"region", "replicas", b"replicas", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -580,6 +604,7 @@ class ComputeHeartbeatResponse(_message.Message):
     INSTANCES_FIELD_NUMBER: _builtins.int
     SETTINGS_FIELD_NUMBER: _builtins.int
     IDENTITY_FIELD_NUMBER: _builtins.int
+    GLOBAL_VIEW_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def order(self) -> Global___Order: ...
     @_builtins.property
@@ -594,6 +619,10 @@ class ComputeHeartbeatResponse(_message.Message):
 
     @_builtins.property
     def identity(self) -> Global___ClusterIdentity: ...
+    @_builtins.property
+    def global_view(self) -> Global___GlobalView:
+        """set on a member of a global cluster"""
+
     def __init__(
         self,
         *,
@@ -602,14 +631,48 @@ class ComputeHeartbeatResponse(_message.Message):
         instances: _abc.Iterable[Global___InstanceStatus] | None = ...,
         settings: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         identity: Global___ClusterIdentity | None = ...,
+        global_view: Global___GlobalView | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["identity", b"identity", "order", b"order"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["global_view", b"global_view", "identity", b"identity", "order", b"order"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["identity", b"identity", "instances", b"instances", "members", b"members", "order", b"order", "settings", b"settings"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["global_view", b"global_view", "identity", b"identity", "instances", b"instances", "members", b"members", "order", b"order", "settings", b"settings"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ComputeHeartbeatResponse: _TypeAlias = ComputeHeartbeatResponse  # noqa: Y015
+
+@_typing.final
+class GlobalView(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    REGION_FIELD_NUMBER: _builtins.int
+    STATE_FIELD_NUMBER: _builtins.int
+    WAL_SOURCE_FIELD_NUMBER: _builtins.int
+    ENFORCE_RPO_FIELD_NUMBER: _builtins.int
+    region: _builtins.str
+    wal_source: _builtins.str
+    """Set on a secondary: the replicator's address, where readers call Compute.Follow."""
+    enforce_rpo: _builtins.bool
+    """On the primary: rds.global_db_rpo holds. It does not without secondaries, nor after a failover
+    until one of them follows again.
+    """
+    @_builtins.property
+    def state(self) -> _regions_pb2.GlobalClusterState: ...
+    def __init__(
+        self,
+        *,
+        region: _builtins.str = ...,
+        state: _regions_pb2.GlobalClusterState | None = ...,
+        wal_source: _builtins.str = ...,
+        enforce_rpo: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["state", b"state"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["enforce_rpo", b"enforce_rpo", "region", b"region", "state", b"state", "wal_source", b"wal_source"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___GlobalView: _TypeAlias = GlobalView  # noqa: Y015
 
 @_typing.final
 class ClusterIdentity(_message.Message):

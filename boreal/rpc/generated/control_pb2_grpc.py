@@ -4,6 +4,7 @@ import grpc
 import warnings
 
 from boreal.rpc.generated import control_pb2 as boreal_dot_rpc_dot_generated_dot_control__pb2
+from boreal.rpc.generated import region_port_pb2 as boreal_dot_rpc_dot_generated_dot_region__port__pb2
 
 GRPC_GENERATED_VERSION = '1.85.1'
 GRPC_VERSION = grpc.__version__
@@ -48,6 +49,11 @@ class ControlStub:
                 '/boreal.Control/ReplicatorHeartbeat',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_control__pb2.ReplicatorHeartbeatRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_control__pb2.ReplicatorHeartbeatResponse.FromString,
+                _registered_method=True)
+        self.RegionMessage = channel.unary_unary(
+                '/boreal.Control/RegionMessage',
+                request_serializer=boreal_dot_rpc_dot_generated_dot_region__port__pb2.Envelope.SerializeToString,
+                response_deserializer=boreal_dot_rpc_dot_generated_dot_region__port__pb2.Envelope.FromString,
                 _registered_method=True)
         self.VolumeCreated = channel.unary_unary(
                 '/boreal.Control/VolumeCreated',
@@ -135,6 +141,13 @@ class ControlServicer:
     def ReplicatorHeartbeat(self, request, context):
         """The replicator reports; the answer has all its tasks. It comes at once if they are not those of
         `known_version`, else after `wait_ms`.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def RegionMessage(self, request, context):
+        """A message from a linked region's control plane, which the replicator has authenticated.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -252,6 +265,11 @@ def add_ControlServicer_to_server(servicer, server):
                     servicer.ReplicatorHeartbeat,
                     request_deserializer=boreal_dot_rpc_dot_generated_dot_control__pb2.ReplicatorHeartbeatRequest.FromString,
                     response_serializer=boreal_dot_rpc_dot_generated_dot_control__pb2.ReplicatorHeartbeatResponse.SerializeToString,
+            ),
+            'RegionMessage': grpc.unary_unary_rpc_method_handler(
+                    servicer.RegionMessage,
+                    request_deserializer=boreal_dot_rpc_dot_generated_dot_region__port__pb2.Envelope.FromString,
+                    response_serializer=boreal_dot_rpc_dot_generated_dot_region__port__pb2.Envelope.SerializeToString,
             ),
             'VolumeCreated': grpc.unary_unary_rpc_method_handler(
                     servicer.VolumeCreated,
@@ -395,6 +413,33 @@ class Control:
             '/boreal.Control/ReplicatorHeartbeat',
             boreal_dot_rpc_dot_generated_dot_control__pb2.ReplicatorHeartbeatRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_control__pb2.ReplicatorHeartbeatResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def RegionMessage(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/boreal.Control/RegionMessage',
+            boreal_dot_rpc_dot_generated_dot_region__port__pb2.Envelope.SerializeToString,
+            boreal_dot_rpc_dot_generated_dot_region__port__pb2.Envelope.FromString,
             options,
             channel_credentials,
             insecure,

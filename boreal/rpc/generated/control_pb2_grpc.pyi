@@ -9,6 +9,7 @@ the first one.
 """
 
 from boreal.rpc.generated import control_pb2 as _control_pb2
+from boreal.rpc.generated import region_port_pb2 as _region_port_pb2
 from collections import abc as _abc
 from grpc import aio as _aio
 import abc as _abc_1
@@ -50,6 +51,8 @@ class ControlStub:
     """The replicator reports; the answer has all its tasks. It comes at once if they are not those of
     `known_version`, else after `wait_ms`.
     """
+    RegionMessage: _grpc.UnaryUnaryMultiCallable[_region_port_pb2.Envelope, _region_port_pb2.Envelope]
+    """A message from a linked region's control plane, which the replicator has authenticated."""
     VolumeCreated: _grpc.UnaryUnaryMultiCallable[_control_pb2.VolumeCreatedRequest, _control_pb2.VolumeCreatedResponse]
     """The instance that was ordered to create the volume, or the replicator, has done so, durably. A
     restored volume is promoted by this.
@@ -110,6 +113,8 @@ class ControlAsyncStub(ControlStub):
     """The replicator reports; the answer has all its tasks. It comes at once if they are not those of
     `known_version`, else after `wait_ms`.
     """
+    RegionMessage: _aio.UnaryUnaryMultiCallable[_region_port_pb2.Envelope, _region_port_pb2.Envelope]  # type: ignore[assignment]
+    """A message from a linked region's control plane, which the replicator has authenticated."""
     VolumeCreated: _aio.UnaryUnaryMultiCallable[_control_pb2.VolumeCreatedRequest, _control_pb2.VolumeCreatedResponse]  # type: ignore[assignment]
     """The instance that was ordered to create the volume, or the replicator, has done so, durably. A
     restored volume is promoted by this.
@@ -185,6 +190,14 @@ class ControlServicer(metaclass=_abc_1.ABCMeta):
         """The replicator reports; the answer has all its tasks. It comes at once if they are not those of
         `known_version`, else after `wait_ms`.
         """
+
+    @_abc_1.abstractmethod
+    def RegionMessage(
+        self,
+        request: _region_port_pb2.Envelope,
+        context: _ServicerContext,
+    ) -> _typing.Union[_region_port_pb2.Envelope, _abc.Awaitable[_region_port_pb2.Envelope]]:
+        """A message from a linked region's control plane, which the replicator has authenticated."""
 
     @_abc_1.abstractmethod
     def VolumeCreated(

@@ -11,10 +11,12 @@ replicator when a task or a call needs it. Without a replicator a call fails wit
 """
 
 from boreal.rpc.generated import catalog_pb2 as _catalog_pb2
+from boreal.rpc.generated import regions_pb2 as _regions_pb2
 from collections import abc as _abc
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
 from google.protobuf.internal import containers as _containers
+from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 import builtins as _builtins
 import sys
 import typing as _typing
@@ -589,3 +591,184 @@ class ReplicaReport(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ReplicaReport: _TypeAlias = ReplicaReport  # noqa: Y015
+
+@_typing.final
+class MemberTask(_message.Message):
+    """One member of a global cluster. Its first volume, and each that replaces it, is a ReplicaTask too."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    class _Step:
+        ValueType = _typing.NewType("ValueType", _builtins.int)
+        V: _TypeAlias = ValueType  # noqa: Y015
+
+    class _StepEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[MemberTask._Step.ValueType], _builtins.type):
+        DESCRIPTOR: _descriptor.EnumDescriptor
+        WAIT: MemberTask._Step.ValueType  # 0
+        SERVE: MemberTask._Step.ValueType  # 1
+        """The primary: serve the other members."""
+        FOLLOW: MemberTask._Step.ValueType  # 2
+        """A secondary: append the primary's WAL and bundles, and serve the readers. `volume_term` is
+        the record's term.
+        """
+        COMPARE: MemberTask._Step.ValueType  # 3
+        """The record has a later term: fence the volume with its first epoch, and report whether the
+        volume can follow the new primary (terms.can_follow).
+        """
+        SEAL: MemberTask._Step.ValueType  # 4
+        """End the WAL by a recovery under `seal_epoch`, which makes one attempt, and report the end. A
+        primary goes on serving meanwhile.
+        """
+
+    class Step(_Step, metaclass=_StepEnumTypeWrapper): ...
+    WAIT: MemberTask.Step.ValueType  # 0
+    SERVE: MemberTask.Step.ValueType  # 1
+    """The primary: serve the other members."""
+    FOLLOW: MemberTask.Step.ValueType  # 2
+    """A secondary: append the primary's WAL and bundles, and serve the readers. `volume_term` is
+    the record's term.
+    """
+    COMPARE: MemberTask.Step.ValueType  # 3
+    """The record has a later term: fence the volume with its first epoch, and report whether the
+    volume can follow the new primary (terms.can_follow).
+    """
+    SEAL: MemberTask.Step.ValueType  # 4
+    """End the WAL by a recovery under `seal_epoch`, which makes one attempt, and report the end. A
+    primary goes on serving meanwhile.
+    """
+
+    SPEC_FIELD_NUMBER: _builtins.int
+    RECORD_FIELD_NUMBER: _builtins.int
+    VOLUME_ID_FIELD_NUMBER: _builtins.int
+    VOLUME_TERM_FIELD_NUMBER: _builtins.int
+    STEP_FIELD_NUMBER: _builtins.int
+    SEAL_EPOCH_FIELD_NUMBER: _builtins.int
+    SEAL_INCARNATION_FIELD_NUMBER: _builtins.int
+    WRITER_ADDRESS_FIELD_NUMBER: _builtins.int
+    WRITER_ENDPOINT_FIELD_NUMBER: _builtins.int
+    READERS_FIELD_NUMBER: _builtins.int
+    volume_id: _builtins.str
+    """empty until it is seeded"""
+    volume_term: _builtins.int
+    """The latest term of which the volume may hold anything. The replicator adopts no later one."""
+    step: Global___MemberTask.Step.ValueType
+    seal_epoch: _builtins.int
+    seal_incarnation: _builtins.str
+    """the only replicator that may use it"""
+    writer_address: _builtins.str
+    """of the writer's agent; empty: there is none"""
+    writer_endpoint: _builtins.str
+    """HOST:PORT for clients, as Placement.internal_endpoint"""
+    @_builtins.property
+    def spec(self) -> _catalog_pb2.ClusterSpec: ...
+    @_builtins.property
+    def record(self) -> _regions_pb2.GlobalCluster:
+        """as this member knows it"""
+
+    @_builtins.property
+    def readers(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """instances that may read pages, and so hold back the GC horizon"""
+
+    def __init__(
+        self,
+        *,
+        spec: _catalog_pb2.ClusterSpec | None = ...,
+        record: _regions_pb2.GlobalCluster | None = ...,
+        volume_id: _builtins.str = ...,
+        volume_term: _builtins.int = ...,
+        step: Global___MemberTask.Step.ValueType = ...,
+        seal_epoch: _builtins.int = ...,
+        seal_incarnation: _builtins.str = ...,
+        writer_address: _builtins.str = ...,
+        writer_endpoint: _builtins.str = ...,
+        readers: _abc.Iterable[_builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["record", b"record", "spec", b"spec"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["readers", b"readers", "record", b"record", "seal_epoch", b"seal_epoch", "seal_incarnation", b"seal_incarnation", "spec", b"spec", "step", b"step", "volume_id", b"volume_id", "volume_term", b"volume_term", "writer_address", b"writer_address", "writer_endpoint", b"writer_endpoint"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___MemberTask: _TypeAlias = MemberTask  # noqa: Y015
+
+@_typing.final
+class MemberReport(_message.Message):
+    """Sent at once when a result changes, or when a sealed primary's secondary reaches its end."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    class _Result:
+        ValueType = _typing.NewType("ValueType", _builtins.int)
+        V: _TypeAlias = ValueType  # noqa: Y015
+
+    class _ResultEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[MemberReport._Result.ValueType], _builtins.type):
+        DESCRIPTOR: _descriptor.EnumDescriptor
+        NONE: MemberReport._Result.ValueType  # 0
+        CAN_FOLLOW: MemberReport._Result.ValueType  # 1
+        DIVERGED: MemberReport._Result.ValueType  # 2
+        """the volume has WAL that the primary lacks, or may have"""
+        TOO_OLD: MemberReport._Result.ValueType  # 3
+        """the primary no longer keeps the WAL that comes next"""
+        SEALED: MemberReport._Result.ValueType  # 4
+        SEAL_FAILED: MemberReport._Result.ValueType  # 5
+        """another attempt needs another epoch"""
+
+    class Result(_Result, metaclass=_ResultEnumTypeWrapper): ...
+    NONE: MemberReport.Result.ValueType  # 0
+    CAN_FOLLOW: MemberReport.Result.ValueType  # 1
+    DIVERGED: MemberReport.Result.ValueType  # 2
+    """the volume has WAL that the primary lacks, or may have"""
+    TOO_OLD: MemberReport.Result.ValueType  # 3
+    """the primary no longer keeps the WAL that comes next"""
+    SEALED: MemberReport.Result.ValueType  # 4
+    SEAL_FAILED: MemberReport.Result.ValueType  # 5
+    """another attempt needs another epoch"""
+
+    UID_FIELD_NUMBER: _builtins.int
+    VOLUME_ID_FIELD_NUMBER: _builtins.int
+    TERM_FIELD_NUMBER: _builtins.int
+    RESULT_FIELD_NUMBER: _builtins.int
+    SEAL_EPOCH_FIELD_NUMBER: _builtins.int
+    END_LSN_FIELD_NUMBER: _builtins.int
+    MEMBERS_FIELD_NUMBER: _builtins.int
+    COMPLETE_UNIX_US_FIELD_NUMBER: _builtins.int
+    NEEDED_LSN_FIELD_NUMBER: _builtins.int
+    uid: _builtins.str
+    """ClusterSpec.uid"""
+    volume_id: _builtins.str
+    """Of the task that it answers."""
+    term: _builtins.int
+    result: Global___MemberReport.Result.ValueType
+    seal_epoch: _builtins.int
+    end_lsn: _builtins.int
+    """SEALED: the end of the WAL. DIVERGED: where the primary's differs"""
+    complete_unix_us: _builtins.int
+    """Of a secondary: see RoleChange.complete_unix_us."""
+    needed_lsn: _builtins.int
+    """Of a primary: the oldest LSN that a secondary needs. See StorageHeartbeatResponse.backup_lsn."""
+    @_builtins.property
+    def members(self) -> _containers.RepeatedCompositeFieldContainer[_regions_pb2.MemberState]:
+        """A secondary's own state; a primary's own, and that of each secondary that it has heard."""
+
+    def __init__(
+        self,
+        *,
+        uid: _builtins.str = ...,
+        volume_id: _builtins.str = ...,
+        term: _builtins.int = ...,
+        result: Global___MemberReport.Result.ValueType = ...,
+        seal_epoch: _builtins.int = ...,
+        end_lsn: _builtins.int = ...,
+        members: _abc.Iterable[_regions_pb2.MemberState] | None = ...,
+        complete_unix_us: _builtins.int = ...,
+        needed_lsn: _builtins.int | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_needed_lsn", b"_needed_lsn", "needed_lsn", b"needed_lsn"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_needed_lsn", b"_needed_lsn", "complete_unix_us", b"complete_unix_us", "end_lsn", b"end_lsn", "members", b"members", "needed_lsn", b"needed_lsn", "result", b"result", "seal_epoch", b"seal_epoch", "term", b"term", "uid", b"uid", "volume_id", b"volume_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__needed_lsn: _TypeAlias = _typing.Literal["needed_lsn"]  # noqa: Y015
+    _WhichOneofArgType__needed_lsn: _TypeAlias = _typing.Literal["_needed_lsn", b"_needed_lsn"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__needed_lsn) -> _WhichOneofReturnType__needed_lsn | None: ...
+
+Global___MemberReport: _TypeAlias = MemberReport  # noqa: Y015

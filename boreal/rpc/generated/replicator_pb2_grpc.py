@@ -3,6 +3,7 @@
 import grpc
 import warnings
 
+from boreal.rpc.generated import region_port_pb2 as boreal_dot_rpc_dot_generated_dot_region__port__pb2
 from boreal.rpc.generated import replicator_pb2 as boreal_dot_rpc_dot_generated_dot_replicator__pb2
 
 GRPC_GENERATED_VERSION = '1.85.1'
@@ -59,6 +60,16 @@ class ReplicatorStub:
                 request_serializer=boreal_dot_rpc_dot_generated_dot_replicator__pb2.SourceAccess.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_replicator__pb2.GrantAccessResponse.FromString,
                 _registered_method=True)
+        self.CallRegion = channel.unary_unary(
+                '/boreal.Replicator/CallRegion',
+                request_serializer=boreal_dot_rpc_dot_generated_dot_region__port__pb2.Envelope.SerializeToString,
+                response_deserializer=boreal_dot_rpc_dot_generated_dot_region__port__pb2.Envelope.FromString,
+                _registered_method=True)
+        self.ConnectRegion = channel.stream_stream(
+                '/boreal.Replicator/ConnectRegion',
+                request_serializer=boreal_dot_rpc_dot_generated_dot_region__port__pb2.TunnelFrame.SerializeToString,
+                response_deserializer=boreal_dot_rpc_dot_generated_dot_region__port__pb2.TunnelFrame.FromString,
+                _registered_method=True)
 
 
 class ReplicatorServicer:
@@ -102,6 +113,20 @@ class ReplicatorServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def CallRegion(self, request, context):
+        """RegionPort.Call of a linked region, for the control plane. It is not forwarded.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ConnectRegion(self, request_iterator, context):
+        """RegionPort.Connect of a global cluster's primary region, for the endpoints. It is not forwarded.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_ReplicatorServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -129,6 +154,16 @@ def add_ReplicatorServicer_to_server(servicer, server):
                     servicer.GrantSource,
                     request_deserializer=boreal_dot_rpc_dot_generated_dot_replicator__pb2.SourceAccess.FromString,
                     response_serializer=boreal_dot_rpc_dot_generated_dot_replicator__pb2.GrantAccessResponse.SerializeToString,
+            ),
+            'CallRegion': grpc.unary_unary_rpc_method_handler(
+                    servicer.CallRegion,
+                    request_deserializer=boreal_dot_rpc_dot_generated_dot_region__port__pb2.Envelope.FromString,
+                    response_serializer=boreal_dot_rpc_dot_generated_dot_region__port__pb2.Envelope.SerializeToString,
+            ),
+            'ConnectRegion': grpc.stream_stream_rpc_method_handler(
+                    servicer.ConnectRegion,
+                    request_deserializer=boreal_dot_rpc_dot_generated_dot_region__port__pb2.TunnelFrame.FromString,
+                    response_serializer=boreal_dot_rpc_dot_generated_dot_region__port__pb2.TunnelFrame.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -266,6 +301,60 @@ class Replicator:
             '/boreal.Replicator/GrantSource',
             boreal_dot_rpc_dot_generated_dot_replicator__pb2.SourceAccess.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_replicator__pb2.GrantAccessResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def CallRegion(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/boreal.Replicator/CallRegion',
+            boreal_dot_rpc_dot_generated_dot_region__port__pb2.Envelope.SerializeToString,
+            boreal_dot_rpc_dot_generated_dot_region__port__pb2.Envelope.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ConnectRegion(request_iterator,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.stream_stream(
+            request_iterator,
+            target,
+            '/boreal.Replicator/ConnectRegion',
+            boreal_dot_rpc_dot_generated_dot_region__port__pb2.TunnelFrame.SerializeToString,
+            boreal_dot_rpc_dot_generated_dot_region__port__pb2.TunnelFrame.FromString,
             options,
             channel_credentials,
             insecure,

@@ -10,6 +10,7 @@ Its tasks come from the control plane (Control.ReplicatorHeartbeat). The control
 replicator when a task or a call needs it. Without a replicator a call fails with BadUsage.
 """
 
+from boreal.rpc.generated import region_port_pb2 as _region_port_pb2
 from boreal.rpc.generated import replicator_pb2 as _replicator_pb2
 from collections import abc as _abc
 from grpc import aio as _aio
@@ -53,6 +54,10 @@ class ReplicatorStub:
     """Tells a physical import how to reach its source. It stays in the replicator's memory only, so
     the call is repeated after a restart. NotNow: the replicator has no task for that cluster yet.
     """
+    CallRegion: _grpc.UnaryUnaryMultiCallable[_region_port_pb2.Envelope, _region_port_pb2.Envelope]
+    """RegionPort.Call of a linked region, for the control plane. It is not forwarded."""
+    ConnectRegion: _grpc.StreamStreamMultiCallable[_region_port_pb2.TunnelFrame, _region_port_pb2.TunnelFrame]
+    """RegionPort.Connect of a global cluster's primary region, for the endpoints. It is not forwarded."""
 
 @_typing.type_check_only
 class ReplicatorAsyncStub(ReplicatorStub):
@@ -72,6 +77,10 @@ class ReplicatorAsyncStub(ReplicatorStub):
     """Tells a physical import how to reach its source. It stays in the replicator's memory only, so
     the call is repeated after a restart. NotNow: the replicator has no task for that cluster yet.
     """
+    CallRegion: _aio.UnaryUnaryMultiCallable[_region_port_pb2.Envelope, _region_port_pb2.Envelope]  # type: ignore[assignment]
+    """RegionPort.Call of a linked region, for the control plane. It is not forwarded."""
+    ConnectRegion: _aio.StreamStreamMultiCallable[_region_port_pb2.TunnelFrame, _region_port_pb2.TunnelFrame]  # type: ignore[assignment]
+    """RegionPort.Connect of a global cluster's primary region, for the endpoints. It is not forwarded."""
 
 class ReplicatorServicer(metaclass=_abc_1.ABCMeta):
     @_abc_1.abstractmethod
@@ -118,5 +127,21 @@ class ReplicatorServicer(metaclass=_abc_1.ABCMeta):
         """Tells a physical import how to reach its source. It stays in the replicator's memory only, so
         the call is repeated after a restart. NotNow: the replicator has no task for that cluster yet.
         """
+
+    @_abc_1.abstractmethod
+    def CallRegion(
+        self,
+        request: _region_port_pb2.Envelope,
+        context: _ServicerContext,
+    ) -> _typing.Union[_region_port_pb2.Envelope, _abc.Awaitable[_region_port_pb2.Envelope]]:
+        """RegionPort.Call of a linked region, for the control plane. It is not forwarded."""
+
+    @_abc_1.abstractmethod
+    def ConnectRegion(
+        self,
+        request_iterator: _MaybeAsyncIterator[_region_port_pb2.TunnelFrame],
+        context: _ServicerContext,
+    ) -> _typing.Union[_abc.Iterator[_region_port_pb2.TunnelFrame], _abc.AsyncIterator[_region_port_pb2.TunnelFrame]]:
+        """RegionPort.Connect of a global cluster's primary region, for the endpoints. It is not forwarded."""
 
 def add_ReplicatorServicer_to_server(servicer: ReplicatorServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

@@ -1,0 +1,39 @@
+"""The names of regions, and the numbers that keep their terms apart (boreal/quorum/terms.py)."""
+
+from __future__ import annotations
+
+import re
+import zlib
+from typing import Final
+
+from boreal.errors import BadUsage
+
+DEFAULT_REGION: Final = "us-west-2"
+MAX_SECONDARIES: Final = 5
+
+_NAME: Final = re.compile(r"[a-z]{2,4}(-[a-z]{1,16}){1,2}-[1-9][0-9]?")
+"""AWS's SDKs and Terraform check this shape."""
+_KNOWN: Final = (
+    *("us-east-1", "us-east-2", "us-west-1", "us-west-2", "ca-central-1", "ca-west-1"),
+    *("mx-central-1", "sa-east-1", "eu-central-1", "eu-central-2", "eu-north-1", "eu-south-1"),
+    *("eu-south-2", "eu-west-1", "eu-west-2", "eu-west-3", "af-south-1", "il-central-1"),
+    *("me-central-1", "me-south-1", "ap-east-1", "ap-east-2", "ap-northeast-1", "ap-northeast-2"),
+    *("ap-northeast-3", "ap-south-1", "ap-south-2", "ap-southeast-1", "ap-southeast-2"),
+    *("ap-southeast-3", "ap-southeast-4", "ap-southeast-5", "ap-southeast-6", "ap-southeast-7"),
+)
+"""Fixed for good: stored terms contain the positions."""
+_FIRST_HASHED: Final = 64
+
+
+def check_region(name: str) -> str:
+    """Return `name`; BadUsage if it cannot be a region's."""
+    if not _NAME.fullmatch(name):
+        raise BadUsage(f"{name[:40]!r} is no region's name; use one such as us-east-1 or eu-west-2")
+    return name
+
+
+def region_number(name: str) -> int:
+    """1 to 255; a restore has 0. Two names that AWS does not have may share one."""
+    if name in _KNOWN:
+        return 1 + _KNOWN.index(name)
+    return _FIRST_HASHED + zlib.crc32(name.encode()) % (256 - _FIRST_HASHED)
