@@ -14,6 +14,7 @@ from grpc import aio
 from boreal.client.backups import BackupsClient
 from boreal.client.catalog import CatalogClient
 from boreal.client.recovery_target import RecoveryTarget
+from boreal.client.regions import RegionsClient
 from boreal.errors import BadUsage, NotWriter, UnknownOutcome, Unreachable
 from boreal.load_aware_timeout import stretched_s
 from boreal.names import CONTROL, FIRST
@@ -69,6 +70,7 @@ class ControlClient:
         self._control: control_pb2_grpc.ControlAsyncStub = control_pb2_grpc.ControlStub(channel)
         self.catalog = CatalogClient(channel)
         self.backups = BackupsClient(channel, self.catalog)
+        self.regions = RegionsClient(channel)
 
     def of(self, cluster: str) -> ControlClient:
         """The same control plane, asked about another cluster."""

@@ -1520,6 +1520,21 @@ class Event(_message.Message):
         RESTORE_COMPLETED: Event._Kind.ValueType  # 16
         RESTORE_FAILED: Event._Kind.ValueType  # 17
         PROMOTED: Event._Kind.ValueType  # 18
+        GLOBAL_JOINED: Event._Kind.ValueType  # 19
+        """Of a member of a global cluster. Both regions of a role change record its events."""
+        GLOBAL_DETACHED: Event._Kind.ValueType  # 20
+        GLOBAL_SWITCHOVER_STARTED: Event._Kind.ValueType  # 21
+        GLOBAL_SWITCHOVER_COMPLETED: Event._Kind.ValueType  # 22
+        GLOBAL_SWITCHOVER_FAILED: Event._Kind.ValueType  # 23
+        GLOBAL_FAILOVER_STARTED: Event._Kind.ValueType  # 24
+        GLOBAL_FAILOVER_COMPLETED: Event._Kind.ValueType  # 25
+        GLOBAL_PRIMARY_CHANGED: Event._Kind.ValueType  # 26
+        """another region is the primary now"""
+        GLOBAL_FOLLOWING: Event._Kind.ValueType  # 27
+        """it was seeded, or has rejoined"""
+        GLOBAL_TAIL_SAVED: Event._Kind.ValueType  # 28
+        """its unreplicated WAL is a snapshot, which `instance` names"""
+        GLOBAL_RESEEDING: Event._Kind.ValueType  # 29
 
     class Kind(_Kind, metaclass=_KindEnumTypeWrapper): ...
     KIND_UNSPECIFIED: Event.Kind.ValueType  # 0
@@ -1541,6 +1556,21 @@ class Event(_message.Message):
     RESTORE_COMPLETED: Event.Kind.ValueType  # 16
     RESTORE_FAILED: Event.Kind.ValueType  # 17
     PROMOTED: Event.Kind.ValueType  # 18
+    GLOBAL_JOINED: Event.Kind.ValueType  # 19
+    """Of a member of a global cluster. Both regions of a role change record its events."""
+    GLOBAL_DETACHED: Event.Kind.ValueType  # 20
+    GLOBAL_SWITCHOVER_STARTED: Event.Kind.ValueType  # 21
+    GLOBAL_SWITCHOVER_COMPLETED: Event.Kind.ValueType  # 22
+    GLOBAL_SWITCHOVER_FAILED: Event.Kind.ValueType  # 23
+    GLOBAL_FAILOVER_STARTED: Event.Kind.ValueType  # 24
+    GLOBAL_FAILOVER_COMPLETED: Event.Kind.ValueType  # 25
+    GLOBAL_PRIMARY_CHANGED: Event.Kind.ValueType  # 26
+    """another region is the primary now"""
+    GLOBAL_FOLLOWING: Event.Kind.ValueType  # 27
+    """it was seeded, or has rejoined"""
+    GLOBAL_TAIL_SAVED: Event.Kind.ValueType  # 28
+    """its unreplicated WAL is a snapshot, which `instance` names"""
+    GLOBAL_RESEEDING: Event.Kind.ValueType  # 29
 
     ID_FIELD_NUMBER: _builtins.int
     UNIX_MS_FIELD_NUMBER: _builtins.int
