@@ -148,7 +148,11 @@ class Agent:
         response: control_pb2.ComputeHeartbeatResponse,
     ) -> None:
         """Apply a heartbeat response: membership, settings, and the current order."""
-        self._view = ClusterView(members=response.members, instances=response.instances)
+        self._view = ClusterView(
+            members=response.members,
+            instances=response.instances,
+            global_view=response.global_view if response.HasField("global_view") else None,
+        )
         await self.engine.apply_settings(dict(response.settings))
         if self.instance:
             await self.instance.update(self._view)

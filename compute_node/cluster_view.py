@@ -18,6 +18,8 @@ class ClusterView:
 
     members: Sequence[control_pb2.StorageNode] = ()
     instances: Sequence[control_pb2.InstanceStatus] = ()
+    global_view: control_pb2.GlobalView | None = None
+    """Set on a member of a global cluster."""
     received_at: float = field(default_factory=time.monotonic)
 
     @property
@@ -31,6 +33,19 @@ class ClusterView:
         writers = [each for each in self.instances if each.alive and each.status.state in _WRITING]
         newest = max(writers, key=lambda each: each.status.volume.epoch, default=None)
         return newest.address if newest else None
+
+    @property
+    def is_secondary(self) -> bool:
+        """Whether the cluster is a secondary of a global cluster, which has no writer."""
+        view = self.global_view
+        return view is not None and view.state.record.primary not in {"", view.region}
+
+    @property
+    def wal_source(self) -> str | None:
+        """Where a reader calls Compute.Follow: the writer's agent, or a secondary's replicator."""
+        if self.global_view is not None and self.global_view.wal_source:
+            return self.global_view.wal_source
+        return None if self.is_secondary else self.writer_address
 
     @property
     def roles(self) -> set[tuple[str, int, bool]]:

@@ -37,6 +37,14 @@ class ComputeService(compute_pb2_grpc.ComputeServicer):
         async for piece in instance.follow(request_iterator):
             yield piece
 
+    async def Replicate(
+        self, request_iterator: AsyncIterator[compute_pb2.ReplicateReport], context: _Context
+    ) -> AsyncIterator[compute_pb2.ReplicatePiece]:
+        """Stream the durable WAL to the replicator."""
+        instance = self._agent.instance or self._agent.writer  # the latter raises NotWriter
+        async for piece in instance.replicate(request_iterator):
+            yield piece
+
     async def TakeBundle(
         self, request: compute_pb2.TakeBundleRequest, context: _Context
     ) -> compute_pb2.TakeBundleResponse:

@@ -132,6 +132,12 @@ class Instance(ABC):
         """Stream the durable log to a reader's agent. Raises NotWriter."""
 
     @abstractmethod
+    def replicate(
+        self, reports: AsyncIterator[compute_pb2.ReplicateReport]
+    ) -> AsyncIterator[compute_pb2.ReplicatePiece]:
+        """Stream the durable log to the replicator, for other regions. Raises NotWriter."""
+
+    @abstractmethod
     async def take_bundle(self) -> BundlePut:
         """Take a bundle and store it on a write quorum. Writer only."""
 

@@ -330,6 +330,7 @@ class ComputeStatus(_message.Message):
     HANDOVER_FIELD_NUMBER: _builtins.int
     FOLLOWERS_FIELD_NUMBER: _builtins.int
     CUT_OFF_FIELD_NUMBER: _builtins.int
+    RPO_BLOCKED_FIELD_NUMBER: _builtins.int
     ENGINE_FIELD_NUMBER: _builtins.int
     instance: _builtins.str
     incarnation: _builtins.str
@@ -358,6 +359,8 @@ class ComputeStatus(_message.Message):
     """Fewer than a write quorum of storage nodes answered recently: a writer cannot acknowledge
     commits, and a reader could not be promoted.
     """
+    rpo_blocked: _builtins.bool
+    """rds.global_db_rpo keeps this writer from acknowledging commits."""
     @_builtins.property
     def volume(self) -> _common_pb2.VolumeRef: ...
     @_builtins.property
@@ -390,11 +393,12 @@ class ComputeStatus(_message.Message):
         handover: _builtins.str = ...,
         followers: _abc.Iterable[Global___FollowerStatus] | None = ...,
         cut_off: _builtins.bool = ...,
+        rpo_blocked: _builtins.bool = ...,
         engine: Global___Engine | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["engine", b"engine", "volume", b"volume"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["bundle_end_lsn", b"bundle_end_lsn", "cut_off", b"cut_off", "engine", b"engine", "flush_lsn", b"flush_lsn", "followers", b"followers", "handover", b"handover", "incarnation", b"incarnation", "instance", b"instance", "links", b"links", "postgres_pid", b"postgres_pid", "received_lsn", b"received_lsn", "replay_lag_us", b"replay_lag_us", "replay_lsn", b"replay_lsn", "shipped_bytes", b"shipped_bytes", "state", b"state", "takes_clients", b"takes_clients", "tier", b"tier", "timeline", b"timeline", "vdl", b"vdl", "volume", b"volume"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["bundle_end_lsn", b"bundle_end_lsn", "cut_off", b"cut_off", "engine", b"engine", "flush_lsn", b"flush_lsn", "followers", b"followers", "handover", b"handover", "incarnation", b"incarnation", "instance", b"instance", "links", b"links", "postgres_pid", b"postgres_pid", "received_lsn", b"received_lsn", "replay_lag_us", b"replay_lag_us", "replay_lsn", b"replay_lsn", "rpo_blocked", b"rpo_blocked", "shipped_bytes", b"shipped_bytes", "state", b"state", "takes_clients", b"takes_clients", "tier", b"tier", "timeline", b"timeline", "vdl", b"vdl", "volume", b"volume"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -573,6 +577,101 @@ class BinlogSource(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___BinlogSource: _TypeAlias = BinlogSource  # noqa: Y015
+
+@_typing.final
+class ReplicateReport(_message.Message):
+    """Sent at least once a second."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    VOLUME_ID_FIELD_NUMBER: _builtins.int
+    FROM_LSN_FIELD_NUMBER: _builtins.int
+    SECONDARIES_FIELD_NUMBER: _builtins.int
+    volume_id: _builtins.str
+    """first message only"""
+    from_lsn: _builtins.int
+    """first message only; 0: the writer's last durable record end"""
+    @_builtins.property
+    def secondaries(self) -> _containers.RepeatedCompositeFieldContainer[Global___SecondaryProgress]:
+        """Those that follow this term and were heard recently. Of one that is left out, the writer keeps
+        the LSN, and the xmin for 30 s.
+        """
+
+    def __init__(
+        self,
+        *,
+        volume_id: _builtins.str = ...,
+        from_lsn: _builtins.int = ...,
+        secondaries: _abc.Iterable[Global___SecondaryProgress] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["from_lsn", b"from_lsn", "secondaries", b"secondaries", "volume_id", b"volume_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ReplicateReport: _TypeAlias = ReplicateReport  # noqa: Y015
+
+@_typing.final
+class SecondaryProgress(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    REGION_FIELD_NUMBER: _builtins.int
+    DURABLE_LSN_FIELD_NUMBER: _builtins.int
+    OLDEST_XMIN_FIELD_NUMBER: _builtins.int
+    region: _builtins.str
+    durable_lsn: _builtins.int
+    """on a write quorum in that region"""
+    oldest_xmin: _builtins.int
+    """the oldest of its readers, as in FollowerReport"""
+    def __init__(
+        self,
+        *,
+        region: _builtins.str = ...,
+        durable_lsn: _builtins.int = ...,
+        oldest_xmin: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["durable_lsn", b"durable_lsn", "oldest_xmin", b"oldest_xmin", "region", b"region"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___SecondaryProgress: _TypeAlias = SecondaryProgress  # noqa: Y015
+
+@_typing.final
+class ReplicatePiece(_message.Message):
+    """Sent at most every 20 ms unless there is a backlog, and at least twice a second."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    LINEAGE_FIELD_NUMBER: _builtins.int
+    WAL_FIELD_NUMBER: _builtins.int
+    COMPLETE_UNIX_US_FIELD_NUMBER: _builtins.int
+    complete_unix_us: _builtins.int
+    """Every commit that any writer acknowledged before this time ends by `wal.durable_lsn`. 0: unknown."""
+    @_builtins.property
+    def lineage(self) -> _containers.RepeatedCompositeFieldContainer[_common_pb2.EpochStart]:
+        """first message only; it ends with the writer's epoch"""
+
+    @_builtins.property
+    def wal(self) -> Global___LogPiece:
+        """with the volume's WAL, also for MySQL"""
+
+    def __init__(
+        self,
+        *,
+        lineage: _abc.Iterable[_common_pb2.EpochStart] | None = ...,
+        wal: Global___LogPiece | None = ...,
+        complete_unix_us: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["wal", b"wal"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["complete_unix_us", b"complete_unix_us", "lineage", b"lineage", "wal", b"wal"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ReplicatePiece: _TypeAlias = ReplicatePiece  # noqa: Y015
 
 @_typing.final
 class LinkStatus(_message.Message):

@@ -44,6 +44,11 @@ class ComputeStub:
                 request_serializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.FollowerReport.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.LogPiece.FromString,
                 _registered_method=True)
+        self.Replicate = channel.stream_stream(
+                '/boreal.Compute/Replicate',
+                request_serializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.ReplicateReport.SerializeToString,
+                response_deserializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.ReplicatePiece.FromString,
+                _registered_method=True)
         self.TakeBundle = channel.unary_unary(
                 '/boreal.Compute/TakeBundle',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.TakeBundleRequest.SerializeToString,
@@ -94,6 +99,16 @@ class ComputeServicer:
         """Streams durable WAL from the writer to a reader's agent, and the reader's progress back.
         Ends with NotWriter when this is not, or no longer, the writer. MySQL's readers replicate from
         server to server, and get a `source` and GTID sets in place of WAL.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def Replicate(self, request_iterator, context):
+        """Streams the writer's durable WAL, for any engine, to the replicator of a global cluster's primary
+        region, and the secondaries' progress back. It includes commits that rds.global_db_rpo keeps from
+        being acknowledged. The caller holds back neither the GC horizon nor remote_apply. Ends with
+        NotWriter when this is not, or no longer, the writer.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -167,6 +182,11 @@ def add_ComputeServicer_to_server(servicer, server):
                     servicer.Follow,
                     request_deserializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.FollowerReport.FromString,
                     response_serializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.LogPiece.SerializeToString,
+            ),
+            'Replicate': grpc.stream_stream_rpc_method_handler(
+                    servicer.Replicate,
+                    request_deserializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.ReplicateReport.FromString,
+                    response_serializer=boreal_dot_rpc_dot_generated_dot_compute__pb2.ReplicatePiece.SerializeToString,
             ),
             'TakeBundle': grpc.unary_unary_rpc_method_handler(
                     servicer.TakeBundle,
@@ -258,6 +278,33 @@ class Compute:
             '/boreal.Compute/Follow',
             boreal_dot_rpc_dot_generated_dot_compute__pb2.FollowerReport.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_compute__pb2.LogPiece.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def Replicate(request_iterator,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.stream_stream(
+            request_iterator,
+            target,
+            '/boreal.Compute/Replicate',
+            boreal_dot_rpc_dot_generated_dot_compute__pb2.ReplicateReport.SerializeToString,
+            boreal_dot_rpc_dot_generated_dot_compute__pb2.ReplicatePiece.FromString,
             options,
             channel_credentials,
             insecure,

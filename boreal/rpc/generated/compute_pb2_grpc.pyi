@@ -41,6 +41,12 @@ class ComputeStub:
     Ends with NotWriter when this is not, or no longer, the writer. MySQL's readers replicate from
     server to server, and get a `source` and GTID sets in place of WAL.
     """
+    Replicate: _grpc.StreamStreamMultiCallable[_compute_pb2.ReplicateReport, _compute_pb2.ReplicatePiece]
+    """Streams the writer's durable WAL, for any engine, to the replicator of a global cluster's primary
+    region, and the secondaries' progress back. It includes commits that rds.global_db_rpo keeps from
+    being acknowledged. The caller holds back neither the GC horizon nor remote_apply. Ends with
+    NotWriter when this is not, or no longer, the writer.
+    """
     TakeBundle: _grpc.UnaryUnaryMultiCallable[_compute_pb2.TakeBundleRequest, _compute_pb2.TakeBundleResponse]
     """Takes a bundle now and returns when it is durable on a write quorum."""
     Verify: _grpc.UnaryStreamMultiCallable[_compute_pb2.VerifyRequest, _compute_pb2.VerifyEvent]
@@ -75,6 +81,12 @@ class ComputeAsyncStub(ComputeStub):
     """Streams durable WAL from the writer to a reader's agent, and the reader's progress back.
     Ends with NotWriter when this is not, or no longer, the writer. MySQL's readers replicate from
     server to server, and get a `source` and GTID sets in place of WAL.
+    """
+    Replicate: _aio.StreamStreamMultiCallable[_compute_pb2.ReplicateReport, _compute_pb2.ReplicatePiece]  # type: ignore[assignment]
+    """Streams the writer's durable WAL, for any engine, to the replicator of a global cluster's primary
+    region, and the secondaries' progress back. It includes commits that rds.global_db_rpo keeps from
+    being acknowledged. The caller holds back neither the GC horizon nor remote_apply. Ends with
+    NotWriter when this is not, or no longer, the writer.
     """
     TakeBundle: _aio.UnaryUnaryMultiCallable[_compute_pb2.TakeBundleRequest, _compute_pb2.TakeBundleResponse]  # type: ignore[assignment]
     """Takes a bundle now and returns when it is durable on a write quorum."""
@@ -119,6 +131,18 @@ class ComputeServicer(metaclass=_abc_1.ABCMeta):
         """Streams durable WAL from the writer to a reader's agent, and the reader's progress back.
         Ends with NotWriter when this is not, or no longer, the writer. MySQL's readers replicate from
         server to server, and get a `source` and GTID sets in place of WAL.
+        """
+
+    @_abc_1.abstractmethod
+    def Replicate(
+        self,
+        request_iterator: _MaybeAsyncIterator[_compute_pb2.ReplicateReport],
+        context: _ServicerContext,
+    ) -> _typing.Union[_abc.Iterator[_compute_pb2.ReplicatePiece], _abc.AsyncIterator[_compute_pb2.ReplicatePiece]]:
+        """Streams the writer's durable WAL, for any engine, to the replicator of a global cluster's primary
+        region, and the secondaries' progress back. It includes commits that rds.global_db_rpo keeps from
+        being acknowledged. The caller holds back neither the GC horizon nor remote_apply. Ends with
+        NotWriter when this is not, or no longer, the writer.
         """
 
     @_abc_1.abstractmethod

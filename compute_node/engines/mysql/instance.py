@@ -218,6 +218,12 @@ class MysqlInstance(Instance):
         """Tell a reader where to replicate from, and which GTIDs an LSN stands for."""
         return self._require_writer().publisher.follow(reports)
 
+    def replicate(
+        self, reports: AsyncIterator[compute_pb2.ReplicateReport]
+    ) -> AsyncIterator[compute_pb2.ReplicatePiece]:
+        """Works until shutdown, as `follow` does."""
+        return self._require_writer().regions.replicate(reports)
+
     async def take_bundle(self) -> BundlePut:
         """Store the table of files."""
         return await self._require_writer().bundles.take()

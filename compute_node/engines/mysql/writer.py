@@ -12,6 +12,7 @@ from typing import NoReturn, cast
 
 from boreal.engines.mysql.items import Framer
 from boreal.engines.mysql.volume_state import Replayer, VolumeState
+from boreal.engines.postgres.wal.boundaries import RecordEnds
 from boreal.errors import Internal, StaleEpoch
 from boreal.frames import MAX_APPEND_BYTES
 from boreal.quorum import SIX_WAY, DurabilityTracker, RecoveryPlan
@@ -23,8 +24,10 @@ from compute_node.engines.mysql.data_directory import NewRedo
 from compute_node.engines.mysql.replication.binlog_purge import BinlogPurger
 from compute_node.engines.mysql.replication.publisher import Publisher
 from compute_node.shipping.bundle_scheduler import BundleScheduler
+from compute_node.shipping.durable_wal import DurableWal
 from compute_node.shipping.gc_horizons import GcHorizons
 from compute_node.shipping.read_point import keep_read_point
+from compute_node.shipping.region_publisher import RegionPublisher
 from compute_node.shipping.shipper import Shipper, storage_addresses
 from compute_node.sockets import listen_for
 
@@ -56,6 +59,13 @@ class Writer:
             members=storage_addresses(context.storage.nodes),
             on_vdl=self._on_vdl,
         )
+        self.regions = RegionPublisher(
+            context.storage.volume,
+            plan.lineage,
+            DurableWal(self.shipper.buffer, RecordEnds(plan.end)),
+            contacts=lambda: self.shipper.contacts,
+            on_report=lambda _: None,
+        )
         self._horizons = GcHorizons(start=plan.end, restored_redo=context.restore.bundle_end)
         self.bundles = BundleScheduler(
             context.storage,
@@ -86,6 +96,7 @@ class Writer:
         try:
             yield
         finally:
+            self.regions.close()
             listener.close()
             if self._connection is not None:
                 self._connection.close()
@@ -112,6 +123,7 @@ class Writer:
         if self._connection is not None:
             self._connection.acknowledge(vdl)
         self.publisher.durable(vdl)
+        self.regions.durable(vdl)
 
     def durable_state(self) -> VolumeState:
         """The state of the volume at the last durable record end."""

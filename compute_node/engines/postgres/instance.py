@@ -252,7 +252,7 @@ class PostgresInstance(Instance):
             self._roles_changed.set()
         self._view = view
         if self._reader:
-            self._reader.writer_at(view.writer_address)
+            self._reader.writer_at(view.wal_source)
         if (settings := self._user_settings.accepted) != self._settings:
             self._settings = settings
             if self._context:
@@ -278,6 +278,12 @@ class PostgresInstance(Instance):
     ) -> AsyncIterator[compute_pb2.LogPiece]:
         """Works until shutdown, so readers also get the WAL of a writer that steps down."""
         return self._require_writer().publisher.follow(reports)
+
+    def replicate(
+        self, reports: AsyncIterator[compute_pb2.ReplicateReport]
+    ) -> AsyncIterator[compute_pb2.ReplicatePiece]:
+        """Works until shutdown, as `follow` does."""
+        return self._require_writer().regions.replicate(reports)
 
     async def take_bundle(self) -> BundlePut:
         """Take a base backup without relation files."""
@@ -327,7 +333,7 @@ class PostgresInstance(Instance):
         # Registered last, to run first: a task's thread may be using one of the components.
         stack.push_async_callback(tasks.end)
         reader = self._reader = Reader(context, self._spec.report_now)
-        reader.writer_at(self._view.writer_address)
+        reader.writer_at(self._view.wal_source)
         spawn(self._watch_fence(), "fence")
         spawn(self._watch_postgres(), "watch")
         # Started now, because reaching consistency may need the WAL of a newer epoch.

@@ -4,15 +4,17 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 from typing import NoReturn
 
 import psycopg
 
 from boreal.engines.postgres.timelines import timelines_of
+from boreal.engines.postgres.wal.boundaries import RecordEnds
 from boreal.errors import Internal, NotNow, Unreachable
 from boreal.observability import logs
 from boreal.quorum import SIX_WAY, DurabilityTracker, RecoveryPlan
+from boreal.rpc.generated.compute_pb2 import SecondaryProgress
 from boreal.types import InstanceName, Lsn, Timeline, format_lsn
 from boreal.waiting import until_beat_s
 from compute_node.config import ComputeConfig
@@ -27,8 +29,10 @@ from compute_node.engines.postgres.walsender.publisher import Publisher
 from compute_node.incarnation import IncarnationState
 from compute_node.lease import Lease
 from compute_node.shipping.bundle_scheduler import BundleScheduler
+from compute_node.shipping.durable_wal import DurableWal
 from compute_node.shipping.gc_horizons import GcHorizons
 from compute_node.shipping.read_point import keep_read_point
+from compute_node.shipping.region_publisher import RegionPublisher
 from compute_node.shipping.shipper import Shipper, storage_addresses
 
 _HORIZONS_S = 0.25
@@ -100,6 +104,13 @@ class Writer:
             self.shipper.buffer,
             on_report=self._forward_reader_feedback,
         )
+        self.regions = RegionPublisher(
+            context.storage.volume,
+            plan.lineage,
+            DurableWal(self.shipper.buffer, RecordEnds(plan.end)),
+            contacts=lambda: self.shipper.contacts,
+            on_report=self._hear_secondaries,
+        )
         self._horizons = GcHorizons(start=plan.end, restored_redo=context.restored_redo)
         self.slots = SlotSaver(
             context,
@@ -153,6 +164,7 @@ class Writer:
                 group.create_task(self.slots.run(), name="slots")
         finally:
             self.publisher.close()
+            self.regions.close()
         raise Internal("the writer's tasks ended unexpectedly")
 
     async def hold_vacuum_for(self, readers: Collection[InstanceName]) -> None:
@@ -194,9 +206,15 @@ class Writer:
         if self._serving.is_set():
             self._acknowledge(vdl)
         self.publisher.durable(vdl)
+        self.regions.durable(vdl)
 
     def _acknowledge(self, vdl: Lsn) -> None:
         self._stream.send_status(vdl, self.publisher.applied(vdl))
+
+    def _hear_secondaries(self, secondaries: Iterable[SecondaryProgress]) -> None:
+        for secondary in secondaries:
+            self.publisher.record_xmin(f"region {secondary.region}", secondary.oldest_xmin)
+        self._forward_reader_feedback()
 
     def _forward_reader_feedback(self) -> None:
         """Pass the readers' progress to PostgreSQL: remote_apply and hot standby feedback."""

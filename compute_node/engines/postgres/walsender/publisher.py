@@ -20,12 +20,9 @@ from boreal.observability import logs
 from boreal.rpc.generated import compute_pb2
 from boreal.types import Epoch, InstanceName, Lsn, VolumeId, format_lsn
 from compute_node.engines.postgres.walsender.remote_apply import RemoteApply
+from compute_node.shipping.durable_wal import Cursor, DurableWal
 from compute_node.shipping.wal_buffer import WalBuffer
 
-MAX_PIECE_BYTES = 1024 * 1024
-"""LogPiece.data, proto/compute.proto."""
-BACKLOG_BYTES = 8 * 1024 * 1024
-"""A reader that lags more reads the rest from storage."""
 MAX_FOLLOWERS = 32
 """Two streams for each of 15 readers: an old one may still be closing."""
 REPORT_TTL_S = 30.0
@@ -48,6 +45,13 @@ class _Report(NamedTuple):
     at: float
 
 
+class _Xmin(NamedTuple):
+    """A reported xmin and its time."""
+
+    xmin: int
+    at: float
+
+
 class _Blocked(NamedTuple):
     """An injected replica failure: WAL is withheld from `reader` ("": from all)."""
 
@@ -62,17 +66,14 @@ class _Blocked(NamedTuple):
         return random.Random(f"{reader} {now:.0f}").random() < self.share  # noqa: S311 - a test's
 
 
-class _Stream:
+class _Stream(Cursor):
     """One follower's stream. Invariant: `durable_sent` is at most the publisher's durable LSN."""
 
     def __init__(self, first: compute_pb2.FollowerReport) -> None:
+        super().__init__(Lsn(first.from_lsn))
         self.instance = InstanceName(first.instance)
         self.report = first
         """The latest report."""
-        self.sent = Lsn(first.from_lsn)
-        """The follower has the WAL up to here, or will read it from storage."""
-        self.durable_sent = Lsn(0)
-        """The durable LSN last sent to it."""
         self.wake = asyncio.Event()
         self.over = False
 
@@ -104,20 +105,19 @@ class Publisher:
         """
         self._volume = volume
         self._epoch = epoch
-        self._log = log
+        self._wal = DurableWal(log, RecordEnds(start))
         self._on_report = on_report
         self._clock = clock
         self._began_at = clock()
-        self._vdl = start
-        self._record_ends = RecordEnds(start)
         self._reports: dict[InstanceName, _Report] = {}
-        self._awaited: set[InstanceName] = set()
-        """The former writer's readers that have not reported yet."""
+        self._xmins: dict[str, _Xmin] = {}
+        """Those of the readers and of the secondary regions."""
+        self._awaited: set[str] = set()
+        """The former writer's readers and secondaries that have not reported yet."""
         self._awaited_xmin = 0
         """The xmin assumed for them."""
         self._applied = RemoteApply()
         self._streams: dict[InstanceName, _Stream] = {}
-        self._newest = compute_pb2.LogPiece()
         self._blocked = _Blocked()
         self._closed = False
 
@@ -129,7 +129,7 @@ class Publisher:
 
     def durable(self, vdl: Lsn) -> None:
         """Record a new VDL and wake the streams. On the commit path."""
-        self._vdl = vdl
+        self._wal.vdl = vdl
         for stream in self._streams.values():
             stream.wake.set()
 
@@ -157,16 +157,23 @@ class Publisher:
             return Lsn(0)
         return min((Lsn(report.floor_lsn) for report in self._recent()), default=None)
 
-    def await_readers(self, readers: Iterable[InstanceName], xmin: int) -> None:
+    def await_readers(self, readers: Iterable[str], xmin: int) -> None:
         """Assume that `readers` need `xmin` until all have reported, for up to `REPORT_TTL_S`."""
-        self._awaited = set(readers) - self._reports.keys()
+        self._awaited = set(readers) - self._xmins.keys()
         self._awaited_xmin = xmin
 
     def oldest_xmin(self) -> int:
         """The oldest xmin of any reader's snapshots, as a 64-bit id; 0: none."""
         if self._awaited and self._clock() - self._began_at < REPORT_TTL_S:
             return self._awaited_xmin
-        return min((r.oldest_xmin for r in self._recent() if r.oldest_xmin), default=0)
+        oldest = self._clock() - REPORT_TTL_S
+        self._xmins = {name: entry for name, entry in self._xmins.items() if entry.at >= oldest}
+        return min((entry.xmin for entry in self._xmins.values() if entry.xmin), default=0)
+
+    def record_xmin(self, name: str, xmin: int) -> None:
+        """Record the xmin of a reader, or of the readers of a secondary region."""
+        self._xmins[name] = _Xmin(xmin, self._clock())
+        self._awaited.discard(name)
 
     def applied(self, vdl: Lsn) -> Lsn:
         """The LSN, at most `vdl`, that all serving readers have replayed."""
@@ -200,16 +207,16 @@ class Publisher:
                 self._check_open()
                 if self._blocked.concerns(stream.instance, self._clock()):
                     await asyncio.sleep(HEARTBEAT_S)
-                    yield self._keepalive(stream)
+                    yield stream.keepalive()
                     continue
                 stream.wake.clear()
-                piece = self._next_piece(stream)
+                piece = self._wal.next_piece(stream)
                 if piece is None:
                     piece = await self._wait(stream)
                 if piece is None:
                     continue
                 yield piece
-                if stream.durable_sent >= self._record_ends.last:
+                if self._wal.is_sent(stream):
                     await asyncio.sleep(PAUSE_S * len(self._streams))
         finally:
             listening.cancel()
@@ -234,7 +241,7 @@ class Publisher:
             raise NotWriter(
                 f"the writer of epoch {self._epoch} was superseded by {first.volume.epoch}"
             )
-        if not first.instance or first.from_lsn > self._log.end:
+        if not first.instance or first.from_lsn > self._wal.log.end:
             raise MalformedRequest(f"invalid Follow request from {format_lsn(first.from_lsn)}")
         if len(self._streams) >= MAX_FOLLOWERS:
             raise NotNow(f"{MAX_FOLLOWERS} readers follow already")
@@ -252,13 +259,13 @@ class Publisher:
         now = self._clock()
         stream.report = report
         self._reports[stream.instance] = _Report(report, now)
-        self._awaited.discard(stream.instance)
+        self.record_xmin(stream.instance, report.oldest_xmin)
         if not self._blocked.concerns(stream.instance, now):  # else commits would wait for it
             self._applied.hear(
                 stream.instance,
                 Lsn(report.replay_lsn),
                 lag_s=report.lag_us / 1e6,
-                durable=self._durable_record_end(),
+                durable=self._wal.record_end(),
                 now=now,
             )
         self._on_report()
@@ -283,45 +290,8 @@ class Publisher:
             async with asyncio.timeout(HEARTBEAT_S):
                 await stream.wake.wait()
         except TimeoutError:
-            return self._keepalive(stream)
+            return stream.keepalive()
         return None
-
-    @staticmethod
-    def _keepalive(stream: _Stream) -> compute_pb2.LogPiece:
-        return compute_pb2.LogPiece(start_lsn=stream.sent, durable_lsn=stream.durable_sent)
-
-    def _next_piece(self, stream: _Stream) -> compute_pb2.LogPiece | None:
-        durable = self._durable_record_end()
-        if durable <= stream.durable_sent:
-            return None
-        start = max(stream.sent, self._log.start)
-        if durable - start > BACKLOG_BYTES:
-            start = durable
-        end = max(start, min(durable, Lsn(start + MAX_PIECE_BYTES)))
-        # Announce the durable LSN with the last piece only: the reader reads up to it at once.
-        durable_sent = durable if end >= durable else stream.durable_sent
-        stream.sent, stream.durable_sent = end, durable_sent
-        return self._piece(start, end, durable_sent)
-
-    def _piece(self, start: Lsn, end: Lsn, durable_sent: Lsn) -> compute_pb2.LogPiece:
-        """Build a piece, shared by all followers at the same position."""
-        newest = self._newest
-        if end == start:
-            return compute_pb2.LogPiece(start_lsn=start, durable_lsn=durable_sent)
-        if (newest.start_lsn, newest.durable_lsn) != (start, durable_sent):
-            newest = self._newest = compute_pb2.LogPiece(
-                start_lsn=start, data=self._log.read(start, end), durable_lsn=durable_sent
-            )
-        return newest
-
-    def _durable_record_end(self) -> Lsn:
-        """The last durable record end that can be found in the buffer."""
-        for start in self._record_ends.looks(self._vdl):
-            if start < self._log.start:
-                break  # no longer buffered; later records will show an end
-            if self._record_ends.look(start, self._log.read(start, self._vdl)):
-                break
-        return self._record_ends.last
 
 
 async def _first_of(

@@ -1,0 +1,98 @@
+"""The replicator's side of the Replicate call: the writer's durable WAL, from its memory."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Final
+
+from grpc import aio
+
+from boreal.errors import NotWriter, UnknownOutcome
+from boreal.quorum import Lineage
+from boreal.rpc.edge import calling, lineage_from_wire, open_channel
+from boreal.rpc.generated import compute_pb2_grpc
+from boreal.rpc.generated.compute_pb2 import ReplicateReport, SecondaryProgress
+from boreal.types import Lsn, VolumeId
+
+_SILENCE_S: Final = 3.0
+"""An idle writer sends two keepalives a second."""
+_REPORT_AT_LEAST_S: Final = 1.0
+_REPORT_PAUSE_S: Final = 0.1
+"""The least time between two reports, which cost the writer's agent CPU."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LivePiece:
+    """Final WAL, or a keepalive if `data` is empty. See ReplicatePiece in compute.proto."""
+
+    lineage: Lineage
+    """The writer's. Its last entry is final only once `durable` is beyond its start."""
+    start: Lsn
+    """Any WAL between the last piece and this LSN is in storage."""
+    data: bytes
+    """It may end inside a record, which is durable and continues in the next piece."""
+    durable: Lsn
+    """A record end on a write quorum; 0: not told yet."""
+    complete_us: int
+    """Every commit acknowledged before this Unix time ends by `durable`; 0: unknown."""
+
+
+class WriterStream:
+    """Receives a volume's WAL from its writer, and tells the writer how far the secondaries are."""
+
+    def __init__(
+        self, volume: VolumeId, secondaries: Callable[[], Iterable[SecondaryProgress]]
+    ) -> None:
+        """`secondaries` returns those that follow this term and were heard recently."""
+        self._volume = volume
+        self._secondaries = secondaries
+        self._changed = asyncio.Event()
+
+    def report_soon(self) -> None:
+        """A secondary has progressed. Cheap enough to call for each acknowledgement."""
+        self._changed.set()
+
+    async def pieces(self, address: str, from_lsn: Lsn | None = None) -> AsyncGenerator[LivePiece]:
+        """Run one call to the agent at `address`, from `from_lsn` or else its durable end.
+
+        It always ends with a BorealError, after which the caller may call again.
+        """
+        async with open_channel(address) as channel:
+            stub: compute_pb2_grpc.ComputeAsyncStub = compute_pb2_grpc.ComputeStub(channel)
+            call = stub.Replicate(self._reports(from_lsn))
+            lineage: Lineage | None = None
+            try:
+                while True:
+                    try:
+                        with calling(address, "Replicate"):
+                            async with asyncio.timeout(_SILENCE_S):
+                                piece = await call.read()
+                    except TimeoutError:
+                        raise UnknownOutcome(f"{address} was silent for {_SILENCE_S} s") from None
+                    if piece is aio.EOF:
+                        raise NotWriter(f"{address} ended the stream of WAL")
+                    lineage = lineage or lineage_from_wire(piece.lineage)
+                    yield LivePiece(
+                        lineage=lineage,
+                        start=Lsn(piece.wal.start_lsn),
+                        data=piece.wal.data,
+                        durable=Lsn(piece.wal.durable_lsn),
+                        complete_us=piece.complete_unix_us,
+                    )
+            finally:
+                call.cancel()
+
+    async def _reports(self, from_lsn: Lsn | None) -> AsyncIterator[ReplicateReport]:
+        yield ReplicateReport(
+            volume_id=self._volume, from_lsn=from_lsn, secondaries=self._secondaries()
+        )
+        while True:
+            await asyncio.sleep(_REPORT_PAUSE_S)
+            with suppress(TimeoutError):
+                async with asyncio.timeout(_REPORT_AT_LEAST_S - _REPORT_PAUSE_S):
+                    await self._changed.wait()
+            self._changed.clear()
+            yield ReplicateReport(secondaries=self._secondaries())

@@ -1,0 +1,104 @@
+"""The durable part of the WAL buffer, cut into pieces for readers and for the replicator."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final, Protocol
+
+from boreal.rpc.generated import compute_pb2
+from boreal.types import Lsn
+from compute_node.shipping.wal_buffer import WalBuffer
+
+MAX_PIECE_BYTES: Final = 1024 * 1024
+"""LogPiece.data, proto/compute.proto."""
+BACKLOG_BYTES: Final = 8 * 1024 * 1024
+"""A follower that lags more reads the rest from storage."""
+_EXACT_WITHIN_BYTES: Final = 1024 * 1024
+"""A search for a record end looks back at least this far."""
+
+
+class RecordEndFinder(Protocol):
+    """Tracks the last record end of a growing WAL, as PostgreSQL's `RecordEnds` does."""
+
+    last: Lsn
+
+    def looks(self, limit: Lsn) -> Iterator[Lsn]:
+        """The starts of successively longer reads up to `limit`."""
+
+    def look(self, start: Lsn, data: bytes) -> bool:
+        """Examine one of those reads; False if no record ends in it."""
+
+
+class Cursor:
+    """How far one follower has been served."""
+
+    def __init__(self, start: Lsn) -> None:
+        self.sent = start
+        """The follower has the WAL up to here, or will read it from storage."""
+        self.durable_sent = Lsn(0)
+        """The durable LSN last sent to it."""
+
+    def keepalive(self) -> compute_pb2.LogPiece:
+        """A piece that tells nothing new."""
+        return compute_pb2.LogPiece(start_lsn=self.sent, durable_lsn=self.durable_sent)
+
+
+class DurableWal:
+    """Reads the shipper's WAL buffer on demand, and stores nothing itself.
+
+    Invariant: no piece goes beyond a record end at or below `vdl`. Such records are in every later
+    writer's WAL (`boreal.quorum`).
+    """
+
+    def __init__(self, log: WalBuffer, ends: RecordEndFinder) -> None:
+        """`ends` is at the durable record end where this writer's WAL begins."""
+        self.log = log
+        self.vdl = ends.last
+        """The owner raises it."""
+        self._ends = ends
+        self._newest = compute_pb2.LogPiece()
+
+    def record_end(self) -> Lsn:
+        """The last durable record end that can be found in the buffer."""
+        for start in self._ends.looks(self.vdl):
+            if start < self.log.start:
+                break  # no longer buffered; later records will show an end
+            if self._ends.look(start, self.log.read(start, self.vdl)):
+                break
+        return self._ends.last
+
+    def is_sent(self, cursor: Cursor) -> bool:
+        """Whether the follower has been told of the last record end that was found."""
+        return cursor.durable_sent >= self._ends.last
+
+    def has_every_record(self, end: Lsn) -> bool:
+        """Whether no durable record ends after `end`, which `record_end` has just returned.
+
+        The search may miss record ends before a very long record.
+        """
+        return end == self.vdl or (self.log.start <= end > self.vdl - _EXACT_WITHIN_BYTES)
+
+    def next_piece(self, cursor: Cursor) -> compute_pb2.LogPiece | None:
+        """Advance `cursor` by one piece; None if nothing is new. Do not modify the piece."""
+        durable = self.record_end()
+        if durable <= cursor.durable_sent:
+            return None
+        start = max(cursor.sent, self.log.start)
+        if durable - start > BACKLOG_BYTES:
+            start = durable
+        end = max(start, min(durable, Lsn(start + MAX_PIECE_BYTES)))
+        # Announce the durable LSN with the last piece only: the follower reads up to it at once.
+        durable_sent = durable if end >= durable else cursor.durable_sent
+        cursor.sent, cursor.durable_sent = end, durable_sent
+        return self._piece(start, end, durable_sent)
+
+    def _piece(self, start: Lsn, end: Lsn, durable_sent: Lsn) -> compute_pb2.LogPiece:
+        """Build a piece, shared by all followers at the same position."""
+        newest = self._newest
+        if end == start:
+            return compute_pb2.LogPiece(start_lsn=start, durable_lsn=durable_sent)
+        if (newest.start_lsn, newest.durable_lsn) != (start, durable_sent):
+            newest = self._newest = compute_pb2.LogPiece(
+                start_lsn=start, data=self.log.read(start, end), durable_lsn=durable_sent
+            )
+        return newest

@@ -1,0 +1,140 @@
+"""The writer's side of the Replicate call: durable WAL for this region's replicator."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import AsyncIterator, Callable, Iterable, Sequence
+from contextlib import suppress
+from typing import Final
+
+from boreal.errors import MalformedRequest, NotNow, NotWriter, UnknownVolume
+from boreal.observability import logs
+from boreal.quorum import SIX_WAY, Lineage
+from boreal.quorum.lease import held_until
+from boreal.rpc.edge import lineage_to_wire
+from boreal.rpc.generated.compute_pb2 import ReplicatePiece, ReplicateReport, SecondaryProgress
+from boreal.types import Lsn, VolumeId, format_lsn
+from compute_node.shipping.durable_wal import Cursor, DurableWal
+
+BATCH_S: Final = 0.02
+"""The pause after a piece. A piece costs the same whatever its size."""
+KEEPALIVE_S: Final = 0.5
+SILENCE_S: Final = 10.0
+"""The replicator reports at least once a second."""
+MAX_STREAMS: Final = 8
+"""One is enough; former ones may still be closing."""
+
+_log = logs.Log()
+
+
+class RegionPublisher:
+    """Serves the replicator for one writer incarnation, of any engine.
+
+    Commits never wait for it, and it keeps no WAL: what it has to skip is in storage.
+    """
+
+    def __init__(
+        self,
+        volume: VolumeId,
+        lineage: Lineage,
+        wal: DurableWal,
+        *,
+        contacts: Callable[[], Iterable[float]],
+        on_report: Callable[[Sequence[SecondaryProgress]], None],
+    ) -> None:
+        """`contacts` is `Shipper.contacts`, from which the writer's lease follows."""
+        self._volume = volume
+        self._lineage = lineage
+        self._wal = wal
+        self._contacts = contacts
+        self._on_report = on_report
+        self._streams: list[asyncio.Event] = []
+        self._closed = False
+
+    def durable(self, vdl: Lsn) -> None:
+        """Record a new VDL. On the commit path."""
+        self._wal.vdl = vdl
+        for wake in self._streams:
+            wake.set()
+
+    def close(self) -> None:
+        """End every stream with NotWriter, once it has all durable WAL. Idempotent."""
+        self._closed = True
+        for wake in self._streams:
+            wake.set()
+
+    async def replicate(
+        self, reports: AsyncIterator[ReplicateReport]
+    ) -> AsyncIterator[ReplicatePiece]:
+        """Serve one call, until its reports end. Raises NotWriter once closed."""
+        cursor = self._admit(await _next_report(reports))
+        wake = asyncio.Event()
+        self._streams.append(wake)
+        listening = asyncio.create_task(self._listen(reports, wake), name="replicator's reports")
+        try:
+            yield ReplicatePiece(lineage=lineage_to_wire(self._lineage), wal=cursor.keepalive())
+            while not listening.done():
+                wake.clear()
+                told = cursor.durable_sent
+                yield self._next_piece(cursor)
+                if not self._wal.is_sent(cursor):
+                    continue
+                if not wake.is_set():
+                    self._check_open()
+                if cursor.durable_sent > told:
+                    await asyncio.sleep(BATCH_S)
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(KEEPALIVE_S):
+                        await wake.wait()
+        finally:
+            listening.cancel()
+            self._streams.remove(wake)
+            _log.info("the replicator disconnected", sent=format_lsn(cursor.sent))
+
+    def _check_open(self) -> None:
+        if self._closed:
+            raise NotWriter(f"the writer of epoch {self._lineage.last.epoch} has ended")
+
+    def _admit(self, first: ReplicateReport | None) -> Cursor:
+        self._check_open()
+        if first is None:
+            raise MalformedRequest("the replicator sent no initial report")
+        if first.volume_id != self._volume:
+            raise UnknownVolume(f"volume {first.volume_id} is not written here")
+        if first.from_lsn > self._wal.log.end:
+            raise NotWriter(f"another writer has written up to {format_lsn(first.from_lsn)}")
+        if len(self._streams) >= MAX_STREAMS:
+            raise NotNow(f"{MAX_STREAMS} replicators follow already")
+        self._on_report(first.secondaries)
+        start = Lsn(first.from_lsn) or self._wal.record_end()
+        _log.info("the replicator connected", start=format_lsn(start))
+        return Cursor(start)
+
+    async def _listen(self, reports: AsyncIterator[ReplicateReport], wake: asyncio.Event) -> None:
+        try:
+            while (report := await _next_report(reports)) is not None:
+                self._on_report(report.secondaries)
+        finally:
+            wake.set()
+
+    def _next_piece(self, cursor: Cursor) -> ReplicatePiece:
+        wal = self._wal
+        piece = ReplicatePiece(wal=wal.next_piece(cursor) or cursor.keepalive())
+        if wal.is_sent(cursor) and wal.has_every_record(cursor.durable_sent):
+            piece.complete_unix_us = self._sole_writer_until_us()
+        return piece
+
+    def _sole_writer_until_us(self) -> int:
+        """Now, or the end of the lease: a successor may have acknowledged commits since then."""
+        until = held_until(SIX_WAY, self._contacts())
+        if until is None:
+            return 0
+        return round((time.time() - max(0.0, time.monotonic() - until)) * 1e6)
+
+
+async def _next_report(reports: AsyncIterator[ReplicateReport]) -> ReplicateReport | None:
+    with suppress(TimeoutError):
+        async with asyncio.timeout(SILENCE_S):
+            return await anext(reports, None)
+    return None
