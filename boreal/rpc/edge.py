@@ -7,6 +7,7 @@ inside `calling(...)`. No other module looks at a gRPC status.
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -52,8 +53,8 @@ DEFAULT_KEEPALIVE = Keepalive()
 
 _log = logs.Log()
 _ERROR_KEY = "boreal-error-bin"
-_NEVER_CONNECTED = "failed to connect"
-"""gRPC's text for a request that was never sent. It has no status code for that."""
+_NEVER_CONNECTED = re.compile("failed to connect|errors resolving|DNS resolution failed")
+"""gRPC's texts for a request that was never sent. It has no status code for that."""
 _MAX_TEXT = 4000
 _MAX_STATUS_TEXT = 200
 _OPTIONS = [
@@ -99,7 +100,7 @@ def _from_rpc_error(error: aio.AioRpcError, peer: str, what: str) -> BorealError
     detail = error.details() or error.code().name
     if error.code() is grpc.StatusCode.DEADLINE_EXCEEDED:
         return UnknownOutcome(f"{peer} did not answer {what} in time; it may have been done")
-    if error.code() is grpc.StatusCode.UNAVAILABLE and _NEVER_CONNECTED in detail:
+    if error.code() is grpc.StatusCode.UNAVAILABLE and _NEVER_CONNECTED.search(detail):
         return Unreachable(f"{peer} cannot be reached for {what}: {detail}")
     if error.code() is grpc.StatusCode.UNAVAILABLE:
         return UnknownOutcome(f"the connection to {peer} broke during {what}: {detail}")
@@ -136,7 +137,8 @@ def expected(error: BaseException) -> BorealError:
     return Internal(f"{type(error).__name__}: {error}")
 
 
-async def _abort(context: aio.ServicerContext[Any, Any], failure: BaseException) -> None:
+async def abort(context: aio.ServicerContext[Any, Any], failure: BaseException) -> None:
+    """End a served call with the status of `failure`. It raises gRPC's AbortError."""
     error = expected(failure)
     wire = error_to_wire(error).SerializeToString()
     status = getattr(grpc.StatusCode, error.status)
@@ -148,12 +150,12 @@ async def _abort(context: aio.ServicerContext[Any, Any], failure: BaseException)
 if TYPE_CHECKING:
     from boreal.quorum import Lineage
 
-    _Interceptor = aio.ServerInterceptor[Any, Any]
+    Interceptor = aio.ServerInterceptor[Any, Any]
 else:
-    _Interceptor = aio.ServerInterceptor  # generic in its type stubs only
+    Interceptor = aio.ServerInterceptor  # generic in its type stubs only
 
 
-class _ErrorInterceptor(_Interceptor):
+class _ErrorInterceptor(Interceptor):
     """Turns a BorealError raised by a handler into the status and metadata it maps to."""
 
     async def intercept_service(
@@ -179,7 +181,7 @@ class _ErrorInterceptor(_Interceptor):
                 except (aio.AbortError, asyncio.CancelledError, GeneratorExit):
                     raise
                 except Exception as error:  # noqa: BLE001 - the edge: everything becomes a status
-                    await _abort(context, error)
+                    await abort(context, error)
 
             wrap: Any = (
                 grpc.stream_stream_rpc_method_handler
@@ -197,7 +199,7 @@ class _ErrorInterceptor(_Interceptor):
             except (aio.AbortError, asyncio.CancelledError):
                 raise
             except Exception as error:  # noqa: BLE001 - the edge: everything becomes a status
-                await _abort(context, error)
+                await abort(context, error)
 
         wrap = (
             grpc.stream_unary_rpc_method_handler
@@ -209,7 +211,7 @@ class _ErrorInterceptor(_Interceptor):
         )
 
 
-def _options(keepalive: Keepalive) -> list[tuple[str, int | str]]:
+def connection_options(keepalive: Keepalive) -> list[tuple[str, int | str]]:
     """Options of servers and channels. Both ends send keepalive pings.
 
     A broken network closes no connection. The kernel would retransmit for 15 minutes with growing
@@ -228,13 +230,17 @@ def _options(keepalive: Keepalive) -> list[tuple[str, int | str]]:
     ]
 
 
-def make_server(keepalive: Keepalive = DEFAULT_KEEPALIVE) -> aio.Server:
+def make_server(
+    keepalive: Keepalive = DEFAULT_KEEPALIVE, guard: Interceptor | None = None
+) -> aio.Server:
     """A gRPC server with Boreal's limits, whose handlers may raise BorealError.
 
     Every process that moves much data has one, so this also tunes malloc (`keep_freed`).
+    `guard` sees each call first.
     """
     keep_freed()
-    return aio.server(interceptors=[_ErrorInterceptor()], options=_options(keepalive))
+    interceptors = [_ErrorInterceptor()] if guard is None else [guard, _ErrorInterceptor()]
+    return aio.server(interceptors=interceptors, options=connection_options(keepalive))
 
 
 @dataclass(slots=True)
@@ -291,7 +297,7 @@ def open_channel(
     """
     identity = identity or _process.identity
     address = f"ipv4:{address}" if "," in address else address_for(address)
-    options = _options(keepalive)
+    options = connection_options(keepalive)
     if identity is None:
         return aio.insecure_channel(address, options=options)
     options.append(("grpc.ssl_target_name_override", PEER_NAME))

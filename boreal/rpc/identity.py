@@ -10,7 +10,7 @@ its key, which is therefore useless between processes. boreal/certificates.py is
 from __future__ import annotations
 
 import ssl
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import cache
@@ -77,6 +77,11 @@ class Identity:
         """A public identifier of the certificate authority."""
         return sha256(self._authority).hexdigest()[:32]
 
+    @property
+    def authority(self) -> bytes:
+        """The content of ca.crt."""
+        return self._authority
+
     def ends_at(self) -> float:
         """The earliest expiry of its certificates, in Unix time. The authority outlasts them."""
         return _first_end(self._certificate + self._public_certificate)
@@ -89,9 +94,38 @@ class Identity:
             require_client_auth=True,
         )
 
-    def channel_credentials(self) -> grpc.ChannelCredentials:
-        """For a gRPC channel; expect PEER_NAME of the server."""
-        return grpc.ssl_channel_credentials(self._authority, self._key, self._certificate)
+    def foreign_server_credentials(self, trusted: Callable[[], bytes]) -> grpc.ServerCredentials:
+        """For a gRPC server that takes other authorities' certificates, and not this one's.
+
+        One of gRPC's threads calls `trusted` before each handshake. Its result is never empty.
+        """
+        pairs, in_use = [(self._key, self._certificate)], trusted()
+
+        def changed() -> grpc.ServerCertificateConfiguration | None:
+            nonlocal in_use
+            before, in_use = in_use, trusted()
+            if in_use == before:
+                return None
+            return grpc.ssl_server_certificate_configuration(pairs, in_use)
+
+        return grpc.dynamic_ssl_server_credentials(
+            grpc.ssl_server_certificate_configuration(pairs, in_use),
+            changed,  # type: ignore[arg-type]  # None means unchanged
+            require_client_authentication=True,
+        )
+
+    def channel_credentials(self, authority: bytes = b"") -> grpc.ChannelCredentials:
+        """For a gRPC channel; expect PEER_NAME of the server. `authority` replaces ca.crt."""
+        trusted = authority or self._authority
+        return grpc.ssl_channel_credentials(trusted, self._key, self._certificate)
+
+    def foreign_client_context(self, authority: bytes) -> ssl.SSLContext:
+        """As `client_context`, for a server of another authority. SSLError if that is none."""
+        with _readable(self.directory):
+            certificate, key = self.directory / CERTIFICATE_FILE, self.directory / KEY_FILE
+            context = _context(certificate, key, ssl.PROTOCOL_TLS_CLIENT)
+        context.load_verify_locations(cadata=authority.decode("ascii", "ignore"))
+        return context
 
     def server_context(self) -> ssl.SSLContext:
         """For a server of another protocol; the same callers are refused."""

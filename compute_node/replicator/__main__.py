@@ -12,9 +12,10 @@ from typing import Any
 
 import click
 import uvloop
+from grpc import aio
 
 from boreal.archive.url import check_url
-from boreal.errors import BorealError
+from boreal.errors import BadUsage, BorealError
 from boreal.key_options import key_options, keys_of
 from boreal.names import ENVIRONMENT_PREFIX, REPLICATOR
 from boreal.observability import logs
@@ -26,7 +27,9 @@ from boreal.rpc.options import identity_options, take_identity
 from compute_node.replicator.backups import Backups
 from compute_node.replicator.config import ARCHIVE_TIMEOUT_S, ReplicatorConfig
 from compute_node.replicator.context import Context
+from compute_node.replicator.links import split_address
 from compute_node.replicator.metrics import replicator_metrics
+from compute_node.replicator.region_port import RegionPort
 from compute_node.replicator.replicator import Replicator
 from compute_node.replicator.service import ReplicatorService
 from compute_node.tasks import task_group
@@ -47,6 +50,11 @@ async def serve(config: ReplicatorConfig) -> None:
     async with open_channel(config.control) as channel:
         context = Context(config, control_pb2_grpc.ControlStub(channel))
         replicator = Replicator(context, Backups(context, catalog_pb2_grpc.CatalogStub(channel)))
+
+        def add_region_services(server: aio.Server) -> None:
+            """Add what other regions may call, besides the RegionPort service."""
+
+        port = RegionPort(context, add_region_services)
         server = make_server()
         service = ReplicatorService(context, replicator)
         replicator_pb2_grpc.add_ReplicatorServicer_to_server(service, server)
@@ -63,13 +71,37 @@ async def serve(config: ReplicatorConfig) -> None:
         try:
             async with metrics, task_group() as tasks:
                 tasks.spawn(replicator.run(), "heartbeat")
+                tasks.spawn(port.run(), "replication port")
                 await stop.wait()
                 with suppress(TimeoutError):
                     async with asyncio.timeout(_FLUSH_S):
                         await replicator.backups.flush()
                 await tasks.end()
         finally:
+            await context.links.close()
             await server.stop(grace=1)
+
+
+def _advertised(listen_at: str, address: str, *, insecure: bool) -> str:
+    """The address of the replication port for other regions; empty if there is no such port."""
+    if not listen_at:
+        if address:
+            raise BadUsage("--region-address needs --region-listen")
+        return ""
+    split_address(listen_at)
+    if split_address(address or listen_at)[0] in {"0.0.0.0", "::"}:  # noqa: S104
+        raise BadUsage(
+            f"other regions cannot connect to {address or listen_at}; pass --region-address with "
+            "a name or an address of this machine"
+        )
+    return "" if insecure else address or listen_at
+
+
+def _read_password(path: Path | None) -> str:
+    try:
+        return "" if path is None else path.read_text().strip()
+    except (OSError, UnicodeDecodeError) as error:
+        raise BadUsage(f"cannot read --password-file {path}: {error}") from error
 
 
 @click.command(context_settings={"auto_envvar_prefix": ENVIRONMENT_PREFIX})
@@ -101,6 +133,23 @@ async def serve(config: ReplicatorConfig) -> None:
     show_default=True,
     help="The longest time that durable WAL waits for its upload.",
 )
+@click.option(
+    "--region-listen",
+    metavar="HOST:PORT",
+    default="",
+    help="The replication port, for other regions. It is open only while there are links.",
+)
+@click.option(
+    "--region-address",
+    metavar="HOST:PORT",
+    default="",
+    help="How other regions reach the replication port.  [default: --region-listen]",
+)
+@click.option(
+    "--password-file",
+    type=click.Path(path_type=Path, dir_okay=False),
+    help="Holds the master user's password, which secondaries in other regions need.",
+)
 @key_options
 @click.option(
     "--encrypt-on-request",
@@ -112,6 +161,9 @@ async def serve(config: ReplicatorConfig) -> None:
 def main(
     data_dir: Path,
     archive: str,
+    region_listen: str,
+    region_address: str,
+    password_file: Path | None,
     encrypt_on_request: bool,
     master_key: Path | None,
     master_key_command: str | None,
@@ -119,13 +171,16 @@ def main(
     insecure: bool,
     **fields: Any,
 ) -> None:
-    """Run the replicator: continuous backup, restore and physical import."""
+    """Run the replicator: backup, restore, physical import and replication between regions."""
     logs.configure(REPLICATOR)
     try:
         config = ReplicatorConfig(
             data_dir=data_dir.absolute(),
             archive=check_url(archive) if archive else "",
             keys=keys_of(master_key, master_key_command, on_request=encrypt_on_request),
+            region_listen=region_listen,
+            region_address=_advertised(region_listen, region_address, insecure=insecure),
+            master_password=_read_password(password_file),
             **fields,
         )
         config.keys.check()

@@ -28,6 +28,12 @@ class ReplicatorConfig:
     advertise: str | None = None
     """The host by which others reach this process; None: `host`."""
     metrics_port: int | None = None
+    region_listen: str = ""
+    """HOST:PORT of the replication port; empty: there is none."""
+    region_address: str = ""
+    """HOST:PORT by which other regions reach that port."""
+    master_password: str = field(default="", repr=False)
+    """The fleet's, which secondaries in other regions need."""
 
     @property
     def address(self) -> str:

@@ -10,11 +10,12 @@ from boreal.rpc.generated import control_pb2, control_pb2_grpc
 from boreal.types import Epoch, VolumeId
 from compute_node.replicator.access import Access
 from compute_node.replicator.config import ReplicatorConfig
+from compute_node.replicator.links import Links
 from compute_node.storage.volume_client import VolumeClient
 
 
 class Context:
-    """The configuration, the control plane, the storage nodes and the archives."""
+    """The configuration, the control plane, the storage nodes, archives and linked regions."""
 
     def __init__(
         self, config: ReplicatorConfig, control: control_pb2_grpc.ControlAsyncStub
@@ -22,6 +23,7 @@ class Context:
         self.config = config
         self.control = control
         self.access = Access(config)
+        self.links = Links()
         self.incarnation = uuid.uuid4().hex
         self.fleet = ""
         """The fleet's id; empty until the control plane has answered."""

@@ -8,7 +8,7 @@ from typing import NoReturn
 
 from boreal.errors import BorealError
 from boreal.observability import logs
-from boreal.rpc.edge import calling
+from boreal.rpc.edge import calling, own_identity
 from boreal.rpc.generated import control_pb2, replicator_pb2
 from compute_node.replicator import sources
 from compute_node.replicator.backups import Backups
@@ -49,6 +49,7 @@ class Replicator:
                 if response is not None and response.version != self._version:
                     self._context.fleet = response.fleet
                     await self._context.set_members(response.members)
+                    await self._context.links.update(response)
                     self.backups.assign(group, response.backups)
                     self._assign_replicas(group, response)
                     self._version = response.version
@@ -70,7 +71,7 @@ class Replicator:
                 self._running[job] = group.create_task(job.run(sources.fill), name=volume)
 
     async def _report(self) -> control_pb2.ReplicatorHeartbeatResponse | None:
-        context = self._context
+        context, identity = self._context, own_identity()
         request = control_pb2.ReplicatorHeartbeatRequest(
             incarnation=context.incarnation,
             address=context.config.address,
@@ -81,6 +82,8 @@ class Replicator:
                 replicator_pb2.ReplicaReport(volume_id=volume, state=job.state)
                 for volume, job in self.replicas.items()
             ),
+            region_address=context.config.region_address,
+            authority=b"" if identity is None else identity.authority,
             known_version=self._version,
             wait_ms=_WAIT_MS,
         )

@@ -9,7 +9,7 @@ from grpc import aio
 
 from boreal.archive.verify import verify
 from boreal.errors import NotNow
-from boreal.rpc.generated import replicator_pb2, replicator_pb2_grpc
+from boreal.rpc.generated import region_port_pb2, replicator_pb2, replicator_pb2_grpc
 from compute_node.replicator.context import Context
 from compute_node.replicator.replicator import Replicator
 
@@ -62,3 +62,9 @@ class ReplicatorService(replicator_pb2_grpc.ReplicatorServicer):
                 job.source = request
                 return replicator_pb2.GrantAccessResponse()
         raise NotNow("the replicator does not know of this import yet")
+
+    async def CallRegion(
+        self, request: region_port_pb2.Envelope, context: _Call
+    ) -> region_port_pb2.Envelope:
+        """Pass a message of this region's control plane to that of a linked region."""
+        return await self._context.links.send(request, context.time_remaining())
