@@ -751,6 +751,7 @@ class Membership(_message.Message):
     PRIMARY_CLUSTER_FIELD_NUMBER: _builtins.int
     READ_REPLICAS_FIELD_NUMBER: _builtins.int
     FOREIGN_PASSWORD_FIELD_NUMBER: _builtins.int
+    REPLICATOR_FIELD_NUMBER: _builtins.int
     global_cluster: _builtins.str
     global_uid: _builtins.str
     primary: _builtins.bool
@@ -761,6 +762,8 @@ class Membership(_message.Message):
     """as in GlobalCluster"""
     foreign_password: _builtins.bool
     """Regions.GetMasterPassword has the master user's password"""
+    replicator: _builtins.str
+    """as GlobalView.wal_source, for Replicator.ConnectRegion"""
     def __init__(
         self,
         *,
@@ -771,10 +774,11 @@ class Membership(_message.Message):
         primary_cluster: _builtins.str = ...,
         read_replicas: _builtins.bool = ...,
         foreign_password: _builtins.bool = ...,
+        replicator: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["foreign_password", b"foreign_password", "global_cluster", b"global_cluster", "global_uid", b"global_uid", "primary", b"primary", "primary_cluster", b"primary_cluster", "primary_region", b"primary_region", "read_replicas", b"read_replicas"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["foreign_password", b"foreign_password", "global_cluster", b"global_cluster", "global_uid", b"global_uid", "primary", b"primary", "primary_cluster", b"primary_cluster", "primary_region", b"primary_region", "read_replicas", b"read_replicas", "replicator", b"replicator"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
