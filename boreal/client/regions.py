@@ -11,6 +11,7 @@ from boreal.load_aware_timeout import stretched_s
 from boreal.names import CONTROL
 from boreal.rpc.edge import calling
 from boreal.rpc.generated import regions_pb2, regions_pb2_grpc
+from boreal.rpc.generated.catalog_pb2 import CatalogListing
 from boreal.rpc.generated.regions_pb2 import GlobalCluster, GlobalClusterState, Link, RoleChange
 
 _LOCAL_S: Final = 5.0
@@ -49,6 +50,12 @@ class RegionsClient:
         request = regions_pb2.RemoveLinkRequest(region=region)
         with calling(CONTROL, "RemoveLink"):
             await self.stub.RemoveLink(request, timeout=stretched_s(_CALL_S))
+
+    async def entries(self, region: str) -> CatalogListing:
+        """The catalog of a linked region."""
+        request = regions_pb2.ListEntriesRequest(region=region)
+        with calling(CONTROL, "ListEntries"):
+            return await self.stub.ListEntries(request, timeout=stretched_s(_CALL_S))
 
     async def listing(
         self, name: str = "", *, local: bool = False

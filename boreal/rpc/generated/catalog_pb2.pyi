@@ -51,21 +51,27 @@ class CatalogListing(_message.Message):
     ENTRIES_FIELD_NUMBER: _builtins.int
     RUNTIME_FIELD_NUMBER: _builtins.int
     REGION_FIELD_NUMBER: _builtins.int
+    LINKED_REGIONS_FIELD_NUMBER: _builtins.int
     runtime: _builtins.str
     """local, docker or kubernetes; empty: instances are started from outside"""
     region: _builtins.str
     @_builtins.property
     def entries(self) -> _containers.RepeatedCompositeFieldContainer[Global___CatalogEntry]: ...
+    @_builtins.property
+    def linked_regions(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """a change of the links is a change of the listing"""
+
     def __init__(
         self,
         *,
         entries: _abc.Iterable[Global___CatalogEntry] | None = ...,
         runtime: _builtins.str = ...,
         region: _builtins.str = ...,
+        linked_regions: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["entries", b"entries", "region", b"region", "runtime", b"runtime"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["entries", b"entries", "linked_regions", b"linked_regions", "region", b"region", "runtime", b"runtime"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -3,6 +3,7 @@
 import grpc
 import warnings
 
+from boreal.rpc.generated import catalog_pb2 as boreal_dot_rpc_dot_generated_dot_catalog__pb2
 from boreal.rpc.generated import regions_pb2 as boreal_dot_rpc_dot_generated_dot_regions__pb2
 
 GRPC_GENERATED_VERSION = '1.85.1'
@@ -53,6 +54,11 @@ class RegionsStub:
                 '/boreal.Regions/RemoveLink',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_regions__pb2.RemoveLinkRequest.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_regions__pb2.RemoveLinkResponse.FromString,
+                _registered_method=True)
+        self.ListEntries = channel.unary_unary(
+                '/boreal.Regions/ListEntries',
+                request_serializer=boreal_dot_rpc_dot_generated_dot_regions__pb2.ListEntriesRequest.SerializeToString,
+                response_deserializer=boreal_dot_rpc_dot_generated_dot_catalog__pb2.CatalogListing.FromString,
                 _registered_method=True)
         self.ListGlobalClusters = channel.unary_unary(
                 '/boreal.Regions/ListGlobalClusters',
@@ -133,6 +139,13 @@ class RegionsServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ListEntries(self, request, context):
+        """Catalog.List of a linked region, in which a front end finds the source of a secondary or a copy.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def ListGlobalClusters(self, request, context):
         """Those of this region, and those of the linked regions that answer. By name.
         """
@@ -141,8 +154,8 @@ class RegionsServicer:
         raise NotImplementedError('Method not implemented!')
 
     def CreateGlobalCluster(self, request, context):
-        """With at most one member, a cluster of this region, which becomes the primary. BadUsage: the name
-        is taken, or the cluster is a snapshot, a member already, or not promoted yet.
+        """With at most one member, a cluster of any linked region, which becomes the primary. BadUsage: the
+        name is taken, or the cluster is a snapshot, a member already, or not promoted yet.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -224,6 +237,11 @@ def add_RegionsServicer_to_server(servicer, server):
                     servicer.RemoveLink,
                     request_deserializer=boreal_dot_rpc_dot_generated_dot_regions__pb2.RemoveLinkRequest.FromString,
                     response_serializer=boreal_dot_rpc_dot_generated_dot_regions__pb2.RemoveLinkResponse.SerializeToString,
+            ),
+            'ListEntries': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListEntries,
+                    request_deserializer=boreal_dot_rpc_dot_generated_dot_regions__pb2.ListEntriesRequest.FromString,
+                    response_serializer=boreal_dot_rpc_dot_generated_dot_catalog__pb2.CatalogListing.SerializeToString,
             ),
             'ListGlobalClusters': grpc.unary_unary_rpc_method_handler(
                     servicer.ListGlobalClusters,
@@ -379,6 +397,33 @@ class Regions:
             '/boreal.Regions/RemoveLink',
             boreal_dot_rpc_dot_generated_dot_regions__pb2.RemoveLinkRequest.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_regions__pb2.RemoveLinkResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ListEntries(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/boreal.Regions/ListEntries',
+            boreal_dot_rpc_dot_generated_dot_regions__pb2.ListEntriesRequest.SerializeToString,
+            boreal_dot_rpc_dot_generated_dot_catalog__pb2.CatalogListing.FromString,
             options,
             channel_credentials,
             insecure,

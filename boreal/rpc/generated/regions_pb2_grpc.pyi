@@ -9,6 +9,7 @@ highest (term, revision) wins. Any linked region takes a call, and passes it to 
 to carry it out. A secondary is added by Catalog.Create with `origin.global_cluster`.
 """
 
+from boreal.rpc.generated import catalog_pb2 as _catalog_pb2
 from boreal.rpc.generated import regions_pb2 as _regions_pb2
 from collections import abc as _abc
 from grpc import aio as _aio
@@ -47,11 +48,13 @@ class RegionsStub:
     """
     RemoveLink: _grpc.UnaryUnaryMultiCallable[_regions_pb2.RemoveLinkRequest, _regions_pb2.RemoveLinkResponse]
     """BadUsage: a global cluster has members in both regions."""
+    ListEntries: _grpc.UnaryUnaryMultiCallable[_regions_pb2.ListEntriesRequest, _catalog_pb2.CatalogListing]
+    """Catalog.List of a linked region, in which a front end finds the source of a secondary or a copy."""
     ListGlobalClusters: _grpc.UnaryUnaryMultiCallable[_regions_pb2.ListGlobalClustersRequest, _regions_pb2.ListGlobalClustersResponse]
     """Those of this region, and those of the linked regions that answer. By name."""
     CreateGlobalCluster: _grpc.UnaryUnaryMultiCallable[_regions_pb2.GlobalCluster, _regions_pb2.GlobalClusterState]
-    """With at most one member, a cluster of this region, which becomes the primary. BadUsage: the name
-    is taken, or the cluster is a snapshot, a member already, or not promoted yet.
+    """With at most one member, a cluster of any linked region, which becomes the primary. BadUsage: the
+    name is taken, or the cluster is a snapshot, a member already, or not promoted yet.
     """
     ModifyGlobalCluster: _grpc.UnaryUnaryMultiCallable[_regions_pb2.GlobalCluster, _regions_pb2.GlobalClusterState]
     """Replaces the name, tags, attributes and deletion protection of the one with this `uid`. NotNow:
@@ -90,11 +93,13 @@ class RegionsAsyncStub(RegionsStub):
     """
     RemoveLink: _aio.UnaryUnaryMultiCallable[_regions_pb2.RemoveLinkRequest, _regions_pb2.RemoveLinkResponse]  # type: ignore[assignment]
     """BadUsage: a global cluster has members in both regions."""
+    ListEntries: _aio.UnaryUnaryMultiCallable[_regions_pb2.ListEntriesRequest, _catalog_pb2.CatalogListing]  # type: ignore[assignment]
+    """Catalog.List of a linked region, in which a front end finds the source of a secondary or a copy."""
     ListGlobalClusters: _aio.UnaryUnaryMultiCallable[_regions_pb2.ListGlobalClustersRequest, _regions_pb2.ListGlobalClustersResponse]  # type: ignore[assignment]
     """Those of this region, and those of the linked regions that answer. By name."""
     CreateGlobalCluster: _aio.UnaryUnaryMultiCallable[_regions_pb2.GlobalCluster, _regions_pb2.GlobalClusterState]  # type: ignore[assignment]
-    """With at most one member, a cluster of this region, which becomes the primary. BadUsage: the name
-    is taken, or the cluster is a snapshot, a member already, or not promoted yet.
+    """With at most one member, a cluster of any linked region, which becomes the primary. BadUsage: the
+    name is taken, or the cluster is a snapshot, a member already, or not promoted yet.
     """
     ModifyGlobalCluster: _aio.UnaryUnaryMultiCallable[_regions_pb2.GlobalCluster, _regions_pb2.GlobalClusterState]  # type: ignore[assignment]
     """Replaces the name, tags, attributes and deletion protection of the one with this `uid`. NotNow:
@@ -156,6 +161,14 @@ class RegionsServicer(metaclass=_abc_1.ABCMeta):
         """BadUsage: a global cluster has members in both regions."""
 
     @_abc_1.abstractmethod
+    def ListEntries(
+        self,
+        request: _regions_pb2.ListEntriesRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_catalog_pb2.CatalogListing, _abc.Awaitable[_catalog_pb2.CatalogListing]]:
+        """Catalog.List of a linked region, in which a front end finds the source of a secondary or a copy."""
+
+    @_abc_1.abstractmethod
     def ListGlobalClusters(
         self,
         request: _regions_pb2.ListGlobalClustersRequest,
@@ -169,8 +182,8 @@ class RegionsServicer(metaclass=_abc_1.ABCMeta):
         request: _regions_pb2.GlobalCluster,
         context: _ServicerContext,
     ) -> _typing.Union[_regions_pb2.GlobalClusterState, _abc.Awaitable[_regions_pb2.GlobalClusterState]]:
-        """With at most one member, a cluster of this region, which becomes the primary. BadUsage: the name
-        is taken, or the cluster is a snapshot, a member already, or not promoted yet.
+        """With at most one member, a cluster of any linked region, which becomes the primary. BadUsage: the
+        name is taken, or the cluster is a snapshot, a member already, or not promoted yet.
         """
 
     @_abc_1.abstractmethod
