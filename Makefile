@@ -142,8 +142,9 @@ lab-mysql: setup   ## MySQL's five durability experiments, each with ten seeds (
 	@$(BIN)/boreal experiment run --seed $(SEEDS) $(ARGS) mysql-writer-lost mysql-writer-frozen \
 		mysql-zone-lost mysql-zone-and-node-lost mysql-ddl-cuts
 
-simulate: setup    ## the simulators of the quorum and the control plane (SEEDS=1-1000)
+simulate: setup    ## the simulators of the quorum, of regions and of the control plane (SEEDS=1-1000)
 	@$(BIN)/python -m tests.quorum $(SEEDS)
+	@$(BIN)/python -m tests.quorum.regions $(SEEDS)
 	@$(BIN)/python -m tests.control_plane $(SEEDS)
 
 oracle: setup      ## redo against PostgreSQL, many seeds of random SQL (SEEDS=1,2,3)

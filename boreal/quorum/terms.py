@@ -9,6 +9,7 @@ So a promotion opens a new term, and a replicator adopts no epoch of a later ter
 from __future__ import annotations
 
 from collections.abc import Collection
+from itertools import pairwise
 from typing import Final, NewType
 
 from boreal.quorum.lineage import Lineage
@@ -48,9 +49,10 @@ def can_follow(fenced: Collection[SegmentState], volume_term: Term, source: Line
     seen `volume_term`: a node that is absent now may hold that term's WAL, and a later recovery
     would prefer it to the earlier terms' WAL that the other nodes are still to receive.
     """
-    if all(term_of(entry.epoch) != volume_term for entry in source.entries):
-        return False
-    return divergence(fenced, source) is None
+    # An entry without WAL proves nothing: a diverged volume is sealed under the next free epoch.
+    written = [entry for entry, after in pairwise(source.entries) if entry.start < after.start]
+    seen = {term_of(entry.epoch) for entry in (*written, source.last)}
+    return volume_term in seen and divergence(fenced, source) is None
 
 
 def divergence(fenced: Collection[SegmentState], source: Lineage) -> Lsn | None:
