@@ -19,6 +19,8 @@ from tests.support.waiting import TIMEOUT_S, until
 
 
 @pytest.mark.timeout(900)
+@pytest.mark.long
+@pytest.mark.safety
 def test_clones_go_their_own_ways(cluster: LocalCluster) -> None:
     before = volumes(cluster)
     with LedgerRun(cluster.dsn) as client:

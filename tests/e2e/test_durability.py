@@ -31,6 +31,8 @@ def all_caught_up(cluster: LocalCluster) -> bool:
     return all(node["alive"] and node["lag_bytes"] == 0 for node in nodes)
 
 
+@pytest.mark.long
+@pytest.mark.safety
 def test_a_lost_zone_goes_unnoticed_and_a_third_node_only_delays(cluster: LocalCluster) -> None:
     with cluster.pgbench("-i", "-q", "-s", "1") as initializing:
         output = initializing.communicate(timeout=TIMEOUT_S)[0]

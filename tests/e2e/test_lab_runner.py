@@ -119,6 +119,8 @@ def test_overlapping_faults_and_a_clone(cluster: LocalCluster, tmp_path: Path) -
     assert "lab-" not in cluster.boreal("clusters")
 
 
+@pytest.mark.long
+@pytest.mark.safety
 def test_a_writer_is_cut_off_and_the_proxy_is_removed(
     cluster: LocalCluster, tmp_path: Path
 ) -> None:

@@ -38,6 +38,8 @@ def whole(cluster: LocalCluster) -> None:
 
 
 @pytest.mark.timeout(900)
+@pytest.mark.long
+@pytest.mark.safety
 def test_a_lost_zone_and_one_more(cluster: LocalCluster) -> None:
     """No commit can be acknowledged until one of them is a copy again."""
     with LedgerRun(cluster.dsn) as client:

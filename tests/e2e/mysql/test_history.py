@@ -129,6 +129,8 @@ def test_readers_go_back_too_and_can_take_over(cluster):
     cluster.boreal("remove-reader", "db-2")
 
 
+@pytest.mark.long
+@pytest.mark.safety
 def test_a_clone_and_its_source_go_separate_ways(cluster):
     new_orders(cluster)
     with cluster.connect() as session:
