@@ -32,6 +32,11 @@ class Hosts:
         return self._at(128)
 
     @property
+    def global_writer(self) -> str:
+        """The global endpoint of a member of a global cluster."""
+        return self._at(127)
+
+    @property
     def instances(self) -> dict[str, str]:
         """Each instance's endpoint, whatever its role."""
         return {f"db-{number}": self._at(number) for number in range(1, MAX_INSTANCES + 1)}
@@ -44,7 +49,8 @@ class Hosts:
     @property
     def every(self) -> tuple[str, ...]:
         """All of the above."""
-        return (self.writer, *self.instances.values(), self.reader, *self.custom)
+        instances = self.instances.values()
+        return (self.writer, *instances, self.global_writer, self.reader, *self.custom)
 
     def _at(self, number: int) -> str:
         return f"127.{self.network}.16.{number}"

@@ -6,6 +6,12 @@
         psycopg.connect(cluster.dsn)
         cluster.fail_over()
 
+Two of them can be the regions of a global cluster:
+
+    with Cluster() as west, Cluster(region="us-east-1", secondary_of=west, readers=1) as east:
+        psycopg.connect(east.global_dsn)
+        east.switch_over_here()
+
 `cloned` gives a copy of a cluster that is running already, in about a second whatever its size.
 With `pytest_plugins = ["boreal.testing"]` in `conftest.py`, the fixture `boreal_dsn` is such a
 clone for one test, and `boreal_session_dsn` one for all tests of a process. `--boreal-data-dir` and
@@ -27,7 +33,6 @@ from typing import TYPE_CHECKING, Self
 
 from boreal.client.control import connect
 from boreal.client.recovery_target import RecoveryTarget
-from boreal.engines import POSTGRES
 from boreal.errors import BadUsage
 from boreal.local import cluster
 from boreal.local.command_lines import check_name
@@ -36,6 +41,7 @@ from boreal.local.processes import LocalProcesses
 from boreal.names import DEFAULT_TIER
 from boreal_cli import clusters, instances, lifecycle
 from boreal_cli.prepare import UpOptions
+from boreal_cli.regions import current, links
 from boreal_cli.reporter import Silent
 
 __all__ = ["Cluster", "cloned"]
@@ -49,9 +55,21 @@ class Cluster:
     """
 
     def __init__(
-        self, *, engine: str = POSTGRES, readers: int = 0, settings: Mapping[str, str] | None = None
+        self,
+        *,
+        engine: str | None = None,
+        readers: int = 0,
+        settings: Mapping[str, str] | None = None,
+        region: str | None = None,
+        secondary_of: Cluster | None = None,
     ) -> None:
-        """`engine` is "postgres" or "mysql". `settings` are the server's, for all instances."""
+        """`engine` is "postgres", the default, or "mysql". `settings` are the server's.
+
+        With `secondary_of`, which must be running by the start, it is a secondary of that cluster
+        in `region`, and has its engine. Without readers it is then headless.
+        """
+        self._region = region
+        self._secondary_of = secondary_of
         self._engine = engine
         self._readers = readers
         self._settings = dict(settings or {})
@@ -71,6 +89,8 @@ class Cluster:
                 reader_port=reader_port,
                 readers=self._readers,
                 settings=self._settings,
+                region=self._region,
+                secondary_of=self._secondary_of and self._secondary_of.data_dir,
             )
             lifecycle.bring_up(options)
         except BaseException:
@@ -99,6 +119,29 @@ class Cluster:
     def reader_dsn(self) -> str:
         """The connection string of the reader endpoint."""
         return self._config().reader_dsn
+
+    @property
+    def global_dsn(self) -> str:
+        """The connection string of a member's global endpoint. It follows the primary region."""
+        return self._config().global_dsn
+
+    def link(self, *others: Cluster, round_trip_ms: int | None = None) -> None:
+        """Link this region and the others, all pairs, or change their simulated distance."""
+        fleets = [each._config() for each in (self, *others)]  # noqa: SLF001
+        asyncio.run(links.link_all(fleets, round_trip_ms, Silent()))
+
+    def switch_over_here(self, *, allow_data_loss: bool = False) -> None:
+        """Make this secondary the primary. With `allow_data_loss` it is a region failover."""
+
+        async def change(config: cluster.ClusterConfig) -> None:
+            async with connect(config) as control:
+                name = (await control.catalog.get("")).state.membership.global_cluster
+                if not name:
+                    raise BadUsage("this cluster is not a member of a global cluster")
+                call = control.regions.failover if allow_data_loss else control.regions.switchover
+                await call(name, config.region)
+
+        asyncio.run(change(self._config()))
 
     def writer(self) -> str:
         """The name of the instance that is the writer, such as `db-1`."""
@@ -130,7 +173,7 @@ class Cluster:
         return cloned(self.data_dir)
 
     def _config(self) -> cluster.ClusterConfig:
-        return cluster.load(self.data_dir)
+        return current.load(self.data_dir)
 
 
 @contextmanager

@@ -119,8 +119,7 @@ def _origin(entry: CatalogEntry, phrase: str) -> str:
 
 def start(config: ClusterConfig, reporter: Reporter) -> ClusterConfig:
     """Start a cluster other than the first; return its configuration when it serves SQL."""
-    Start(config, LocalProcesses(config.data_dir, reporter.notice), reporter).run()
-    return cluster.load(config.data_dir)
+    return Start(config, LocalProcesses(config.data_dir, reporter.notice), reporter).run()
 
 
 async def snapshot(place: Place, spec: ClusterSpec) -> tuple[ClusterSpec, str]:

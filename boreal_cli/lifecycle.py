@@ -28,6 +28,8 @@ from boreal_cli.aws import serve, serve_if_used
 from boreal_cli.backups.fleet import apply_retention, check_archive, renew_replicator
 from boreal_cli.interrupt import on_interrupt
 from boreal_cli.prepare import UpOptions, prepare_config
+from boreal_cli.regions import joining
+from boreal_cli.regions.membership import is_secondary
 from boreal_cli.reporter import Reporter, Silent
 from boreal_cli.settings import change, choose, look_at
 from boreal_cli.starting import Start
@@ -43,6 +45,7 @@ def bring_up(options: UpOptions, reporter: Reporter | None = None) -> ClusterCon
     with prepared(options.data_dir), processes.one_command_at_a_time():
         try:
             _end_strays(processes, reporter)
+            options = joining.prepare(options, reporter)
             if options.settings:
                 look_at(options)
             with cluster.locked(options.data_dir):
@@ -50,11 +53,11 @@ def bring_up(options: UpOptions, reporter: Reporter | None = None) -> ClusterCon
             pending = choose(config, processes, options.settings)
         finally:
             remove_partial(options.data_dir)
-        start = Start(config, processes, reporter)
+        start = Start(config, processes, reporter, options.round_trip_ms)
         where = where_option(options.data_dir)
         with on_interrupt(lambda: _undo(start.started, processes, reporter, where)):
             renewed = renew_replicator(config, options, processes)
-            start.run()
+            config = start.run()
             if config.retention_pending or options.retention_days is not None:
                 asyncio.run(apply_retention(config, options.retention_days))
             if pending:
@@ -193,4 +196,7 @@ def _restart(
 async def _wrote_last(config: ClusterConfig, name: str) -> bool:
     async with connect(config) as remote:
         status = await if_reachable(remote.cluster_status())
+        entry = await if_reachable(remote.catalog.find(config.name))
+    if entry and is_secondary(entry):
+        return False
     return len(config.compute) == 1 or (status is not None and status.writer == name)

@@ -21,6 +21,7 @@ from boreal_cli.verbs import (
     inspect,
     instances,
     processes,
+    regions,
     settings,
     sql,
 )
@@ -43,6 +44,7 @@ _ELSEWHERE = (
     "clusters",
     "drop",
     "import",
+    "global",
     "wait",
     "settings",
     "health",
@@ -107,6 +109,7 @@ for _verb in (
     clusters.clusters,
     clusters.drop,
     imports.import_,
+    regions.global_,
     settings.settings,
     aws.aws_env,
     aws.aws_keys,

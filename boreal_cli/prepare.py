@@ -20,6 +20,7 @@ from boreal.local.master_key import ensure_master_key
 from boreal.local.processes import LocalProcesses
 from boreal.local.tls_files import certify
 from boreal.names import DEFAULT_RETENTION_DAYS, ENDPOINTS, ENGINE_TITLES, ZONES, check_engine
+from boreal.regions import DEFAULT_REGION
 from boreal.waiting import wait_until
 from boreal_cli.reporter import Reporter
 
@@ -80,6 +81,14 @@ class UpOptions:
     """How long durable WAL may wait for its upload."""
     backup_wal_bytes: int | None = None
     """The most WAL that a storage node keeps for a backup that lags."""
+    region: str | None = None
+    """The region of a new fleet."""
+    secondary_of: Path | None = None
+    """The fleet whose first cluster a new fleet's first cluster is to be a secondary of."""
+    global_cluster: str = ""
+    """The global cluster of that one; boreal_cli/regions/joining.py fills it in."""
+    round_trip_ms: int | None = None
+    """The simulated distance to that fleet, and to the other members."""
 
 
 def former(data_dir: Path) -> ClusterConfig | None:
@@ -97,6 +106,7 @@ def prepare_config(
     engine_dir = before.engine_dir if before else options.data_dir
     check_prerequisites(engine, mysql if engine == MYSQL else postgres, engine_dir)
     config = _with_ports(before, options, processes) if before else _new(options)
+    _check_region(config, options)
     config = allocation.with_readers(config, options.readers or 0)
     config = replace(config, retain_log_mib=options.retain_log_mib or config.retain_log_mib)
     asked = {name: getattr(options, name) for name in _AS_ASKED}
@@ -134,6 +144,16 @@ def prepare_config(
     if config != before:
         config.save()
     return config
+
+
+def _check_region(config: ClusterConfig, options: UpOptions) -> None:
+    if options.region not in {None, config.region}:
+        raise BadUsage(
+            f"this fleet is the region {config.region}, and that stays so; choose another "
+            f"--data-dir for {options.region}"
+        )
+    if options.insecure and config.links:
+        raise BadUsage("linked regions know each other by their certificates; leave out --insecure")
 
 
 def _with_retention(
@@ -212,16 +232,32 @@ def _master_key(options: UpOptions, before: ClusterConfig | None) -> str:
 
 
 def _new(options: UpOptions) -> ClusterConfig:
-    port = options.postgres_port or cluster.POSTGRES_PORT
+    other = cluster.load(options.secondary_of) if options.secondary_of else None
+    taken = allocation.ports_here(other) if other else set()
+    port = options.postgres_port or (
+        allocation.port_for_region(taken) if options.region else cluster.POSTGRES_PORT
+    )
     _check_distinct(port, options.reader_port)
     _check_endpoint_free(options.data_dir, port, "--port")
     if options.reader_port:
         _check_endpoint_free(options.data_dir, options.reader_port, "--reader-port")
-    return allocation.create(
+    config = allocation.create(
         options.data_dir,
         postgres_port=port,
         reader_port=options.reader_port,
         page_copies=options.page_copies or len(ZONES),
+        avoid=taken,
+    )
+    config = replace(config, region=options.region or DEFAULT_REGION)
+    if other is None:
+        return config
+    return replace(
+        config,
+        secondary=True,
+        secondary_of=options.global_cluster,
+        links={other.region: str(other.fleet)},
+        region_port=ports.free_ports(1, avoid=taken | allocation.ports_here(config))[0],
+        compute=() if options.readers == 0 else config.compute,
     )
 
 

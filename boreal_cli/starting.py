@@ -22,6 +22,7 @@ from boreal.quorum import SIX_WAY
 from boreal.rpc.generated import compute_pb2, control_pb2
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec
 from boreal_cli.probes import serves
+from boreal_cli.regions import following, joining, membership
 from boreal_cli.reporter import Reporter
 
 _T = TypeVar("_T")
@@ -47,8 +48,14 @@ class Start:
     """Starts the fleet's own processes, and follows the reconciler as it starts the instances."""
 
     def __init__(
-        self, config: ClusterConfig, processes: LocalProcesses, reporter: Reporter
+        self,
+        config: ClusterConfig,
+        processes: LocalProcesses,
+        reporter: Reporter,
+        round_trip_ms: int | None = None,
     ) -> None:
+        """`round_trip_ms` is for the links that a new secondary makes."""
+        self._round_trip_ms = round_trip_ms
         self._config = config
         self.started: list[str] = []
         """What did not run before. A name is here before its process is there."""
@@ -57,8 +64,8 @@ class Start:
         self._pids: defaultdict[str, set[int]] = defaultdict(set)
         self._incarnations: defaultdict[str, set[str]] = defaultdict(set)
 
-    def run(self) -> None:
-        """Start what is missing and wait for SQL."""
+    def run(self) -> ClusterConfig:
+        """Start what is missing and wait for SQL; return the configuration as it is then."""
         began = time.monotonic()
         self._continue_frozen()
         missing = [name for name in self._config.names if not self._processes.status(name).alive]
@@ -73,29 +80,59 @@ class Start:
             text = f"started {listed(own)}" if own else "everything runs already"
             self._reporter.phase(text, time.monotonic() - began)
         asyncio.run(self._await_all())
+        return self._config
 
     async def _await_all(self) -> None:
         async with connect(self._config) as remote:
             await self._phase(self._control_answers(remote), "the control plane answers")
-            leader = await self._power_on(remote)
-            if self._config.fleet_dir is None:
-                await self._await_volume(remote, leader)
-            writer = await self._phase(
-                self._writer(remote, leader), lambda found: f"{found.instance} is the writer"
+            if not self._config.links:
+                await self._await_writer(remote)
+                return
+            await joining.link_if_new(self._config, remote, self._round_trip_ms, self._reporter)
+            # A region that was away learns only now that it is no longer, or again, the primary.
+            await membership.in_current_role(
+                remote,
+                as_primary=lambda: self._await_writer(remote),
+                as_secondary=lambda: self._await_secondary(remote),
             )
-            served = f"SQL is served, epoch {writer.volume.epoch}"
-            await self._phase(self._writes_served(writer.instance), served)
-            names = self._config.instance_names
-            others = [name for name in names if name != writer.instance]
-            if others:
-                verb = "takes" if len(others) == 1 else "take"
-                text = f"{listed(others)} {verb} clients"
-                await self._phase(self._all_take_clients(remote, others), text)
+            self._config = await membership.refresh(self._config, remote)
 
-    async def _await_volume(self, remote: ControlClient, leader: str) -> None:
+    async def _await_writer(self, remote: ControlClient) -> None:
+        leader = await self._power_on(remote)
+        if self._config.fleet_dir is None:
+            await self._await_volume(remote, leader)
+        writer = await self._phase(
+            self._writer(remote, leader), lambda found: f"{found.instance} is the writer"
+        )
+        served = f"SQL is served, epoch {writer.volume.epoch}"
+        await self._phase(self._writes_served(writer.instance), served)
+        names = self._config.instance_names
+        await self._await_readers(remote, [name for name in names if name != writer.instance])
+
+    async def _await_secondary(self, remote: ControlClient) -> None:
+        if self._config.fleet_dir is None:
+            await self._await_storage(remote)
+        if not await following.await_following(remote, self._reporter):
+            return
+        self._config = await membership.refresh(self._config, remote)
+        if self._config.compute:
+            await self._power_on(remote)
+            names = self._config.instance_names
+            await self._await_readers(remote, names)
+            await self._answers(self._config.reader_dsn, [ENDPOINTS, *names])
+
+    async def _await_readers(self, remote: ControlClient, names: Sequence[str]) -> None:
+        if names:
+            text = f"{listed(names)} {'takes' if len(names) == 1 else 'take'} clients"
+            await self._phase(self._all_take_clients(remote, names), text)
+
+    async def _await_storage(self, remote: ControlClient) -> None:
         absent = await self._phase(self._storage_alive(remote), "the storage nodes report")
         for name in absent:
             self._reporter.notice(str(self._processes.failure(name, "is down")))
+
+    async def _await_volume(self, remote: ControlClient, leader: str) -> None:
+        await self._await_storage(remote)
         await self._phase(self._volume_ready(remote, leader), "the volume is ready")
 
     async def await_one(self, name: str, pid: int, *, writes: bool = False) -> None:

@@ -37,9 +37,28 @@ class Terminal:
 def card(config: ClusterConfig) -> str:
     """Connection strings and next steps, in lines that can be copied whole."""
     where = where_option(config.data_dir)
+    rows = _of_secondary(config, where) if config.secondary else _of_writer(config, where)
+    return "\n" + "\n".join(f"  {label:<8}{value}" for label, value in rows) + "\n"
+
+
+def _of_secondary(config: ClusterConfig, where: str) -> tuple[tuple[str, str], ...]:
+    client = "mysql" if config.engine == MYSQL else "psql"
+    reading = (("readers", config.reader_dsn), (client, f"boreal {client}{where}"))
+    return (
+        ("region", f"{config.region}, a {'' if config.compute else 'headless '}secondary"),
+        *(reading if config.compute else (("readers", f"boreal add-reader{where}"),)),
+        ("writes", f"{config.global_dsn}   (the global endpoint)"),
+        ("status", f"boreal global status{where}"),
+        ("logs", str(config.data_dir / "logs")),
+        ("try", f"boreal global switchover{where} --to {config.region}"),
+        ("stop", f"boreal down{where}"),
+    )
+
+
+def _of_writer(config: ClusterConfig, where: str) -> tuple[tuple[str, str], ...]:
     readers = len(config.compute) > 1
     name = config.instance_names[0]
-    rows = (
+    return (
         ("DSN", config.dsn),
         *((("readers", config.reader_dsn),) if readers else ()),
         *_clients(config, where),
@@ -50,7 +69,6 @@ def card(config: ClusterConfig) -> str:
         *(_with_readers(where) if readers else _alone(where, name)),
         ("stop", f"boreal down{where}"),
     )
-    return "\n" + "\n".join(f"  {label:<8}{value}" for label, value in rows) + "\n"
 
 
 def _clients(config: ClusterConfig, where: str) -> tuple[tuple[str, str], ...]:

@@ -13,6 +13,7 @@ from typing import Any, TypeVar
 from boreal.engines import POSTGRES
 from boreal.errors import BadUsage
 from boreal.local.cluster import (
+    POSTGRES_PORT,
     ClusterConfig,
     InstanceEntry,
     StorageEntry,
@@ -23,10 +24,12 @@ from boreal.local.cluster import (
     with_changed,
 )
 from boreal.local.ports import HIGHEST_PORT, free_ports, is_free
+from boreal.local.regions import linked_fleets
 from boreal.loopback import OWN_NETWORKS, Hosts
 from boreal.names import (
     DEFAULT_TIER,
     INSTANCE_NAMES,
+    MAX_CLUSTERS,
     MAX_INSTANCES,
     ZONES,
 )
@@ -37,15 +40,20 @@ _Entry = TypeVar("_Entry", "StorageEntry", "InstanceEntry")
 
 
 def create(
-    data_dir: Path, *, postgres_port: int, reader_port: int | None = None, page_copies: int = 6
+    data_dir: Path,
+    *,
+    postgres_port: int,
+    reader_port: int | None = None,
+    page_copies: int = 6,
+    avoid: Collection[int] = (),
 ) -> ClusterConfig:
     """Choose names, ports and a password for a new fleet with one instance. Writes nothing.
 
     The reader port defaults to the one after `postgres_port`. With `page_copies` 3 instead of 6,
     one storage node in each zone materializes pages.
     """
-    reader_port = reader_port or reader_port_for(postgres_port)
-    ports = iter(free_ports(3 + 6 * len(ZONES), avoid=(postgres_port, reader_port)))
+    reader_port = reader_port or reader_port_for(postgres_port, avoid)
+    ports = iter(free_ports(3 + 6 * len(ZONES), avoid=(postgres_port, reader_port, *avoid)))
     storage = tuple(
         StorageEntry(
             name=NodeName(name),
@@ -71,7 +79,15 @@ def create(
         compute=(),
         master_password=secrets.token_hex(16),
     )
-    return with_instance(config)
+    return with_instance(config, avoid=avoid)
+
+
+def port_for_region(avoid: Collection[int]) -> int:
+    """A writer endpoint's port beside other fleets, with room after it for the fleet's clusters."""
+    for port in range(POSTGRES_PORT, HIGHEST_PORT, 2 * MAX_CLUSTERS):
+        if all(each not in avoid and is_free(each) for each in (port, port + 1)):
+            return port
+    return free_ports(1, avoid=avoid)[0]
 
 
 def reader_port_for(postgres_port: int, avoid: Collection[int] = ()) -> int:
@@ -84,7 +100,7 @@ def reader_port_for(postgres_port: int, avoid: Collection[int] = ()) -> int:
 
 def network_for(first: ClusterConfig, port: int) -> int:
     """A loopback network, 0 if possible, where a new cluster can have `port`. BadUsage."""
-    there = [first, *(load(path) for path in others(first.fleet))]
+    there = _clusters_here(first)
     taken = {each.network for each in there if port in {each.postgres_port, each.reader_port}}
     if any(port in internal_ports(each) for each in there):
         taken.add(0)
@@ -109,7 +125,7 @@ def another(
     engine: str = POSTGRES,
 ) -> ClusterConfig:
     """Choose ports for another cluster of the fleet, without instances. Writes nothing."""
-    taken = _ports_here(first)
+    taken = ports_here(first)
     if postgres_port is None:
         candidates = range(first.postgres_port + 2, HIGHEST_PORT, 2)
         free = (p for p in candidates if not taken & {p, p + 1} and is_free(p) and is_free(p + 1))
@@ -127,11 +143,15 @@ def another(
         engine=engine,
         pause_after_s=0,
         stopped=False,
+        secondary=False,
+        foreign_password="",
         compute=(),
     )
 
 
-def with_instance(config: ClusterConfig, tier: int = DEFAULT_TIER, name: str = "") -> ClusterConfig:
+def with_instance(
+    config: ClusterConfig, tier: int = DEFAULT_TIER, name: str = "", avoid: Collection[int] = ()
+) -> ClusterConfig:
     """Add an instance with free ports, by default under the first free name. BadUsage."""
     if name in config.instance_names:
         return with_changed(config, name, tier=tier)
@@ -142,7 +162,7 @@ def with_instance(config: ClusterConfig, tier: int = DEFAULT_TIER, name: str = "
             f"a cluster has at most {MAX_INSTANCES} instances, a writer and "
             f"{MAX_INSTANCES - 1} readers; `boreal remove-reader` makes room"
         )
-    agent_port, postgres_port, metrics_port = free_ports(3, avoid=_ports_here(config))
+    agent_port, postgres_port, metrics_port = free_ports(3, avoid={*ports_here(config), *avoid})
     entry = InstanceEntry(
         name=free[0],
         tier=tier,
@@ -155,18 +175,26 @@ def with_instance(config: ClusterConfig, tier: int = DEFAULT_TIER, name: str = "
 
 
 def with_readers(config: ClusterConfig, readers: int) -> ClusterConfig:
-    """Add instances until there is one more than `readers`; takes none away."""
-    while len(config.compute) < readers + 1:
+    """Add instances until there are `readers` beside the writer, if any; takes none away."""
+    while readers and len(config.compute) < readers + (not config.secondary):
         config = with_instance(config)
     return config
 
 
 def with_replicator(config: ClusterConfig) -> ClusterConfig:
-    """Give a replicator that does not run two free ports: those that it had, if possible."""
+    """Give a replicator that does not run free ports: those that it had, if possible."""
+    config = with_region_port(config)
     if config.replicator_port and all(map(is_free, _replicator_ports(config))):
         return config
-    port, metrics_port = free_ports(2, avoid=_ports_here(config))
+    port, metrics_port = free_ports(2, avoid=ports_here(config))
     return replace(config, replicator_port=port, replicator_metrics_port=metrics_port)
+
+
+def with_region_port(config: ClusterConfig) -> ClusterConfig:
+    """Give the fleet a replication port, unless it has one."""
+    if config.region_port:
+        return config
+    return replace(config, region_port=free_ports(1, avoid=ports_here(config))[0])
 
 
 def _replicator_ports(config: ClusterConfig) -> tuple[int, ...]:
@@ -188,16 +216,19 @@ def internal_ports(config: ClusterConfig) -> tuple[int, ...]:
     )
 
 
-def _ports_here(config: ClusterConfig) -> set[int]:
-    """The ports of all clusters of the fleet, running or not."""
-    there = [load(path) for path in others(config.fleet)]
-    if config.fleet_dir:
-        there.append(load(config.fleet_dir))
+def ports_here(config: ClusterConfig) -> set[int]:
+    """The ports of all clusters of the fleet and of the fleets linked to it, running or not."""
     return {
         port
-        for each in (config, *there)
-        for port in (each.postgres_port, each.reader_port, *internal_ports(each))
+        for each in _clusters_here(config)
+        for port in (each.postgres_port, each.reader_port, each.region_port, *internal_ports(each))
     }
+
+
+def _clusters_here(config: ClusterConfig) -> list[ClusterConfig]:
+    first = load(config.fleet_dir) if config.fleet_dir else config
+    fleets = [first, *(linked_fleets(first.fleet).values() if first.links else ())]
+    return [config, *fleets, *(load(path) for fleet in fleets for path in others(fleet.fleet))]
 
 
 def with_free_ports(config: ClusterConfig) -> tuple[ClusterConfig, dict[int, int]]:
@@ -206,7 +237,7 @@ def with_free_ports(config: ClusterConfig) -> tuple[ClusterConfig, dict[int, int
     Only for a stopped cluster, because its own ports would count as taken.
     """
     taken = [port for port in internal_ports(config) if not is_free(port)]
-    fresh = free_ports(len(taken), avoid=_ports_here(config))
+    fresh = free_ports(len(taken), avoid=ports_here(config))
     moved = dict(zip(taken, fresh, strict=True))
 
     def now(port: int) -> int:

@@ -6,9 +6,9 @@ import json
 import os
 import re
 import shlex
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager
-from dataclasses import asdict, dataclass, fields, replace
+from dataclasses import asdict, dataclass, field, fields, replace
 from pathlib import Path
 from typing import Any
 
@@ -29,6 +29,7 @@ from boreal.names import (
     check_name,
     connection_string,
 )
+from boreal.regions import DEFAULT_REGION
 from boreal.types import InstanceName, NodeName
 
 POSTGRES_PORT = 54320
@@ -51,6 +52,8 @@ _OWN = (
     "network",
     "encrypt",
     "engine",
+    "secondary",
+    "foreign_password",
 )
 """The fields in another cluster's file. It inherits the rest from the first cluster."""
 _OF_THE_FLEET = frozenset({CONTROL, ENDPOINTS, REPLICATOR, *ZONES})
@@ -108,8 +111,8 @@ class InstanceEntry:
 class ClusterConfig:
     """One local cluster. All its processes listen on the loopback interface only.
 
-    Invariant: at most sixteen instances, and at least one in the first cluster; names and ports are
-    unique.
+    Invariant: at most sixteen instances, and at least one in the first cluster unless it began as a
+    headless secondary; names and ports are unique.
     """
 
     data_dir: Path
@@ -169,6 +172,21 @@ class ClusterConfig:
     replicator_port: int = 0
     replicator_metrics_port: int = 0
     """Both are 0 while the fleet needs no replicator."""
+    region: str = DEFAULT_REGION
+    secondary_of: str = ""
+    """The global cluster that the fleet's first cluster joined when it was created."""
+    links: Mapping[str, str] = field(default_factory=dict)
+    """The directory of each linked region; empty for one on another machine."""
+    region_host: str = HOST
+    region_port: int = 0
+    """Where the replication port listens. Linked regions have stored it, so it does not move."""
+    region_address: str = ""
+    """HOST:PORT at which other regions reach that port; empty: where it listens."""
+    secondary: bool = False
+    foreign_password: str = ""
+    """These two are what the control plane last said: whether the cluster is a secondary, and the
+    master password if its database began in another fleet (boreal_cli/regions/membership.py).
+    """
 
     def __post_init__(self) -> None:
         check_engine(self.engine)
@@ -252,12 +270,22 @@ class ClusterConfig:
         """The connection string of the master user at the reader endpoint."""
         return self._dsn_at(self.hosts.writer, self.reader_port)
 
+    @property
+    def global_dsn(self) -> str:
+        """The connection string of the master user at a member's global endpoint."""
+        return self._dsn_at(self.hosts.global_writer, self.postgres_port)
+
+    @property
+    def password(self) -> str:
+        """The password with which the master user logs in to this cluster."""
+        return self.foreign_password or self.master_password
+
     def instance_dsn(self, name: str) -> str:
         """The connection string at one instance; BadUsage for an unknown name."""
         return self._dsn_at(HOST, self.instance(name).postgres_port)
 
     def _dsn_at(self, host: str, port: int) -> str:
-        return connection_string(self.engine, host, port, self.master_password)
+        return connection_string(self.engine, host, port, self.password)
 
     def instance(self, name: str) -> InstanceEntry:
         """The instance of that name; BadUsage, with the names there are, if there is none."""
@@ -309,7 +337,7 @@ class ClusterConfig:
 
 def port_names(entry: StorageEntry | InstanceEntry) -> list[str]:
     """The fields of an entry that are ports."""
-    return [field.name for field in fields(entry) if field.name.endswith("_port")]
+    return [each.name for each in fields(entry) if each.name.endswith("_port")]
 
 
 def load(data_dir: Path) -> ClusterConfig:
@@ -317,7 +345,7 @@ def load(data_dir: Path) -> ClusterConfig:
     path = data_dir / "cluster.json"
     try:
         raw = json.loads(path.read_text())
-        unknown = raw.keys() - {field.name for field in fields(ClusterConfig)}
+        unknown = raw.keys() - {each.name for each in fields(ClusterConfig)}
         if unknown:
             raise BadUsage(
                 f"{path} was written by another version of Boreal: this one does not know "
@@ -325,7 +353,7 @@ def load(data_dir: Path) -> ClusterConfig:
             )
         compute = tuple(InstanceEntry(**entry) for entry in raw.pop("compute"))
         if raw.get("name"):
-            fleet = load(data_dir.parent.parent)
+            fleet = replace(load(data_dir.parent.parent), secondary=False, foreign_password="")
             return replace(
                 fleet, data_dir=data_dir, fleet_dir=fleet.data_dir, compute=compute, **raw
             )

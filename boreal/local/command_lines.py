@@ -12,6 +12,7 @@ from boreal.local.aws import keys_file
 from boreal.local.cluster import ClusterConfig, InstanceEntry, StorageEntry
 from boreal.local.process_record import look
 from boreal.names import CONTROL, ENDPOINTS, HOST, REPLICATOR, ZONES
+from boreal.regions import DEFAULT_REGION
 
 _AS_MODULE = ("-P", "-m")
 """-P: files in the working directory must not be imported."""
@@ -121,6 +122,8 @@ def _control_options(config: ClusterConfig) -> tuple[str, ...]:
         f"--metrics-port={config.control_metrics_port}",
         f"--launch={config.data_dir}",
         f"--engine={config.engine}",
+        *((f"--region={config.region}",) if config.region != DEFAULT_REGION else ()),
+        *((f"--secondary-of={config.secondary_of}",) if config.secondary_of else ()),
     )
 
 
@@ -142,10 +145,21 @@ def _replicator_options(config: ClusterConfig) -> tuple[str, ...]:
         f"--host={HOST}",
         f"--port={config.replicator_port}",
         f"--metrics-port={config.replicator_metrics_port}",
+        f"--password-file={config.fleet / config.password_file.name}",
+        *_region_options(config),
         f"--master-key={config.master_key_file}",
         *(() if config.encrypted else ("--encrypt-on-request",)),
         *((f"--archive={config.archive_url}",) if config.archive_url else ()),
         *((f"--archive-timeout={config.archive_timeout_s:g}",) if config.archive_timeout_s else ()),
+    )
+
+
+def _region_options(config: ClusterConfig) -> tuple[str, ...]:
+    if not config.region_port:
+        return ()
+    return (
+        f"--region-listen={config.region_host}:{config.region_port}",
+        *((f"--region-address={config.region_address}",) if config.region_address else ()),
     )
 
 
@@ -231,5 +245,5 @@ def _addresses(config: ClusterConfig, entry: InstanceEntry) -> list[str]:
             for port in (config.postgres_port, config.reader_port)
         ),
         *(f"{host}:{entry.postgres_port}" for host in dict.fromkeys((*hosts, "localhost", HOST))),
-        *(f"{host}:{config.postgres_port}" for host in own.custom),
+        *(f"{host}:{config.postgres_port}" for host in (*own.custom, own.global_writer)),
     ]

@@ -1,6 +1,6 @@
 """The replicator of a local fleet: when it runs, and its start.
 
-A fleet without backups has no replicator. It gets its ports and its certificate when it is first
+A fleet without backups and links has none. It gets its ports and its certificate when it is first
 needed, and from then on is one of `ClusterConfig.names`.
 """
 
@@ -18,10 +18,10 @@ from boreal.names import REPLICATOR
 
 
 def configured(config: ClusterConfig, processes: LocalProcesses) -> ClusterConfig:
-    """For `boreal up`: with ports for the replicator if there is an archive, or if it runs."""
+    """For `boreal up`: with ports for the replicator if it has work, or if it runs."""
     if processes.status(REPLICATOR).state is not ProcessState.STOPPED:
-        return config
-    if config.archive_url or config.retention_days or has_local_archive(config):
+        return allocation.with_region_port(config)
+    if config.links or config.archive_url or config.retention_days or has_local_archive(config):
         return allocation.with_replicator(config)
     return replace(config, replicator_port=0, replicator_metrics_port=0)
 

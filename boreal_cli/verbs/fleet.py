@@ -12,8 +12,10 @@ from boreal.engines.postgres.installation import POSTGRES_HELP, SYSTEM
 from boreal.errors import BadUsage
 from boreal.local import cluster
 from boreal.names import DEFAULT_RETENTION_DAYS, ENGINE_TITLES, MAX_INSTANCES
+from boreal.regions import DEFAULT_REGION
 from boreal_cli.backup_options import ArchiveUrl, RetentionDays
 from boreal_cli.common import agrees, cluster_option, data_dir_option, not_empty, was_named
+from boreal_cli.regions.options import region_name, round_trip_option
 from boreal_cli.size import Mebibytes, Size
 
 _LONGEST_ARCHIVE_TIMEOUT_S = 3600
@@ -34,6 +36,21 @@ _LONGEST_ARCHIVE_TIMEOUT_S = 3600
     type=click.Choice(list(ENGINE_TITLES)),
     help="For a new cluster.  [default: postgres]",
 )
+@click.option(
+    "--region",
+    metavar="NAME",
+    callback=region_name,
+    help="The region of a new fleet, such as us-east-1. If the default port is taken, another is "
+    f"chosen.  [default: {DEFAULT_REGION}]",
+)
+@click.option(
+    "--secondary-of",
+    type=click.Path(path_type=Path, file_okay=False),
+    metavar="DIR",
+    help="Make a new fleet a secondary region of the cluster that runs in this directory. It has "
+    "one reader, or as many as --readers says; with 0 it is headless.",
+)
+@round_trip_option
 @click.option(
     "--port",
     type=click.IntRange(1, 65535),
@@ -150,6 +167,9 @@ def up(
     data_dir: Path,
     name: str,
     engine: str | None,
+    region: str | None,
+    secondary_of: Path | None,
+    round_trip_ms: int | None,
     port: int | None,
     reader_port: int | None,
     readers: int | None,
@@ -182,10 +202,20 @@ def up(
             "the archive is the whole fleet's: leave out --cluster. One cluster's retention period "
             f"is set by `boreal backups retention DAYS --cluster {name}`"
         )
+    if name and (region or secondary_of):
+        raise BadUsage(
+            "a region is a whole fleet: leave out --cluster. `boreal global add` adds a secondary "
+            "to a fleet that exists"
+        )
+    if round_trip_ms is not None and not secondary_of:
+        raise BadUsage("--round-trip goes with --secondary-of; `boreal global link` changes it")
     if name:
         _start_other(data_dir, name, engine)
         return
-    engine = engine_of(engine, former(data_dir))
+    before = former(data_dir)
+    if secondary_of and not (engine or before):
+        engine = cluster.load(secondary_of.absolute()).engine
+    engine = engine_of(engine, before)
     options = UpOptions(
         data_dir=data_dir,
         postgres_port=port,
@@ -207,6 +237,9 @@ def up(
         retention_days=retention,
         archive_timeout_s=archive_timeout,
         backup_wal_bytes=backup_wal_limit,
+        region=region,
+        secondary_of=secondary_of and secondary_of.absolute(),
+        round_trip_ms=round_trip_ms,
     )
     terminal = Terminal()
     config = bring_up(options, terminal)
@@ -221,7 +254,8 @@ def _start_other(data_dir: Path, name: str, engine: str | None) -> None:
 
     config = cluster.load(directory(data_dir, name))
     engine_of(engine, config)
-    click.echo(start(config, Terminal()).dsn)
+    config = start(config, Terminal())
+    click.echo(config.reader_dsn if config.secondary else config.dsn)
 
 
 @click.command()

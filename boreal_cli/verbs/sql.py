@@ -15,22 +15,35 @@ from boreal.local import cluster
 from boreal.local.cluster import ClusterConfig
 from boreal.names import DATABASES, ENGINE_TITLES, HOST, MASTER_USER
 from boreal_cli.common import cluster_option
+from boreal_cli.regions import current
 
 _VERBS = {POSTGRES: ("psql", "pg_dump"), MYSQL: ("mysql", "mysqldump")}
 """By engine: its interactive client and its dump program."""
 
 
 def _target_options(verb: Callable[..., Any]) -> Callable[..., Any]:
-    """`--reader` or `--instance`: whom to connect to, if not the writer endpoint."""
+    """`--reader`, `--instance` or `--global`: whom to connect to, if not the writer endpoint."""
     reader = click.option("--reader", is_flag=True, help="The reader endpoint.")
     instance = click.option("--instance", metavar="NAME", help="This instance, whatever its role.")
-    return reader(instance(verb))
+    global_ = click.option(
+        "--global",
+        "global_",
+        is_flag=True,
+        help="The global endpoint: the writer, in whichever region.",
+    )
+    return reader(instance(global_(verb)))
 
 
-def _target(config: ClusterConfig, reader: bool, instance: str | None) -> tuple[int, str]:
-    """The port and the connection string asked for."""
-    if reader and instance:
-        raise BadUsage("--reader and --instance name two targets; use one of them")
+def _target(
+    config: ClusterConfig, reader: bool, instance: str | None, global_: bool
+) -> tuple[str, int, str]:
+    """The host, the port and the connection string asked for. A secondary has only readers."""
+    given = {"--reader": reader, "--instance": instance, "--global": global_}
+    if len(named := [option for option, value in given.items() if value]) > 1:
+        raise BadUsage(f"{named[0]} and {named[1]} name two targets; use one of them")
+    if global_:
+        current.check_member(config)
+        return config.hosts.global_writer, config.postgres_port, config.global_dsn
     if instance:
         if config.fleet_dir:  # only a connection to an endpoint resumes a paused cluster
             from boreal_cli.pausing import resume
@@ -38,10 +51,16 @@ def _target(config: ClusterConfig, reader: bool, instance: str | None) -> tuple[
             config.instance(instance)
             resume(config)
             config = cluster.load(config.data_dir)
-        return config.instance(instance).postgres_port, config.instance_dsn(instance)
-    if reader:
-        return config.reader_port, config.reader_dsn
-    return config.postgres_port, config.dsn
+        return HOST, config.instance(instance).postgres_port, config.instance_dsn(instance)
+    if config.secondary and not config.compute:
+        where = cluster.where_option(config.data_dir)
+        raise BadUsage(
+            f"this secondary is headless; `boreal add-reader{where}` gives it a reader, and "
+            "--global leads to the primary region"
+        )
+    if reader or config.secondary:
+        return config.hosts.writer, config.reader_port, config.reader_dsn
+    return config.hosts.writer, config.postgres_port, config.dsn
 
 
 def _exec_postgres_client(
@@ -56,7 +75,7 @@ def _exec_postgres_client(
         "PGPORT": str(port),
         "PGUSER": MASTER_USER,
         "PGDATABASE": DATABASES[POSTGRES],
-        "PGPASSWORD": config.master_password,  # not an argument: those everybody can see
+        "PGPASSWORD": config.password,  # not an argument: those everybody can see
     }
     os.execve(program, [program, *arguments], environment)  # noqa: S606 - it takes over
 
@@ -68,7 +87,7 @@ def _exec_mysql_client(
     from boreal.engines.mysql.installation import client_program
 
     program = str(client_program(name, config.mysql))
-    password = config.master_password.replace("\\", "\\\\").replace('"', '\\"')
+    password = config.password.replace("\\", "\\\\").replace('"', '\\"')
     options = (
         f'[client]\npassword="{password}"\n'
         "loose-get-server-public-key\n"  # to log in without TLS
@@ -87,8 +106,8 @@ def _exec_mysql_client(
 def _client(engine: str, name: str, does: str) -> click.Command:
     """The verb that becomes the engine's client program `name`, connected to the cluster."""
 
-    def run(data_dir: Path, reader: bool, instance: str | None, arguments: tuple[str, ...]) -> None:
-        config = cluster.load(data_dir)
+    def run(data_dir: Path, arguments: tuple[str, ...], **target: Any) -> None:
+        config = current.load(data_dir)
         if config.engine != engine:
             where = cluster.where_option(data_dir)
             verbs = " or ".join(f"`boreal {verb}{where}`" for verb in _VERBS[config.engine])
@@ -96,9 +115,9 @@ def _client(engine: str, name: str, does: str) -> click.Command:
                 f"{name} is for {ENGINE_TITLES[engine]}, and this is a "
                 f"{ENGINE_TITLES[config.engine]} cluster; use {verbs}"
             )
-        port, _ = _target(config, reader, instance)
+        host, port, _ = _target(config, **target)
         execute = _exec_mysql_client if engine == MYSQL else _exec_postgres_client
-        execute(config, name, HOST if instance else config.hosts.writer, port, arguments)
+        execute(config, name, host, port, arguments)
 
     arguments = click.argument("arguments", nargs=-1, type=click.UNPROCESSED)
     verb = click.command(name, help=does, context_settings={"ignore_unknown_options": True})
@@ -143,7 +162,7 @@ CLIENTS = (
 @click.command()
 @cluster_option
 @_target_options
-def dsn(data_dir: Path, reader: bool, instance: str | None) -> None:
-    """Print a connection string: the writer endpoint's."""
-    _, dsn = _target(cluster.load(data_dir), reader, instance)
+def dsn(data_dir: Path, **target: Any) -> None:
+    """Print a connection string: the writer endpoint's, or a secondary's reader endpoint's."""
+    _, _, dsn = _target(current.load(data_dir), **target)
     click.echo(dsn)

@@ -271,6 +271,7 @@ def _placement(config: ClusterConfig) -> Placement:
     placement = Placement(
         writer_host=hosts.writer,
         reader_host=hosts.reader,
+        global_host=hosts.global_writer,
         port=config.postgres_port,
         reader_port=config.reader_port,
         custom_hosts=hosts.custom,

@@ -1,0 +1,1 @@
+"""Global Database on the command line: links, members and role changes."""

@@ -1,0 +1,98 @@
+"""Waits until a secondary follows its primary, and shows the progress of its seeding."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from dataclasses import dataclass
+from typing import Final
+
+from boreal.client.control import ControlClient, if_reachable
+from boreal.errors import ProcessFailed
+from boreal.load_aware_timeout import LoadAwareTimeout, stretched_s
+from boreal.rpc.generated.catalog_pb2 import ClusterState
+from boreal.rpc.generated.regions_pb2 import MemberState
+from boreal_cli.printable import printable
+from boreal_cli.reporter import Reporter
+
+_POLL_S: Final = 0.1
+_STALLED_S: Final = 90.0
+"""How long nothing may change."""
+_LASTING_S: Final = 5.0
+"""A shorter problem is not worth telling: a replicator that has just started may have one."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _Seen:
+    state: ClusterState
+    own: MemberState
+    primary: MemberState
+
+    @property
+    def problem(self) -> str:
+        if reason := self.state.restore.error or self.own.error or self.state.error:
+            return printable(reason)
+        if not self.state.HasField("membership"):
+            return "it has not joined yet"
+        return "" if self.primary.reachable else f"{self.primary.region} does not answer"
+
+    @property
+    def has_volume(self) -> bool:
+        return bool(self.state.volume_id) and not self.state.HasField("restore")
+
+
+async def await_following(control: ControlClient, reporter: Reporter) -> bool:
+    """True once the cluster has a volume that readers can serve. ProcessFailed if it gets none.
+
+    False: it has to be compared with a primary region that does not answer.
+    """
+    from boreal_cli.backups.progress import progress_bar  # loads rich
+
+    began = changed = time.monotonic()
+    timeout, progress, told = LoadAwareTimeout(_STALLED_S), None, ""
+    with progress_bar(in_bytes=True) as show:
+        while not _follows(seen := await _look(control)):
+            restore = seen.state.restore
+            if restore.step:
+                show(f"seeding: {restore.step}", restore.done_bytes, restore.total_bytes)
+            if (now := (seen.own.stage, restore.step, restore.done_bytes)) != progress:
+                timeout, progress, changed = LoadAwareTimeout(_STALLED_S), now, time.monotonic()
+            if restore.failed or timeout.is_over():
+                raise ProcessFailed(
+                    f"the secondary does not follow its primary: {seen.problem or 'no progress'}. "
+                    "Its processes were left running; see `boreal global status`"
+                )
+            if time.monotonic() - changed > stretched_s(_LASTING_S):
+                if seen.has_volume and not seen.primary.reachable:
+                    reporter.notice(_away(seen, "it rejoins when that region is back"))
+                    return False
+                if seen.problem not in {"", told}:
+                    reporter.notice(f"still waiting: {(told := seen.problem)}")
+            await asyncio.sleep(_POLL_S)
+    primary = seen.state.membership.primary_region
+    reporter.phase(f"a secondary of {primary}, with a copy of its volume", time.monotonic() - began)
+    return True
+
+
+def _follows(seen: _Seen) -> bool:
+    return seen.own.stage == MemberState.FOLLOWING and seen.has_volume
+
+
+def _away(seen: _Seen, consequence: str) -> str:
+    return (
+        f"this is a secondary of {seen.primary.region}, which does not answer; {consequence}. If "
+        "that region is lost, `boreal global failover` makes this one the primary"
+    )
+
+
+async def _look(control: ControlClient) -> _Seen:
+    entry = await if_reachable(control.catalog.get(control.cluster))
+    state = entry.state if entry else ClusterState(error="the control plane does not answer")
+    name, primary = state.membership.global_cluster, state.membership.primary_region
+    listing = await if_reachable(control.regions.listing(name, local=True)) if name else None
+    members = {m.region: m for each in (listing.clusters if listing else ()) for m in each.members}
+    return _Seen(
+        state=state,
+        own=members.get(listing.region if listing else "", MemberState()),
+        primary=members.get(primary, MemberState(region=primary)),
+    )

@@ -1,0 +1,148 @@
+"""`boreal up --secondary-of`: what precedes the new fleet's start, and its links."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import replace
+from typing import Final
+
+from boreal.client.control import ControlClient, connect, of_control_plane
+from boreal.errors import BadUsage
+from boreal.local import cluster
+from boreal.local.cluster import ClusterConfig, where_option
+from boreal.local.command_lines import control_plane_runs
+from boreal.local.regions import linked_fleets, recorded_fleet
+from boreal.names import ENGINE_TITLES, FIRST
+from boreal.regions import DEFAULT_REGION, MAX_SECONDARIES, region_number
+from boreal.rpc.generated.regions_pb2 import GlobalCluster, Member
+from boreal_cli.prepare import UpOptions, former
+from boreal_cli.regions import links
+from boreal_cli.reporter import Reporter
+
+DEFAULT_GLOBAL_CLUSTER: Final = f"{FIRST}-global"
+
+
+def prepare(options: UpOptions, reporter: Reporter) -> UpOptions:
+    """Complete the options of a new secondary from its primary, which gets a global cluster.
+
+    BadUsage for whatever would keep it from joining: nothing has been started yet.
+    """
+    if options.secondary_of is None:
+        return options
+    if before := former(options.data_dir):
+        _check_repeated(before, options)
+        return options
+    other = cluster.load(options.secondary_of)
+    if other.fleet_dir:
+        raise BadUsage(
+            "--secondary-of takes a fleet's directory, for its first cluster; `boreal global add` "
+            "adds a secondary to any global cluster"
+        )
+    links.check_running(other)
+    region = options.region or DEFAULT_REGION
+    _check_options(options, other, region)
+    record = asyncio.run(_global_cluster(other, region, reporter))
+    if (options.encrypt or options.master_key) and not record.encrypted:
+        reporter.notice("the primary is not encrypted; this region's copy will be")
+    return replace(
+        options,
+        region=region,
+        global_cluster=record.name,
+        engine=other.engine,
+        encrypt=options.encrypt or record.encrypted,
+        postgres=options.postgres or other.postgres,
+        mysql=options.mysql or other.mysql,
+    )
+
+
+def _check_repeated(before: ClusterConfig, options: UpOptions) -> None:
+    """The command that made a secondary also starts it again."""
+    named = str(options.secondary_of and options.secondary_of.resolve())
+    if not before.secondary_of or named not in before.links.values():
+        where = where_option(before.fleet)
+        raise BadUsage(
+            f"there is a fleet in {before.fleet} already, and its first cluster cannot become a "
+            f"secondary of {named}. Choose another --data-dir, or add a secondary beside that "
+            f"cluster with `boreal global link{where} {named}` and `boreal global add{where}`"
+        )
+
+
+def _check_options(options: UpOptions, other: ClusterConfig, region: str) -> None:
+    if region == other.region:
+        raise BadUsage(
+            f"the fleet in {other.fleet} is the region {region}; give the new one another name "
+            "with --region"
+        )
+    if options.engine not in {None, other.engine}:
+        raise BadUsage(
+            f"a secondary has its primary's engine, {ENGINE_TITLES[other.engine]}; leave out "
+            "--engine"
+        )
+    links.check_secure(other)
+    if options.settings:
+        raise BadUsage(
+            "a secondary has its primary's settings; change them with "
+            f"`boreal settings{where_option(other.fleet)}`"
+        )
+
+
+async def _global_cluster(other: ClusterConfig, region: str, reporter: Reporter) -> GlobalCluster:
+    async with connect(other) as control:
+        entry = await of_control_plane(control.catalog.get(FIRST), other)
+        for linked in (await control.regions.links()).links:
+            if linked.link.region == region:
+                raise BadUsage(
+                    f"{other.region} is linked to another fleet named {region}. Choose another "
+                    f"--region; or if that fleet is gone, remove it with `boreal global detach` "
+                    f"and `boreal global unlink{where_option(other.fleet)} {region}`"
+                )
+        if name := entry.state.membership.global_cluster:
+            record = (await control.regions.get(name)).record
+            _check_room(record, other, region)
+            return record
+        member = Member(region=other.region, cluster=FIRST)
+        wanted = GlobalCluster(name=DEFAULT_GLOBAL_CLUSTER, members=[member])
+        _check_room(wanted, other, region)
+        record = (await control.regions.create(wanted)).record
+        reporter.notice(f"{other.region} is now the primary of the global cluster {record.name}")
+        return record
+
+
+def _check_room(record: GlobalCluster, other: ClusterConfig, region: str) -> None:
+    if len(record.members) > MAX_SECONDARIES:
+        raise BadUsage(f"{record.name} has {MAX_SECONDARIES} secondaries, which is the limit")
+    local = linked_fleets(other.fleet)
+    for member in record.members:
+        if region_number(member.region) == region_number(region):
+            raise BadUsage(f"{region} cannot be told from {member.region}; choose another --region")
+        if member.region in local:
+            links.check_running(local[member.region])
+        elif member.region != other.region:
+            raise BadUsage(
+                f"a secondary must be linked with every member, and {member.region} is not on "
+                "this machine. Start the fleet without --secondary-of, link it by invitations, "
+                "and run `boreal global add`"
+            )
+
+
+async def link_if_new(
+    config: ClusterConfig, control: ControlClient, round_trip_ms: int | None, reporter: Reporter
+) -> None:
+    """Link a fleet whose first cluster is waiting to join with every member. It can be repeated."""
+    if config.fleet_dir or not config.secondary_of:
+        return
+    state = (await control.catalog.get(FIRST)).state
+    if (state.HasField("membership") or state.volume_id) and round_trip_ms is None:
+        return
+    other = next(filter(None, (recorded_fleet(config, region) for region in config.links)), None)
+    if other is None or not control_plane_runs(other):
+        raise BadUsage(
+            f"this fleet must be linked with {', '.join(config.links)}, which does not run. Start "
+            f"that, then run `boreal up{where_option(config.fleet)}` again"
+        )
+    async with connect(other) as theirs:
+        record = (await theirs.regions.get(config.secondary_of)).record
+    local = {other.region: other, **linked_fleets(other.fleet)}
+    for member in record.members:
+        if member.region != config.region and member.region in local:
+            await links.link_all([config, local[member.region]], round_trip_ms, reporter)
