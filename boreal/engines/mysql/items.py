@@ -43,6 +43,7 @@ class Kind(IntEnum):
 
 
 ITEM_HEADER: Final = struct.Struct("<BI")
+BYTES: Final = struct.Struct("<IQ")
 GONE: Final = struct.Struct("<II")
 SIZE: Final = struct.Struct("<IIQ")
 SPACE: Final = struct.Struct("<III")
@@ -95,7 +96,7 @@ def page_item(space: int, block: int, page: bytes, zeros: tuple[int, int] = (0, 
 
 def bytes_item(file: int, offset: int, data: bytes) -> bytes:
     """A write to a file that is not a tablespace."""
-    return _item(Kind.BYTES, struct.pack("<IQ", file, offset) + data)
+    return _item(Kind.BYTES, BYTES.pack(file, offset) + data)
 
 
 def name_item(file: int, path: str) -> bytes:

@@ -77,7 +77,13 @@ class DurableState:
     state: VolumeState
     read_point: Lsn
     """That record end."""
-    system_identifier: int
+    view: LogView
+    """The storage nodes' WAL when the state was read."""
+
+    @property
+    def system_identifier(self) -> int:
+        """That in the WAL's page headers."""
+        return self.view.system_identifier
 
 
 class Restore:
@@ -136,9 +142,7 @@ class Restore:
                 raise QuorumUnavailable("the volume has a new writer", answered=0, needed=0)
         storage.follow_lineage(view.epoch)
         state = replayer.state
-        return DurableState(
-            state=state, read_point=state.end, system_identifier=view.system_identifier
-        )
+        return DurableState(state=state, read_point=state.end, view=view)
 
     async def _bundled_state(self) -> VolumeState:
         manifest = await self._choice.manifest(self._storage)

@@ -74,7 +74,7 @@ class PageService:
                 file, space, first, count = PAGE_REQUEST.unpack(request)
                 began = time.monotonic()
                 try:
-                    pages = await self._read(Run(fork_of(file, space), BlockNumber(first), count))
+                    pages = await self.read(Run(fork_of(file, space), BlockNumber(first), count))
                 except BorealError as error:
                     if count > 1 and not isinstance(error, StaleEpoch):
                         writer.write(_FAILED)  # the shim asks again, without its read-ahead
@@ -88,7 +88,8 @@ class PageService:
                 zeros = pages.count(None)
                 self.pages, self.zeros = self.pages + count - zeros, self.zeros + zeros
 
-    async def _read(self, run: Run) -> list[bytes | None]:
+    async def read(self, run: Run) -> list[bytes | None]:
+        """The pages as of the read point; None for a block that does not exist."""
         while True:
             read_point = self.read_point
             try:

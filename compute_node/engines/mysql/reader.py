@@ -2,6 +2,7 @@
 
 Its server starts from the pages as of a durable LSN, which it pins, and keeps its own writes in its
 local files. Whatever goes wrong, it starts over from a later LSN, which takes seconds.
+On a secondary there is no writer, and the agent serves the binlog itself (`local_source`).
 """
 
 from __future__ import annotations
@@ -20,10 +21,12 @@ from boreal.rpc.edge import volume_ref
 from boreal.rpc.generated import compute_pb2
 from boreal.rpc.identity import AUTHORITY_FILE
 from boreal.types import Lsn, format_lsn
+from compute_node.engines.mysql.bundles import DurableState
 from compute_node.engines.mysql.context import InstanceContext
 from compute_node.engines.mysql.data_directory import NewRedo
 from compute_node.engines.mysql.replication import conflicts
 from compute_node.engines.mysql.replication.follower import Follower, Source
+from compute_node.engines.mysql.replication.local_source import LocalSource
 from compute_node.engines.mysql.replication.progress import Mark, Progress
 from compute_node.engines.mysql.replication.replica import Replica
 from compute_node.engines.mysql.server.session import Session
@@ -48,7 +51,7 @@ class Reader:
     """An instance that is not the writer. It can be promoted at any moment of `run`.
 
     It takes clients once it shows every commit that was durable when its server came up. While no
-    writer can commit, it takes them at once.
+    writer can commit, it takes them at once, unless it is on a secondary.
     """
 
     def __init__(self, context: InstanceContext) -> None:
@@ -56,9 +59,13 @@ class Reader:
         self._probe = QuorumProbe(context.storage)
         self._progress = Progress()
         self._follower = Follower(self, self._report)
+        self._local = LocalSource(context, self)
+        self._secondary = context.view.is_secondary
+        self._role_changed = asyncio.Event()
+        """Set when the cluster becomes a secondary, or stops being one."""
         self._read_point = Lsn(0)
         self._source: Source | None = None
-        """Set while the writer's agent is heard."""
+        """Set while the writer's agent is heard, or this one serves the binlog."""
         self._writer: tuple[int, float] | None = None
         """The epoch of the writer that can commit, and since when it is known."""
         self._admit_at: Lsn | None = None
@@ -90,7 +97,7 @@ class Reader:
 
     def metrics(self) -> Iterator[Metric]:
         """Metrics of replication."""
-        follows = self._source is not None
+        follows = self._local.is_live if self._secondary else self._source is not None
         yield from reader_metrics(self.replayed, self.durable, self.lag_us, follows=follows)
 
     def _report(self) -> compute_pb2.FollowerReport:
@@ -107,9 +114,15 @@ class Reader:
 
     def view_changed(self) -> None:
         """Apply the context's view."""
-        self._follower.writer_at(self._context.view.writer_address)
+        view = self._context.view
+        if view.is_secondary != self._secondary:
+            _log.info("the cluster has another role", secondary=view.is_secondary)
+            self._secondary = view.is_secondary
+            self._role_changed.set()
+        self._follower.writer_at(view.writer_address)
+        self._local.view_changed()
         now, status = time.monotonic(), self._other_in(compute_pb2.WRITER)
-        if status is None or status.cut_off:
+        if status is None or status.cut_off or self._secondary:
             self._writer = None
         else:
             if self._writer is None or self._writer[0] != status.volume.epoch:
@@ -126,7 +139,12 @@ class Reader:
     def marked(self, lsn: Lsn, gtids: str) -> None:
         """See `Receiver`."""
         self._progress.add(Mark(lsn, gtids), time.monotonic())
-        self._admit_at = self._admit_at or lsn
+        self.learned(lsn)
+
+    def learned(self, durable: Lsn) -> None:
+        """See `WalReceiver`."""
+        self._progress.learn(durable, time.monotonic())
+        self._admit_at = self._admit_at or durable
         self._changed.set()
 
     def _other_in(self, state: int) -> compute_pb2.ComputeStatus | None:
@@ -168,16 +186,27 @@ class Reader:
                 async with context.running(durable, NewRedo.after(durable.state)) as server:
                     watch.lap("start")
                     _log.info("reader started", lsn=format_lsn(self._read_point), **watch.took_ms)
-                    tasks.spawn(self._follower.run(), "follower")
+                    tasks.spawn(self._follow_source(durable), "source")
                     with server.mysqld.own_session() as session:
                         await self._replicate(session)
         finally:
             self.takes_clients = False
         raise Internal("the reader's tasks ended unexpectedly")
 
+    async def _follow_source(self, start: DurableState | None) -> NoReturn:
+        """The server stays up through a change of role, and goes on by its GTIDs."""
+        while True:
+            self._role_changed.clear()
+            async with task_group() as tasks:
+                following = self._local.run(start) if self._secondary else self._follower.run()
+                tasks.spawn(following, "follower")
+                await self._role_changed.wait()
+                await tasks.end()
+            start = None
+
     async def _await_turn(self) -> None:
         began = time.monotonic()
-        while self._other_in(compute_pb2.WRITER) is None:
+        while self._other_in(compute_pb2.WRITER) is None and not self._secondary:
             limit_s = _PROMOTION_S if self._other_in(compute_pb2.PROMOTING) else _ASSIGNMENT_S
             left_s = began + limit_s - time.monotonic()
             if left_s <= 0:
@@ -193,8 +222,7 @@ class Reader:
             self._admit_if_caught_up()
             self._check_lag()
             source, mark = self._source, self._progress.awaited
-            if source is not None:
-                await replica.follow(source)
+            await replica.follow(source)
             if mark is None:
                 await self._next_change()
                 continue
@@ -210,15 +238,17 @@ class Reader:
 
     def _admit_if_caught_up(self) -> None:
         caught_up = self._admit_at is not None and self.replayed >= self._admit_at
-        if not self.takes_clients and (caught_up or self._writer is None):
+        no_commits = self._writer is None and not self._secondary
+        if not self.takes_clients and (caught_up or no_commits):
             self.takes_clients = True
             _log.info("reader admits clients", caught_up_with=format_lsn(self.replayed))
             self._context.report_now()
 
     def _check_lag(self) -> None:
-        if self._writer is None:
-            return
-        if min(self.lag_us / 1e6, time.monotonic() - self._writer[1]) > MAX_LAG_S:
+        lag_s = self.lag_us / 1e6
+        if not self._secondary:
+            lag_s = min(lag_s, time.monotonic() - self._writer[1]) if self._writer else 0
+        if lag_s > MAX_LAG_S:
             raise ProcessFailed(f"this reader is over {MAX_LAG_S:.0f} s behind, and starts over")
 
     async def _check_health(self, replica: Replica, source: Source | None) -> None:
@@ -229,5 +259,5 @@ class Reader:
         if why := health.applier_stopped or (health.receiver_stopped if current else ""):
             raise ProcessFailed(f"replication stopped, so this reader starts over: {why}")
         if current and health.connecting and not self._warned:
-            _log.warning("cannot connect to the writer's server", reason=health.connecting)
+            _log.warning("the server cannot connect to its source", reason=health.connecting)
         self._warned = health.connecting if current else ""

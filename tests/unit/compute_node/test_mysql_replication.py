@@ -8,11 +8,11 @@ from __future__ import annotations
 from boreal.engines.mysql.items import NO_SPACE
 from boreal.engines.mysql.volume_state import VolumeFile, VolumeState
 from boreal.rpc.generated import compute_pb2, control_pb2
+from compute_node.engines.mysql.replication.binlog_dump import binlogs_of
 from compute_node.engines.mysql.replication.binlog_purge import (
     MAX_AGE_S,
     MIN_AGE_S,
     BinlogNeeds,
-    binlogs_of,
     readers_horizon,
 )
 from compute_node.engines.mysql.replication.progress import Mark, Progress
@@ -62,7 +62,7 @@ def test_binlogs_are_ordered_by_number():
         redo_sn=0,
         checkpoint_lsn=0,
     )
-    assert binlogs_of(state) == ["binlog.999999", "binlog.1000000"]
+    assert [file.name for file in binlogs_of(state)] == ["binlog.999999", "binlog.1000000"]
 
 
 def test_a_binlog_goes_when_it_is_old_enough_and_every_reader_is_past_it():

@@ -2,6 +2,8 @@
  * Reduces WAL to what changes the volume state, as a sequence of items for summary.py. Items about
  * files, directories and checkpoints are copied. Between two of those, the writes to a file become
  * one extent, and a table's AUTO_INCREMENT records become the highest of them.
+ *
+ * With `file_contents`, the writes to files are copied too, and redo is not read.
  */
 #include "mach.h"
 #include "records.h"
@@ -15,6 +17,7 @@ struct summary
 	uint64_t redo_sn;
 	uint64_t used, capacity;
 	uint8_t *output;
+	bool file_contents;
 };
 
 /* The start of a SUMMARY_METADATA item's body. The redo record follows. */
@@ -146,8 +149,8 @@ add_record(struct summary *summary, struct mergeable *mergeable, const uint8_t *
 		if (!next_item(&items, &item))
 			return false;
 		if (item.kind == ITEM_REDO)
-			added = add_redo(summary, mergeable, item);
-		else if (item.kind == ITEM_BYTES)
+			added = summary->file_contents || add_redo(summary, mergeable, item);
+		else if (item.kind == ITEM_BYTES && !summary->file_contents)
 			added = !remaining(item.data) || add_extent(summary, mergeable, &item);
 		else if (item.kind != ITEM_PAGE)
 			added = add_copy(summary, mergeable, start);

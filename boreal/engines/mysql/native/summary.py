@@ -59,19 +59,21 @@ class _Summary(ctypes.Structure):
         ("used", ctypes.c_uint64),
         ("capacity", ctypes.c_uint64),
         ("output", ctypes.c_void_p),
+        ("file_contents", ctypes.c_bool),
     )
 
 
 class Summarizer:
     """Reads contiguous WAL from the record end `end`, which follows the record at `last_record`."""
 
-    def __init__(self, end: Lsn, last_record: Lsn) -> None:
+    def __init__(self, end: Lsn, last_record: Lsn, *, file_contents: bool = False) -> None:
+        """With `file_contents` it keeps each write to a file, and reads no redo."""
         self.end = end
         self.last_record = last_record
         self._stream = ScanningStream(end, self._scan, last_record)
         self._library = libraries.load("boreal_innodb")
         self._library.boreal_summarize_record.restype = ctypes.c_bool
-        self._summary = _Summary()
+        self._summary = _Summary(file_contents=file_contents)
         self._allocate(_OUTPUT_BYTES)
         self._found: list[bytes] = []
 
@@ -80,12 +82,16 @@ class Summarizer:
         """The end of the redo that was read; 0 if there was none."""
         return int(self._summary.redo_sn)
 
-    def feed(self, wal: bytes) -> Iterator[Change]:
-        """The changes of the records that `wal` completes, in order. CorruptWal."""
+    def items(self, wal: bytes) -> Iterator[tuple[int, bytes]]:
+        """The summary of the records that `wal` completes, as items in order. CorruptWal."""
         for record in self._stream.feed(wal):
             self._summarize(record)
         found, self._found = b"".join(self._found), []
-        for kind, body in items.split(found):
+        return items.split(found)
+
+    def feed(self, wal: bytes) -> Iterator[Change]:
+        """The same as `items`, decoded."""
+        for kind, body in self.items(wal):
             if kind == _EXTENT_KIND:
                 yield Extent(*_EXTENT.unpack(body))
             elif kind == _METADATA_KIND:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import re
 import struct
 import time
 from collections.abc import Callable, Iterable, Sequence
@@ -16,8 +15,9 @@ from boreal.observability import logs
 from boreal.rpc.generated import compute_pb2, control_pb2
 from boreal.types import Lsn
 from compute_node.engines.mysql.context import InstanceContext
+from compute_node.engines.mysql.replication.binlog_dump import MAGIC, binlogs_of
 from compute_node.engines.mysql.replication.publisher import Publisher
-from compute_node.engines.mysql.server.configuration import BINLOG, data_directory
+from compute_node.engines.mysql.server.configuration import data_directory
 from compute_node.engines.mysql.server.rds_configuration import binlog_retention_hours
 from compute_node.engines.mysql.server.server import Mysqld
 from compute_node.engines.mysql.server.session import Session
@@ -29,10 +29,8 @@ MAX_AGE_S: Final = 300.0
 _SILENT_MS: Final = 60_000
 """An instance that is silent for longer holds nothing back."""
 _CHECK_S: Final = 5.0
-_NAME: Final = re.compile(rf"{BINLOG}\.(\d+)")
 _HEADER: Final = struct.Struct("<4sI")
 """The magic number, and the Unix time of the first event."""
-_MAGIC: Final = b"\xfebin"
 
 _log = logs.Log()
 
@@ -42,12 +40,6 @@ class _Closed(NamedTuple):
 
     lsn: Lsn
     at: float
-
-
-def binlogs_of(state: VolumeState) -> list[str]:
-    """The names of the binlogs, oldest first."""
-    found = (_NAME.fullmatch(file.name) for file in state.files.values())
-    return [match[0] for match in sorted(filter(None, found), key=lambda match: int(match[1]))]
 
 
 def readers_horizon(
@@ -108,7 +100,7 @@ class BinlogPurger:
 
     async def _purge(self, session: Session) -> None:
         context, state = self._context, self._state()
-        names = binlogs_of(state)
+        names = [file.name for file in binlogs_of(state)]
         horizon = readers_horizon(
             context.view.instances, self._publisher.followers, context.config.name
         )
@@ -134,6 +126,6 @@ class BinlogPurger:
             await session.execute("SHOW BINLOG EVENTS IN %s LIMIT 1", (successor,))
             with (data_directory(self._context.config) / successor).open("rb") as file:
                 magic, began = _HEADER.unpack(file.read(_HEADER.size).ljust(_HEADER.size, b"\0"))
-            if magic != _MAGIC or began >= unix_s:
+            if magic != MAGIC or began >= unix_s:
                 return count
         return len(names) - 1

@@ -27,11 +27,13 @@ _log = logs.Log()
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Source:
-    """The server of one writer."""
+    """The server of one writer, or the reader's own agent."""
 
     host: str
     port: int
     password: str = field(repr=False)
+    local: bool = False
+    """It is the agent, which speaks no TLS and sends no heartbeats."""
 
 
 class Receiver(Protocol):

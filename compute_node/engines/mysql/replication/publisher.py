@@ -31,7 +31,7 @@ from compute_node.engines.mysql.server.server import Mysqld
 from compute_node.engines.mysql.server.session import Session
 
 KEEPALIVE_S: Final = 1.0
-_MARK_S: Final = 0.1
+MARK_S: Final = 0.1
 """The least time between two marks, and so the resolution of a reader's reported lag."""
 _COMMITTING_S: Final = 1
 """A commit that takes longer is waiting for the write quorum, and is left to a later mark."""
@@ -39,7 +39,7 @@ _SILENT_S: Final = 30.0
 _RETRY_S: Final = 1.0
 _MAX_STREAMS: Final = 2 * MAX_INSTANCES
 """A reader's former stream may still be closing."""
-_PASSWORD_BYTES: Final = 24
+PASSWORD_BYTES: Final = 24
 """In Base64 these are the 32 characters that a replica accepts."""
 _OWNER: Final = re.compile(r"#\d+")
 """The thread id after each GTID in `gtid_owned`."""
@@ -101,7 +101,7 @@ class Publisher:
 
         A replica that reconnects by itself then cannot reach another volume at the same address.
         """
-        password = secrets.token_urlsafe(_PASSWORD_BYTES)
+        password = secrets.token_urlsafe(PASSWORD_BYTES)
         transport = "NONE" if self._config.tls_dir is None else "SSL"
         with mysqld.own_session() as session:
             await session.execute("SET SESSION sql_log_bin = OFF")
@@ -133,7 +133,7 @@ class Publisher:
             vdl = self._vdl
             self._mark = LogPiece(durable_lsn=vdl, gtids=await _committed_gtids(session))
             self._wake_streams()
-            await asyncio.sleep(_MARK_S)
+            await asyncio.sleep(MARK_S)
 
     def _wake_streams(self) -> None:
         for stream in self._streams:

@@ -2,19 +2,22 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
 from boreal.observability import logs
 from compute_node.engines.mysql.replication.follower import Source
 from compute_node.engines.mysql.server.accounts import REPLICATION
+from compute_node.engines.mysql.server.configuration import SOURCE_SILENCE_S
 from compute_node.engines.mysql.server.session import Session
 
 _SET_UP: Final = """CHANGE REPLICATION SOURCE TO SOURCE_AUTO_POSITION = 1, REQUIRE_ROW_FORMAT = 1,
     GTID_ONLY = 1, REQUIRE_TABLE_PRIMARY_KEY_CHECK = OFF, SOURCE_CONNECT_RETRY = 1,
-    SOURCE_RETRY_COUNT = 0, SOURCE_SSL = %s, SOURCE_SSL_CA = %s, GET_SOURCE_PUBLIC_KEY = 1"""
+    SOURCE_RETRY_COUNT = 0, SOURCE_HEARTBEAT_PERIOD = 5, SOURCE_SSL_CA = %s,
+    GET_SOURCE_PUBLIC_KEY = 1"""
 """GTID_ONLY saves a write of the position per transaction. A retry count of 0 is no limit."""
+_NO_TIMEOUT_S: Final = 365 * 86400
 _STATUS: Final = """
     SELECT receiver.service_state, receiver.last_error_message, applier.service_state,
         (SELECT max(last_error_message)
@@ -45,19 +48,27 @@ class Replica:
         self._authority = authority
         self._source: Source | None = None
 
-    async def follow(self, source: Source) -> None:
-        """Receive from `source` from now on. What was received before is still applied."""
-        if source == self._source:
+    async def follow(self, source: Source | None) -> None:
+        """Receive from `source` from now on. What was received before is still applied.
+
+        None: the agent has lost its source. A writer's server may be sending all the same.
+        """
+        execute, former = self._session.execute, self._source
+        if source is None and former is not None and former.local:
+            await execute("STOP REPLICA IO_THREAD")  # any process may take the agent's port
+            self._source = replace(former, local=False)
+        if source is None or source == former:
             return
-        execute = self._session.execute
-        if self._source is None:
+        if former is None:
             await execute("RESET REPLICA ALL")  # the volume may hold the channel of an import
-            await execute(_SET_UP, (int(self._authority is not None), str(self._authority or "")))
+            await execute(_SET_UP, (str(self._authority or ""),))
         else:
             await execute("STOP REPLICA IO_THREAD")
+        silence_s = _NO_TIMEOUT_S if source.local else SOURCE_SILENCE_S
+        await execute("SET GLOBAL replica_net_timeout = %s", (silence_s,))
         await execute(
-            "CHANGE REPLICATION SOURCE TO SOURCE_HOST = %s, SOURCE_PORT = %s",
-            (source.host, source.port),
+            "CHANGE REPLICATION SOURCE TO SOURCE_HOST = %s, SOURCE_PORT = %s, SOURCE_SSL = %s",
+            (source.host, source.port, int(self._authority is not None and not source.local)),
         )
         # Given here, the password is stored in no table.
         await execute("START REPLICA USER = %s PASSWORD = %s", (REPLICATION, source.password))

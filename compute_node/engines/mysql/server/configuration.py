@@ -15,6 +15,8 @@ from compute_node.engines.mysql.server import accounts, performance_schema
 from compute_node.server_logs import GENERAL, SLOW_QUERY, ServerLog, prepare_directory
 
 BINLOG = "binlog"
+SOURCE_SILENCE_S = 10
+"""A replica connects again if its source sends nothing for this long."""
 _RSA_KEYS = ("rsa_private.pem", "rsa_public.pem")
 
 VOLUME_SETTINGS = {
@@ -64,7 +66,7 @@ _BINLOG_SETTINGS = {
     # An import's channel is in the volume, and its relay logs are not.
     "relay_log_recovery": "ON",
     "relay_log_space_limit": "256M",
-    "replica_net_timeout": "10",
+    "replica_net_timeout": str(SOURCE_SILENCE_S),
 }
 
 _WRITER_SETTINGS = {
