@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable
+from contextlib import aclosing
 from typing import Any, Final, NoReturn
 
 from grpc import aio
@@ -13,6 +14,7 @@ from boreal.rpc.edge import Keepalive, calling, make_server, own_identity
 from boreal.rpc.foreign import ForeignCallers, caller
 from boreal.rpc.generated import region_port_pb2, region_port_pb2_grpc
 from boreal.rpc.identity import Identity
+from compute_node.replicator import tunnel
 from compute_node.replicator.context import Context
 
 _Call = aio.ServicerContext[Any, Any]
@@ -101,3 +103,14 @@ class _Service(region_port_pb2_grpc.RegionPortServicer):
                 message, timeout=context.time_remaining() or _CALL_S
             )
         return region_port_pb2.Envelope(body=answer.body)
+
+    async def Connect(  # noqa: N802
+        self,
+        request_iterator: AsyncIterator[region_port_pb2.TunnelFrame],
+        context: _Call,  # noqa: ARG002
+    ) -> AsyncIterator[region_port_pb2.TunnelFrame]:
+        """Carry a client's connection to the writer endpoint of a primary."""
+        frames = tunnel.to_writer(self._context.links, caller(), request_iterator)
+        async with aclosing(frames):
+            async for frame in frames:
+                yield frame

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
+from contextlib import aclosing
 from typing import Any
 
 from grpc import aio
@@ -10,6 +11,7 @@ from grpc import aio
 from boreal.archive.verify import verify
 from boreal.errors import NotNow
 from boreal.rpc.generated import region_port_pb2, replicator_pb2, replicator_pb2_grpc
+from compute_node.replicator import tunnel
 from compute_node.replicator.context import Context
 from compute_node.replicator.replicator import Replicator
 
@@ -68,3 +70,11 @@ class ReplicatorService(replicator_pb2_grpc.ReplicatorServicer):
     ) -> region_port_pb2.Envelope:
         """Pass a message of this region's control plane to that of a linked region."""
         return await self._context.links.send(request, context.time_remaining())
+
+    async def ConnectRegion(
+        self, request_iterator: AsyncIterator[region_port_pb2.TunnelFrame], context: _Call
+    ) -> AsyncIterator[region_port_pb2.TunnelFrame]:
+        """Carry a client's connection to the region of its global cluster's primary."""
+        async with aclosing(tunnel.to_primary(self._context.links, request_iterator)) as frames:
+            async for frame in frames:
+                yield frame

@@ -10,6 +10,7 @@ exists, as during a failover, new connections wait for a bounded time.
     protocols/        all that depends on the database's wire protocol
     load_balancing    the choice of an instance (pure), over the state in `route_table`
     sessions          ends the sessions of a deposed writer or a lost reader
+    global_writer     the global endpoint of a secondary: tunnels to the primary's region
     routing_watch     follows the control plane's routing
     clone_endpoints   follows the catalog: the other clusters, and custom endpoints (`listeners`)
     auto_pause        pauses an idle cluster and resumes it on the next connection

@@ -93,6 +93,11 @@ _PORT = click.IntRange(1, 65535)
 @click.option("--host", default="127.0.0.1", show_default=True, help="Where to listen.")
 @click.option("--writer-port", required=True, type=_PORT, help="Leads to the writer.")
 @click.option("--reader-port", required=True, type=_PORT, help="Leads to each reader in turn.")
+@click.option(
+    "--global-port",
+    type=_PORT,
+    help="Leads to a global cluster's writer, in whichever region.  [default: none]",
+)
 @click.option("--cluster", default="", help="The cluster to serve.  [default: the first]")
 @click.option(
     "--others",
@@ -123,6 +128,7 @@ def main(
     host: str,
     writer_port: int,
     reader_port: int,
+    global_port: int | None,
     cluster: str,
     others: Path | None,
     health_port: int | None,
@@ -135,7 +141,9 @@ def main(
     """Run a cluster's endpoints: one port for the writer and one for the readers."""
     logs.configure("endpoints")
     allow_open_files(_DESCRIPTORS)
-    at = Addresses(host=host, port=writer_port, reader_port=reader_port)
+    at = Addresses(
+        host=host, port=writer_port, reader_port=reader_port, global_port=global_port or 0
+    )
     limits = Limits(wait_s=patience, connections=max_waiting)
     try:
         identity = take_identity(tls_dir, insecure=insecure)

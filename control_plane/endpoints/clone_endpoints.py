@@ -50,6 +50,7 @@ class ClusterEndpoints:
             self._entry = entry
             self._protocol.set_engine(entry.spec.engine)
             self._auto_pause.update(entry)
+            self.router.set_membership(entry.state.membership)
 
     def custom_endpoint(self, host: str) -> Selection:
         """The members of the custom endpoint at `host`; none if there is no such endpoint."""

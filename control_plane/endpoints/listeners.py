@@ -42,6 +42,8 @@ class Addresses:
     reader_port: int
     """0: there is none."""
     loopback_network: int = 0
+    global_port: int = 0
+    """Of the global endpoint at `host`; 0: it has only its loopback address."""
 
 
 def listen(host: str, port: int) -> socket.socket:
@@ -78,9 +80,11 @@ def open_listeners(
         main_host = hosts.writer if at.host == HOST else at.host
         add(main_host, at.port, Endpoint.WRITER)
         add(main_host, at.reader_port, Endpoint.READER)
+        add(main_host, at.global_port, Endpoint.GLOBAL)
         if at.host == HOST:
             try:
                 add(hosts.reader, at.port, Endpoint.READER)
+                add(hosts.global_writer, at.port, Endpoint.GLOBAL)
                 for name, host in hosts.instances.items():
                     for port in (at.port, at.reader_port if instances_at_both_ports else 0):
                         add(host, port, Endpoint.INSTANCE, partial(Selection, instances=(name,)))

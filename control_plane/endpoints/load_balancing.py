@@ -16,6 +16,8 @@ class Endpoint(Enum):
     READER = "reader"
     INSTANCE = "instance"
     CUSTOM = "custom"
+    GLOBAL = "global"
+    """The writer of a global cluster, in whichever region."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -83,9 +85,12 @@ def choose(
     usable = [route for route in routes if _load(loads, route).backoff_until <= now]
     writers = [route for route in usable if route.writer]
     readers = [route for route in usable if not route.writer]
-    candidates = {Endpoint.WRITER: writers, Endpoint.READER: readers or writers}.get(
-        endpoint, usable
-    )
+    by_role = {
+        Endpoint.WRITER: writers,
+        Endpoint.GLOBAL: writers,
+        Endpoint.READER: readers or writers,
+    }
+    candidates = by_role.get(endpoint, usable)
 
     def order(route: Route) -> tuple[int, int]:
         load = _load(loads, route)

@@ -18,16 +18,13 @@ from collections.abc import Callable
 from typing import cast
 
 from boreal.rpc.via import host_for
+from boreal.sockets import tune_relayed
 from control_plane.endpoints.hangups import Hangups
 
 _BUFFER_BYTES = 64 * 1024
 _LINGER_S = 30.0
 """How long one side may take to drain and close after the other did. An abrupt close could lose a
 final error message, but an idle client or a frozen instance might never close."""
-
-_PROBE_S = 5
-_PROBES = 2
-"""TCP keepalive: the idle time and interval, and the number of probes."""
 
 
 class Relay:
@@ -148,13 +145,7 @@ class _Side(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast("asyncio.Transport", transport)
         self._transport.set_write_buffer_limits(high=_BUFFER_BYTES)
-        own = self._transport.get_extra_info("socket")
-        own.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        # The peers' own keepalives end here, so only the relay can detect a dead machine.
-        own.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-        own.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, _PROBE_S)
-        own.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, _PROBE_S)
-        own.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPCNT, _PROBES)
+        tune_relayed(self._transport.get_extra_info("socket"))
         if self.other.early:
             self.resume_writing()
             self._transport.write(self.other.early)

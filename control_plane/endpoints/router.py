@@ -11,6 +11,8 @@ from enum import Enum
 
 from boreal.observability import logs
 from boreal.observability.histogram import Durations
+from boreal.rpc.generated.catalog_pb2 import Membership
+from control_plane.endpoints.global_writer import GlobalWriter
 from control_plane.endpoints.handover import Offer, Outcome
 from control_plane.endpoints.hangups import Hangups
 from control_plane.endpoints.listeners import Listener
@@ -31,7 +33,15 @@ _NO_INSTANCE = {
     Endpoint.READER: Refusal("the cluster has had no instance for too long"),
     Endpoint.INSTANCE: Refusal("this instance takes no connections now"),
     Endpoint.CUSTOM: Refusal("no instance of this endpoint takes connections now"),
+    Endpoint.GLOBAL: Refusal("the global cluster has had no writer for too long"),
 }
+_NO_MEMBER = Refusal("this cluster is no member of a global cluster; use its writer endpoint")
+_TUNNEL_RETRY_S = 0.1
+_SECONDARY_WAIT_S = 2.0
+"""How long a secondary's writer endpoint lets a connection wait. The catalog may lag behind a
+promotion, and another region's tunnel must end before it gets a refusal that its client would see.
+"""
+_CANCEL_S = 5.0
 _SHUTTING_DOWN = Refusal("this endpoint is shutting down")
 
 _log = logs.Log()
@@ -93,6 +103,7 @@ class Router:
         self._limits = limits
         self._hangups = Hangups()
         self._sessions = Sessions(self._hangups, limits.sessions)
+        self._global = GlobalWriter()
         self._waiting = {endpoint: _Waiting() for endpoint in Endpoint}
         self.counts = {endpoint: EndpointCounts() for endpoint in Endpoint}
         """Read only."""
@@ -116,7 +127,7 @@ class Router:
     @property
     def sessions(self) -> int:
         """The number of tracked sessions."""
-        return len(self._sessions)
+        return len(self._sessions) + len(self._global)
 
     @property
     def served(self) -> int:
@@ -136,6 +147,15 @@ class Router:
             if route.writer:
                 self._sessions.set_writer(route.instance)
         self._sessions.set_lost(routing.lost)
+
+    def set_membership(self, membership: Membership) -> None:
+        """Apply the cluster's role in a global cluster; an empty message if it has none."""
+        if membership != self._global.membership:
+            was_remote = self._global.is_remote
+            self._global.update(membership)
+            if self._global.is_remote and not was_remote:
+                self._sessions.end_writers(f"the primary is in {membership.primary_region} now")
+            self._table.notify()
 
     def routing_stale(self) -> None:
         """Keep the last routes, but cut no lost reader's sessions: its return would go unseen."""
@@ -172,6 +192,7 @@ class Router:
         finally:
             self._sessions.close()
             self._hangups.close()
+            await self._global.close()
 
     async def _accept(self, listener: Listener, tasks: asyncio.TaskGroup) -> None:
         while True:
@@ -230,7 +251,10 @@ class Router:
         if request is None:
             return Disposition.GONE
         if request is Request.CANCEL:
-            await self._protocol.forward_cancel(connection, self._table.known)
+            if connection.endpoint is Endpoint.GLOBAL and self._global.is_remote:
+                await self._global.pass_on(connection, _CANCEL_S)
+            else:
+                await self._protocol.forward_cancel(connection, self._table.known)
             return Disposition.CANCEL
         outcome = await self._hand_over(connection)
         if isinstance(outcome, Disposition):
@@ -247,6 +271,10 @@ class Router:
             while not connection.closed:
                 if self._stopping.is_set():
                     return _SHUTTING_DOWN
+                if connection.endpoint is Endpoint.GLOBAL and not self._global.is_local:
+                    if outcome := await self._to_other_region(connection, deadline):
+                        return outcome
+                    continue
                 route = self._table.choose(connection.endpoint, connection.among)
                 if route is not None and not self._held:
                     if not route.handover and self._sessions.full:
@@ -254,13 +282,52 @@ class Router:
                     if await self._offer(connection, route, deadline):
                         return Disposition.SERVED
                     continue
+                deadline = min(deadline, loop.time() + self._longest_wait_s(connection))
                 if loop.time() >= deadline or self._should_not_wait(connection):
-                    return _NO_INSTANCE[connection.endpoint]
+                    return self._why_none(connection.endpoint)
                 if not waiting:
                     waits.enter_context(self._count_waiting(connection.endpoint))
                     waiting = True
                 await connection.wait(min(deadline, self._table.next_backoff_end() or deadline))
         return Disposition.GONE
+
+    async def _to_other_region(
+        self, connection: PendingConnection, deadline: float
+    ) -> Disposition | Refusal | None:
+        """One attempt of the global endpoint while the primary is not here; None: try again."""
+        clock, membership = asyncio.get_running_loop().time, self._global.membership
+        if membership is not None and not membership.global_uid:
+            return _NO_MEMBER
+        if clock() >= deadline:
+            return self._why_none(Endpoint.GLOBAL)
+        if len(self._global) >= self._limits.sessions:
+            return _TOO_MANY_RELAYED
+
+        def wanted() -> bool:
+            return not (connection.closed or self._stopping.is_set()) and clock() < deadline
+
+        if await self._global.offer(connection, wanted):
+            return Disposition.SERVED
+        if wanted() and membership is self._global.membership:
+            await connection.wait(clock() + _TUNNEL_RETRY_S)
+        return None
+
+    def _longest_wait_s(self, connection: PendingConnection) -> float:
+        secondary = connection.endpoint is Endpoint.WRITER and self._global.is_remote
+        return _SECONDARY_WAIT_S if secondary else self._limits.wait_s
+
+    def _why_none(self, endpoint: Endpoint) -> Refusal:
+        membership, error = self._global.membership, self._global.last_error
+        if membership is not None and self._global.is_remote:
+            primary = f"the primary of {membership.global_cluster} in {membership.primary_region}"
+            if endpoint is Endpoint.WRITER:
+                return Refusal(
+                    "this cluster is a read-only secondary; use its reader endpoint, or its "
+                    f"global endpoint, which leads to {primary}"
+                )
+            if endpoint is Endpoint.GLOBAL and error:
+                return Refusal(f"cannot reach {primary}: {error[:300]}")
+        return _NO_INSTANCE[endpoint]
 
     def _should_not_wait(self, connection: PendingConnection) -> bool:
         """Whether to refuse at once: a role gets a new holder, but a named instance may stay down.

@@ -99,6 +99,10 @@ class Sessions:
                 deposed.append(session)
         self._end(deposed, f"{writer} is the writer now")
 
+    def end_writers(self, why: str) -> None:
+        """End the sessions of every writer."""
+        self._end([session for session in self._sessions if session.of_writer], why)
+
     def set_lost(self, lost: frozenset[InstanceName]) -> None:
         """Start a timer for each newly lost instance, and cancel those of the others."""
         for instance in self._lost.keys() - lost:

@@ -58,7 +58,7 @@ class TunnelFrame(_message.Message):
     GLOBAL_UID_FIELD_NUMBER: _builtins.int
     DATA_FIELD_NUMBER: _builtins.int
     global_uid: _builtins.str
-    """in the first frame"""
+    """in the first frame, which has no data"""
     data: _builtins.bytes
     def __init__(
         self,
