@@ -98,8 +98,10 @@ def _advertised(listen_at: str, address: str, *, insecure: bool) -> str:
 
 
 def _read_password(path: Path | None) -> str:
+    if path is None:
+        raise BadUsage("--region-listen needs --password-file")
     try:
-        return "" if path is None else path.read_text().strip()
+        return path.read_text().strip()
     except (OSError, UnicodeDecodeError) as error:
         raise BadUsage(f"cannot read --password-file {path}: {error}") from error
 
@@ -148,7 +150,7 @@ def _read_password(path: Path | None) -> str:
 @click.option(
     "--password-file",
     type=click.Path(path_type=Path, dir_okay=False),
-    help="Holds the master user's password, which secondaries in other regions need.",
+    help="With --region-listen: holds the master user's password, which secondaries need.",
 )
 @key_options
 @click.option(
@@ -180,7 +182,7 @@ def main(
             keys=keys_of(master_key, master_key_command, on_request=encrypt_on_request),
             region_listen=region_listen,
             region_address=_advertised(region_listen, region_address, insecure=insecure),
-            master_password=_read_password(password_file),
+            master_password=_read_password(password_file) if region_listen else "",
             **fields,
         )
         config.keys.check()

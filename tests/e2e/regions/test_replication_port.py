@@ -242,7 +242,6 @@ async def test_a_client_that_does_not_read_is_stopped_and_stops_nobody_else(regi
         assert await echoes(*other)
         await answers(east, west)
         assert await reader.readexactly(sent) == bytes(sent)
-        print("BUFFERED", sent / MIB)
 
 
 async def test_sessions_end_when_the_primary_moves_and_waiting_ones_follow(regions):
