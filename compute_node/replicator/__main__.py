@@ -21,12 +21,18 @@ from boreal.names import ENVIRONMENT_PREFIX, REPLICATOR
 from boreal.observability import logs
 from boreal.observability.metrics import served
 from boreal.rpc.edge import listen, make_server, open_channel
-from boreal.rpc.generated import catalog_pb2_grpc, control_pb2_grpc, replicator_pb2_grpc
+from boreal.rpc.generated import (
+    catalog_pb2_grpc,
+    control_pb2_grpc,
+    region_data_pb2_grpc,
+    replicator_pb2_grpc,
+)
 from boreal.rpc.health import add_health
 from boreal.rpc.options import identity_options, take_identity
 from compute_node.replicator.backups import Backups
 from compute_node.replicator.config import ARCHIVE_TIMEOUT_S, ReplicatorConfig
 from compute_node.replicator.context import Context
+from compute_node.replicator.cross_region.service import RegionDataService, add_follow
 from compute_node.replicator.links import split_address
 from compute_node.replicator.metrics import replicator_metrics
 from compute_node.replicator.region_port import RegionPort
@@ -49,15 +55,19 @@ async def serve(config: ReplicatorConfig) -> None:
         asyncio.get_running_loop().add_signal_handler(number, stop.set)
     async with open_channel(config.control) as channel:
         context = Context(config, control_pb2_grpc.ControlStub(channel))
-        replicator = Replicator(context, Backups(context, catalog_pb2_grpc.CatalogStub(channel)))
+        catalog = catalog_pb2_grpc.CatalogStub(channel)
+        replicator = Replicator(context, Backups(context, catalog))
 
         def add_region_services(server: aio.Server) -> None:
             """Add what other regions may call, besides the RegionPort service."""
+            data = RegionDataService(context, replicator.members, catalog)
+            region_data_pb2_grpc.add_RegionDataServicer_to_server(data, server)
 
         port = RegionPort(context, add_region_services)
         server = make_server()
         service = ReplicatorService(context, replicator)
         replicator_pb2_grpc.add_ReplicatorServicer_to_server(service, server)
+        add_follow(server, replicator.members)
         add_health(server, lambda: replicator.ready)
         listen(server, f"{config.host}:{config.port}")
         await server.start()

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import uuid
+from collections import defaultdict
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
+from dataclasses import dataclass
 
 from boreal.rpc.generated import control_pb2, control_pb2_grpc
 from boreal.types import Epoch, VolumeId
@@ -12,6 +14,15 @@ from compute_node.replicator.access import Access
 from compute_node.replicator.config import ReplicatorConfig
 from compute_node.replicator.links import Links
 from compute_node.storage.volume_client import VolumeClient
+
+
+@dataclass(slots=True)
+class Traffic:
+    """Bytes between two regions."""
+
+    wal_bytes: int = 0
+    transferred_bytes: int = 0
+    """After compression, with bundles and base images."""
 
 
 class Context:
@@ -29,6 +40,10 @@ class Context:
         """The fleet's id; empty until the control plane has answered."""
         self.members: Sequence[control_pb2.StorageNode] = ()
         """The storage nodes, as the control plane last reported them."""
+        self.received: defaultdict[str, Traffic] = defaultdict(Traffic)
+        """What each member of a global cluster has got, by its cluster's uid."""
+        self.copied = Traffic()
+        """What copies of other regions' snapshots have got."""
         self._clients: set[VolumeClient] = set()
 
     async def set_members(self, members: Sequence[control_pb2.StorageNode]) -> None:

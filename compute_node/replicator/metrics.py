@@ -6,7 +6,8 @@ from collections.abc import Iterator
 
 from prometheus_client.core import Metric
 
-from boreal.observability.metrics import counter, gauge, gauges
+from boreal.observability.metrics import counter, counters, gauge, gauges
+from compute_node.replicator.cross_region.members import Members
 from compute_node.replicator.replicator import Replicator
 
 
@@ -35,4 +36,51 @@ def replicator_metrics(replicator: Replicator) -> Iterator[Metric]:
         "boreal_replicator_retention_failing",
         "1 while expired objects cannot be deleted from the archive.",
         bool(backups.retention_error),
+    )
+    yield from _region_metrics(replicator.members)
+
+
+def _region_metrics(members: Members) -> Iterator[Metric]:
+    """Each secondary as this replicator sees it: a primary's has all, a secondary's its own."""
+    labels = ("cluster", "global_cluster", "secondary_region")
+    rows = [
+        ((job.task.spec.name, job.task.record.name, state.region), state)
+        for job in members.jobs.values()
+        for state in job.report().members
+        if state.region != job.task.record.primary
+    ]
+    yield gauges(
+        "boreal_replicator_secondary_connected",
+        "1 while WAL flows from the primary to the secondary.",
+        labels,
+        [(row, state.connected) for row, state in rows],
+    )
+    yield gauges(
+        "boreal_replicator_secondary_lag_seconds",
+        "The age of the oldest durable WAL that the secondary has not acknowledged.",
+        labels,
+        [(row, state.lag_us / 1e6) for row, state in rows],
+    )
+    yield gauges(
+        "boreal_replicator_secondary_lag_bytes",
+        "Durable WAL that is not durable in the secondary's region yet.",
+        labels,
+        [(row, state.lag_bytes) for row, state in rows],
+    )
+    yield counters(
+        "boreal_replicator_secondary_wal_bytes_total",
+        "WAL that went to the secondary, before compression.",
+        labels,
+        [(row, state.received_bytes) for row, state in rows],
+    )
+    yield counters(
+        "boreal_replicator_secondary_transferred_bytes_total",
+        "WAL, bundles and base images that went to the secondary, after compression.",
+        labels,
+        [(row, state.transferred_bytes) for row, state in rows],
+    )
+    yield counter(
+        "boreal_replicator_snapshot_copy_bytes_total",
+        "What copies of other regions' snapshots have received, after compression.",
+        members.copied.transferred_bytes,
     )

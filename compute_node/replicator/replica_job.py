@@ -1,4 +1,4 @@
-"""The job that fills one replica volume, by a restore or a physical import."""
+"""The job that fills one replica volume, by a restore, an import or another region."""
 
 from __future__ import annotations
 

@@ -17,28 +17,34 @@ answer; `waiting_for` then says so. All raise StaleEpoch once a writer has fence
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import AsyncIterable, Callable, Sequence
+from dataclasses import replace
 from typing import Final, Self
 
-from boreal.errors import IngestStopped, Internal, QuorumUnavailable, StaleEpoch
+from boreal.errors import IngestStopped, Internal, NoBundle, QuorumUnavailable, StaleEpoch
 from boreal.quorum import SIX_WAY, Lineage
 from boreal.quorum.terms import term_of
 from boreal.rpc.generated import control_pb2
 from boreal.types import Epoch, Lsn, VolumeId, format_lsn, record_end_before
 from compute_node.shipping.gc_horizons import GcHorizons
 from compute_node.shipping.read_point import indexed_by_enough
+from compute_node.shipping.wal_buffer import WalBuffer
 from compute_node.shipping.wal_copy import WalCopy
 from compute_node.storage.client import BundleManifest
 from compute_node.storage.log_view import LogView, view_log
 from compute_node.storage.page_import import Runs
+from compute_node.storage.recovery import find_log_end
 from compute_node.storage.volume_client import VolumeClient
 
 _POLL_S: Final = 0.05
 _RETRY_S: Final = 0.5
+_POSITIONS_S: Final = 0.1
+_HELD_BYTES: Final = 64 * 1024 * 1024
+"""Of a bundle's contents, which can have gigabytes."""
 
 
 class ReplicaVolume:
-    """The target of a restore or of a physical import."""
+    """The target of a restore, of a physical import, or of a copy from another region."""
 
     def __init__(
         self, volume: VolumeId, *, engine: str, members: Sequence[control_pb2.StorageNode]
@@ -49,6 +55,8 @@ class ReplicaVolume:
         self._copy: WalCopy | None = None
         self._horizons: GcHorizons | None = None
         self._obstacle = ""
+        self.bundle_end = Lsn(0)
+        """The end of the newest bundle that it has stored or found. Read only."""
 
     async def __aenter__(self) -> Self:
         await self.storage.set_members(self._members)
@@ -101,6 +109,27 @@ class ReplicaVolume:
         self._copy = WalCopy(self.storage.volume, view.durable, self._members, SIX_WAY)
         return view
 
+    async def follow(self, lineage: Lineage) -> None:
+        """Instead of the first two steps: adopt `lineage`, and go on at a durable record end.
+
+        The caller has checked that the volume's WAL is a prefix of that lineage's, whose last entry
+        may begin beyond it. StaleEpoch if a later epoch was promised: it never acts under one.
+        """
+        storage = self.storage
+        storage.raise_epoch(lineage.last.epoch)
+        adopted = await storage.adopt(lineage)
+        positions = adopted | await storage.positions(within_s=_POSITIONS_S)
+        states = {name: p.state for name, p in positions.items() if p.state.lineage == lineage}
+        if len(states) < SIX_WAY.write:
+            raise QuorumUnavailable(f"{len(states)} storage nodes have the primary's lineage")
+        ranked = sorted(states, key=lambda name: states[name].scl, reverse=True)
+        # Unlike a writer's, this WAL counts below the last entry too: no node has a better one.
+        durable = max(states[ranked[SIX_WAY.write - 1]].scl, *(s.vdl for s in states.values()))
+        end = await find_log_end(storage, ranked[0], replace(states[ranked[0]], scl=durable))
+        self._record_bundle(await storage.latest_bundle())
+        self._copy = WalCopy(storage.volume, end, self._members, SIX_WAY)
+        await self._copy.append(end, b"", lineage)
+
     async def import_pages(self, lsn: Lsn, runs: Runs) -> None:
         """Stream the base image, as of the record end `lsn`, to every page node.
 
@@ -117,28 +146,59 @@ class ReplicaVolume:
         await self._wal.append(at, data, lineage)
         self.storage.raise_epoch(lineage.last.epoch)
 
-    async def put_bundle(self, manifest: BundleManifest, content: Callable[[bytes], bytes]) -> None:
-        """Store a bundle once the WAL up to its end is durable, and advance the GC horizon.
+    async def stage_contents(
+        self, contents: AsyncIterable[tuple[bytes, bytes]]
+    ) -> Callable[[bytes], bytes]:
+        """Take a bundle's contents by their hashes; return the `content` for `put_bundle`.
 
-        Bundles come oldest first, one at a time. The horizon stays below the three newest.
+        Those that do not fit into memory go to the nodes at once.
         """
-        await self.wait_durable(manifest.end)
+        held, held_bytes = dict[bytes, bytes](), 0
+
+        def content(sha256: bytes) -> bytes:
+            if sha256 not in held:
+                raise NoBundle("it has lost a content that it was sent")
+            return held[sha256]
+
+        async for sha256, data in contents:
+            if held_bytes > _HELD_BYTES:
+                await self.storage.put_contents(held)
+                held, held_bytes = {}, 0
+            held[sha256] = data
+            held_bytes += len(data)
+        return content
+
+    async def put_bundle(self, manifest: BundleManifest, content: Callable[[bytes], bytes]) -> None:
+        """`store_bundle` until it succeeds, and then `advance_horizon` without readers."""
         while True:
             try:
-                await self.storage.put_bundle(manifest, content)
+                await self.store_bundle(manifest, content)
                 break
             except QuorumUnavailable as error:
                 self._obstacle = error.message
                 await asyncio.sleep(_RETRY_S)
         self._obstacle = ""
-        if self._horizons is None:
-            start = record_end_before(manifest.redo)
-            self._horizons = GcHorizons(start=start, restored_redo=manifest.redo)
+        await self.advance_horizon(None)
+
+    async def store_bundle(
+        self, manifest: BundleManifest, content: Callable[[bytes], bytes]
+    ) -> None:
+        """Store a bundle once the WAL up to its end is durable. QuorumUnavailable.
+
+        Bundles come oldest first, one at a time.
+        """
+        await self.wait_durable(manifest.end)
+        await self.storage.put_bundle(manifest, content)
+        self._record_bundle(manifest)
+
+    async def advance_horizon(self, readers_horizon: Lsn | None) -> None:
+        """Advance the GC horizon. It stays below the three newest bundles and `readers_horizon`."""
+        if (horizons := self._horizons) is None:
             return
-        self._horizons.bundle_stored(manifest.redo)
-        self._horizons.raise_read_point(await self._indexed())
-        self._horizons.advance(self._wal.held_everywhere, readers_horizon=None)
-        self._wal.set_pgmrpl(self._horizons.pgmrpl)
+        if horizons.wants_read_point:
+            horizons.raise_read_point(await self._indexed())
+        horizons.advance(self._wal.held_everywhere, readers_horizon)
+        self._wal.set_pgmrpl(horizons.pgmrpl)
 
     async def wait_durable(self, lsn: Lsn) -> None:
         """Return once the volume's own VDL is at `lsn`, so that any recovery keeps that WAL."""
@@ -164,6 +224,11 @@ class ReplicaVolume:
         return self._wal.vdl
 
     @property
+    def buffer(self) -> WalBuffer:
+        """See `WalCopy.buffer`."""
+        return self._wal.buffer
+
+    @property
     def waiting_for(self) -> str:
         """Which nodes hold up the work, for people; empty if none does."""
         down = self._copy.unconnected if self._copy else []
@@ -176,6 +241,13 @@ class ReplicaVolume:
         if self._copy is None:
             raise Internal(f"volume {self.storage.volume} is not created yet")
         return self._copy
+
+    def _record_bundle(self, manifest: BundleManifest) -> None:
+        self.bundle_end, redo = manifest.end, manifest.redo
+        if self._horizons is None:
+            self._horizons = GcHorizons(start=record_end_before(redo), restored_redo=redo)
+        else:
+            self._horizons.bundle_stored(redo)
 
     async def _indexed(self) -> Lsn:
         """How far enough nodes have indexed. IngestStopped if too few of them can go on."""

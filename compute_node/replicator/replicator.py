@@ -13,6 +13,7 @@ from boreal.rpc.generated import control_pb2, replicator_pb2
 from compute_node.replicator import sources
 from compute_node.replicator.backups import Backups
 from compute_node.replicator.context import Context
+from compute_node.replicator.cross_region.members import Members
 from compute_node.replicator.replica_job import ReplicaJob
 
 _WAIT_MS = 1000
@@ -29,6 +30,7 @@ class Replicator:
     def __init__(self, context: Context, backups: Backups) -> None:
         self._context = context
         self.backups = backups
+        self.members = Members(context)
         self._version = ""
         self._heard = True
         self.replicas: dict[str, ReplicaJob] = {}
@@ -45,15 +47,17 @@ class Replicator:
         async with asyncio.TaskGroup() as group:
             group.create_task(self.backups.maintain(), name="retention")
             while True:
-                response = await self._report()
+                response = await self._report_until_news()
                 if response is not None and response.version != self._version:
                     self._context.fleet = response.fleet
                     await self._context.set_members(response.members)
                     await self._context.links.update(response)
+                    self.members.assign(group, response.global_members)
                     self.backups.assign(group, response.backups)
                     self._assign_replicas(group, response)
                     self._version = response.version
-                await asyncio.sleep(_RETRY_S if response is None else _PAUSE_S)
+                is_urgent = self._heard and self.members.report_due.is_set()
+                await asyncio.sleep(0 if is_urgent else _PAUSE_S if self._heard else _RETRY_S)
 
     def _assign_replicas(
         self, group: asyncio.TaskGroup, response: control_pb2.ReplicatorHeartbeatResponse
@@ -70,6 +74,18 @@ class Replicator:
                 job = self.replicas[volume] = ReplicaJob(self._context, task)
                 self._running[job] = group.create_task(job.run(sources.fill), name=volume)
 
+    async def _report_until_news(self) -> control_pb2.ReplicatorHeartbeatResponse | None:
+        """One heartbeat. Its wait for new tasks is given up when a member has news to report."""
+        self.members.report_due.clear()
+        report = asyncio.create_task(self._report())
+        news = asyncio.create_task(self.members.report_due.wait())
+        try:
+            await asyncio.wait((report, news), return_when=asyncio.FIRST_COMPLETED)
+            return report.result() if report.done() else None
+        finally:
+            report.cancel()
+            news.cancel()
+
     async def _report(self) -> control_pb2.ReplicatorHeartbeatResponse | None:
         context, identity = self._context, own_identity()
         request = control_pb2.ReplicatorHeartbeatRequest(
@@ -82,6 +98,7 @@ class Replicator:
                 replicator_pb2.ReplicaReport(volume_id=volume, state=job.state)
                 for volume, job in self.replicas.items()
             ),
+            global_members=self.members.reports(),
             region_address=context.config.region_address,
             authority=b"" if identity is None else identity.authority,
             known_version=self._version,

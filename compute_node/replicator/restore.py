@@ -6,18 +6,18 @@ so nothing half-restored is ever served. A damaged or missing object ends the re
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
+from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
-from typing import Final, NoReturn
+from typing import Final
 
 from boreal import engines
 from boreal.archive.reader import BackupReader, StoredBundle
-from boreal.errors import BadUsage, BorealError, DiskFull, Failed, NoBundle
+from boreal.errors import BadUsage
 from boreal.observability import logs
-from boreal.rpc.edge import calling, fork_from_wire, volume_ref
+from boreal.rpc.edge import fork_from_wire
 from boreal.rpc.generated import catalog_pb2, control_pb2
 from boreal.types import BlockNumber, Lsn, VolumeId, format_lsn
+from compute_node.replicator import fill_steps
 from compute_node.replicator.replica_job import ReplicaJob
 from compute_node.replicator.replica_volume import ReplicaVolume
 from compute_node.storage.client import manifest_from_wire
@@ -26,12 +26,6 @@ from compute_node.tasks import Stopwatch, task_group
 
 BUNDLE_SPACING_BYTES: Final = 256 * 1024 * 1024
 """Only the last bundle is needed to start. The others let the nodes delete WAL on the way."""
-_HELD_BYTES: Final = 64 * 1024 * 1024
-"""Of a bundle's contents, which can have gigabytes."""
-_FIRST_RETRY_S: Final = 0.25
-_MAX_RETRY_S: Final = 5.0
-_WATCH_S: Final = 1.0
-_REPORT_S: Final = 10.0
 
 _log = logs.Log()
 
@@ -47,7 +41,7 @@ async def fill(job: ReplicaJob) -> None:
     )
     async with volume, task_group() as tasks:
         restore = Restore(job, backup, volume)
-        tasks.spawn(restore.watch(), "watch")
+        tasks.spawn(fill_steps.watch(job, volume), "watch")
         await restore.run()
         await tasks.end()
 
@@ -101,44 +95,10 @@ class Restore:
             "report": self._report,
         }
         for name, step in steps.items():
-            await self._retry(step)
+            await fill_steps.retry(self._job, step)
             watch.lap(name)
         name, end = self._job.task.spec.name, format_lsn(self._backup.end)
         _log.info("restored", cluster=name, end=end, **watch.took_ms)
-
-    async def watch(self) -> NoReturn:
-        """Follow the nodes' addresses, and report which nodes the volume waits for."""
-        state, before = self._job.state, ""
-        while True:
-            await asyncio.sleep(_WATCH_S)
-            await self._volume.set_members(self._job.context.members)
-            now = self._volume.waiting_for
-            if now and before:  # not a reconnect that takes a moment
-                state.error = now
-            elif before and state.error == before:
-                state.error = ""
-            before = now
-
-    async def _retry(self, step: Callable[[], Awaitable[None]]) -> None:
-        pause_s, state = _FIRST_RETRY_S, self._job.state
-        while True:
-            try:
-                await step()
-            except DiskFull as error:
-                # Another attempt would fill the disk again, which other clusters write to.
-                raise Failed(f"{error.message}. Make room, and restore again") from error
-            except BorealError as error:
-                if not error.retryable:
-                    raise
-                if error.message != state.error:
-                    name = self._job.task.spec.name
-                    _log.warning("a restore waits", cluster=name, why=error.message)
-                state.error = error.message
-            else:
-                state.error = ""
-                return
-            await asyncio.sleep(pause_s)
-            pause_s = min(2 * pause_s, _MAX_RETRY_S)
 
     def _progress(self, step: str, done_bytes: int) -> None:
         self._job.progress(step, done_bytes, self._backup.page_bytes + self._backup.wal_bytes)
@@ -185,33 +145,21 @@ class Restore:
             del self._bundles[0]
 
     async def _copy_bundle(self, bundle: StoredBundle) -> None:
-        held, held_bytes = dict[bytes, bytes](), 0
-
-        def content(sha256: bytes) -> bytes:
-            if sha256 not in held:
-                raise NoBundle("it has lost a content that it was sent")
-            return held[sha256]
-
-        async for sha256, data in bundle.contents():
-            if held_bytes > _HELD_BYTES:
-                await self._volume.storage.put_contents(held)
-                held, held_bytes = {}, 0
-            held[sha256] = data
-            held_bytes += len(data)
+        content = await self._volume.stage_contents(bundle.contents())
         await self._volume.put_bundle(manifest_from_wire(bundle.manifest), content)
 
     async def _await_index(self) -> None:
         await self._volume.wait_readable(self._backup.end)
 
     async def _report(self) -> None:
-        context, storage = self._job.context, self._volume.storage
-        request = control_pb2.VolumeCreatedRequest(
-            volume=volume_ref(storage.volume, storage.epoch),
-            system_identifier=self._backup.system_identifier,
-            cluster=self._job.task.spec.name,
-            end_lsn=self._backup.end,
-            settings=self._backup.settings,
-            foreign=self._backup.record.fleet != context.fleet,
+        backup = self._backup
+        await fill_steps.report_created(
+            self._job,
+            self._volume,
+            control_pb2.VolumeCreatedRequest(
+                system_identifier=backup.system_identifier,
+                end_lsn=backup.end,
+                settings=backup.settings,
+                foreign=backup.record.fleet != self._job.context.fleet,
+            ),
         )
-        with calling("the control plane", "VolumeCreated"):
-            await context.control.VolumeCreated(request, timeout=_REPORT_S)

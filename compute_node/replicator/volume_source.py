@@ -1,4 +1,4 @@
-"""A volume as the source of a backup: its final WAL, its bundles and its pages.
+"""A volume as the source of a copy: its final WAL, its bundles and its pages.
 
 WAL is final below a durable record end: no recovery truncates it. The source has no epoch of its
 own. It follows whichever the nodes have promised, so a failover costs it a retry.
@@ -31,7 +31,6 @@ _EXPORT_IDLE_S: Final = 45.0
 _CONTENT_S: Final = 20.0
 _PIN_AFTER_S: Final = 30.0
 """A pin costs garbage collection a pass. Until then WAL retention keeps the pages."""
-_PIN: Final = InstanceName("base image")
 
 _T = TypeVar("_T")
 
@@ -80,8 +79,10 @@ def cut_at_record_end(log: LogFormat, start: Lsn, data: bytes) -> bytes:
 class VolumeSource:
     """Reads one volume from its storage nodes. No call changes the volume."""
 
-    def __init__(self, storage: VolumeClient) -> None:
+    def __init__(self, storage: VolumeClient, *, positions_s: float = 1.0) -> None:
+        """`positions_s` is how long it waits for more nodes than a read quorum."""
         self._storage = storage
+        self._positions = partial(storage.positions, within_s=positions_s)
         self._complete_us = 0
         self._pending: tuple[Epoch, Lsn, int] | None = None
         """A time, with its `acknowledged_bound`, which is not known to be durable yet."""
@@ -92,7 +93,7 @@ class VolumeSource:
     async def poll(self) -> Reading:
         """Ask the nodes how far the WAL is durable. QuorumUnavailable."""
         now_us = time.time_ns() // 1000
-        positions = await self._following(self._storage.positions)
+        positions = await self._following(self._positions)
         view = view_log(positions)
         states = {name: position.state for name, position in positions.items()}
         if self._pending is not None:
@@ -123,7 +124,7 @@ class VolumeSource:
             state = replace(reading.states[node], scl=view.durable, vdl=view.durable)
             end = await find_log_end(self._storage, node, state)
             # A recovery replaces the durable part of an incomplete record by other records.
-            after = (await self._following(self._storage.positions)).get(node)
+            after = (await self._following(self._positions)).get(node)
             if after is None or after.state.lineage != view.lineage:
                 raise NotNow(f"a writer recovered the volume while {node} was read")
             return end
@@ -188,10 +189,10 @@ class VolumeSource:
             self._failed_exports.add(node)
             raise
 
-    async def keep_pages(self, lsn: Lsn) -> None:
+    async def keep_pages(self, lsn: Lsn, name: str = "base image") -> None:
         """Pin the pages as of `lsn` until cancelled, for an export that outlasts WAL retention."""
         await asyncio.sleep(_PIN_AFTER_S)
-        await KeptPoint(self._storage, _PIN, lsn).run()
+        await KeptPoint(self._storage, InstanceName(name), lsn).run()
 
     async def _following(self, call: Callable[[], Awaitable[_T]]) -> _T:
         while True:

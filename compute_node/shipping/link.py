@@ -75,6 +75,8 @@ class LinkTiming:
     """How often the position of a node is polled while it catches up from its peers."""
     contact_interval_s: float = 0.5
     """An idle link sends empty appends, whose acknowledgements renew the lease."""
+    vdl_delay_s: float = 0.02
+    """An idle writer sends its final VDL after this delay; a busy one with the next batch."""
     backoff_first_s: float = 0.1
     backoff_max_s: float = 0.5
     """Short, because commits may be waiting for a restarted node."""
@@ -242,7 +244,7 @@ class StorageLink:
         response = storage_pb2.AppendResponse.FromString(body)
         if not response.HasField("ack"):
             raise edge.error_from_wire(response.error)
-        scl, batch = Lsn(response.ack.scl), self._in_flight
+        scl, batch = self._outbox.counted(response.ack.scl), self._in_flight
         if batch is None:
             raise Internal(f"{self.address.name} sent an unexpected acknowledgement")
         if not batch.end <= scl <= self._buffer.end:
@@ -361,12 +363,13 @@ class StorageLink:
         self.heard_at = monotonic()
         if edge.lineage_from_wire(position.lineage) != self._outbox.lineage:
             raise LineageNotAdopted(f"{self.address.name} follows another lineage")
-        if position.scl > self._buffer.end:
+        scl = self._outbox.counted(position.scl)
+        if scl > self._buffer.end:
             raise Internal(
                 f"{self.address.name} has the WAL up to {format_lsn(position.scl)}, beyond what "
                 f"its writer wrote: {format_lsn(self._buffer.end)}"
             )
-        return Lsn(position.scl)
+        return scl
 
     async def _watch(self, stream: _AppendStream) -> None:
         """Return when the node's SCL has left the buffer; raise if the connection fails."""

@@ -62,10 +62,12 @@ class Outbox:
         buffer_bytes: int,
         on_vdl: Callable[[Lsn], None],
         group_commit: GroupCommit,
+        is_copy: bool = False,
     ) -> None:
         self.volume = volume
         self.lineage = lineage
         self.pgmrpl = Lsn(0)
+        self._is_copy = is_copy
         self.fenced: StaleEpoch | None = None
         self.buffer = WalBuffer(start, buffer_bytes + SLACK_BYTES)
         """Read only; `push` adds to it."""
@@ -120,6 +122,13 @@ class Outbox:
         body = b"".join((header.SerializeToString(), _DATA_TAG, _varint(len(data)), data))
         self._newest = Batch(at, end, vdl, frame(body))
         return self._newest
+
+    def counted(self, scl: int) -> Lsn:
+        """The part of a node's WAL that counts here.
+
+        A node may be ahead of a copy of final WAL: another copy wrote the same bytes.
+        """
+        return Lsn(min(scl, self.buffer.end) if self._is_copy else scl)
 
     def adopted(self, node: NodeName, scl: Lsn) -> None:
         """Record that `node` has adopted this lineage and is at `scl`."""

@@ -31,8 +31,6 @@ from compute_node.shipping.outbox import Outbox
 from compute_node.shipping.wal_buffer import WalBuffer
 
 BUFFER_BYTES = 64 * 1024 * 1024
-VDL_DELAY_S = 0.02
-"""An idle writer sends its final VDL after this delay; a busy one with the next batch."""
 
 _DEFAULT_TIMING = LinkTiming()
 
@@ -67,7 +65,9 @@ class Shipper:
         on_vdl: Callable[[Lsn], None],
         buffer_bytes: int = BUFFER_BYTES,
         timing: LinkTiming = _DEFAULT_TIMING,
+        is_copy: bool = False,
     ) -> None:
+        """`is_copy`: the WAL is final already, so a node may have more of it than was pushed."""
         self._on_vdl = on_vdl
         self.buffer_bytes = buffer_bytes
         self._outbox = Outbox(
@@ -78,6 +78,7 @@ class Shipper:
             buffer_bytes=buffer_bytes,
             on_vdl=self._vdl_advanced,
             group_commit=GroupCommit(start, self._kick),
+            is_copy=is_copy,
         )
         self._timing = timing
         self._links: dict[NodeName, StorageLink] = {}
@@ -245,7 +246,7 @@ class Shipper:
 
     def _send_vdl_later(self) -> None:
         self._vdl_timer = asyncio.get_running_loop().call_later(
-            VDL_DELAY_S, self._send_vdl, self._outbox.buffer.end
+            self._timing.vdl_delay_s, self._send_vdl, self._outbox.buffer.end
         )
 
     def _send_vdl(self, end: Lsn) -> None:

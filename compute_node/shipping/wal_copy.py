@@ -11,18 +11,20 @@ from boreal.frames import MAX_APPEND_BYTES
 from boreal.quorum import DurabilityTracker, Lineage, QuorumRule
 from boreal.rpc.generated import control_pb2
 from boreal.types import Lsn, NodeName, VolumeId, format_lsn
-from compute_node.shipping.link import LinkState
+from compute_node.shipping.link import LinkState, LinkTiming
 from compute_node.shipping.shipper import Shipper, storage_addresses
+from compute_node.shipping.wal_buffer import WalBuffer
 
 EVERY_NODE = QuorumRule(copies=6, write=6, read=1)
 """Creating a volume takes all nodes, because a node cannot get base pages from its peers' WAL."""
 
 _IN_FLIGHT_BYTES: Final = 8 * 1024 * 1024
-"""An exact limit. A node that is ahead takes nothing until the copy has reached its SCL, so a copy
-that resumes must get as far as the one before it without any acknowledgement."""
 _BUFFER_BYTES: Final = 32 * 1024 * 1024
 """More than is in flight, so that the slower nodes need not catch up from their peers."""
 _INITIAL_TIMEOUT_S: Final = 300
+_TIMING: Final = LinkTiming(contact_interval_s=1.5, vdl_delay_s=0.06)
+"""A copy has no lease to renew; the nodes only poll their peers after 2 s of silence. The VDL goes
+with the next batch from another region, if there is one."""
 
 
 class WalCopy:
@@ -46,6 +48,7 @@ class WalCopy:
         self._shipper: Shipper | None = None
         self._shipping: asyncio.Task[None] | None = None
         self._changed = asyncio.Event()
+        self._pgmrpl = Lsn(0)
         self.end = start
         """The LSN of the next byte to append. Read only."""
         self.vdl = start
@@ -74,6 +77,13 @@ class WalCopy:
         return self._shipper.held_everywhere if self._shipper else None
 
     @property
+    def buffer(self) -> WalBuffer:
+        """The recent WAL, after the first `append`. A longer lineage replaces it. Read only."""
+        if self._shipper is None:
+            raise Internal(f"nothing was appended to volume {self._volume} yet")
+        return self._shipper.buffer
+
+    @property
     def unconnected(self) -> list[NodeName]:
         """The nodes that take no WAL at this moment."""
         links = self._shipper.links if self._shipper else ()
@@ -82,6 +92,7 @@ class WalCopy:
 
     def set_pgmrpl(self, lsn: Lsn) -> None:
         """See `Shipper.set_pgmrpl`."""
+        self._pgmrpl = lsn
         if self._shipper is not None:
             self._shipper.set_pgmrpl(lsn)
 
@@ -101,8 +112,9 @@ class WalCopy:
     async def _adopt(self, lineage: Lineage) -> Shipper:
         """Go on under a longer lineage. A shipper has one epoch, so it is replaced."""
         known = self._lineage.entries if self._lineage else ()
-        if lineage.entries[: len(known)] != known:
-            raise Internal(f"{lineage} does not continue {self._lineage}")
+        added = lineage.entries[len(known) :] if known else ()
+        if lineage.entries[: len(known)] != known or any(new.start < self.end for new in added):
+            raise Internal(f"{lineage} does not continue {self._lineage} at {format_lsn(self.end)}")
         await self.wait_durable(self.end)
         await self.close()
         self._lineage = lineage
@@ -114,7 +126,10 @@ class WalCopy:
             members=self._members,
             on_vdl=self._on_vdl,
             buffer_bytes=_BUFFER_BYTES,
+            timing=_TIMING,
+            is_copy=True,
         )
+        self._shipper.set_pgmrpl(self._pgmrpl)
         self._shipping = asyncio.create_task(self._shipper.run())
         self._shipping.add_done_callback(lambda _: self._changed.set())
         return self._shipper

@@ -44,7 +44,8 @@ def view_log(positions: Mapping[NodeName, SegmentPosition]) -> LogView:
             answered=len(positions),
             needed=SIX_WAY.read,
         )
-    newest = max(positions.values(), key=lambda position: position.state.position)
+    # A replica volume adopts a lineage before it has the WAL, which leaves its position as it was.
+    newest = max(positions.values(), key=lambda p: (p.state.position, p.state.lineage.last.epoch))
     lineage = newest.state.lineage
     states = {name: p.state for name, p in positions.items() if p.state.lineage == lineage}
     return LogView(

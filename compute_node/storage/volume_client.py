@@ -450,13 +450,23 @@ class VolumeClient:
         )
 
     async def put_contents(self, contents: Mapping[bytes, bytes]) -> None:
-        """Store contents by their hashes on every node, ahead of a bundle too large for memory."""
+        """Store contents by their hashes, ahead of a bundle too large for memory.
+
+        Waits for every node; a write quorum must succeed.
+        """
 
         async def put(node: StorageClient) -> None:
             for sha256 in await node.find_missing(self._on, contents):
                 await node.put_content(self._on, sha256, contents[sha256])
 
-        await self._ask_all("PutContent", put, needed=self._rule.copies)
+        await self._ask_all("PutContent", put, needed=self._rule.write)
+
+    async def missing_contents(self, hashes: Sequence[bytes]) -> list[frozenset[bytes]]:
+        """For each node that answers, at least a write quorum: which of these contents it lacks."""
+        answers = await self._ask_all(
+            "FindMissing", lambda node: node.find_missing(self._on, hashes), needed=self._rule.write
+        )
+        return list(answers.values())
 
     async def latest_bundle(self, max_end: Lsn = ANY_END) -> BundleManifest:
         """The newest bundle that ends at or below `max_end`; NoBundle if there is none.

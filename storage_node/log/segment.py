@@ -483,8 +483,8 @@ class Segment:
         if not append_bytes:
             return 0.0
         lag_bytes = self.index_lag_bytes
-        # Waiting does not help an index that has stopped.
-        if lag_bytes <= pressure.soft_bytes or self.shared.failure:
+        # Waiting does not help an index that has stopped, or whose base image is still arriving.
+        if lag_bytes <= pressure.soft_bytes or self.shared.failure or not self.shared.indexed:
             return 0.0
         return pressure.delay_s(lag_bytes, append_bytes)
 

@@ -10,6 +10,7 @@ import asyncio
 import signal
 import time
 from collections.abc import AsyncIterator
+from contextlib import closing
 from pathlib import Path
 
 import psutil
@@ -120,6 +121,11 @@ async def test_acks_wait_while_the_index_lags_and_no_longer(
             at, _ = await timed(stream, client, START, MIB)
             await until_not_held(stream, client, at, 0)
             at, _ = await timed(stream, client, at, MIB)  # from here on the lag is at its most
+            # There is no index to wait for until the base image is complete.
+            await until_not_held(stream, client, at, 1)
+            at = Lsn((await client.position(1)).scl)
+            with closing(SharedState(node.shared)) as shared:
+                shared.indexed = START
             waited = [(await timed(stream, client, at + n, 1))[1] for n in range(5)]
             at = Lsn(at + 5)
             assert min(waited) >= HELD_S
@@ -148,6 +154,7 @@ async def test_an_index_that_stopped_for_good_causes_no_backpressure(node: Laggi
         for _ in range(3):
             at, _ = await timed(stream, client, at, MIB)
         shared = SharedState(node.shared)
+        shared.indexed = START
         shared.failure = "met a record it must not pass"
         await until_not_held(stream, client, at, 1)
         shared.close()

@@ -1,0 +1,1 @@
+"""The data path between regions: global clusters and snapshot copies (proto/region_data.proto)."""

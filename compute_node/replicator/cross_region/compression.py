@@ -1,0 +1,51 @@
+"""The compression of one call's messages. They share a context, so small ones compress well."""
+
+from __future__ import annotations
+
+import sys
+from typing import Final
+
+from boreal.errors import CorruptData
+from boreal.rpc.generated.region_data_pb2 import Compressed
+
+if sys.version_info >= (3, 14):
+    from compression import zstd
+else:
+    from backports import zstd
+
+MAX_MESSAGE_BYTES: Final = 2 * 1024 * 1024
+_LEVEL: Final = 1
+_MAX_WINDOW_LOG: Final = 23
+"""Bounds the memory that a sender can make the receiver take."""
+
+
+class Compressor:
+    """The sender's side."""
+
+    def __init__(self) -> None:
+        self._zstd = zstd.ZstdCompressor(_LEVEL)
+
+    def compress(self, data: bytes) -> Compressed:
+        """The next message, which can be decompressed without any later one."""
+        packed = self._zstd.compress(data, zstd.ZstdCompressor.FLUSH_BLOCK)
+        return Compressed(data=packed, size_bytes=len(data))
+
+
+class Decompressor:
+    """The receiver's side."""
+
+    def __init__(self) -> None:
+        options = {int(zstd.DecompressionParameter.window_log_max): _MAX_WINDOW_LOG}
+        self._zstd = zstd.ZstdDecompressor(options=options)
+
+    def decompress(self, message: Compressed) -> bytes:
+        """The content of the next message. CorruptData."""
+        if message.size_bytes > MAX_MESSAGE_BYTES:
+            raise CorruptData(f"another region sent a message of {message.size_bytes:,} bytes")
+        try:
+            data = self._zstd.decompress(message.data, message.size_bytes + 1)
+        except (zstd.ZstdError, EOFError) as error:
+            raise CorruptData(f"another region's data does not decompress: {error}") from error
+        if len(data) != message.size_bytes:
+            raise CorruptData("another region's data does not have the size that it states")
+        return data

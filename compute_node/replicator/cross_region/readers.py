@@ -1,0 +1,93 @@
+"""A secondary's readers: their streams of WAL (Compute.Follow), and what they hold back."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import AsyncIterator, Callable, Collection, Iterator
+from contextlib import contextmanager
+from typing import Final, NamedTuple
+
+from boreal.errors import NotWriter
+from boreal.rpc.generated.compute_pb2 import FollowerReport, LogPiece
+from boreal.types import Lsn
+from compute_node.engines.postgres.walsender.publisher import REPORT_TTL_S, Publisher
+from compute_node.replicator.replica_volume import ReplicaVolume
+
+_FIRST_REPORTS_S: Final = 10.0
+"""How long the xmin is unknown while a listed reader has not reported."""
+
+
+class _Report(NamedTuple):
+    gc_horizon: Lsn
+    oldest_xmin: int
+    at: float
+
+
+class Readers:
+    """The readers of one volume. Their reports outlast a change of the primary."""
+
+    def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
+        self.listed: Collection[str] = ()
+        """MemberTask.readers."""
+        self._clock = clock
+        self._began_at = clock()
+        self._reports: dict[str, _Report] = {}
+        self._publisher: Publisher | None = None
+
+    @contextmanager
+    def publishing(self, replica: ReplicaVolume) -> Iterator[Callable[[Lsn], None]]:
+        """Serve the WAL that `replica` gets from now on. Yields the function that takes its VDL.
+
+        The publisher reads only the WAL's framing, which is PostgreSQL's for every engine.
+        """
+        storage = replica.storage
+        publisher = Publisher(storage.volume, storage.epoch, replica.end, replica.buffer)
+        self._publisher = publisher
+        try:
+            yield publisher.durable
+        finally:
+            publisher.close()
+
+    def follow(
+        self, first: FollowerReport, later: AsyncIterator[FollowerReport]
+    ) -> AsyncIterator[LogPiece]:
+        """Serve one call. NotWriter while no WAL is appended: readers then read from storage."""
+        if self._publisher is None:
+            raise NotWriter("this region's replicator does not follow the primary at the moment")
+        return self._publisher.follow(self._recorded(first, later))
+
+    def record(self, instance: str, report: FollowerReport) -> None:
+        """Take a reader's report."""
+        self._reports[instance] = _Report(Lsn(report.floor_lsn), report.oldest_xmin, self._clock())
+
+    def gc_horizon(self) -> Lsn | None:
+        """No reader requests a page below it; None without readers, 0 while one is unknown."""
+        oldest = self._clock() - REPORT_TTL_S
+        self._reports = {
+            name: report
+            for name, report in self._reports.items()
+            if report.at >= oldest or name in self.listed
+        }
+        if self._is_one_unknown():
+            return Lsn(0)
+        return min((report.gc_horizon for report in self._reports.values()), default=None)
+
+    def oldest_xmin(self) -> int | None:
+        """The oldest xmin of the readers that report; 0: none. None: not known yet."""
+        now = self._clock()
+        if now - self._began_at < _FIRST_REPORTS_S and self._is_one_unknown():
+            return None
+        recent = (report for report in self._reports.values() if now - report.at <= REPORT_TTL_S)
+        return min((report.oldest_xmin for report in recent if report.oldest_xmin), default=0)
+
+    def _is_one_unknown(self) -> bool:
+        return any(name not in self._reports for name in self.listed)
+
+    async def _recorded(
+        self, first: FollowerReport, later: AsyncIterator[FollowerReport]
+    ) -> AsyncIterator[FollowerReport]:
+        self.record(first.instance, first)
+        yield first
+        async for report in later:
+            self.record(first.instance, report)
+            yield report

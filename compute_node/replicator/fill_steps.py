@@ -1,0 +1,70 @@
+"""What a restore and a copy from another region share: retries, progress and the final report."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import Final, NoReturn, TypeVar
+
+from boreal.errors import BorealError, DiskFull, Failed
+from boreal.observability import logs
+from boreal.rpc.edge import calling, volume_ref
+from boreal.rpc.generated import control_pb2
+from compute_node.replicator.replica_job import ReplicaJob
+from compute_node.replicator.replica_volume import ReplicaVolume
+
+_FIRST_RETRY_S: Final = 0.25
+_MAX_RETRY_S: Final = 5.0
+_WATCH_S: Final = 1.0
+_REPORT_S: Final = 10.0
+
+_T = TypeVar("_T")
+
+_log = logs.Log()
+
+
+async def retry(job: ReplicaJob, step: Callable[[], Awaitable[_T]]) -> _T:
+    """Repeat `step` until it succeeds, and report why it does not. Raises no retryable error."""
+    pause_s, state = _FIRST_RETRY_S, job.state
+    while True:
+        try:
+            result = await step()
+        except DiskFull as error:
+            # Another attempt would fill the disk again, which other clusters write to.
+            raise Failed(f"{error.message}. Make room, and try again") from error
+        except BorealError as error:
+            if not error.retryable:
+                raise
+            if error.message != state.error:
+                name = job.task.spec.name
+                _log.warning("a replica volume waits", cluster=name, why=error.message)
+            state.error = error.message
+        else:
+            state.error = ""
+            return result
+        await asyncio.sleep(pause_s)
+        pause_s = min(2 * pause_s, _MAX_RETRY_S)
+
+
+async def watch(job: ReplicaJob, volume: ReplicaVolume) -> NoReturn:
+    """Follow the nodes' addresses, and report which nodes the volume waits for."""
+    state, before = job.state, ""
+    while True:
+        await asyncio.sleep(_WATCH_S)
+        await volume.set_members(job.context.members)
+        now = volume.waiting_for
+        if now and before:  # not a reconnect that takes a moment
+            state.error = now
+        elif before and state.error == before:
+            state.error = ""
+        before = now
+
+
+async def report_created(
+    job: ReplicaJob, volume: ReplicaVolume, request: control_pb2.VolumeCreatedRequest
+) -> None:
+    """Hand the volume to the control plane. `request` needs no volume and no cluster."""
+    request.volume.CopyFrom(volume_ref(volume.storage.volume, volume.storage.epoch))
+    request.cluster = job.task.spec.name
+    with calling("the control plane", "VolumeCreated"):
+        await job.context.control.VolumeCreated(request, timeout=_REPORT_S)
