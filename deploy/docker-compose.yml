@@ -75,7 +75,7 @@ x-compute-environment: &compute-environment
   BOREAL_KNOWN_AS: >-
     localhost:${BOREAL_WRITER_PORT:-54320} 127.0.0.1:${BOREAL_WRITER_PORT:-54320}
     localhost:${BOREAL_READER_PORT:-54321} 127.0.0.1:${BOREAL_READER_PORT:-54321}
-    127.0.16.128:${BOREAL_WRITER_PORT:-54320}
+    127.0.16.128:${BOREAL_WRITER_PORT:-54320} 127.0.16.127:${BOREAL_WRITER_PORT:-54320}
 
 services:
   control:
@@ -85,6 +85,9 @@ services:
     environment:
       BOREAL_TLS_DIR: /etc/boreal/tls
       BOREAL_ENGINE: ${BOREAL_ENGINE:-postgres}
+      # Both count only at the first start. `make compose-global-up` sets them.
+      BOREAL_REGION:
+      BOREAL_SECONDARY_OF:
       BOREAL_PORT: "7000"
       BOREAL_METRICS_PORT: "9101"
     restart: always
@@ -104,6 +107,7 @@ services:
       BOREAL_TLS_DIR: /etc/boreal/tls
       BOREAL_WRITER_PORT: "5432"
       BOREAL_READER_PORT: "5433"
+      BOREAL_GLOBAL_PORT: "5434"
       BOREAL_HEALTH_PORT: "7200"
       BOREAL_METRICS_PORT: "9101"
     restart: always
@@ -111,8 +115,9 @@ services:
     ports:
       - "127.0.0.1:${BOREAL_WRITER_PORT:-54320}:5432"
       - "127.0.0.1:${BOREAL_READER_PORT:-54321}:5433"
-      # AWS has one port for both endpoints.
+      # AWS has one port for all endpoints: these are the reader's and the global one.
       - "127.0.16.128:${BOREAL_WRITER_PORT:-54320}:5433"
+      - "127.0.16.127:${BOREAL_WRITER_PORT:-54320}:5434"
     volumes:
       - handover:/var/lib/boreal/handover
       - ${BOREAL_SECRETS:-./secrets}/tls/endpoints:/etc/boreal/tls:ro
@@ -230,6 +235,7 @@ services:
     environment:
       BOREAL_CONTROL: ${BOREAL_PREFIX-}control:7000
       BOREAL_TLS_DIR: /etc/boreal/tls
+      BOREAL_REGION:
       BOREAL_PORT: "7300"
       BOREAL_METRICS_PORT: "9101"
       BOREAL_ACCESS_KEYS: /etc/boreal/access-keys.json
@@ -257,6 +263,10 @@ services:
       BOREAL_CONTROL: ${BOREAL_PREFIX-}control:7000
       BOREAL_TLS_DIR: /etc/boreal/tls
       BOREAL_PORT: "7400"
+      # Open only while the region has links, and not published.
+      BOREAL_REGION_LISTEN: 0.0.0.0:7500
+      BOREAL_REGION_ADDRESS: ${BOREAL_PREFIX-}replicator:7500
+      BOREAL_ENDPOINT: ${BOREAL_PREFIX-}endpoints:5432
       BOREAL_METRICS_PORT: "9101"
       BOREAL_MASTER_KEY: /etc/boreal/master.key
       BOREAL_ENCRYPT_ON_REQUEST: "true"
@@ -283,6 +293,7 @@ services:
     volumes:
       - replicator:/var/lib/boreal/data
       - ${BOREAL_SECRETS:-./secrets}/master.key:/etc/boreal/master.key:ro
+      - ${BOREAL_SECRETS:-./secrets}/master-password:/etc/boreal/master-password:ro
       - ${BOREAL_SECRETS:-./secrets}/tls/replicator:/etc/boreal/tls:ro
     healthcheck: *healthcheck
 

@@ -15,6 +15,7 @@ def described(entry: CatalogEntry, before: Object, now: datetime) -> Object:
     serving = [each.name for each in state.instances if each.serving]
     writer = state.writer if state.writer in serving else ""
     wanted = len(staying_instances(spec))
+    secondary = state.HasField("membership") and not state.membership.primary
     if spec.deleting:
         reason, message = "Deleting", "its instances are being stopped"
     elif state.restore.failed:
@@ -24,16 +25,21 @@ def described(entry: CatalogEntry, before: Object, now: datetime) -> Object:
         message = _progress(state.restore)
     elif writer:
         reason, message = "Serving", f"{writer} takes writes"
+    elif secondary and serving:
+        reason, message = (
+            "Serving",
+            f"read-only; the primary is in {state.membership.primary_region}",
+        )
     elif spec.power != ClusterSpec.RUNNING:
         reason, message = "Stopped", "`aws rds start-db-cluster` starts it"
     elif not wanted:
         reason, message = "Resting", "it has no instances; set `instances` to have it serve"
     else:
-        reason, message = "Starting", "no instance takes writes yet"
+        reason, message = "Starting", f"no instance takes {'reads' if secondary else 'writes'} yet"
     return {
         "engine": spec.engine,
         "writer": writer,
-        "readers": f"{len(serving) - bool(writer)}/{max(wanted - 1, 0)}",
+        "readers": f"{len(serving) - bool(writer)}/{wanted if secondary else max(wanted - 1, 0)}",
         "instances": len(serving),
         "selector": f"{CLUSTER_LABEL}={spec.name},{COMPONENT_LABEL}=compute",
         "backup": _backup(state.backup),

@@ -158,6 +158,13 @@ def _read_password(path: Path | None) -> str:
     help="How other regions reach the replication port.  [default: --region-listen]",
 )
 @click.option(
+    "--endpoint",
+    metavar="HOST:PORT",
+    default="",
+    help="The first cluster's writer endpoint, for other regions' global endpoints. Needed only if "
+    "the control plane has no runtime.",
+)
+@click.option(
     "--password-file",
     type=click.Path(path_type=Path, dir_okay=False),
     help="With --region-listen: holds the master user's password, which secondaries need.",

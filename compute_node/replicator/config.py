@@ -32,6 +32,8 @@ class ReplicatorConfig:
     """HOST:PORT of the replication port; empty: there is none."""
     region_address: str = ""
     """HOST:PORT by which other regions reach that port."""
+    endpoint: str = ""
+    """HOST:PORT of the first cluster's writer endpoint, if no runtime places it."""
     master_password: str = field(default="", repr=False)
     """The fleet's, which secondaries in other regions need."""
 

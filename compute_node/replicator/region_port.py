@@ -110,7 +110,8 @@ class _Service(region_port_pb2_grpc.RegionPortServicer):
         context: _Call,  # noqa: ARG002
     ) -> AsyncIterator[region_port_pb2.TunnelFrame]:
         """Carry a client's connection to the writer endpoint of a primary."""
-        frames = tunnel.to_writer(self._context.links, caller(), request_iterator)
+        links, config = self._context.links, self._context.config
+        frames = tunnel.to_writer(links, config.endpoint, caller(), request_iterator)
         async with aclosing(frames):
             async for frame in frames:
                 yield frame

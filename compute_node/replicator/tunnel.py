@@ -13,6 +13,7 @@ from contextlib import aclosing, suppress
 from typing import Final
 
 from boreal.errors import MalformedRequest, NotWriter, Unreachable
+from boreal.names import FIRST
 from boreal.rpc.generated.region_port_pb2 import TunnelFrame
 from boreal.rpc.generated.region_port_pb2_grpc import RegionPortStub
 from boreal.rpc.tunnel import FRAME_BYTES, exchange
@@ -38,13 +39,15 @@ async def to_primary(
 
 
 async def to_writer(
-    links: Links, caller: str, frames: AsyncIterator[TunnelFrame]
+    links: Links, first_endpoint: str, caller: str, frames: AsyncIterator[TunnelFrame]
 ) -> AsyncGenerator[TunnelFrame, None]:
     """RegionPort.Connect. It ends when the primary moves, or `caller` is no member any more."""
     uid = await _opening(frames)
     if not _admits(links, uid, caller):
         raise NotWriter(f"{links.region} has no primary with a secondary in {caller}")
-    reader, writer = await _connect(links.members[uid].writer_endpoint)
+    member = links.members[uid]
+    fallback = first_endpoint if member.spec.name == FIRST else ""
+    reader, writer = await _connect(member.writer_endpoint or fallback)
 
     async def send() -> None:
         with suppress(OSError, RuntimeError):  # the server has gone, which `reader` reports
@@ -88,7 +91,7 @@ def _admits(links: Links, uid: str, caller: str) -> bool:
 async def _connect(endpoint: str) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
     host, _, port = endpoint.rpartition(":")
     if not port.isdigit():
-        raise Unreachable("the primary's control plane does not know its writer endpoint")
+        raise Unreachable("the primary has no endpoints, or its replicator lacks --endpoint")
     try:
         async with asyncio.timeout(_CONNECT_S):
             reader, writer = await asyncio.open_connection(host_for(host), port, limit=FRAME_BYTES)

@@ -27,11 +27,17 @@ from control_plane.runtime.docker_api import Json, PortTaken
 
 # As in the compose file and the image.
 _COMPOSE_INSTANCES: Final = 3
-_WRITER_PORT, _READER_PORT = 5432, 5433
+_WRITER_PORT, _READER_PORT, _GLOBAL_PORT = 5432, 5433, 5434
 _DATA_DIR: Final = "/var/lib/boreal/data"
 _HANDOVER_DIR: Final = Path("/var/lib/boreal/handover")
 
 _HOSTS: Final = Hosts()
+_PUBLISHED: Final = {
+    _WRITER_PORT: _HOSTS.writer,
+    _READER_PORT: _HOSTS.reader,
+    _GLOBAL_PORT: _HOSTS.global_writer,
+}
+"""The address at which each port of a cluster's endpoints is published."""
 _PORT_OFFSET: Final = 10
 """Further clusters get ports from this far above the first cluster's."""
 _LAST_PORT: Final = 65_535
@@ -150,6 +156,7 @@ class DockerRuntime(Runtime):
         placement = Placement(
             writer_host=_HOSTS.writer,
             reader_host=_HOSTS.reader,
+            global_host=_HOSTS.global_writer,
             port=self._ports[FIRST] if first else spec.port,
             reader_port=self._reader_port if first else 0,
             internal_endpoint=f"{endpoints}:{_WRITER_PORT}",
@@ -183,7 +190,7 @@ class DockerRuntime(Runtime):
             await self._remove(old)
         published = {
             f"{inside}/tcp": [{"HostIp": host, "HostPort": str(port)}]
-            for inside, host in ((_WRITER_PORT, _HOSTS.writer), (_READER_PORT, _HOSTS.reader))
+            for inside, host in _PUBLISHED.items()
         }
         command = ["control_plane.endpoints", f"--cluster={spec.name}"]
         labels = {"boreal.port": str(port)}
@@ -216,7 +223,7 @@ class DockerRuntime(Runtime):
         ]
         if spec.name != FIRST:  # otherwise the environment of db-1 is right
             _handover_dir(spec).mkdir(exist_ok=True)
-            hosts = ("localhost", _HOSTS.writer, _HOSTS.reader)
+            hosts = ("localhost", *_PUBLISHED.values())
             command += [
                 f"--cluster={spec.name}",
                 f"--engine={spec.engine}",

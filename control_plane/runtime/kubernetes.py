@@ -161,6 +161,8 @@ class KubernetesRuntime(Runtime):
             port=port,
             internal_endpoint=f"{writer}.{domain}:{port}",
         )
+        if (name := build.service_name(spec.name, "global")) in listing.objects["Service"]:
+            placement.global_host = f"{name}.{domain}"
         started, pods = listing.started(spec.name), listing.pods(spec.name)
         for each in spec.instances:
             if each.name in started and not each.external:

@@ -43,7 +43,7 @@ def shared_name(cluster: str) -> str:
 
 
 def service_name(cluster: str, role: str) -> str:
-    """The name of the `writer` or `reader` Service."""
+    """The name of the `writer`, `reader` or `global` Service."""
     return f"{'boreal' if cluster == FIRST else cluster}-{role}"
 
 
@@ -138,6 +138,12 @@ def dedicated_statefulset(spec: ClusterSpec, first: Object, instance: InstanceSp
     return made
 
 
+def roles(first: Object) -> tuple[str, ...]:
+    """The Services of a cluster, by the first one's endpoints. See deploy/k8s/global."""
+    ports = {port["name"] for port in container(first)["ports"]}
+    return ("writer", "reader", *({"global"} & ports))
+
+
 def endpoints(spec: ClusterSpec, first: Object, service: Callable[[str], Object]) -> list[Object]:
     """The endpoints' Deployment and Services. `service` finds the first cluster's by name."""
     deployment = _workload("Deployment", f"{spec.name}-endpoints", spec, first)
@@ -145,7 +151,7 @@ def endpoints(spec: ClusterSpec, first: Object, service: Callable[[str], Object]
     # The first cluster's Services select by this label, and must not lead here.
     deployment["spec"]["template"]["metadata"]["labels"][NAME_LABEL] = "boreal-cluster"
     made = [deployment]
-    for role in ("writer", "reader"):
+    for role in roles(first):
         model = service(service_name(FIRST, role))
         ports = [
             {key: port[key] for key in ("name", "port", "targetPort")}

@@ -17,7 +17,7 @@ fi
 directory=$1
 shift
 names=()
-for service in boreal-writer boreal-reader; do
+for service in boreal-writer boreal-reader boreal-global; do
   names+=("$service" "$service.boreal" "$service.boreal.svc" "$service.boreal.svc.cluster.local")
 done
 # Those of further clusters, each with Services of its own.

@@ -8,7 +8,14 @@ from pathlib import Path
 import pytest
 
 from tests.deploy.composed import building_images
-from tests.deploy.manifests import DEPLOY, SECRETS, Manifests, certificate_files, render
+from tests.deploy.manifests import (
+    DEPLOY,
+    SECRETS,
+    Manifests,
+    certificate_files,
+    render,
+    render_with,
+)
 
 
 @pytest.fixture(scope="session")
@@ -33,6 +40,12 @@ def kind_overlay(tmp_path_factory: pytest.TempPathFactory) -> Path:
 def manifests(kind_overlay: Path) -> Manifests:
     """The overlay for kind: all of the base, and what it adds."""
     return render(kind_overlay)
+
+
+@pytest.fixture(scope="session")
+def in_region(kind_overlay):
+    """The same with the component `global`."""
+    return render_with(kind_overlay, "global")
 
 
 @pytest.fixture(scope="session")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shutil
 import subprocess
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
@@ -37,6 +38,14 @@ def render(folder: Path) -> Manifests:
     """Build a kustomization with the real kustomize. Warnings are errors."""
     output = _run(program("kubectl"), "kustomize", str(folder))
     return Manifests([each for each in yaml.safe_load_all(output) if each])
+
+
+def render_with(overlay: Path, component: str) -> Manifests:
+    """Build a copy of an overlay that has one more component."""
+    copy = shutil.copytree(overlay, overlay.with_name(f"with-{component}"))
+    file, more = copy / "kustomization.yaml", f"components:\n  - ../../{component}\n"
+    file.write_text(file.read_text().replace("components:\n", more))
+    return render(copy)
 
 
 def _run(*command: str) -> str:

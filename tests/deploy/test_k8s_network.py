@@ -46,6 +46,14 @@ FLOWS = {
     ("etcd", "etcd", 2380),
 }
 """Every flow within the namespace: source, target, port."""
+REGION_FLOWS = {
+    ("replicator", "compute", 7101),  # a primary's WAL
+    ("compute", "replicator", 7400),  # a secondary's readers follow
+    ("endpoints", "replicator", 7400),  # the tunnel begins
+    ("replicator", "endpoints", 5432),  # and ends
+    ("replicator", "replicator", 7500),
+}
+"""Those that the component `global` adds."""
 
 Party = tuple[Mapping[str, str], Mapping[str, str]]
 """The labels of a pod, and of its namespace."""
@@ -129,11 +137,16 @@ def network(manifests: Manifests) -> Network:
     return Network(manifests)
 
 
-def test_every_flow_there_is_and_no_other(manifests: Manifests, network: Network) -> None:
+@pytest.mark.parametrize(
+    ("which", "flows"), [("manifests", FLOWS), ("in_region", FLOWS | REGION_FLOWS)]
+)
+def test_every_flow_there_is_and_no_other(request, which, flows) -> None:
+    manifests = request.getfixturevalue(which)
+    network = Network(manifests)
     components = ("control", "storage", "compute", "endpoints", "aws", "replicator")
     for source, target in product(components, repeat=2):
         for port in set(manifests.one(target).ports.values()) - METRICS:
-            expected = (source, target, port) in FLOWS
+            expected = (source, target, port) in flows
             allowed = network.allows(network.party(source), network.party(target), port)
             assert allowed == expected, (source, target, port)
 
@@ -149,6 +162,15 @@ def test_clients_reach_the_endpoints_and_awss_api_only(
     for component in ("control", "storage", "compute", "replicator"):
         for port in set(manifests.one(component).ports.values()) - METRICS:
             assert not network.allows(who, network.party(component), port), (component, port)
+
+
+def test_other_regions_reach_the_replication_port_only(in_region) -> None:
+    network = Network(in_region)
+    replicator = network.party("replicator")
+    assert network.allows(STRANGER, replicator, 7500)
+    assert network.allows(replicator, STRANGER, 7500)
+    assert not network.allows(STRANGER, replicator, 7400)
+    assert network.allows(STRANGER, network.party("endpoints"), 5434)
 
 
 def test_metrics_are_for_the_monitoring_namespace(manifests: Manifests, network: Network) -> None:

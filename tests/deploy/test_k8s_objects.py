@@ -5,7 +5,6 @@ server: tests/kubernetes.)
 """
 
 import json
-import shutil
 
 import kubernetes_validate
 import pytest
@@ -13,7 +12,7 @@ import pytest
 from boreal.kubernetes_api import ATTRIBUTE
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, InstanceSize, InstanceSpec
 from control_plane.runtime import kubernetes_objects as build
-from tests.deploy.manifests import Manifests, matches, render
+from tests.deploy.manifests import Manifests, matches, render_with
 
 OPTIONS = {
     "settings": {"app.text": "$user $(BOREAL_NAME) $$ a=b", "work_mem": "64MB"},
@@ -31,10 +30,7 @@ def made(manifests):
 @pytest.fixture(scope="module")
 def with_mysql(kind_overlay):
     """The manifests with the component `mysql`."""
-    overlay = shutil.copytree(kind_overlay, kind_overlay.with_name("with-mysql"))
-    file = overlay / "kustomization.yaml"
-    file.write_text(file.read_text().replace("components:\n", "components:\n  - ../../mysql\n"))
-    return render(overlay)
+    return render_with(kind_overlay, "mysql")
 
 
 def objects_of(spec, manifests):
@@ -123,3 +119,15 @@ def test_a_cluster_has_its_own_engine_whichever_the_first_has(manifests, with_my
             assert pod.environment.get("BOREAL_ENGINE", "postgres") == engine
             assert len(pod.environment) == len(pod.container["env"])
         assert sql_ports(made) == [(engine, port)] * 2
+
+
+def test_in_a_region_every_cluster_has_a_global_endpoint(in_region):
+    for objects in (in_region, objects_of(SPEC, in_region)):
+        (service,) = [name for name in objects.of_kind("Service") if name.endswith("-global")]
+        (port,) = objects.of_kind("Service")[service]["spec"]["ports"]
+        assert objects.behind(service)
+        for pod in objects.behind(service):
+            assert f"--global-port={pod.ports[port['targetPort']]}" in pod.arguments
+    for each in in_region.objects:
+        if "global" in each["metadata"]["name"] or "replicat" in each["metadata"]["name"]:
+            kubernetes_validate.validate(each, "1.35", strict=True)

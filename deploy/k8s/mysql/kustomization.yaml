@@ -12,7 +12,7 @@ patches:
         value: {name: BOREAL_ENGINE, value: mysql}
   - target:
       kind: Service
-      name: boreal-writer|boreal-reader
+      name: boreal-writer|boreal-reader|boreal-global
     patch: |-
       - {op: replace, path: /spec/ports/0/name, value: mysql}
       - {op: replace, path: /spec/ports/0/port, value: 3306}
