@@ -249,6 +249,16 @@ def test_processes_take_their_command_lines(
             assert options["encrypt_on_request"]
 
 
+def test_a_regions_replicator_has_its_port_and_the_password(in_region, mounted, monkeypatch):
+    pod = in_region.one("replicator")
+    options = _parsed(pod, mounted, monkeypatch)
+    assert options["region_listen"] == f"0.0.0.0:{pod.ports['replication']}"
+    mounts = {mounted / each["mountPath"].lstrip("/") for each in pod.container["volumeMounts"]}
+    assert options["password_file"] in mounts
+    told = {each.component for each in in_region.pods if "boreal-region" in str(each.container)}
+    assert told == {"control", "aws", "replicator"}
+
+
 def test_a_storage_node_without_a_zone_refuses_to_start(
     manifests: Manifests, mounted: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -145,3 +145,11 @@ def test_the_status_shows_which_instances_serve_and_since_when():
     assert (condition["status"], condition["lastTransitionTime"]) == ("True", later.isoformat())
     assert described(entry, after, later + timedelta(hours=1)) == after
     assert described(CatalogEntry(), after, later)["conditions"][0]["reason"] == "Resting"
+
+
+def test_a_secondary_serves_without_a_writer():
+    entry = CatalogEntry(spec={"instances": [{"name": "dev-db-1"}]})
+    entry.state.membership.primary_region = "us-east-1"
+    entry.state.instances.add(name="dev-db-1", serving=True)
+    status = described(entry, {}, NOW)
+    assert (status["readers"], status["conditions"][0]["reason"]) == ("1/1", "Serving")
