@@ -71,7 +71,7 @@ class ReplicaConnection:
                 return GtidSet.decode(
                     request[_GTIDS_AT + int.from_bytes(request[7:11], "little") :]
                 )
-            if request[0] == COMMAND.COM_REGISTER_SLAVE or request.startswith(b"\3SET @"):
+            if request[0] == COMMAND.COM_REGISTER_SLAVE or request.startswith(b"\3SET "):
                 self._send(_OK)
             elif value := _answer(request).encode():
                 self._send(b"\1", _COLUMN, _EOF, bytes((len(value),)) + value, _EOF)
