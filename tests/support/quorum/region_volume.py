@@ -49,6 +49,12 @@ class Volume:
         self.nodes = {name: Node(state, base.log, base.log) for name in NODES}
         self.durable = base.log
         """The longest log that any process took for durable here; readers may have shown it."""
+        self._durable_under = {epoch: base.log}
+
+    def durable_before(self, epoch: Epoch) -> Log:
+        """What a recovery must find. One that later epochs have overtaken lacks their records."""
+        earlier = (log for under, log in self._durable_under.items() if under < epoch)
+        return max(earlier, key=len, default=())
 
     def highest_promised(self, nodes: Sequence[NodeName]) -> Epoch:
         return max(self.nodes[name].state.promised for name in nodes)
@@ -62,11 +68,12 @@ class Volume:
                 node.state = answers[name] = node.state.fence(epoch)
         return answers
 
-    def note_durable(self, log: Log) -> None:
+    def note_durable(self, epoch: Epoch, log: Log) -> None:
         shorter, longer = sorted((log, self.durable), key=len)
         if not is_prefix(shorter, longer):
             raise Violation(f"one volume has two durable logs: {shorter} and {longer}")
         self.durable = longer
+        self._durable_under[epoch] = max(log, self._durable_under.get(epoch, ()), key=len)
 
 
 @dataclass(slots=True, kw_only=True)
@@ -94,7 +101,7 @@ class Appender:
         if vdl <= self.vdl or vdl < self.counts_from:
             return False
         self.vdl = vdl
-        self.volume.note_durable(self.log[:vdl])
+        self.volume.note_durable(self.lineage.last.epoch, self.log[:vdl])
         return True
 
     def _send(self, node: Node, most: int) -> None:
@@ -150,7 +157,7 @@ class Recovery:
             self.answers.clear()  # it can no longer read the log, and never gets further
             return
         log = source.log[:end]
-        if not is_prefix(self.volume.durable, log):
+        if not is_prefix(self.volume.durable_before(self.epoch), log):
             raise Violation(f"epoch {self.epoch} recovers without records that were durable")
         if not is_prefix(self.must_have, log):
             raise Violation(f"the switchover to epoch {self.epoch} lost acknowledged records")
