@@ -14,9 +14,10 @@ from rich.console import Console
 from boreal.errors import BadUsage, BorealError
 from boreal.names import ENGINE_TITLES
 from boreal_cli.common import Verbs
-from lab import artifacts, builtin_experiments, cluster_fixture, runner
+from lab import artifacts, builtin_experiments, cluster_fixture, region_runner, runner
 from lab.deployment_options import AGAINST, DeploymentOptions, deployment_options
 from lab.deployments import containers
+from lab.deployments.regions import GlobalDeployment
 from lab.display import Display
 from lab.result import VerdictStatus
 
@@ -83,8 +84,8 @@ def run(
     if report and len(names) * len(seeds) > 1:
         raise BadUsage("--report names one file, for one experiment; leave it out for several")
     experiments = [builtin_experiments.read(name, engine) for name in names]
-    for experiment in experiments if options.against != "local" else ():
-        containers.check(experiment)
+    for experiment in experiments:
+        options.check(experiment)
     (report.parent if report else _RESULTS).mkdir(parents=True, exist_ok=True)
     display = Display(Console())
     for left in cluster_fixture.undo_leftovers():
@@ -97,7 +98,11 @@ def run(
         with options.deployment(experiment, display) as deployment:
             for seed in seeds:
                 command = f"{_COMMAND} run {shlex.quote(name)} --seed {seed}{arguments}"
-                result = runner.run(experiment, seed, deployment, display, command)
+                result = (
+                    region_runner.run(experiment, seed, deployment, display, command)
+                    if isinstance(deployment, GlobalDeployment)
+                    else runner.run(experiment, seed, deployment, display, command)
+                )
                 display.verdicts(result)
                 page = report or _RESULTS / f"{experiment.name}{suffix}-{seed}.html"
                 for what, path in artifacts.save(

@@ -11,6 +11,7 @@ from lab.document import MAX_CHARACTERS, suggestion
 from lab.experiment import Experiment, WorkloadSpec, parse
 from lab.text_file import read_text
 from lab.workloads import KINDS
+from lab.workloads.group import workload
 
 _DIRECTORY = Path(__file__).with_name("experiments")
 _MAX_BYTES = 4 * MAX_CHARACTERS
@@ -45,7 +46,7 @@ def read(name: str, engine: str | None = None) -> Experiment:
     experiment = parse(content, source, path.stem, runner.VOCABULARY)
     loads = tuple(_with_file_located(load, path.parent) for load in experiment.loads)
     for load in loads:
-        runner.workload(load, seed=1)  # validates its options
+        workload(load, seed=1)  # validates its options
     experiment = replace(experiment, engine=engine or experiment.engine, loads=loads)
     if experiment.engine and (why := runner.unsupported(experiment, experiment.engine)):
         raise BadUsage(why)

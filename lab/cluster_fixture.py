@@ -7,10 +7,11 @@ import shutil
 import stat
 import tempfile
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 from boreal import locks
+from boreal.engines import POSTGRES, lookup
 from boreal.errors import BadUsage
 from boreal.local import cluster
 from boreal.local.cluster import ClusterConfig, where_option
@@ -20,12 +21,15 @@ from boreal.local.processes import LocalProcesses
 from boreal.names import CONTROL
 from boreal_cli.lifecycle import bring_up, take_down
 from boreal_cli.prepare import UpOptions
+from lab.deployments import regions_setup
 from lab.deployments.deployment import Deployment
 from lab.deployments.local import LocalDeployment
+from lab.deployments.regions import GlobalDeployment
 from lab.display import Display
 from lab.experiment import Experiment
 from lab.faults import network
 from lab.faults.journal import Journal
+from lab.regions_spec import RegionsSpec
 
 _PARENT_DIR = Path("/var/tmp")  # noqa: S108 - each directory in it is made by mkdtemp
 """On a real disk, unlike /tmp on many machines, and accessible to the servers' account."""
@@ -36,24 +40,53 @@ _LOCK = Path("run/experiment.lock")
 @contextmanager
 def temporary(experiment: Experiment, display: Display) -> Iterator[Deployment]:
     """A new cluster that is deleted afterwards."""
+    with _temporary_directory(display) as directory:
+        (port,) = free_ports(1)
+        parse = lookup(experiment.engine or POSTGRES).settings.parse
+        with display.waiting("starting a temporary cluster ..."):
+            options = UpOptions(
+                data_dir=directory,
+                postgres_port=port,
+                readers=experiment.readers,
+                engine=experiment.engine,
+                settings=parse(_settings(experiment)),
+            )
+            config = bring_up(options)
+        with _local(config, experiment, display) as deployment:
+            yield deployment
+
+
+@contextmanager
+def temporary_regions(
+    experiment: Experiment, spec: RegionsSpec, display: Display
+) -> Iterator[GlobalDeployment]:
+    """A new global cluster that is deleted afterwards."""
+    options = (
+        f"--engine={experiment.engine or POSTGRES}",
+        f"--readers={experiment.readers}",
+        *(f"--setting={each}" for each in _settings(experiment)),
+    )
+    with _temporary_directory(display) as directory, ExitStack() as stack:
+        with display.waiting(f"starting temporary fleets in {', '.join(spec.names)} ..."):
+            started = regions_setup.started(directory, spec, options, proxy=experiment.needs_proxy)
+            deployment = stack.enter_context(started)
+        yield deployment
+
+
+def _settings(experiment: Experiment) -> list[str]:
+    return [f"{name}={value}" for name, value in experiment.settings.items()]
+
+
+@contextmanager
+def _temporary_directory(display: Display) -> Iterator[Path]:
     directory = Path(tempfile.mkdtemp(prefix=_PREFIX, dir=_PARENT_DIR))
     with _exclusive(directory):
         try:
             directory.chmod(0o755)  # for the servers' account
-            (port,) = free_ports(1)
-            with display.waiting("starting a temporary cluster ..."):
-                options = UpOptions(
-                    data_dir=directory,
-                    postgres_port=port,
-                    readers=experiment.readers,
-                    engine=experiment.engine,
-                )
-                config = bring_up(options)
-            with _local(config, experiment, display) as deployment:
-                yield deployment
+            yield directory
         finally:
             with display.waiting("deleting the cluster ..."):
-                _discard(directory)
+                discard(directory)
 
 
 @contextmanager
@@ -155,14 +188,16 @@ def _is_ours(directory: Path) -> bool:
 def _discard_if_left(directory: Path) -> bool:
     try:
         with _exclusive(directory):
-            _discard(directory)
+            discard(directory)
     except BadUsage:  # its run is still going on
         return False
     return True
 
 
-def _discard(directory: Path) -> None:
-    """Kill all processes, frozen or not, and delete the directory."""
+def discard(directory: Path) -> None:
+    """Kill all processes, frozen or not, and delete the directory, with the regions in it."""
+    for region in regions_setup.directories(directory):
+        discard(region)
     processes = LocalProcesses(directory)
     # The control plane first: it would restart the others.
     for name in sorted(processes.names(), key=lambda name: name != CONTROL):

@@ -15,9 +15,11 @@ import click
 
 from boreal.errors import BadUsage
 from lab import cluster_fixture
+from lab.deployments import containers
 from lab.deployments.compose import Compose
 from lab.deployments.deployment import Deployment
 from lab.deployments.kubernetes import KIND_CONTEXT, KIND_ENDPOINT, Kubernetes
+from lab.deployments.regions import GlobalDeployment
 from lab.display import Display
 from lab.experiment import Experiment
 
@@ -57,10 +59,30 @@ class DeploymentOptions:
             return Kubernetes(self.context or KIND_CONTEXT, self.endpoint or KIND_ENDPOINT)
         return self.data_dir and self.data_dir.absolute()
 
+    def check(self, experiment: Experiment) -> None:
+        """BadUsage if the experiment cannot run there."""
+        if self.against == "local" and not self.data_dir:
+            return
+        option = "--data-dir" if self.data_dir else "--against"
+        if experiment.regions:
+            raise BadUsage(
+                f"{experiment.name} has `regions`: the lab makes their fleets and links itself, on "
+                f"this machine, in order to kill and cut them. Run it without {option}"
+            )
+        if experiment.settings:
+            raise BadUsage(
+                f"{experiment.name} has `settings`, and the lab does not change those of your "
+                f"cluster. Move them to `boreal settings`, or run it without {option}"
+            )
+        if not self.data_dir:
+            containers.check(experiment)
+
     def deployment(
         self, experiment: Experiment, display: Display
-    ) -> AbstractContextManager[Deployment]:
+    ) -> AbstractContextManager[Deployment | GlobalDeployment]:
         """A context in which the experiment has the cluster to itself."""
+        if experiment.regions:
+            return cluster_fixture.temporary_regions(experiment, experiment.regions, display)
         existing = self.existing
         if existing is None:
             return cluster_fixture.temporary(experiment, display)

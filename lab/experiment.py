@@ -8,13 +8,14 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
 from collections.abc import Set as AbstractSet
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from typing import Any
 
-from boreal.names import CONTROL, ENDPOINTS, ENGINE_TITLES, INSTANCE_NAMES, ZONES
-from lab.checkers import Expectation
+from boreal.names import CONTROL, ENDPOINTS, ENGINE_TITLES, INSTANCE_NAMES, REPLICATOR, ZONES
+from lab.checkers import Expectation, recovery_point
 from lab.document import Value, read, suggestion
+from lab.regions_spec import PRIMARY, SECONDARY, RegionsSpec, parse_regions
 
 MAX_READERS = 5
 MAX_CLIENTS = 200
@@ -27,6 +28,8 @@ MIN_REMAINING_S = 1.0
 """A fault must start at least this long before the end."""
 _DEFAULT_FAULT_S = 5.0
 _NO_READER = "there is no reader; add `cluster: {readers: 1}` at the top"
+_NO_REGIONS = "needs a global cluster; add `regions: {secondaries: {us-east-1: }}` at the top"
+RPO_SETTING = "rds.global_db_rpo"
 
 WRITER, READER, STORAGE_NODE, ZONE = "writer", "reader", "storage-node", "zone"
 ZONE_NAMES = {f"zone-{zone}": zone for zone in sorted(set(ZONES.values()))}
@@ -35,7 +38,7 @@ _STORAGE_TARGETS = (STORAGE_NODE, ZONE, *ZONE_NAMES, *ZONES)
 
 WHOLE_AGAIN, PAGES_AGREE = "whole-again", "pages-agree"
 _SECONDS = "seconds"
-CLUSTER_EXPECTATIONS = {WHOLE_AGAIN: _SECONDS, PAGES_AGREE: ""}
+CLUSTER_EXPECTATIONS = {WHOLE_AGAIN: _SECONDS, PAGES_AGREE: "", recovery_point.NAME: ""}
 """Expectations that are checked on the cluster, not on the history, with their bounds' units."""
 
 
@@ -63,6 +66,8 @@ class FaultKind(StrEnum):
     LOSSY_NETWORK = "lossy-network"
     FAILOVER = "failover"
     CLONE = "clone"
+    SWITCHOVER = "switchover"
+    REGION_FAILOVER = "region-failover"
 
 
 _FAULT_WORDS: Mapping[str, FaultKind] = {
@@ -101,7 +106,12 @@ NETWORK_FAULTS = frozenset(
         FaultKind.LOSSY_NETWORK,
     }
 )
-"""Faults that need the proxy between the processes."""
+"""Faults that need the proxy between the processes, or between the regions."""
+ROLE_CHANGES = frozenset({FaultKind.SWITCHOVER, FaultKind.REGION_FAILOVER})
+"""Actions that move a global cluster's primary."""
+_REGION_FAULTS = frozenset({FaultKind.KILL, FaultKind.FREEZE, *NETWORK_FAULTS})
+"""Faults whose target may be a whole region."""
+_NOT_UNDONE = frozenset({FaultKind.FAILOVER, FaultKind.CLONE, *ROLE_CHANGES})
 _DEFAULT_DELAY_S = 0.1
 _MAX_DELAY_S = 10.0
 _DEFAULT_LOSS_PERCENT = 5.0
@@ -110,7 +120,7 @@ _NETWORK_FIELDS = {
     "by": frozenset({FaultKind.SLOW_NETWORK}),
     "percent": frozenset({FaultKind.LOSSY_NETWORK}),
 }
-_ACTION_FIELDS = ("for", *_NETWORK_FIELDS, *_FAULT_WORDS)
+_ACTION_FIELDS = ("for", "in", *_NETWORK_FIELDS, *_FAULT_WORDS)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -128,10 +138,16 @@ class Action:
     """The mean added latency."""
     share: float = 0.0
     """The fraction of packets lost."""
+    on_regions: bool = False
+    """Whether `targets` and `towards` are regions."""
+    within: str = ""
+    """The region, or its role, whose processes the targets are; empty: the primary."""
 
     def __str__(self) -> str:
         joined = ", ".join(self.targets)
-        if self.kind is FaultKind.FAILOVER:
+        if self.within:
+            joined += f" in {self.within}"
+        if self.kind is FaultKind.FAILOVER or self.kind in ROLE_CHANGES:
             return f"{self.kind} to {joined}"
         towards = f" towards {', '.join(self.towards)}" if self.towards else ""
         return f"{self.kind} {joined}{towards}"
@@ -160,6 +176,8 @@ class WorkloadSpec:
     options: Mapping[str, Any]
     place: str
     """File and line, for errors that the workload finds in its options."""
+    region: str = ""
+    """The region whose global endpoint its clients use; empty: they follow the primary."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -184,6 +202,19 @@ class Experiment:
     loads: tuple[WorkloadSpec, ...]
     triggers: tuple[Trigger, ...]
     expectations: tuple[ExpectationSpec, ...]
+    settings: Mapping[str, str] = field(default_factory=dict)
+    regions: RegionsSpec | None = None
+    """`engine`, `readers` and `settings` are those of its first primary."""
+
+    @property
+    def rpo_s(self) -> float | None:
+        """The setting rds.global_db_rpo; None if it is off."""
+        seconds = float(self.settings.get(RPO_SETTING, -1))
+        return seconds if seconds > 0 else None
+
+    def expects(self, name: str) -> bool:
+        """Whether the file lists this expectation."""
+        return any(each.name == name for each in self.expectations)
 
     @property
     def fault_kinds(self) -> frozenset[FaultKind]:
@@ -205,18 +236,29 @@ class Vocabulary:
     expectations: Mapping[str, Expectation]
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _Scope:
+    """What a fault can name."""
+
+    readers: int
+    regions: RegionsSpec | None
+
+
 def parse(text: str, source: str, name: str, vocabulary: Vocabulary) -> Experiment:
     """Parse a file's content. BadUsage names `source`, the line and a remedy."""
     root = read(text, source)
     fields = root.fields(
-        ("description", "cluster", "duration", "workloads", "faults", "expectations")
+        ("description", "cluster", "regions", "duration", "workloads", "faults", "expectations")
     )
     for needed in ("duration", "workloads", "expectations"):
         if needed not in fields:
             root.refuse(f"`{needed}` is missing; `boreal experiment show` has examples")
     duration_s = fields["duration"].duration_s(1, _MAX_DURATION_S)
-    engine, readers = _cluster(fields.get("cluster"))
-    loads = _loads(fields["workloads"], vocabulary.kinds)
+    engine, readers, settings = _cluster(fields.get("cluster"))
+    regions = parse_regions(fields["regions"], MAX_READERS) if "regions" in fields else None
+    most_readers = max([readers, *(regions.secondaries.values() if regions else ())])
+    scope = _Scope(readers=most_readers, regions=regions)
+    loads = _loads(fields["workloads"], vocabulary.kinds, regions)
     experiment = Experiment(
         name=name,
         description=" ".join(fields["description"].text().split())
@@ -226,10 +268,16 @@ def parse(text: str, source: str, name: str, vocabulary: Vocabulary) -> Experime
         readers=readers,
         duration_s=duration_s,
         loads=loads,
-        triggers=_triggers(fields.get("faults"), duration_s, readers),
+        triggers=_triggers(fields.get("faults"), duration_s, scope),
         expectations=_expectations(fields["expectations"], vocabulary.expectations, loads),
+        settings=settings,
+        regions=regions,
     )
+    if experiment.expects(recovery_point.NAME) and not regions:
+        fields["expectations"].refuse(f"{recovery_point.NAME} {_NO_REGIONS}")
     if FaultKind.CLONE in experiment.fault_kinds:
+        if regions:
+            fields["faults"].refuse("`clone` cannot be combined with `regions`; leave one out")
         if experiment.needs_proxy:
             fields["faults"].refuse("`clone` cannot be combined with network faults; leave one out")
         if all(load.kind != "ledger" for load in loads):
@@ -237,33 +285,42 @@ def parse(text: str, source: str, name: str, vocabulary: Vocabulary) -> Experime
     return experiment
 
 
-def _cluster(cluster: Value | None) -> tuple[str | None, int]:
-    fields = cluster.fields(("engine", "readers")) if cluster else {}
+def _cluster(cluster: Value | None) -> tuple[str | None, int, dict[str, str]]:
+    fields = cluster.fields(("engine", "readers", "settings")) if cluster else {}
+    settings = fields["settings"].fields() if "settings" in fields else {}
+    if RPO_SETTING in settings:
+        settings[RPO_SETTING].count(-1, 2**31 - 1)
     return (
         fields["engine"].word(ENGINE_TITLES, "engine") if "engine" in fields else None,
         fields["readers"].count(0, MAX_READERS) if "readers" in fields else 0,
+        {name: value.text() for name, value in settings.items()},
     )
 
 
 # --- workloads -----------------------------------------------------------------------------------
 
 
-def _loads(value: Value, kinds: Collection[str]) -> tuple[WorkloadSpec, ...]:
+def _loads(
+    value: Value, kinds: Collection[str], regions: RegionsSpec | None
+) -> tuple[WorkloadSpec, ...]:
     fields = value.fields()
     if not 1 <= len(fields) <= _MAX_WORKLOADS:
         value.refuse(f"there must be 1 to {_MAX_WORKLOADS} workloads")
-    return tuple(_load(name, each, kinds) for name, each in fields.items())
+    return tuple(_load(name, each, kinds, regions) for name, each in fields.items())
 
 
-def _load(name: str, value: Value, kinds: Collection[str]) -> WorkloadSpec:
-    fields = {} if value.is_empty else value.fields(("kind", "clients", "rate", "options"))
+def _load(
+    name: str, value: Value, kinds: Collection[str], regions: RegionsSpec | None
+) -> WorkloadSpec:
+    known = ("kind", "clients", "rate", "options", "region")
+    fields = {} if value.is_empty else value.fields(known)
     if "kind" in fields:
         kind = fields["kind"].word(kinds, "kind of workload")
     elif name in kinds:
         kind = name
     else:
         value.refuse(f"workload `{name[:60]}` needs a `kind:`; {suggestion(name, kinds)}")
-    options = fields.get("options")
+    options, region = fields.get("options"), fields.get("region")
     return WorkloadSpec(
         name=name,
         kind=kind,
@@ -271,20 +328,27 @@ def _load(name: str, value: Value, kinds: Collection[str]) -> WorkloadSpec:
         rate=fields["rate"].number(0.1, _MAX_RATE) if "rate" in fields else None,
         options={k: each.plain() for k, each in options.fields().items()} if options else {},
         place=(options or value).place,
+        region=region.word(_required(regions, region, "`region`").names, "region")
+        if region
+        else "",
     )
+
+
+def _required(regions: RegionsSpec | None, place: Value, what: str) -> RegionsSpec:
+    return regions or place.refuse(f"{what} {_NO_REGIONS}")
 
 
 # --- faults --------------------------------------------------------------------------------------
 
 
-def _triggers(value: Value | None, duration_s: float, readers: int) -> tuple[Trigger, ...]:
+def _triggers(value: Value | None, duration_s: float, scope: _Scope) -> tuple[Trigger, ...]:
     items = value.items() if value and not value.is_empty else []
     if value and len(items) > _MAX_TRIGGERS:
         value.refuse(f"these are {len(items)} faults; {_MAX_TRIGGERS} are the limit")
-    return tuple(_trigger(each, duration_s, readers) for each in items)
+    return tuple(_trigger(each, duration_s, scope) for each in items)
 
 
-def _trigger(value: Value, duration_s: float, readers: int) -> Trigger:
+def _trigger(value: Value, duration_s: float, scope: _Scope) -> Trigger:
     fields = value.fields(("at", "every", "one-of", *_ACTION_FIELDS))
     if not fields.keys() & {"at", "every"}:
         value.refuse("the fault has no time; add `at: 10s`, or `every: 10s`")
@@ -296,57 +360,39 @@ def _trigger(value: Value, duration_s: float, readers: int) -> Trigger:
             f"{MIN_REMAINING_S:g}s before its end"
         )
     if "one-of" not in fields:
-        return Trigger(at_s=at_s, every_s=every_s, choices=(_action(value, fields, readers),))
+        return Trigger(at_s=at_s, every_s=every_s, choices=(_action(value, fields, scope),))
     if fields.keys() & {*_ACTION_FIELDS}:
         value.refuse("put the action and its `for` inside `one-of`, or use no `one-of`")
     items = fields["one-of"].items()
     if not items:
         fields["one-of"].refuse("`one-of` is empty; list actions such as `- kill: writer`")
-    choices = tuple(_action(each, each.fields(_ACTION_FIELDS), readers) for each in items)
+    choices = tuple(_action(each, each.fields(_ACTION_FIELDS), scope) for each in items)
     return Trigger(at_s=at_s, every_s=every_s, choices=choices)
 
 
-def _action(value: Value, fields: Mapping[str, Value], readers: int) -> Action:
+def _action(value: Value, fields: Mapping[str, Value], scope: _Scope) -> Action:
     words = [word for word in _FAULT_WORDS if word in fields]
     if len(words) != 1:
         value.refuse(f"name exactly one of {', '.join(FaultKind)} here, such as `kill: writer`")
     kind, named = _FAULT_WORDS[words[0]], fields[words[0]]
-    if kind in (FaultKind.FAILOVER, FaultKind.CLONE) and "for" in fields:
+    if kind in _NOT_UNDONE and "for" in fields:
         fields["for"].refuse(f"a {kind} is not undone; leave out `for`")
-    if kind is FaultKind.CLONE:
-        targets: tuple[str, ...] = (named.word(("cluster",), "source of a clone"),)
-    elif kind is FaultKind.FAILOVER:
-        if not readers:
-            named.refuse(_NO_READER)
-        targets = (_target(named, readers, (READER, *_instances(readers))),)
-    else:
-        items = named.items() if named.is_list else [named]
-        if kind in _STORAGE_FAULTS:
-            targets = tuple(each.word(_STORAGE_TARGETS, "storage node") for each in items)
-        else:
-            targets = tuple(_target(each, readers, _targets_of(kind, readers)) for each in items)
-        if not targets or len(targets) > _MAX_TARGETS:
-            named.refuse(f"name 1 to {_MAX_TARGETS} processes")
     default_s = 0.0 if kind in (FaultKind.RESTART, FaultKind.FAILOVER) else _DEFAULT_FAULT_S
     for_s = fields["for"].duration_s(0, _MAX_DURATION_S) if "for" in fields else default_s
-    return replace(_network_action(kind, fields, readers), targets=targets, for_s=for_s)
+    action = replace(_network_action(kind, fields), for_s=for_s)
+    if _names_regions(kind, named, scope):
+        return _on_regions(action, named, fields, _required(scope.regions, named, "this fault"))
+    return _on_processes(action, named, fields, scope)
 
 
-def _network_action(kind: FaultKind, fields: Mapping[str, Value], readers: int) -> Action:
-    """Parse `towards`, `by` and `percent`, which only network faults may have."""
+def _network_action(kind: FaultKind, fields: Mapping[str, Value]) -> Action:
+    """Parse `by` and `percent`. Only network faults may have them, or `towards`."""
     found = Action(kind=kind, targets=(), for_s=0.0)
     for word, fault_kinds in _NETWORK_FIELDS.items():
         if word in fields and kind not in fault_kinds:
             fields[word].refuse(
                 f"`{word}` goes with {', '.join(sorted(fault_kinds))}, not with {kind}"
             )
-    if "towards" in fields:
-        value = fields["towards"]
-        items = value.items() if value.is_list else [value]
-        if not 0 < len(items) <= _MAX_TARGETS:
-            value.refuse(f"`towards` needs 1 to {_MAX_TARGETS} processes, or leave it out")
-        towards = tuple(_target(each, readers, _targets(readers)) for each in items)
-        found = replace(found, towards=towards)
     if kind is FaultKind.SLOW_NETWORK:
         by_s = fields["by"].duration_s(0.001, _MAX_DELAY_S) if "by" in fields else _DEFAULT_DELAY_S
         found = replace(found, by_s=by_s)
@@ -356,6 +402,81 @@ def _network_action(kind: FaultKind, fields: Mapping[str, Value], readers: int) 
         )
         found = replace(found, share=percent / 100)
     return found
+
+
+def _named(value: Value, what: str) -> list[Value]:
+    """The words of a fault's target."""
+    items = value.items() if value.is_list else [value]
+    if not 0 < len(items) <= _MAX_TARGETS:
+        value.refuse(f"name 1 to {_MAX_TARGETS} {what}")
+    return items
+
+
+def _towards(fields: Mapping[str, Value], what: str) -> list[Value]:
+    if "towards" not in fields:
+        return []
+    return _named(fields["towards"], f"{what} in `towards`, or leave it out")
+
+
+def _names_regions(kind: FaultKind, named: Value, scope: _Scope) -> bool:
+    if kind in ROLE_CHANGES or (scope.regions and kind in NETWORK_FAULTS):
+        return True
+    words = scope.regions.targets if scope.regions else (PRIMARY, SECONDARY)
+    return any(each.text() in words for each in _named(named, "processes"))
+
+
+def _on_regions(
+    action: Action, named: Value, fields: Mapping[str, Value], regions: RegionsSpec
+) -> Action:
+    if "in" in fields:
+        fields["in"].refuse("`in` says where a process is, and this fault's target is a region")
+    if action.kind in ROLE_CHANGES:
+        target = named.word((SECONDARY, *regions.names), "region that can be promoted")
+        return replace(action, targets=(target,), for_s=0.0, on_regions=True)
+    if action.kind not in _REGION_FAULTS:
+        named.refuse(f"a region can be the target of {', '.join(sorted(_REGION_FAULTS))} only")
+    what = "region (with `regions`, network faults are on the links between them)"
+    what = what if action.kind in NETWORK_FAULTS else "region, as another of the targets is"
+    return replace(
+        action,
+        targets=tuple(each.word(regions.targets, what) for each in _named(named, "regions")),
+        towards=tuple(each.word(regions.targets, what) for each in _towards(fields, "regions")),
+        on_regions=True,
+    )
+
+
+def _on_processes(
+    action: Action, named: Value, fields: Mapping[str, Value], scope: _Scope
+) -> Action:
+    readers, within = scope.readers, fields.get("in")
+    if within:
+        targets = _required(scope.regions, within, "`in`").targets
+        action = replace(action, within=within.word(targets, "region"))
+    return replace(
+        action,
+        targets=_processes(action.kind, named, scope),
+        towards=tuple(
+            _target(each, readers, _targets(readers)) for each in _towards(fields, "processes")
+        ),
+    )
+
+
+def _processes(kind: FaultKind, named: Value, scope: _Scope) -> tuple[str, ...]:
+    readers = scope.readers
+    if kind is FaultKind.CLONE:
+        return (named.word(("cluster",), "source of a clone"),)
+    if kind is FaultKind.FAILOVER:
+        if not readers:
+            named.refuse(_NO_READER)
+        return (_target(named, readers, (READER, *_instances(readers))),)
+    if kind in _STORAGE_FAULTS:
+        return tuple(
+            each.word(_STORAGE_TARGETS, "storage node") for each in _named(named, "processes")
+        )
+    known = _targets_of(kind, readers)
+    if scope.regions and CONTROL in known:
+        known = (*known, REPLICATOR)
+    return tuple(_target(each, readers, known) for each in _named(named, "processes"))
 
 
 def _instances(readers: int) -> tuple[str, ...]:
@@ -408,7 +529,9 @@ def _expected(
     else:
         name = value.word(names, "known expectation")
     unit = known[name].BOUND if name in known else CLUSTER_EXPECTATIONS[name]
-    if name in known and kinds.isdisjoint(judged := known[name].WORKLOADS):
+    workloads = {key: each.WORKLOADS for key, each in known.items()}
+    workloads[recovery_point.NAME] = recovery_point.WORKLOADS
+    if kinds.isdisjoint(judged := workloads.get(name, kinds)):
         value.refuse(f"{name} judges only workloads of the kinds {', '.join(sorted(judged))}")
     may_lack = name in CLUSTER_EXPECTATIONS or known[name].DEFAULT_BOUND is not None
     if unit and not may_lack and (bound is None or bound.is_empty):

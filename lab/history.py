@@ -11,9 +11,10 @@ from dataclasses import asdict, dataclass
 from enum import StrEnum
 from typing import Any
 
-END, CLONE, WATCH = ("end",), ("clone",), ("watch",)
+END, CLONE, WATCH, SNAPSHOT = ("end",), ("clone",), ("watch",), ("snapshot",)
 """The first step of the reads that the lab makes itself: of the final state, of a clone's state,
-and by a stale-read watcher."""
+by a stale-read watcher, and of the snapshot that a region kept after a failover."""
+_MARKERS = (END, CLONE, WATCH, SNAPSHOT)
 
 
 class Outcome(StrEnum):
@@ -47,8 +48,8 @@ class Operation:
 
     @property
     def marker(self) -> tuple[Any, ...] | None:
-        """END, CLONE or WATCH; None for a client's operation."""
-        return self.steps[0] if self.steps and self.steps[0] in (END, CLONE, WATCH) else None
+        """END, CLONE, WATCH or SNAPSHOT; None for a client's operation."""
+        return self.steps[0] if self.steps and self.steps[0] in _MARKERS else None
 
 
 def to_lines(operations: Iterable[Operation]) -> Iterator[str]:

@@ -48,6 +48,44 @@ class Fault(Span):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class RoleChange:
+    """A move of a global cluster's primary, from the call until its answer."""
+
+    is_failover: bool
+    """False: a switchover."""
+    former: str
+    new: str
+    began_s: float
+    ended_s: float
+    complete_s: float | None = None
+    """A failover stated that it has every commit acknowledged before this; None: it did not."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Loss(Span):
+    """The acknowledged commits that a failover lost, titled by the former primary."""
+
+    failover_s: float
+    """Its `RoleChange.began_s`."""
+    commits: int
+    snapshot: str
+    """The one that has them; empty if the region kept none."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Regions:
+    """What happened to a global cluster."""
+
+    roles: dict[str, tuple[Span, ...]]
+    """Each region's roles over time: primary, secondary, seeding, rejoining, reseeding, away."""
+    lags_s: dict[str, tuple[tuple[float, float | None], ...]]
+    """Each region's (time, lag); the lag is None unless it is a secondary."""
+    changes: tuple[RoleChange, ...]
+    losses: tuple[Loss, ...]
+    """Empty unless `recovery-point` was checked."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Result:
     """One run of an experiment with one seed."""
 
@@ -64,6 +102,7 @@ class Result:
     roles: dict[str, tuple[Span, ...]]
     """Each instance's roles over time: writer, reader, away."""
     verdicts: tuple[Verdict, ...]
+    regions: Regions | None = None
 
     @property
     def holds(self) -> VerdictStatus:

@@ -31,6 +31,7 @@ def topology_of(status: Status) -> Topology:
     """The processes and roles that a fault can target."""
     found = roles(status)
     processes = (status["control"], status["endpoints"], *status["storage"], *status["compute"])
+    processes += (status["replicator"],) if status.get("replicator") else ()
     letters = dict(zip(sorted({node["zone"] for node in status["storage"]}), "abc", strict=False))
     return Topology(
         zones={node["name"]: letters.get(node["zone"], "") for node in status["storage"]},
@@ -42,11 +43,14 @@ def topology_of(status: Status) -> Topology:
     )
 
 
-def unhealthy(status: Status, lag_bytes: int = SMALL_LAG_BYTES) -> str:
-    """List what is missing from a healthy cluster, for a message; empty if it is healthy."""
+def unhealthy(status: Status, lag_bytes: int = SMALL_LAG_BYTES, *, writes: bool = True) -> str:
+    """List what is missing from a healthy cluster, for a message; empty if it is healthy.
+
+    `writes` is false for a secondary, which has no writer.
+    """
     found = roles(status)
     missing = [name for name, role in found.items() if role == UNAVAILABLE]
-    if WRITER not in found.values():
+    if writes and WRITER not in found.values():
         missing.insert(0, "a writer")
     missing += [
         each["name"] for each in (status["control"], status["endpoints"]) if not _runs(each)

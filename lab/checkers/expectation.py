@@ -28,6 +28,16 @@ class Findings:
     summary: str
     violations: Sequence[str] = ()
 
+    def verdict(self, expectation: str) -> Verdict:
+        """Failed if there is a violation, else void if too little was checked."""
+        holds = VerdictStatus.PASSED if self.judged >= self.minimum else VerdictStatus.VOID
+        return Verdict(
+            expectation=expectation,
+            holds=VerdictStatus.FAILED if self.violations else holds,
+            summary=self.summary,
+            evidence=tuple(self.violations[:_SHOWN]),
+        )
+
 
 class Expectation(ABC):
     """A property that a history must have."""
@@ -43,14 +53,7 @@ class Expectation(ABC):
 
     def judge(self, operations: Sequence[Operation], bound: float | None = None) -> Verdict:
         """Check a whole history. The experiment parser has validated the bound."""
-        found = self._find(operations, bound or self.DEFAULT_BOUND or 0.0)
-        holds = VerdictStatus.PASSED if found.judged >= found.minimum else VerdictStatus.VOID
-        return Verdict(
-            expectation=self.NAME,
-            holds=VerdictStatus.FAILED if found.violations else holds,
-            summary=found.summary,
-            evidence=tuple(found.violations[:_SHOWN]),
-        )
+        return self._find(operations, bound or self.DEFAULT_BOUND or 0.0).verdict(self.NAME)
 
     @abstractmethod
     def _find(self, operations: Sequence[Operation], bound: float, /) -> Findings:

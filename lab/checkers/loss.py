@@ -8,7 +8,7 @@ from collections.abc import Iterator, Sequence
 from lab.checkers.expectation import Expectation, Findings, by_workload, describe
 from lab.history import CLONE, END, Operation, Outcome
 
-_Item = tuple[int, int]
+Item = tuple[int, int]
 """A key (list, client, or 0 for a set) and a value."""
 
 
@@ -21,7 +21,7 @@ class NothingLost(Expectation):
     def _find(self, operations: Sequence[Operation], _bound: float) -> Findings:
         judged, violations, unread = 0, list[str](), list[str]()
         for name, own in by_workload(operations).items():
-            written = {item: each for each in own for item in _written(each)}
+            written = {item: each for each in own for item in items_written(each)}
             if written and not any(each.marker == END for each in own):
                 unread.append(name)
                 continue
@@ -34,8 +34,8 @@ class NothingLost(Expectation):
         return Findings(judged=0 if unread else judged, summary=summary, violations=violations)
 
 
-def _compare(written: dict[_Item, Operation], state: Operation) -> Iterator[str]:
-    present = Counter(_shown(state))
+def _compare(written: dict[Item, Operation], state: Operation) -> Iterator[str]:
+    present = Counter(items_shown(state))
     for item, write in written.items():
         due = state.marker == END or write.ended_s < state.asked_s
         if write.outcome is Outcome.OK and due and item not in present:
@@ -49,7 +49,8 @@ def _compare(written: dict[_Item, Operation], state: Operation) -> Iterator[str]
             yield f"{item[1]} of {describe(written[item])} is {times} times on {state.instance}"
 
 
-def _written(operation: Operation) -> Iterator[_Item]:
+def items_written(operation: Operation) -> Iterator[Item]:
+    """What an operation tried to write."""
     for step in operation.steps:
         match step:
             case ("append" | "insert", key, value, *_):
@@ -58,7 +59,8 @@ def _written(operation: Operation) -> Iterator[_Item]:
                 yield 0, element
 
 
-def _shown(state: Operation) -> Iterator[_Item]:
+def items_shown(state: Operation) -> Iterator[Item]:
+    """What a read of the whole state found."""
     for step in state.steps:
         match step:
             case ("r" | "rows", key, values):

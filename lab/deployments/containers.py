@@ -45,7 +45,8 @@ Request = Callable[..., Any]
 def unsupported(experiment: Experiment) -> list[str]:
     """The experiment's faults and options that need a local cluster."""
     watches = any(load.options.get(WATCH_OPTION) for load in experiment.loads)
-    return [*sorted(experiment.fault_kinds - FAULT_KINDS), *[WATCH_OPTION] * watches]
+    sections = ["regions"] * bool(experiment.regions) + ["settings"] * bool(experiment.settings)
+    return [*sorted(experiment.fault_kinds - FAULT_KINDS), *[WATCH_OPTION] * watches, *sections]
 
 
 def check(experiment: Experiment) -> None:

@@ -1,10 +1,11 @@
-"""A blocking, thread-safe connection to a local cluster's control plane."""
+"""A blocking, thread-safe connection to the control planes of local clusters."""
 
 from __future__ import annotations
 
 import asyncio
 import threading
 from collections.abc import Callable, Coroutine
+from contextlib import AsyncExitStack
 from typing import Any, Self, TypeVar
 
 from boreal.client.control import ControlClient, connect
@@ -15,18 +16,19 @@ from lab.deployments.deployment import VerifyResult
 _START_TIMEOUT_S = 30.0
 
 _T = TypeVar("_T")
+Request = Callable[[ControlClient], Coroutine[Any, Any, _T]]
 
 
 class ControlConnection:
     """A context manager with one event loop thread: grpc.aio does not support several at once."""
 
-    def __init__(self, config: ClusterConfig) -> None:
-        self._config = config
+    def __init__(self) -> None:
         self._ready = threading.Event()
         self._thread = threading.Thread(target=lambda: asyncio.run(self._serve()), name="link")
         self._loop: asyncio.AbstractEventLoop
         self._over: asyncio.Event
-        self._remote: ControlClient
+        self._stack = AsyncExitStack()
+        self._remotes: dict[tuple[str, ...], ControlClient] = {}
 
     def __enter__(self) -> Self:
         self._thread.start()
@@ -38,13 +40,20 @@ class ControlConnection:
         self._loop.call_soon_threadsafe(self._over.set)
         self._thread.join()  # every call has a deadline
 
-    def call(self, request: Callable[[ControlClient], Coroutine[Any, Any, _T]]) -> _T:
-        """Run a call from any thread, and return its result."""
-        return asyncio.run_coroutine_threadsafe(request(self._remote), self._loop).result()
+    def call(self, config: ClusterConfig, request: Request[_T]) -> _T:
+        """Run a call to that cluster from any thread, and return its result."""
+        return asyncio.run_coroutine_threadsafe(self._call(config, request), self._loop).result()
+
+    async def _call(self, config: ClusterConfig, request: Request[_T]) -> _T:
+        # A client knows the agents that there were when it was made.
+        key = (config.control_address, config.name, *config.agent_addresses.values())
+        if key not in self._remotes:
+            self._remotes[key] = await self._stack.enter_async_context(connect(config))
+        return await request(self._remotes[key])
 
     async def _serve(self) -> None:
         self._loop, self._over = asyncio.get_running_loop(), asyncio.Event()
-        async with connect(self._config) as self._remote:
+        async with self._stack:
             self._ready.set()
             await self._over.wait()
 

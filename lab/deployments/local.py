@@ -5,8 +5,10 @@ from __future__ import annotations
 import shutil
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
+from typing import TypeVar
 
 from boreal.errors import BadUsage
+from boreal.local import cluster
 from boreal.local.cluster import ClusterConfig
 from boreal.local.processes import LocalProcesses, ProcessState
 from boreal.names import CONTROL
@@ -14,7 +16,7 @@ from boreal.rpc.generated import control_pb2
 from boreal_cli import status
 from boreal_cli.reporter import Silent
 from boreal_cli.starting import Start
-from lab.deployments.control_connection import ControlConnection, compare
+from lab.deployments.control_connection import ControlConnection, Request, compare
 from lab.deployments.deployment import VerifyResult
 from lab.experiment import DISK_FAULTS, INSTANCE_FAULTS, NETWORK_FAULTS, FaultKind
 from lab.faults import bits, clone, disks, network, signals
@@ -24,15 +26,26 @@ from lab.faults.schedule import ScheduledFault
 from lab.faults.targets import choose
 from lab.roles import Status, topology_of
 
+_T = TypeVar("_T")
+
 
 class LocalDeployment:
     """The `Deployment` of a cluster directory."""
 
-    def __init__(self, config: ClusterConfig) -> None:
+    def __init__(self, config: ClusterConfig, control: ControlConnection | None = None) -> None:
+        """Several deployments share one `control`, which their owner enters."""
         self.state_dir = config.data_dir
-        self._config = config
-        self._processes = LocalProcesses(config.data_dir)
-        self._control = ControlConnection(config)
+        self.processes = LocalProcesses(config.data_dir)
+        self._control = control or ControlConnection()
+
+    @property
+    def config(self) -> ClusterConfig:
+        """Read each time: a headless region gets an instance when it is promoted."""
+        return cluster.load(self.state_dir)
+
+    def call(self, request: Request[_T]) -> _T:
+        """Make a call to its control plane."""
+        return self._control.call(self.config, request)
 
     def connected(self) -> ControlConnection:
         """Can be entered only once."""
@@ -40,32 +53,33 @@ class LocalDeployment:
 
     def dsn(self) -> str:
         """As `boreal dsn`."""
-        return self._config.dsn
+        return self.config.dsn
 
     def instance_dsns(self) -> Mapping[str, str]:
         """As `boreal dsn --instance`."""
-        return {name: self._config.instance_dsn(name) for name in self._config.instance_names}
+        return {name: self.config.instance_dsn(name) for name in self.config.instance_names}
 
     def events(self, after: int = 0) -> Sequence[control_pb2.Event]:
         """As `boreal events`."""
-        return self._control.call(lambda remote: remote.events(after))
+        return self.call(lambda remote: remote.events(after))
 
     def status(self) -> Status:
         """As `boreal status`."""
-        return status.to_json(self._control.call(partial(status.gather_by, self._config)))
+        config = self.config
+        return status.to_json(self._control.call(config, partial(status.gather_by, config)))
 
     def fail_over(self, target: str) -> str:
         """As `boreal failover`."""
-        return self._control.call(lambda remote: remote.failover(target)).writer
+        return self.call(lambda remote: remote.failover(target)).writer
 
     def verify(self) -> VerifyResult:
         """As `boreal verify`."""
-        return self._control.call(compare)
+        return self.call(compare)
 
     def prepare(self, scheduled: ScheduledFault, names: Sequence[str]) -> None:
         """For a disk fault, restart the nodes with the preloaded library and wait for them."""
         if fault := DISK_FAULTS.get(scheduled.action.kind):
-            pids = [disks.restart_with_preload(self._config, name, fault) for name in names]
+            pids = [disks.restart_with_preload(self.config, name, fault) for name in names]
             for name, pid in zip(names, pids, strict=True):
                 self._await_node(name, pid)
 
@@ -75,26 +89,26 @@ class LocalDeployment:
         if kind in NETWORK_FAULTS:
             return self._add_network_rules(scheduled, names)
         if kind in DISK_FAULTS:
-            disks.enable_fault(self._config, names)
+            disks.enable_fault(self.config, names)
         elif kind is FaultKind.RESTART:
-            self._processes.stop(*names)
+            self.processes.stop(*names)
         elif kind is FaultKind.FREEZE:
-            names = _apply(self._processes.pause, names)
+            names = signal_living(self.processes.pause, names)
         elif kind in INSTANCE_FAULTS:
-            names = _apply(
+            names = signal_living(
                 partial(signals.inject, kind, self.state_dir, seed=scheduled.seed), names
             )
         elif kind is FaultKind.FLIPPED_BITS:
-            names = _apply(partial(self._flip, seed=scheduled.seed), names)
+            names = signal_living(partial(self._flip, seed=scheduled.seed), names)
         elif kind is FaultKind.LOST_DISK:
-            names = _apply(self._lose_disk, names)
+            names = signal_living(self._lose_disk, names)
         else:
-            names = _apply(self._processes.kill, names)
+            names = signal_living(self.processes.kill, names)
         return tuple(names)
 
     def has_recovered(self, name: str) -> bool:
         """The control plane restarts instances and endpoints by itself."""
-        return self._processes.status(name).state is ProcessState.RUNNING
+        return self.processes.status(name).state is ProcessState.RUNNING
 
     def undo(self, undo_actions: Mapping[str, UndoAction]) -> None:
         """The control plane goes first, since starting processes depend on it."""
@@ -103,9 +117,9 @@ class LocalDeployment:
                 case UndoAction.START:
                     self._start(name)
                 case UndoAction.RESTORE:
-                    disks.restore(self._config, name)
+                    disks.restore(self.config, name)
                 case UndoAction.FLIP_BACK:
-                    self._processes.stop(name)
+                    self.processes.stop(name)
                     bits.flip_back(self.state_dir, name)
                     self._start(name)
                 case UndoAction.REACH:
@@ -113,28 +127,28 @@ class LocalDeployment:
                 case UndoAction.DROP:
                     clone.drop(self.state_dir, name)
                 case UndoAction.RESUME:
-                    _apply(self._processes.resume, (name,))
+                    signal_living(self.processes.resume, (name,))
 
     def _start(self, name: str) -> None:
-        self._processes.start(name, network.command_line(self._config, name))
+        self.processes.start(name, network.command_line(self.config, name))
 
     def _await_node(self, name: str, pid: int) -> None:
-        start = Start(self._config, self._processes, Silent())
-        self._control.call(lambda _: start.await_one(name, pid))
+        start = Start(self.config, self.processes, Silent())
+        self.call(lambda _: start.await_one(name, pid))
 
     def _lose_disk(self, name: str) -> None:
-        self._processes.pause(name)  # a killed instance would be restarted amid the deletion
+        self.processes.pause(name)  # a killed instance would be restarted amid the deletion
         try:
             shutil.rmtree(self.state_dir / name)
         finally:
-            self._processes.kill(name)
+            self.processes.kill(name)
 
     def _flip(self, name: str, seed: int) -> None:
-        self._processes.pause(name)  # or it might write between our read and our write
+        self.processes.pause(name)  # or it might write between our read and our write
         try:
             bits.flip(self.state_dir, name, seed)
         finally:
-            self._processes.resume(name)
+            self.processes.resume(name)
 
     def _add_network_rules(
         self, scheduled: ScheduledFault, names: Sequence[str]
@@ -150,7 +164,8 @@ class LocalDeployment:
         return tuple(names)
 
 
-def _apply(inject: Callable[[str], object], names: Sequence[str]) -> list[str]:
+def signal_living(inject: Callable[[str], object], names: Sequence[str]) -> list[str]:
+    """Apply `inject` to those of the processes that run, and return their names."""
     hit = []
     for name in names:
         try:

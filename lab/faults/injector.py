@@ -35,7 +35,7 @@ _NOT_SELF_HEALING = {
     *(FaultKind.FLIPPED_BITS, FaultKind.FREEZE_AGENT, FaultKind.FREEZE_SERVER),
 }
 """Faults that may last although the process is reported as running."""
-_TARGET_TIMEOUT_S = 10.0
+TARGET_TIMEOUT_S = 10.0
 """How long a fault waits for a target: there may be no writer at the moment."""
 _CONTROL_TIMEOUT_S = 60.0
 _POLL_S = 0.1
@@ -137,7 +137,7 @@ class Injector:
 
     def _claim(self, scheduled: ScheduledFault) -> tuple[str, ...]:
         """Choose the targets and journal them; empty if none is available in time."""
-        timeout = LoadAwareTimeout(_TARGET_TIMEOUT_S)
+        timeout = LoadAwareTimeout(TARGET_TIMEOUT_S)
         action = scheduled.action
         while True:
             present = topology_of(self._deployment.status())
@@ -151,7 +151,7 @@ class Injector:
 
     def _fail_over(self, target: str) -> tuple[float, tuple[str, ...]]:
         """Switch over. Returns the start time and the old writer, or no name if it was refused."""
-        timeout = LoadAwareTimeout(_TARGET_TIMEOUT_S)
+        timeout = LoadAwareTimeout(TARGET_TIMEOUT_S)
         refusal = "there is no writer to step down"
         while True:
             former, began_s = topology_of(self._deployment.status()).writer, self._clock()

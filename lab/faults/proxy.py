@@ -2,7 +2,7 @@
 
 Each process reaches the others' ports at a loopback address of its own (boreal.rpc.via). So the
 proxy knows both ends of a connection, and can apply lab.faults.network_rules. It exits when the
-rules file is deleted. Each direction buffers at most _MAX_IN_FLIGHT chunks of _CHUNK_BYTES.
+rules file is deleted.
 """
 
 from __future__ import annotations
@@ -12,20 +12,19 @@ import random
 import resource
 import sys
 import time
-from collections.abc import Mapping
-from contextlib import suppress
+from collections.abc import Iterable, Mapping
+from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 import uvloop
 
 from boreal.local import cluster
 from boreal.local.cluster import ClusterConfig
 from boreal.names import CONTROL, ENDPOINTS, HOST, REPLICATOR
+from boreal.rpc.delay import forward
 from lab.faults.network_rules import NetworkRules, is_cut, lag_s
 
-_CHUNK_BYTES: Final = 64 * 1024
-_MAX_IN_FLIGHT: Final = 64
 _POLL_S: Final = 0.02
 
 
@@ -82,99 +81,64 @@ class RuleCache:
             await self._changed.wait()
 
 
-async def forward(
-    cache: RuleCache,
-    way: tuple[str, str],
-    reader: asyncio.StreamReader,
-    writer: asyncio.StreamWriter,
-) -> None:
-    """Forward bytes from the first process of `way` to the second, and then the EOF.
+class Route(NamedTuple):
+    """A listener of the proxy: whose connections it takes, and where they lead."""
 
-    The rules apply to the EOF too: a partitioned process does not learn that its peer died.
+    caller: str
+    callee: str
+    host: str
+    port: int
+    callee_port: int
+
+
+async def _relay(
+    cache: RuleCache, route: Route, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+) -> None:
+    """Serve one connection.
+
+    The rules apply to an EOF too: a partitioned process does not learn that its peer died.
     """
-    chunks: asyncio.Queue[tuple[float, bytes]] = asyncio.Queue(_MAX_IN_FLIGHT)
-    loop = asyncio.get_running_loop()
-
-    async def receive() -> None:
-        due = 0.0
-        while True:
-            try:
-                chunk = await reader.read(_CHUNK_BYTES)
-            except ConnectionError:
-                chunk = b""
-            due = max(due, loop.time() + cache.lag_s(*way, len(chunk)))
-            await chunks.put((due, chunk))
-            if not chunk:
-                return
-
-    async def send() -> None:
-        while True:
-            due, chunk = await chunks.get()
-            if (rest_s := due - loop.time()) > 0:
-                await asyncio.sleep(rest_s)
-            await cache.await_path(*way)
-            if not chunk:
-                break
-            writer.write(chunk)
-            await writer.drain()
-        writer.write_eof()
-
-    taking = loop.create_task(receive())
+    there, back = (route.caller, route.callee), (route.callee, route.caller)
+    writers = [writer]
     try:
-        with suppress(OSError, RuntimeError):  # the receiver has gone
-            await send()
-    finally:
-        taking.cancel()
-
-
-async def relay(
-    cache: RuleCache,
-    caller: str,
-    callee: str,
-    port: int,
-    downstream: tuple[asyncio.StreamReader, asyncio.StreamWriter],
-) -> None:
-    """Serve one connection that `caller` made to a port of `callee`."""
-    writers = [downstream[1]]
-    try:
-        await cache.await_path(caller, callee)
-        upstream = await asyncio.open_connection(HOST, port, limit=_CHUNK_BYTES)
-        writers.append(upstream[1])
+        await cache.await_path(*there)
+        far_reader, far_writer = await asyncio.open_connection(HOST, route.callee_port)
+        writers.append(far_writer)
         async with asyncio.TaskGroup() as ways:
-            ways.create_task(forward(cache, (caller, callee), downstream[0], upstream[1]))
-            ways.create_task(forward(cache, (callee, caller), upstream[0], downstream[1]))
+            for way, ends in ((there, (reader, far_writer)), (back, (far_reader, writer))):
+                rules = partial(cache.lag_s, *way), partial(cache.await_path, *way)
+                ways.create_task(forward(*ends, *rules))
     except OSError:
-        downstream[1].transport.abort()  # the callee is not listening
+        writer.transport.abort()  # the callee is not listening
     finally:
-        for writer in writers:
-            writer.close()
+        for each in writers:
+            each.close()
+
+
+async def serve_routes(routes: Iterable[Route], network_rules: NetworkRules) -> None:
+    """Listen until the rules file is deleted."""
+    cache = RuleCache(network_rules)
+    servers = []
+    try:
+        for route in routes:
+            accept = partial(_relay, cache, route)
+            servers.append(await asyncio.start_server(accept, route.host, route.port))
+        await cache.watch()
+    finally:
+        for server in servers:
+            server.close()
 
 
 async def serve(
     names: Mapping[str, str], owners: Mapping[int, str], network_rules: NetworkRules
 ) -> None:
-    """Listen on every pair of address and port until the rules file is deleted."""
-    cache = RuleCache(network_rules)
-    servers = []
-    try:
-        for caller, host in names.items():
-            for port, callee in owners.items():
-
-                async def accept(
-                    reader: asyncio.StreamReader,
-                    writer: asyncio.StreamWriter,
-                    caller: str = caller,
-                    callee: str = callee,
-                    port: int = port,
-                ) -> None:
-                    await relay(cache, caller, callee, port, (reader, writer))
-
-                server = await asyncio.start_server(accept, host, port, limit=_CHUNK_BYTES)
-                servers.append(server)
-        await cache.watch()
-    finally:
-        for server in servers:
-            server.close()
+    """Serve every pair of a caller's address and a callee's port."""
+    routes = (
+        Route(caller, callee, host, port, port)
+        for caller, host in names.items()
+        for port, callee in owners.items()
+    )
+    await serve_routes(routes, network_rules)
 
 
 def main() -> None:

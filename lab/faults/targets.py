@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 
 from boreal.names import ZONES
 from lab.experiment import READER, STORAGE_NODE, WRITER, ZONE, ZONE_NAMES
+from lab.regions_spec import PRIMARY, SECONDARY
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -41,6 +42,25 @@ def choose(
         if not groups:
             return ()
         hit += rng.choice(groups)
+    return tuple(hit)
+
+
+def choose_regions(
+    targets: Sequence[str],
+    regions: Sequence[str],
+    primary: str,
+    excluded: Collection[str],
+    seed: int,
+) -> tuple[str, ...]:
+    """As `choose`, for words that name regions."""
+    rng = random.Random(seed)  # noqa: S311 - must be reproducible
+    by_role = {PRIMARY: [primary], SECONDARY: [each for each in regions if each != primary]}
+    hit: list[str] = []
+    for word in sorted(targets, key=lambda word: word == SECONDARY):
+        free = [each for each in by_role.get(word, [word]) if each not in {*excluded, *hit}]
+        if not free:
+            return ()
+        hit.append(rng.choice(free))
     return tuple(hit)
 
 

@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import accumulate
 from math import log10
 from typing import Final
 
-from lab.report.figures import Bucket, Figures
+from lab.report.figures import Bucket, Figures, highest_lags_s
 from lab.report.formatting import format_duration, number, truncate
 from lab.report.layout import Label, TimeAxis, logarithmic, place, steps, text_width
 from lab.report.markup import Markup, concat, element
-from lab.result import Result, Span
+from lab.result import Regions, Result, Span
 
 MAX_FAULTS: Final = 100
 MAX_INSTANCES: Final = 30
@@ -23,7 +23,11 @@ _FONT_SIZE: Final = 14
 """The font size."""
 _ROW: Final = 22
 _INSTANCE_ROW: Final = 26
-_ROLES: Final = frozenset({"writer", "reader", "away"})
+_INSTANCE_NAME: Final = 14
+_REGION_NAME: Final = 19
+"""The most characters of a row's name, without and with its region."""
+_MIN_LAG_S: Final = 0.001
+_ROLES: Final = frozenset({"writer", "reader", "away", "primary", "secondary"})
 """Roles that have their own CSS class."""
 
 
@@ -39,7 +43,8 @@ class _Drawing:
 
 def draw(result: Result, figures: Figures, width: float) -> Markup:
     """An SVG element whose text is readable at that width."""
-    names = [truncate(name, 14) for name in list(result.roles)[:MAX_INSTANCES]]
+    most = _REGION_NAME if result.regions else _INSTANCE_NAME
+    names = [truncate(name, most) for name in list(result.roles)[:MAX_INSTANCES]]
     left = max([64.0, *(text_width(name, _FONT_SIZE) + 8 for name in names)])
     axis = TimeAxis(width=width, left=left, right=width - 28, extent_s=figures.extent_s)
     drawing = _Drawing(axis)
@@ -56,8 +61,11 @@ def draw(result: Result, figures: Figures, width: float) -> Markup:
         _throughput(drawing, figures)
         _latency(drawing, figures.buckets)
         _errors(drawing, figures)
+    if regions := result.regions:
+        _lag(drawing, regions, figures)
+        _role_rows(drawing, "Regions", regions.roles, [truncate(n, most) for n in regions.roles])
     if names:
-        _instance_rows(drawing, result.roles, names)
+        _role_rows(drawing, "Instances", result.roles, names)
     bands(drawing.bottom)
     _time(drawing)
     return element(
@@ -158,6 +166,32 @@ def _latency(drawing: _Drawing, buckets: Sequence[Bucket]) -> None:
         "p50": [each.p50_s for each in buckets],
     }
     known = [max(each, 1e-5) for line in lines.values() for each in line if each is not None]
+    _durations(drawing, buckets, lines, known)
+
+
+def _lag(drawing: _Drawing, regions: Regions, figures: Figures) -> None:
+    """The secondaries' highest lag in each bucket, and the commits that failovers lost."""
+    classes = {name: f"w{index}" for index, name in enumerate(regions.lags_s)}
+    _heading(drawing, "Replication lag", [(its, name) for name, its in classes.items()])
+    lost = [each for each in regions.losses if each.commits]
+    labels = [(each, (f"{number(each.commits)} lost", number(each.commits))) for each in lost]
+    bands = _label_spans(drawing, labels, rows=3, css_class="stall")
+    lines = {
+        classes[name]: highest_lags_s(samples, figures.buckets)
+        for name, samples in regions.lags_s.items()
+    }
+    known = [max(each, _MIN_LAG_S) for line in lines.values() for each in line if each is not None]
+    _durations(drawing, figures.buckets, lines, known)
+    bands(drawing.bottom)
+
+
+def _durations(
+    drawing: _Drawing,
+    buckets: Sequence[Bucket],
+    lines: Mapping[str, Sequence[float | None]],
+    known: Sequence[float],
+) -> None:
+    """Draw lines, by CSS class, on a logarithmic scale that encloses `known`."""
     marks = logarithmic(min(known, default=0.001), max(known, default=1))
 
     def part(seconds: float) -> float:
@@ -192,10 +226,10 @@ def _errors(drawing: _Drawing, figures: Figures) -> None:
             below += count
 
 
-def _instance_rows(
-    drawing: _Drawing, roles: dict[str, tuple[Span, ...]], names: Sequence[str]
+def _role_rows(
+    drawing: _Drawing, title: str, roles: dict[str, tuple[Span, ...]], names: Sequence[str]
 ) -> None:
-    _heading(drawing, "Instances", [])
+    _heading(drawing, title, [])
     axis, start = drawing.axis, drawing.bottom
     for name, (whole, spans) in zip(names, roles.items(), strict=False):
         top = drawing.bottom

@@ -13,5 +13,7 @@ def as_json(result: Result) -> str:
     """The result without its operations, plus the aggregated `figures`."""
     document = asdict(replace(result, operations=()))
     del document["operations"]
+    if result.regions is None:
+        del document["regions"]
     document |= {"holds": result.holds, "figures": asdict(figures(result))}
     return json.dumps(document, indent=1)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from bisect import bisect_left, bisect_right
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
@@ -9,7 +10,7 @@ from itertools import pairwise
 from statistics import median
 from typing import Final
 
-from lab.history import CLONE, WATCH, Operation, Outcome
+from lab.history import CLONE, SNAPSHOT, WATCH, Operation, Outcome
 from lab.result import Result, Span
 
 OTHERS: Final = "others"
@@ -17,6 +18,7 @@ _WIDTHS_S: Final = (0.5, 1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600
 _MAX_BUCKETS: Final = 240
 _MAX_WORKLOADS: Final = 4
 _MAX_ERRORS: Final = 8
+_NOT_LOAD: Final = (CLONE, SNAPSHOT, WATCH)
 _MIN_STALL_S: Final = 1.0
 _STALL_FACTOR: Final = 10
 """A gap is a stall only if it is this many times the workload's median gap."""
@@ -62,7 +64,7 @@ class Figures:
 
 def figures(result: Result) -> Figures:
     """Aggregate one run."""
-    operations = [each for each in result.operations if each.marker not in (CLONE, WATCH)]
+    operations = [each for each in result.operations if each.marker not in _NOT_LOAD]
     extent_s = max([result.duration_s, 0.001, *(each.ended_s for each in operations)])
     width_s = next((w for w in _WIDTHS_S if extent_s <= w * _MAX_BUCKETS), extent_s / 240)
     count = max(1, round(extent_s / width_s)) if operations else 0
@@ -107,6 +109,30 @@ def _bucket(
 def nearest_rank(ascending: Sequence[float], percent: int) -> float | None:
     """The nearest-rank percentile."""
     return ascending[-(-len(ascending) * percent // 100) - 1] if ascending else None
+
+
+def highest_lags_s(
+    samples: Iterable[tuple[float, float | None]], buckets: Sequence[Bucket]
+) -> list[float | None]:
+    """For each bucket, the highest of the lags that held in it. A sample holds until the next."""
+    starts = [each.began_s for each in buckets]
+    found: list[float | None] = [None] * len(buckets)
+    for (at_s, lag_s), (until_s, _) in pairwise(samples):
+        if lag_s is not None:
+            for index in range(
+                max(bisect_right(starts, at_s) - 1, 0), bisect_left(starts, until_s)
+            ):
+                found[index] = max(found[index] or 0.0, lag_s)
+    return found
+
+
+def stall_during(operations: Iterable[Operation], began_s: float, ended_s: float) -> float | None:
+    """The longest gap between two acknowledgements that overlaps an interval; None if none does."""
+    answered_s = sorted(
+        op.ended_s for op in operations if op.outcome is Outcome.OK and not op.marker
+    )
+    gaps = pairwise(answered_s)
+    return max((b - a for a, b in gaps if a <= ended_s and b >= began_s), default=None)
 
 
 def _stalls(operations: Iterable[Operation]) -> tuple[Span, ...]:

@@ -10,10 +10,10 @@ from pathlib import Path
 from typing import Final
 
 from lab.report.charts import MAX_FAULTS, draw
-from lab.report.figures import Bucket, Figures, figures
+from lab.report.figures import Bucket, Figures, figures, highest_lags_s, stall_during
 from lab.report.formatting import format_duration, format_time, number, truncate
 from lab.report.markup import Markup, concat, element
-from lab.result import Fault, Result, Span, Verdict, VerdictStatus
+from lab.result import Fault, Regions, Result, Span, Verdict, VerdictStatus
 
 _STYLE: Final = Markup(Path(__file__).with_name("page.css").read_text("utf-8"))
 _SCRIPT: Final = Markup(Path(__file__).with_name("page.js").read_text("utf-8"))
@@ -35,13 +35,15 @@ def render(result: Result) -> str:
     body = element(
         "main",
         _header(result),
-        _totals(found),
+        _totals(found, result.regions),
         _drawings(result, found),
         _expectations(result.verdicts),
+        _role_changes(result, result.regions) if result.regions else "",
         _faults(result.faults),
         _errors(found.errors),
-        _table(found, result.faults[:MAX_FAULTS]) if found.buckets else "",
-        _roles(result.roles) if result.roles else "",
+        _table(found, result.faults[:MAX_FAULTS], result.regions) if found.buckets else "",
+        _roles("Region", result.regions.roles) if result.regions else "",
+        _roles("Instance", result.roles) if result.roles else "",
     )
     head = element(
         "head",
@@ -104,7 +106,7 @@ def _overall(result: Result) -> str:
     return f"{held} of {expected} expectations held" if expected else "Nothing was expected"
 
 
-def _totals(found: Figures) -> Markup:
+def _totals(found: Figures, regions: Regions | None) -> Markup:
     total = found.total
     longest = max((each.ended_s - each.began_s for each in found.stalls), default=None)
     acknowledged = sum(total.acknowledged.values())
@@ -117,6 +119,8 @@ def _totals(found: Figures) -> Markup:
         "p99": _latency(total.p99_s),
         "longest stall": "none" if longest is None else format_duration(longest),
     }
+    if regions and regions.losses:
+        shown["lost by failover"] = number(sum(each.commits for each in regions.losses))
     return element(
         "dl",
         *(
@@ -190,6 +194,27 @@ def _faults(faults: Sequence[Fault]) -> Markup:
     )
 
 
+def _role_changes(result: Result, regions: Regions) -> Markup:
+    losses = {each.failover_s: each for each in regions.losses}
+    rows = []
+    for change in regions.changes[:MAX_FAULTS]:
+        loss = losses.get(change.began_s) if change.is_failover else None
+        rows.append(
+            (
+                format_time(change.began_s),
+                "failover" if change.is_failover else "switchover",
+                f"{change.former} → {change.new}",
+                format_duration(change.ended_s - change.began_s),
+                _latency(stall_during(result.operations, change.began_s, change.ended_s)),
+                "–" if change.complete_s is None else format_time(change.complete_s),
+                f"{number(loss.commits)} in {_length(loss)}" if loss else "–",
+                _text(loss.snapshot) if loss and loss.snapshot else "–",
+            )
+        )
+    names = ("At", "Kind", "Primary", "Took", "Stall", "Complete until", "Lost", "Snapshot")
+    return _table_section("Role changes", names, rows, more=len(regions.changes) - MAX_FAULTS)
+
+
 def _errors(errors: Sequence[tuple[str, int]]) -> Markup:
     rows = ((number(count), _text(error) or "(no message)") for error, count in errors)
     return _table_section("Client errors", ("Times", "Error"), rows)
@@ -205,21 +230,28 @@ def _table_section(
     return element("section", element("h2", title), _html_table(names, written), rest)
 
 
-def _table(found: Figures, faults: Sequence[Fault]) -> Markup:
+def _table(found: Figures, faults: Sequence[Fault], regions: Regions | None) -> Markup:
     """The charts' data as a table, for screen readers and for the tooltip script."""
     names = ("Time", *(f"{name}, per second" for name in found.workloads))
+    samples = regions.lags_s if regions else {}
+    lags = [highest_lags_s(each, found.buckets) for each in samples.values()]
+    rows = (
+        (*_row(bucket, found.workloads, faults), *(_latency(line[index]) for line in lags))
+        for index, bucket in enumerate(found.buckets)
+    )
+    lag_names = (f"Lag of {name}" for name in samples)
     return element(
         "details",
         element("summary", "The charts as a table"),
         _html_table(
-            (*map(_text, names), "p50", "p99", "Failed", "Unknown", "Faults"),
-            _rows(_row(each, found.workloads, faults) for each in found.buckets),
+            (*map(_text, names), "p50", "p99", "Failed", "Unknown", "Faults", *lag_names),
+            _rows(rows),
         ),
         id="figures",
     )
 
 
-def _roles(roles: dict[str, tuple[Span, ...]]) -> Markup:
+def _roles(of: str, roles: dict[str, tuple[Span, ...]]) -> Markup:
     rows = [
         (truncate(name, 60), truncate(span.title, 60), format_time(span.began_s), _length(span))
         for name, spans in roles.items()
@@ -227,8 +259,8 @@ def _roles(roles: dict[str, tuple[Span, ...]]) -> Markup:
     ]
     return element(
         "details",
-        element("summary", "The roles of instances as a table"),
-        _html_table(("Instance", "Role", "From", "For"), _rows(rows[:_MAX_ROLES])),
+        element("summary", f"The roles of {of.lower()}s as a table"),
+        _html_table((of, "Role", "From", "For"), _rows(rows[:_MAX_ROLES])),
     )
 
 

@@ -7,6 +7,7 @@ import time
 from collections import Counter
 from collections.abc import Callable, Mapping
 from contextlib import closing
+from dataclasses import replace
 from functools import partial
 from random import Random
 
@@ -28,7 +29,7 @@ class Clients:
     def __init__(
         self,
         workload: Workload,
-        dsn: str,
+        dsn: str | Callable[[], str],
         *,
         clients: int,
         rate: float | None,
@@ -39,11 +40,12 @@ class Clients:
         """`rate` is in operations per second, for all clients together; None: unlimited.
 
         `timeout_s` bounds each transaction. A client of a frozen server reconnects only after that,
-        so a stall lasts at least as long. `transaction` replaces the workload's own.
+        so a stall lasts at least as long. `transaction` replaces the workload's own. If `dsn` is a
+        function, the clients reconnect between two transactions when its value has changed.
         """
         self._workload = workload
         self._transaction = transaction or workload.transaction
-        self._dsn = dsn
+        self._dsn: Callable[[], str] = (lambda: dsn) if isinstance(dsn, str) else dsn
         self._interval_s = clients / rate if rate else 0.0
         self._clock = workload.clock
         self._timeout_s = timeout_s
@@ -95,15 +97,16 @@ class Clients:
         client = next(self._workload.client_numbers)
         self._stopping.wait(first_s)
         while not self._stopping.is_set():
-            asked_s = self._clock()
+            asked_s, dsn = self._clock(), self._dsn()
             try:
-                with closing(connect(self._dsn, self._timeout_s)) as session:
-                    client = self._use(session, client, random, asked_s)
+                with closing(connect(dsn, self._timeout_s)) as session:
+                    client = self._use(session, dsn, client, random, asked_s)
             except SqlError as error:
                 self._record(client, asked_s, Outcome.FAILED, error=error)
-            self._stopping.wait(self._retry_s)
+            if dsn == self._dsn():
+                self._stopping.wait(self._retry_s)
 
-    def _use(self, session: Session, client: int, random: Random, asked_s: float) -> int:
+    def _use(self, session: Session, dsn: str, client: int, random: Random, asked_s: float) -> int:
         """Run transactions until the session breaks; return the client number to continue with.
 
         The first operation includes the time to connect, which began at `asked_s`.
@@ -123,6 +126,8 @@ class Clients:
             else:
                 self._record(client, asked_s, Outcome.OK, steps, instance)
             self._stopping.wait(asked_s + self._interval_s - self._clock())
+            if dsn != self._dsn():
+                break
             asked_s = self._clock()
         return client
 
@@ -185,7 +190,7 @@ def final_reads(workload: Workload, dsn: str, instances: Mapping[str, str]) -> l
     reads = [retrying(dsn, workload.read_state)]
     mark = retrying(dsn, lambda session: session.committed())
     read = partial(_read_once_applied, workload, mark)
-    return reads + [retrying(each, read) for each in instances.values()]
+    return reads + [replace(retrying(its, read), instance=name) for name, its in instances.items()]
 
 
 def _read_once_applied(workload: Workload, mark: str, session: Session) -> Operation:

@@ -13,7 +13,8 @@ import pytest
 from boreal.errors import BadUsage
 from lab import builtin_experiments
 from lab.experiment import Action, ExpectationSpec, Experiment, FaultKind, parse
-from lab.runner import VOCABULARY, unsupported, workload
+from lab.runner import VOCABULARY, unsupported
+from lab.workloads.group import workload
 
 _BEGINNING = """\
 duration: 30s
@@ -41,10 +42,10 @@ def test_builtin_experiments_are_valid_and_short(name: str) -> None:
     assert experiment.duration_s <= 60
 
 
-def test_the_manuals_example_is_good() -> None:
+def test_the_manuals_examples_are_good() -> None:
     manual = (Path(__file__).parents[3] / "docs" / "lab.md").read_text()
-    (example,) = re.findall(r"```yaml\n(.*?)```", manual, re.DOTALL)
-    assert len(_parse(example).triggers) == 2
+    examples = re.findall(r"```yaml\n(.*?)```", manual, re.DOTALL)
+    assert [len(_parse(each).triggers) for each in examples] == [2, 4]
 
 
 def test_every_field_is_parsed() -> None:

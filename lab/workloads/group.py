@@ -1,0 +1,100 @@
+"""All workloads of an experiment: their tables, their clients and their history."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import ExitStack, closing
+from functools import partial
+from typing import Self
+
+from boreal.errors import BadUsage, ProcessFailed
+from lab.display import Display
+from lab.experiment import WorkloadSpec
+from lab.history import Operation, Outcome
+from lab.sessions import SqlError, connect
+from lab.workloads import KINDS, Workload
+from lab.workloads.clients import Clients, Watchers, final_reads
+from lab.workloads.ledger import WATCH_OPTION, Ledger
+from lab.workloads.pgbench import Pgbench, PgbenchClients
+
+_PREPARE_TIMEOUT_S = 600.0
+
+
+def workload(load: WorkloadSpec, seed: int) -> Workload:
+    """Build a workload. BadUsage, with the line, if its options are invalid."""
+    try:
+        return KINDS[load.kind](name=load.name, options=load.options, seed=seed)
+    except BadUsage as error:
+        raise BadUsage(f"{load.place}: {error.message}") from error
+
+
+class WorkloadGroup:
+    """The clients of all workloads. They run within `with`."""
+
+    def __init__(
+        self,
+        loads: Sequence[WorkloadSpec],
+        seed: int,
+        dsn: Callable[[str], str],
+        instances: Callable[[], Mapping[str, str]],
+        clock: Callable[[], float],
+    ) -> None:
+        """`dsn` gives the endpoint for `WorkloadSpec.region` at present, and must be quick."""
+        self._dsn, self._instances = dsn, instances
+        self.workloads = [workload(load, seed) for load in loads]
+        self.ledgers = [each for each in self.workloads if isinstance(each, Ledger)]
+        self._clients: list[Clients | PgbenchClients] = []
+        for each, load in zip(self.workloads, loads, strict=True):
+            each.clock = clock
+            self._clients.append(
+                PgbenchClients(each, dsn(load.region), clients=load.clients, rate=load.rate)
+                if isinstance(each, Pgbench)
+                else Clients(each, partial(dsn, load.region), clients=load.clients, rate=load.rate)
+            )
+        self._running = ExitStack()
+        self.history: list[Operation] = []
+        """Complete after `stop`."""
+
+    def prepare(self) -> None:
+        """Create the tables. ProcessFailed."""
+        try:
+            with closing(connect(self._dsn(""), _PREPARE_TIMEOUT_S)) as session:
+                for each in self.workloads:
+                    each.prepare(session)
+        except SqlError as error:
+            raise ProcessFailed(f"cannot create the workloads' tables: {error}") from error
+
+    def __enter__(self) -> Self:
+        watched = [each for each in self.ledgers if each.options[WATCH_OPTION]]
+        with ExitStack() as running:
+            watchers = [Watchers(each, self._instances()) for each in watched]
+            for clients in (*self._clients, *watchers):
+                self._start(clients, running)
+            self._running = running.pop_all()
+        return self
+
+    def __exit__(self, *exc: object) -> None:
+        self.stop()
+
+    def _start(self, clients: Clients | PgbenchClients | Watchers, running: ExitStack) -> None:
+        clients.start()
+        running.callback(lambda: self.history.extend(clients.stop()))
+
+    @property
+    def progress(self) -> int:
+        """The number of acknowledged operations."""
+        return sum(clients.progress.get(Outcome.OK, 0) for clients in self._clients)
+
+    def stop(self) -> None:
+        """Stop the clients, and collect their histories."""
+        self._running.close()
+
+    def read_final_state(self, display: Display, *, on_instances: bool) -> None:
+        """Add the final reads to the history. If they fail, the verdicts on them are void."""
+        for each in self.workloads:
+            try:
+                self.history += final_reads(
+                    each, self._dsn(""), self._instances() if on_instances else {}
+                )
+            except ProcessFailed as error:
+                display.log(f"cannot read the final state of {each.name}: {error.message}")
