@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from statistics import fmean, stdev
+from types import MappingProxyType
 from typing import TypeVar
 
 import click
@@ -65,9 +66,16 @@ class Workload:
     timeout_s: float
 
     def rounds(
-        self, switch: Callable[[bool], None], service: psutil.Process, seconds: int
+        self,
+        switch: Callable[[bool], None],
+        service: psutil.Process,
+        seconds: int,
+        meters: Mapping[str, Callable[[], float]] = MappingProxyType({}),
     ) -> Iterator[Round]:
-        """Run the load, and measure until it ends. The round in which it does is left out."""
+        """Run the load, and measure until it ends. The round in which it does is left out.
+
+        `meters` give the CPU seconds that further processes have used, by a name for them.
+        """
         running, chance = self.start(), random.Random(1)
         with closing(connect(self.boreal.dsn, self.timeout_s)) as session:
             time.sleep(_WARM_UP_S)
@@ -77,11 +85,15 @@ class Workload:
                     switch(side == "on")
                     time.sleep(_SWITCH_S)
                     service.cpu_percent()
+                    used_s = {name: meter() for name, meter in meters.items()}
                     began, before = time.monotonic(), int(session.run(self.commits)[0][-1])
                     time.sleep(seconds)
                     commits = int(session.run(self.commits)[0][-1]) - before
                     found[f"{side}_tps"] = commits / (time.monotonic() - began)
                     found[f"{side}_service_cpu_percent"] = service.cpu_percent()
+                    for name, meter in meters.items():
+                        share = (meter() - used_s[name]) / (time.monotonic() - began)
+                        found[f"{side}_{name}_cpu_percent"] = 100 * share
                 if running.done():
                     running.result()
                     return
@@ -126,6 +138,6 @@ def ratio(rounds: Sequence[Round]) -> str:
     return f"{mean:.3f} x (standard error {mean * error:.3f}, {len(logs)} rounds)"
 
 
-def cpu_percent(rounds: Sequence[Round], side: str) -> float:
-    """The service's mean share of a core, on the side `on` or `off`."""
-    return fmean(each[f"{side}_service_cpu_percent"] for each in rounds)
+def cpu_percent(rounds: Sequence[Round], side: str, meter: str = "service") -> float:
+    """The mean share of a core of the service or a meter, on the side `on` or `off`."""
+    return fmean(each[f"{side}_{meter}_cpu_percent"] for each in rounds)
