@@ -6,6 +6,7 @@ import asyncio
 import time
 from collections.abc import Callable
 from contextlib import AsyncExitStack, suppress
+from functools import partial
 from typing import Final, NoReturn
 
 from boreal.archive.listing import backup_of
@@ -280,7 +281,8 @@ class BackupJob:
 
     async def _source(self, stack: AsyncExitStack, volume: str) -> VolumeSource:
         client = self._context.volume(volume, 0, self.task.spec.engine or POSTGRES)
-        return VolumeSource(await stack.enter_async_context(client))
+        until_us = partial(self._context.written_until_us, volume)
+        return VolumeSource(await stack.enter_async_context(client), written_until_us=until_us)
 
     async def _backup(
         self, group: asyncio.TaskGroup, writer: BackupWriter, volume: str

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import time
 import uuid
 from collections import defaultdict
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 
@@ -44,7 +45,14 @@ class Context:
         """What each member of a global cluster has got, by its cluster's uid."""
         self.copied = Traffic()
         """What copies of other regions' snapshots have got."""
+        self.secondaries: Mapping[str, Callable[[], int]] = {}
+        """By a secondary's volume: what returns its MemberReport.complete_unix_us."""
         self._clients: set[VolumeClient] = set()
+
+    def written_until_us(self, volume: str) -> int:
+        """Every commit acknowledged before this Unix time is in `volume`; 0: unknown."""
+        complete_us = self.secondaries.get(volume)
+        return time.time_ns() // 1000 if complete_us is None else complete_us()
 
     async def set_members(self, members: Sequence[control_pb2.StorageNode]) -> None:
         """Update the storage nodes, also in every open `volume` client."""

@@ -29,6 +29,7 @@ from compute_node.storage.volume_client import ANY_END, MAX_READ_LOG_BYTES, Volu
 _EXPORT_IDLE_S: Final = 45.0
 """Longer than a node waits for its index."""
 _CONTENT_S: Final = 20.0
+_SIZE_S: Final = 5.0
 _PIN_AFTER_S: Final = 30.0
 """A pin costs garbage collection a pass. Until then WAL retention keeps the pages."""
 
@@ -79,8 +80,19 @@ def cut_at_record_end(log: LogFormat, start: Lsn, data: bytes) -> bytes:
 class VolumeSource:
     """Reads one volume from its storage nodes. No call changes the volume."""
 
-    def __init__(self, storage: VolumeClient, *, positions_s: float = 1.0) -> None:
-        """`positions_s` is how long it waits for more nodes than a read quorum."""
+    def __init__(
+        self,
+        storage: VolumeClient,
+        *,
+        positions_s: float = 1.0,
+        written_until_us: Callable[[], int] = lambda: time.time_ns() // 1000,
+    ) -> None:
+        """`positions_s` is how long it waits for more nodes than a read quorum.
+
+        `written_until_us` is a Unix time before which every acknowledged commit is on a write
+        quorum of this volume: now, except on a secondary.
+        """
+        self._written_until_us = written_until_us
         self._storage = storage
         self._positions = partial(storage.positions, within_s=positions_s)
         self._complete_us = 0
@@ -92,7 +104,7 @@ class VolumeSource:
 
     async def poll(self) -> Reading:
         """Ask the nodes how far the WAL is durable. QuorumUnavailable."""
-        now_us = time.time_ns() // 1000
+        now_us = max(self._written_until_us(), self._complete_us)
         positions = await self._following(self._positions)
         view = view_log(positions)
         states = {name: position.state for name, position in positions.items()}
@@ -166,6 +178,15 @@ class VolumeSource:
                 return await self._following(lambda: self._storage.get_content(sha256))
         except TimeoutError:
             raise NoBundle(f"no storage node serves the bundle's file {sha256.hex()}") from None
+
+    async def page_bytes(self, lsn: Lsn) -> int:
+        """The size of all pages as of `lsn`, to show progress; 0 if no node tells it soon."""
+        try:
+            async with asyncio.timeout(_SIZE_S):
+                blocks = await self._following(lambda: self._storage.list_relations(lsn))
+        except (TimeoutError, BorealError):
+            return 0
+        return sum(blocks.values()) * self._storage.engine.pages.page_bytes
 
     async def pages(self, lsn: Lsn) -> AsyncGenerator[storage_pb2.ImportPagesRequest]:
         """All pages as of `lsn`, from one node. After a failure the next call asks another one."""

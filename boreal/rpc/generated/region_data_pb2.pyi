@@ -242,6 +242,32 @@ class GetBaseImageRequest(_message.Message):
 Global___GetBaseImageRequest: _TypeAlias = GetBaseImageRequest  # noqa: Y015
 
 @_typing.final
+class BaseImagePiece(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    RUN_FIELD_NUMBER: _builtins.int
+    TOTAL_BYTES_FIELD_NUMBER: _builtins.int
+    total_bytes: _builtins.int
+    """of all pages; 0: unknown"""
+    @_builtins.property
+    def run(self) -> Global___Compressed:
+        """an ImportPagesRequest"""
+
+    def __init__(
+        self,
+        *,
+        run: Global___Compressed | None = ...,
+        total_bytes: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["run", b"run"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["run", b"run", "total_bytes", b"total_bytes"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___BaseImagePiece: _TypeAlias = BaseImagePiece  # noqa: Y015
+
+@_typing.final
 class WalAck(_message.Message):
     """Sent when the receiver's VDL has moved, and at least once a second."""
 

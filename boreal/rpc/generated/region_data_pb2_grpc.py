@@ -55,7 +55,7 @@ class RegionDataStub:
         self.GetBaseImage = channel.unary_stream(
                 '/boreal.RegionData/GetBaseImage',
                 request_serializer=boreal_dot_rpc_dot_generated_dot_region__data__pb2.GetBaseImageRequest.SerializeToString,
-                response_deserializer=boreal_dot_rpc_dot_generated_dot_region__data__pb2.Compressed.FromString,
+                response_deserializer=boreal_dot_rpc_dot_generated_dot_region__data__pb2.BaseImagePiece.FromString,
                 _registered_method=True)
         self.StreamWal = channel.stream_stream(
                 '/boreal.RegionData/StreamWal',
@@ -91,7 +91,7 @@ class RegionDataServicer:
         raise NotImplementedError('Method not implemented!')
 
     def GetBaseImage(self, request, context):
-        """A base image: each message is an ImportPagesRequest. BelowLogStart if the pages are gone.
+        """All pages as of an LSN. BelowLogStart if they are gone.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -126,7 +126,7 @@ def add_RegionDataServicer_to_server(servicer, server):
             'GetBaseImage': grpc.unary_stream_rpc_method_handler(
                     servicer.GetBaseImage,
                     request_deserializer=boreal_dot_rpc_dot_generated_dot_region__data__pb2.GetBaseImageRequest.FromString,
-                    response_serializer=boreal_dot_rpc_dot_generated_dot_region__data__pb2.Compressed.SerializeToString,
+                    response_serializer=boreal_dot_rpc_dot_generated_dot_region__data__pb2.BaseImagePiece.SerializeToString,
             ),
             'StreamWal': grpc.stream_stream_rpc_method_handler(
                     servicer.StreamWal,
@@ -243,7 +243,7 @@ class RegionData:
             target,
             '/boreal.RegionData/GetBaseImage',
             boreal_dot_rpc_dot_generated_dot_region__data__pb2.GetBaseImageRequest.SerializeToString,
-            boreal_dot_rpc_dot_generated_dot_region__data__pb2.Compressed.FromString,
+            boreal_dot_rpc_dot_generated_dot_region__data__pb2.BaseImagePiece.FromString,
             options,
             channel_credentials,
             insecure,

@@ -46,8 +46,8 @@ class RegionDataStub:
     """The newest bundle within the bounds. NoBundle if there is none."""
     GetContents: _grpc.UnaryStreamMultiCallable[_region_data_pb2.GetContentsRequest, _region_data_pb2.ContentPiece]
     """Files of a bundle, in the order of the request. NoBundle if the bundle was deleted meanwhile."""
-    GetBaseImage: _grpc.UnaryStreamMultiCallable[_region_data_pb2.GetBaseImageRequest, _region_data_pb2.Compressed]
-    """A base image: each message is an ImportPagesRequest. BelowLogStart if the pages are gone."""
+    GetBaseImage: _grpc.UnaryStreamMultiCallable[_region_data_pb2.GetBaseImageRequest, _region_data_pb2.BaseImagePiece]
+    """All pages as of an LSN. BelowLogStart if they are gone."""
     StreamWal: _grpc.StreamStreamMultiCallable[_region_data_pb2.WalAck, _region_data_pb2.WalFrame]
     """Pushes the final WAL as it grows, and at least one frame a second. Ends with NotNow when the
     lineage grows, and with BelowLogStart if the WAL that comes next is no longer kept.
@@ -66,8 +66,8 @@ class RegionDataAsyncStub(RegionDataStub):
     """The newest bundle within the bounds. NoBundle if there is none."""
     GetContents: _aio.UnaryStreamMultiCallable[_region_data_pb2.GetContentsRequest, _region_data_pb2.ContentPiece]  # type: ignore[assignment]
     """Files of a bundle, in the order of the request. NoBundle if the bundle was deleted meanwhile."""
-    GetBaseImage: _aio.UnaryStreamMultiCallable[_region_data_pb2.GetBaseImageRequest, _region_data_pb2.Compressed]  # type: ignore[assignment]
-    """A base image: each message is an ImportPagesRequest. BelowLogStart if the pages are gone."""
+    GetBaseImage: _aio.UnaryStreamMultiCallable[_region_data_pb2.GetBaseImageRequest, _region_data_pb2.BaseImagePiece]  # type: ignore[assignment]
+    """All pages as of an LSN. BelowLogStart if they are gone."""
     StreamWal: _aio.StreamStreamMultiCallable[_region_data_pb2.WalAck, _region_data_pb2.WalFrame]  # type: ignore[assignment]
     """Pushes the final WAL as it grows, and at least one frame a second. Ends with NotNow when the
     lineage grows, and with BelowLogStart if the WAL that comes next is no longer kept.
@@ -107,8 +107,8 @@ class RegionDataServicer(metaclass=_abc_1.ABCMeta):
         self,
         request: _region_data_pb2.GetBaseImageRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_abc.Iterator[_region_data_pb2.Compressed], _abc.AsyncIterator[_region_data_pb2.Compressed]]:
-        """A base image: each message is an ImportPagesRequest. BelowLogStart if the pages are gone."""
+    ) -> _typing.Union[_abc.Iterator[_region_data_pb2.BaseImagePiece], _abc.AsyncIterator[_region_data_pb2.BaseImagePiece]]:
+        """All pages as of an LSN. BelowLogStart if they are gone."""
 
     @_abc_1.abstractmethod
     def StreamWal(

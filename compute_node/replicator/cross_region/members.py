@@ -92,6 +92,10 @@ class MemberJob:
         self._serving.end()
         self._step.end()
 
+    def complete_us(self) -> int:
+        """MemberReport.complete_unix_us."""
+        return self._secondary.reception.complete_us if self._secondary else 0
+
     def report(self) -> MemberReport:
         """For the next heartbeat."""
         task = self.task
@@ -108,7 +112,7 @@ class MemberJob:
             report.needed_lsn = self.primary.needed_lsn
         elif self._secondary is not None:
             report.members.append(self._secondary.state(task.step))
-            report.complete_unix_us = self._secondary.reception.complete_us
+            report.complete_unix_us = self.complete_us()
         elif len(task.record.members) > 1:
             report.needed_lsn = 0
         return report
@@ -186,6 +190,11 @@ class Members:
             if key not in self.jobs:
                 self.jobs[key] = MemberJob(self._context, task, self.report_due.set)
             self.jobs[key].assign(group, task)
+        self._context.secondaries = {
+            volume: job.complete_us
+            for (_, volume), job in self.jobs.items()
+            if job.task.record.primary != self._context.links.region
+        }
 
     def reports(self) -> list[MemberReport]:
         """For the next heartbeat."""

@@ -92,8 +92,8 @@ def _check_fit(job: ReplicaJob, source: Description) -> None:
     spec, ours = job.task.spec, engines.lookup(job.task.spec.engine).name
     if source.wire.engine != ours:
         raise BadUsage(f"the source is of engine {source.wire.engine[:40]}, not {ours}")
-    if source.wire.encrypted and not spec.encrypted:
-        raise BadUsage(f"the source is encrypted, so {spec.name} must be too")
+    if source.wire.encrypted and not (spec.encrypted or job.context.config.keys):
+        raise BadUsage("the source is encrypted, and this region has no master key (--master-key)")
 
 
 class _Seed:
@@ -159,7 +159,7 @@ class _Seed:
             system_identifier=self._source.wire.system_identifier,
             lineage=self._source.lineage,
             start=wal_segment_start(self._image_lsn),
-            encrypted=self._job.task.spec.encrypted,
+            encrypted=self._job.task.spec.encrypted or self._source.wire.encrypted,
         )
         await self._volume.append(self._volume.end, b"", self._source.lineage)
 
@@ -184,14 +184,14 @@ class _Seed:
     async def _pages(self) -> AsyncGenerator[PageRun]:
         self._image_bytes = 0
         async with aclosing(self._upstream.pages(self._image_lsn)) as runs:
-            async for run in runs:
+            async for run, total_bytes in runs:
                 yield run
                 self._image_bytes += len(run.pages)
-                self._job.progress("base image", self._image_bytes)
+                self._job.progress("base image", self._image_bytes, total_bytes)
 
     async def _copy_bundle(self) -> None:
         """Any bundle from the base image's on will do; the source may have deleted that one."""
-        self._job.progress("WAL", self._image_bytes)
+        self._job.progress("WAL", self._image_bytes, self._image_bytes)
         await self._volume.wait_durable(self._source.end)
         bundles = BundleCopy(self._upstream, self._volume, Lsn(self._bundle_end - 1))
         try:

@@ -111,7 +111,7 @@ class RegionDataService(region_data_pb2_grpc.RegionDataServicer):
 
     async def GetBaseImage(
         self, request: pb.GetBaseImageRequest, context: _Call
-    ) -> AsyncIterator[pb.Compressed]:
+    ) -> AsyncIterator[pb.BaseImagePiece]:
         """All pages as of an LSN, which is pinned if that takes long."""
         zstd, lsn = Compressor(), Lsn(request.lsn)
         async with self._open(request.source) as served:
@@ -120,10 +120,12 @@ class RegionDataService(region_data_pb2_grpc.RegionDataServicer):
             source = served.wal.source
             pin = asyncio.create_task(source.keep_pages(lsn, f"base image for {caller()}"))
             try:
+                total_bytes = await source.page_bytes(lsn)
                 async with aclosing(source.pages(lsn)) as runs:
                     async for run in runs:
                         run.ClearField("volume")
-                        yield served.counted(zstd.compress(run.SerializeToString()))
+                        packed = served.counted(zstd.compress(run.SerializeToString()))
+                        yield pb.BaseImagePiece(run=packed, total_bytes=total_bytes)
             except StaleEpoch as error:
                 raise NotNow("it got another writer during the base image") from error
             finally:

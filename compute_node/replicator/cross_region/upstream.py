@@ -86,22 +86,23 @@ class Upstream:
                 async for content in contents:
                     yield content
 
-    async def pages(self, lsn: Lsn) -> AsyncGenerator[PageRun]:
-        """All pages as of `lsn`."""
+    async def pages(self, lsn: Lsn) -> AsyncGenerator[tuple[PageRun, int]]:
+        """All pages as of `lsn`, each run with the size of them all."""
         request, zstd = pb.GetBaseImageRequest(source=self.source, lsn=lsn), Decompressor()
         messages = self._stream(Lane.BULK, "GetBaseImage", lambda stub: stub.GetBaseImage(request))
         async with aclosing(messages):
             async for message in messages:
                 try:
-                    run = ImportPagesRequest.FromString(self._unpack(zstd, message))
+                    run = ImportPagesRequest.FromString(self._unpack(zstd, message.run))
                 except DecodeError as error:
                     raise CorruptData(f"{self.region} sent what is no base image") from error
-                yield PageRun(
+                pages = PageRun(
                     relation=fork_from_wire(run.fork),
                     first=BlockNumber(run.first_block),
                     pages=run.pages,
                     left_out=run.left_out,
                 )
+                yield pages, message.total_bytes
 
     async def wal(
         self, acks: AsyncIterator[pb.WalAck]

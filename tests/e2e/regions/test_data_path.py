@@ -102,6 +102,9 @@ async def test_an_incomplete_record_stays_behind_and_the_complete_time_is_true()
         await until_async(lambda: seen_by_primary(primary).lag_us > 1_500_000, "a keepalive")
         assert west.log != east.log
         assert follower.report.complete_unix_us <= committed_us
+        assert follower.context.written_until_us("vol") <= committed_us, (
+            "nor does its backup claim it"
+        )
         for node in west.nodes[:3]:
             node.resume()
         await until_async(lambda: follower.report.complete_unix_us > committed_us)
