@@ -12,7 +12,7 @@ from pathlib import Path
 from boreal.client.control import Place, connect, of_control_plane
 from boreal.client.recovery_target import RecoveryTarget
 from boreal.engines import POSTGRES
-from boreal.errors import BadUsage, UnknownCall
+from boreal.errors import BadUsage, Failed, UnknownCall
 from boreal.local import cluster
 from boreal.local.cluster import ClusterConfig
 from boreal.local.command_lines import control_plane_runs
@@ -24,6 +24,7 @@ from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec, ClusterS
 from boreal.types import format_lsn
 from boreal_cli.imports.record import Stage, record_of
 from boreal_cli.prepare import check_prerequisites
+from boreal_cli.printable import printable
 from boreal_cli.reporter import Reporter
 from boreal_cli.starting import Start
 from boreal_cli.table import Cell, Column, Line, table
@@ -130,6 +131,28 @@ async def snapshot(place: Place, spec: ClusterSpec) -> tuple[ClusterSpec, str]:
     return entry.spec, _origin(entry, "is {} as it was at {}")
 
 
+async def copy_snapshot(place: Place, spec: ClusterSpec, reporter: Reporter) -> ClusterSpec:
+    """Copy the snapshot that the origin of `spec` names from a linked region; return when done."""
+    from boreal_cli.backups.progress import restore_progress  # loads rich
+
+    def has_ended(entry: CatalogEntry) -> bool:
+        state = entry.state
+        show(state.restore)
+        return state.restore.failed or (bool(state.volume_id) and not state.HasField("restore"))
+
+    spec.snapshot = True
+    async with connect(place) as control:
+        entry = await of_control_plane(control.catalog.create(spec), place)
+        with restore_progress(reporter) as show:
+            entry = await control.catalog.wait(
+                entry.spec, has_ended, "the copy", progress=lambda e: e.state.restore.done_bytes
+            )
+    if entry.state.restore.failed:
+        await drop(place, spec.name, reporter)
+        raise Failed(f"the snapshot was not copied: {printable(entry.state.restore.error)}")
+    return entry.spec
+
+
 async def drop(place: Place, name: str, reporter: Reporter) -> None:
     """Delete a snapshot, or a cluster other than the first."""
     check_name(name)
@@ -155,14 +178,41 @@ async def listed(place: Place) -> Sequence[control_pb2.ClusterSummary]:
         return await of_control_plane(remote.clusters(), place)
 
 
-async def unfinished_imports(place: Place) -> dict[str, Stage]:
-    """The stage of each, by cluster."""
+async def catalog_entries(place: Place) -> dict[str, CatalogEntry]:
+    """By name."""
     async with connect(place) as control:
         try:
             entries = (await of_control_plane(control.catalog.listing(), place)).entries
         except UnknownCall:  # a control plane from before the catalog
             return {}
-    return {each.spec.name: record.stage for each in entries if (record := record_of(each.spec))}
+    return {each.spec.name: each for each in entries}
+
+
+def _import_stage(entry: CatalogEntry) -> Stage | None:
+    record = record_of(entry.spec)
+    return record.stage if record else None
+
+
+def _writer(summary: control_pb2.ClusterSummary, entry: CatalogEntry) -> Cell | str:
+    membership = entry.state.membership
+    if membership.global_cluster and not membership.primary:
+        return Cell(f"in {membership.primary_region}", "dim")
+    return summary.writer or Cell("a snapshot" if summary.snapshot else "rests", "dim")
+
+
+def _source(summary: control_pb2.ClusterSummary, entry: CatalogEntry) -> Cell | str:
+    if stage := _import_stage(entry):
+        return Cell(f"import: {stage}", "yellow")
+    origin = entry.spec.origin
+    if origin.source_region:
+        return f"{origin.source} in {origin.source_region}"
+    return summary.source or origin.global_cluster
+
+
+def _membership(entry: CatalogEntry) -> dict[str, str] | None:
+    membership = entry.state.membership
+    role = "primary" if membership.primary else "secondary"
+    return {"name": membership.global_cluster, "role": role} if membership.global_cluster else None
 
 
 def port_of(place: Place, name: str) -> int | None:
@@ -176,18 +226,16 @@ def port_of(place: Place, name: str) -> int | None:
 def to_lines(
     place: Place,
     found: Sequence[control_pb2.ClusterSummary],
-    imports: Mapping[str, Stage],
+    entries: Mapping[str, CatalogEntry],
     width: int,
 ) -> list[Line]:
     """A table of them."""
     rows = [
         (
             Cell(each.name, "bold"),
-            each.writer or Cell("a snapshot" if each.snapshot else "rests", "dim"),
+            _writer(each, entries.get(each.name, CatalogEntry())),
             str(port_of(place, each.name) or ""),
-            Cell(f"import: {imports[each.name]}", "yellow")
-            if each.name in imports
-            else each.source,
+            _source(each, entries.get(each.name, CatalogEntry())),
             format_lsn(each.lsn) if each.lsn else "",
             each.engine or POSTGRES,
             _at(each.made_unix_ms)[:_SECONDS] if each.made_unix_ms else "",
@@ -198,7 +246,7 @@ def to_lines(
 
 
 def to_json(
-    place: Place, found: Sequence[control_pb2.ClusterSummary], imports: Mapping[str, Stage]
+    place: Place, found: Sequence[control_pb2.ClusterSummary], entries: Mapping[str, CatalogEntry]
 ) -> list[dict[str, object]]:
     """For programs; null where nothing is known, or there is nothing."""
     return [
@@ -211,7 +259,8 @@ def to_json(
             "postgres_port": port_of(place, each.name),
             "volume": each.volume_id or None,
             "source": each.source or None,
-            "import": imports.get(each.name),
+            "import": _import_stage(entries.get(each.name, CatalogEntry())),
+            "global": _membership(entries.get(each.name, CatalogEntry())),
             "lsn": format_lsn(each.lsn) if each.lsn else None,
             "made_at": _at(each.made_unix_ms) if each.made_unix_ms else None,
         }

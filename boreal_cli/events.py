@@ -29,6 +29,14 @@ _STYLES = {
     control_pb2.Event.RESTORE_COMPLETED: "bold green",
     control_pb2.Event.RESTORE_FAILED: "bold red",
     control_pb2.Event.PROMOTED: "bold green",
+    control_pb2.Event.GLOBAL_SWITCHOVER_STARTED: "yellow",
+    control_pb2.Event.GLOBAL_SWITCHOVER_COMPLETED: "bold green",
+    control_pb2.Event.GLOBAL_SWITCHOVER_FAILED: "bold red",
+    control_pb2.Event.GLOBAL_FAILOVER_STARTED: "yellow",
+    control_pb2.Event.GLOBAL_FAILOVER_COMPLETED: "bold green",
+    control_pb2.Event.GLOBAL_FOLLOWING: "bold green",
+    control_pb2.Event.GLOBAL_TAIL_SAVED: "bold red",
+    control_pb2.Event.GLOBAL_RESEEDING: "yellow",
 }
 
 
@@ -57,7 +65,7 @@ def to_line(event: control_pb2.Event) -> Line:
     took = f"  ({event.took_ms / 1000:.2f} s)" if event.took_ms else ""
     return line(
         Cell(f"{at:%Y-%m-%d %H:%M:%S}.{event.unix_ms % 1000:03}  ", "dim"),
-        Cell(f"{_kind(event).replace('_', ' '):<20}", _STYLES.get(event.kind, "")),
+        Cell(f"{_kind(event).replace('_', ' '):<19} ", _STYLES.get(event.kind, "")),
         f"{event.instance:<6} ",
         printable(event.message),
         Cell(took, "bold"),

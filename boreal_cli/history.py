@@ -11,7 +11,7 @@ from boreal.rpc.generated.catalog_pb2 import CatalogEntry
 from boreal.types import format_lsn
 from boreal_cli.backups.windows import days, state_json, windows_text
 from boreal_cli.printable import printable
-from boreal_cli.status import entry_if_backed_up
+from boreal_cli.status import entry_if_replicated
 from boreal_cli.status_view import size
 
 
@@ -19,7 +19,7 @@ async def look(place: Place) -> tuple[History, CatalogEntry | None]:
     """Ask the control plane, also about the cluster's backup. BadUsage if there is none."""
     async with connect(place) as remote:
         status = await of_control_plane(remote.cluster_status(), place)
-        return history_of(status), await entry_if_backed_up(place, remote)
+        return history_of(status), await entry_if_replicated(place, remote)
 
 
 def to_lines(found: History) -> list[str]:

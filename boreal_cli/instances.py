@@ -17,9 +17,10 @@ from boreal.rpc.generated import control_pb2
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec
 from boreal_cli.interrupt import on_interrupt
 from boreal_cli.pausing import resumed
+from boreal_cli.regions.membership import is_secondary, refresh
 from boreal_cli.reporter import Reporter, Silent
 from boreal_cli.starting import Start
-from boreal_cli.status import missing_extensions
+from boreal_cli.status import entry_if_replicated, missing_extensions
 
 
 def add_reader(place: Place, tier: int, reporter: Reporter) -> str:
@@ -79,6 +80,7 @@ async def _await_added(place: Place, spec: ClusterSpec, name: str, reporter: Rep
         await Start(config, LocalProcesses(config.data_dir), reporter).await_instance(name)
         async with connect(config) as agents:
             found = await agents.instances(config.instance_names)
+            config = await refresh(config, agents) if config.links else config
     for each, extensions in missing_extensions(found).items():
         reporter.notice(lacking(each, extensions))
     return config.instance_dsn(name)
@@ -95,7 +97,7 @@ async def remove_reader(place: Place, name: str, reporter: Reporter) -> None:
             raise BadUsage(
                 f"there is no instance {name} here; the instances are {', '.join(staying)}"
             )
-        if staying == [name]:
+        if staying == [name] and not is_secondary(entry):
             raise BadUsage(f"{name} is the only instance; a cluster without one serves nobody")
         if name == writer:
             raise BadUsage(
@@ -107,7 +109,8 @@ async def remove_reader(place: Place, name: str, reporter: Reporter) -> None:
         return not any(each.name == name and each.deleting for each in entry.spec.instances)
 
     async with connect(place) as control:
-        writer = (await of_control_plane(control.catalog.get(place.name), place)).state.writer
+        entry = await of_control_plane(control.catalog.get(place.name), place)
+        writer = "" if is_secondary(entry) else entry.state.writer
         entry = await control.catalog.update(place.name, remove)
         await control.catalog.wait(entry.spec, is_gone, f"{name} to be removed")
     reporter.phase(f"removed {name}", time.monotonic() - began)
@@ -118,4 +121,10 @@ async def fail_over(place: Place, target: str) -> control_pb2.FailoverResponse:
     if target and isinstance(place, ClusterConfig):
         place.instance(target)
     async with connect(place) as remote:
+        entry = await entry_if_replicated(place, remote)
+        if entry and is_secondary(entry):
+            raise BadUsage(
+                "this is a secondary, which has no writer. `boreal global switchover` makes its "
+                "region the primary"
+            )
         return await of_control_plane(remote.failover(target), place)

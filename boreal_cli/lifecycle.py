@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 
 from boreal.client.control import connect, if_reachable
@@ -28,7 +29,7 @@ from boreal_cli.aws import serve, serve_if_used
 from boreal_cli.backups.fleet import apply_retention, check_archive, renew_replicator
 from boreal_cli.interrupt import on_interrupt
 from boreal_cli.prepare import UpOptions, prepare_config
-from boreal_cli.regions import joining
+from boreal_cli.regions import joining, members
 from boreal_cli.regions.membership import is_secondary
 from boreal_cli.reporter import Reporter, Silent
 from boreal_cli.settings import change, choose, look_at
@@ -98,10 +99,28 @@ def delete(data_dir: Path, reporter: Reporter | None = None) -> list[str]:
     """
     reporter = reporter or Silent()
     processes = LocalProcesses(data_dir, reporter.notice)
-    cluster.load(data_dir)  # is there one at all?
+    config = cluster.load(data_dir)
     with processes.one_command_at_a_time():
         _stop_all(data_dir, processes, reporter)
+        if config.links and not config.fleet_dir:
+            asyncio.run(members.leave(config, reporter))
         return delete_files(data_dir)
+
+
+def kill_all(fleet: Path) -> int:
+    """Kill -9 every process of a fleet, as the loss of its region would; return how many."""
+    killed = 0
+    everywhere = [LocalProcesses(directory) for directory in (fleet, *cluster.others(fleet))]
+    # The control plane first, or it would start the others again.
+    targets = [
+        (everywhere[0], CONTROL),
+        *((its, name) for its in everywhere for name in its.names()),
+    ]
+    for processes, name in targets:
+        with suppress(BadUsage):  # it does not run
+            processes.kill(name)
+            killed += 1
+    return killed
 
 
 def _stop_all(data_dir: Path, processes: LocalProcesses, reporter: Reporter) -> None:

@@ -19,7 +19,14 @@ from boreal.local.command_lines import ports_of
 from boreal.local.master_key import ensure_master_key
 from boreal.local.processes import LocalProcesses
 from boreal.local.tls_files import certify
-from boreal.names import DEFAULT_RETENTION_DAYS, ENDPOINTS, ENGINE_TITLES, ZONES, check_engine
+from boreal.names import (
+    DEFAULT_RETENTION_DAYS,
+    ENDPOINTS,
+    ENGINE_TITLES,
+    REPLICATOR,
+    ZONES,
+    check_engine,
+)
 from boreal.regions import DEFAULT_REGION
 from boreal.waiting import wait_until
 from boreal_cli.reporter import Reporter
@@ -140,6 +147,7 @@ def prepare_config(
     config = replicator.configured(config, processes)
     if before:
         _check_ports(config, processes)
+        config = _with_usable_region_port(config, processes, reporter)
     certify(config)
     if config != before:
         config.save()
@@ -320,6 +328,23 @@ def _check_ports(config: ClusterConfig, processes: LocalProcesses) -> None:
                     f"port {port}, which {name} needs, is taken by another program; stop that, or "
                     "run `boreal down` and `boreal up`: with nothing running, ports are chosen anew"
                 )
+
+
+def _with_usable_region_port(
+    config: ClusterConfig, processes: LocalProcesses, reporter: Reporter
+) -> ClusterConfig:
+    """Replace a replication port that another program took, unless other regions know it."""
+    host, port = config.region_host, config.region_port
+    if not port or processes.status(REPLICATOR).alive or ports.is_free(port, host):
+        return config
+    if not (config.links or config.region_address):
+        return allocation.with_region_port(replace(config, region_port=0))
+    reporter.notice(
+        f"other regions cannot reach this one: another program has its replication port, {host}:"
+        f"{port}. Stop that, or move the port with `boreal global invite"
+        f"{cluster.where_option(config.fleet)} --address HOST:PORT`"
+    )
+    return config
 
 
 def _await_ports(config: ClusterConfig, names: Sequence[str]) -> None:

@@ -17,7 +17,7 @@ from boreal.local.cluster import ClusterConfig, load, where_option
 from boreal.local.command_lines import command_line, is_instance, listed, ports_of, storage_names
 from boreal.local.process_record import look, read
 from boreal.local.processes import LocalProcesses, ProcessState
-from boreal.names import CONTROL, ENDPOINTS, ENGINE_TITLES, HOST, REPLICATOR
+from boreal.names import CONTROL, ENDPOINTS, ENGINE_TITLES, FIRST, HOST, REPLICATOR
 from boreal.quorum import SIX_WAY
 from boreal.rpc.generated import compute_pb2, control_pb2
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec
@@ -85,7 +85,7 @@ class Start:
     async def _await_all(self) -> None:
         async with connect(self._config) as remote:
             await self._phase(self._control_answers(remote), "the control plane answers")
-            if not self._config.links:
+            if not (self._config.links or self._config.secondary):
                 await self._await_writer(remote)
                 return
             await joining.link_if_new(self._config, remote, self._round_trip_ms, self._reporter)
@@ -175,7 +175,8 @@ class Start:
             return entry.state.writer if entry.state.writer in started else next(iter(started), "")
 
         if not self._config.compute:
-            raise BadUsage(f"{self._config.name} has no instance; `boreal add-reader` adds one")
+            add = f"boreal add-reader{where_option(self._config.data_dir)}"
+            raise BadUsage(f"{self._config.name or FIRST} has no instance; `{add}` adds one")
         entry = await remote.catalog.update(self._config.name, run)
         entry = await remote.catalog.wait(
             entry.spec, lambda entry: leader(entry) or entry.state.error, "an instance to start"

@@ -62,7 +62,9 @@ class Gathered:
     metrics: Mapping[str, str]
     """Where processes on this machine serve theirs, by name; see ClusterConfig.metrics_ports."""
     entry: CatalogEntry | None = None
-    """For its backup and its restore; None if the fleet has neither, or does not answer."""
+    """For its backup, restore and membership; None if the fleet has none, or does not answer."""
+    region: str = ""
+    """Known if `entry` is that of a member of a global cluster."""
 
 
 async def gather(place: Place) -> Gathered:
@@ -88,10 +90,13 @@ async def gather_by(place: Place, remote: ControlClient) -> Gathered:
 async def _with_entry(found: Gathered, remote: ControlClient) -> Gathered:
     if found.cluster is None:
         return found
-    return replace(found, entry=await entry_if_backed_up(found.place, remote))
+    entry = await entry_if_replicated(found.place, remote)
+    is_member = entry is not None and entry.state.HasField("membership")
+    links = await if_reachable(remote.regions.links()) if is_member else None
+    return replace(found, entry=entry, region=links.region if links else "")
 
 
-async def entry_if_backed_up(place: Place, remote: ControlClient) -> CatalogEntry | None:
+async def entry_if_replicated(place: Place, remote: ControlClient) -> CatalogEntry | None:
     """The cluster's entry, unless the fleet is known to have no replicator."""
     if isinstance(place, ClusterConfig) and not place.replicators:
         return None
@@ -168,6 +173,7 @@ def to_json(found: Gathered) -> Json:
         "replicator": _process(found, REPLICATOR) if REPLICATOR in found.processes else None,
         "backup": state_json(found.entry),
         "restore": _restore(found.entry),
+        "global": _membership(found),
         "volume": {
             "id": _volume_id(found) or None,
             "ready": status.volume_ready if known else None,
@@ -190,6 +196,18 @@ def _restore(entry: CatalogEntry | None) -> Json | None:
         "total_bytes": state.total_bytes,
         "error": state.error or None,
         "failed": state.failed,
+    }
+
+
+def _membership(found: Gathered) -> Json | None:
+    if found.entry is None or not found.entry.state.HasField("membership"):
+        return None
+    membership = found.entry.state.membership
+    return {
+        "name": membership.global_cluster,
+        "region": found.region,
+        "role": "primary" if membership.primary else "secondary",
+        "primary_region": membership.primary_region,
     }
 
 
@@ -283,6 +301,7 @@ _UNKNOWN_INSTANCE: Json = {
     "state": None,
     "takes_clients": None,
     "cut_off": None,
+    "rpo_blocked": None,
     "epoch": None,
     "incarnation": None,
     "vdl": None,
@@ -346,6 +365,7 @@ def _instance_status(status: compute_pb2.ComputeStatus, vdl: int) -> Json:
         "state": state_name(status),
         "takes_clients": status.takes_clients,
         "cut_off": status.cut_off,
+        "rpo_blocked": status.rpo_blocked,
         "epoch": status.volume.epoch,
         "incarnation": status.incarnation,
         "vdl": _lsn(status.vdl),

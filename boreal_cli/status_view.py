@@ -28,7 +28,7 @@ _QUICK_MS, _SLOW_MS = 50.0, 1000.0
 def to_lines(report: Json, width: int) -> list[Line]:
     """The whole of it. Made for terminals of 80 columns and more."""
     parts = (
-        [*services(report, width), *backup(report, width)],
+        [*services(report, width), *backup(report, width), *_global(report, width)],
         [*instances(report, width), *engines(report, width)],
         storage(report, width),
         [line(Cell(text, "dim")) for text in _LEGEND],
@@ -67,6 +67,8 @@ def headline(report: Json, width: int) -> list[Line]:
 
 
 def _writer(report: Json) -> Cell:
+    if (member := report["global"]) and member["role"] == "secondary":
+        return Cell(f"in {member['primary_region']}", "bold")
     name = report["writer"]
     row = next((each for each in report["compute"] if each["name"] == name), None)
     if row is None:
@@ -85,11 +87,12 @@ def services(report: Json, width: int) -> list[Line]:
     """The control plane, and the endpoints with whom they lead to."""
     control, endpoints = report["control"], report["endpoints"]
     leads = f"{control['host']} leads" if report["data_dir"] is None and control["host"] else ""
+    idle = bool(report["global"]) and report["global"]["role"] == "secondary"
     columns = (*_PROCESS, Column(""), Column("", wraps=True))
     rows: list[tuple[Cell | str, ...]] = [
         ("control", *_process_cells(control), _word(control["answers"], "answers"), leads),
-        ("endpoints", *_process_cells(endpoints), *_leads(endpoints["writer"], "writer")),
-        ("", "", "", *_leads(endpoints["reader"], "readers")),
+        ("endpoints", *_process_cells(endpoints), *_leads(endpoints["writer"], "writer", idle)),
+        ("", "", "", *_leads(endpoints["reader"], "readers", idle and not report["compute"])),
     ]
     if replicator := report["replicator"]:
         rows.append(("replicator", *_process_cells(replicator), "", ""))
@@ -101,18 +104,28 @@ def backup(report: Json, width: int) -> list[Line]:
     messages = []
     if state := report["restore"]:
         done = f"{state['step']}, {size(state['done_bytes'])} of {size(state['total_bytes'])}"
-        messages += [] if state["failed"] else [(f"restoring: {done}", "yellow")]
+        doing, what = ("seeding", "seeding") if report["global"] else ("restoring", "the restore")
+        messages += [] if state["failed"] else [(f"{doing}: {done}", "yellow")]
         verb = "has failed" if state["failed"] else "is retried"
-        messages += (
-            [(f"the restore {verb}: {state['error']}", "bold red")] if state["error"] else []
-        )
+        messages += [(f"{what} {verb}: {state['error']}", "bold red")] if state["error"] else []
     if state := report["backup"]:
         messages.append((_backup_text(state), "" if state["windows"] else "yellow"))
         if state["gaps"]:
             messages.append(("the backup has gaps; `boreal backups` shows them", "yellow"))
         if state["error"]:
             messages.append((f"the backup fails: {state['error']}", "bold red"))
-    return [line(), *_wrapped(messages, width)] if messages else []
+    return [line(), *wrapped(messages, width)] if messages else []
+
+
+def _global(report: Json, width: int) -> list[Line]:
+    if not (member := report["global"]):
+        return []
+    role = "the primary" if member["role"] == "primary" else "a secondary"
+    text = f"{member['region']} is {role} of {member['name']}; see `boreal global status`"
+    messages = [(text, "")]
+    if any(row["rpo_blocked"] for row in report["compute"]):
+        messages.append(("commits wait: no secondary is within rds.global_db_rpo", "bold red"))
+    return [line(), *wrapped(messages, width)]
 
 
 def _backup_text(state: Json) -> str:
@@ -123,7 +136,8 @@ def _backup_text(state: Json) -> str:
     return f"backup: {reach}, lag {lag}, size {size(state['size_bytes'])}, kept {kept}"
 
 
-def _wrapped(messages: list[tuple[str, str]], width: int) -> list[Line]:
+def wrapped(messages: list[tuple[str, str]], width: int) -> list[Line]:
+    """Messages with their styles, made printable and wrapped."""
     return [
         line(Cell(part, style))
         for text, style in messages
@@ -131,11 +145,13 @@ def _wrapped(messages: list[tuple[str, str]], width: int) -> list[Line]:
     ]
 
 
-def _leads(endpoint: Json, role: str) -> tuple[str, Cell]:
+def _leads(endpoint: Json, role: str, is_idle: bool) -> tuple[str, Cell]:
     names = listed(endpoint["instances"])
     at = f"{endpoint['address']}  " if endpoint["address"] else ""
-    to = Cell(f"→ {names}", "bold") if names else Cell("→ none: clients wait", "yellow")
-    return f"{at}{role}", to
+    none = (
+        Cell("→ none in this region", "dim") if is_idle else Cell("→ none: clients wait", "yellow")
+    )
+    return f"{at}{role}", Cell(f"→ {names}", "bold") if names else none
 
 
 def instances(report: Json, width: int) -> list[Line]:
@@ -184,7 +200,7 @@ def engines(report: Json, width: int) -> list[Line]:
         for row in report["compute"]
         if row["missing_extensions"]
     ]
-    return _wrapped(messages, width)
+    return wrapped(messages, width)
 
 
 def storage(report: Json, width: int) -> list[Line]:

@@ -9,7 +9,10 @@ from boreal.errors import ProcessFailed
 from boreal.load_aware_timeout import LoadAwareTimeout
 from boreal.local.command_lines import listed
 from boreal.rpc.generated import compute_pb2, control_pb2
+from boreal.rpc.generated.catalog_pb2 import CatalogEntry
 from boreal_cli.pausing import resumed
+from boreal_cli.regions.membership import is_secondary
+from boreal_cli.status import entry_if_replicated
 
 _POLL_S = 0.2
 _USUALLY_S = 180.0
@@ -18,6 +21,7 @@ _USUALLY_S = 180.0
 async def await_served(place: Place, readers: int, within_s: float | None) -> str:
     """Wait for a writer and so many readers that take clients; who they are, in a line.
 
+    A secondary has no writer: it needs its volume, and a reader unless it is headless.
     ProcessFailed, with what is missing, if there are none in time: within `within_s` exactly, or by
     default for as long as a start usually takes, and longer on a late machine.
     """
@@ -31,6 +35,10 @@ async def await_served(place: Place, readers: int, within_s: float | None) -> st
                     writer, found = _serving(status)
                     if writer and len(found) >= readers:
                         return f"{writer} is the writer; readers: {listed(found) or 'none'}"
+                    entry = None if writer else await entry_if_replicated(place, remote)
+                    if entry and _serves_as_secondary(entry, len(found), readers):
+                        primary = entry.state.membership.primary_region
+                        return f"the writer is in {primary}; readers: {listed(found) or 'none'}"
                     missing = f"writer: {writer or 'none'}; readers: {listed(found) or 'none'}"
                 if within_s is None and timeout.is_over():
                     raise TimeoutError
@@ -40,6 +48,11 @@ async def await_served(place: Place, readers: int, within_s: float | None) -> st
             f"SQL is not served after {timeout.elapsed_s:.1f} s: {missing}; `boreal status` and "
             "the logs of the processes tell more"
         ) from None
+
+
+def _serves_as_secondary(entry: CatalogEntry, serving: int, wanted: int) -> bool:
+    least = max(wanted, 1 if entry.spec.instances else 0)
+    return is_secondary(entry) and bool(entry.state.volume_id) and serving >= least
 
 
 def _serving(status: control_pb2.ClusterStatus) -> tuple[str, list[str]]:

@@ -23,7 +23,7 @@ from boreal.local.cluster import (
     port_names,
     with_changed,
 )
-from boreal.local.ports import HIGHEST_PORT, free_ports, is_free
+from boreal.local.ports import HIGHEST_PORT, PORTS_VARIABLE, free_ports, is_free
 from boreal.local.regions import linked_fleets
 from boreal.loopback import OWN_NETWORKS, Hosts
 from boreal.names import (
@@ -83,8 +83,12 @@ def create(
 
 
 def port_for_region(avoid: Collection[int]) -> int:
-    """A writer endpoint's port beside other fleets, with room after it for the fleet's clusters."""
-    for port in range(POSTGRES_PORT, HIGHEST_PORT, 2 * MAX_CLUSTERS):
+    """A writer endpoint's port beside other fleets, with room after it for the fleet's clusters.
+
+    If the user has named a range of ports, it is one of those.
+    """
+    usual = range(POSTGRES_PORT, HIGHEST_PORT, 2 * MAX_CLUSTERS)
+    for port in () if os.environ.get(PORTS_VARIABLE) else usual:
         if all(each not in avoid and is_free(each) for each in (port, port + 1)):
             return port
     return free_ports(1, avoid=avoid)[0]

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import replace
-from typing import Final
 
 from boreal.client.control import ControlClient, connect, of_control_plane
 from boreal.errors import BadUsage
@@ -17,9 +16,8 @@ from boreal.regions import DEFAULT_REGION, MAX_SECONDARIES, region_number
 from boreal.rpc.generated.regions_pb2 import GlobalCluster, Member
 from boreal_cli.prepare import UpOptions, former
 from boreal_cli.regions import links
+from boreal_cli.regions.options import default_name
 from boreal_cli.reporter import Reporter
-
-DEFAULT_GLOBAL_CLUSTER: Final = f"{FIRST}-global"
 
 
 def prepare(options: UpOptions, reporter: Reporter) -> UpOptions:
@@ -101,7 +99,7 @@ async def _global_cluster(other: ClusterConfig, region: str, reporter: Reporter)
             _check_room(record, other, region)
             return record
         member = Member(region=other.region, cluster=FIRST)
-        wanted = GlobalCluster(name=DEFAULT_GLOBAL_CLUSTER, members=[member])
+        wanted = GlobalCluster(name=default_name(FIRST), members=[member])
         _check_room(wanted, other, region)
         record = (await control.regions.create(wanted)).record
         reporter.notice(f"{other.region} is now the primary of the global cluster {record.name}")

@@ -7,7 +7,7 @@ import itertools
 import time
 from collections.abc import Sequence
 
-from boreal.client.control import Place, connect, of_control_plane
+from boreal.client.control import Place, command_identity, connect, of_control_plane
 from boreal.errors import BadUsage
 from boreal.local import regions
 from boreal.local.cluster import ClusterConfig, where_option
@@ -75,3 +75,61 @@ async def accept(place: Place, invitation: Link, round_trip_ms: int | None) -> N
         await control.regions.add_link(link)
     if isinstance(place, ClusterConfig):
         regions.record_link(place.fleet, link.region, None)
+
+
+async def unlink(place: Place, region: str, reporter: Reporter) -> None:
+    """Remove a link here, and at the other end if that runs on this machine."""
+    check_running(place)
+    config = place if isinstance(place, ClusterConfig) else None
+    other = regions.linked_fleets(config.fleet).get(region) if config else None
+    began = time.monotonic()
+    async with connect(place) as control:
+        known = await of_control_plane(control.regions.links(), place)
+    names = {each.link.region for each in known.links}
+    if region not in names | set(config.links if config else ()):
+        there = ", ".join(sorted(names)) or "none"
+        raise BadUsage(f"{known.region} is not linked with {region}; its links are: {there}")
+    await remove(place, region)
+    if other and control_plane_runs(other):
+        await remove(other, known.region)
+    else:
+        where = where_option(other.fleet) if other else ""
+        reporter.notice(
+            f"if {region} still exists, run `boreal global unlink{where} {known.region}` there"
+        )
+    reporter.phase(f"unlinked {known.region} and {region}", time.monotonic() - began)
+
+
+async def remove(place: Place, region: str) -> None:
+    """Have one region stop trusting another, if it does."""
+    async with connect(place) as control:
+        known = (await of_control_plane(control.regions.links(), place)).links
+        if any(each.link.region == region for each in known):
+            await control.regions.remove_link(region)
+    if isinstance(place, ClusterConfig):
+        regions.forget_link(place.fleet, region)
+
+
+async def authorities(place: Place) -> bytes:
+    """The CA certificates of a region and of those linked to it, as one PEM file."""
+    identity = command_identity(place)
+    if identity is None:
+        raise BadUsage("this fleet runs without TLS, so it has no certificates")
+    async with connect(place) as control:
+        known = (await of_control_plane(control.regions.links(), place)).links
+    certificates = (identity.authority, *(each.link.authority for each in known))
+    return b"".join(each.strip() + b"\n" for each in certificates)
+
+
+def running(place: Place, preferred: str = "") -> Place:
+    """The control plane to ask: that of the `preferred` region, `place`'s, or any linked one's.
+
+    Only fleets on this machine can stand in. BadUsage if none runs.
+    """
+    if not isinstance(place, ClusterConfig):
+        return place
+    linked = regions.linked_fleets(place.fleet)
+    candidates = (linked.get(preferred), place, *linked.values())
+    found = next((each for each in candidates if each and control_plane_runs(each)), place)
+    check_running(found)
+    return found

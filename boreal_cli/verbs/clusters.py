@@ -20,6 +20,7 @@ from boreal_cli.common import (
     place_if_any,
     place_of,
 )
+from boreal_cli.regions.options import region_name
 
 _PAUSE_S = 300
 _WHEN = f"{FORMS}. Local time, unless it says otherwise."
@@ -228,9 +229,21 @@ def restore(
 @click.argument("name")
 @_FROM
 @_AT
+@click.option(
+    "--from-region",
+    "region",
+    metavar="REGION",
+    callback=region_name,
+    help="Copy a snapshot from this linked region: the one that --from names, or else NAME.",
+)
 @click.option("--no-wait", is_flag=True, help="Return before the snapshot is in the archive.")
 def snapshot(
-    data_dir: Path, name: str, source: str, moment: RecoveryTarget | None, no_wait: bool
+    data_dir: Path,
+    name: str,
+    source: str,
+    moment: RecoveryTarget | None,
+    region: str | None,
+    no_wait: bool,
 ) -> None:
     """Keep a state until it is dropped; `boreal restore --snapshot` makes a cluster of it.
 
@@ -240,12 +253,22 @@ def snapshot(
     import asyncio
 
     from boreal_cli.backups.snapshots import await_archived
-    from boreal_cli.clusters import new_spec
+    from boreal_cli.clusters import copy_snapshot, new_spec
     from boreal_cli.clusters import snapshot as run
     from boreal_cli.interrupt import on_interrupt
+    from boreal_cli.summary import Terminal
 
     place = place_of(data_dir)
-    spec, made = asyncio.run(run(place, new_spec(name, source, moment or RecoveryTarget())))
+    spec = new_spec(name, source, moment or RecoveryTarget())
+    if region and moment:
+        raise BadUsage("only a snapshot can be copied from another region; leave out --at")
+    if region:
+        spec.origin.source, spec.origin.source_region = source or name, region
+        made = f"{name} is a copy of {spec.origin.source} in {region}"
+        with on_interrupt(lambda: f"interrupted. The copy goes on; `boreal drop {name}` ends it"):
+            spec = asyncio.run(copy_snapshot(place, spec, Terminal()))
+    else:
+        spec, made = asyncio.run(run(place, spec))
     click.echo(made)
     if spec.backup_retention_days and not no_wait:
         with on_interrupt(lambda: f"interrupted. {name} stays, and the fleet goes on archiving it"):
@@ -266,11 +289,11 @@ def clusters(data_dir: Path, as_json: bool) -> None:
 
     place = place_of(data_dir)
     found = asyncio.run(all_of_them.listed(place))
-    imports = asyncio.run(all_of_them.unfinished_imports(place))
+    entries = asyncio.run(all_of_them.catalog_entries(place))
     if as_json:
-        click.echo(json.dumps(all_of_them.to_json(place, found, imports), indent=2))
+        click.echo(json.dumps(all_of_them.to_json(place, found, entries), indent=2))
     else:
-        show(all_of_them.to_lines(place, found, imports, room()))
+        show(all_of_them.to_lines(place, found, entries, room()))
 
 
 @click.command()

@@ -289,6 +289,12 @@ def delete(data_dir: Path, yes: bool) -> None:
 
     for warning in backups_lost_with(cluster.load(data_dir)):
         click.secho(f"warning: {warning}", fg="yellow", err=True)
+    if links := cluster.load(data_dir).links:
+        warning = (
+            f"it is linked with {', '.join(links)}. Secondaries of its clusters stay there, "
+            "read-only until `boreal global failover`"
+        )
+        click.secho(f"warning: {warning}", fg="yellow", err=True)
     if not yes and not agrees(f"Delete the cluster in {data_dir} with all its data?"):
         raise BadUsage("nothing was deleted; answer y, or say --yes in a script")
     terminal = Terminal()

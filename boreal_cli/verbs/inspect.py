@@ -10,6 +10,7 @@ import click
 
 from boreal.errors import BadUsage
 from boreal.local import cluster
+from boreal.names import FIRST
 from boreal_cli.common import cluster_option, place_of
 from boreal_cli.table import room, show
 
@@ -45,6 +46,8 @@ def status(data_dir: Path, as_json: bool, watch: bool) -> None:
                  archived yet), size_bytes, error; null without a backup
       restore    step, done_bytes, total_bytes, error, failed; null unless the
                  volume is being restored
+      global     name, region, role, primary_region; null unless it is a member
+                 of a global cluster
       volume     id, ready, epoch, vdl
       writer     the name of the instance appointed last, or null
       storage    for each node: name, zone, process, pid, alive, silent_ms,
@@ -55,6 +58,7 @@ def status(data_dir: Path, as_json: bool, watch: bool) -> None:
                  vdl, flush_lsn, received_lsn, replay_lsn, lag_bytes and
                  lag_ms (of readers, behind the VDL), bundle_end_lsn,
                  timeline, postgres_pid, postgres_port, shipped_bytes,
+                 rpo_blocked (commits wait for a secondary),
                  links (node, state, scl, ack_latency_us), and postgres or
                  mysql (version, origin). postgres_pid and postgres_port are
                  the server's, whatever the engine
@@ -137,12 +141,19 @@ def verify(
 
     from boreal.local.command_lines import storage_names
     from boreal_cli.pausing import resumed
+    from boreal_cli.regions import current
     from boreal_cli.verify import verify as run
     from boreal_cli.verify import verify_offline
 
     if offline is not None:
         sys.exit(verify_offline(data_dir, offline, master_key))
-    config = cluster.load(data_dir)
+    config = current.load(data_dir)
+    if config.secondary:
+        fleet, name = cluster.where_option(config.fleet), config.name or FIRST
+        raise BadUsage(
+            "a secondary has no writer to compare pages with. Verify a clone of it: `boreal clone"
+            f"{fleet} check --from {name}`, then `boreal verify{fleet} --cluster check`"
+        )
     for node in nodes:
         if node not in storage_names():
             raise BadUsage(f"{node} is no storage node; they are {', '.join(storage_names())}")

@@ -81,7 +81,7 @@ def failover(data_dir: Path, target: str) -> None:
     help="5min, or a number of seconds.  [default: 180, and longer on a busy machine]",
 )
 def wait(data_dir: Path, readers: int, timeout_s: float | None) -> None:
-    """Return when SQL is served: there is a writer that takes clients."""
+    """Return when SQL is served: a writer takes clients, or a secondary's reader does."""
     import asyncio
 
     from boreal_cli.wait import await_served

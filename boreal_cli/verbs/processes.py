@@ -52,8 +52,11 @@ def _follow(path: Path, position: int) -> None:
 
 @click.command()
 @cluster_option
-@click.argument("name")
-def kill(data_dir: Path, name: str) -> None:
+@click.argument("name", required=False)
+@click.option(
+    "--all", "everything", is_flag=True, help="Every process of the fleet: the loss of a region."
+)
+def kill(data_dir: Path, name: str | None, everything: bool) -> None:
     """Kill -9 a process and its children, as a crash would.
 
     NAME is sn-1 to sn-6, db-1 and so on, endpoints, replicator, or control.
@@ -62,6 +65,16 @@ def kill(data_dir: Path, name: str) -> None:
     from boreal.local.processes import LocalProcesses
 
     config = cluster.load(data_dir)
+    if (name is not None) == everything:
+        raise BadUsage("name one process, or say --all")
+    if name is None:
+        if config.fleet_dir:
+            raise BadUsage("--all kills the whole fleet; leave out --cluster")
+        from boreal_cli.lifecycle import kill_all
+
+        where = cluster.where_option(data_dir)
+        click.echo(f"killed {kill_all(data_dir)} processes. `boreal up{where}` starts them again")
+        return
     pid = LocalProcesses(data_dir).kill(check_name(config, name))
     click.echo(f"killed {name}, pid {pid}. {_after_kill(config, name)}")
 
@@ -73,11 +86,12 @@ def _after_kill(config: ClusterConfig, name: str) -> str:
     if name == ENDPOINTS:
         return "It comes back by itself; connections that are open are not touched"
     if name == REPLICATOR:
-        return "It comes back by itself, and backups continue where they were"
+        return "It comes back by itself, and backups and replication continue where they were"
     if name not in config.instance_names:
         return f"Start it with `boreal restart{where} {name}`; it will catch up by itself"
-    if len(config.compute) == 1:
-        return f"It comes back by itself, with a new epoch: see `boreal status{where} --watch`"
+    if config.secondary or len(config.compute) == 1:
+        how = "as a reader" if config.secondary else "with a new epoch"
+        return f"It comes back by itself, {how}: see `boreal status{where} --watch`"
     return (
         "It comes back by itself, as a reader; if it was the writer, another instance takes over: "
         f"see `boreal status{where} --watch`"

@@ -7,18 +7,17 @@ import itertools
 import shutil
 import subprocess
 import tempfile
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
 from boreal.client.control import connect
 from boreal.engines import MYSQL, POSTGRES
-from boreal.errors import BadUsage
 from boreal.local import cluster
-from boreal.local.processes import LocalProcesses
-from boreal.names import CONTROL, FIRST
+from boreal.names import FIRST
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, Origin
 from boreal.rpc.generated.regions_pb2 import GlobalCluster, Member, MemberState
+from boreal_cli.lifecycle import kill_all
 from boreal_cli.regions import current
 from tests.e2e.local import BOREAL, LocalCluster
 from tests.e2e.mysql.cluster import MysqlCluster
@@ -101,15 +100,8 @@ class RegionalCluster(LocalCluster):
         until(follows, f"{self.name} in {self.region} to follow")
 
     def kill_region(self):
-        """kill -9 every process of its fleet, the control plane first: nothing is restarted."""
-        fleet = self.config.fleet
-        with suppress(BadUsage):  # it is dead already
-            LocalProcesses(fleet).kill(CONTROL)
-        for directory in (fleet, *cluster.others(fleet)):
-            processes = LocalProcesses(directory)
-            for name in processes.names():
-                with suppress(BadUsage):
-                    processes.kill(name)
+        """kill -9 every process of its fleet, as `boreal kill --all` does."""
+        kill_all(self.config.fleet)
 
     def revive_region(self):
         """`boreal up` of its fleet; return what that printed."""

@@ -1,0 +1,132 @@
+"""Invitation files, which link regions on different machines, and the address that they name."""
+
+from __future__ import annotations
+
+import asyncio
+import ipaddress
+import re
+import socket
+from dataclasses import replace
+from pathlib import Path
+from typing import Final
+
+from google.protobuf import json_format
+
+from boreal.client.control import Place
+from boreal.errors import BadUsage, NotNow
+from boreal.load_aware_timeout import LoadAwareTimeout
+from boreal.local import cluster, ports, regions
+from boreal.local.cluster import ClusterConfig, where_option
+from boreal.local.command_lines import command_line, control_plane_runs
+from boreal.local.processes import LocalProcesses, ProcessState
+from boreal.names import REPLICATOR
+from boreal.regions import check_region
+from boreal.rpc.generated.regions_pb2 import Link
+from boreal_cli.printable import printable
+from boreal_cli.regions import links
+from boreal_cli.reporter import Reporter
+
+_LARGEST_BYTES: Final = 65_536
+_ADDRESS: Final = re.compile(r"([A-Za-z0-9_.-]{1,253}):([0-9]{1,5})")
+_REPORTS_S: Final = 30.0
+_POLL_S: Final = 0.1
+
+
+def read(path: Path) -> Link:
+    """The invitation in a file. BadUsage if it holds none."""
+    with path.open("rb") as file:
+        content = file.read(_LARGEST_BYTES)
+    try:
+        link = json_format.Parse(content.decode(), Link())
+        problem = "" if link.fleet and link.address and link.authority else "it is incomplete"
+    except (json_format.ParseError, UnicodeDecodeError) as error:
+        problem = printable(str(error)[:120])
+    if problem:
+        raise BadUsage(f"{path} is not what `boreal global invite` prints: {problem}")
+    check_region(link.region)
+    return link
+
+
+def to_text(link: Link) -> str:
+    """The content of an invitation file."""
+    return json_format.MessageToJson(link, preserving_proto_field_name=True)
+
+
+async def make(place: Place, address: str | None, listen: str | None, reporter: Reporter) -> Link:
+    """This region's invitation. With an `address`, a local fleet's replication port moves there."""
+    links.check_running(place)
+    if listen and not address:
+        raise BadUsage("--listen needs --address, at which the other regions reach that port")
+    if not isinstance(place, ClusterConfig):
+        if address:
+            raise BadUsage(
+                "with --control the address is the replicator's --region-address; leave it out"
+            )
+        return await links.invite(place)
+    links.check_secure(place)
+    if address:
+        return await _move_port(place, address, listen, reporter)
+    link = await links.invite(place)
+    if _is_loopback(link.address):
+        reporter.notice(
+            f"only this machine reaches {link.address}; for another one, add --address HOST:PORT"
+        )
+    return link
+
+
+async def _move_port(
+    before: ClusterConfig, address: str, listen: str | None, reporter: Reporter
+) -> Link:
+    _split(address, "--address")
+    host, port = _split(listen or address, "--listen")
+    _check_bindable(before, host, port)
+    processes = LocalProcesses(before.fleet)
+    with cluster.editing(before.fleet) as current:
+        config = replace(current, region_host=host, region_port=port, region_address=address)
+        config.save()
+    if config != current and processes.status(REPLICATOR).state is not ProcessState.STOPPED:
+        processes.restart(REPLICATOR, command_line(config, REPLICATOR))
+    timeout = LoadAwareTimeout(_REPORTS_S)
+    while (link := await links.invite(config)).address != address:
+        if timeout.is_over():
+            logs = f"boreal logs{where_option(config.fleet)} {REPLICATOR}"
+            raise NotNow(f"the replicator has not reported its new address; see `{logs}`")
+        await asyncio.sleep(_POLL_S)
+    linked = regions.linked_fleets(config.fleet)
+    for region in config.links if config != current else ():
+        if region in linked and control_plane_runs(linked[region]):
+            await links.accept(linked[region], link, None)
+        else:
+            reporter.notice(f"{region} has the former address; link it with this invitation again")
+    return link
+
+
+def _split(address: str, option: str) -> tuple[str, int]:
+    found = _ADDRESS.fullmatch(address)
+    if not found or not 0 < int(found[2]) <= ports.HIGHEST_PORT:
+        raise BadUsage(f"{option} is HOST:PORT, such as 10.0.0.5:7400, not {address[:80]!r}")
+    if option == "--address" and found[1] == "0.0.0.0":  # noqa: S104 - it is refused
+        raise BadUsage("--address is what other regions dial; give 0.0.0.0 to --listen instead")
+    return found[1], int(found[2])
+
+
+def _check_bindable(config: ClusterConfig, host: str, port: int) -> None:
+    with socket.socket() as probe:
+        try:
+            probe.bind((host, 0))
+        except OSError:
+            raise BadUsage(
+                f"{host} is not an address of this machine. If a router or a proxy forwards it "
+                f"here, add --listen 0.0.0.0:{port}"
+            ) from None
+    is_own = port == config.region_port and config.links
+    if not is_own and not ports.is_free(port, host):
+        raise BadUsage(f"cannot listen on {host}:{port}: it is taken or privileged; choose another")
+
+
+def _is_loopback(address: str) -> bool:
+    host = address.rpartition(":")[0]
+    try:
+        return ipaddress.ip_address(host).is_loopback
+    except ValueError:
+        return host == "localhost"

@@ -1,0 +1,195 @@
+"""`boreal global create`, `add`, `detach` and `delete`."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from dataclasses import replace
+
+from boreal.client.control import ControlClient, Place, connect, of_control_plane
+from boreal.errors import BadUsage, BorealError
+from boreal.local import cluster, regions
+from boreal.local.cluster import ClusterConfig, where_option
+from boreal.local.command_lines import control_plane_runs
+from boreal.local.master_key import ensure_master_key
+from boreal.names import DEFAULT_TIER, FIRST, check_name, connection_string
+from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec, ClusterState, Origin
+from boreal.rpc.generated.regions_pb2 import GlobalCluster, GlobalClusterState, Member
+from boreal_cli import clusters
+from boreal_cli.interrupt import on_interrupt
+from boreal_cli.prepare import check_prerequisites
+from boreal_cli.printable import printable
+from boreal_cli.regions import following, links
+from boreal_cli.regions.options import default_name
+from boreal_cli.reporter import Reporter
+
+
+async def chosen(place: Place, name: str | None) -> tuple[str, GlobalClusterState]:
+    """The region of `place`, and the named global cluster or else the only one. BadUsage."""
+    async with connect(place) as control:
+        listing = await of_control_plane(control.regions.listing(name or "", local=True), place)
+        # A dead region would delay the answer, so the others are asked only if need be.
+        if not listing.clusters:
+            listing = await control.regions.listing()
+    there = ", ".join(printable(each.record.name) for each in listing.clusters)
+    found = [each for each in listing.clusters if name in {None, each.record.name}]
+    if len(found) == 1:
+        return listing.region, found[0]
+    if not there:
+        raise BadUsage(
+            "there is no global cluster here, nor in a linked region that answers; "
+            "`boreal global create` makes one"
+        )
+    problem = f"there is no global cluster {name[:80]!r}" if name else "name the global cluster"
+    raise BadUsage(f"{problem}; there are: {there}")
+
+
+def member_of(record: GlobalCluster, region: str) -> Member:
+    """The member in a region. BadUsage if there is none."""
+    for member in record.members:
+        if member.region == region:
+            return member
+    there = ", ".join(each.region for each in record.members) or "none"
+    raise BadUsage(f"{record.name} has no member in {region}; its regions are: {there}")
+
+
+async def create(place: Place, name: str | None, primary: str) -> GlobalCluster:
+    """Make a global cluster whose primary is a cluster of this region."""
+    links.check_running(place)
+    async with connect(place) as control:
+        region = (await of_control_plane(control.regions.links(), place)).region
+        member = Member(region=region, cluster=primary)
+        record = GlobalCluster(name=name or default_name(primary), members=[member])
+        return (await control.regions.create(record)).record
+
+
+def add(
+    place: Place, name: str | None, spec: ClusterSpec, readers: int | None, reporter: Reporter
+) -> str:
+    """Add a secondary in this region; when it follows, return how to connect."""
+    links.check_running(place)
+    record = asyncio.run(chosen(place, name))[1].record
+    spec.name = spec.name or record.name
+    check_name(spec.name)
+    spec.origin.CopyFrom(Origin(global_cluster=record.name))
+    if isinstance(place, ClusterConfig):
+        _prepare_fleet(place, record)
+    entry = asyncio.run(_create_secondary(place, spec, readers))
+    goes_on = (
+        f"interrupted. {spec.name} goes on joining; `boreal global status` shows how far it is"
+    )
+    with on_interrupt(lambda: goes_on):
+        if not isinstance(place, ClusterConfig):
+            return asyncio.run(_await_remote(place, entry, reporter))
+        home = cluster.directory_of(place.fleet, spec.name)
+        config = clusters.start(cluster.load(home), reporter)
+    return config.reader_dsn if config.compute else f"{spec.name} is a headless secondary"
+
+
+def _prepare_fleet(config: ClusterConfig, record: GlobalCluster) -> None:
+    if record.engine:
+        installation = replace(config, engine=record.engine).installation
+        check_prerequisites(record.engine, installation, config.engine_dir)
+    if record.encrypted:
+        with cluster.locked(config.fleet):
+            ensure_master_key(config.master_key_file, config.fleet)
+
+
+async def _create_secondary(place: Place, spec: ClusterSpec, readers: int | None) -> CatalogEntry:
+    async with connect(place) as control:
+        has_runtime = bool((await control.catalog.listing(FIRST)).runtime)
+        for _ in range(int(has_runtime) if readers is None else readers):
+            spec.instances.add(tier=DEFAULT_TIER)
+        entry = await control.catalog.create(spec)
+        return await control.catalog.wait(entry.spec, lambda _: True, f"{spec.name} to be placed")
+
+
+async def _await_remote(place: Place, entry: CatalogEntry, reporter: Reporter) -> str:
+    spec = entry.spec
+    async with connect(place) as control:
+        await following.await_following(control.of(spec.name), reporter)
+        if not spec.instances:
+            return f"{spec.name} is a headless secondary"
+        entry = await control.catalog.wait(spec, _all_serve, "its readers to take clients")
+    placement = entry.state.placement
+    if placement.reader_port:
+        return connection_string(spec.engine, placement.writer_host, placement.reader_port)
+    return connection_string(spec.engine, placement.reader_host, placement.port)
+
+
+def _all_serve(entry: CatalogEntry) -> bool:
+    return all(each.serving for each in entry.state.instances)
+
+
+async def detach(place: Place, record: GlobalCluster, region: str, reporter: Reporter) -> None:
+    """Make a member a cluster of its own; wait for its writer if its region can be asked."""
+    began, member = time.monotonic(), member_of(record, region)
+    async with connect(place) as control:
+        await of_control_plane(control.regions.detach(record.name, region), place)
+    async with connect(links.running(place, region)) as control:
+        if (await control.regions.links()).region == region:
+            await _await_alone(control, member.cluster)
+        else:
+            reporter.notice(f"{member.cluster} in {region} becomes writable when it hears of this")
+    reporter.phase(f"detached {member.cluster} in {region}", time.monotonic() - began)
+
+
+async def _await_alone(control: ControlClient, name: str) -> None:
+    def is_alone(entry: CatalogEntry) -> bool:
+        state = entry.state
+        writes = any(each.name == state.writer and each.serving for each in state.instances)
+        is_done = writes or not state.instances or state.phase == ClusterState.CREATING
+        return is_done and not state.HasField("membership")
+
+    spec = (await control.catalog.get(name)).spec
+    await control.catalog.wait(spec, is_alone, f"{name} to take writes")
+
+
+async def delete(place: Place, record: GlobalCluster) -> None:
+    """Delete a global cluster without secondaries. Its primary stays, as a cluster of its own."""
+    if secondaries := [each.region for each in record.members if each.region != record.primary]:
+        raise BadUsage(
+            f"{record.name} has secondaries in {', '.join(secondaries)}; remove each with "
+            "`boreal global detach --region REGION` first"
+        )
+    if record.deletion_protection:
+        raise BadUsage(
+            f"{record.name} has deletion protection; `aws rds modify-global-cluster "
+            "--no-deletion-protection` turns it off"
+        )
+    async with connect(place) as control:
+        if record.primary:
+            await of_control_plane(control.regions.detach(record.name, record.primary), place)
+        await of_control_plane(control.regions.delete(record.name), place)
+
+
+async def leave(config: ClusterConfig, reporter: Reporter) -> None:
+    """Before a stopped fleet is deleted: take its secondaries and its links out of the others."""
+    linked = regions.linked_fleets(config.fleet)
+    for region, directory in config.links.items():
+        other = linked.get(region)
+        if directory and other is None:
+            continue  # it is gone too
+        problem = "it is down" if other else "it is on another machine"
+        if other and control_plane_runs(other):
+            try:
+                await _forget(other, config.region)
+                continue
+            except BorealError as error:
+                problem = printable(error.message)
+        where = where_option(other.fleet) if other else ""
+        reporter.notice(
+            f"{region} still knows of {config.region}: {problem}. `boreal global status{where}` "
+            "there shows what is left"
+        )
+
+
+async def _forget(other: ClusterConfig, region: str) -> None:
+    async with connect(other) as control:
+        records = [each.record for each in (await control.regions.listing(local=True)).clusters]
+        for record in records:
+            if record.primary != region and any(each.region == region for each in record.members):
+                await control.regions.detach(record.name, region)
+    if orphaned := [record.name for record in records if record.primary == region]:
+        raise BadUsage(f"it was the primary of {', '.join(orphaned)}, which now needs a failover")
+    await links.remove(other, region)

@@ -1,0 +1,78 @@
+"""`boreal global switchover` and `failover`: the target, and what the user is told."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime
+
+from boreal.client.control import Place, connect, of_control_plane
+from boreal.errors import BadUsage
+from boreal.rpc.generated.regions_pb2 import GlobalClusterState, MemberState, RoleChange
+from boreal.types import format_lsn
+from boreal_cli.regions import links
+from boreal_cli.regions.members import member_of
+
+
+def target_of(state: GlobalClusterState, here: str, named: str | None) -> str:
+    """The named secondary's region; else `here` if that is one; else the only one. BadUsage."""
+    record = state.record
+    secondaries = [each.region for each in record.members if each.region != record.primary]
+    if named and member_of(record, named).region == record.primary:
+        raise BadUsage(f"{named} is the primary of {record.name} already")
+    if named or here in secondaries:
+        return named or here
+    if not secondaries:
+        raise BadUsage(f"{record.name} has no secondary; `boreal global add` adds one")
+    if len(secondaries) > 1:
+        raise BadUsage(f"choose the new primary with --to: {' or '.join(secondaries)}")
+    return secondaries[0]
+
+
+async def switch_over(place: Place, state: GlobalClusterState, target: str) -> str:
+    """Make `target` the primary without loss; return what to tell the user."""
+    async with connect(place) as control:
+        done = await of_control_plane(control.regions.switchover(state.record.name, target), place)
+    return (
+        f"{_is_primary(state, target, done)}\nNo commit was lost, and {state.record.primary} is "
+        "now a secondary"
+    )
+
+
+def risk(state: GlobalClusterState, target: str) -> str:
+    """What a failover to `target` may lose."""
+    members = {each.region: each for each in state.members}
+    primary, own = state.record.primary, members.get(target, MemberState())
+    lines = [
+        f"{target} has the WAL of {primary} up to {format_lsn(own.durable_lsn)}.",
+        "After a failover, later commits are missing on the new primary.",
+    ]
+    if members.get(primary, MemberState()).reachable:
+        lines.append(f"{primary} still answers, so `boreal global switchover` would lose nothing.")
+    furthest = max(
+        (each for each in state.members if each.region != primary and each.reachable),
+        key=lambda each: each.durable_lsn,
+        default=own,
+    )
+    if furthest.durable_lsn > own.durable_lsn:
+        ahead = furthest.durable_lsn - own.durable_lsn
+        lines.append(f"{furthest.region} has {ahead:,} bytes more of that WAL.")
+    return "\n".join(lines)
+
+
+async def fail_over(place: Place, state: GlobalClusterState, target: str) -> str:
+    """Promote `target` with what it has; return what to tell the user."""
+    place, former = links.running(place, target), state.record.primary
+    async with connect(place) as control:
+        done = await of_control_plane(control.regions.failover(state.record.name, target), place)
+    kept = f"It has the WAL of {former} up to {format_lsn(done.lsn)}"
+    if done.complete_unix_us:
+        at = datetime.fromtimestamp(done.complete_unix_us / 1e6, UTC).astimezone()
+        kept += f", with every commit before {at.isoformat(' ', 'milliseconds')}"
+    return (
+        f"{_is_primary(state, target, done)}\n{kept}. Later commits may be missing.\n"
+        f"When {former} hears of this, it rejoins as a secondary. It keeps what is missing here "
+        "as a snapshot named unplanned-global-failover-..., which `boreal clusters` lists there"
+    )
+
+
+def _is_primary(state: GlobalClusterState, target: str, done: RoleChange) -> str:
+    return f"{target} is the primary of {state.record.name}; it took {done.took_ms / 1000:.2f} s"

@@ -1,0 +1,125 @@
+"""`boreal global status` for people, made from its JSON form."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from boreal.local.cluster import where_option
+from boreal.local.command_lines import listed
+from boreal.names import ENGINE_TITLES
+from boreal_cli.status import Json
+from boreal_cli.status_view import size, wrapped
+from boreal_cli.table import Cell, Column, Line, line, table
+
+_MEMBER_COLUMNS = (
+    Column("region"),
+    Column("cluster", spare=3),
+    Column("role"),
+    Column("state"),
+    Column("serving", spare=2),
+    Column("durable LSN", spare=1),
+    Column("lag", right=True),
+    Column("lag ms", right=True),
+)
+_LINK_COLUMNS = (
+    Column("linked with"),
+    Column("state"),
+    Column("address", spare=2),
+    Column("added round trip", spare=1, right=True),
+    Column("directory", spare=3),
+)
+
+
+def to_lines(report: Json, width: int) -> list[Line]:
+    """The whole of it."""
+    lines = [line(Cell("as seen from ", "dim"), report["region"]), line()]
+    for each in report["global_clusters"]:
+        lines += [*_global_cluster(each, report, width), line()]
+    if not report["global_clusters"]:
+        lines += [line("no global cluster; `boreal global create` makes one"), line()]
+    return [*lines, *_links(report["links"], width)]
+
+
+def _global_cluster(found: Json, report: Json, width: int) -> list[Line]:
+    title = ENGINE_TITLES.get(found["engine"], "no members")
+    about = f"   {title}{', encrypted' if found['encrypted'] else ''}"
+    lines = [line(Cell(found["name"], "bold"), Cell(about, "dim"))]
+    if members := found["members"]:
+        lines += table(_MEMBER_COLUMNS, map(_row, members), width)
+    for more in (wrapped(_problems(found, report), width), _endpoints(found, report["region"])):
+        lines += [line(), *more] if more else []
+    return lines
+
+
+def _row(member: Json) -> tuple[Cell | str, ...]:
+    is_primary, lag_ms = member["role"] == "primary", member["lag_ms"]
+    serving = listed([each["name"] for each in member["instances"] if each["serving"]])
+    lag = (size(member["lag_bytes"]), "-" if lag_ms is None else f"{lag_ms:,.0f}")
+    return (
+        member["region"],
+        member["cluster"],
+        Cell(member["role"], "bold green" if is_primary else ""),
+        _state(member),
+        (serving or ("-" if member["instances"] else "headless")) if member["reachable"] else "-",
+        member["durable_lsn"] or "-",
+        *(("", "") if is_primary else lag),
+    )
+
+
+def _state(member: Json) -> Cell:
+    if not member["reachable"]:
+        return Cell("unreachable", "bold red")
+    if member["role"] == "primary":
+        writes = any(each["writer"] and each["serving"] for each in member["instances"])
+        return Cell("takes writes", "green") if writes else Cell("no writer", "yellow")
+    if member["stage"] != "following":
+        return Cell(member["stage"], "yellow")
+    return Cell("following", "green") if member["connected"] else Cell("disconnected", "yellow")
+
+
+def _problems(found: Json, report: Json) -> list[tuple[str, str]]:
+    members = found["members"]
+    problems = [(f"{each['region']}: {each['error']}", "red") for each in members if each["error"]]
+    if change := found["change"]:
+        text = f"a {change['kind']} from {change['from']} to {change['to']} is under way"
+        return [*problems, (text, "yellow")]
+    alive = [each["region"] for each in members if each["reachable"]]
+    if alive and found["primary"] not in alive:
+        where = where_option(Path(report["data_dir"])) if report["data_dir"] else ""
+        target = report["region"] if report["region"] in alive else alive[0]
+        text = (
+            f"The primary region does not answer. If it is lost, promote a secondary: `boreal "
+            f"global failover{where} {found['name']} --to {target} --allow-data-loss`"
+        )
+        problems.append((text, "bold red"))
+    return problems
+
+
+def _endpoints(found: Json, here: str) -> list[Line]:
+    known = [each for each in found["members"] if each["endpoints"]]
+    nearest = sorted(known, key=lambda each: each["region"] != here)[:1]
+    rows = [("writes", each["endpoints"]["global"]) for each in nearest]
+    rows += [
+        (f"reads in {each['region']}", each["endpoints"]["reader"])
+        for each in known
+        if each["instances"]
+    ]
+    room = max((len(label) for label, _ in rows), default=0)
+    return [line(Cell(f"{label:<{room}}  ", "dim"), dsn) for label, dsn in rows if dsn]
+
+
+def _links(links: list[Json], width: int) -> list[Line]:
+    if not links:
+        return [line("no links; `boreal global link` links this region with another")]
+    rows = [
+        (
+            each["region"],
+            Cell("answers", "green") if each["reachable"] else Cell("unreachable", "bold red"),
+            each["address"],
+            f"{each['round_trip_ms']} ms" if each["round_trip_ms"] else "-",
+            each["data_dir"] or "",
+        )
+        for each in links
+    ]
+    errors = [(f"{each['region']}: {each['error']}", "dim") for each in links if each["error"]]
+    return [*table(_LINK_COLUMNS, rows, width), *wrapped(errors, width)]
