@@ -6,6 +6,7 @@ SEEDS  ?= 1,2,3,4,5,6,7,8,9,10
 MINUTES ?= 30
 AGAINST ?= local
 PORT    ?= 54330
+DELAY   ?= 80ms
 VENV   := .venv
 # Runs in one process, because it reports the record types that all its tests covered.
 ORACLE := tests/integration/redo/test_oracle.py
@@ -46,7 +47,7 @@ DSN = $(BIN)/python -c 'import sys; from boreal import names; print(names.connec
       "$$($(call ENGINE_OF,$(1)))" 127.0.0.1 $(2) "$$(cat $(SECRETS)/master-password)"
 
 .PHONY: test test-unit test-integration test-e2e test-safety test-monitoring test-imports test-backups test-regions test-packaging test-kubernetes
-.PHONY: setup constraints up down long chaos lab lab-mysql simulate oracle check format bench bench-mysql soak failover lag readers proto clean
+.PHONY: setup constraints up down global-up global-down long chaos lab lab-mysql simulate oracle check format bench bench-mysql soak failover lag readers proto clean
 .PHONY: image kubernetes wheels secrets compose-up compose-clone compose-down containers
 
 # A failed download is not fatal here: `make check` and `boreal up --postgres DIR` work without it.
@@ -73,6 +74,19 @@ up: setup          ## start a cluster (ARGS="--port N --data-dir DIR")
 
 down: setup        ## stop it
 	@$(BIN)/boreal down $(ARGS)
+
+# The regions' directories are beside the default one: /var/lib/boreal-us-east-1 for root.
+GLOBAL_DIR ?= $$($(BIN)/python -c 'from boreal.local import cluster; print(cluster.default_data_dir())')
+
+global-up: setup   ## a global cluster in two regions (DELAY=80ms, ENGINE=mysql)
+	@$(BIN)/boreal up --data-dir "$(GLOBAL_DIR)-us-east-1" --region us-east-1 $(ENGINE:%=--engine %) $(ARGS)
+	@$(BIN)/boreal up --data-dir "$(GLOBAL_DIR)-us-west-2" --region us-west-2 \
+		--secondary-of "$(GLOBAL_DIR)-us-east-1" --round-trip $(DELAY)
+	@$(BIN)/boreal global status --data-dir "$(GLOBAL_DIR)-us-east-1"
+
+global-down: setup ## stop both regions; their data stays
+	@$(BIN)/boreal down --data-dir "$(GLOBAL_DIR)-us-east-1"
+	@$(BIN)/boreal down --data-dir "$(GLOBAL_DIR)-us-west-2"
 
 test: setup        ## the test suite, or part of it (ARGS="tests/unit/quorum -k name")
 ifdef ARGS

@@ -90,7 +90,7 @@ class Cluster:
                 readers=self._readers,
                 settings=self._settings,
                 region=self._region,
-                secondary_of=self._secondary_of and self._secondary_of.data_dir,
+                secondary_of=self._secondary_of.data_dir if self._secondary_of else None,
             )
             lifecycle.bring_up(options)
         except BaseException:

@@ -27,7 +27,7 @@ async def gather(place: Place, name: str) -> Json:
         listing = await of_control_plane(control.regions.listing(name), place)
         if name and not listing.clusters:
             raise BadUsage(f"there is no global cluster {name[:80]!r}; leave it out to see all")
-        found = [_global_cluster(each) for each in listing.clusters]
+        found = [global_cluster_json(each) for each in listing.clusters]
         for state, report in zip(listing.clusters, found, strict=True):
             for member, row in zip(state.record.members, report["members"], strict=True):
                 if member.region in fleets:
@@ -54,7 +54,8 @@ def _link(state: LinkState, fleet: ClusterConfig | None) -> Json:
     }
 
 
-def _global_cluster(state: GlobalClusterState) -> Json:
+def global_cluster_json(state: GlobalClusterState) -> Json:
+    """One global cluster, without its members' endpoints."""
     record, states = state.record, {each.region: each for each in state.members}
     change = {
         "kind": GlobalClusterState.Change.Name(state.change).lower(),
