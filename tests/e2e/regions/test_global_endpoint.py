@@ -1,0 +1,75 @@
+"""Goal: each member's global endpoint leads to the writer, with verified TLS and cancel requests,
+before and after a switchover.
+
+Method: real clients of both engines on two linked fleets. test_replication_port.py tests the
+tunnel's buffers and races without a database.
+"""
+
+from concurrent.futures import ThreadPoolExecutor
+
+import psycopg
+import pymysql
+import pytest
+
+from boreal.engines import MYSQL, POSTGRES
+from tests.e2e.mysql.cluster import rows
+from tests.support.waiting import until
+
+pytestmark = pytest.mark.regions
+
+
+@pytest.fixture
+def authorities(east, west, tmp_path):
+    """Both regions' ca.crt in one file, as docs/connecting.md has it."""
+    bundle = tmp_path / "regions.crt"
+    bundle.write_text("".join((each.directory / "tls/ca.crt").read_text() for each in (west, east)))
+    return str(bundle)
+
+
+def connect(cluster, authorities):
+    if cluster.config.engine == MYSQL:
+        verified = {"ssl_ca": authorities, "ssl_verify_cert": True, "ssl_verify_identity": True}
+        return cluster.connect(cluster.global_dsn, **verified)
+    verified = {"sslmode": "verify-full", "sslrootcert": authorities}
+    return psycopg.connect(cluster.global_dsn, autocommit=True, **verified)
+
+
+def test_tls_ends_at_the_primarys_database(east, west):
+    with connect(west, east.directory / "tls/ca.crt") as session:
+        assert rows(session, "select pg_is_in_recovery()") == [(False,)]
+    with pytest.raises(psycopg.OperationalError, match="certificate verify failed"):
+        connect(west, west.directory / "tls/ca.crt")
+
+
+def test_a_query_can_be_cancelled(east, west, authorities):
+    statement = "select pg_sleep(600) as through_the_tunnel"
+    running = f"select count(*) from pg_stat_activity where query = '{statement}'"
+    with connect(west, authorities) as session, ThreadPoolExecutor(1) as pool:
+        sleeping = pool.submit(session.execute, statement)
+        until(lambda: east.query(running) == [(1,)], "the query to run")
+        session.cancel()
+        with pytest.raises(psycopg.errors.QueryCanceled):
+            sleeping.result()
+
+
+def test_a_secondarys_writer_endpoint_says_where_to_write(west):
+    with pytest.raises(psycopg.OperationalError, match="read-only secondary.*us-east-1"):
+        psycopg.connect(west.dsn)
+
+
+@pytest.mark.parametrize("engine", [POSTGRES, pytest.param(MYSQL, marks=pytest.mark.long)])
+def test_it_follows_a_switchover(make_global, authorities, engine):
+    pair = make_global(engine)
+    members = (pair.primary, pair.secondary)
+    pair.primary.query("create table items (n int)")
+    with connect(members[0], authorities) as local, connect(members[1], authorities) as tunnelled:
+        for session in (local, tunnelled):
+            session.cursor().execute("insert into items values (1)")
+        pair.primary.control(lambda to: to.regions.switchover(pair.name, pair.secondary.region))
+        for session in (local, tunnelled):
+            with pytest.raises((psycopg.OperationalError, pymysql.OperationalError)):
+                session.cursor().execute("insert into items values (1)")
+    for member in members:
+        with connect(member, authorities) as session:
+            session.cursor().execute("insert into items values (1)")
+    assert pair.secondary.query("select count(*) from items") == [(4,)]
