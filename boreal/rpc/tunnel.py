@@ -19,11 +19,13 @@ FRAME_BYTES: Final = 128 * 1024
 
 
 async def exchange(
-    call: aio.StreamStreamCall[TunnelFrame, TunnelFrame],
+    method: aio.StreamStreamMultiCallable[TunnelFrame, TunnelFrame],
     global_uid: str,
     outgoing: AsyncIterator[TunnelFrame],
 ) -> AsyncGenerator[TunnelFrame, None]:
     """Send `outgoing` while yielding what comes back. Use it with `calling` and `aclosing`."""
+    # Given an iterator, gRPC would go on waiting for it after the server has ended the call.
+    call = method()  # type: ignore[call-arg]
 
     async def send() -> None:
         # If the call has ended, its reader learns why.

@@ -101,7 +101,7 @@ class _Peer:
                 Keepalive(ask_after_ms=1000, give_up_after_ms=silence_ms),
                 _WINDOW_BYTES[lane],
             )
-            self._stack.push_async_callback(channel.close)
+            self._stack.push_async_callback(channel.close, None)
         return self._channels[lane]
 
     def is_connected(self, lane: Lane) -> bool:

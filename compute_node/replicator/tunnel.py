@@ -33,7 +33,7 @@ async def to_primary(
     if task is None or task.record.primary in {"", links.region}:
         raise NotWriter(f"{links.region} has no secondary of this global cluster")
     with links.call(task.record.primary, Lane.TUNNEL, "a client's connection") as channel:
-        async with aclosing(exchange(RegionPortStub(channel).Connect(), uid, frames)) as answers:
+        async with aclosing(exchange(RegionPortStub(channel).Connect, uid, frames)) as answers:
             async for frame in answers:
                 yield frame
 

@@ -68,8 +68,8 @@ class _Tunnel:
         outgoing = self._outgoing(task.cancel if task else lambda: None)
         try:
             with calling("the replicator", "ConnectRegion"), suppress(OSError):
-                call = ReplicatorStub(channel).ConnectRegion()
-                async with aclosing(exchange(call, global_uid, outgoing)) as frames:
+                method = ReplicatorStub(channel).ConnectRegion
+                async with aclosing(exchange(method, global_uid, outgoing)) as frames:
                     async for frame in frames:
                         if not self.answered:
                             self.answered = True
@@ -179,7 +179,7 @@ class GlobalWriter:
             task.cancel()
         await asyncio.gather(*self._tunnels, return_exceptions=True)
         while self._channels:
-            await self._channels.popitem()[1].close()
+            await self._channels.popitem()[1].close(None)
 
     async def _channel(self) -> aio.Channel | None:
         """That of the present replicator. A former one's is closed when no tunnel can use it."""
@@ -189,7 +189,7 @@ class GlobalWriter:
             return None
         for former in self._channels.keys() - {address}:
             if not self._tunnels and former in self._channels:
-                await self._channels.pop(former).close()
+                await self._channels.pop(former).close(None)
         if address not in self._channels:
             self._channels[address] = open_channel(address)
         return self._channels[address]
