@@ -7,10 +7,12 @@ groups:
   - name: boreal-availability
     rules:
       - alert: BorealNoWriter
+        # A secondary region has no writer, also while its control plane is down.
         expr: >-
-          (boreal_cluster_writer_serves == 0 and on () boreal_cluster_volume_ready == 1)
+          ((boreal_cluster_writer_serves == 0 and on () boreal_cluster_volume_ready == 1)
           or (absent(boreal_cluster_writer_serves)
-          and on () absent(boreal_instance_state{state="writer",cluster=~"|main"} == 1))
+          and on () absent(boreal_instance_state{state="writer",cluster=~"|main"} == 1)))
+          unless on () (min(boreal_cluster_secondary) or min(last_over_time(boreal_cluster_secondary[1d]))) == 1
         for: 15s
         labels: {severity: critical}
         annotations:
@@ -193,15 +195,17 @@ groups:
   - name: boreal-backups
     rules:
       - alert: BorealReplicatorDown
-        # A local fleet without backups runs none.
-        expr: sum(boreal_replicators_alive) == 0 and count(boreal_backup_failing) > 0
+        # A local fleet without backups or links runs none.
+        expr: >-
+          sum(boreal_replicators_alive) == 0
+          and count(boreal_backup_failing or boreal_region_link_reachable) > 0
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: No replicator runs, so nothing is backed up
+          summary: No replicator runs, so nothing is backed up or replicated to other regions
           description: >-
             Start it. The storage nodes keep the WAL up to their limit; beyond it the backups get
-            a gap.
+            a gap, and secondaries are seeded again.
       - alert: BorealBackupFailing
         expr: boreal_backup_failing == 1 and on () sum(boreal_replicators_alive) > 0
         for: 2m
@@ -244,6 +248,43 @@ groups:
         annotations:
           summary: "The restore or import of {{ $labels.cluster }} failed"
           description: "`boreal events` tells why. The cluster serves nothing; drop it."
+
+  - name: boreal-regions
+    rules:
+      - alert: BorealRegionUnreachable
+        expr: boreal_region_link_reachable == 0 and on () sum(boreal_replicators_alive) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The region {{ $labels.region }} does not answer"
+          description: >-
+            `boreal global status` tells why. If it had the primary and is lost, run `boreal global
+            failover`: regions never fail over by themselves.
+      - alert: BorealSecondaryLag
+        expr: boreal_replicator_secondary_lag_seconds > 10
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $labels.global_cluster }} in {{ $labels.secondary_region }} is
+            {{ $value | humanizeDuration }} behind
+          description: A failover to that region would lose the commits of that time.
+      - alert: BorealSecondaryDisconnected
+        expr: boreal_replicator_secondary_connected == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.global_cluster }} in {{ $labels.secondary_region }} receives no WAL"
+          description: >-
+            `boreal global status` tells why. Once the primary's storage nodes no longer keep its
+            WAL, it is seeded again.
+      - alert: BorealRpoBlocksCommits
+        expr: boreal_writer_rpo_blocked == 1
+        for: 15s
+        labels: {severity: critical}
+        annotations:
+          summary: Commits wait, because no secondary is within rds.global_db_rpo
+          description: Repair the link or a secondary, or set rds.global_db_rpo to -1.
 
   - name: boreal-certificates
     rules:

@@ -20,7 +20,15 @@ from prometheus_client import Metric
 from prometheus_client.openmetrics.parser import text_string_to_metric_families
 
 from tests.e2e.local import LocalCluster
-from tests.support.prometheus import BACKUP_METRIC, DEPLOY, Prometheus, needed, prometheus, promtool
+from tests.support.prometheus import (
+    BACKUP_METRIC,
+    DEPLOY,
+    REGION_METRIC,
+    Prometheus,
+    needed,
+    prometheus,
+    promtool,
+)
 from tests.support.waiting import TIMEOUT_S, until
 
 READERS = 1
@@ -31,6 +39,7 @@ _OPENMETRICS = "application/openmetrics-text; version=1.0.0"
 _TARGETS = "prometheus-targets.json"
 _DASHBOARD = DEPLOY / "grafana" / "dashboards" / "boreal.json"
 _METRIC = re.compile(r"\b(boreal_[a-z0-9_]+)\b")
+_OPTIONAL = re.compile(f"{BACKUP_METRIC.pattern}|{REGION_METRIC.pattern}")
 _MOST_SAMPLES = 1000
 """Of one process: labels that grow with the data or with time would soon exceed it."""
 _OF_THE_CLIENT_LIBRARY = "process_"
@@ -178,7 +187,7 @@ def _dashboard_queries() -> list[tuple[str, str]]:
         (panel["title"], target["expr"])
         for panel in dashboard["panels"]
         for target in panel.get("targets", [])
-        if not BACKUP_METRIC.search(target["expr"])
+        if not _OPTIONAL.search(target["expr"])
     ]
     assert len(panels) > 50
     return panels + [(each["name"], each["expr"]) for each in dashboard["annotations"]["list"]]
@@ -234,7 +243,7 @@ def test_alerts_are_sound_and_quiet_in_a_healthy_cluster(observed: Prometheus) -
     known = set(observed.ask("label/__name__/values"))
     for rule in rules:
         unknown = set(_METRIC.findall(rule["query"])) - known
-        assert unknown <= set(BACKUP_METRIC.findall(rule["query"])), rule["query"]
+        assert unknown <= set(_OPTIONAL.findall(rule["query"])), rule["query"]
     alerts = observed.ask("alerts")["alerts"]
     firing = {each["labels"]["alertname"] for each in alerts if each["state"] == "firing"}
     assert firing <= {"BorealFailover", "BorealInstanceLost"}

@@ -23,8 +23,10 @@ from tests.support.services import needs
 from tests.support.waiting import TIMEOUT_S
 
 DEPLOY = Path(__file__).parents[2] / "deploy"
-BACKUP_METRIC = re.compile(r"\bboreal_(?:backup|replicator|restore)_\w+")
+BACKUP_METRIC = re.compile(r"\bboreal_(?:backup|replicator(?!_secondary)|restore)_\w+")
 """Those that only a fleet with backups has."""
+REGION_METRIC = re.compile(r"\bboreal_(?:region|replicator_secondary|writer_rpo)_\w+")
+"""Those that only a region of a global cluster has."""
 
 needed = needs("prometheus", "promtool")
 

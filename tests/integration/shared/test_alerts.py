@@ -19,6 +19,7 @@ ALERTS = DEPLOY / "prometheus" / "alerts.yml"
 ZONES = {"sn-1": "a", "sn-2": "a", "sn-3": "b", "sn-4": "b", "sn-5": "c", "sn-6": "c"}
 MIB = 1024 * 1024
 DAY = 86400
+SECONDARY = '{global_cluster="shop",secondary_region="eu-west-1"}'
 
 
 def healthy() -> dict[str, str]:
@@ -35,6 +36,11 @@ def healthy() -> dict[str, str]:
         'boreal_writer_backlog_limit_bytes{instance="db-1"}': f"{64 * MIB}x40",
         'boreal_page_failures_total{instance="db-1"}': "0x40",
         "boreal_replicators_alive": "1x40",
+        "boreal_cluster_secondary": "0x40",
+        'boreal_region_link_reachable{region="eu-west-1"}': "1x40",
+        f"boreal_replicator_secondary_connected{SECONDARY}": "1x40",
+        f"boreal_replicator_secondary_lag_seconds{SECONDARY}": "0.1x40",
+        'boreal_writer_rpo_blocked{instance="db-1"}': "0x40",
         'boreal_replicator_retention_failing{instance="replicator"}': "0x40",
         'boreal_backup_failing{cluster="main"}': "0x40",
         'boreal_backup_lag_bytes{cluster="main"}': f"{16 * MIB}x40",
@@ -127,6 +133,10 @@ CASES: dict[str, dict[str, str]] = {
         'boreal_replicator_retention_failing{instance="replicator"}': "1x40"
     },
     "BorealRestoreFailed": {'boreal_restore_failed{cluster="shop"}': "1x40"},
+    "BorealRegionUnreachable": {'boreal_region_link_reachable{region="eu-west-1"}': "0x40"},
+    "BorealSecondaryLag": {f"boreal_replicator_secondary_lag_seconds{SECONDARY}": "11x40"},
+    "BorealSecondaryDisconnected": {f"boreal_replicator_secondary_connected{SECONDARY}": "0x40"},
+    "BorealRpoBlocksCommits": {'boreal_writer_rpo_blocked{instance="db-1"}': "1x40"},
     "BorealInstanceCutOff": {'boreal_instance_cut_off{instance="db-2"}': "1x40"},
     "BorealCertificateExpires": {
         'boreal_certificate_expiry_timestamp_seconds{instance="sn-1"}': f"{21 * DAY}x40"
@@ -182,7 +192,8 @@ def test_each_alert_fires_for_its_case_and_none_in_health(tmp_path: Path) -> Non
         alert: (healthy() | different, {alert} | ACCOMPANIED.get(alert, set()))
         for alert, different in CASES.items()
     }
-    no_backups = {name: v for name, v in healthy().items() if "boreal_backup_" not in name}
+    needing_it = ("boreal_backup_", "boreal_region_")
+    no_backups = {name: v for name, v in healthy().items() if not name.startswith(needing_it)}
     cases["no backups"] = (no_backups | {"boreal_replicators_alive": "0x40"}, set())
     simulate(tmp_path, {**cases, "health": (healthy(), set())})
 
@@ -204,3 +215,21 @@ def test_without_a_control_plane_the_instances_tell_whether_there_is_a_writer(
     if writes is None:
         series['boreal_instance_state{instance="db-1",state="writer"}'] = "0x40"
     simulate(tmp_path, {"away": (series, set() if writes else {"BorealNoWriter"})})
+
+
+def test_a_secondary_region_needs_no_writer(tmp_path: Path) -> None:
+    secondary = healthy() | {
+        "boreal_cluster_secondary": "1x40",
+        "boreal_cluster_writer_serves": "0x40",
+        'boreal_instance_state{instance="db-1",state="writer"}': "0x40",
+    }
+    unreported = {"boreal_cluster_secondary": "1x5", "boreal_cluster_writer_serves": "0x5"}
+    promoted = {"boreal_cluster_secondary": "1x20 0x20"}
+    simulate(
+        tmp_path,
+        {
+            "secondary": (secondary, set()),
+            "without its control plane": (secondary | unreported, set()),
+            "promoted": (secondary | promoted, {"BorealNoWriter"}),
+        },
+    )
