@@ -30,7 +30,7 @@ WHEELS := deploy/wheels
 SECRETS ?= deploy/secrets
 CONTAINERS := control endpoints sn-1 sn-2 sn-3 sn-4 sn-5 sn-6 db-1 db-2 db-3 aws replicator
 COMPOSE  = $(shell docker compose version >/dev/null 2>&1 && echo docker compose || echo docker-compose) \
-           --file deploy/docker-compose.yml --project-name $(PROJECT)
+           --file deploy/docker-compose.yml $(COMPOSE_FILES) --project-name $(PROJECT)
 PROJECT := $${COMPOSE_PROJECT_NAME:-boreal}
 WITH_RUNTIME = BOREAL_DOCKER_GID=$$(stat -L -c %g /var/run/docker.sock) \
                $(COMPOSE) --file deploy/docker-compose.runtime.yml
@@ -48,7 +48,8 @@ DSN = $(BIN)/python -c 'import sys; from boreal import names; print(names.connec
 
 .PHONY: test test-unit test-integration test-e2e test-safety test-monitoring test-imports test-backups test-regions test-packaging test-kubernetes
 .PHONY: setup constraints up down global-up global-down long chaos lab lab-mysql simulate oracle check format bench bench-mysql soak failover lag readers proto clean
-.PHONY: image kubernetes wheels secrets compose-up compose-clone compose-down containers
+.PHONY: image kubernetes wheels secrets compose-start compose-up compose-clone compose-down containers
+.PHONY: compose-global-up compose-global-down
 
 # A failed download is not fatal here: `make check` and `boreal up --postgres DIR` work without it.
 setup: $(STAMP)    ## install into .venv, build the C libraries, download PostgreSQL
@@ -177,13 +178,14 @@ wheels: setup      ## the packages for building the image without PyPI (Linux, P
 	@rm -f $(WHEELS)/boreal-*.whl
 
 # The files are world-readable inside a closed directory, because containers have their own account.
-# 127.0.16.128 is the reader endpoint on the writer's port: AWS has one port for both.
+# The reader endpoint is 127.0.16.128 and the global one 127.0.16.127: AWS has one port for all.
 secrets: setup     ## password, certificates and access keys for the containers, made once
 	@test -d $(SECRETS) || mkdir -m 0700 $(SECRETS)
 	@test -e $(SECRETS)/master-password || $(BIN)/python -c 'import secrets; print(secrets.token_hex(16))' > $(SECRETS)/master-password
 	@test -e $(SECRETS)/master.key || $(BIN)/python -c 'import secrets; print(secrets.token_hex(32))' > $(SECRETS)/master.key
 	@chmod 0444 $(SECRETS)/master-password $(SECRETS)/master.key
-	@$(BIN)/boreal certificates $(SECRETS)/tls $(addprefix --name=,$(CONTAINERS) boreal) --server-name=127.0.16.128
+	@$(BIN)/boreal certificates $(SECRETS)/tls $(addprefix --name=,$(CONTAINERS) boreal) \
+		--server-name=127.0.16.128 --server-name=127.0.16.127
 	@$(BIN)/boreal aws-keys $(SECRETS) --url=https://localhost:$${BOREAL_AWS_PORT:-7300} --authority=$(SECRETS)/tls/ca.crt
 	@chmod 0444 $(SECRETS)/access-keys.json
 	@chmod -R a+rX $(SECRETS)/tls/*/
@@ -191,7 +193,7 @@ secrets: setup     ## password, certificates and access keys for the containers,
 kubernetes: image  ## on three machines of kind: clusters come and go, machines die (ARGS="-k clone")
 	@$(PYTEST) tests/kubernetes -n0 -m kubernetes -q -s $(ARGS)
 
-compose-up: image secrets  ## a cluster in containers (ENGINE=mysql, RUNTIME=docker, COMPOSE_PROFILES=observe)
+compose-start: image secrets
 	$(if $(filter-out docker,$(RUNTIME)),$(error RUNTIME is docker or empty))
 	$(if $(filter-out postgres mysql,$(ENGINE)),$(error ENGINE is postgres or mysql))
 	@# The control plane starts first: it knows the engine of a cluster that exists already.
@@ -202,6 +204,8 @@ compose-up: image secrets  ## a cluster in containers (ENGINE=mysql, RUNTIME=doc
 			"RUNTIME=docker, or delete all data: make compose-down ARGS=--volumes" >&2; exit 1; \
 	fi; \
 	BOREAL_ENGINE=$$engine $(COMPOSE_UP)
+
+compose-up: compose-start  ## a cluster in containers (ENGINE=mysql, RUNTIME=docker, COMPOSE_PROFILES=observe)
 	@$(REMOTE) wait --readers 2
 	@$(call DSN,main,$${BOREAL_WRITER_PORT:-54320})
 
@@ -221,6 +225,14 @@ compose-down:      ## stop it and remove the containers; what is stored stays (A
 	@# The replicator uploads the last commits while the storage nodes still run.
 	@$(COMPOSE) stop db-1 db-2 db-3 && $(COMPOSE) stop replicator
 	COMPOSE_PROFILES=observe,object-store $(COMPOSE) down $(ARGS)
+
+COMPOSE_GLOBAL = MAKE="$(MAKE)" BIN=$(BIN) SECRETS=$(SECRETS) DELAY=$(DELAY) deploy/compose-global.sh
+
+compose-global-up: image  ## a global cluster in two regions of containers (DELAY=80ms, ENGINE=mysql)
+	@$(COMPOSE_GLOBAL) up
+
+compose-global-down:  ## stop both regions; what is stored stays (ARGS=--volumes: or not)
+	@$(COMPOSE_GLOBAL) down
 
 bench: setup       ## side by side with stock PostgreSQL (ARGS="--seconds 10")
 	@$(BIN)/python -m bench $(ARGS)

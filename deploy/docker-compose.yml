@@ -242,6 +242,7 @@ services:
       # The first cluster's endpoints for clients on this machine, and for this service.
       BOREAL_WRITER: 127.0.0.1:${BOREAL_WRITER_PORT:-54320}
       BOREAL_READERS: 127.0.16.128
+      BOREAL_GLOBAL_HOST: 127.0.16.127
       BOREAL_ENDPOINT: ${BOREAL_PREFIX-}endpoints:5432
     restart: always
     networks: *all-zones

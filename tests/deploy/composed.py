@@ -6,6 +6,7 @@ cluster, and it leaves nothing behind.
 
 from __future__ import annotations
 
+import copy
 import json
 import os
 import shutil
@@ -46,7 +47,7 @@ class ComposedCluster:
         control, self._writer_port, self._reader_port, *others = free_ports(6)
         self.control = f"{HOST}:{control}"
         self.image = _IMAGE
-        self._environment = {
+        self.variables = {
             "BOREAL_IMAGE": self.image,
             "BOREAL_PREFIX": self.prefix,
             "BOREAL_SECRETS": str(secrets),
@@ -61,6 +62,13 @@ class ComposedCluster:
             **variables,
         }
 
+    def region(self, name: str) -> ComposedCluster:
+        """One region of `make compose-global-up`, with this one's ports."""
+        region = copy.copy(self)
+        region._project, region.prefix = f"{self._project}-{name}", f"{self.prefix}{name}-"
+        region.secrets = self.secrets / name
+        return region
+
     # --- the whole -------------------------------------------------------------------------------
 
     def make(self, target: str, *arguments: str, timeout_s: float) -> str:
@@ -71,7 +79,7 @@ class ComposedCluster:
             # The ARGS of the `make` that runs the tests would be inherited.
             ["make", "-C", str(REPOSITORY), target, "ARGS=", *variables, *arguments],
             timeout_s=timeout_s,
-            environment=self._environment,
+            environment=self.variables,
         )
 
     def up(self, *arguments: str) -> str:
@@ -122,7 +130,7 @@ class ComposedCluster:
             "--no-color",
             "--tail=30",
         ]
-        return run(command, timeout_s=60, check=False, environment=self._environment)
+        return run(command, timeout_s=60, check=False, environment=self.variables)
 
     # --- one container ---------------------------------------------------------------------------
 
@@ -295,6 +303,25 @@ def composed_cluster(*arguments: str, **variables: str) -> Iterator[ComposedClus
         finally:
             print(cluster.logs())
             cluster.down()
+
+
+@contextmanager
+def composed_regions() -> Iterator[tuple[ComposedCluster, ComposedCluster]]:
+    """The two regions of `make compose-global-up`, within `building_images`. Removed afterwards."""
+    with tempfile.TemporaryDirectory(prefix="boreal-secrets-") as secrets:
+        both, other = (ComposedCluster(Path(secrets), {}) for _ in range(2))
+        east, west = both.region("us-east-1"), other.region("us-west-2")
+        second = [
+            f"{name.replace('BOREAL_', 'BOREAL_SECOND_')}={port}"
+            for name, port in other.variables.items()
+            if name.endswith("_PORT")
+        ]
+        try:
+            both.make("compose-global-up", *second, timeout_s=_BUILD_S + 2 * _UP_S)
+            yield east, west
+        finally:
+            print(east.logs(), west.logs())
+            both.make("compose-global-down", "ARGS=--volumes --timeout=1", timeout_s=2 * _UP_S)
 
 
 @contextmanager
