@@ -10,6 +10,8 @@ from boreal.errors import BadUsage
 
 DEFAULT_REGION: Final = "us-west-2"
 MAX_SECONDARIES: Final = 5
+RPO_SETTING: Final = "rds.global_db_rpo"
+MAX_RPO_S: Final = 2**31 - 1
 
 _NAME: Final = re.compile(r"[a-z]{2,4}(-[a-z]{1,16}){1,2}-[1-9][0-9]?")
 """AWS's SDKs and Terraform check this shape."""
@@ -37,3 +39,15 @@ def region_number(name: str) -> int:
     if name in _KNOWN:
         return 1 + _KNOWN.index(name)
     return _FIRST_HASHED + zlib.crc32(name.encode()) % (256 - _FIRST_HASHED)
+
+
+def parse_rpo(text: str) -> int | None:
+    """The seconds of `RPO_SETTING`; None for -1, which turns it off. Raises BadUsage."""
+    if text == "-1":
+        return None
+    if not (re.fullmatch(r"[1-9][0-9]{0,9}", text) and int(text) <= MAX_RPO_S):
+        raise BadUsage(
+            f"{RPO_SETTING} cannot be {text[:40]!r}: give whole seconds from 1 to {MAX_RPO_S}, "
+            "or -1 for no limit"
+        )
+    return int(text)

@@ -5,13 +5,14 @@ from __future__ import annotations
 import asyncio
 import os
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from subprocess import SubprocessError
 
 from prometheus_client import Metric
 
-from boreal.errors import BorealError, Moved, NotWriter, ProcessFailed
+from boreal.errors import BadUsage, BorealError, Moved, NotWriter, ProcessFailed
 from boreal.observability import logs
+from boreal.regions import RPO_SETTING, parse_rpo
 from boreal.rpc.edge import calling, open_channel, volume_ref
 from boreal.rpc.generated import compute_pb2, control_pb2, control_pb2_grpc
 from boreal.types import VolumeId
@@ -152,6 +153,7 @@ class Agent:
             members=response.members,
             instances=response.instances,
             global_view=response.global_view if response.HasField("global_view") else None,
+            rpo_s=_rpo_s({**dict(self._config.settings), **response.settings}),
         )
         await self.engine.apply_settings(dict(response.settings))
         if self.instance:
@@ -263,3 +265,10 @@ class Agent:
             self._ended_io = self.io_counts()
             self.instance = self.storage = None
             choice.ended(instance.bundle_end, served=instance.has_served or self._stopping.is_set())
+
+
+def _rpo_s(settings: Mapping[str, str]) -> int | None:
+    try:
+        return parse_rpo(settings.get(RPO_SETTING, "-1"))
+    except BadUsage:  # the engine logs it, as it does any setting that it leaves out
+        return None

@@ -20,6 +20,8 @@ class ClusterView:
     instances: Sequence[control_pb2.InstanceStatus] = ()
     global_view: control_pb2.GlobalView | None = None
     """Set on a member of a global cluster."""
+    rpo_s: int | None = None
+    """`rds.global_db_rpo`, if it is set."""
     received_at: float = field(default_factory=time.monotonic)
 
     @property
@@ -41,6 +43,21 @@ class ClusterView:
         return view is not None and view.state.record.primary not in {"", view.region}
 
     @property
+    def secondaries(self) -> Sequence[str]:
+        """The other regions of its global cluster."""
+        if (view := self.global_view) is None:
+            return ()
+        return [each.region for each in view.state.record.members if each.region != view.region]
+
+    @property
+    def switchover(self) -> tuple[str, str] | None:
+        """The former and the next primary region, while its global cluster switches over."""
+        state = self.global_view.state if self.global_view else None
+        if state is None or state.change != state.SWITCHOVER:
+            return None
+        return state.from_region, state.to_region
+
+    @property
     def wal_source(self) -> str | None:
         """Where a reader calls Compute.Follow: the writer's agent, or a secondary's replicator."""
         if self.global_view is not None and self.global_view.wal_source:
@@ -51,6 +68,18 @@ class ClusterView:
     def roles(self) -> set[tuple[str, int, bool]]:
         """Name, state and liveness of every instance, for detecting changes."""
         return {(each.status.instance, each.status.state, each.alive) for each in self.instances}
+
+    @property
+    def secondaries_with_readers(self) -> frozenset[str]:
+        """The other regions where queries may be running."""
+        members = self.global_view.state.members if self.global_view else ()
+        return frozenset(
+            member.region
+            for member in members
+            if member.region in self.secondaries
+            and member.reachable
+            and any(each.serving and not each.writer for each in member.instances)
+        )
 
     def readers_other_than(self, name: InstanceName) -> frozenset[InstanceName]:
         """Includes silent readers: their queries keep running while their agent cannot report."""

@@ -1,17 +1,19 @@
-"""The writer lease, shared with the database server as three 64-bit words in a mapped file.
+"""The writer lease, shared with the database server as four 64-bit words in a mapped file.
 
-The shim checks them in each backend after it receives a client's message.
+The shim checks the first two in each backend after it receives a client's message.
 1. The lease's expiry. After it, messages are held back, so a frozen or partitioned writer cannot
   serve data that its successor may have changed (see `boreal.quorum.lease`).
 2. The draining flag. It holds back messages of sessions outside a transaction, so a writer can step
   down without aborting transactions.
 3. The VDL. Logical decoding reads no further, or a failover could undo changes that a subscriber
   has applied.
+4. The time from which commits wait for a secondary region (`shipping.commit_gate`).
 """
 
 from __future__ import annotations
 
 import asyncio
+import math
 import mmap
 import os
 import time
@@ -25,8 +27,8 @@ from boreal.types import Lsn
 from compute_node.orders import Orders
 
 _SUFFIX = ".lease"
-_BYTES = 24
-_UNTIL, _DRAINING, _DURABLE = 0, 1, 2
+_BYTES = 32
+_UNTIL, _DRAINING, _DURABLE, _COMMITS_UNTIL = 0, 1, 2, 3
 _NANOSECONDS = 1_000_000_000
 NOT_NEEDED = 0
 """The expiry on a reader, which serves only durable and admittedly stale data."""
@@ -62,7 +64,7 @@ class Lease:
         # Native format "Q" stores whole words, which the fixed byte order formats do not promise.
         self._words = memoryview(self._map).cast("Q")
         self._words[_UNTIL], self._words[_DRAINING] = NOT_NEEDED, 0
-        self._words[_DURABLE] = 0
+        self._words[_DURABLE], self._words[_COMMITS_UNTIL] = 0, NOT_NEEDED
 
     def hold_back(self) -> None:
         """Hold back all client messages until the next successful `renew`."""
@@ -86,6 +88,11 @@ class Lease:
     def durable(self, vdl: Lsn) -> None:
         """Publish the VDL. On the commit path."""
         self._words[_DURABLE] = vdl
+
+    def limit_commits(self, until: float) -> None:
+        """Make commits wait from this monotonic time on, which may be infinite."""
+        told = NOT_NEEDED if until == math.inf else max(HELD_BACK, until * _NANOSECONDS)
+        self._words[_COMMITS_UNTIL] = int(told)
 
     def held(self, clock: Callable[[], float]) -> bool:
         """Whether client messages pass now. `clock` returns monotonic seconds."""

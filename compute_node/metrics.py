@@ -17,6 +17,7 @@ from boreal.rpc.generated import compute_pb2
 from boreal.types import Lsn
 from compute_node.incarnation import IncarnationState
 from compute_node.lease import Lease
+from compute_node.shipping.commit_gate import CommitGate
 from compute_node.shipping.group_commit import GroupCounts
 from compute_node.shipping.link import LinkState
 from compute_node.shipping.shipper import Shipper
@@ -185,6 +186,15 @@ def writer_metrics(shipper: Shipper, lease: Lease, pgmrpl: Lsn) -> Iterator[Metr
     )
     yield from _group_metrics(shipper.groups)
     yield from _link_metrics(shipper)
+
+
+def rpo_metrics(gate: CommitGate) -> Iterator[Metric]:
+    """The writer's metrics of `rds.global_db_rpo`."""
+    yield gauge(
+        "boreal_writer_rpo_blocked",
+        "1 while commits wait because no secondary region is within rds.global_db_rpo.",
+        gate.is_blocked,
+    )
 
 
 def _group_metrics(groups: GroupCounts) -> Iterator[Metric]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import AsyncIterator, Callable, Iterable, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import suppress
 from typing import Final
 
@@ -12,9 +12,12 @@ from boreal.errors import MalformedRequest, NotNow, NotWriter, UnknownVolume
 from boreal.observability import logs
 from boreal.quorum import SIX_WAY, Lineage
 from boreal.quorum.lease import held_until
+from boreal.quorum.terms import term_of
 from boreal.rpc.edge import lineage_to_wire
 from boreal.rpc.generated.compute_pb2 import ReplicatePiece, ReplicateReport, SecondaryProgress
 from boreal.types import Lsn, VolumeId, format_lsn
+from compute_node.cluster_view import ClusterView
+from compute_node.shipping.commit_gate import CommitGate
 from compute_node.shipping.durable_wal import Cursor, DurableWal
 
 BATCH_S: Final = 0.02
@@ -31,7 +34,7 @@ _log = logs.Log()
 class RegionPublisher:
     """Serves the replicator for one writer incarnation, of any engine.
 
-    Commits never wait for it, and it keeps no WAL: what it has to skip is in storage.
+    It keeps no WAL: what it has to skip is in storage. Commits wait only as `gate` says.
     """
 
     def __init__(
@@ -41,26 +44,42 @@ class RegionPublisher:
         wal: DurableWal,
         *,
         contacts: Callable[[], Iterable[float]],
-        on_report: Callable[[Sequence[SecondaryProgress]], None],
+        on_xmin: Callable[[str, int], None] = lambda _region, _xmin: None,
     ) -> None:
-        """`contacts` is `Shipper.contacts`, from which the writer's lease follows."""
+        """`contacts` is `Shipper.contacts`, from which the writer's lease follows.
+
+        `on_xmin` gets each report of a secondary's xmin.
+        """
         self._volume = volume
         self._lineage = lineage
         self._wal = wal
         self._contacts = contacts
-        self._on_report = on_report
+        self._on_xmin = on_xmin
+        self.gate = CommitGate(wal.vdl)
         self._streams: list[asyncio.Event] = []
         self._closed = False
+
+    def update(self, view: ClusterView) -> None:
+        """Apply the latest heartbeat response."""
+        enforced = view.global_view is not None and view.global_view.enforce_rpo
+        self.gate.configure(view.secondaries, view.rpo_s if enforced else None)
+        *earlier, ours = self._lineage.entries
+        opens_term = bool(earlier) and term_of(earlier[-1].epoch) < term_of(ours.epoch)
+        if view.switchover is not None and opens_term:
+            # The former primary has all earlier WAL, so clients need not wait until it follows.
+            self.gate.replicated(view.switchover[0], ours.start)
 
     def durable(self, vdl: Lsn) -> None:
         """Record a new VDL. On the commit path."""
         self._wal.vdl = vdl
+        self.gate.durable(vdl)
         for wake in self._streams:
             wake.set()
 
     def close(self) -> None:
         """End every stream with NotWriter, once it has all durable WAL. Idempotent."""
         self._closed = True
+        self.gate.enforce(lambda _deadline: None)  # the lease file is about to be unmapped
         for wake in self._streams:
             wake.set()
 
@@ -106,7 +125,7 @@ class RegionPublisher:
             raise NotWriter(f"another writer has written up to {format_lsn(first.from_lsn)}")
         if len(self._streams) >= MAX_STREAMS:
             raise NotNow(f"{MAX_STREAMS} replicators follow already")
-        self._on_report(first.secondaries)
+        self._hear(first.secondaries)
         start = Lsn(first.from_lsn) or self._wal.record_end()
         _log.info("the replicator connected", start=format_lsn(start))
         return Cursor(start)
@@ -114,9 +133,19 @@ class RegionPublisher:
     async def _listen(self, reports: AsyncIterator[ReplicateReport], wake: asyncio.Event) -> None:
         try:
             while (report := await _next_report(reports)) is not None:
-                self._on_report(report.secondaries)
+                self._hear(report.secondaries)
         finally:
             wake.set()
+
+    def _hear(self, secondaries: Iterable[SecondaryProgress]) -> None:
+        end = self._wal.record_end()
+        for secondary in secondaries:
+            lsn = Lsn(secondary.durable_lsn)
+            # The rest of a record that is only partly durable may not come until the next commit.
+            if lsn >= end and self._wal.has_every_record(end):
+                lsn = self._wal.vdl
+            self.gate.replicated(secondary.region, lsn)
+            self._on_xmin(secondary.region, secondary.oldest_xmin)
 
     def _next_piece(self, cursor: Cursor) -> ReplicatePiece:
         wal = self._wal

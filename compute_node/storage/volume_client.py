@@ -22,6 +22,7 @@ from boreal.errors import (
 )
 from boreal.observability import logs
 from boreal.quorum import SIX_WAY, Lineage, QuorumRule
+from boreal.quorum.terms import term_of
 from boreal.rpc.edge import volume_ref
 from boreal.rpc.generated import control_pb2
 from boreal.types import (
@@ -494,11 +495,15 @@ class VolumeClient:
         )
 
     async def latest_slots(self) -> bytes:
-        """The newest replication slots on a read quorum; empty if none were ever stored."""
+        """The newest replication slots on a read quorum; empty if this term has stored none.
+
+        Those of an earlier term are void: another region's writer has not kept what they need.
+        """
         answers = await self._quorum(
             "GetSlots", lambda node: node.get_slots(self._on), self._rule.read
         )
-        return max(answers.values())[1]
+        (epoch, _revision), content = max(answers.values())
+        return content if term_of(epoch) >= term_of(self.epoch) else b""
 
     # --- internals ---
 

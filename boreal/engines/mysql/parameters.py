@@ -10,6 +10,8 @@ from dataclasses import dataclass, replace
 from types import MappingProxyType
 from typing import Final, Literal
 
+from boreal.regions import MAX_RPO_S, RPO_SETTING
+
 _KIB, _MIB, _GIB = 2**10, 2**20, 2**30
 _U32, _I63 = 2**32 - 1, 2**63 - 1
 _YEAR_S = 365 * 24 * 3600
@@ -196,8 +198,11 @@ _STATIC = (
     _flag("performance_schema", 1, "If not set, only Performance Insights uses it."),
     _flag("skip_show_database", 0, "SHOW DATABASES needs the privilege of that name."),
 )
+_RPO = _number(RPO_SETTING, -1, -1, MAX_RPO_S, "Seconds of secondaries' lag that block commits.")
+"""The agent enforces it; the server has no such variable."""
 
 PARAMETERS: Final[Mapping[str, Parameter]] = MappingProxyType(
     {each.name: each for each in (*_CONNECTIONS, *_SQL, *_OPTIMIZER_AND_MEMORY, *_INNODB, *_LOGS)}
     | {each.name: replace(each, is_static=True) for each in _STATIC}
+    | {_RPO.name: _RPO}
 )

@@ -14,6 +14,7 @@ from boreal.engines import formulas
 from boreal.engines.mysql.parameters import PARAMETERS, Parameter
 from boreal.errors import BadUsage
 from boreal.instance_size import Size
+from boreal.regions import RPO_SETTING, parse_rpo
 
 Value = int | float | str
 
@@ -89,6 +90,8 @@ def value_of(name: str, text: str, size: Size) -> Value:
         raise BadUsage(
             f"the value of {name} must be one line of at most {_MAX_CHARACTERS} characters"
         )
+    if name == RPO_SETTING:
+        return parse_rpo(text) or -1
     parameter = PARAMETERS[name]
     value: Value | None
     match parameter.kind:

@@ -16,6 +16,7 @@ from boreal.engines.postgres.trial_start import Setting, trial_start
 from boreal.errors import BadUsage
 from boreal.instance_size import Size
 from boreal.memory import memory_limit_bytes
+from boreal.regions import RPO_SETTING, parse_rpo
 
 PRELOADED = "shared_preload_libraries"
 """Users' libraries are loaded after Boreal's."""
@@ -130,6 +131,8 @@ def admit(chosen: Mapping[str, str]) -> None:
             )
         if name.lower() in {FORCE_SSL, LOGICAL_REPLICATION} and value.lower() not in _BOOLEANS:
             raise BadUsage(f'parameter "{name}" requires a Boolean value: 0 or 1, not {value!r}')
+        if name.lower() == RPO_SETTING:
+            parse_rpo(value)
 
 
 def render(settings: Mapping[str, str]) -> str:

@@ -360,7 +360,7 @@ class ComputeStatus(_message.Message):
     commits, and a reader could not be promoted.
     """
     rpo_blocked: _builtins.bool
-    """rds.global_db_rpo keeps this writer from acknowledging commits."""
+    """rds.global_db_rpo makes this writer's commits wait."""
     @_builtins.property
     def volume(self) -> _common_pb2.VolumeRef: ...
     @_builtins.property

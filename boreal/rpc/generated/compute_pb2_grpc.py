@@ -106,9 +106,9 @@ class ComputeServicer:
 
     def Replicate(self, request_iterator, context):
         """Streams the writer's durable WAL, for any engine, to the replicator of a global cluster's primary
-        region, and the secondaries' progress back. It includes commits that rds.global_db_rpo keeps from
-        being acknowledged. The caller holds back neither the GC horizon nor remote_apply. Ends with
-        NotWriter when this is not, or no longer, the writer.
+        region, and the secondaries' progress back. It goes on while rds.global_db_rpo blocks commits. The
+        caller holds back neither the GC horizon nor remote_apply. Ends with NotWriter when this is not,
+        or no longer, the writer.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

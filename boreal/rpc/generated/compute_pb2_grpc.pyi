@@ -43,9 +43,9 @@ class ComputeStub:
     """
     Replicate: _grpc.StreamStreamMultiCallable[_compute_pb2.ReplicateReport, _compute_pb2.ReplicatePiece]
     """Streams the writer's durable WAL, for any engine, to the replicator of a global cluster's primary
-    region, and the secondaries' progress back. It includes commits that rds.global_db_rpo keeps from
-    being acknowledged. The caller holds back neither the GC horizon nor remote_apply. Ends with
-    NotWriter when this is not, or no longer, the writer.
+    region, and the secondaries' progress back. It goes on while rds.global_db_rpo blocks commits. The
+    caller holds back neither the GC horizon nor remote_apply. Ends with NotWriter when this is not,
+    or no longer, the writer.
     """
     TakeBundle: _grpc.UnaryUnaryMultiCallable[_compute_pb2.TakeBundleRequest, _compute_pb2.TakeBundleResponse]
     """Takes a bundle now and returns when it is durable on a write quorum."""
@@ -84,9 +84,9 @@ class ComputeAsyncStub(ComputeStub):
     """
     Replicate: _aio.StreamStreamMultiCallable[_compute_pb2.ReplicateReport, _compute_pb2.ReplicatePiece]  # type: ignore[assignment]
     """Streams the writer's durable WAL, for any engine, to the replicator of a global cluster's primary
-    region, and the secondaries' progress back. It includes commits that rds.global_db_rpo keeps from
-    being acknowledged. The caller holds back neither the GC horizon nor remote_apply. Ends with
-    NotWriter when this is not, or no longer, the writer.
+    region, and the secondaries' progress back. It goes on while rds.global_db_rpo blocks commits. The
+    caller holds back neither the GC horizon nor remote_apply. Ends with NotWriter when this is not,
+    or no longer, the writer.
     """
     TakeBundle: _aio.UnaryUnaryMultiCallable[_compute_pb2.TakeBundleRequest, _compute_pb2.TakeBundleResponse]  # type: ignore[assignment]
     """Takes a bundle now and returns when it is durable on a write quorum."""
@@ -140,9 +140,9 @@ class ComputeServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_abc.Iterator[_compute_pb2.ReplicatePiece], _abc.AsyncIterator[_compute_pb2.ReplicatePiece]]:
         """Streams the writer's durable WAL, for any engine, to the replicator of a global cluster's primary
-        region, and the secondaries' progress back. It includes commits that rds.global_db_rpo keeps from
-        being acknowledged. The caller holds back neither the GC horizon nor remote_apply. Ends with
-        NotWriter when this is not, or no longer, the writer.
+        region, and the secondaries' progress back. It goes on while rds.global_db_rpo blocks commits. The
+        caller holds back neither the GC horizon nor remote_apply. Ends with NotWriter when this is not,
+        or no longer, the writer.
         """
 
     @_abc_1.abstractmethod

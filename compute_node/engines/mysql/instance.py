@@ -42,6 +42,7 @@ from compute_node.metrics import (
     IoCounts,
     follower_metrics,
     read_io_metrics,
+    rpo_metrics,
     storage_read_metrics,
     writer_metrics,
 )
@@ -134,6 +135,7 @@ class MysqlInstance(Instance):
             status.postgres_pid = server.mysqld.pid
         if writer := self._writer:
             status.vdl = writer.shipper.vdl
+            status.rpo_blocked = writer.regions.gate.is_blocked
             status.flush_lsn = writer.shipper.end
             status.shipped_bytes = writer.shipper.shipped_bytes
             status.cut_off = self._promoted.is_set() and writer.shipper.cut_off
@@ -157,6 +159,7 @@ class MysqlInstance(Instance):
                 yield from statistics_metrics(server.statistics.latest)
             if writer := self._writer:
                 yield from writer_metrics(writer.shipper, server.lease, writer.pgmrpl)
+                yield from rpo_metrics(writer.regions.gate)
                 yield from flush_metrics(self.context.config.run_dir)
                 yield from follower_metrics(writer.publisher.followers, writer.shipper.vdl)
         if self._reader:
@@ -181,6 +184,8 @@ class MysqlInstance(Instance):
         roles_changed, self.context.view = view.roles != self.context.view.roles, view
         if roles_changed and self.context.server:
             self.context.write_replica_status()
+        if self._writer:
+            self._writer.regions.update(view)
         await self._storage.set_members(view.members)
         if self._writer:
             self._writer.shipper.set_members(storage_addresses(view.members))
@@ -322,6 +327,8 @@ class MysqlInstance(Instance):
             watch.lap("start")
             await former.ended()
             watch.lap("former_lease")
+            # Only now, because the start itself writes to the binlog.
+            writer.regions.gate.enforce(server.lease.limit_commits)
             server.lease.renew(writer.shipper.contacts)
             end = format_lsn(plan.end)
             self._incarnation.become(IncarnationState.WRITER, f"promoted at {end}")

@@ -64,8 +64,8 @@ class Writer:
             plan.lineage,
             DurableWal(self.shipper.buffer, RecordEnds(plan.end)),
             contacts=lambda: self.shipper.contacts,
-            on_report=lambda _: None,
         )
+        self.regions.update(context.view)
         self._horizons = GcHorizons(start=plan.end, restored_redo=context.restore.bundle_end)
         self.bundles = BundleScheduler(
             context.storage,
@@ -152,6 +152,7 @@ class Writer:
             )
             while True:
                 server.lease.renew(self.shipper.contacts)
+                self.regions.gate.log_change()
                 self._replay()
                 self._horizons.advance(self.shipper.held_everywhere, None)
                 self.shipper.set_pgmrpl(self._horizons.pgmrpl)

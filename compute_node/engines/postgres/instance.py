@@ -82,6 +82,7 @@ from compute_node.metrics import (
     IoCounts,
     follower_metrics,
     read_io_metrics,
+    rpo_metrics,
     storage_read_metrics,
     writer_metrics,
 )
@@ -201,6 +202,7 @@ class PostgresInstance(Instance):
         status.cut_off = self._cut_off
         if writer := self._writer:
             status.timeline = writer.timeline
+            status.rpo_blocked = writer.regions.gate.is_blocked
             status.flush_lsn = writer.shipper.end
             status.shipped_bytes = writer.shipper.shipped_bytes
             if links:
@@ -227,6 +229,7 @@ class PostgresInstance(Instance):
         yield from storage_read_metrics(self._storage)
         if writer := self._writer:
             yield from writer_metrics(writer.shipper, writer.lease, writer.pgmrpl)
+            yield from rpo_metrics(writer.regions.gate)
             yield from follower_metrics(writer.publisher.followers, self._vdl)
         elif self._reader:
             yield from replay_metrics(self._reader, self._vdl, self._hot_pages.listed)
@@ -257,6 +260,8 @@ class PostgresInstance(Instance):
             self._settings = settings
             if self._context:
                 self.postgres.configure(settings)
+        if self._writer:
+            self._writer.regions.update(view)
         await self._storage.set_members(view.members)
         if self._writer:
             self._writer.shipper.set_members(storage_addresses(view.members))
@@ -513,8 +518,7 @@ class PostgresInstance(Instance):
                 return
 
     async def _become_writer(self, context: InstanceContext, epoch: Epoch, spawn: Spawn) -> None:
-        readers = self._view.readers_other_than(self._config.name)
-        self._writer = await promote(context, epoch, self._spec.orders, spawn, readers)
+        self._writer = await promote(context, epoch, self._spec.orders, spawn, lambda: self._view)
 
     async def _step_down(self, lease: Lease) -> None:
         """Step down for a switchover, letting running transactions finish."""
@@ -527,6 +531,9 @@ class PostgresInstance(Instance):
         except (BorealError, OSError, psycopg.Error, TimeoutError) as error:
             # Acknowledged commits are durable, and the next writer's recovery finds them.
             _log.warning("stepping down without draining", reason=str(error))
+        if unlogged and self._view.switchover is not None:
+            _log.warning("unlogged tables will be empty: they are not replicated to other regions")
+            unlogged = False
         self._incarnation.become(IncarnationState.STOPPING, "stepped down for another writer")
         if unlogged:
             await self._shut_down()

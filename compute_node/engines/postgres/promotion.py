@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection
+from collections.abc import Callable
 from contextlib import suppress
 
 import psycopg
@@ -11,7 +11,8 @@ import psycopg
 from boreal.errors import StaleEpoch
 from boreal.observability import logs
 from boreal.quorum import RecoveryPlan
-from boreal.types import Epoch, InstanceName, format_lsn
+from boreal.types import Epoch, format_lsn
+from compute_node.cluster_view import ClusterView
 from compute_node.engines.postgres.bundles.slot_restore import load_slots
 from compute_node.engines.postgres.bundles.unlogged_transfer import restore_unlogged
 from compute_node.engines.postgres.context import InstanceContext
@@ -35,12 +36,12 @@ async def promote(
     epoch: Epoch,
     orders: Orders,
     spawn: Spawn,
-    readers: Collection[InstanceName] = (),
+    view: Callable[[], ClusterView],
 ) -> Writer:
     """Take over the volume under `epoch`; return the writer once it admits clients.
 
-    `spawn` starts tasks that last as long as the instance. `readers` are the other instances, which
-    may have queries running. Raises StaleEpoch if a newer epoch takes over.
+    `spawn` starts tasks that last as long as the instance. `view` returns the latest one.
+    Raises StaleEpoch if a newer epoch takes over.
     """
     watch, former = Stopwatch(), FormerLease(orders)
     context.storage.raise_epoch(epoch)
@@ -61,9 +62,10 @@ async def promote(
     stored = await slots
     watch.lap("slots")
     writer = Writer(context, plan, await connecting, stored)
+    writer.regions.update(view())
     spawn(writer.run(), "writer")
     context.pages.reads.become_writer(plan.end)
-    await writer.hold_vacuum_for(readers)
+    await writer.hold_vacuum_for(view())
     watch.lap("stream")
     await unlogged  # must be staged before recovery ends
     watch.lap("unlogged")
@@ -80,6 +82,7 @@ async def promote(
     await catalog.migrate(context.postgres)
     await master_password.adopt(context.postgres, orders.cluster, context.config.master_password)
     watch.lap("catalog")
+    writer.regions.update(view())
     context.admit_clients()
     context.incarnation.become(IncarnationState.WRITER, f"promoted at {format_lsn(plan.end)}")
     _log.info("promoted", epoch=epoch, end=format_lsn(plan.end), **watch.took_ms)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Collection, Iterable
 from typing import NoReturn
 
 import psycopg
@@ -14,9 +13,9 @@ from boreal.engines.postgres.wal.boundaries import RecordEnds
 from boreal.errors import Internal, NotNow, Unreachable
 from boreal.observability import logs
 from boreal.quorum import SIX_WAY, DurabilityTracker, RecoveryPlan
-from boreal.rpc.generated.compute_pb2 import SecondaryProgress
-from boreal.types import InstanceName, Lsn, Timeline, format_lsn
+from boreal.types import Lsn, Timeline, format_lsn
 from boreal.waiting import until_beat_s
+from compute_node.cluster_view import ClusterView
 from compute_node.config import ComputeConfig
 from compute_node.engines.postgres.bundles import bundle
 from compute_node.engines.postgres.bundles.slot_persistence import SlotSaver
@@ -69,6 +68,11 @@ async def connect_stream(config: ComputeConfig) -> WalStream:
     return stream
 
 
+def _readers_of(region: str) -> str:
+    """A name that no instance has."""
+    return f"region {region}"
+
+
 class Writer:
     """The writer's tasks, for a PostgreSQL that is about to be promoted at `plan.end`.
 
@@ -109,8 +113,9 @@ class Writer:
             plan.lineage,
             DurableWal(self.shipper.buffer, RecordEnds(plan.end)),
             contacts=lambda: self.shipper.contacts,
-            on_report=self._hear_secondaries,
+            on_xmin=self._record_region_xmin,
         )
+        self.regions.gate.enforce(context.lease.limit_commits)
         self._horizons = GcHorizons(start=plan.end, restored_redo=context.restored_redo)
         self.slots = SlotSaver(
             context,
@@ -167,12 +172,16 @@ class Writer:
             self.regions.close()
         raise Internal("the writer's tasks ended unexpectedly")
 
-    async def hold_vacuum_for(self, readers: Collection[InstanceName]) -> None:
-        """Hold back vacuum until these readers have reported their xmin.
+    async def hold_vacuum_for(self, view: ClusterView) -> None:
+        """Hold back vacuum until the readers of all regions have reported their xmin.
 
         Call it while `run` runs and before the promotion, after which autovacuum starts and open
         sessions may prune pages at once.
         """
+        readers = {
+            *view.readers_other_than(self._context.config.name),
+            *map(_readers_of, view.secondaries_with_readers),
+        }
         if not readers:
             return
         session = await self._context.postgres.session()
@@ -211,9 +220,8 @@ class Writer:
     def _acknowledge(self, vdl: Lsn) -> None:
         self._stream.send_status(vdl, self.publisher.applied(vdl))
 
-    def _hear_secondaries(self, secondaries: Iterable[SecondaryProgress]) -> None:
-        for secondary in secondaries:
-            self.publisher.record_xmin(f"region {secondary.region}", secondary.oldest_xmin)
+    def _record_region_xmin(self, region: str, xmin: int) -> None:
+        self.publisher.record_xmin(_readers_of(region), xmin)
         self._forward_reader_feedback()
 
     def _forward_reader_feedback(self) -> None:
@@ -271,6 +279,7 @@ class Writer:
     async def _renew_lease(self) -> None:
         while True:
             self._context.lease.renew(self.shipper.contacts)
+            self.regions.gate.log_change()
             await asyncio.sleep(until_beat_s(_LEASE_S))
 
     async def _advance_horizons(self) -> None:

@@ -14,18 +14,31 @@ struct lease_file
 	uint64_t expires_ns; /* CLOCK_MONOTONIC; 0: no lease is needed */
 	uint64_t draining;	 /* not 0: no transaction may start */
 	uint64_t durable_lsn;
+	uint64_t commits_until_ns; /* rds.global_db_rpo; 0: no limit */
 };
+
+static inline bool
+deadline_passed(const uint64_t *deadline)
+{
+	const uint64_t deadline_ns = __atomic_load_n(deadline, __ATOMIC_ACQUIRE);
+	struct timespec now;
+
+	if (deadline_ns == 0)
+		return false;
+	clock_gettime(CLOCK_MONOTONIC, &now);
+	return now.tv_sec * UINT64_C(1000000000) + now.tv_nsec >= deadline_ns;
+}
 
 static inline bool
 lease_expired(const struct lease_file *lease)
 {
-	const uint64_t expires_ns = __atomic_load_n(&lease->expires_ns, __ATOMIC_ACQUIRE);
-	struct timespec now;
+	return deadline_passed(&lease->expires_ns);
+}
 
-	if (expires_ns == 0)
-		return false;
-	clock_gettime(CLOCK_MONOTONIC, &now);
-	return now.tv_sec * UINT64_C(1000000000) + now.tv_nsec >= expires_ns;
+static inline bool
+lease_commits_wait(const struct lease_file *lease)
+{
+	return deadline_passed(&lease->commits_until_ns);
 }
 
 static inline bool

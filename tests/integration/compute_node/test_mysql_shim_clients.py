@@ -4,6 +4,7 @@ Method: one stock mysqld under the shim, on a volume in this process. A statemen
 runs in a thread.
 """
 
+import math
 import socket
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
@@ -104,6 +105,20 @@ def test_a_change_is_acknowledged_only_when_durable(server, threads, before, sta
             answer = threads.submit(query, client, statement)
             assert_held(answer)
         answer.result(TIMEOUT_S)
+
+
+def test_the_rpo_holds_a_commit_before_it_is_visible_and_no_read(server, threads):
+    seen = "SELECT n FROM d.t WHERE n = 77"
+    with server.connect_by_tcp(tls=False) as client, server.connect_by_tcp(tls=False) as other:
+        server.agent.lease.limit_commits(-math.inf)
+        try:
+            answer = threads.submit(query, client, "INSERT INTO d.t VALUES (77)")
+            assert_held(answer)
+            assert query(other, seen) == []
+        finally:
+            server.agent.lease.limit_commits(math.inf)
+        answer.result(TIMEOUT_S)
+        assert query(other, seen) == [(77,)]
 
 
 def test_a_commit_is_invisible_until_durable(server, threads):

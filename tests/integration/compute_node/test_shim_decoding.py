@@ -35,7 +35,7 @@ def _log(driver: Driver) -> Driver:
 
 def durable(driver: Driver, lsn: int) -> None:
     """What the agent says: no lease is needed, no writer makes way."""
-    (driver.data / "pages.lease").write_bytes(struct.pack("=QQQ", 0, 0, lsn))
+    (driver.data / "pages.lease").write_bytes(struct.pack("=QQQQ", 0, 0, lsn, 0))
 
 
 @pytest.mark.parametrize(("short_of", "held"), [(0, False), (1, True)])

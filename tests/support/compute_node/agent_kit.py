@@ -61,6 +61,16 @@ def add_control(control: object, server: aio.Server) -> None:
     server.add_generic_rpc_handlers((service,))
 
 
+def global_view(**fields: Any) -> control_pb2.GlobalView:
+    """That of a primary in us-west-2, whose secondary is in us-east-1."""
+    view = control_pb2.GlobalView(region="us-west-2", **fields)
+    view.state.record.primary = view.region
+    for region in (view.region, "us-east-1"):
+        view.state.record.members.add(region=region)
+        view.state.members.add(region=region)
+    return view
+
+
 class ScriptedControl:
     """Gives each instance the order that the test set for it; remembers what they reported."""
 
@@ -70,6 +80,8 @@ class ScriptedControl:
         self._changed = asyncio.Event()
         self.reports: dict[str, control_pb2.ComputeHeartbeatRequest] = {}
         self.incarnations: dict[str, list[str]] = {}
+        self.settings: dict[str, str] = {}
+        self.global_view: control_pb2.GlobalView | None = None
         self.created: control_pb2.VolumeCreatedRequest | None = None
 
     @property
@@ -114,6 +126,8 @@ class ScriptedControl:
                     await self._changed.wait()
         return control_pb2.ComputeHeartbeatResponse(
             order=order,
+            settings=self.settings,
+            global_view=self.global_view,
             members=self._storage.values(),
             instances=[
                 control_pb2.InstanceStatus(address=report.address, alive=True, status=report.status)

@@ -433,6 +433,17 @@ async def test_the_newest_slots_are_found_through_any_three_nodes() -> None:
         assert await client.latest_slots() == b"new"
 
 
+async def test_slots_of_an_earlier_term_are_void() -> None:
+    async with six() as (client, _):
+        await client.put_slots(1, b"old")
+        client.raise_epoch(Epoch(2))
+        assert await client.latest_slots() == b"old"
+        client.raise_epoch(Epoch(2**40 + 1))
+        assert await client.latest_slots() == b""
+        await client.put_slots(1, b"new")
+        assert await client.latest_slots() == b"new"
+
+
 async def test_a_node_from_before_there_were_slots_has_none() -> None:
     async with six() as (client, nodes):
         for node in nodes[1:]:

@@ -20,6 +20,7 @@ from boreal.errors import BadUsage, NotNow
 from boreal.instance_size import Size, size_or_machine
 from boreal.memory import memory_limit_bytes
 from boreal.observability import logs
+from boreal.regions import RPO_SETTING
 from boreal.rpc.generated import compute_pb2
 from compute_node.config import ComputeConfig, Settings
 from compute_node.engines.mysql.server import performance_schema
@@ -78,7 +79,7 @@ class UserSettings:
 
     def options(self) -> Settings:
         """The settings for the option file of a server that starts now."""
-        values = self._validate(self._chosen or {}).values
+        values = self._server_values()
         return tuple((name, str(values[name])) for name in values if name not in _CHECKED_BY_SERVER)
 
     async def start(self, mysqld: Mysqld) -> None:
@@ -99,7 +100,7 @@ class UserSettings:
 
     async def _apply(self, mysqld: Mysqld) -> None:
         self._changed.clear()
-        values = self._validate(self._chosen or {}).values
+        values = self._server_values()
         size = size_or_machine(self._config.data_dir)
         reset = {
             name: value_of(name, PARAMETERS[name].default, size)
@@ -115,6 +116,10 @@ class UserSettings:
         self._rejected = await _set(mysqld, "GLOBAL", dynamic)
         self._applied = list(values)
         _log_problems(self._rejected)
+
+    def _server_values(self) -> dict[str, Value]:
+        values = self._validate(self._chosen or {}).values
+        return {name: value for name, value in values.items() if name != RPO_SETTING}
 
     def _validate(self, chosen: Mapping[str, str]) -> _Validation:
         size = size_or_machine(self._config.data_dir)
@@ -236,7 +241,9 @@ async def _states(
     for name in sorted({*chosen, *awaiting, *problems}):
         state = compute_pb2.SettingState(name=name, problem=problems.get(name, ""))
         if parameter := PARAMETERS.get(name):
-            ((value,),) = await mysqld.session.execute(f"SELECT @@GLOBAL.{name}")
+            value = values.get(name, parameter.default)
+            if name != RPO_SETTING:
+                ((value,),) = await mysqld.session.execute(f"SELECT @@GLOBAL.{name}")
             state.value, state.description = str(value), parameter.description
             state.needs_restart, state.awaits_restart = parameter.is_static, name in awaiting
         states.append(state)

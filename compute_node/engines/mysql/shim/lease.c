@@ -39,3 +39,10 @@ hold_for_lease(int fd, ssize_t received)
 		}
 	return received;
 }
+
+void
+hold_for_rpo(void)
+{
+	while (lease && lease_commits_wait(lease))
+		NEXT(poll)(NULL, 0, LEASE_POLL_MS);
+}

@@ -10,3 +10,6 @@ void lease_init(const char *page_socket);
 
 /* Passes on the result of a read from `fd` when it may be served; -1 if the session has ended. */
 ssize_t hold_for_lease(int fd, ssize_t received);
+
+/* Returns once rds.global_db_rpo lets the server commit (shipping/commit_gate.py). */
+void hold_for_rpo(void);

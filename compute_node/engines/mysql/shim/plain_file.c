@@ -1,5 +1,6 @@
 #include "plain_file.h"
 
+#include "lease.h"
 #include "local_file.h"
 #include "page_miss.h"
 #include "wal.h"
@@ -29,6 +30,8 @@ log_bytes(const struct file *file, const uint8_t *bytes, size_t length, uint64_t
 bool
 plain_write(struct file *file, int fd, const uint8_t *bytes, size_t length, uint64_t offset)
 {
+	if (file->kind == FILE_BINLOG) /* a transaction that is not in it is rolled back */
+		hold_for_rpo();
 	if (!fill_holes(file, fd, offset, length))
 		return false;
 	pthread_mutex_lock(&file->lock);

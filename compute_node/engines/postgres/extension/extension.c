@@ -8,6 +8,7 @@
  *	subscriptions.c		holds subscriptions back after a promotion
  *	iam_auth.c			IAM database authentication
  *	rds_settings.c		rds.force_ssl and rds.logical_replication
+ *	global_rpo.c		rds.global_db_rpo
  *	exported_log.c		the server's log in Aurora's format, for log exports
  *	hot_pages.c			lists and prewarms shared buffers
  *	index_prefetch.c	heap prefetch for index scans
@@ -39,6 +40,7 @@ _PG_init(void)
 	init_replication();
 	init_subscriptions();
 	init_rds_settings(); /* last: rejects a login before a token is requested */
+	init_global_rpo();
 	init_commands();
 	init_hot_pages();
 	init_index_prefetch();

@@ -28,6 +28,7 @@ extern Oid command_user;
 
 extern void init_iam_auth(void);
 extern void init_rds_settings(void);
+extern void init_global_rpo(void);
 extern void init_index_prefetch(void);
 extern void init_event_triggers(void);
 extern void init_replication(void);
@@ -50,6 +51,9 @@ extern bool read_hot_pages(VariableSetStmt *set);
 
 /* Call before DROP DATABASE. */
 extern void terminate_prewarm_sessions(const char *name);
+
+/* Returns once rds.global_db_rpo lets this session commit. */
+extern void wait_for_rpo(void);
 
 /* Whether the client uses TLS: PostgreSQL's own, or the shim's. */
 extern bool uses_tls(const Port *port);

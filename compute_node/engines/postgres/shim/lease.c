@@ -23,6 +23,13 @@ durable_lsn(void)
 	return lease ? __atomic_load_n(&lease->durable_lsn, __ATOMIC_ACQUIRE) : UINT64_MAX;
 }
 
+/* For the extension's rds.global_db_rpo. */
+EXPORT bool
+boreal_commits_wait(void)
+{
+	return lease && lease_commits_wait(lease);
+}
+
 static bool
 may_serve(void)
 {

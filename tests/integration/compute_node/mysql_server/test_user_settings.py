@@ -16,6 +16,7 @@ from boreal.engines.formulas import is_formula
 from boreal.engines.mysql.parameters import PARAMETERS
 from boreal.errors import BadUsage
 from boreal.instance_size import Size, write_size
+from boreal.regions import RPO_SETTING
 from compute_node.engines.mysql.server import query_logs
 from compute_node.engines.mysql.server.capacity import Capacity
 from compute_node.engines.mysql.server.user_settings import UserSettings
@@ -41,7 +42,8 @@ def shown(server, *names):
 
 
 def test_the_defaults_are_the_servers(server):
-    for each, value in zip(PARAMETERS.values(), shown(server, *PARAMETERS), strict=True):
+    variables = {name: each for name, each in PARAMETERS.items() if name != RPO_SETTING}
+    for each, value in zip(variables.values(), shown(server, *variables), strict=True):
         if not is_formula(each.default) and each.name not in _SIZED_BY_THE_SERVER:
             assert str(value).removesuffix(".0") == each.default, each.name
 

@@ -1,0 +1,149 @@
+"""`rds.global_db_rpo`: commits wait while every secondary lacks WAL that is older than that.
+
+The agent publishes a deadline in the lease file, and the server checks it before it writes a commit
+record. So a commit that waits is not visible and can still be rolled back, and nothing else waits:
+WAL shipping, readers, bundles and the agent's own sessions go on.
+"""
+
+from __future__ import annotations
+
+import math
+import time
+from collections import deque
+from collections.abc import Callable, Collection
+from typing import Final
+
+from boreal.observability import logs
+from boreal.regions import RPO_SETTING
+from boreal.types import Lsn, format_lsn
+
+_MIN_SPACING_S: Final = 0.02
+_SPACING_SHARE: Final = 1 / 256
+"""Of the oldest mark's age. So a secondary that is absent for a year costs under 5,000 marks."""
+
+_log = logs.Log()
+
+
+class WalAges:
+    """When the WAL that no secondary has became durable. Pure; times are monotonic seconds.
+
+    Invariant: a time is never later than the true one. WAL that becomes durable close together
+    shares the time of its first byte.
+    """
+
+    def __init__(self, end: Lsn) -> None:
+        """The age of the WAL up to `end` is unknown."""
+        self._known_from = self._end = end
+        self._marks: deque[tuple[Lsn, float]] = deque()
+        """(end LSN, time) of the WAL from `_known_from` on, oldest first."""
+
+    def __len__(self) -> int:
+        return len(self._marks)
+
+    def durable(self, vdl: Lsn, now: float) -> None:
+        """Record a new VDL."""
+        if vdl <= self._end:
+            return
+        self._end, marks = vdl, self._marks
+        if marks and now - marks[-1][1] < max(_MIN_SPACING_S, (now - marks[0][1]) * _SPACING_SHARE):
+            marks[-1] = (vdl, marks[-1][1])
+        else:
+            marks.append((vdl, now))
+
+    def forget(self, lsn: Lsn) -> None:
+        """Drop the times of the WAL below `lsn`."""
+        while self._marks and self._marks[0][0] <= lsn:
+            self._known_from = self._marks.popleft()[0]
+
+    def missing_since(self, lsn: Lsn) -> float:
+        """When the byte at `lsn` became durable: -inf if unknown, inf if it is not durable yet.
+
+        `lsn` is at most the highest that was forgotten.
+        """
+        if lsn < self._known_from:
+            return -math.inf
+        return self._marks[0][1] if self._marks else math.inf
+
+
+class CommitGate:
+    """Decides until when one writer may commit. Pure but for the clock and the log.
+
+    Invariant: before `deadline`, some secondary has all WAL that has been durable for longer than
+    the RPO. WAL from before this writer counts as older than any RPO.
+    """
+
+    def __init__(self, start: Lsn, clock: Callable[[], float] = time.monotonic) -> None:
+        """`start` is where this writer's WAL begins."""
+        self._clock = clock
+        self._vdl = start
+        self._ages: WalAges | None = None
+        """None without secondaries."""
+        self._secondaries: dict[str, Lsn] = {}
+        self._rpo_s: int | None = None
+        self._publish: Callable[[float], None] = lambda _deadline: None
+        self._logged_at: float | None = None
+        """When it was logged that commits wait, if they still do."""
+        self.deadline = math.inf
+        """The time from which commits wait, unless a secondary progresses. Read only."""
+
+    @property
+    def is_blocked(self) -> bool:
+        """Whether commits wait now."""
+        return self._clock() >= self.deadline
+
+    def enforce(self, publish: Callable[[float], None]) -> None:
+        """Pass the deadline to the server, now and at each change."""
+        self._publish = publish
+        publish(self.deadline)
+
+    def configure(self, secondaries: Collection[str], rpo_s: int | None) -> None:
+        """Set the secondary regions, and the RPO; None: there is no limit."""
+        self._secondaries = {name: self._secondaries.get(name, Lsn(0)) for name in secondaries}
+        self._rpo_s = rpo_s
+        if not secondaries:
+            self._ages = None
+        elif self._ages is None:
+            self._ages = WalAges(self._vdl)
+        self._decide()
+
+    def durable(self, vdl: Lsn) -> None:
+        """Record a new VDL. On the commit path."""
+        self._vdl = vdl
+        if self._ages is not None:
+            self._ages.durable(vdl, self._clock())
+            if self._rpo_s is not None and self.deadline == math.inf:
+                self._decide()
+
+    def replicated(self, region: str, lsn: Lsn) -> None:
+        """Record that a secondary has the WAL up to `lsn`."""
+        if self._ages is not None and lsn > self._secondaries.get(region, lsn):
+            self._secondaries[region] = lsn
+            self._ages.forget(lsn)
+            self._decide()
+
+    def log_change(self) -> None:
+        """Log that commits have begun or ceased to wait. Call it regularly."""
+        blocked, now = self.is_blocked, self._clock()
+        if blocked and self._logged_at is None:
+            self._logged_at = now
+            _log.warning(
+                f"commits wait: no secondary is known to be within {RPO_SETTING}. They go on when "
+                "one catches up, or if the setting is -1",
+                rpo_s=self._rpo_s,
+                durable=format_lsn(self._vdl),
+                secondaries={
+                    name: format_lsn(lsn) if lsn else "not heard of"
+                    for name, lsn in self._secondaries.items()
+                },
+            )
+        elif not blocked and self._logged_at is not None:
+            _log.info("commits go on", waited_s=round(now - self._logged_at, 1))
+            self._logged_at = None
+
+    def _decide(self) -> None:
+        deadline = math.inf
+        if self._ages is not None and self._rpo_s is not None:
+            deadline = self._ages.missing_since(max(self._secondaries.values())) + self._rpo_s
+        if deadline != self.deadline:
+            self.deadline = deadline
+            self._publish(deadline)
