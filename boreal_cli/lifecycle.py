@@ -29,7 +29,7 @@ from boreal_cli.aws import serve, serve_if_used
 from boreal_cli.backups.fleet import apply_retention, check_archive, renew_replicator
 from boreal_cli.interrupt import on_interrupt
 from boreal_cli.prepare import UpOptions, prepare_config
-from boreal_cli.regions import joining, members
+from boreal_cli.regions import current, joining, members
 from boreal_cli.regions.membership import is_secondary
 from boreal_cli.reporter import Reporter, Silent
 from boreal_cli.settings import change, choose, look_at
@@ -47,6 +47,8 @@ def bring_up(options: UpOptions, reporter: Reporter | None = None) -> ClusterCon
         try:
             _end_strays(processes, reporter)
             options = joining.prepare(options, reporter)
+            if options.readers and has_cluster(options.data_dir):
+                current.load(options.data_dir)  # its role says how many instances that makes
             if options.settings:
                 look_at(options)
             with cluster.locked(options.data_dir):

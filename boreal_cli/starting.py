@@ -72,6 +72,8 @@ class Start:
         self.started += missing
         self._processes.release(*self._config.instance_names)
         own = [name for name in missing if not is_instance(name)]
+        if self._config.links:  # through it, the control plane asks whether it is still the primary
+            own.sort(key=lambda name: name != REPLICATOR)
         for name in own:
             self._processes.start(name, command_line(self._config, name))
             if name == CONTROL and len(own) > 1:

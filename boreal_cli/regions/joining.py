@@ -126,11 +126,18 @@ def _check_room(record: GlobalCluster, other: ClusterConfig, region: str) -> Non
 async def link_if_new(
     config: ClusterConfig, control: ControlClient, round_trip_ms: int | None, reporter: Reporter
 ) -> None:
-    """Link a fleet whose first cluster is waiting to join with every member. It can be repeated."""
+    """Link a fleet whose first cluster is waiting to join with every member.
+
+    Once it has joined, only the round trip to the linked fleets that run is changed.
+    """
     if config.fleet_dir or not config.secondary_of:
         return
     state = (await control.catalog.get(FIRST)).state
-    if (state.HasField("membership") or state.volume_id) and round_trip_ms is None:
+    if state.HasField("membership") or state.volume_id:
+        if round_trip_ms is not None:
+            running = filter(control_plane_runs, linked_fleets(config.fleet).values())
+            for each in running:
+                await links.link_all([config, each], round_trip_ms, reporter)
         return
     other = next(filter(None, (recorded_fleet(config, region) for region in config.links)), None)
     if other is None or not control_plane_runs(other):
