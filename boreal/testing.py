@@ -143,6 +143,14 @@ class Cluster:
 
         asyncio.run(change(self._config()))
 
+    def kill_region(self) -> None:
+        """Kill every process, as the loss of the region would. None comes back."""
+        lifecycle.kill_all(self.data_dir)
+
+    def start_region(self) -> None:
+        """Start what does not run, and return once the cluster serves in its present role."""
+        lifecycle.bring_up(UpOptions(data_dir=self.data_dir))
+
     def writer(self) -> str:
         """The name of the instance that is the writer, such as `db-1`."""
 
