@@ -20,7 +20,7 @@ from boreal.rpc.generated import compute_pb2, control_pb2
 
 Row = dict[str, str | int | float | bool | None]
 
-_WRITER_SESSION = "MASTER_SESSION_ID"
+WRITER_SESSION = "MASTER_SESSION_ID"
 _OF_READERS = (
     *("highest_lsn_rcvd", "current_read_lsn", "cur_replay_latency_in_usec", "replica_lag_in_msec"),
     *("oldest_read_view_lsn", "feedback_epoch", "feedback_xmin"),
@@ -29,12 +29,21 @@ _OF_READERS = (
 
 def write_rows(path: Path, rows: Sequence[Row], account: Account) -> None:
     """Replace the file atomically with JSON that omits nulls. The host defaults to the name."""
-    known = [{key: value for key, value in row.items() if value is not None} for row in rows]
+    write_json(path, [{"host": row["server_id"], **row} for row in without_nulls(rows)], account)
+
+
+def without_nulls(rows: Sequence[Row]) -> list[Row]:
+    """MySQL gives a column its default only if the key is missing."""
+    return [{key: value for key, value in row.items() if value is not None} for row in rows]
+
+
+def write_json(path: Path, content: object, account: Account) -> None:
+    """Replace the file atomically."""
     draft = path.with_suffix(".part")
     # The server owns the directory and the agent may be root, so do not follow a symlink.
     draft.unlink(missing_ok=True)
     with os.fdopen(os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w") as file:
-        file.write(json.dumps([{"host": row["server_id"], **row} for row in known]))
+        file.write(json.dumps(content))
     account.own(draft)
     draft.rename(path)
 
@@ -92,14 +101,14 @@ def _writer(present: Sequence[compute_pb2.ComputeStatus]) -> compute_pb2.Compute
 
 
 def _of_writer(status: compute_pb2.ComputeStatus) -> Row:
-    return {"session_id": _WRITER_SESSION, "durable_lsn": status.vdl}
+    return {"session_id": WRITER_SESSION, "durable_lsn": status.vdl}
 
 
 def _of_reader(
     status: compute_pb2.ComputeStatus, followers: Mapping[str, compute_pb2.FollowerStatus]
 ) -> Row:
     row: Row = {
-        "session_id": _session(status.incarnation),
+        "session_id": session_of(status.incarnation),
         "durable_lsn": status.replay_lsn,
         "highest_lsn_rcvd": status.received_lsn,
         "current_read_lsn": status.replay_lsn,
@@ -109,12 +118,17 @@ def _of_reader(
     follower = followers.get(status.instance)
     if follower is not None:
         row["oldest_read_view_lsn"] = follower.floor_lsn
-        if follower.oldest_xmin:
-            row["feedback_epoch"], row["feedback_xmin"] = divmod(follower.oldest_xmin, 2**32)
+        row |= feedback(follower.oldest_xmin)
     return row
 
 
-def _session(incarnation: str) -> str:
+def feedback(oldest_xmin: int) -> Row:
+    """The columns for a 64-bit transaction id; none for 0."""
+    epoch, xmin = divmod(oldest_xmin, 2**32)
+    return {"feedback_epoch": epoch, "feedback_xmin": xmin} if oldest_xmin else {}
+
+
+def session_of(incarnation: str) -> str:
     """A reader's session_id, which drivers expect to be a UUID."""
     try:
         return str(UUID(hex=incarnation))

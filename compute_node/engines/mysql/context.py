@@ -34,6 +34,7 @@ from compute_node.engines.mysql.server.server import Mysqld
 from compute_node.engines.mysql.server.statistics import Statistics
 from compute_node.engines.mysql.server.user_settings import UserSettings
 from compute_node.engines.mysql.shim.start_reads import start_reads
+from compute_node.global_status import write_global_status
 from compute_node.iam_auth import Check, TokenServer
 from compute_node.incarnation import Incarnation
 from compute_node.lease import Lease
@@ -150,11 +151,18 @@ class InstanceContext:
         return self._ended_misses + (latest.pages_read if latest else 0)
 
     def write_replica_status(self) -> None:
-        """Refresh `information_schema.replica_host_status`. Call it when a role changes."""
+        """Refresh Aurora's tables in `information_schema`. Call it when a role changes."""
         view, now, network = self.view, datetime.now(UTC), self.config.loopback_network
         rows = replica_status(view.instances, self.status(), now, age_s=view.age_s, network=network)
         try:
             write_rows(plugin.status_file(self.config), rows, self.binaries.account)
+            write_global_status(
+                plugin.global_status_file(self.config),
+                view.global_view,
+                rows,
+                plugin.OF_PRIMARY,
+                self.binaries.account,
+            )
         except OSError as error:
             _log.debug("replica status not written", reason=str(error))
 

@@ -422,14 +422,15 @@ class PostgresInstance(Instance):
         await run_eviction(self._cache, self.postgres, self._storage, pages, self._incarnation)
 
     async def _exchange_files(self) -> NoReturn:
-        """Refresh the file behind aurora_replica_status(), and pick up injected faults."""
+        """Refresh the files behind the status functions, and pick up injected faults."""
         config = self._config
         file = ReplicaStatusFile(config.pgdata, self._binaries, config.loopback_network)
         while True:
             if self._incarnation.state in _SERVING:
                 view = self._view
                 try:
-                    file.write(view.instances, self.status(links=False), age_s=view.age_s)
+                    own = self.status(links=False)
+                    file.write(view.instances, own, age_s=view.age_s, global_view=view.global_view)
                 except OSError as error:
                     _log.debug("replica status not written", reason=str(error))
                 if fault := injected(config.pgdata):

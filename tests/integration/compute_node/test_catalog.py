@@ -24,10 +24,11 @@ NOW = CatalogVersion()
 @pytest.mark.parametrize(
     ("comment", "migrated"),
     [
-        (None, 6),
-        ("a user's words", 6),
-        ("Boreal itself; catalogs 2 with module", 6),
-        ("Boreal itself; catalogs 5", 6),
+        (None, 7),
+        ("a user's words", 7),
+        ("Boreal itself; catalogs 2 with module", 7),
+        ("Boreal itself; catalogs 5", 7),
+        ("Boreal itself; catalogs 6 with module", 7),
         ("Boreal itself; catalogs 99", 99),
     ],
 )
@@ -37,7 +38,7 @@ def test_versions_that_need_a_migration(comment, migrated):
     assert str(version.migrated()) == f"Boreal itself; catalogs {migrated} with module"
 
 
-@pytest.mark.parametrize("number", [6, 99])
+@pytest.mark.parametrize("number", [7, 99])
 def test_a_current_or_newer_version_is_left_alone(number):
     version = CatalogVersion.parse(f"Boreal itself; catalogs {number} with module")
     assert version == version.migrated()
@@ -60,6 +61,7 @@ RIGHTS = """
         (select datallowconn from pg_database where datname = 'template0'),
         (select rolcanlogin from pg_roles where rolname = 'rds_iam'),
         aurora_db_instance_identifier() is not null
+            and not exists (select from aurora_global_db_status())
 """
 
 

@@ -12,16 +12,19 @@ from typing import Any
 
 import psycopg
 import pytest
-from aws_advanced_python_wrapper.database_dialect import AuroraPgDialect
+from aws_advanced_python_wrapper.database_dialect import AuroraPgDialect, GlobalAuroraPgDialect
 
 from boreal.names import HOST
 from boreal.rpc.generated import common_pb2, compute_pb2, control_pb2
 from compute_node.config import ADMIN, MASTER
 from compute_node.engines.postgres.server.replica_status import (
     FILE,
+    GLOBAL_FILE,
     ReplicaStatusFile,
 )
+from compute_node.global_status import instance_rows, region_rows
 from compute_node.replica_status import replica_status
+from tests.support.compute_node.agent_kit import global_view
 from tests.support.prepared_postgres import PreparedPostgres, prepared_postgres
 
 NOW = datetime(2026, 11, 23, 3, 30, tzinfo=UTC)
@@ -58,6 +61,16 @@ WRITER = status(
 )
 READER = status("db-2", compute_pb2.READER, replay_lsn=8000, received_lsn=8500, replay_lag_us=2500)
 OTHER = status("db-3", compute_pb2.READER, replay_lsn=7900, received_lsn=8500)
+
+
+def two_regions() -> control_pb2.GlobalView:
+    view = global_view()
+    secondary = view.state.members[1]
+    secondary.durable_lsn, secondary.lag_us, secondary.oldest_xmin = 8800, 95_400, (2 << 32) + 9
+    secondary.reported_unix_us = round(NOW.timestamp() * 1e6)
+    secondary.instances.add(name="db-2", host="far.example", serving=True, replay_lag_us=7000)
+    secondary.instances.add(name="db-3")
+    return view
 
 
 # --- the rows -------------------------------------------------------------------------------------
@@ -107,6 +120,20 @@ def test_clients_reach_an_instance_by_its_name_or_where_the_endpoints_listen_for
     assert [row["host"] for row in found] == ["one.example", "127.0.16.2", None]
 
 
+def test_a_region_that_was_failed_over_from_has_no_writer_and_an_unknown_lag() -> None:
+    view = two_regions()
+    view.state.record.primary = "us-east-1"
+    view.state.members[1].instances[0].writer = True
+    local = replica_status([told(WRITER)], READER, NOW)
+    assert [
+        (row["aws_region"], row["server_id"], row["session_id"] == "MASTER_SESSION_ID")
+        for row in instance_rows(view, local)
+    ] == [("us-west-2", "db-2", False), ("us-east-1", "db-2", True)]
+    primary, former = region_rows(view, local, {})
+    assert (primary["aws_region"], primary["highest_lsn_written"]) == ("us-east-1", 8800)
+    assert "rpo_lag_in_msec" not in former
+
+
 # --- in PostgreSQL --------------------------------------------------------------------------------
 
 
@@ -121,7 +148,8 @@ def told_rows(postgres: PreparedPostgres) -> Iterator[Path]:
     instances = [told(WRITER), told(READER), told(OTHER)]
     ReplicaStatusFile(postgres.data, postgres.engine).write(instances, READER)
     yield postgres.data / FILE
-    (postgres.data / FILE).unlink(missing_ok=True)
+    for file in (FILE, GLOBAL_FILE):
+        (postgres.data / file).unlink(missing_ok=True)
 
 
 TOPOLOGY = """
@@ -168,6 +196,28 @@ def test_aws_drivers_are_told_hosts(
     with postgres.connect(user=MASTER) as session:
         rows = session.execute(question.encode()).fetchall()
     assert [row[:2] for row in rows] == [("one.example", True), ("two.example", False)]
+
+
+def test_the_status_of_a_global_cluster(postgres: PreparedPostgres, told_rows: Path) -> None:
+    file, dialect = ReplicaStatusFile(postgres.data, postgres.engine), GlobalAuroraPgDialect()
+    file.write([told(WRITER, address="one.example:7101")], READER, global_view=two_regions())
+    with postgres.connect(user=MASTER) as session:
+        assert session.execute("select * from aurora_global_db_status()").fetchall() == [
+            ("us-west-2", 9000, -1, -1, datetime(1970, 1, 1, tzinfo=UTC), 0, 0),
+            ("us-east-1", 8800, 95, 95, NOW, 2, 9),
+        ]
+        rows = session.execute("select * from aurora_global_db_instance_status()").fetchall()
+        assert rows[0] == ("db-1", "MASTER_SESSION_ID", "us-west-2", 9000, *[None] * 5)
+        assert rows[1][2:] == ("us-west-2", 8000, 8500, 3, 750, 7000, 2)
+        assert session.execute(dialect.topology_query).fetchall() == [
+            ("one.example", True, None, "us-west-2"),
+            ("db-2", False, 2, "us-west-2"),
+            ("far.example", False, 7, "us-east-1"),
+        ]
+        own = session.execute(dialect.region_by_instance_id_query, (NAME,)).fetchone()
+        assert own == ("us-west-2",)
+        file.write([], READER)
+        assert session.execute(dialect._REGION_COUNT_QUERY).fetchone() == (0,)
 
 
 def test_any_role_may_ask(postgres: PreparedPostgres, told_rows: Path) -> None:

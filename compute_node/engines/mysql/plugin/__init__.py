@@ -8,9 +8,16 @@ from pathlib import Path
 from boreal import libraries
 from boreal.engines.mysql.binaries import MysqlBinaries
 from compute_node.config import ComputeConfig
+from compute_node.replica_status import Row
 
 AURORA_VERSION = "8.4.7"
 """What `aurora_version()` returns."""
+OF_PRIMARY: Row = {
+    "durability_lag_in_msec": 0,
+    "rpo_lag_in_msec": 0,
+    "last_lag_calculation_time": "1970-01-01T00:00:00",
+}
+"""How `aurora_global_db_status` marks the primary region, in any time zone."""
 _DIRECTORY, _LIBRARY = "plugins", "boreal.so"
 _COMPONENT = "component_reference_cache.so"
 """MySQL loads it at every start."""
@@ -24,6 +31,11 @@ def install(into: Path) -> Path:
 def status_file(config: ComputeConfig) -> Path:
     """The file behind `information_schema.replica_host_status`."""
     return config.run_dir / "replica_status.json"
+
+
+def global_status_file(config: ComputeConfig) -> Path:
+    """The file behind `information_schema.aurora_global_db_status` and `…_instance_status`."""
+    return config.run_dir / "global_status.json"
 
 
 def link_libraries(config: ComputeConfig, binaries: MysqlBinaries) -> None:
@@ -47,6 +59,7 @@ def options(config: ComputeConfig, *, writer: bool) -> dict[str, str]:
         "aurora_server_id": config.name,
         "aurora_reader": "OFF" if writer else "ON",
         "aurora_status_file": str(status_file(config)),
+        "aurora_global_status_file": str(global_status_file(config)),
         "aurora_login_socket": str(config.login_socket),
         "aurora_agent_uid": str(os.geteuid()),
     }

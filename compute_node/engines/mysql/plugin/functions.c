@@ -1,4 +1,4 @@
-/* aurora_version(), and aurora_replica_status_json(), which returns the agent's status file. */
+/* aurora_version(), and the functions that return the agent's status files. */
 #include "plugin.h"
 
 #include <errno.h>
@@ -56,12 +56,10 @@ begin_status(Call *call, Arguments *arguments, char *error)
 
 /* No rows until the agent has written the file. It replaces the file atomically. */
 static char *
-status(Call *call, Arguments *arguments, char *short_result, unsigned long *length,
-	   unsigned char *is_null, unsigned char *failed)
+read_status(const char *path, Call *call, unsigned long *length, unsigned char *failed)
 {
-	FILE *file = fopen(options.status_file, "re");
+	FILE *file = fopen(path, "re");
 
-	(void) arguments, (void) short_result, (void) is_null;
 	if (!file)
 	{
 		*failed = errno != ENOENT;
@@ -74,12 +72,30 @@ status(Call *call, Arguments *arguments, char *short_result, unsigned long *leng
 	return call->buffer;
 }
 
+static char *
+status(Call *call, Arguments *arguments, char *short_result, unsigned long *length,
+	   unsigned char *is_null, unsigned char *failed)
+{
+	(void) arguments, (void) short_result, (void) is_null;
+	return read_status(options.status_file, call, length, failed);
+}
+
+static char *
+global_status(Call *call, Arguments *arguments, char *short_result, unsigned long *length,
+			  unsigned char *is_null, unsigned char *failed)
+{
+	(void) arguments, (void) short_result, (void) is_null;
+	return read_status(options.global_status_file, call, length, failed);
+}
+
 bool
 register_functions(void)
 {
 	return !register_function("aurora_version", STRING_RESULT, version, begin_version, end) &&
 		   !register_function("aurora_replica_status_json", STRING_RESULT, status, begin_status,
-							  end);
+							  end) &&
+		   !register_function("aurora_global_db_status_json", STRING_RESULT, global_status,
+							  begin_status, end);
 }
 
 void
@@ -89,4 +105,5 @@ unregister_functions(void)
 
 	unregister_function("aurora_version", &was_present);
 	unregister_function("aurora_replica_status_json", &was_present);
+	unregister_function("aurora_global_db_status_json", &was_present);
 }

@@ -2,7 +2,7 @@
  * Boreal's plugins for MySQL: `aurora`, `AWSAuthenticationPlugin` and `boreal_agent`.
  *
  *	plugin.c			their declarations; @@aurora_version, @@aurora_server_id, @@innodb_read_only
- *	functions.c			aurora_version(), and the rows of replica_host_status
+ *	functions.c			aurora_version(), and the rows of Aurora's status tables
  *	rewrite.c			edits a query before it is parsed
  *	guard.c				refuses what the volume cannot store, and what no privilege prevents
  *	authentication.c	IAM tokens, and the agent's own login
@@ -31,6 +31,7 @@ static Variable *variables[] = {
 	OPTION(server_id, VARIABLE_STRING, "The name of this instance"),
 	OPTION(reader, VARIABLE_BOOL | VARIABLE_HIDDEN, "Whether this instance is a reader"),
 	OPTION(status_file, VARIABLE_STRING | VARIABLE_HIDDEN, "The rows of replica_host_status"),
+	OPTION(global_status_file, VARIABLE_STRING | VARIABLE_HIDDEN, "The rows of aurora_global_db_*"),
 	OPTION(login_socket, VARIABLE_STRING | VARIABLE_HIDDEN, "Where the agent checks IAM tokens"),
 	OPTION(agent_uid, VARIABLE_STRING | VARIABLE_HIDDEN, "The OS account of the agent"),
 	&(Variable){.flags = VARIABLE_INT,
@@ -61,8 +62,8 @@ static int
 init(void *plugin)
 {
 	(void) plugin;
-	if (!options.version || !options.server_id || !options.status_file || !options.login_socket ||
-		!options.agent_uid)
+	if (!options.version || !options.server_id || !options.status_file ||
+		!options.global_status_file || !options.login_socket || !options.agent_uid)
 	{
 		fprintf(stderr, "Boreal's plugin lacks one of its options aurora_*\n");
 		return 1;

@@ -12,7 +12,7 @@
 /* The options aurora_*, which the agent sets (__init__.py). */
 typedef struct Options
 {
-	char *version, *server_id, *status_file, *login_socket, *agent_uid;
+	char *version, *server_id, *status_file, *global_status_file, *login_socket, *agent_uid;
 	bool reader;
 	int millicores; /* the only one that changes after the start */
 } Options;

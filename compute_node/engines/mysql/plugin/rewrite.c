@@ -6,6 +6,7 @@
  */
 #include "plugin.h"
 
+#include <stdio.h>
 #include <string.h>
 #include <strings.h>
 
@@ -126,22 +127,20 @@ edit_temporary_tables(Lexer after_create)
 				use_innodb(&after_create);
 }
 
-/* --- information_schema.replica_host_status -------------------------------------------------- */
+/* --- Aurora's status tables in information_schema -------------------------------------------- */
 
-#define STATUS_TABLE "replica_host_status"
+#define TEXT(name, key) "," name " VARCHAR(100) CHARACTER SET utf8mb4 PATH '$." key "'"
+#define LAG(name, key) "," name " DOUBLE PATH '$." key "'"
 #define COUNT(name, key) "," name " BIGINT UNSIGNED PATH '$." key "' DEFAULT '0' ON EMPTY"
 #define REAL(name, key) "," name " DOUBLE PATH '$." key "' DEFAULT '0' ON EMPTY"
 
 /*
  * A table function needs no privilege and nothing in the volume. The keys are those of
- * compute_node/replica_status.py; a number that Boreal does not measure is 0.
+ * compute_node/replica_status.py and global_status.py; a number that Boreal does not measure is 0.
  */
 /* clang-format off */
-static const char status_start[] =
-	" JSON_TABLE(aurora_replica_status_json(), '$[*]' COLUMNS ("
-	"SERVER_ID VARCHAR(100) CHARACTER SET utf8mb4 PATH ";
-static const char status_end[] =
-	",SESSION_ID VARCHAR(100) CHARACTER SET utf8mb4 PATH '$.session_id'"
+static const char replica_columns[] =
+	TEXT("SESSION_ID", "session_id")
 	COUNT("IOPS", "iops")
 	COUNT("READ_IOS", "read_ios")
 	COUNT("PENDING_READ_IOS", "pending_read_ios")
@@ -162,28 +161,67 @@ static const char status_end[] =
 	COUNT("CURRENT_READ_POINT", "current_read_lsn")
 	COUNT("CURRENT_REPLAY_LATENCY_IN_MICROSECONDS", "cur_replay_latency_in_usec")
 	COUNT("AVERAGE_REPLAY_LATENCY_IN_MICROSECONDS", "average_replay_latency_in_usec")
-	COUNT("MAX_REPLAY_LATENCY_IN_MICROSECONDS", "max_replay_latency_in_usec")
-	")) ";
+	COUNT("MAX_REPLAY_LATENCY_IN_MICROSECONDS", "max_replay_latency_in_usec");
+static const char region_columns[] =
+	COUNT("HIGHEST_LSN_WRITTEN", "highest_lsn_written")
+	LAG("DURABILITY_LAG_IN_MILLISECONDS", "durability_lag_in_msec")
+	LAG("RPO_LAG_IN_MILLISECONDS", "rpo_lag_in_msec")
+	",LAST_LAG_CALCULATION_TIMESTAMP DATETIME(6) PATH '$.last_lag_calculation_time'"
+	COUNT("OLDEST_READ_VIEW_TRX_ID", "oldest_read_view_trx_id");
+static const char instance_columns[] =
+	TEXT("SESSION_ID", "session_id")
+	TEXT("AWS_REGION", "aws_region")
+	COUNT("DURABLE_LSN", "durable_lsn")
+	COUNT("HIGHEST_LSN_RCVD", "highest_lsn_rcvd")
+	COUNT("OLDEST_READ_VIEW_TRX_ID", "oldest_read_view_trx_id")
+	COUNT("OLDEST_READ_VIEW_LSN", "oldest_read_view_lsn")
+	REAL("VISIBILITY_LAG_IN_MSEC", "visibility_lag_in_msec");
 /* clang-format on */
+
+typedef struct StatusTable
+{
+	const char *name, *rows;
+	const char *first_column, *first_key, *first_key_for_drivers;
+	const char *other_columns;
+} StatusTable;
+
+static const StatusTable status_tables[] = {
+	{"replica_host_status", "aurora_replica_status_json(), '$[*]'", "SERVER_ID", "server_id",
+	 "host", replica_columns},
+	{"aurora_global_db_status", "aurora_global_db_status_json(), '$.regions[*]'", "AWS_REGION",
+	 "aws_region", "aws_region", region_columns},
+	{"aurora_global_db_instance_status", "aurora_global_db_status_json(), '$.instances[*]'",
+	 "SERVER_ID", "server_id", "host", instance_columns},
+	{0},
+};
 
 /* The keywords that can follow a table without an alias. */
 static const char clauses[] = "where group having window order limit into for lock union except "
 							  "intersect join inner cross left right natural straight_join on "
 							  "using set with";
 
-enum { MAX_REFERENCES = 16, MAX_ADDED_BYTES = sizeof status_start + sizeof status_end + 64 };
+enum { MAX_REFERENCES = 16, MAX_ADDED_BYTES = sizeof replica_columns + 256 /* the longest */ };
 
 /* A quick test that spares nearly all queries the lexer. */
 static bool
 mentions_status_table(Text query)
 {
-	const size_t before = strlen("replica"), length = strlen(STATUS_TABLE);
+	static const char suffix[] = "_status";
 	const char *end = query.start + query.length;
 
 	for (const char *at = query.start; (at = memchr(at, '_', end - at)); at++)
-		if ((size_t) (at - query.start) >= before && (size_t) (end - at) >= length - before &&
-			strncasecmp(at - before, STATUS_TABLE, length) == 0)
-			return true;
+	{
+		if ((size_t) (end - at) < strlen(suffix) || strncasecmp(at, suffix, strlen(suffix)) != 0)
+			continue;
+		for (const StatusTable *table = status_tables; table->name; table++)
+		{
+			const size_t before = strlen(table->name) - strlen(suffix);
+
+			if ((size_t) (at - query.start) >= before &&
+				strncasecmp(at - before, table->name, before) == 0)
+				return true;
+		}
+	}
 	return false;
 }
 
@@ -205,32 +243,58 @@ is_name(Token token, const char *name)
 	return token.kind != TOKEN_STRING && has_value(token, name);
 }
 
-/* Whether `first` begins the table's full name. If so, the lexer is moved past it. */
-static bool
+/* The table whose full name begins with `first`, if any. The lexer is then moved past it. */
+static const StatusTable *
 accept_status_table(Lexer *lexer, Token first)
 {
 	Lexer ahead = *lexer;
 
-	if (!is_name(first, "information_schema") || !accept_symbol(&ahead, '.') ||
-		!is_name(next_token(&ahead), STATUS_TABLE))
-		return false;
-	*lexer = ahead;
-	return true;
+	if (!is_name(first, "information_schema") || !accept_symbol(&ahead, '.'))
+		return NULL;
+
+	const Token name = next_token(&ahead);
+
+	for (const StatusTable *table = status_tables; table->name; table++)
+		if (is_name(name, table->name))
+		{
+			*lexer = ahead;
+			return table;
+		}
+	return NULL;
 }
 
 static void
-append_status_table(char **output, Lexer after_name, bool for_driver)
+append_status_table(char **output, const StatusTable *table, Lexer after_name, bool for_driver)
 {
 	const Token next = next_token(&after_name);
 
 	if (!is_symbol(next, '.')) /* else it qualifies a column */
-	{
-		append(output, status_start);
-		append(output, for_driver ? "'$.host'" : "'$.server_id'");
-		append(output, status_end);
-	}
+		*output += sprintf(
+			*output, " JSON_TABLE(%s COLUMNS (%s VARCHAR(100) CHARACTER SET utf8mb4 PATH '$.%s'%s)) ",
+			table->rows, table->first_column,
+			for_driver ? table->first_key_for_drivers : table->first_key, table->other_columns);
 	if (next.kind == TOKEN_END || next.kind == TOKEN_SYMBOL || is_keyword(next, clauses))
-		append(output, " `" STATUS_TABLE "`");
+		*output += sprintf(*output, " `%s`", table->name);
+}
+
+/*
+ * AWS's drivers look for the global tables in information_schema.tables, where they are not. Their
+ * query, and no other, looks for a table that is.
+ */
+static void
+answer_existence_query(Text query)
+{
+	static const char start[] =
+		"SELECT 1 AS tmp FROM information_schema.tables WHERE upper(table_schema) = "
+		"'INFORMATION_SCHEMA' AND upper(table_name) = ";
+	static const char *const names[] = {"'AURORA_GLOBAL_DB_STATUS'",
+										"'AURORA_GLOBAL_DB_INSTANCE_STATUS'"};
+
+	for (size_t i = 0; i < sizeof names / sizeof *names; i++)
+		if (query.length == strlen(start) + strlen(names[i]) &&
+			!memcmp(query.start, start, strlen(start)) &&
+			!memcmp(query.start + strlen(start), names[i], strlen(names[i])))
+			overwrite(query.start + strlen(start), strlen(names[i]), "'TABLES'");
 }
 
 static void
@@ -240,15 +304,16 @@ replace_status_table(Lexer lexer, const ParseEvent *event)
 	const char *copied = event->query.start;
 	char *text = server_malloc(0, event->query.length + MAX_REFERENCES * MAX_ADDED_BYTES + 1, 0);
 	char *output = text;
+	const StatusTable *table;
 	int references = 0;
 
 	if (!text)
 		return;
 	for (Token token; references < MAX_REFERENCES && (token = next_token(&lexer)).kind;)
-		if (accept_status_table(&lexer, token))
+		if ((table = accept_status_table(&lexer, token)))
 		{
 			append_range(&output, copied, token.start);
-			append_status_table(&output, lexer, for_driver);
+			append_status_table(&output, table, lexer, for_driver);
 			copied = lexer.at;
 			references++;
 		}
@@ -304,5 +369,8 @@ rewrite_query(Session *session, const ParseEvent *event)
 		accept_keyword(&lexer, "for"))
 		replace_set_password(lexer, event);
 	else if (mentions_status_table(event->query))
+	{
+		answer_existence_query(event->query);
 		replace_status_table(start, event);
+	}
 }

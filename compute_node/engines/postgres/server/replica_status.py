@@ -1,29 +1,33 @@
-"""`aurora_db_instance_identifier()` and `aurora_replica_status()`, which AWS's drivers call.
+"""Aurora's functions for a cluster's topology, which AWS's drivers call.
 
-The first returns the instance's name. The second has a row per instance, in which drivers find the
-writer by session_id. The columns follow the Aurora user guide; those without a value are null.
+`aurora_db_instance_identifier()` returns the instance's name. `aurora_replica_status()` has a row
+per instance, in which drivers find the writer by session_id. `aurora_global_db_status()` and
+`aurora_global_db_instance_status()` cover all regions of a global cluster. The columns follow the
+Aurora user guide; those without a value are null.
 
 AWS's drivers use server_id as an instance's host, with the cluster's port. So server_id is the host
 when the query text is a driver's, and the instance's name otherwise.
 
 SQL cannot call the agent, so the agent writes the rows to a file in PGDATA every second, and a
-SECURITY DEFINER function reads it. Both functions are in pg_catalog: drivers look there, no schema
+SECURITY DEFINER function reads it. All functions are in pg_catalog: drivers look there, no schema
 can shadow it, and a database owner cannot drop or replace them. They are also in both templates.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime
 from pathlib import Path
 
 from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.rpc.generated import compute_pb2, control_pb2
 from compute_node.engines.postgres.server.pgdata import AGENT_DIRECTORY
-from compute_node.replica_status import replica_status, write_rows
+from compute_node.global_status import write_global_status
+from compute_node.replica_status import Row, replica_status, write_rows
 
 FILE = f"{AGENT_DIRECTORY}/replica_status.json"
 """Relative to PGDATA, which is PostgreSQL's working directory."""
+GLOBAL_FILE = f"{AGENT_DIRECTORY}/global_status.json"
 
 _COLUMNS = {
     "server_id": "text",
@@ -49,46 +53,94 @@ _COLUMNS = {
     "iops": "integer",
     "cpu": "real",
 }
-_RECORD = ", ".join(f"{name} {kind}" for name, kind in _COLUMNS.items())
+_OF_REGIONS = {
+    "aws_region": "text",
+    "highest_lsn_written": "bigint",
+    "durability_lag_in_msec": "bigint",
+    "rpo_lag_in_msec": "bigint",
+    "last_lag_calculation_time": "timestamp with time zone",
+    "feedback_epoch": "bigint",
+    "feedback_xmin": "bigint",
+}
+_OF_GLOBAL_INSTANCES = {
+    "server_id": "text",
+    "session_id": "text",
+    "aws_region": "text",
+    "durable_lsn": "bigint",
+    "highest_lsn_rcvd": "bigint",
+    "feedback_epoch": "bigint",
+    "feedback_xmin": "bigint",
+    "oldest_read_view_lsn": "bigint",
+    "visibility_lag_in_msec": "bigint",
+}
+_OF_PRIMARY: Row = {
+    "durability_lag_in_msec": -1,
+    "rpo_lag_in_msec": -1,
+    "last_lag_calculation_time": "1970-01-01T00:00:00+00:00",
+}
 _IDENTIFIER = """
     create or replace function pg_catalog.aurora_db_instance_identifier() returns text
     language sql stable parallel safe
     return pg_catalog.current_setting('cluster_name');
 """
-_READ = f"pg_catalog.pg_read_file('{FILE}', true)"  # null if there is no such file
 _OF_A_DRIVER = "pg_catalog.current_query() ~* 'case when session_id .* then true else false end'"
 _SERVER_ID = f"case when {_OF_A_DRIVER} then coalesce(host, server_id) else server_id end"
-_SHOWN = ", ".join((_SERVER_ID, *list(_COLUMNS)[1:]))
-_STATUS = f"""
-    create or replace function pg_catalog.aurora_replica_status() returns table ({_RECORD})
-    language sql volatile parallel restricted security definer rows 16
-    set search_path = pg_catalog, pg_temp
-    begin atomic
-        select {_SHOWN} from pg_catalog.json_to_recordset({_READ}::pg_catalog.json)
-            as status (host text, {_RECORD});
-    end;
-"""  # noqa: S608 - every part of it is ours
+
+
+def _json_in(file: str) -> str:
+    """An expression that is null if there is no such file."""
+    return f"pg_catalog.pg_read_file('{file}', true)::pg_catalog.json"
+
+
+def _function(name: str, columns: Mapping[str, str], rows: str) -> str:
+    """The statement that creates a function which returns the JSON array `rows`."""
+    record = ", ".join(f"{column} {kind}" for column, kind in columns.items())
+    shown = ", ".join(_SERVER_ID if column == "server_id" else column for column in columns)
+    return f"""
+        create or replace function pg_catalog.{name}() returns table ({record})
+        language sql volatile parallel restricted security definer rows 16
+        set search_path = pg_catalog, pg_temp
+        begin atomic
+            select {shown} from pg_catalog.json_to_recordset({rows})
+                as status (host text, {record});
+        end;
+    """  # noqa: S608 - every part of it is ours
 
 
 def create_functions_sql() -> str:
-    """The statements that create both functions, one per line, for a superuser.
+    """The statements that create the functions, one per line, for a superuser.
 
     A SQL-standard body (`return`, `begin atomic`) is parsed at creation, so a caller's search_path
     cannot change its meaning.
     """
-    return "".join(f"{' '.join(each.split())}\n" for each in (_IDENTIFIER, _STATUS))
+    functions = (
+        _IDENTIFIER,
+        _function("aurora_replica_status", _COLUMNS, _json_in(FILE)),
+        _function(
+            "aurora_global_db_status",
+            _OF_REGIONS,
+            f"{_json_in(GLOBAL_FILE)} operator(pg_catalog.->) 'regions'",
+        ),
+        _function(
+            "aurora_global_db_instance_status",
+            _OF_GLOBAL_INSTANCES,
+            f"{_json_in(GLOBAL_FILE)} operator(pg_catalog.->) 'instances'",
+        ),
+    )
+    return "".join(f"{' '.join(each.split())}\n" for each in functions)
 
 
 class ReplicaStatusFile:
-    """The file behind `aurora_replica_status()` in one PGDATA.
+    """The files behind these functions in one PGDATA.
 
-    It is replaced atomically, and not synced because PGDATA is rebuilt at every start. While it is
-    missing, the function returns no rows.
+    They are replaced atomically, and not synced because PGDATA is rebuilt at every start. While one
+    is missing, its functions return no rows.
     """
 
     def __init__(self, pgdata: Path, binaries: PostgresBinaries, network: int = 0) -> None:
         self._network = network
         self._path = pgdata / FILE
+        self._global_path = pgdata / GLOBAL_FILE
         self._binaries = binaries
 
     def write(
@@ -97,6 +149,7 @@ class ReplicaStatusFile:
         own: compute_pb2.ComputeStatus,
         *,
         age_s: float = 0.0,
+        global_view: control_pb2.GlobalView | None = None,
     ) -> None:
         """Write the rows for `instances`, reported `age_s` ago, and for this instance.
 
@@ -107,3 +160,6 @@ class ReplicaStatusFile:
             self._binaries.account.own(self._path.parent)
         rows = replica_status(instances, own, datetime.now(UTC), age_s=age_s, network=self._network)
         write_rows(self._path, rows, self._binaries.account)
+        write_global_status(
+            self._global_path, global_view, rows, _OF_PRIMARY, self._binaries.account
+        )

@@ -11,12 +11,22 @@ from datetime import UTC, datetime
 
 import pymysql
 import pytest
-from aws_advanced_python_wrapper.database_dialect import AuroraMysqlDialect
+from aws_advanced_python_wrapper.database_dialect import (
+    AuroraMysqlDialect,
+    GlobalAuroraMysqlDialect,
+)
 from pymysql.constants import CLIENT
 
 from compute_node.engines.mysql import plugin
+from compute_node.global_status import write_global_status
 from compute_node.replica_status import replica_status, write_rows
-from tests.integration.compute_node.test_replica_status import READER, WRITER, told
+from tests.integration.compute_node.test_replica_status import (
+    NOW,
+    READER,
+    WRITER,
+    told,
+    two_regions,
+)
 from tests.support.prepared_mysql import run
 
 TABLE = "information_schema.replica_host_status"
@@ -89,6 +99,32 @@ def test_it_has_auroras_columns(master):
         (row,) = cursor.fetchall()
     assert len(row) == 23
     assert (row["IS_CURRENT"], row["DURABLE_LSN"], row["HIGHEST_LSN_RECEIVED"]) == (1, 8000, 8500)
+
+
+def test_the_status_of_a_global_cluster(server, master):
+    dialect, path = GlobalAuroraMysqlDialect, plugin.global_status_file(server.config)
+    assert run(master, dialect._GLOBAL_STATUS_TABLE_EXISTS_QUERY) == [(1,)]
+    assert run(master, dialect._GLOBAL_INSTANCE_STATUS_EXISTS_QUERY) == [(1,)]
+    assert run(master, dialect._REGION_COUNT_QUERY) == [(0,)]
+    local = replica_status([told(WRITER, address="one.example:7101")], READER, NOW)
+    write_global_status(path, two_regions(), local, plugin.OF_PRIMARY, server.binaries.account)
+    run(master, "set time_zone = '+01:00'")
+    regions = run(master, "select * from information_schema.aurora_global_db_status")
+    assert [(*row[:4], str(row[4]), row[5]) for row in regions] == [
+        ("us-west-2", 9000, 0, 0, "1970-01-01 00:00:00", 0),
+        ("us-east-1", 8800, 95, 95, "2026-11-23 04:30:00", 0),
+    ]
+    assert run(master, dialect._TOPOLOGY_QUERY) == [
+        ("one.example", 1, 0, "us-west-2"),
+        ("db-2", 0, 2, "us-west-2"),
+        ("far.example", 0, 7, "us-east-1"),
+    ]
+    joined = (
+        "select i.* from information_schema.aurora_global_db_instance_status i"
+        f" join {TABLE} using (session_id) where i.server_id = 'db-1'"
+    )
+    assert run(master, joined) == [("db-1", "MASTER_SESSION_ID", "us-west-2", 9000, 0, 0, 0, 0)]
+    path.unlink()
 
 
 def test_quoted_text_is_left_alone(master):
