@@ -7,8 +7,9 @@ import signal
 import ssl
 import sys
 import time
-from contextlib import closing, suppress
+from contextlib import AsyncExitStack, closing, suppress
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -23,7 +24,10 @@ from aws_api.engines.postgres import PostgresParameters
 from aws_api.rds import master_user
 from aws_api.rds.context import Deployment, RdsContext
 from aws_api.rds.migration import Migration
-from aws_api.records import FORMAT, Records
+from aws_api.records import FILE, FORMAT, Records
+from aws_api.regions import ports
+from aws_api.regions.peers import Peers
+from aws_api.regions.routing import Router
 from aws_api.wire.connections import Runner
 from aws_api.wire.server import application
 from boreal.access_keys import AccessKeys
@@ -34,11 +38,11 @@ from boreal.local import aws, cluster
 from boreal.names import ENVIRONMENT_PREFIX
 from boreal.observability import logs
 from boreal.observability.metrics import served
+from boreal.regions import DEFAULT_REGION
 from boreal.rpc.generated.catalog_pb2 import Placement
 from boreal.rpc.identity import AUTHORITY_FILE, Identity
 from boreal.rpc.options import identity_options, take_identity
 
-_RECORDS = "records.sqlite"
 _MIGRATION_ATTEMPTS = 240
 _MIGRATION_RETRY_S = 0.5
 
@@ -70,6 +74,8 @@ class ServerConfig:
     port: int
     metrics_port: int | None
     region: str
+    is_local: bool
+    """Whether `data_dir` is a local fleet's, which may have links to others."""
     strict: bool
     """AWS's defaults hold, whatever `boreal aws-env` chose."""
     certificate: ssl.SSLContext | None = None
@@ -78,7 +84,7 @@ class ServerConfig:
 
 async def run(config: ServerConfig, control: RemoteCluster, deployment: Deployment) -> None:
     """Open the records, migrate them if necessary, and serve until SIGTERM or SIGINT."""
-    with closing(Records(config.data_dir / aws.NAME / _RECORDS)) as records:
+    with closing(Records(config.data_dir / aws.NAME / FILE)) as records:
         async with connect(control) as client:
             context = RdsContext(
                 records=records,
@@ -86,6 +92,7 @@ async def run(config: ServerConfig, control: RemoteCluster, deployment: Deployme
                 deployment=deployment,
                 region=config.region,
                 clock=time.time,
+                peers=Peers(config.data_dir if config.is_local else None),
                 strict=lambda: config.strict or aws.is_strict(config.data_dir),
             )
             if records.format < FORMAT:
@@ -106,26 +113,46 @@ async def _serve(config: ServerConfig, context: RdsContext) -> None:
     ended = asyncio.Event()
     for number in (signal.SIGTERM, signal.SIGINT):
         asyncio.get_running_loop().add_signal_handler(number, ended.set)
-    host, port = config.host, config.port
-    async with services.running(context, config.data_dir / aws.NAME) as running:
-        secret_of = AccessKeys(config.keys).secret_of
-        runner = Runner(
-            application(
-                running.handlers, secret_of, unsigned=running.unsigned, issued=running.issued
-            )
+    async with AsyncExitStack() as stack:
+        running = await stack.enter_async_context(
+            services.running(context, config.data_dir / aws.NAME)
         )
-        await runner.setup()
-        try:
-            try:
-                await web.TCPSite(runner, host, port, ssl_context=config.certificate).start()
-            except OSError as error:
-                raise BadUsage(f"cannot listen on {host}:{port}: {error.strerror}") from error
-            _log.info("serving AWS's API", host=host, port=port, region=config.region)
-            about = {"component": aws.NAME, "name": aws.NAME}
-            async with served(host, config.metrics_port, list, about=about):
-                await ended.wait()
-        finally:
-            await runner.cleanup()
+        own = ports.Address(host=config.host, port=config.port, certificate=config.certificate)
+        runners = [await _runner(stack, each) for each in _applications(config, context, running)]
+        listeners = ports.Listeners(config.data_dir, own, context.peers, *runners)
+        stack.callback(listeners.close)
+        await listeners.start()
+        if config.is_local:
+            following = asyncio.create_task(services.keep_running(listeners.run))
+            stack.callback(following.cancel)
+        about = {"component": aws.NAME, "name": aws.NAME}
+        async with served(config.host, config.metrics_port, list, about=about):
+            await ended.wait()
+
+
+def _applications(
+    config: ServerConfig, context: RdsContext, running: services.Services
+) -> tuple[web.Application, web.Application]:
+    """The one for clients, and the one for the requests that linked regions pass on."""
+    keys = AccessKeys(config.keys)
+    router = Router(context.region, context.peers, context.linked_regions)
+    build = partial(
+        application,
+        running.handlers,
+        lambda key: keys.secret_of(key) or context.peers.secret_of(key),
+        issued=running.issued,
+    )
+    return (
+        build(unsigned=partial(router.route_unsigned, running.unsigned), route=router.route),
+        build(unsigned=running.unsigned),
+    )
+
+
+async def _runner(stack: AsyncExitStack, served_application: web.Application) -> Runner:
+    runner = Runner(served_application)
+    await runner.setup()
+    stack.push_async_callback(runner.cleanup)
+    return runner
 
 
 def _parameters(postgres: PostgresParameters) -> dict[str, EngineParameters]:
@@ -166,7 +193,7 @@ _PORT = click.IntRange(1, 65535)
 @click.option("--host", default="127.0.0.1", show_default=True, help="Where to listen.")
 @click.option("--port", required=True, type=_PORT, help="For all services.")
 @click.option("--metrics-port", type=_PORT, help="HTTP: probes, metrics.")
-@click.option("--region", default=aws.REGION, show_default=True, help="In ARNs.")
+@click.option("--region", default=DEFAULT_REGION, show_default=True, help="The fleet's, for ARNs.")
 @click.option(
     "--access-keys",
     type=click.Path(path_type=Path, dir_okay=False),
@@ -233,6 +260,7 @@ def main(
         port=port,
         metrics_port=metrics_port,
         region=region,
+        is_local=control is None,
         strict=strict,
     )
     try:

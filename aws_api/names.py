@@ -48,6 +48,17 @@ def plain(given: str) -> str:
     return (given.split(":", 6)[-1] if given.startswith("arn:") else given).lower()
 
 
+def region_of(given: str) -> str:
+    """The region in such a parameter; empty for an identifier."""
+    parts = given.split(":", 4)
+    return parts[3] if len(parts) == 5 and parts[0] == "arn" else ""
+
+
+def global_arn(name: str) -> str:
+    """The ARN of a global cluster, which has no region."""
+    return arn("", "global-cluster", name)
+
+
 def resource_id(kind: str, seed: str = "") -> str:
     """An id such as `cluster-ABC...`: derived from `seed`, or random without one."""
     digest = hashlib.sha256(seed.encode() or secrets.token_bytes()).digest()

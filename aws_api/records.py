@@ -16,6 +16,7 @@ from typing import Any, ClassVar, Final, Protocol, TypeVar
 
 from boreal.errors import BadUsage
 
+FILE: Final = "records.sqlite"
 FORMAT: Final = 4
 """The file's `pragma user_version`. `rds.migration` upgrades the earlier formats."""
 
@@ -130,6 +131,7 @@ class Records:
         """Open or create the file. Raises BadUsage if a later version of Boreal wrote it."""
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         path.touch(mode=0o600)
+        self.path = path
         self._file = sqlite3.connect(path, isolation_level=None)
         (version,) = self._file.execute("pragma user_version").fetchone()
         if version not in range(FORMAT + 1):
@@ -159,7 +161,7 @@ class Records:
     def transaction(self) -> Iterator[None]:
         """Make the changes within it together or, after an exception, not at all. Do not await."""
         with self._file:
-            self._file.execute("begin")
+            self._file.execute("begin immediate")  # a linked fleet's service may write too
             yield
 
     def count(self, kind: type[Record]) -> int:

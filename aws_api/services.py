@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Coroutine
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass
 from functools import partial
@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any, Final, NoReturn
 
 from aws_api import notifications, sts
+from aws_api.cloudwatch import global_database
 from aws_api.cloudwatch.alarms.calls import AlarmCalls
 from aws_api.cloudwatch.alarms.monitor import Monitor
 from aws_api.cloudwatch.collector import Collector as MetricCollector
@@ -36,7 +37,7 @@ from aws_api.secrets.service import SecretsManager
 from aws_api.sns.outbox import Outbox
 from aws_api.sns.service import Sns
 from aws_api.wire.server import Handler, UnsignedHandler
-from aws_api.wire.signature import IssuedSecrets
+from aws_api.wire.signature import Caller, IssuedSecrets
 from boreal.observability import logs
 
 Loop = Callable[[], Coroutine[Any, Any, object]]
@@ -61,6 +62,7 @@ class Services:
 async def running(context: RdsContext, directory: Path) -> AsyncIterator[Services]:
     """Run the services. They keep their files in `directory`."""
     async with AsyncExitStack() as stack:
+        stack.callback(context.account.close)
         data = DataApi(partial(target, context), strict=context.strict)
         secrets = SecretsManager(context)
         metrics = MetricStore(directory, context.clock)
@@ -70,7 +72,6 @@ async def running(context: RdsContext, directory: Path) -> AsyncIterator[Service
         insights = Collector(context, samples, metrics)
         log_store = LogStore(directory / "logs.sqlite", context.clock)
         stack.callback(log_store.close)
-        identities = Directory(context.records, context.clock)
         notices = notifications.open_file(directory)
         stack.callback(notices.close)
         outbox = Outbox(context.records, notices, context.clock, context.deployment.public_url)
@@ -78,7 +79,7 @@ async def running(context: RdsContext, directory: Path) -> AsyncIterator[Service
         alarms = Monitor(context.records, notices, metrics, outbox, context.region)
         events = EventCollector(context, notices, outbox)
         handlers: dict[str, Handler] = {
-            "iam": partial(iam.handle, identities),
+            "iam": partial(_account_wide, context, iam.handle),
             "logs": CloudWatchLogs(log_store, context.region),
             "monitoring": CloudWatch(
                 metrics, AlarmCalls(alarms, notices).operations, region=context.region
@@ -88,7 +89,7 @@ async def running(context: RdsContext, directory: Path) -> AsyncIterator[Service
             "rds-data": data,
             "secretsmanager": secrets,
             "sns": sns,
-            "sts": partial(sts.answer, identities),
+            "sts": partial(_account_wide, context, sts.answer),
         }
         loops: list[Loop] = [
             partial(reconciler.watch_catalog, context),
@@ -97,6 +98,7 @@ async def running(context: RdsContext, directory: Path) -> AsyncIterator[Service
             partial(reconciler.keep_backups, context),
             partial(backup_deletions.run, context),
             MetricCollector(context, metrics).run,
+            partial(global_database.collect, context, metrics),
             partial(logins.serve, context),
             secrets.rotate_on_schedule,
             insights.collect,
@@ -110,16 +112,30 @@ async def running(context: RdsContext, directory: Path) -> AsyncIterator[Service
             partial(exports.export_os_metrics, context, log_store),
             partial(exports.forget_deleted, context, log_store),
         ]
-        stack.push_async_callback(_stop, context, [asyncio.create_task(_keep(x)) for x in loops])
+        stack.push_async_callback(
+            _stop, context, [asyncio.create_task(keep_running(x)) for x in loops]
+        )
         stack.push_async_callback(data.close)
         yield Services(
             handlers=authorization.guarded(context, handlers),
             unsigned=sns.answer_unsigned,
-            issued=partial(principals.secret_of, identities),
+            issued=lambda key, token: principals.secret_of(context.identities(), key, token),
         )
 
 
-async def _keep(loop: Loop) -> NoReturn:
+async def _account_wide(
+    context: RdsContext,
+    handler: Callable[[Directory, str, dict[str, Any], Caller], Awaitable[Mapping[str, Any]]],
+    operation: str,
+    parameters: dict[str, Any],
+    caller: Caller,
+) -> Mapping[str, Any]:
+    """Handle a call of IAM or STS, which the services of all linked fleets take."""
+    async with context.account.locked():
+        return await handler(context.identities(caller.origin), operation, parameters, caller)
+
+
+async def keep_running(loop: Loop) -> NoReturn:
     """Restart a loop that fails: the other services go on, and nobody would notice its end."""
     while True:
         try:
@@ -131,7 +147,7 @@ async def _keep(loop: Loop) -> NoReturn:
 
 async def _stop(context: RdsContext, loops: list[asyncio.Task[NoReturn]]) -> None:
     """Give running failovers and backtracks time to finish, then cancel everything."""
-    if operations := [task for _, task in context.operations.values()]:
+    if operations := [*context.tasks, *(task for _, task in context.operations.values())]:
         await asyncio.wait(operations, timeout=_FINISH_S)
     for each in (*loops, *operations):
         each.cancel()

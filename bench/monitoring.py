@@ -22,7 +22,7 @@ from boreal.engines import MYSQL, POSTGRES
 from boreal.errors import ProcessFailed
 from boreal.local import aws, cluster
 from boreal.names import FIRST
-from boreal_cli.aws import serve
+from boreal_cli.aws import environment
 
 _SLOW_LOG = {
     POSTGRES: ("--setting=log_min_duration_statement=1s",),
@@ -99,7 +99,7 @@ def main(
         alternating.workload(
             engine, directory, _SLOW_LOG[engine], clients=clients, seconds=60 * minutes
         ) as workload,
-        closing(AwsClient(serve(cluster.load(workload.boreal.directory)).environment)) as client,
+        closing(AwsClient(environment(cluster.load(workload.boreal.directory)))) as client,
     ):
         role = _prepare(client)
         service = psutil.Process(workload.boreal.pids()[aws.NAME])

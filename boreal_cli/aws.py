@@ -5,7 +5,8 @@ from __future__ import annotations
 import os
 import socket
 import time
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
+from functools import partial
 from typing import TYPE_CHECKING
 
 from boreal.errors import BadUsage
@@ -14,6 +15,7 @@ from boreal.local import aws
 from boreal.local.aws import AwsService
 from boreal.local.cluster import ClusterConfig
 from boreal.local.command_lines import control_plane_runs
+from boreal.local.process_record import ProcessState
 from boreal.local.processes import LocalProcesses
 from boreal.names import HOST
 
@@ -25,23 +27,53 @@ _POLL_S = 0.05
 
 
 def serve(config: ClusterConfig) -> AwsService:
-    """Start the AWS API unless it runs; return once it listens."""
+    """Start the AWS API unless it runs, and those of the linked fleets that are up.
+
+    Returns once they listen.
+    """
+    peers = aws.linked(config.fleet).values()
+    service = _start(config)
+    others = [each for each in peers if _is_up(each)]
+    for each in others:
+        _start(each)
+    if not peers:
+        _wait(config, partial(_listens, service.port))
+        return service
+    for each in (config, *others):  # a peer may hold the port, so that proves nothing
+        _wait(each, partial(_takes_peers, each))
+    return service
+
+
+def serve_if_used(config: ClusterConfig) -> AwsService | None:
+    """`serve`, if the AWS API of the fleet, or of a linked one, has been started before."""
+    used = aws.find(config.fleet) or any(
+        aws.port_of(each.fleet) for each in aws.linked(config.fleet).values()
+    )
+    return serve(config) if used else None
+
+
+def _start(config: ClusterConfig) -> AwsService:
     processes = LocalProcesses(config.fleet)
     service = aws.configure(config, runs=processes.status(aws.NAME).alive)
     processes.start(aws.NAME, aws.command_line(config, service))
+    return service
+
+
+def _is_up(config: ClusterConfig) -> bool:
+    """A region that is down or paused must not delay the commands for another."""
+    paused = LocalProcesses(config.fleet).status(aws.NAME).state is ProcessState.PAUSED
+    return control_plane_runs(config) and not paused
+
+
+def _wait(config: ClusterConfig, is_ready: Callable[[], bool]) -> None:
+    processes = LocalProcesses(config.fleet)
     timeout = LoadAwareTimeout(_ANSWERS_BOUND_S, lambda: processes.worked_s([aws.NAME]))
-    while not _listens(service.port):
+    while not is_ready():
         if not processes.status(aws.NAME).alive:
             raise processes.failure(aws.NAME, "ended")
         if timeout.is_over():
             raise processes.failure(aws.NAME, "does not listen")
         time.sleep(_POLL_S)
-    return service
-
-
-def serve_if_used(config: ClusterConfig) -> AwsService | None:
-    """`serve`, if the fleet's AWS API has been started before."""
-    return serve(config) if aws.find(config.fleet) else None
 
 
 def environment(place: Place) -> Mapping[str, str]:
@@ -53,7 +85,7 @@ def environment(place: Place) -> Mapping[str, str]:
         return os.environ
     if not control_plane_runs(place):
         raise BadUsage(f"the cluster in {place.fleet} is down; `boreal up` starts it")
-    return serve(place).environment
+    return serve(place).environment(place.region)
 
 
 def _listens(port: int) -> bool:
@@ -62,3 +94,9 @@ def _listens(port: int) -> bool:
             return True
     except OSError:
         return False
+
+
+def _takes_peers(config: ClusterConfig) -> bool:
+    with aws.socket_path(config.fleet, aws.API_SOCKET) as path, socket.socket(socket.AF_UNIX) as s:
+        s.settimeout(1)
+        return s.connect_ex(path) == 0

@@ -28,6 +28,7 @@ from boreal.engines.postgres.installation import BUNDLED
 from boreal.engines.postgres.trial_start import Setting
 from boreal.errors import BadUsage, Failed
 from boreal.names import DATABASE, MASTER_USER
+from boreal.regions import MAX_RPO_S, RPO_SETTING
 
 _Session = psycopg.AsyncConnection[tuple[object, ...]]
 
@@ -57,6 +58,16 @@ _OF_THE_EXTENSION: Final = {
     )
 }
 """Boreal's extension defines these on every instance."""
+_RPO: Final = Setting(
+    name=RPO_SETTING,
+    value="-1",
+    context="sighup",
+    kind="integer",
+    default="-1",
+    allowed=f"-1,1-{MAX_RPO_S}",
+    description="(s) Commits wait while every secondary region lags by more than this.",
+)
+_OF_BOREAL: Final = {**_OF_THE_EXTENSION, RPO_SETTING: _RPO}
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,9 +98,9 @@ class PostgresParameters:
     def _known(self, values: Mapping[str, str]) -> Mapping[str, Setting]:
         """The libraries that a group preloads add their settings."""
         try:
-            return {**settings.check(self._binaries(), _libraries(values)), **_OF_THE_EXTENSION}
+            return {**settings.check(self._binaries(), _libraries(values)), **_OF_BOREAL}
         except BadUsage:  # `check` reports a bad library
-            return {**settings.catalog(self._binaries()), **_OF_THE_EXTENSION}
+            return {**settings.catalog(self._binaries()), **_OF_BOREAL}
 
 
 def _libraries(values: Mapping[str, str]) -> dict[str, str]:

@@ -8,7 +8,6 @@ from functools import partial
 from typing import Any, Final
 
 from aws_api.iam import principals
-from aws_api.iam.directory import Directory
 from aws_api.iam.rules import iam, monitoring, rds, secrets
 from aws_api.iam.rules.call import Call, Rule
 from aws_api.rds.context import RdsContext
@@ -62,7 +61,7 @@ async def _authorized(
         return await handler(operation, parameters, caller)
     call = Call(
         context=context,
-        principal=principals.of_caller(Directory(context.records, context.clock), caller),
+        principal=principals.of_caller(context.identities(), caller),
         service=service.prefix,
         operation=operation,
         parameters=parameters,

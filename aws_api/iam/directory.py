@@ -11,6 +11,7 @@ from typing import Any, TypeVar
 from aws_api.iam import builtin
 from aws_api.iam.entities import IDENTITIES, Entity, IamPolicy, Identity
 from aws_api.records import Records
+from aws_api.regions.account import AccountRecords
 from aws_api.tags import added
 from aws_api.wire.errors import AwsError
 
@@ -24,7 +25,7 @@ _E = TypeVar("_E", bound=Entity)
 class Directory:
     """The account's users, groups, roles and policies. It caches nothing: changes hold at once."""
 
-    records: Records
+    records: Records | AccountRecords
     clock: Callable[[], float]
     """Unix time."""
 

@@ -12,7 +12,6 @@ from grpc import aio
 from aws_api import names
 from aws_api.agents import for_each_agent
 from aws_api.iam import principals
-from aws_api.iam.directory import Directory
 from aws_api.rds.context import RdsContext
 from aws_api.rds.resources import Cluster, Instance
 from boreal import iam_token
@@ -54,15 +53,18 @@ def _cluster(context: RdsContext, instance: Instance, attempt: LoginAttempt) -> 
 
 def check(context: RdsContext, cluster: Cluster, attempt: LoginAttempt) -> None:
     """Raise InvalidToken, with the reason, unless the login is allowed."""
-    directory = Directory(context.records, context.clock)
+    directory = context.identities()
     access_key, session_token = iam_token.credentials_of(attempt.token)
+    root_secret = context.peers.secret_of(access_key)  # the agent knows only its own fleet's
     iam_token.check(
         attempt.token,
         attempt.role,
         {*attempt.addresses, *_addresses(cluster)},
-        lambda key: principals.secret_of(directory, key, session_token),
+        lambda key: root_secret or principals.secret_of(directory, key, session_token),
         datetime.fromtimestamp(context.clock(), UTC),
     )
+    if root_secret:
+        return
     if not cluster.options["IAMDatabaseAuthenticationEnabled"]:
         raise InvalidToken(
             f"IAM authentication is off for {cluster.name}; switch it on with "
@@ -78,7 +80,7 @@ def _addresses(cluster: Cluster) -> Iterable[str]:
     """The endpoints that the RDS API reports."""
     placement = cluster.state.placement
     hosts = {
-        *(placement.writer_host, placement.reader_host),
+        *(placement.writer_host, placement.reader_host, placement.global_host),
         *(each.spec.host for each in cluster.endpoints),
         *(each.host for each in placement.instances.values()),
     }

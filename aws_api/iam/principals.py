@@ -153,7 +153,9 @@ def signing_key(directory: Directory) -> bytes:
 
 def _active_key(directory: Directory, access_key: str) -> IamAccessKey | None:
     key = directory.records.get(IamAccessKey, access_key) if access_key.isascii() else None
-    return key if key and key.active else None
+    # A linked fleet may have had another user of the same name, who now hides the key's.
+    user = directory.get(IamUser, key.user) if key else None
+    return key if key and key.active and user and key.name in user.keys else None
 
 
 def _session(

@@ -8,7 +8,7 @@ from contextlib import ExitStack, suppress
 from functools import partial
 from typing import Any, Final
 
-from aws_api import engines, names
+from aws_api import names
 from aws_api.rds import (
     backups,
     describe,
@@ -22,9 +22,14 @@ from aws_api.rds import (
 )
 from aws_api.rds.context import Parameters, RdsContext, Result
 from aws_api.rds.filters import matches, with_identifier
+from aws_api.rds.global_database import members
 from aws_api.rds.options import SCALING
 from aws_api.rds.parameter_groups import CLUSTER, apply_group, check_group
-from aws_api.rds.refusals import require_monitoring_role, require_runtime
+from aws_api.rds.refusals import (
+    require_monitoring_role,
+    require_primary,
+    require_runtime,
+)
 from aws_api.rds.resources import (
     AVAILABLE,
     DELETING,
@@ -43,36 +48,14 @@ from boreal.names import FIRST, MASTER_USER
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 
 _NAME: Final = "DBClusterIdentifier"
-_PASSWORD: Final = ("MasterUserPassword", "ManageMasterUserPassword", "MasterUserSecretKmsKeyId")
 _MODIFIED_WITHIN_S: Final = 20.0
 
 
 async def create(context: RdsContext, parameters: Parameters) -> Result:
     """CreateDBCluster."""
-    inventory = await context.inventory()
-    require_runtime(inventory)
-    engine = engines.named(parameters["Engine"])
-    handled = (_NAME, "Engine", "Port", "DatabaseName", "Tags", "TagSpecifications")
-    given = options.accept(
-        parameters,
-        options.CLUSTER,
-        (*handled, "MasterUsername", *_PASSWORD, *monitoring.PARAMETERS),
-    )
-    given.setdefault("EngineVersion", provisioning.default_version(context, engine, given))
-    spec = provisioning.cluster_spec(
-        context,
-        inventory,
-        parameters,
-        given,
-        engine,
-        master_username=master_user.check_username(engine, parameters.get("MasterUsername", "")),
-        database=parameters.get("DatabaseName", ""),
-    )
-    spec.encrypted = given.get("StorageEncrypted", False)
-    password, managed = master_user.chosen_password(parameters)
-    return await provisioning.create_cluster(
-        context, spec, password, managed=managed, needs_setup=True
-    )
+    if parameters.get("GlobalClusterIdentifier") or parameters.get(members.REPLICATION_SOURCE):
+        return await members.create(context, parameters)
+    return await provisioning.create_empty(context, parameters)
 
 
 async def describe_all(context: RdsContext, parameters: Parameters) -> Result:
@@ -102,11 +85,12 @@ async def modify(context: RdsContext, parameters: Parameters) -> Result:
     inventory = await context.inventory()
     cluster = inventory.cluster(parameters[_NAME])
     context.check_status(cluster, AVAILABLE, STOPPED)
-    handled = (_NAME, "RotateMasterUserPassword", *_PASSWORD, *monitoring.PARAMETERS)
+    handled = (_NAME, "RotateMasterUserPassword", *master_user.PARAMETERS, *monitoring.PARAMETERS)
     given = options.accept(parameters, options.CLUSTER, handled)
     version = {"EngineVersion": cluster.options["EngineVersion"]}
     provisioning.check_options(context, cluster.engine, version | given)
     _check_upgrade(context, cluster, parameters)
+    members.check_change(cluster, given)
     if SCALING in given:
         require_runtime(inventory, "InvalidParameterCombination")
         given[SCALING] = _scaling(cluster, given[SCALING])
@@ -119,6 +103,7 @@ async def modify(context: RdsContext, parameters: Parameters) -> Result:
         return changes | storage_types.changes(present, given, context.clock())
 
     require_monitoring_role(context, dependent(cluster.spec))  # before the group is applied
+    await members.follow_version(context, cluster, given)
     if options.CLUSTER_GROUP in given:
         await apply_group(context, cluster, given[options.CLUSTER_GROUP])
 
@@ -195,6 +180,7 @@ def _new_password(
     starts_managing = parameters.get("ManageMasterUserPassword") and not secret
     if not ("MasterUserPassword" in parameters or starts_managing or rotates):
         return None
+    require_primary(cluster, "InvalidParameterCombination", "Change the master password in")
     if cluster.master_username == MASTER_USER:
         remedy = "use `aws secretsmanager rotate-secret`" if secret else "use ALTER USER"
         raise AwsError(
@@ -270,6 +256,21 @@ def _last_snapshots(
     return last
 
 
+def _check_no_member(cluster: Cluster) -> None:
+    membership = cluster.state.membership
+    if membership.global_cluster and not membership.read_replicas:
+        raise AwsError(  # Terraform retries after these words
+            "InvalidDBClusterStateFault",
+            "This cluster is a part of a global cluster, please remove it from "
+            f"{membership.global_cluster} first, with RemoveFromGlobalCluster.",
+        )
+    if membership.primary:
+        raise AwsError(
+            "InvalidDBClusterStateFault",
+            f"{cluster.name} has read replicas in other regions. Promote or delete them first.",
+        )
+
+
 def _check_deletable(context: RdsContext, cluster: Cluster, parameters: Parameters) -> None:
     if cluster.spec.name == FIRST:
         raise AwsError(
@@ -278,6 +279,7 @@ def _check_deletable(context: RdsContext, cluster: Cluster, parameters: Paramete
             "delete`, or with its containers.",
         )
     context.check_status(cluster, AVAILABLE, STOPPED, "creating", RESTORE_FAILED)
+    _check_no_member(cluster)
     if cluster.spec.deletion_protection:
         raise AwsError(
             "InvalidParameterCombination",

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import defaultdict
-from collections.abc import Callable, Coroutine, Mapping
+from collections.abc import Callable, Collection, Coroutine, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -12,8 +12,11 @@ from typing import Any, Final, cast
 
 from aws_api import names
 from aws_api.engines.interface import EngineParameters, Login
+from aws_api.iam.directory import Directory
 from aws_api.rds.resources import Cluster, Endpoint, Instance, Inventory, from_backup, from_entry
 from aws_api.records import BackupDeletion, Private, Records
+from aws_api.regions.account import Account
+from aws_api.regions.peers import Peers
 from aws_api.wire.errors import AwsError
 from boreal.client.control import ControlClient
 from boreal.errors import BorealError, UnknownOutcome, Unreachable
@@ -68,6 +71,8 @@ class RdsContext:
     region: str
     clock: Callable[[], float]
     """Unix time."""
+    peers: Peers = field(default_factory=Peers)
+    account: Account = field(init=False)
     strict: Callable[[], bool] = lambda: False
     """Whether AWS's defaults hold. It can change between two calls."""
     watched: Inventory | None = None
@@ -86,12 +91,21 @@ class RdsContext:
     """Keys of records whose catalog entry is being created, or marked for deletion."""
     operations: dict[str, tuple[str, asyncio.Task[None]]] = field(default_factory=dict)
     """By cluster key: the status and the task of a running failover or backtrack."""
+    tasks: set[asyncio.Task[object]] = field(default_factory=set)
+    """Calls to the control plane that go on after their request was answered."""
     naming_lock: asyncio.Lock = field(default_factory=asyncio.Lock)
     """Held while a new instance or endpoint takes its identifier, which spans all clusters."""
     password_locks: defaultdict[str, asyncio.Lock] = field(
         default_factory=lambda: defaultdict(asyncio.Lock)
     )
     """By cluster key: held while its master password is set."""
+
+    def __post_init__(self) -> None:
+        self.account = Account(self.region, self.records, self.peers)
+
+    def identities(self, origin: str = "") -> Directory:
+        """IAM's entities, to be used before the next await. `origin` is as in `Caller`."""
+        return Directory(self.account.records(origin), self.clock)
 
     async def inventory(self) -> Inventory:
         """List the catalog. If the control plane is down, return the last known listing."""
@@ -218,6 +232,22 @@ class RdsContext:
         self.operations[key] = (status, task)
         task.add_done_callback(lambda _: self.operations.pop(key))
         task.add_done_callback(lambda _: self.changed.set())
+
+    def start_task(self, work: Coroutine[Any, Any, object]) -> asyncio.Task[object]:
+        """Run `work` in the background, until the service ends at the latest."""
+        task = asyncio.create_task(work)
+        self.tasks.add(task)
+        task.add_done_callback(self.tasks.discard)
+        return task
+
+    def linked_regions(self) -> Collection[str]:
+        """As of the last listing."""
+        return self.watched.listing.linked_regions if self.watched else ()
+
+    def linked_region_of(self, given: str) -> str:
+        """The region of an ARN, if that is a linked one. Any other ARN names what is here."""
+        region = names.region_of(given)
+        return region if region in self.linked_regions() else ""
 
     def has_data_api(self, cluster: Cluster) -> bool:
         """Whether the Data API is enabled: as the user chose, else unless in strict mode."""

@@ -10,7 +10,7 @@ from aws_api.data.pool import Target
 from aws_api.engines import postgres
 from aws_api.rds import master_user
 from aws_api.rds.context import RdsContext
-from aws_api.rds.refusals import require_data_api
+from aws_api.rds.refusals import require_data_api, require_own_region, require_primary
 from aws_api.rds.resources import AVAILABLE, STOPPED, Cluster, Inventory
 from aws_api.secrets import store
 from aws_api.wire.errors import AwsError
@@ -20,6 +20,7 @@ from boreal.names import DATABASE
 
 async def target(context: RdsContext, resource_arn: str, secret_arn: str, database: str) -> Target:
     """Return where to connect, and as which user. Raises AwsError with the Data API's codes."""
+    require_own_region(context, resource_arn, "BadRequestException")
     try:
         cluster = await _cluster(context, resource_arn)
         login = context.login(cluster)
@@ -54,6 +55,7 @@ def _checked(context: RdsContext, inventory: Inventory, arn: str) -> Cluster:
             f"HttpEndpoint is not enabled for cluster {cluster.name}. Please enable HttpEndpoint "
             "using RDS console or EnableHttpEndpoint, or ModifyDBCluster.",
         )
+    require_primary(cluster, "DatabaseUnavailableException", "Call the Data API in")
     if cluster.status == STOPPED or not cluster.instances:
         raise AwsError("DatabaseUnavailableException", f"{cluster.name} has no running instance.")
     if cluster.status != AVAILABLE:

@@ -10,6 +10,7 @@ from aws_api import tags
 from aws_api.names import arn, plain
 from aws_api.rds import monitoring, restore_windows, storage_types
 from aws_api.rds.context import RdsContext
+from aws_api.rds.global_database.lookup import member_fields
 from aws_api.rds.options import CLUSTER_GROUP
 from aws_api.rds.resources import AVAILABLE, DELETING, Cluster, Instance, Snapshot
 from boreal.errors import BorealError
@@ -43,7 +44,7 @@ async def cluster(context: RdsContext, record: Cluster) -> dict[str, Any]:
     pending = await pending_restart(context, record)
     status = context.status(record)
     established = any(not each.transition and each.status != DELETING for each in record.instances)
-    if status == AVAILABLE and established and not record.writer:
+    if status == AVAILABLE and established and not (record.writer or record.is_secondary):
         importing = record.spec.origin.physical_import and not record.state.writer
         status = "migrating" if importing else "failing-over"
     shown = {
@@ -80,17 +81,21 @@ async def cluster(context: RdsContext, record: Cluster) -> dict[str, Any]:
         "TagList": tags.listed(record.spec.tags),
         **_plain_options(options),
         **storage_types.shown(options),
+        "ReadReplicaIdentifiers": [],
+        **await member_fields(context, record),
     }
     if record.database:
         shown["DatabaseName"] = record.database
     if record.is_restoring:
-        restore = record.state.restore
-        shown["PercentProgress"] = str(
-            min(100 * restore.done_bytes // (restore.total_bytes or 1), 99)
-        )
+        shown["PercentProgress"] = str(_percent_copied(record))
     if secret := context.private(record.key).secret:
         shown["MasterUserSecret"] = {"SecretArn": secret, "SecretStatus": "active"}
     return shown
+
+
+def _percent_copied(record: Cluster | Snapshot) -> int:
+    restore = record.state.restore
+    return min(100 * restore.done_bytes // (restore.total_bytes or 1), 99)
 
 
 async def _restorable_times(context: RdsContext, record: Cluster) -> dict[str, datetime]:
@@ -223,7 +228,8 @@ def snapshot(context: RdsContext, record: Snapshot) -> dict[str, Any]:
         "SnapshotCreateTime": at(record.created_at),
         "SnapshotType": "automated" if record.automated else "manual",
         "Status": record.status,
-        "PercentProgress": 100 if record.status == AVAILABLE else 0,
+        "PercentProgress": 100 if record.status == AVAILABLE else _percent_copied(record),
+        "SourceDBClusterSnapshotArn": record.copied_from or None,
         "Engine": record.engine.name,
         "EngineMode": "provisioned",
         "EngineVersion": options["EngineVersion"],

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import json
 import secrets
+import uuid
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
@@ -22,6 +23,9 @@ from boreal.errors import BorealError
 from boreal.names import FIRST, MASTER_USER
 from boreal.observability import logs
 
+PARAMETERS: Final = ("MasterUserPassword", "ManageMasterUserPassword", "MasterUserSecretKmsKeyId")
+_FOLLOWED: Final = "fleet-"
+"""Begins the id of a secret's version that `follow_first_password` made."""
 _PASSWORD_LENGTH: Final = range(8, 42)
 _NOT_IN_PASSWORDS: Final = frozenset('/"@ ')
 
@@ -114,6 +118,30 @@ def manage_first_password(context: RdsContext) -> None:
         context.change_private(FIRST, password="")
 
 
+async def follow_first_password(context: RdsContext, cluster: Cluster) -> None:
+    """In a global cluster the first cluster has the password of the fleet where its database
+    began. Keep its secret in step, unless that has been rotated.
+    """
+    arn = context.private(FIRST).secret
+    if cluster.key != FIRST or not (arn and context.deployment.manages_password):
+        return
+    wanted = await _foreign_password(context, cluster) or context.deployment.password
+    secret = store.find(context.records, arn)
+    present = store.credentials(context.records, arn)["password"]
+    followed = (store.current(secret, store.CURRENT) or "").startswith(_FOLLOWED)
+    if present != wanted and (followed or present == context.deployment.password):
+        value = json.dumps({"username": MASTER_USER, "password": wanted})
+        token = f"{_FOLLOWED}{uuid.uuid4()}"
+        context.records.put(store.with_value(secret, value, context.clock(), token=token))
+
+
+async def _foreign_password(context: RdsContext, cluster: Cluster) -> str:
+    """The password of `boreal` if the database began in another fleet; else empty."""
+    if not cluster.state.membership.foreign_password:
+        return ""
+    return await context.control.regions.master_password(cluster.spec.name)
+
+
 def delete_unused_secrets(records: Records) -> None:
     """Delete the managed secrets that no cluster refers to."""
     used = {each.secret for each in records.every(Private)}
@@ -173,7 +201,8 @@ async def reconcile(context: RdsContext, cluster: Cluster) -> bool:
     """
     private = context.private(cluster.key)
     backtracked = private.secret and private.password_volume != cluster.state.volume_id
-    if not (cluster.takes_clients and (backtracked or is_pending(context, cluster))):
+    has_writer = cluster.takes_clients and not cluster.is_secondary
+    if not (has_writer and (backtracked or is_pending(context, cluster))):
         return True
     try:
         async with context.password_locks[cluster.key]:
@@ -216,6 +245,7 @@ async def apply(context: RdsContext, cluster: Cluster, password: str) -> None:
         needs_database=context.private(cluster.key).needs_setup,
     )
     login = context.login(cluster)
+    login = replace(login, password=await _foreign_password(context, cluster) or login.password)
     for known in _own_passwords(context, cluster):
         with suppress(WrongPassword):
             await cluster.engine.apply_master_user(replace(login, password=known), user)

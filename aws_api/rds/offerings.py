@@ -8,7 +8,6 @@ from aws_api import engines
 from aws_api.engines.interface import Engine, Family
 from aws_api.rds import describe, storage_types
 from aws_api.rds.context import Parameters, RdsContext, Result
-from aws_api.wire.errors import AwsError
 
 _CLASSES: Final = ("db.serverless", "db.t4g.medium", "db.r6g.large", "db.r7g.large")
 
@@ -45,7 +44,7 @@ def _version(engine: Engine, family: Family, version: str) -> Result:
         "ValidUpgradeTarget": [],
         "SupportedEngineModes": ["provisioned"],
         "SupportsReadReplica": True,
-        "SupportsGlobalDatabases": False,
+        "SupportsGlobalDatabases": True,
         "SupportsParallelQuery": False,
         "SupportsLogExportsToCloudwatchLogs": True,
         "ExportableLogTypes": engine.log_types,
@@ -73,6 +72,7 @@ async def orderable(context: RdsContext, parameters: Parameters) -> Result:
                 "SupportsPerformanceInsights": True,
                 "SupportsEnhancedMonitoring": True,
                 "SupportsClusters": True,
+                "SupportsGlobalDatabases": True,
                 "SupportedNetworkTypes": ["IPV4"],
                 "SupportedEngineModes": ["provisioned"],
             }
@@ -89,11 +89,3 @@ async def orderable(context: RdsContext, parameters: Parameters) -> Result:
 async def maintenance(context: RdsContext, parameters: Parameters) -> Result:
     """DescribePendingMaintenanceActions: there never are any."""
     return {"PendingMaintenanceActions": []}
-
-
-async def global_clusters(context: RdsContext, parameters: Parameters) -> Result:
-    """DescribeGlobalClusters: there are none."""
-    if "GlobalClusterIdentifier" in parameters:
-        name = parameters["GlobalClusterIdentifier"]
-        raise AwsError("GlobalClusterNotFoundFault", f"Global cluster {name} not found")
-    return {"GlobalClusters": []}

@@ -9,7 +9,7 @@ from datetime import datetime
 from aws_api.rds import describe, master_user, options, restore_windows
 from aws_api.rds.context import Parameters, RdsContext, Result
 from aws_api.rds.filters import matches
-from aws_api.rds.refusals import require_data_api, require_runtime
+from aws_api.rds.refusals import require_data_api, require_primary, require_runtime
 from aws_api.rds.resources import AVAILABLE, STOPPED, Cluster, set_fields, set_options
 from aws_api.records import Backtrack
 from aws_api.wire.errors import AwsError
@@ -29,6 +29,8 @@ async def fail_over(context: RdsContext, parameters: Parameters) -> Result:
     inventory = await context.inventory()
     cluster = inventory.cluster(parameters["DBClusterIdentifier"])
     context.check_status(cluster, AVAILABLE)
+    remedy = "SwitchoverGlobalCluster and FailoverGlobalCluster move the writer here from"
+    require_primary(cluster, "InvalidDBClusterStateFault", remedy)
     if sum(each.status == AVAILABLE for each in cluster.instances) < 2:
         raise AwsError(
             "InvalidDBClusterStateFault",
@@ -70,6 +72,8 @@ async def _set_power(
     require_runtime(inventory)
     cluster = inventory.cluster(parameters["DBClusterIdentifier"])
     context.check_status(cluster, required)
+    if power == ClusterSpec.STOPPED:
+        _check_no_member(cluster, "stopped")
 
     def change(spec: ClusterSpec) -> None:
         spec.power = power
@@ -77,6 +81,15 @@ async def _set_power(
             set_fields(each, transition=["starting", context.clock()])
 
     return {"DBCluster": await describe.cluster(context, await context.update(cluster, change))}
+
+
+def _check_no_member(cluster: Cluster, done: str) -> None:
+    if cluster.state.HasField("membership"):
+        raise AwsError(
+            "InvalidDBClusterStateFault",
+            f"{cluster.name} is replicated between regions, and cannot be {done}. Remove it from "
+            "its global cluster, or promote the read replicas, first.",
+        )
 
 
 async def set_http_endpoint(context: RdsContext, parameters: Parameters, *, on: bool) -> Result:
@@ -98,6 +111,7 @@ async def backtrack(context: RdsContext, parameters: Parameters) -> Result:
     cluster = await context.cluster(parameters["DBClusterIdentifier"])
     history = await restore_windows.on_nodes(context, cluster)
     context.check_status(cluster, AVAILABLE)
+    _check_no_member(cluster, "backtracked")
     window_s = cluster.options.get("BacktrackWindow", 0)
     if not window_s:
         raise AwsError(

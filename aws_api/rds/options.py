@@ -29,6 +29,8 @@ INSTANCE: Final = (
     *("AvailabilityZone", "CACertificateIdentifier", "CopyTagsToSnapshot"),
     "AutoMinorVersionUpgrade",
 )
+CROSS_REGION: Final = ("PreSignedUrl", "SourceRegion")
+"""They prove the caller's rights in the source's region. Linked regions are one account."""
 RESPONSE_NAMES: Final = {
     "EnableIAMDatabaseAuthentication": "IAMDatabaseAuthenticationEnabled",
     "EnableHttpEndpoint": "HttpEndpointEnabled",
@@ -43,13 +45,17 @@ DEFAULTS: Final[Mapping[str, Any]] = {
     storage_types.OPTION: storage_types.STANDARD,
     monitoring.MODE: "standard",
 }
+_FORWARDING: Final = ("EnableGlobalWriteForwarding", "EnableLocalWriteForwarding")
+_NO_FORWARDING: Final = (
+    " Write forwarding needs changes to the database engine, and Boreal runs stock ones. Send "
+    "writes to the cluster's endpoint, or to the global cluster's, which follows the primary."
+)
 FIXED: Final[Mapping[str, Collection[Any]]] = {
     "EngineMode": ("provisioned",),
     "NetworkType": ("IPV4",),
     "PubliclyAccessible": (False,),
     "MultiAZ": (False,),
-    "EnableGlobalWriteForwarding": (False,),
-    "EnableLocalWriteForwarding": (False,),
+    **dict.fromkeys(_FORWARDING, (False,)),
     "EnableLimitlessDatabase": (False,),
     "ApplyImmediately": (True, False),
     "AllowMajorVersionUpgrade": (True, False),
@@ -74,7 +80,8 @@ def accept(
             allowed = " or ".join(map(str, FIXED[name]))
             raise AwsError(
                 "InvalidParameterCombination",
-                f"With Boreal {name} can only be {allowed}, not {value}.",
+                f"With Boreal {name} can only be {allowed}, not {value}."
+                + (_NO_FORWARDING if name in _FORWARDING else ""),
             )
     return {
         RESPONSE_NAMES.get(name, name): value for name, value in values.items() if name in stored

@@ -51,7 +51,12 @@ INSTANCE: Final = _Kind(prefix="parameters", noun="DBParameterGroup", arn="pg", 
 
 
 async def apply_group(context: RdsContext, cluster: Cluster, group: str) -> None:
-    """Give a cluster the settings of a group, and reset those that only other groups set."""
+    """Give a cluster the settings of a group, and reset those that only other groups set.
+
+    A secondary has its primary's settings. `apply_first_group` applies its group later.
+    """
+    if cluster.is_secondary:
+        return
     chosen = _find_or_default(context, CLUSTER, group).values
     families = {each.name for each in cluster.engine.families}
     groups = (each for each in context.records.every(Group) if each.family in families)
@@ -67,8 +72,14 @@ async def apply_first_group(context: RdsContext, cluster: Cluster) -> None:
     A restored cluster begins with its source's settings. Without a group of its own it has the
     default one, so it loses those that a group sets. From the archive they arrive with the volume,
     so the group is applied before that, for the first instance, and again afterwards.
+
+    A secondary gets its group, if it has one, each time that it becomes writable.
     """
-    if context.private(cluster.key).needs_group:
+    needs_group = context.private(cluster.key).needs_group
+    if cluster.is_secondary:
+        if needs_group != (CLUSTER_GROUP in cluster.options):
+            context.change_private(cluster.key, needs_group=not needs_group)
+    elif needs_group:
         if CLUSTER_GROUP in cluster.options or cluster.spec.HasField("origin"):
             group = cluster.options.get(CLUSTER_GROUP, cluster.family.default_group)
             await apply_group(context, cluster, group)
@@ -284,7 +295,7 @@ async def _change(
     context.records.put(replace(group, values=values, apply_methods=kept))
     changed: list[str] = []
     try:
-        for name in [each.spec.name for each in users]:
+        for name in [x.spec.name for x in users if isinstance(x, Cluster) and not x.is_secondary]:
             await context.control.of(name).change_settings(chosen, sorted(gone))
             changed.append(name)
     except BorealError:

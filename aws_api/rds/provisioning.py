@@ -7,7 +7,7 @@ password. The reconciler deletes a record whose entry did not come to exist.
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator, Mapping
+from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from typing import Any, Final
 
@@ -16,7 +16,7 @@ from aws_api.engines.interface import Engine, Family
 from aws_api.rds import describe, master_user, monitoring, options
 from aws_api.rds.context import Parameters, RdsContext, Result
 from aws_api.rds.parameter_groups import CLUSTER, apply_first_group, check_group, family_of_group
-from aws_api.rds.refusals import require_data_api, require_monitoring_role
+from aws_api.rds.refusals import require_data_api, require_monitoring_role, require_runtime
 from aws_api.rds.resources import (
     Cluster,
     Database,
@@ -33,6 +33,8 @@ from aws_api.wire.errors import AwsError
 from boreal.errors import BadUsage
 from boreal.names import FIRST
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, Origin
+
+Step = Callable[[Cluster], Awaitable[None]]
 
 _CLUSTER_EXISTS: Final = "DBClusterAlreadyExistsFault"
 _SNAPSHOT_EXISTS: Final = "DBClusterSnapshotAlreadyExistsFault"
@@ -188,10 +190,49 @@ def private_record(context: RdsContext, spec: ClusterSpec, **private: Any) -> It
         context.changed.set()
 
 
-async def create_cluster(
-    context: RdsContext, spec: ClusterSpec, password: str, *, managed: bool, needs_setup: bool
+async def create_empty(
+    context: RdsContext, parameters: Parameters, *, then: Step | None = None
 ) -> Result:
-    """Create a DB cluster, with a secret for its password if that is `managed`."""
+    """Create a DB cluster whose first instance makes its database."""
+    inventory = await context.inventory()
+    require_runtime(inventory)
+    engine = engines.named(parameters["Engine"])
+    handled = ("DBClusterIdentifier", "Engine", "Port", "DatabaseName", "Tags", "TagSpecifications")
+    given = options.accept(
+        parameters,
+        options.CLUSTER,
+        (*handled, "MasterUsername", *master_user.PARAMETERS, *monitoring.PARAMETERS),
+    )
+    given.setdefault("EngineVersion", default_version(context, engine, given))
+    spec = cluster_spec(
+        context,
+        inventory,
+        parameters,
+        given,
+        engine,
+        master_username=master_user.check_username(engine, parameters.get("MasterUsername", "")),
+        database=parameters.get("DatabaseName", ""),
+    )
+    spec.encrypted = given.get("StorageEncrypted", False)
+    password, managed = master_user.chosen_password(parameters)
+    return await create_cluster(
+        context, spec, password, managed=managed, needs_setup=True, then=then
+    )
+
+
+async def create_cluster(
+    context: RdsContext,
+    spec: ClusterSpec,
+    password: str,
+    *,
+    managed: bool,
+    needs_setup: bool,
+    then: Step | None = None,
+) -> Result:
+    """Create a DB cluster, with a secret for its password if that is `managed`.
+
+    If its parameter group or the step `then` is refused, it is deleted again.
+    """
     fields = fields_of(spec)
     with private_record(context, spec, needs_setup=needs_setup, needs_group=True):
         user = (fields["name"], fields["master_username"])
@@ -200,7 +241,10 @@ async def create_cluster(
         cluster = await context.cluster(fields["name"])
         try:
             await apply_first_group(context, cluster)
-        except BadUsage:
+            if then:
+                await then(cluster)
+                cluster = await context.cluster(fields["name"])
+        except (BadUsage, AwsError):
             await context.update(cluster, lambda spec: spec.ClearField("deletion_protection"))
             await context.control.catalog.delete(spec.name, uid=cluster.spec.uid)
             raise
@@ -214,7 +258,8 @@ async def create_snapshot(
     with private_record(context, spec, password=password, **private):
         await _create(context, spec)
     snapshot = (await context.inventory()).snapshot(fields_of(spec)["name"])
-    return {"DBClusterSnapshot": {**describe.snapshot(context, snapshot), "Status": "creating"}}
+    status = "copying" if snapshot.copied_from else "creating"
+    return {"DBClusterSnapshot": {**describe.snapshot(context, snapshot), "Status": status}}
 
 
 async def _create(context: RdsContext, spec: ClusterSpec) -> None:

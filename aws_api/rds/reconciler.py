@@ -20,7 +20,7 @@ from aws_api.rds.parameter_groups import apply_first_group
 from aws_api.rds.resources import Cluster, Inventory, fields_of, key_of, set_fields
 from aws_api.records import Backtrack, Private
 from aws_api.wire.errors import AwsError
-from boreal.errors import BorealError
+from boreal.errors import BadUsage, BorealError
 from boreal.names import FIRST
 from boreal.observability import logs
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec, ClusterState
@@ -92,18 +92,27 @@ async def _reconcile_cluster(context: RdsContext, cluster: Cluster) -> bool:
     await _forget_failed_deletion(context, cluster)
     if cluster.state.phase == ClusterState.CREATING:
         return True
-    await apply_first_group(context, cluster)
+    await _apply_group(context, cluster)
     if any(each.transition and not each.transition[1] for each in cluster.instances):
         cluster = await context.update(cluster, partial(_start_transitions, now=context.clock()))
     if cluster.spec.power == ClusterSpec.PAUSED and any(i.transition for i in cluster.instances):
         await context.update(cluster, _resume)
     if cluster.state.phase != ClusterState.AVAILABLE:
         return True
+    await master_user.follow_first_password(context, cluster)
     succeeded = await master_user.reconcile(context, cluster)
     await _resolve_backtracks(context, cluster)
-    if not master_user.is_pending(context, cluster):
+    if cluster.is_secondary or not master_user.is_pending(context, cluster):
         await _end_transitions(context, cluster)
     return succeeded
+
+
+async def _apply_group(context: RdsContext, cluster: Cluster) -> None:
+    try:
+        await apply_first_group(context, cluster)
+    except BadUsage as error:  # it would be refused again, and keep the instances from finishing
+        _log.error("cannot apply the parameter group", cluster=cluster.name, why=error.message)
+        context.change_private(cluster.key, needs_group=False)
 
 
 async def _forget_failed_deletion(context: RdsContext, cluster: Cluster) -> None:

@@ -5,11 +5,10 @@ from __future__ import annotations
 from typing import Final
 
 from aws_api.engines.interface import Engine
-from aws_api.iam.directory import Directory
 from aws_api.iam.identities import is_trusted_service
 from aws_api.rds import monitoring
 from aws_api.rds.context import RdsContext
-from aws_api.rds.resources import Database, Instance, Inventory
+from aws_api.rds.resources import Cluster, Database, Instance, Inventory
 from aws_api.wire.errors import AwsError
 
 _MONITORING: Final = "monitoring.rds.amazonaws.com"
@@ -49,14 +48,28 @@ def require_in_catalog(snapshot: Database, done: str) -> None:
 def require_monitoring_role(context: RdsContext, changes: monitoring.Options) -> None:
     """Raise AwsError if the options name a role that Enhanced Monitoring may not assume."""
     role = changes.get(monitoring.ROLE)
-    if role and not is_trusted_service(
-        Directory(context.records, context.clock), role, _MONITORING
-    ):
+    if role and not is_trusted_service(context.identities(), role, _MONITORING):
         raise AwsError(  # Terraform retries after AWS's first sentence
             "InvalidParameterValue",
             "IAM role ARN value is invalid or does not include the required permissions for: "
             f"ENHANCED_MONITORING. Create {role} with a trust policy for {_MONITORING}.",
         )
+
+
+def require_primary(cluster: Cluster, code: str, remedy: str) -> None:
+    """Raise AwsError of that code for a secondary. `remedy` continues with the primary's region."""
+    if cluster.is_secondary:
+        region = cluster.state.membership.primary_region or "the primary region"
+        raise AwsError(
+            code, f"{cluster.name} is a secondary, and has no writer. {remedy} {region}."
+        )
+
+
+def require_own_region(context: RdsContext, arn: str, code: str) -> None:
+    """Raise AwsError of that code for a linked region's ARN: this one may have the same name."""
+    if region := context.linked_region_of(arn):
+        message = f"{arn[:300]} is not in {context.region}. Call with --region {region}."
+        raise AwsError(code, message)
 
 
 def require_data_api(engine: Engine, code: str) -> None:

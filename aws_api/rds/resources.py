@@ -30,6 +30,7 @@ from boreal.rpc.generated.catalog_pb2 import (
     CustomEndpoint,
     InstanceSpec,
 )
+from boreal.rpc.generated.regions_pb2 import GlobalCluster
 from boreal.rpc.generated.replicator_pb2 import Backup, BackupListing
 
 AVAILABLE: Final = "available"
@@ -43,7 +44,7 @@ _FAILED_AFTER_S: Final = 600.0
 _ARCHIVING_S: Final = 600.0
 """How long a new snapshot waits for the archive at the most. Terraform waits twice as long."""
 
-Spec = ClusterSpec | InstanceSpec | CustomEndpoint
+Spec = ClusterSpec | InstanceSpec | CustomEndpoint | GlobalCluster
 
 
 def fields_of(spec: Spec) -> dict[str, Any]:
@@ -143,14 +144,25 @@ class Cluster(Database):
 
     @property
     def is_restoring(self) -> bool:
-        """Whether its volume is still being filled from the archive."""
-        return self.spec.origin.HasField("archive") and not self.state.volume_id
+        """Whether its volume is still being filled from the archive or from another region."""
+        origin = self.spec.origin
+        return (
+            bool(origin.HasField("archive") or origin.global_cluster) and not self.state.volume_id
+        )
+
+    @property
+    def is_secondary(self) -> bool:
+        """Whether it follows another region's cluster, and so has no writer."""
+        membership = self.state.membership
+        if membership.global_cluster:
+            return not membership.primary
+        return bool(self.spec.origin.global_cluster) and not self.state.volume_id
 
     @property
     def writer(self) -> str:
         """The catalog's name of the instance that takes writes, or will after a pause."""
         serves = self.state.phase in {ClusterState.AVAILABLE, ClusterState.PAUSED}
-        return self.state.writer if serves else ""
+        return self.state.writer if serves and not self.is_secondary else ""
 
     @property
     def takes_clients(self) -> bool:
@@ -167,6 +179,8 @@ class Snapshot(Database):
     cluster_resource_id: str
     cluster_created_at: float
     automated: bool
+    copied_from: str = ""
+    """The ARN of its source in another region."""
     awaits_archive: bool = False
     """Whether it would still be lost with the fleet, and is expected in the archive soon."""
 
@@ -180,6 +194,8 @@ class Snapshot(Database):
         """Its status in responses."""
         if self.spec.deleting:
             return DELETING
+        if self.spec.origin.source_region and not self.is_usable:
+            return "failed" if self.state.restore.failed else "copying"
         return AVAILABLE if self.is_usable and not self.awaits_archive else "creating"
 
 
@@ -266,6 +282,7 @@ class Inventory:
             origin = each.spec.origin
             uid = origin.archive.backup or origin.source_uid
             source = by_uid.get(uid) if uid else self.entries.get(origin.source)
+            source = None if origin.source_region else source
             if isinstance(each, Backup):
                 found = from_backup(each, now, source)
             else:

@@ -21,7 +21,10 @@ from aws_api.rds import (
     validation,
 )
 from aws_api.rds.context import Handler, RdsContext
+from aws_api.rds.global_database import calls as global_calls
+from aws_api.rds.global_database import role_changes
 from aws_api.rds.parameter_groups import CLUSTER, INSTANCE, ParameterGroups
+from aws_api.rds.refusals import require_own_region
 from aws_api.wire.errors import AwsError
 from boreal.errors import BorealError, NotNow, UnknownOutcome, Unreachable
 
@@ -63,7 +66,14 @@ HANDLERS: Final[Mapping[str, Handler]] = {
     "DescribeDBEngineVersions": offerings.versions,
     "DescribeOrderableDBInstanceOptions": offerings.orderable,
     "DescribePendingMaintenanceActions": offerings.maintenance,
-    "DescribeGlobalClusters": offerings.global_clusters,
+    "CreateGlobalCluster": global_calls.create,
+    "DescribeGlobalClusters": global_calls.describe_all,
+    "ModifyGlobalCluster": global_calls.modify,
+    "DeleteGlobalCluster": global_calls.delete,
+    "RemoveFromGlobalCluster": global_calls.remove_member,
+    "SwitchoverGlobalCluster": role_changes.switch_over,
+    "FailoverGlobalCluster": role_changes.fail_over,
+    "PromoteReadReplicaDBCluster": global_calls.promote_replica,
     "DescribeDBClusterEndpoints": endpoints.describe_all,
     "CreateDBClusterEndpoint": endpoints.create,
     "ModifyDBClusterEndpoint": endpoints.modify,
@@ -72,6 +82,16 @@ HANDLERS: Final[Mapping[str, Handler]] = {
     "DownloadDBLogFilePortion": db_log_files.download,
 }
 """With those of `events.calls`. Any other operation is refused."""
+
+_OF_ANY_REGION: Final[Mapping[str, str]] = {
+    "CreateGlobalCluster": "SourceDBClusterIdentifier",
+    "RemoveFromGlobalCluster": "DbClusterIdentifier",
+    "SwitchoverGlobalCluster": "TargetDbClusterIdentifier",
+    "FailoverGlobalCluster": "TargetDbClusterIdentifier",
+    "CreateDBCluster": "ReplicationSourceIdentifier",
+    "CopyDBClusterSnapshot": "SourceDBClusterSnapshotIdentifier",
+}
+"""By operation: the parameter that may be the ARN of a linked region's resource."""
 
 _MARKER_DIGITS: Final = 9
 
@@ -89,6 +109,10 @@ async def handle(
     if handler is None:
         raise AwsError("InvalidAction", f"Boreal has no {operation}.")
     validation.check_counts(operation, parameters, strict=context.strict())
+    for name, value in parameters.items():
+        is_arn = isinstance(value, str) and value.startswith("arn:aws:rds:")
+        if is_arn and name != _OF_ANY_REGION.get(operation):
+            require_own_region(context, value, "InvalidParameterValue")
     try:
         return _page(await handler(context, parameters), parameters)
     except (Unreachable, UnknownOutcome) as error:

@@ -8,8 +8,17 @@ from aws_api import names
 from aws_api.rds import backups, describe, master_user, options, provisioning
 from aws_api.rds.context import Parameters, RdsContext, Result
 from aws_api.rds.filters import matches
+from aws_api.rds.global_database import lookup
 from aws_api.rds.refusals import require_in_catalog
-from aws_api.rds.resources import AVAILABLE, STOPPED, Database, Inventory, Snapshot, set_options
+from aws_api.rds.resources import (
+    AVAILABLE,
+    STOPPED,
+    Database,
+    Inventory,
+    Snapshot,
+    set_fields,
+    set_options,
+)
 from aws_api.rds.tagging import given_tags
 from aws_api.wire.errors import AwsError
 
@@ -32,17 +41,39 @@ async def create(context: RdsContext, parameters: Parameters) -> Result:
 async def copy(context: RdsContext, parameters: Parameters) -> Result:
     """CopyDBClusterSnapshot. The copy outlives its source."""
     source_name, target_name = f"Source{_NAME}", f"Target{_NAME}"
-    options.accept(parameters, (), (source_name, target_name, "KmsKeyId", "CopyTags", "Tags"))
+    handled = (source_name, target_name, "KmsKeyId", "CopyTags", "Tags", *options.CROSS_REGION)
+    options.accept(parameters, (), handled)
     inventory = await context.inventory_with_archive()
-    source = usable(inventory, parameters[source_name])
+    region = _source_region(context, parameters, parameters[source_name])
+    of_source = await lookup.inventory_of(context, region) if region else inventory
+    source = usable(of_source, parameters[source_name])
     require_in_catalog(source, "copied")
     encrypted = encryption(context, source, parameters)
     name = names.new_identifier(target_name, parameters[target_name])
     tags = given_tags(parameters) or (dict(source.spec.tags) if parameters.get("CopyTags") else {})
     spec = provisioning.snapshot_spec(context, inventory, source, name, tags=tags)
     set_options(spec, encrypted)
-    password = master_user.password_at(context, inventory, source, context.clock())
+    if region:
+        spec.origin.source_region, spec.encrypted = region, source.spec.encrypted
+        set_fields(spec, copied_from=names.arn(region, "cluster-snapshot", source.name))
+    # A secret stays in its region.
+    password = (
+        "" if region else master_user.password_at(context, inventory, source, context.clock())
+    )
     return await provisioning.create_snapshot(context, spec, password)
+
+
+def _source_region(context: RdsContext, parameters: Parameters, given: str) -> str:
+    """The linked region that has a copy's source; empty for this one. Raises AwsError."""
+    region = context.linked_region_of(given)
+    is_signed_for = any(parameters.get(each) for each in options.CROSS_REGION)
+    if is_signed_for and not region and names.region_of(given) != context.region:
+        raise AwsError(
+            "InvalidParameterValue",
+            "Name the source by the ARN of a snapshot in a region that `boreal global link` has "
+            f"linked to {context.region}.",
+        )
+    return region
 
 
 def usable(inventory: Inventory, given: str, *, or_alias: bool = False) -> Snapshot:
@@ -107,7 +138,9 @@ def _filter_values(snapshot: Snapshot) -> dict[str, str]:
 async def delete(context: RdsContext, parameters: Parameters) -> Result:
     """DeleteDBClusterSnapshot."""
     inventory = await context.inventory_with_archive()
-    snapshot = usable(inventory, parameters[_NAME])
+    snapshot = inventory.snapshot(parameters[_NAME])
+    if not snapshot.spec.origin.source_region or snapshot.spec.deleting:  # a copy can be cancelled
+        usable(inventory, parameters[_NAME])
     if snapshot.automated:
         message = "An automated snapshot is deleted when its retention period is over."
         raise AwsError(_INVALID_STATE, message)

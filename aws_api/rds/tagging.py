@@ -2,19 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, MutableMapping
+from collections.abc import Callable, MutableMapping
 from dataclasses import replace
 from typing import Final
 
 from aws_api.rds.context import Parameters, RdsContext, Result
 from aws_api.rds.events.model import EventSubscription
+from aws_api.rds.global_database import lookup
 from aws_api.rds.refusals import require_in_catalog
 from aws_api.rds.resources import Database, Endpoint, Instance
 from aws_api.records import Group
 from aws_api.tags import added, listed
 from aws_api.wire.errors import AwsError
+from boreal.rpc.generated.regions_pb2 import GlobalCluster
 
 _Stored = Group | EventSubscription
+_Tagged = Database | Instance | Endpoint | GlobalCluster | _Stored
 _GROUPS: Final = {"subgrp": "subnet", "cluster-pg": "cluster-parameters", "pg": "parameters"}
 
 
@@ -24,7 +27,7 @@ def given_tags(parameters: Parameters) -> dict[str, str]:
     return added({}, [*parameters.get("Tags", ()), *more], "InvalidParameterValue")
 
 
-async def _find(context: RdsContext, arn: str) -> Database | Instance | Endpoint | _Stored:
+async def _find(context: RdsContext, arn: str) -> _Tagged:
     parts = arn.split(":", 6)
     if len(parts) < 7 or parts[2] != "rds":
         raise AwsError("InvalidParameterValue", f"Invalid resource name: {arn}")
@@ -38,6 +41,8 @@ async def _find(context: RdsContext, arn: str) -> Database | Instance | Endpoint
             return (await context.inventory()).endpoint(name)
         case "cluster-snapshot":
             return (await context.inventory_with_archive()).snapshot(name)
+        case "global-cluster":
+            return (await lookup.get(context, name)).record
         case "es":
             found: _Stored | None = context.records.get(EventSubscription, name)
         case _:
@@ -55,6 +60,8 @@ async def _change(
         tags = dict(found.tags)
         change(tags)
         context.records.put(replace(found, tags=tags))
+    elif isinstance(found, GlobalCluster):
+        await lookup.update(context, found, lambda record: change(record.tags))
     elif isinstance(found, Instance):
         await context.update_instance(found, lambda spec: change(spec.tags))
     elif isinstance(found, Endpoint):
@@ -85,5 +92,8 @@ async def remove(context: RdsContext, parameters: Parameters) -> Result:
 async def list_tags(context: RdsContext, parameters: Parameters) -> Result:
     """ListTagsForResource."""
     found = await _find(context, parameters["ResourceName"])
-    tags: Mapping[str, str] = found.tags if isinstance(found, _Stored) else found.spec.tags
-    return {"TagList": listed(tags)}
+    return {
+        "TagList": listed(
+            found.tags if isinstance(found, _Stored | GlobalCluster) else found.spec.tags
+        )
+    }

@@ -17,6 +17,7 @@ from typing import Any
 from aws_api.rds import master_user
 from aws_api.rds.context import RdsContext
 from aws_api.rds.describe import at
+from aws_api.rds.refusals import require_primary
 from aws_api.rds.resources import AVAILABLE, Cluster
 from aws_api.records import Secret
 from aws_api.secrets import schedule, store
@@ -93,6 +94,7 @@ class Rotation:
         owner = master_user.owner_of(self._context, self._context.watched, secret)
         return (
             owner is not None
+            and not owner.is_secondary
             and self._context.status(owner) == AVAILABLE
             and _is_enabled(secret)
             and _due_at(secret) <= self._context.clock()
@@ -103,6 +105,7 @@ class Rotation:
         owner = master_user.owner_of(context, await context.inventory(), secret)
         if owner is None:
             raise _not_rotated(f"DB cluster {secret.cluster} is deleted")
+        require_primary(owner, "InvalidRequestException", "Rotate after a switchover from")
         if owner.instances and context.private(owner.key).password:  # it would win later
             raise _not_rotated(f"the password of {owner.name} is still being set; try again")
         secret, version = self._with_pending(store.find(self._records, secret.name), owner, token)

@@ -28,6 +28,8 @@ It raises AwsError for errors meant for the client. Any other exception is a bug
 """
 UnsignedHandler = Callable[[Request], Awaitable[Response | None]]
 """Answers a request that has no signature, or returns None to have it refused."""
+Route = Callable[[Request, Caller], Awaitable[Response | None]]
+"""Has another region answer an authenticated request, or returns None to have it handled here."""
 
 _DISCARDED_BYTES = 64 * 1024 * 1024
 """An oversized body is drained up to this size: most clients read only after sending it all."""
@@ -62,6 +64,7 @@ def application(
     unsigned: UnsignedHandler | None = None,
     *,
     issued: IssuedSecrets | None = None,
+    route: Route | None = None,
 ) -> web.Application:
     """Serve `services`, keyed by name in the credential scope: rds, rds-data, monitoring.
 
@@ -69,7 +72,9 @@ def application(
     read. `clock` returns an aware datetime. Only correctly signed requests that the service model
     allows reach a handler. Run the application with `connections.Runner`.
     """
-    dispatcher = _Dispatcher(services, secret_of, clock, timeouts.body_s, unsigned, issued=issued)
+    dispatcher = _Dispatcher(
+        services, secret_of, clock, timeouts.body_s, unsigned, issued=issued, route=route
+    )
 
     @web.middleware
     async def handle_all(
@@ -111,6 +116,7 @@ class _Dispatcher:
         unsigned: UnsignedHandler | None,
         *,
         issued: IssuedSecrets | None,
+        route: Route | None,
     ) -> None:
         self._services = dict(services)
         self._secret_of = secret_of
@@ -118,6 +124,7 @@ class _Dispatcher:
         self._body_s = body_s
         self._unsigned = unsigned
         self._issued = issued
+        self._route = route
 
     async def answer(self, incoming: web.Request) -> web.Response:
         """Handle one request. Every failure becomes an error response."""
@@ -132,6 +139,8 @@ class _Dispatcher:
             caller = verify(request, self._secret, self._clock(), self._issued)
             caller = replace(caller, origin=f"{incoming.scheme}://{incoming.host}")
             target, handler = self._find(caller, request)
+            if self._route and (routed := await self._route(request, caller)):
+                return to_aiohttp(routed)
             call = parse(target, request)
             may_have_committed = target.name == _DATA_API
             result = await handler(call.operation, call.parameters, caller)

@@ -6,11 +6,13 @@ It first starts with `boreal aws-env`, and from then on with every `boreal up`.
 from __future__ import annotations
 
 import json
+import os
 import secrets
 import shlex
 import string
 import sys
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -20,11 +22,17 @@ from boreal.errors import BadUsage
 from boreal.files import write_atomic
 from boreal.local.cluster import ClusterConfig
 from boreal.local.ports import free_ports, is_free
+from boreal.local.process_record import look
+from boreal.local.regions import linked_fleets
 from boreal.names import HOST
+from boreal.regions import DEFAULT_REGION
 
 NAME: Final = "aws"
 """The name of the process and of its directory."""
-REGION: Final = "us-west-2"
+API_SOCKET: Final = "api.sock"
+"""Where the services of linked fleets pass requests on to it. It has none without links."""
+PORTS_SOCKET: Final = "ports.sock"
+"""Where they get its listening sockets."""
 _SERVICE: Final = "service.json"
 _STRICT: Final = "strict"
 KEYS: Final = "access-keys.json"
@@ -40,20 +48,21 @@ class AwsService:
     access_key: str
     secret_key: str
 
-    @property
-    def environment(self) -> dict[str, str]:
+    def environment(self, region: str) -> dict[str, str]:
         """The environment variables for AWS's command line and SDKs."""
-        return environment(f"http://{HOST}:{self.port}", self.access_key, self.secret_key)
+        return environment(f"http://{HOST}:{self.port}", self.access_key, self.secret_key, region)
 
 
-def environment(url: str, access_key: str, secret_key: str) -> dict[str, str]:
+def environment(
+    url: str, access_key: str, secret_key: str, region: str = DEFAULT_REGION
+) -> dict[str, str]:
     """The environment variables for AWS's command line and SDKs."""
     return {
         "AWS_ENDPOINT_URL": url,
         "AWS_ACCESS_KEY_ID": access_key,
         "AWS_SECRET_ACCESS_KEY": secret_key,
-        "AWS_REGION": REGION,
-        "AWS_DEFAULT_REGION": REGION,
+        "AWS_REGION": region,
+        "AWS_DEFAULT_REGION": region,
     }
 
 
@@ -109,15 +118,55 @@ def find(fleet: Path) -> AwsService | None:
     return AwsService(port=int(port), access_key=access_key, secret_key=secret_key)
 
 
+def port_of(fleet: Path) -> int | None:
+    """The port of the fleet's AWS API; None if it has none, or its file is invalid."""
+    try:
+        return int(json.loads((fleet / NAME / _SERVICE).read_text())["port"])
+    except (OSError, ValueError, KeyError, TypeError):
+        return None
+
+
+def linked(fleet: Path) -> dict[str, ClusterConfig]:
+    """The other fleets that share its AWS API, by region: those that links on this machine lead to.
+
+    Also by way of a third fleet, so that a request gets the same answer whichever service takes it.
+    """
+    found: dict[str, ClusterConfig] = {}
+    pending, own = [fleet], fleet.resolve()
+    while pending:
+        for region, each in linked_fleets(pending.pop(0)).items():
+            if region not in found and each.fleet.resolve() != own:
+                found[region] = each
+                pending.append(each.fleet)
+    return found
+
+
+@contextmanager
+def socket_path(fleet: Path, name: str) -> Iterator[str]:
+    """A path of one of its Unix sockets, whose own path may exceed the limit of 107 bytes."""
+    directory = os.open(fleet / NAME, os.O_PATH)
+    try:
+        yield f"/proc/self/fd/{directory}/{name}"
+    finally:
+        os.close(directory)
+
+
+def _peer_runs(fleet: Path) -> bool:
+    """Whether the service of a linked fleet runs, and so keeps this one's port open."""
+    return any(look(each.fleet, NAME).alive for each in linked(fleet).values())
+
+
 def configure(config: ClusterConfig, *, runs: bool) -> AwsService:
     """Create its keys if necessary, and give it a free port unless it `runs`."""
     found = find(config.fleet)
-    if found is not None and (runs or is_free(found.port)):
+    if found is not None and (runs or is_free(found.port) or _peer_runs(config.fleet)):
         return found
     directory = config.fleet / NAME
     directory.mkdir(mode=0o700, exist_ok=True)
     if found is None:
         make_keys(keys_file(config.fleet))
+        if any(is_strict(each.fleet) for each in linked(config.fleet).values()):
+            set_strict(config.fleet, strict=True)
     (port,) = free_ports(1)
     write_atomic(directory / _SERVICE, json.dumps({"port": port}) + "\n")
     made = find(config.fleet)
@@ -133,5 +182,5 @@ def command_line(config: ClusterConfig, service: AwsService) -> tuple[str, ...]:
         f"--data-dir={config.fleet}",
         f"--host={HOST}",
         f"--port={service.port}",
-        f"--region={REGION}",
+        f"--region={config.region}",
     )

@@ -10,6 +10,7 @@ import click
 from boreal.errors import BadUsage
 from boreal.files import write_atomic
 from boreal.local import aws, cluster
+from boreal.regions import DEFAULT_REGION, check_region
 from boreal_cli.common import data_dir_option
 
 _STRICT = (
@@ -30,7 +31,8 @@ _LENIENT = "Strict mode is off: the Data API is on unless disabled, and coerces 
 def aws_env(data_dir: Path, strict: bool | None) -> None:
     """Print what has AWS's command line and SDKs talk to this cluster: eval "$(boreal aws-env)".
 
-    The first call starts the service; from then on `boreal up` does.
+    The first call starts the service; from then on `boreal up` does. The same variables serve the
+    linked fleets on this machine: choose one with AWS's --region.
     """
     from boreal.local.command_lines import control_plane_runs
     from boreal_cli.aws import serve
@@ -40,12 +42,14 @@ def aws_env(data_dir: Path, strict: bool | None) -> None:
         raise BadUsage(f"the cluster in {data_dir} is down; `boreal up` starts it")
     service = serve(config)
     if strict is not None:
-        aws.set_strict(config.fleet, strict=strict)
+        for each in (config, *aws.linked(config.fleet).values()):
+            if aws.port_of(each.fleet):
+                aws.set_strict(each.fleet, strict=strict)
     is_strict = aws.is_strict(config.fleet)
     # Only for people: scripts often evaluate both streams.
     if (is_strict or strict is not None) and sys.stderr.isatty():
         click.echo(_STRICT if is_strict else _LENIENT, err=True)
-    click.echo(aws.exports(service.environment), nl=False)
+    click.echo(aws.exports(service.environment(config.region)), nl=False)
 
 
 @click.command("aws-keys")
@@ -57,7 +61,8 @@ def aws_env(data_dir: Path, strict: bool | None) -> None:
     type=click.Path(path_type=Path, exists=True, dir_okay=False),
     help="The ca.crt of the cluster's certificates.",
 )
-def aws_keys(directory: Path, url: str, authority: Path) -> None:
+@click.option("--region", default=DEFAULT_REGION, show_default=True, help="The cluster's.")
+def aws_keys(directory: Path, url: str, authority: Path, region: str) -> None:
     """Make a key pair for AWS's tools and a cluster that runs elsewhere.
 
     DIRECTORY/access-keys.json is for that cluster's processes, and stays if it is there. A shell
@@ -66,6 +71,6 @@ def aws_keys(directory: Path, url: str, authority: Path) -> None:
     keys = directory / aws.KEYS
     if not keys.exists():
         aws.make_keys(keys)
-    variables = aws.environment(url, *aws.first_key(keys))
+    variables = aws.environment(url, *aws.first_key(keys), check_region(region))
     variables["AWS_CA_BUNDLE"] = str(authority.absolute())
     write_atomic(directory / "aws.env", aws.exports(variables))

@@ -33,17 +33,20 @@ class Account:
             "SecretAccessKey": self.variables["AWS_SECRET_ACCESS_KEY"],
         }
 
-    def client(self, service: str, key: dict[str, Any] | None = None) -> Any:
-        """Of boto3. `key` is as IAM or STS return it; the default is the root key."""
+    def client(self, service: str, key: dict[str, Any] | None = None, **options: Any) -> Any:
+        """Of boto3. `key` is as IAM or STS return it; the default is the root key.
+
+        `options` are boto3's, such as `region_name`.
+        """
         key = key or self.root_key
         return boto3.client(
             service,
             endpoint_url=self.variables["AWS_ENDPOINT_URL"],
-            region_name=self.variables["AWS_REGION"],
             aws_access_key_id=key["AccessKeyId"],
             aws_secret_access_key=key["SecretAccessKey"],
             aws_session_token=key.get("SessionToken"),
             verify=self.variables.get("AWS_CA_BUNDLE"),
+            **{"region_name": self.variables["AWS_REGION"], **options},
         )
 
     def aws(self, command: str) -> Any:

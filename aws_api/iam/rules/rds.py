@@ -13,6 +13,7 @@ from aws_api.iam.rules.call import Call, Permission, Rule, anywhere
 from aws_api.rds.resources import Cluster, Inventory
 from aws_api.wire.errors import AwsError
 
+_GLOBAL: Final = "global-cluster"
 KINDS: Final[Mapping[str, str]] = {
     "DBClusterIdentifier": "cluster",
     "NewDBClusterIdentifier": "cluster",
@@ -36,13 +37,17 @@ KINDS: Final[Mapping[str, str]] = {
     "TargetDBParameterGroupIdentifier": "pg",
     "DBSubnetGroupName": "subgrp",
     "SubscriptionName": "es",
+    "ReplicationSourceIdentifier": "cluster",
+    "GlobalClusterIdentifier": _GLOBAL,
+    "NewGlobalClusterIdentifier": _GLOBAL,
 }
 """By parameter: the kind of resource that it names, whichever kind an ARN in it claims."""
 
 
 def _arn(call: Call, kind: str, given: str) -> str:
     """Handlers lower an identifier's case and take it from an ARN, some of them twice."""
-    return call.context.arn(kind, names.plain(names.plain(given)))
+    region = call.context.linked_region_of(given) or call.context.region
+    return names.arn("" if kind == _GLOBAL else region, kind, names.plain(names.plain(given)))
 
 
 def _named(call: Call) -> Iterator[Permission]:
@@ -63,7 +68,7 @@ def _creating(parameter: str, call: Call) -> Iterator[Permission]:
 def _listing(parameter: str, call: Call) -> Iterator[Permission]:
     """Without its identifier a call lists all of a kind. Filters can add to an identifier."""
     if not call.parameters.get(parameter) or call.parameters.get("Filters"):
-        yield call.on(call.arn(KINDS[parameter], "*"))
+        yield call.on(_arn(call, KINDS[parameter], "*"))
     yield from _named(call)
 
 
@@ -73,6 +78,18 @@ def _tagging(call: Call) -> Iterator[Permission]:
             yield call.on(_arn(call, kind, name))
         case _:
             raise AwsError("InvalidParameterValue", "ResourceName is not an ARN of RDS.")
+
+
+def _on_member(parameter: str, call: Call) -> Iterator[Permission]:
+    """An identifier may name the member in any region, so it needs the right in all of them."""
+    yield from _named(call)
+    given = call.parameters[parameter]
+    for region in [names.region_of(given)] if names.region_of(given) else _regions(call):
+        yield call.on(names.arn(region, "cluster", names.plain(given)))
+
+
+def _regions(call: Call) -> list[str]:
+    return [call.context.region, *call.context.linked_regions()]
 
 
 def _delete_cluster(call: Call) -> Iterator[Permission]:
@@ -150,6 +167,7 @@ RULES: Final[Mapping[str, Rule]] = {
             *("ModifyDBClusterEndpoint", "DeleteDBClusterEndpoint"),
             *("ModifyEventSubscription", "DeleteEventSubscription"),
             *("AddSourceIdentifierToSubscription", "RemoveSourceIdentifierFromSubscription"),
+            *("ModifyGlobalCluster", "DeleteGlobalCluster", "PromoteReadReplicaDBCluster"),
         ),
         _named,
     ),
@@ -162,6 +180,11 @@ RULES: Final[Mapping[str, Rule]] = {
     "CreateDBSubnetGroup": partial(_creating, "DBSubnetGroupName"),
     "CreateDBClusterEndpoint": partial(_creating, "DBClusterEndpointIdentifier"),
     "CreateEventSubscription": partial(_creating, "SubscriptionName"),
+    "CreateGlobalCluster": partial(_creating, "GlobalClusterIdentifier"),
+    "DescribeGlobalClusters": partial(_listing, "GlobalClusterIdentifier"),
+    "RemoveFromGlobalCluster": partial(_on_member, "DbClusterIdentifier"),
+    "SwitchoverGlobalCluster": partial(_on_member, "TargetDbClusterIdentifier"),
+    "FailoverGlobalCluster": partial(_on_member, "TargetDbClusterIdentifier"),
     "DescribeDBClusters": partial(_listing, "DBClusterIdentifier"),
     "DescribeDBClusterAutomatedBackups": partial(_listing, "DBClusterIdentifier"),
     "DescribeDBClusterEndpoints": partial(_listing, "DBClusterEndpointIdentifier"),
@@ -179,8 +202,7 @@ RULES: Final[Mapping[str, Rule]] = {
     **dict.fromkeys(
         (
             *("DescribeDBEngineVersions", "DescribeOrderableDBInstanceOptions", "DescribeEvents"),
-            *("DescribePendingMaintenanceActions", "DescribeGlobalClusters"),
-            "DescribeEventCategories",
+            *("DescribePendingMaintenanceActions", "DescribeEventCategories"),
         ),
         anywhere,
     ),

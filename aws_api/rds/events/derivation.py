@@ -100,12 +100,19 @@ _LOGGED_CODES: Final = {
     Logged.FAILOVER_COMPLETED: 71,
     Logged.FAILOVER_FAILED: 69,
     Logged.RESTORE_FAILED: 83,
+    Logged.GLOBAL_SWITCHOVER_STARTED: 181,
+    Logged.GLOBAL_SWITCHOVER_COMPLETED: 185,
+    Logged.GLOBAL_SWITCHOVER_FAILED: 187,
+    Logged.GLOBAL_FAILOVER_COMPLETED: 238,
+    Logged.GLOBAL_RESEEDING: 240,
 }
 """The entries of the log for which AWS has an event."""
 _LOGGED_CATEGORIES: Final = {
     **dict.fromkeys(("BACKUP_FAILING", "BACKUP_GAP", "RESTORE_FAILED"), "failure"),
     **dict.fromkeys(("VOLUME", "RESTORE"), "creation"),
     "FAILOVER": "failover",
+    "GLOBAL": "global-failover",
+    **dict.fromkeys(("GLOBAL_JOINED", "GLOBAL_DETACHED", "GLOBAL_FOLLOWING"), "notification"),
     "BACKTRACK": "backtrack",
     "PROMOTED": "migration",
 }

@@ -34,13 +34,14 @@ class FakeCatalog:
         self.entries = {}
         self.runtime = "local"
         self.down = False
+        self.links = []
         self.add(ClusterSpec(name=FIRST))
 
     def add(self, spec):
         if spec.name in self.entries:
             raise BadUsage(f"there is a cluster {spec.name} already")
         state = ClusterState(phase=ClusterState.AVAILABLE, volume_id=uuid.uuid4().hex)
-        if spec.origin.HasField("archive"):
+        if spec.origin.HasField("archive") or spec.origin.source_region:
             state = ClusterState(phase=ClusterState.CREATING, restore={})
         entry = self.entries[spec.name] = CatalogEntry(spec=spec, state=state)
         entry.spec.uid, entry.spec.generation = uuid.uuid4().hex, 1
@@ -50,7 +51,7 @@ class FakeCatalog:
     async def listing(self):
         if self.down:
             raise Unreachable("control does not answer")
-        return CatalogListing(entries=self.entries.values(), runtime=self.runtime)
+        return CatalogListing(entries=self.entries.values(), runtime=self.runtime, linked_regions=self.links)
 
     async def get(self, name):
         return deepcopy(self.entries[name])
@@ -142,7 +143,8 @@ class FakeControl:
 class FakeRds:
     """Call it like a boto3 client's `_make_api_call`. The reconciler runs after each call."""
 
-    def __init__(self, directory):
+    def __init__(self, directory, region="us-west-2"):
+        self.region = region
         self.now = 1_000_000.0
         self.directory = directory
         self.control = FakeControl(lambda: self.now)
@@ -156,7 +158,7 @@ class FakeRds:
             records=self.records,
             control=self.control,
             deployment=Deployment(password="", parameters=parameters),
-            region="us-west-2",
+            region=self.region,
             clock=lambda: self.now,
         )
 

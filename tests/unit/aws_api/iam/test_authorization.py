@@ -80,11 +80,12 @@ def test_each_rds_parameter_that_names_a_resource_is_known():
         unknown |= {each for each in members if re.search("(Identifier|GroupName|Arn)$", each)}
     assert unknown - rds_rules.KINDS.keys() == {
         "MonitoringRoleArn",  # iam:PassRole
+        *("DbClusterIdentifier", "TargetDbClusterIdentifier"),  # members in any region
         # These select among what the call may see anyway, or name no resource of RDS.
         *("BacktrackIdentifier", "ResourceIdentifier", "SourceIdentifier", "SnsTopicArn"),
         "CACertificateIdentifier",
         # These are refused.
-        *("OptionGroupName", "GlobalClusterIdentifier", "ReplicationSourceIdentifier"),
+        "OptionGroupName",
         *("TdeCredentialArn", "DomainAuthSecretArn", "AwsBackupRecoveryPointArn"),
         "DBCapacityReservationIdentifier",
     }

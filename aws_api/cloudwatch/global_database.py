@@ -1,0 +1,93 @@
+"""The metrics of a global cluster's secondary, from what its control plane knows of it."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import Final, NoReturn
+
+from aws_api.cloudwatch.collector import PERIOD_S
+from aws_api.cloudwatch.model import RDS, Rollup, Sample, StatisticSet
+from aws_api.cloudwatch.store import MetricStore
+from aws_api.rds.context import RdsContext
+from aws_api.rds.resources import Cluster
+from boreal.errors import BorealError
+from boreal.rpc.generated.regions_pb2 import MemberState
+
+_WRITE_IO_BYTES: Final = 4096
+_STALE_S: Final = 3 * PERIOD_S
+
+
+async def collect(context: RdsContext, store: MetricStore) -> NoReturn:
+    """Store a sample of each secondary in every period. Without one, nothing is asked."""
+    before: dict[str, MemberState] = {}
+    while True:
+        seen = context.watched
+        secondaries = [x for x in seen.clusters.values() if x.is_secondary] if seen else []
+        if not secondaries:
+            before = {}
+            await context.wait_for_listing(after=seen)
+            continue
+        with suppress(BorealError):  # a period without a measurement has no data point
+            before = await _collect_once(context, store, secondaries, before)
+        await asyncio.sleep(PERIOD_S - (context.clock() - PERIOD_S / 2) % PERIOD_S)
+
+
+async def _collect_once(
+    context: RdsContext,
+    store: MetricStore,
+    secondaries: list[Cluster],
+    before: dict[str, MemberState],
+) -> dict[str, MemberState]:
+    listing = await context.control.regions.listing(local=True)
+    states = {
+        each.record.uid: member
+        for each in listing.clusters
+        for member in each.members
+        if member.region == listing.region
+    }
+    found: list[Sample] = []
+    for cluster in secondaries:
+        if (uid := cluster.state.membership.global_uid) in states:
+            found += samples(cluster, before.get(uid), states[uid], context.clock())
+    await store.put(found)
+    return states
+
+
+def samples(
+    cluster: Cluster, before: MemberState | None, now: MemberState, time_s: float
+) -> Iterator[Sample]:
+    """The samples of one period. A replicator that is down reports no lag, rather than its last."""
+    own = ("DBClusterIdentifier", cluster.name)
+    source = ("SourceRegion", cluster.state.membership.primary_region)
+
+    def sample(name: str, unit: str, value: float, rollup: Rollup = Rollup.MEAN) -> Sample:
+        return Sample(
+            namespace=RDS,
+            name=f"AuroraGlobalDB{name}",
+            dimension_sets=((own,), (own, source)),
+            unit=unit,
+            time_s=time_s,
+            values=StatisticSet.of(value),
+            rollup=rollup,
+        )
+
+    if time_s - now.reported_unix_us / 1e6 > _STALE_S:
+        return
+    if now.stage == MemberState.FOLLOWING:
+        visible_us = now.lag_us + max(
+            (x.replay_lag_us for x in now.instances if x.serving), default=0
+        )
+        yield sample("ReplicationLag", "Milliseconds", visible_us / 1000)
+        yield sample("RPOLag", "Milliseconds", now.lag_us / 1000)
+        yield sample("ProgressLag", "Milliseconds", now.lag_us / 1000)
+    if before:
+        # The counters begin again when the replicator restarts.
+        restarted = now.transferred_bytes < before.transferred_bytes
+        restarted |= now.received_bytes < before.received_bytes
+        base = MemberState() if restarted else before
+        size_bytes = now.transferred_bytes - base.transferred_bytes
+        ios = -(-(now.received_bytes - base.received_bytes) // _WRITE_IO_BYTES)
+        yield sample("DataTransferBytes", "Bytes", size_bytes, Rollup.TOTAL)
+        yield sample("ReplicatedWriteIO", "Count", ios, Rollup.TOTAL)

@@ -1,0 +1,1 @@
+"""Global clusters and cross-region read replicas. All their state is the control plane's."""

@@ -1,0 +1,215 @@
+"""Handlers that create, describe, modify and delete global clusters, and remove their members."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Final
+
+from aws_api import engines, names
+from aws_api.rds import describe, options
+from aws_api.rds.context import Parameters, RdsContext, Result
+from aws_api.rds.global_database import lookup, model
+from aws_api.rds.resources import AVAILABLE, Cluster, set_options
+from aws_api.rds.tagging import given_tags
+from aws_api.wire.errors import AwsError
+from boreal.errors import BorealError
+from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterState
+from boreal.rpc.generated.regions_pb2 import GlobalCluster, Member
+
+NAME: Final = "GlobalClusterIdentifier"
+_SOURCE: Final = "SourceDBClusterIdentifier"
+_OF_THE_SOURCE: Final = ("Engine", "EngineVersion", "DatabaseName", "StorageEncrypted")
+
+
+async def create(context: RdsContext, parameters: Parameters) -> Result:
+    """CreateGlobalCluster."""
+    record = GlobalCluster(
+        name=await _free_name(context, NAME, parameters[NAME]),
+        deletion_protection=parameters.get("DeletionProtection", False),
+        tags=given_tags(parameters),
+    )
+    set_options(record, {model.LIFECYCLE: parameters.get(model.LIFECYCLE)})
+    if given := parameters.get(_SOURCE):
+        region = names.region_of(given) or context.region
+        source = (await lookup.inventory_of(context, region)).cluster(given)
+        _check_source(source, parameters)
+        with_primary(record, region, source)
+    else:
+        await lookup.inventory_of(context, context.region)
+        _without_members(record, parameters)
+    with lookup.refusals("InvalidDBClusterStateFault"):
+        state = await context.control.regions.create(record)
+    return {"GlobalCluster": await lookup.described(context, state)}
+
+
+def with_primary(record: GlobalCluster, region: str, primary: Cluster) -> None:
+    """Give a new record its first member, in place. Raises AwsError if that cannot be one."""
+    if primary.status != AVAILABLE:
+        message = f"DB cluster {primary.name} is {primary.status}, and has to be available."
+        raise AwsError("InvalidDBClusterStateFault", message)
+    record.members.append(Member(region=region, cluster=primary.spec.name))
+    record.engine, record.encrypted = primary.engine.catalog_name, primary.spec.encrypted
+    set_options(record, model.options_from(primary))
+    model.note_identifier(record, primary.name, primary.spec.name)
+
+
+def _check_source(source: Cluster, parameters: Parameters) -> None:
+    """Terraform repeats some of the source's values, so only other ones are refused."""
+    own = {"Engine": source.engine.name, **model.options_from(source)}
+    for name in _OF_THE_SOURCE:
+        if parameters.get(name, own[name]) != own[name]:
+            raise AwsError(
+                "InvalidParameterCombination",
+                f"When creating global cluster from existing db cluster, value for {name} should "
+                "not be specified since it will be inherited from source cluster.",
+            )
+
+
+def _without_members(record: GlobalCluster, parameters: Parameters) -> None:
+    if "Engine" not in parameters:
+        raise AwsError(
+            "InvalidParameterValue",
+            "When creating standalone global cluster, value for engineName should be specified.",
+        )
+    engine = engines.named(parameters["Engine"])
+    version = parameters.get("EngineVersion", engine.default_version)
+    engine.family_of(version)
+    if database := parameters.get("DatabaseName"):
+        engine.check_database(database)
+    record.engine = engine.catalog_name
+    record.encrypted = parameters.get("StorageEncrypted", False)
+    set_options(record, {"EngineVersion": version, "DatabaseName": database})
+
+
+async def _free_name(context: RdsContext, parameter: str, given: str) -> str:
+    name = names.new_identifier(parameter, given)
+    if await lookup.find(context, name):
+        raise AwsError("GlobalClusterAlreadyExistsFault", f"Global cluster {name} already exists")
+    return name
+
+
+async def describe_all(context: RdsContext, parameters: Parameters) -> Result:
+    """DescribeGlobalClusters."""
+    if NAME in parameters:
+        found = [await lookup.get(context, parameters[NAME])]
+    else:
+        listed = (await context.control.regions.listing()).clusters
+        found = [each for each in listed if not each.record.read_replicas]
+    for asked in parameters.get("Filters", ()):
+        if asked["Name"] != "region":
+            raise AwsError("InvalidParameterValue", f"Unrecognized filter name: {asked['Name']}")
+        found = [x for x in found if any(m.region in asked["Values"] for m in x.record.members)]
+    return {"GlobalClusters": [await lookup.described(context, each) for each in found]}
+
+
+async def modify(context: RdsContext, parameters: Parameters) -> Result:
+    """ModifyGlobalCluster."""
+    state = await lookup.get(context, parameters[NAME])
+    version = model.describe(state, None)["EngineVersion"]
+    if state.record.members and parameters.get("EngineVersion", version) != version:
+        raise AwsError(  # after AWS's first words, Terraform modifies the members
+            "InvalidParameterValue",
+            "ModifyGlobalCluster doesn't support minor version upgrades, and with Boreal no major "
+            "ones. Give each member the version with ModifyDBCluster.",
+        )
+    if "EngineVersion" in parameters:
+        engines.in_catalog(state.record.engine).family_of(parameters["EngineVersion"])
+    name = parameters.get(f"New{NAME}", state.record.name)
+    if name.lower() != state.record.name:
+        await _free_name(context, f"New{NAME}", name)
+
+    def change(record: GlobalCluster) -> None:
+        record.name = name.lower()
+        record.deletion_protection = parameters.get(
+            "DeletionProtection", record.deletion_protection
+        )
+        if "EngineVersion" in parameters:
+            set_options(record, {"EngineVersion": parameters["EngineVersion"]})
+
+    with lookup.refusals():
+        state.record.CopyFrom(await lookup.update(context, state.record, change))
+    return {"GlobalCluster": await lookup.described(context, state)}
+
+
+async def delete(context: RdsContext, parameters: Parameters) -> Result:
+    """DeleteGlobalCluster."""
+    state = await lookup.get(context, parameters[NAME])
+    record = state.record
+    if record.deletion_protection:
+        raise AwsError(
+            "InvalidParameterCombination",
+            "Cannot delete protected Global Cluster, please disable deletion protection and try "
+            "again.",
+        )
+    if record.members:
+        raise AwsError(
+            model.INVALID_STATE,
+            f"Global Cluster {names.global_arn(record.name)} is not empty. Remove its members "
+            "with RemoveFromGlobalCluster.",
+        )
+    with lookup.refusals():
+        await context.control.regions.delete(record.name)
+    return {"GlobalCluster": {**model.describe(state, None), "Status": "deleting"}}
+
+
+async def remove_member(context: RdsContext, parameters: Parameters) -> Result:
+    """RemoveFromGlobalCluster."""
+    record = (await lookup.get(context, parameters[NAME])).record
+    given = parameters["DbClusterIdentifier"]
+    member = only_member(record, given, model.members_named(record, given))
+    if member.region == record.primary and len(record.members) > 1:
+        raise AwsError(
+            "InvalidParameterValue",
+            "Can't remove writer cluster when there are other clusters. Remove the secondaries "
+            "first, or switch over.",
+        )
+    with lookup.refusals():
+        state = await context.control.regions.detach(record.name, member.region)
+    if member.region == context.region != record.primary:
+        _show_promotion(context, await context.cluster(model.identifier_of(record, member)))
+    return {"GlobalCluster": await lookup.described(context, state)}
+
+
+def only_member(record: GlobalCluster, given: str, found: list[Member]) -> Member:
+    """The one member that was `found` for a parameter. Raises AwsError."""
+    if len(found) == 1:
+        return found[0]
+    arns = ", ".join(str(model.arn_of(record, each.region)) for each in record.members) or "none"
+    why = "names several clusters" if found else "is not found"  # Terraform matches the latter
+    raise AwsError(
+        "InvalidParameterValue",
+        f"{given[:300]} {why} in global cluster {record.name}. Its members: {arns}.",
+    )
+
+
+async def promote_replica(context: RdsContext, parameters: Parameters) -> Result:
+    """PromoteReadReplicaDBCluster."""
+    options.accept(parameters, (), ("DBClusterIdentifier",))
+    cluster = await context.cluster(parameters["DBClusterIdentifier"])
+    membership = cluster.state.membership
+    if not (cluster.is_secondary and membership.read_replicas):
+        remedy = " Use RemoveFromGlobalCluster." if cluster.is_secondary else ""
+        message = f"DB cluster {cluster.name} is not a read replica.{remedy}"
+        raise AwsError("InvalidDBClusterStateFault", message)
+    context.check_status(cluster, AVAILABLE)
+    with lookup.refusals("InvalidDBClusterStateFault"):
+        await context.control.regions.detach(membership.global_cluster, context.region)
+    _show_promotion(context, cluster)
+    return {"DBCluster": await describe.cluster(context, await context.cluster(cluster.name))}
+
+
+def _show_promotion(context: RdsContext, cluster: Cluster) -> None:
+    """The cluster is `promoting` until its writer serves."""
+
+    def is_promoted(entry: CatalogEntry) -> bool:
+        state = entry.state
+        has_writer = any(each.serving and each.name == state.writer for each in state.instances)
+        is_idle = not state.instances or state.phase == ClusterState.DELETING
+        return not state.HasField("membership") and (has_writer or is_idle)
+
+    async def wait() -> None:
+        with suppress(BorealError):  # the control plane keeps trying
+            await context.control.catalog.wait(cluster.spec, is_promoted, "the promotion")
+
+    if cluster.instances and cluster.key not in context.operations:
+        context.start_operation(cluster.key, "promoting", wait())

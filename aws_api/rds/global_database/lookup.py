@@ -1,0 +1,101 @@
+"""Reads and changes what the control planes keep: global clusters, and other regions' catalogs."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from copy import deepcopy
+from typing import Any, Final
+
+from aws_api import names
+from aws_api.rds.context import RdsContext
+from aws_api.rds.global_database import model
+from aws_api.rds.resources import Cluster, Inventory
+from aws_api.wire.errors import AwsError
+from boreal.errors import BadUsage, BorealError, NotNow
+from boreal.rpc.generated.regions_pb2 import GlobalCluster, GlobalClusterState
+
+_UPDATE_ATTEMPTS: Final = 5
+
+
+@contextmanager
+def refusals(code: str = model.INVALID_STATE) -> Iterator[None]:
+    """Give the control plane's refusals this code of AWS."""
+    try:
+        yield
+    except (BadUsage, NotNow) as error:
+        raise AwsError(code, error.message) from error
+
+
+async def find(context: RdsContext, name: str) -> GlobalClusterState | None:
+    """This region's copy comes first: a region that is lost must not delay a failover."""
+    regions = context.control.regions
+    return await regions.find(name, local=True) or await regions.find(name)
+
+
+async def get(context: RdsContext, given: str) -> GlobalClusterState:
+    """Find a global cluster by identifier or ARN. Raises AwsError."""
+    state = await find(context, name) if (name := names.plain(given)) else None
+    if state is None or state.record.read_replicas:
+        raise model.not_found(name)
+    return state
+
+
+async def update(
+    context: RdsContext, record: GlobalCluster, change: Callable[[GlobalCluster], object]
+) -> GlobalCluster:
+    """Store the record as `change` modifies it in place, again if another client was faster."""
+    for _ in range(_UPDATE_ATTEMPTS):
+        changed = deepcopy(record)
+        change(changed)
+        if changed == record:
+            return record
+        try:
+            return (await context.control.regions.modify(changed)).record
+        except NotNow as error:
+            now = await context.control.regions.find(record.name)
+            if now is None or now.record.uid != record.uid or now.record == record:
+                raise AwsError(model.INVALID_STATE, error.message) from error
+            record = now.record
+    raise AwsError(model.INVALID_STATE, f"Other clients keep changing {record.name}. Try again.")
+
+
+async def described(context: RdsContext, state: GlobalClusterState) -> dict[str, Any]:
+    """A GlobalCluster."""
+    members = (await context.inventory()).clusters.values()
+    local = (each for each in members if each.state.membership.global_uid == state.record.uid)
+    return model.describe(state, next(local, None))
+
+
+async def member_fields(context: RdsContext, cluster: Cluster) -> dict[str, Any]:
+    """What DescribeDBClusters shows of a cluster's membership."""
+    membership = cluster.state.membership
+    if not membership.global_cluster:
+        return {}
+    shown: dict[str, Any] = {}
+    if not membership.read_replicas:
+        shown["GlobalClusterIdentifier"] = membership.global_cluster
+        shown["GlobalWriteForwardingRequested"] = False
+    with suppress(BorealError):  # it is described without its control plane, too
+        if state := await context.control.regions.find(membership.global_cluster, local=True):
+            shown |= model.replication_fields(state.record, context.region)
+    return shown
+
+
+async def inventory_of(context: RdsContext, region: str) -> Inventory:
+    """The resources of this region or of a linked one. Raises AwsError."""
+    own = await context.inventory()
+    if own.listing.region not in {"", context.region}:
+        raise AwsError(
+            "InvalidParameterCombination",
+            f"The control plane's region is {own.listing.region}, and this service's is "
+            f"{context.region}. Give both the same --region.",
+        )
+    if region == context.region:
+        return own
+    if region not in own.listing.linked_regions:
+        raise AwsError(
+            "InvalidParameterValue",
+            f"{context.region} has no link to {region[:40]}. `boreal global link` makes one.",
+        )
+    return Inventory(await context.control.regions.entries(region), context.clock())

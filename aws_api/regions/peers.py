@@ -1,0 +1,47 @@
+"""The linked fleets on this machine, as their directories show them, running or not."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+
+from boreal.access_keys import AccessKeys
+from boreal.errors import BadUsage
+from boreal.local import aws
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Peer:
+    """A linked fleet."""
+
+    fleet: Path
+    port: int | None
+    """Of its AWS API; None if that has never been started."""
+
+
+class Peers:
+    """The peers as of the last `refresh`. A fleet in containers has none."""
+
+    def __init__(self, fleet: Path | None = None) -> None:
+        self._fleet = fleet
+        self.by_region: Mapping[str, Peer] = {}
+        self.refresh()
+
+    def refresh(self) -> None:
+        """Read the links again. While this fleet's files are unreadable, the last ones hold."""
+        if self._fleet is not None:
+            with suppress(BadUsage, OSError):
+                self.by_region = {
+                    region: Peer(fleet=each.fleet, port=aws.port_of(each.fleet))
+                    for region, each in aws.linked(self._fleet).items()
+                }
+
+    def secret_of(self, access_key: str) -> str | None:
+        """The secret of a peer's root key. A peer's invalid file must not lock this region out."""
+        for each in self.by_region.values():
+            with suppress(BadUsage):
+                if secret := AccessKeys(aws.keys_file(each.fleet)).secret_of(access_key):
+                    return secret
+        return None

@@ -1,0 +1,128 @@
+"""Goal: one `boreal aws-env` serves all linked fleets, whichever of them is lost.
+
+Method: two linked fleets of this module's own, called through boto3 with the URL and the key of the
+one that is then suspended, killed and unlinked.
+"""
+
+from __future__ import annotations
+
+import json
+import urllib.request
+from concurrent.futures import ThreadPoolExecutor
+
+import psycopg
+import pytest
+from botocore.config import Config
+from botocore.exceptions import ClientError
+
+from boreal.local.processes import LocalProcesses
+from tests.support.aws_account import Account
+from tests.support.regions import EAST, EUROPE, WEST, region
+from tests.support.sns_subscriber import Subscriber
+from tests.support.waiting import until
+
+pytestmark = pytest.mark.regions
+
+ONCE = Config(retries={"total_max_attempts": 1})
+
+
+@pytest.fixture(scope="module")
+def fleets():
+    with region(EAST) as one, region(WEST) as other:
+        account = Account(one.boreal("aws-env"))
+        assert arns(account, EUROPE) == [arn(EAST)]  # without links any region's name will do
+        one.global_("link", other.directory)
+        yield one, other, account
+
+
+def arn(name):
+    return f"arn:aws:rds:{name}:111122223333:cluster:main"
+
+
+def arns(account, name, key=None):
+    """Over a new connection, which either service may accept."""
+    rds = account.client("rds", key, region_name=name, config=ONCE)
+    return [each["DBClusterArn"] for each in rds.describe_db_clusters()["DBClusters"]]
+
+
+def user_with(account, name, *actions):
+    iam = account.client("iam")
+    iam.create_user(UserName=name)
+
+    def allow(action):
+        statement = {"Effect": "Allow", "Action": action, "Resource": "*"}
+        document = json.dumps({"Version": "2012-10-17", "Statement": [statement]})
+        client.put_user_policy(UserName=name, PolicyName=action[4:], PolicyDocument=document)
+
+    client = account.client("iam")
+    with ThreadPoolExecutor(8) as pool:
+        list(pool.map(allow, actions))
+    assert len(iam.list_user_policies(UserName=name)["PolicyNames"]) == len(actions)
+    return iam.create_access_key(UserName=name)["AccessKey"]
+
+
+def test_the_signed_region_selects_the_fleet(fleets):
+    _, west, account = fleets
+    for each in (account, Account(west.boreal("aws-env"))):
+        assert [arns(each, name) for name in (EAST, WEST)] == [[arn(EAST)], [arn(WEST)]]
+    (main,) = account.aws(f"rds describe-db-clusters --region {WEST}")["DBClusters"]
+    assert main["AvailabilityZones"][0] == f"{WEST}a"
+    with pytest.raises(ClientError, match=f"no region {EUROPE}.*serves {EAST}, {WEST}"):
+        arns(account, EUROPE)
+    with pytest.raises(ClientError, match=f"Call with --region {WEST}"):
+        account.client("rds").add_tags_to_resource(ResourceName=arn(WEST), Tags=[{"Key": "a"}])
+
+
+def test_a_root_key_logs_in_to_the_other_regions_database(fleets):
+    _, west, account = fleets
+    west.query("create user reports; grant rds_iam to reports")
+    rds = account.client("rds", region_name=WEST)
+    (main,) = rds.describe_db_clusters()["DBClusters"]
+    token = rds.generate_db_auth_token(main["Endpoint"], main["Port"], "reports")
+    with psycopg.connect(west.dsn, user="reports", password=token) as session:
+        assert session.execute("select current_user").fetchone() == ("reports",)
+
+
+def test_the_urls_in_notifications_lead_to_their_region(fleets):
+    _, _, account = fleets
+    sns = account.client("sns", region_name=WEST)
+    topic = sns.create_topic(Name="alerts")["TopicArn"]
+    with Subscriber() as subscriber:
+        subscriber.subscribe(sns, topic)
+        certificate = subscriber.received[0].body["SigningCertURL"]
+    for _ in range(6):
+        with urllib.request.urlopen(certificate) as answer:  # noqa: S310
+            assert b"CERTIFICATE" in answer.read()
+    assert not account.client("sns").list_topics()["Topics"]
+
+
+def test_the_url_and_the_keys_outlive_their_region(fleets):
+    east, west, account = fleets
+    actions = ("DescribeDBClusters", *(f"Other{n}" for n in range(15)))
+    key = user_with(account, "operator", *(f"rds:{each}" for each in actions))
+
+    def check_that_only_west_serves():
+        for _ in range(5):
+            assert arns(account, WEST) == arns(account, WEST, key) == [arn(WEST)]
+        with pytest.raises(ClientError, match=f"{EAST} does not answer.*--region {WEST}"):
+            arns(account, EAST)
+
+    processes = LocalProcesses(east.directory)
+    processes.pause("aws")
+    try:
+        check_that_only_west_serves()
+    finally:
+        processes.resume("aws")
+    east.kill_region()
+    check_that_only_west_serves()
+    west.boreal("restart", "aws")
+    check_that_only_west_serves()
+    assert arns(account, WEST, user_with(account, "later", "rds:DescribeDBClusters"))
+    east.revive_region()
+    assert Account(east.boreal("aws-env")).variables == account.variables
+    assert arns(account, EAST, key) == [arn(EAST)]
+
+    east.global_("unlink", WEST)
+    own = Account(west.boreal("aws-env"))
+    until(lambda: own.client("iam").list_users()["Users"] == [], "the users to stay in the east")
+    until(lambda: all(arns(account, WEST) == [arn(EAST)] for _ in range(5)), "the port's return")
