@@ -6,12 +6,7 @@ between, the IAM user that they created opens connections until their alarm call
 
 from __future__ import annotations
 
-import asyncio
 import json
-import os
-import shlex
-import shutil
-import subprocess
 from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
@@ -19,28 +14,17 @@ from pathlib import Path
 import psycopg
 import pytest
 from botocore.exceptions import ClientError
-from rattler import Channel, Subdir, VirtualPackage, install, solve
 
 from tests.e2e.test_aws import described, names
 from tests.support.aws_account import Account
+from tests.support.opentofu import opentofu
 from tests.support.sns_subscriber import Subscriber
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(1800)]
 
-PACKAGES = ["opentofu 1.11.*", "terraform-provider-aws 6.46.*"]
 ALARM_S = 300
 """A few of the alarm's periods."""
-
-
-async def fetch(prefix):
-    records = await solve(
-        [Channel("conda-forge")],
-        PACKAGES,
-        platforms=[Subdir.current(), "noarch"],
-        virtual_packages=VirtualPackage.detect(),
-    )
-    await install(records, target_prefix=prefix, show_progress=False)
 
 
 @pytest.fixture
@@ -57,37 +41,9 @@ def subscriber():
 
 @pytest.fixture
 def tofu(exports, subscriber, tmp_path):
-    """Runs a command of OpenTofu, which knows nothing but Boreal's endpoint and keys."""
-    prefix, work = tmp_path / "prefix", tmp_path / "work"
-    asyncio.run(fetch(prefix))
-    work.mkdir()
-    shutil.copy(Path(__file__).with_name("opentofu.tf"), work)
-    environment = {
-        **dict(word.split("=", 1) for word in shlex.split(exports) if word != "export"),
-        "PATH": os.environ["PATH"],
-        "HOME": str(tmp_path),
-        "AWS_EC2_METADATA_DISABLED": "true",
-        "CHECKPOINT_DISABLE": "1",
-        "TF_INPUT": "0",
-        "TF_VAR_subscriber": subscriber.url,
-    }
-
-    def run(verb, *arguments):
-        done = subprocess.run(
-            [prefix / "bin" / "tofu", verb, "-no-color", *arguments],
-            cwd=work,
-            env=environment,
-            capture_output=True,
-            text=True,
-            timeout=900,
-            check=False,
-        )
-        assert done.returncode == 0, done.stdout + done.stderr
-        return done.stdout
-
-    run("init", f"-plugin-dir={prefix / 'plugins'}")
-    yield run
-    shutil.rmtree(prefix)  # about a gigabyte
+    configuration = Path(__file__).with_name("opentofu.tf")
+    with opentofu(configuration, exports, tmp_path, subscriber=subscriber.url) as run:
+        yield run
 
 
 def logins(account, user):

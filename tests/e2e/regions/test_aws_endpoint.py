@@ -7,7 +7,6 @@ one that is then suspended, killed and unlinked.
 from __future__ import annotations
 
 import json
-import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 
 import psycopg
@@ -18,7 +17,7 @@ from botocore.exceptions import ClientError
 from boreal.local.processes import LocalProcesses
 from tests.support.aws_account import Account
 from tests.support.regions import EAST, EUROPE, WEST, region
-from tests.support.sns_subscriber import Subscriber
+from tests.support.sns_subscriber import Subscriber, verify
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.regions
@@ -52,9 +51,8 @@ def user_with(account, name, *actions):
     def allow(action):
         statement = {"Effect": "Allow", "Action": action, "Resource": "*"}
         document = json.dumps({"Version": "2012-10-17", "Statement": [statement]})
-        client.put_user_policy(UserName=name, PolicyName=action[4:], PolicyDocument=document)
+        iam.put_user_policy(UserName=name, PolicyName=action[4:], PolicyDocument=document)
 
-    client = account.client("iam")
     with ThreadPoolExecutor(8) as pool:
         list(pool.map(allow, actions))
     assert len(iam.list_user_policies(UserName=name)["PolicyNames"]) == len(actions)
@@ -89,10 +87,8 @@ def test_the_urls_in_notifications_lead_to_their_region(fleets):
     topic = sns.create_topic(Name="alerts")["TopicArn"]
     with Subscriber() as subscriber:
         subscriber.subscribe(sns, topic)
-        certificate = subscriber.received[0].body["SigningCertURL"]
     for _ in range(6):
-        with urllib.request.urlopen(certificate) as answer:  # noqa: S310
-            assert b"CERTIFICATE" in answer.read()
+        verify(subscriber.received[0].document)
     assert not account.client("sns").list_topics()["Topics"]
 
 

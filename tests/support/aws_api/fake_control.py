@@ -51,7 +51,9 @@ class FakeCatalog:
     async def listing(self):
         if self.down:
             raise Unreachable("control does not answer")
-        return CatalogListing(entries=self.entries.values(), runtime=self.runtime, linked_regions=self.links)
+        return CatalogListing(
+            entries=self.entries.values(), runtime=self.runtime, linked_regions=self.links
+        )
 
     async def get(self, name):
         return deepcopy(self.entries[name])
