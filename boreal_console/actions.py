@@ -83,6 +83,30 @@ def failover(fleet: Fleet, cluster: str, target: str = "") -> Action:
     )
 
 
+def switch_over_region(fleet: Fleet, name: str, region: str) -> Action:
+    """Make a global cluster's secondary its primary, without loss."""
+    return Action(
+        label="Switch over",
+        title=f"Switch {name} over to {region}",
+        effect=f"Makes {region} the primary. No commit is lost, but the writer's sessions end.",
+        command=lambda _: boreal(fleet.setup, "global switchover", name, "--to", region),
+        destructive=True,
+    )
+
+
+def fail_over_region(fleet: Fleet, name: str, region: str) -> Action:
+    """The same when the primary region is lost."""
+    arguments = (name, "--to", region, "--allow-data-loss")
+    return Action(
+        label="Fail over",
+        title=f"Fail {name} over to {region}",
+        effect=f"Makes {region} the primary at once. Commits that have not reached it are missing "
+        "afterwards; the former primary keeps them as a snapshot when it comes back.",
+        command=lambda _: boreal(fleet.setup, "global failover", *arguments),
+        destructive=True,
+    )
+
+
 def add_reader(fleet: Fleet, cluster: str) -> Action:
     """One more instance."""
     return Action(

@@ -61,7 +61,7 @@ def boreal(
 ) -> BorealCommand:
     """The command with the options that select this fleet and `cluster`."""
     selected = () if cluster == FIRST else ("--cluster", cluster)
-    words = (*setup.before_verb, verb, *setup.after_verb, *selected, *arguments)
+    words = (*setup.before_verb, *verb.split(), *setup.after_verb, *selected, *arguments)
     return BorealCommand(arguments=words, note=note)
 
 

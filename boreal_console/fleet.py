@@ -104,6 +104,12 @@ def identifier_of(spec: ClusterSpec) -> str:
     return str(json.loads(spec.attributes.get("aws", "{}")).get("name", spec.name))
 
 
+def primary_region_of(entry: CatalogEntry) -> str:
+    """The region that a secondary follows; empty for any other cluster."""
+    membership = entry.state.membership
+    return "" if membership.primary else membership.primary_region
+
+
 def _cluster(listing: CatalogListing, name: str) -> CatalogEntry | None:
     found = (each for each in listing.entries if each.spec.name == name and not each.spec.snapshot)
     return next(found, None)

@@ -16,7 +16,17 @@ from boreal_console import actions
 from boreal_console.fleet import Fleet
 from boreal_console.formatting import sentence
 from boreal_console.nodes import BAD, GOOD, Node, choice, icon, node, notice, offer
-from boreal_console.pages import clusters, cost, editor, load, logs, metrics, snapshots, topology
+from boreal_console.pages import (
+    clusters,
+    cost,
+    editor,
+    load,
+    logs,
+    metrics,
+    regions,
+    snapshots,
+    topology,
+)
 from boreal_console.selection import Selection
 from boreal_console.tab import Tab
 
@@ -34,6 +44,7 @@ class Page:
 
 PAGES: Final = (
     Page("/", "Clusters", "account_tree", clusters.build, of_cluster=False),
+    Page("/regions", "Regions", "public", regions.build, of_cluster=False),
     Page("/cost", "Cost", "payments", cost.build, of_cluster=False),
     Page("/topology", "Topology", "hub", topology.build),
     Page("/load", "Database load", "stacked_bar_chart", load.build),
@@ -102,7 +113,9 @@ class _Frame:
             for title, down in sorted(self._down.items(), reverse=True)
         )
         theme = choice("Theme", _THEMES, tab.selection.theme, lambda x: tab.select(theme=x))
-        self._top.show([*_TOP, *(self._link(p) for p in PAGES if not p.of_cluster)])
+        known = tab.fleet.known  # two regions' consoles look alike otherwise
+        region = node(".detail.region", known.region if known.linked_regions else "")
+        self._top.show([*_TOP, region, *(self._link(p) for p in PAGES if not p.of_cluster)])
         links = (self._link(each) for each in PAGES if each.of_cluster)
         self._bottom.show([*links, node(".foot", node(".services", *services), theme)])
 

@@ -11,6 +11,7 @@ from boreal.local.process_record import ProcessState
 from boreal.names import ZONES
 from boreal.rpc.generated import compute_pb2, control_pb2
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec
+from boreal_console.fleet import primary_region_of
 
 
 class Condition(Enum):
@@ -60,6 +61,8 @@ class Members:
     instances: tuple[Instance, ...]
     epoch: int
     vdl: int
+    primary_region: str = ""
+    """Set on a secondary of a global cluster, which has no writer."""
 
     @property
     def available(self) -> int:
@@ -99,7 +102,13 @@ def members_of(
         )
         for name in sorted(known if len(known) >= len(ZONES) else zones)
     )
-    return Members(nodes=nodes, instances=instances, epoch=status.volume.epoch, vdl=vdl)
+    return Members(
+        nodes=nodes,
+        instances=instances,
+        epoch=status.volume.epoch,
+        vdl=vdl,
+        primary_region=primary_region_of(entry),
+    )
 
 
 def _fault(process: ProcessState | None, *, alive: bool) -> tuple[Condition, str] | None:

@@ -11,7 +11,7 @@ from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterState
 from boreal.types import format_lsn
 from boreal_console import actions
 from boreal_console.clone_tree import tree
-from boreal_console.fleet import identifier_of
+from boreal_console.fleet import identifier_of, primary_region_of
 from boreal_console.formatting import UNKNOWN, counted, local_time
 from boreal_console.nodes import (
     BAD,
@@ -87,7 +87,8 @@ def _row(tab: Tab, entry: CatalogEntry, lines: tuple[bool, ...]) -> list[Child]:
     spec, placement, fleet = entry.spec, entry.state.placement, tab.fleet
     first = actions.restore(fleet, spec.name) if spec.snapshot else actions.clone(fleet, spec.name)
     drop = offer(actions.drop(fleet, spec.name), "small") if spec.name != FIRST else None
-    endpoint = f"{placement.writer_host}:{placement.port}" if placement.port else UNKNOWN
+    host = placement.reader_host if primary_region_of(entry) else placement.writer_host
+    endpoint = f"{host}:{placement.port}" if placement.port else UNKNOWN
     return [
         _name(tab, entry, lines),
         phase(entry),
@@ -109,7 +110,15 @@ def _name(tab: Tab, entry: CatalogEntry, lines: tuple[bool, ...]) -> Node:
     if not spec.snapshot:
         name = node("a", spec.name, href=tab.link("/topology", spec.name))
     details = [f"AWS: {identifier_of(spec)}"] if identifier_of(spec) != spec.name else []
-    if spec.origin.HasField("archive"):
+    if entry.state.HasField("membership"):
+        followed = primary_region_of(entry)
+        role = f"secondary of {followed}" if followed else "primary"
+        details.append(f"{role} in {entry.state.membership.global_cluster}")
+    elif spec.origin.source_region:
+        details.append(f"copied from {spec.origin.source_region}")
+    elif spec.origin.global_cluster:
+        details.append(f"from the global cluster {spec.origin.global_cluster}")
+    elif spec.origin.HasField("archive"):
         details.append("from the archive")
     elif spec.origin.physical_import:
         details.append("imported")
@@ -124,7 +133,7 @@ def _instances(entry: CatalogEntry) -> Child:
         node(
             f"span.chip.{GOOD if each.serving else IDLE}",
             f"{each.name} writer"
-            if each.serving and each.name == entry.state.writer
+            if each.serving and each.name == entry.state.writer and not primary_region_of(entry)
             else each.name,
         )
         for each in entry.state.instances

@@ -46,7 +46,10 @@ class _Editor:
             self._buttons = tab.view(ui.element("div").classes("toolbar"))
         self._output = ui.element("div").classes("stack")
         self._show_buttons()
-        explanation = "Statements run on the writer at once, and resume a paused cluster."
+        explanation = (
+            "Statements run on the writer at once, and resume a paused cluster. On a secondary "
+            "they run on a reader."
+        )
         with self._output:
             intro = card("Results", empty("table_rows", "Nothing has run yet", explanation))
             tab.view(ui.element("div")).show([intro])

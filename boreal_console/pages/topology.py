@@ -48,7 +48,8 @@ def build(tab: Tab) -> None:
         entry = await fleet.entry(name)
         processes = fleet.processes(name, (*ZONES, *(each.name for each in entry.spec.instances)))
         found = members_of(entry, status, processes)
-        failover = offer(actions.failover(fleet, name)) if len(found.instances) > 1 else None
+        can_fail_over = len(found.instances) > 1 and not found.primary_region
+        failover = offer(actions.failover(fleet, name)) if can_fail_over else None
         aside = (offer(actions.add_reader(fleet, name)), failover)
         zones = card("Zones", _zones(fleet, name, found), node("p.quiet", _CAPTION), aside=aside)
         return [_figures(found), zones]
@@ -65,6 +66,8 @@ def build(tab: Tab) -> None:
 def _figures(members: Members) -> Node:
     if writer := members.writer:
         role = figure("Writer", writer.name, f"epoch {members.epoch}")
+    elif members.primary_region:
+        role = figure("Writer", f"in {members.primary_region}", "this is a secondary")
     elif all(each.condition is Condition.RESTING for each in members.instances):
         states = [f"the cluster is {each.state}" for each in members.instances]
         role = figure("Writer", "none", states[0] if states else "the cluster has no instances")
@@ -99,7 +102,11 @@ def _zones(fleet: Fleet, cluster: str, members: Members) -> Node:
     instances = (
         node(
             ".instances",
-            *(_instance(fleet, cluster, x) for x in members.instances if column[x.name] == index),
+            *(
+                _instance(fleet, cluster, members, x)
+                for x in members.instances
+                if column[x.name] == index
+            ),
         )
         for index in range(len(zones))
     )
@@ -132,7 +139,7 @@ def _links(source: float | None, nodes: Sequence[StorageNode]) -> Node:
     )
 
 
-def _instance(fleet: Fleet, cluster: str, instance: Instance) -> Node:
+def _instance(fleet: Fleet, cluster: str, members: Members, instance: Instance) -> Node:
     facts = {"LSN": _lsn(instance.lsn)}
     if instance.lag_ms is not None:
         facts["Replica lag"] = f"{number(instance.lag_ms)} ms"
@@ -141,7 +148,8 @@ def _instance(fleet: Fleet, cluster: str, instance: Instance) -> Node:
     effect = "A reader takes over, if there is one." if instance.writer else ""
     offered = list(_signals(fleet, cluster, instance.name, instance.condition, effect))
     if instance.condition is Condition.UP and not instance.writer:
-        offered.append(actions.failover(fleet, cluster, instance.name))
+        if not members.primary_region:
+            offered.append(actions.failover(fleet, cluster, instance.name))
         offered.append(actions.remove_reader(fleet, cluster, instance.name))
     role = "writer" if instance.writer else "reader" if instance.lag_ms is not None else ""
     return _member(instance, role, facts, offered)

@@ -1,4 +1,4 @@
-"""Chooses how the editor reaches a cluster's writer, and as which user.
+"""Chooses how the editor reaches a cluster's writer, or a secondary's readers, and as which user.
 
 Locally it connects to the endpoint as `boreal psql` does. With --control the password is in the
 cluster's secret. PostgreSQL is then reached through the Data API, unless an address or a user is
@@ -9,17 +9,18 @@ from __future__ import annotations
 
 import json
 import shlex
-from dataclasses import dataclass, field
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
 from urllib.parse import urlsplit
 
 from boreal.client.control import command_identity
 from boreal.engines import MYSQL, POSTGRES
-from boreal.errors import BadUsage
+from boreal.errors import BadUsage, BorealError
 from boreal.local.cluster import POSTGRES_PORT, ClusterConfig
 from boreal.names import DATABASES, FIRST, MASTER_USER
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry
 from boreal_console.commands import AwsCommand, boreal, option
-from boreal_console.fleet import Fleet, described, identifier_of
+from boreal_console.fleet import Fleet, described, identifier_of, primary_region_of
 from boreal_console.sql.data_api import DataApiSession
 from boreal_console.sql.execution import Login, Session
 from boreal_console.sql.mysql import MysqlSession
@@ -39,7 +40,7 @@ class Options:
 async def route(fleet: Fleet, cluster: str, given: Options, text: str) -> tuple[Session, str]:
     """A session, and the command that would run `text` in a shell. Raises BorealError."""
     if config := fleet.config(cluster):
-        return _local(fleet, config, given, text)
+        return _local(fleet, await _in_its_role(fleet, config), given, text)
     entry = await fleet.entry(cluster)
     engine = entry.spec.engine or POSTGRES
     if given.user or given.password:
@@ -49,7 +50,7 @@ async def route(fleet: Fleet, cluster: str, given: Options, text: str) -> tuple[
         if not (secret := found.get("MasterUserSecret", {}).get("SecretArn")):
             raise BadUsage("no secret holds this cluster's password; enter a user and a password")
         database = given.database or found.get("DatabaseName", "")
-        if engine == POSTGRES and not given.address:
+        if engine == POSTGRES and not (given.address or primary_region_of(entry)):
             return _data_api(fleet, found["DBClusterArn"], secret, database, text)
         stored = await fleet.aws("secretsmanager", "get_secret_value", SecretId=secret)
         user, password = map(json.loads(stored["SecretString"]).get, ("username", "password"))
@@ -60,10 +61,24 @@ async def route(fleet: Fleet, cluster: str, given: Options, text: str) -> tuple[
     return _session(engine, login), shlex.join(words)
 
 
+async def _in_its_role(fleet: Fleet, config: ClusterConfig) -> ClusterConfig:
+    """A member's role and password can change. The last ones hold without the control plane."""
+    if config.links:
+        with suppress(BorealError):
+            entry = await fleet.control.catalog.get(config.name)
+            password = await fleet.control.regions.master_password(entry.spec.name)
+            secondary = bool(primary_region_of(entry))
+            return replace(config, secondary=secondary, foreign_password=password)
+    return config
+
+
 def _local(fleet: Fleet, config: ClusterConfig, given: Options, text: str) -> tuple[Session, str]:
     engine = config.engine
-    account = (given.user or MASTER_USER, given.password or config.master_password)
-    endpoint = (config.hosts.writer, config.postgres_port)
+    account = (given.user or MASTER_USER, given.password or config.password)
+    endpoint = (
+        config.hosts.writer,
+        config.reader_port if config.secondary else config.postgres_port,
+    )
     arguments = _arguments(engine, given.user, given.database, text)
     verb = "mysql" if engine == MYSQL else "psql"
     command = boreal(fleet.setup, verb, *arguments, cluster=config.name or FIRST)
@@ -107,7 +122,8 @@ def _address(fleet: Fleet, entry: CatalogEntry, given: str) -> tuple[str, int]:
     """Without a runtime the catalog has no address; Compose publishes one beside the control's."""
     placement = entry.state.placement
     if not given and placement.port:
-        return placement.writer_host, placement.port
+        host = placement.reader_host if primary_region_of(entry) else placement.writer_host
+        return host, placement.port
     try:
         url = urlsplit(f"//{given or fleet.setup.place.control_address}")
         port = url.port if given else POSTGRES_PORT
