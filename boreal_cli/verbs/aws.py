@@ -61,7 +61,13 @@ def aws_env(data_dir: Path, strict: bool | None) -> None:
     type=click.Path(path_type=Path, exists=True, dir_okay=False),
     help="The ca.crt of the cluster's certificates.",
 )
-@click.option("--region", default=DEFAULT_REGION, show_default=True, help="The cluster's.")
+@click.option(
+    "--region",
+    envvar="BOREAL_REGION",
+    default=DEFAULT_REGION,
+    show_default=True,
+    help="The cluster's.",
+)
 def aws_keys(directory: Path, url: str, authority: Path, region: str) -> None:
     """Make a key pair for AWS's tools and a cluster that runs elsewhere.
 
