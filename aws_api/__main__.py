@@ -170,12 +170,19 @@ def _local(data_dir: Path) -> tuple[RemoteCluster, Deployment]:
 
 
 def _placement(
-    writer: tuple[str, int] | None, readers: str | None, endpoint: tuple[str, int] | None
+    writer: tuple[str, int] | None,
+    readers: str | None,
+    global_host: str,
+    endpoint: tuple[str, int] | None,
 ) -> Placement:
     host, port = writer or ("", 0)
     internal = "{}:{}".format(*(endpoint or (host, port))) if endpoint or writer else ""
     return Placement(
-        writer_host=host, port=port, reader_host=readers or "", internal_endpoint=internal
+        writer_host=host,
+        port=port,
+        reader_host=readers or "",
+        global_host=global_host,
+        internal_endpoint=internal,
     )
 
 
@@ -213,6 +220,7 @@ _PORT = click.IntRange(1, 65535)
     "--writer", type=_ADDRESS, help="The first cluster's writer endpoint.  [default: the catalog's]"
 )
 @click.option("--readers", metavar="HOST", help="Its reader endpoint, at the same port.")
+@click.option("--global-host", default="", metavar="HOST", help="Its global endpoint, likewise.")
 @click.option(
     "--endpoint", type=_ADDRESS, help="Its writer endpoint for this service.  [default: --writer]"
 )
@@ -244,6 +252,7 @@ def main(
     control: str | None,
     writer: tuple[str, int] | None,
     readers: str | None,
+    global_host: str,
     endpoint: tuple[str, int] | None,
     public_url: str,
     password_file: Path | None,
@@ -277,7 +286,7 @@ def main(
             parameters=_parameters(PostgresParameters(engine_dir or data_dir / cluster.ENGINE)),
             manages_password=True,
             public_url=public_url,
-            first_placement=_placement(writer, readers, endpoint),
+            first_placement=_placement(writer, readers, global_host, endpoint),
             authority=identity.directory / AUTHORITY_FILE if identity else None,
         )
         remote = RemoteCluster(control_address=control, identity=identity)
