@@ -8,8 +8,6 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
-from grpc import aio
-
 from boreal.errors import NotWriter, UnknownOutcome
 from boreal.quorum import Lineage
 from boreal.rpc.edge import calling, lineage_from_wire, open_channel
@@ -63,16 +61,17 @@ class WriterStream:
         async with open_channel(address) as channel:
             stub: compute_pb2_grpc.ComputeAsyncStub = compute_pb2_grpc.ComputeStub(channel)
             call = stub.Replicate(self._reports(from_lsn))
+            received = aiter(call)
             lineage: Lineage | None = None
             try:
                 while True:
                     try:
                         with calling(address, "Replicate"):
                             async with asyncio.timeout(_SILENCE_S):
-                                piece = await call.read()
+                                piece = await anext(received, None)
                     except TimeoutError:
                         raise UnknownOutcome(f"{address} was silent for {_SILENCE_S} s") from None
-                    if piece is aio.EOF:
+                    if piece is None:
                         raise NotWriter(f"{address} ended the stream of WAL")
                     lineage = lineage or lineage_from_wire(piece.lineage)
                     yield LivePiece(
@@ -87,7 +86,7 @@ class WriterStream:
 
     async def _reports(self, from_lsn: Lsn | None) -> AsyncIterator[ReplicateReport]:
         yield ReplicateReport(
-            volume_id=self._volume, from_lsn=from_lsn, secondaries=self._secondaries()
+            volume_id=self._volume, from_lsn=from_lsn or 0, secondaries=self._secondaries()
         )
         while True:
             await asyncio.sleep(_REPORT_PAUSE_S)
