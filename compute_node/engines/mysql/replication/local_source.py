@@ -115,7 +115,7 @@ class LocalSource:
                 return False
             start = start or await self._context.restore.latest()
             _log.info("serving the binlog from the WAL", lsn=format_lsn(start.read_point))
-            directory = self._context.config.data_dir
+            directory = str(self._context.config.data_dir)
             with SpooledTemporaryFile(_SPOOL_MEMORY_BYTES, dir=directory) as spool:
                 dump = BinlogDump(gtids, spool)
                 self._feed = _Feed(self._context, self._receiver, start, dump, connection)
