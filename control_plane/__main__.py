@@ -21,11 +21,12 @@ from prometheus_client import Metric
 
 from boreal.engines import POSTGRES
 from boreal.errors import BadUsage, BorealError
-from boreal.names import CONTROL, ENGINE_TITLES, ENVIRONMENT_PREFIX, FIRST
+from boreal.names import CONTROL, ENGINE_TITLES, ENVIRONMENT_PREFIX, FIRST, REPLICATOR
 from boreal.observability import logs
 from boreal.observability.metrics import served
+from boreal.regions import DEFAULT_REGION, check_region
 from boreal.rpc.edge import listen, make_server
-from boreal.rpc.generated import catalog_pb2_grpc, control_pb2_grpc
+from boreal.rpc.generated import catalog_pb2_grpc, control_pb2_grpc, regions_pb2_grpc
 from boreal.rpc.health import add_health
 from boreal.rpc.identity import Identity
 from boreal.rpc.options import identity_options, take_identity
@@ -49,9 +50,17 @@ from control_plane.ha.etcd import STATE_HELP, EtcdAddress
 from control_plane.ha.state_export import export_state
 from control_plane.ha.term import await_leadership
 from control_plane.metrics import ClusterMetrics
+from control_plane.regions import member_loop, records
+from control_plane.regions import metrics as region_metrics
+from control_plane.regions.directory import Directory
+from control_plane.regions.joining import Joining
+from control_plane.regions.links import Links
+from control_plane.regions.members import Members
+from control_plane.regions.service import RegionsService
 from control_plane.replication import metrics as backup_metrics
 from control_plane.replication.forwarding import add_forwarding
-from control_plane.replication.service import Replication
+from control_plane.replication.replicators import Replicators
+from control_plane.replication.service import TICK_S, Replication
 from control_plane.runtime import Runtime
 from control_plane.service import ControlService
 from control_plane.state_backend import LocalBackend, StateBackend
@@ -77,6 +86,10 @@ class ControlConfig:
     """The only control plane that may lead while etcd has no state; empty: any."""
     engine: str | None = None
     """The first cluster's; None: the stored one, or PostgreSQL in a new store."""
+    region: str | None = None
+    """None: the stored one, or the default in a new store."""
+    secondary_of: str = ""
+    """The global cluster that the first cluster of a new store joins."""
 
 
 def new_volume_id() -> VolumeId:
@@ -144,7 +157,9 @@ async def _serve(
 
     async with asyncio.TaskGroup() as tasks:
         engine = config.engine or POSTGRES
-        catalog = Catalog(directory, open_cluster, tasks.create_task, backend, engine)
+        catalog = Catalog(
+            directory, open_cluster, tasks.create_task, backend, engine, config.secondary_of
+        )
         with closing(catalog):
             if config.engine not in {None, stored := catalog.get(FIRST).spec.engine}:
                 _log.warning("--engine is ignored: the first cluster exists", engine=stored)
@@ -154,7 +169,9 @@ async def _serve(
                     entry.service.changed.notify()
 
             server = make_server()
-            replication = add_services(server, catalog, runtime, nodes, fleet)
+            replication, regions = add_services(
+                server, catalog, runtime, nodes, fleet, region=config.region
+            )
             address = f"{config.host}:{config.port}"
             listen(server, address)
             await server.start()
@@ -164,7 +181,11 @@ async def _serve(
             about = {"component": "control", "name": CONTROL}
 
             def collect() -> Iterator[Metric]:
-                return chain(collected.collect(), backup_metrics.collect(catalog, replication))
+                return chain(
+                    collected.collect(),
+                    backup_metrics.collect(catalog, replication),
+                    region_metrics.collect(regions.links, regions.members),
+                )
 
             async with served(config.host, config.metrics_port, collect, about=about):
                 supervising = tasks.create_task(runtime.supervise(reconcile_soon))
@@ -181,17 +202,29 @@ def add_services(
     nodes: StorageNodes,
     changed: ChangeSignal,
     replication_clock: Clock | None = None,
-) -> Replication:
-    """Serve Catalog, Control, Replicator and health checks, and begin to reconcile."""
-    replication = Replication(catalog, runtime, changed, replication_clock)
+    region: str | None = None,
+) -> tuple[Replication, RegionsService]:
+    """Serve Catalog, Control, Regions, Replicator and health checks, and begin to reconcile."""
+    clock = replication_clock or StallFreeClock(time.monotonic, longest_s=1.5 * TICK_S)
+    replicators = Replicators(clock, lambda _: runtime.pid_of(FIRST, REPLICATOR))
+    links = Links(catalog, replicators, changed, region)
+    members = Members(catalog, links, replicators)
+    directory = Directory(catalog, links, members)
+    directory.settle()
+    joining = Joining(catalog, runtime, links, members, directory)
+    replication = Replication(catalog, runtime, changed, clock, replicators, members)
+    service = CatalogService(catalog, runtime, changed, joining)
+    regions = RegionsService(service, runtime, links, members, directory, joining)
     catalog.run(replication.run())
-    service = CatalogService(catalog, runtime, changed)
+    catalog.run(links.run())
+    catalog.run(member_loop.run_all(service, links, members, joining, changed))
+    regions_pb2_grpc.add_RegionsServicer_to_server(regions, server)
     catalog_pb2_grpc.add_CatalogServicer_to_server(service, server)
-    control = ControlService(service, nodes, replication, changed)
+    control = ControlService(service, nodes, replication, regions, changed)
     control_pb2_grpc.add_ControlServicer_to_server(control, server)
     add_forwarding(server, replication.replicators, runtime)
     add_health(server)
-    return replication
+    return replication, regions
 
 
 def _runtime(name: str | None, launch: Path | None) -> Runtime:
@@ -239,6 +272,17 @@ def _runtime(name: str | None, launch: Path | None) -> Runtime:
     type=click.Choice(list(ENGINE_TITLES)),
     help="The first cluster's engine, fixed at the first start.  [default: postgres]",
 )
+@click.option(
+    "--region",
+    help=f"The name of this fleet's region, fixed at the first start.  [default: {DEFAULT_REGION}]",
+)
+@click.option(
+    "--secondary-of",
+    default="",
+    metavar="GLOBAL_CLUSTER",
+    help="At the first start: the first cluster joins this global cluster as a secondary, once a "
+    "link leads to it.",
+)
 @click.option("--state", metavar="URL", help=STATE_HELP)
 @click.option(
     "--founder",
@@ -262,6 +306,8 @@ def main(
     launch: Path | None,
     runtime: str | None,
     engine: str | None,
+    region: str | None,
+    secondary_of: str,
     state: str | None,
     founder: str,
     state_from: str | None,
@@ -282,7 +328,11 @@ def main(
             state=EtcdAddress.parse(state) if state else None,
             founder=founder,
             engine=engine,
+            region=check_region(region) if region else None,
+            secondary_of=secondary_of,
         )
+        if secondary_of:
+            records.check_name(secondary_of)
         if state_from:
             if state:
                 raise BadUsage("--state and --state-from are two ways; say one of them")

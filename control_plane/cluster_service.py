@@ -26,10 +26,11 @@ from boreal.rpc.edge import calling, open_channel, volume_ref
 from boreal.rpc.generated import compute_pb2, compute_pb2_grpc, control_pb2
 from boreal.rpc.generated.catalog_pb2 import Origin
 from boreal.settings_store import SettingsStore
-from boreal.types import Epoch, InstanceName, Lsn, VolumeId, format_lsn, record_end_before
+from boreal.types import InstanceName, Lsn, VolumeId, format_lsn, record_end_before
 from control_plane import wire
 from control_plane.change_signal import ChangeSignal
 from control_plane.cluster.coordinator import Coordinator
+from control_plane.cluster.decide import reader_epoch
 from control_plane.cluster.events import Event, EventKind
 from control_plane.cluster.replica_control import ReplicaControl
 from control_plane.cluster.state import ControlState, InstanceMember, StorageMember
@@ -53,8 +54,6 @@ _BACKTRACK_S = 300.0
 _BUNDLE_S = 3.0
 _LITTLE_WAL_BYTES = 64 * 1024
 """Replaying this much WAL is faster than taking a bundle."""
-_MAX_POSITION = 2**62
-"""Of an epoch or an LSN: SQLite's integers are signed, and a promotion adds a term."""
 _BACKTRACK_ENDS = {EventKind.BACKTRACK_COMPLETED, EventKind.BACKTRACK_FAILED}
 
 _log = logs.Log()
@@ -74,11 +73,17 @@ class ClusterService:
         self.changed = changes
         self._storage: dict[str, control_pb2.StorageHeartbeatRequest] = {}
         self._compute: dict[str, control_pb2.ComputeHeartbeatRequest] = {}
+        self._must_encrypt: bool | None = None
 
     @property
     def state(self) -> ControlState:
         """The cluster's durable state."""
         return self._coordinator.state
+
+    @property
+    def coordinator(self) -> Coordinator:
+        """For the cluster's membership of a global cluster, which changes what it may decide."""
+        return self._coordinator
 
     async def run_ticks(self) -> NoReturn:
         """Tick the coordinator, so that timeouts expire. Runs until cancelled."""
@@ -131,7 +136,7 @@ class ClusterService:
         return control_pb2.ComputeHeartbeatResponse(
             order=order,
             members=self.members(),
-            instances=self._instances(),
+            instances=self.instances(),
             settings=self._chosen.settings,
             identity=wire.identity(self.state.current),
         )
@@ -139,12 +144,19 @@ class ClusterService:
     async def _next_order(
         self, name: InstanceName, request: control_pb2.ComputeHeartbeatRequest
     ) -> control_pb2.Order:
-        """The instance's order, once it differs from the known one or the wait is over."""
+        """The instance's order, once it differs from the known one or the wait is over.
+
+        Another membership ends the wait too, since it changes the GlobalView.
+        """
         known = request.known if request.HasField("known") else None
-        incarnation = request.status.incarnation
+        incarnation, membership = request.status.incarnation, self.state.current.membership
         with suppress(TimeoutError):
             async with asyncio.timeout(min(request.wait_ms / 1000, _LONGEST_POLL_S)):
-                while request.wait_ms and self._order(name, incarnation) == known:
+                while (
+                    request.wait_ms
+                    and self._order(name, incarnation) == known
+                    and self.state.current.membership == membership
+                ):
                     await self.changed.wait()
         return self._order(name, incarnation)
 
@@ -182,6 +194,23 @@ class ClusterService:
         """The engine's settings that users chose. Replaced, never changed in place."""
         return self._chosen.settings
 
+    def follow_settings(self, settings: Mapping[str, str], engine: str) -> None:
+        """Replace the settings by those of the primary of the cluster's global cluster."""
+        own = self._chosen.settings
+        self._chosen.change(admissible(settings, engine), reset=own.keys() - settings.keys())
+
+    def check_own_settings(self, request: control_pb2.ChangeSettingsRequest) -> None:
+        """Raise BadUsage if the request would change a secondary's settings."""
+        membership = self.state.current.membership
+        if (
+            membership.is_secondary
+            and self._chosen.after(request.set, request.reset) != self.settings
+        ):
+            raise BadUsage(
+                "the settings of a secondary follow those of its primary; change them in "
+                f"{membership.record.primary or 'the region of the primary'}"
+            )
+
     def keep_unarchived(self, volumes: frozenset[VolumeId]) -> None:
         """Keep these former volumes for the backup, and give up others that were kept for it."""
         durable, before = self.state.current, self._coordinator.unarchived
@@ -192,9 +221,7 @@ class ClusterService:
             self.state.abandon_old_volumes(volumes)
 
     def _replica_seeded(self, request: control_pb2.VolumeCreatedRequest, engine: str) -> None:
-        volume, epoch = VolumeId(request.volume.volume_id), Epoch(request.volume.epoch)
-        if not 0 < epoch < _MAX_POSITION or request.end_lsn >= _MAX_POSITION:
-            raise MalformedRequest("VolumeCreated has the lineage's last epoch, and the WAL's end")
+        volume, epoch = wire.seeded_volume(request)
         if self.replica.is_seeded(volume):
             return
         # First: PostgreSQL replays no WAL of a server that allowed more connections.
@@ -206,28 +233,36 @@ class ClusterService:
     async def Promote(self, request: control_pb2.PromoteRequest) -> control_pb2.PromoteResponse:
         """Promote the replica volume, once the storage nodes report its WAL up to the LSN."""
         lsn, timeout = Lsn(request.lsn), LoadAwareTimeout(NOTHING_LATER_S)
-        while self.replica.stage is ReplicaStage.FOLLOWING and (end := self._durable_end()) < lsn:
+        while self.replica.stage is ReplicaStage.FOLLOWING and (end := self.durable_end()) < lsn:
             if timeout.is_over():
                 raise NotNow(
                     f"the volume's WAL is durable up to {format_lsn(end)}, not yet up to "
                     f"{format_lsn(lsn)}"
                 )
             await asyncio.sleep(TICK_S)
-        self.replica.promote(max(lsn, self._durable_end()))
+        self.replica.promote(max(lsn, self.durable_end()))
         return control_pb2.PromoteResponse()
 
-    def _durable_end(self) -> Lsn:
+    def durable_end(self) -> Lsn:
         """How far a write quorum has the WAL of a replica volume, whose copies never diverge."""
-        durable = self.state.current
-        copies = [
-            copy
-            for report in self._storage.values()
-            for copy in report.segments
-            if copy.volume_id == durable.volume and copy.promised_epoch
-        ]
+        durable, copies = self.state.current, self.copies()
         on_quorum = sorted((copy.scl for copy in copies), reverse=True)[SIX_WAY.write - 1 :]
         seeded = durable.replica.end_lsn if durable.replica else 0
         return Lsn(max([seeded, *on_quorum, *(copy.vdl for copy in copies)]))
+
+    @property
+    def must_encrypt(self) -> bool:
+        """Whether a storage node has reported the cluster's volume as an encrypted one."""
+        # Remembered, because every listing asks, and `copies` reads all of the fleet's segments.
+        if self._must_encrypt is None and (found := self.copies()):
+            self._must_encrypt = any(copy.must_encrypt for copy in found)
+        return bool(self._must_encrypt)
+
+    def copies(self) -> list[control_pb2.SegmentReport]:
+        """What the storage nodes that have the cluster's volume last reported of it."""
+        volume = self.state.current.volume
+        reported = (copy for report in self._storage.values() for copy in report.segments)
+        return [copy for copy in reported if copy.volume_id == volume and copy.promised_epoch]
 
     # --- endpoints -------------------------------------------------------------------------------
 
@@ -252,13 +287,13 @@ class ClusterService:
         """The cluster's status."""
         durable = self._coordinator.state.current
         volume = durable.volume or (durable.creation.volume if durable.creation else VolumeId(""))
-        epoch = durable.writer.epoch if durable.writer else durable.creation_epoch if volume else 0
+        epoch = durable.writer.epoch if durable.writer else reader_epoch(self._coordinator.view())
         return control_pb2.ClusterStatus(
-            volume=volume_ref(volume, epoch),
+            volume=volume_ref(volume, epoch if volume else 0),
             volume_ready=durable.volume is not None,
             writer=durable.writer.instance if durable.writer else "",
             storage=[self._storage_status(member) for member in durable.storage.values()],
-            instances=self._instances(),
+            instances=self.instances(),
             pid=os.getpid(),
             host=socket.gethostname(),
         )
@@ -462,7 +497,7 @@ class ClusterService:
         self, request: control_pb2.ChangeSettingsRequest
     ) -> control_pb2.ChangeSettingsResponse:
         """Change the engine's settings, if there is anything to change, and list them."""
-        return await change_settings(self._chosen, request, self._instances())
+        return await change_settings(self._chosen, request, self.instances())
 
     # --- internals -------------------------------------------------------------------------------
 
@@ -471,7 +506,8 @@ class ClusterService:
         members = self._coordinator.state.current.storage.values()
         return [wire.storage_node(member) for member in members]
 
-    def _instances(self) -> list[control_pb2.InstanceStatus]:
+    def instances(self) -> list[control_pb2.InstanceStatus]:
+        """Every instance, as it last reported."""
         members = self._coordinator.state.current.instances.values()
         return [self._instance_status(member) for member in members]
 

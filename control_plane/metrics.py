@@ -55,6 +55,11 @@ class ClusterMetrics:
             "The epoch of the last writer that was assigned.",
             status.volume.epoch,
         )
+        yield gauge(
+            "boreal_cluster_secondary",
+            "1 while the cluster is a secondary of a global cluster, and so has no writer.",
+            self._state.current.membership.is_secondary,
+        )
         yield from _storage(status)
         yield from _instances(status)
         yield from self._history()

@@ -15,6 +15,7 @@ from boreal.errors import BadUsage
 from boreal.names import FIRST
 from boreal.rpc.generated import control_pb2, control_pb2_grpc
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, DeleteEntryRequest, Origin
+from boreal.rpc.generated.region_port_pb2 import Envelope
 from boreal.types import VolumeId
 from control_plane import wire
 from control_plane.catalog.service import CatalogService
@@ -23,6 +24,8 @@ from control_plane.cluster.replica import check_promoted
 from control_plane.cluster.storage_nodes import StorageNodes
 from control_plane.cluster_service import ClusterService
 from control_plane.node_reports import NodeReports
+from control_plane.regions import views
+from control_plane.regions.service import RegionsService
 from control_plane.replication.service import Replication
 from control_plane.volume_retention import VolumeRetention
 
@@ -40,6 +43,7 @@ class ControlService(control_pb2_grpc.ControlServicer):
         catalog: CatalogService,
         nodes: StorageNodes,
         replication: Replication,
+        regions: RegionsService,
         changes: ChangeSignal,
     ) -> None:
         """`changes` is notified of the changes of every cluster."""
@@ -47,6 +51,7 @@ class ControlService(control_pb2_grpc.ControlServicer):
         self._catalog = catalog.catalog
         self._nodes = nodes
         self._replication = replication
+        self._regions = regions
         self._signal = changes
         self._reports = NodeReports()
         self._held: dict[str, frozenset[VolumeId]] = {}
@@ -115,6 +120,10 @@ class ControlService(control_pb2_grpc.ControlServicer):
         wait_s = min(request.wait_ms / 1000, _LONGEST_POLL_S)
         return await self._replication.heartbeat(request, wait_s)
 
+    async def RegionMessage(self, request: Envelope, context: _Context) -> Envelope:
+        """Take a call of a linked region's control plane."""
+        return await self._regions.take_message(request)
+
     async def CreateCluster(
         self, request: control_pb2.CreateClusterRequest, context: _Context
     ) -> control_pb2.CreateClusterResponse:
@@ -175,7 +184,9 @@ class ControlService(control_pb2_grpc.ControlServicer):
                 f"instance runs {engine[:80]}; start it with --engine {entry.spec.engine}"
             )
         answer = await entry.service.ComputeHeartbeat(request)
-        answer.identity.fleet = self._catalog.get(FIRST).spec.uid
+        answer.identity.fleet = answer.identity.fleet or self._catalog.get(FIRST).spec.uid
+        if entry.service.state.current.membership.is_member:
+            answer.global_view.CopyFrom(views.global_view(self._regions.members.of(entry)))
         return answer
 
     async def VolumeCreated(
@@ -183,6 +194,9 @@ class ControlService(control_pb2_grpc.ControlServicer):
     ) -> control_pb2.VolumeCreatedResponse:
         """The volume is ready."""
         entry = self._catalog.get(request.cluster)
+        if entry.service.state.current.membership.is_secondary:
+            self._regions.members.of(entry).seeded(request)
+            return control_pb2.VolumeCreatedResponse()
         return entry.service.VolumeCreated(request, entry.spec.engine)
 
     async def Promote(
@@ -245,6 +259,7 @@ class ControlService(control_pb2_grpc.ControlServicer):
         if not request.set and not request.reset:
             return await self._of(request.cluster).ChangeSettings(request)
         lookup(self._catalog.get(request.cluster).spec.engine).settings.admit(request.set)
+        self._of(request.cluster).check_own_settings(request)
         async with self._catalog_service.held(request.cluster) as entry:
             return await entry.service.ChangeSettings(request)
 

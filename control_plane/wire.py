@@ -42,6 +42,8 @@ _INSTANCE_STATE = {
     compute_pb2.YIELDING: InstanceState.YIELDING,
 }
 _EVENT_KIND = {kind: control_pb2.Event.Kind.Value(kind.name) for kind in EventKind}
+_MAX_POSITION = 2**62
+"""Of an epoch or an LSN: SQLite's integers are signed, and a promotion adds a term."""
 
 
 def storage_member(node: control_pb2.StorageNode) -> StorageMember:
@@ -149,6 +151,15 @@ def instance(
     )
 
 
+def seeded_volume(request: control_pb2.VolumeCreatedRequest) -> tuple[VolumeId, Epoch]:
+    """The volume that the replicator has seeded, and its last epoch. MalformedRequest."""
+    if not 0 < request.volume.epoch < _MAX_POSITION or request.end_lsn >= _MAX_POSITION:
+        raise MalformedRequest("VolumeCreated has the lineage's last epoch, and the WAL's end")
+    if not request.system_identifier:
+        raise MalformedRequest("VolumeCreated has the volume's system identifier")
+    return VolumeId(request.volume.volume_id), Epoch(request.volume.epoch)
+
+
 def branch(switching: SwitchView) -> control_pb2.Branch:
     """The message that asks storage nodes for a volume switch's branch."""
     switch = switching.switch
@@ -200,11 +211,16 @@ def order(standing: Order) -> control_pb2.Order:
 
 
 def identity(durable: DurableState) -> control_pb2.ClusterIdentity:
-    """What distinguishes the cluster from its parent and its clones."""
+    """What distinguishes the cluster from its parent and its clones. No `fleet`: this one."""
     first_volume = durable.volume_history[0][0] if durable.volume_history else ""
     inherited = is_inherited(durable)
     foreign = inherited and durable.volume in durable.foreign_volumes
-    return control_pb2.ClusterIdentity(id=first_volume, inherited=inherited, foreign=foreign)
+    return control_pb2.ClusterIdentity(
+        id=durable.membership.cluster_id or first_volume,
+        inherited=inherited,
+        foreign=foreign,
+        fleet=durable.membership.fleet,
+    )
 
 
 def routing(routes: Iterable[Route], lost: Iterable[InstanceName]) -> control_pb2.Routing:

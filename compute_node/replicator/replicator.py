@@ -101,6 +101,7 @@ class Replicator:
             global_members=self.members.reports(),
             region_address=context.config.region_address,
             authority=b"" if identity is None else identity.authority,
+            has_master_key=bool(context.config.keys),
             known_version=self._version,
             wait_ms=_WAIT_MS,
         )

@@ -23,6 +23,8 @@ class Observed:
     suspended: frozenset[str] = frozenset()
     """Stopped behind the catalog's back, and left alone."""
     replica: ReplicaStage | None = None
+    secondary: bool = False
+    """It is a secondary of a global cluster, and has a volume."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -46,7 +48,8 @@ def plan(spec: ClusterSpec, seen: Observed, *, starts_at_once: int, stalled: boo
     missing = [name for name in wanted if name not in seen.started | seen.suspended]
     missing.sort(key=lambda name: name != seen.writer)
     has_writer = seen.writer in seen.serving
-    if stalled or seen.replica is ReplicaStage.FOLLOWING:  # none of its readers becomes the writer
+    only_readers = seen.secondary or seen.replica is ReplicaStage.FOLLOWING
+    if stalled or only_readers:
         slots = len(missing)
     elif has_writer:
         slots = max(0, starts_at_once - len(run - seen.serving))

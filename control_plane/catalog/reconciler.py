@@ -113,14 +113,7 @@ class Reconciler:
                 raise BadUsage(f"the cluster {source.spec.name} was deleted meanwhile")
             self._service.begin_branch_of(source.service, spec.origin)
         except BadUsage as error:
-            self._refuse(error)
-
-    def _refuse(self, error: BadUsage) -> None:
-        _log.warning("cluster not created", name=self._entry.spec.name, why=error.message)
-        spec = deepcopy(self._entry.spec)
-        spec.deleting = True
-        self._entry.refusal = error
-        self._entry.save(spec)
+            self._entry.refuse(error)
 
     # --- instances -------------------------------------------------------------------------------
 
@@ -161,7 +154,7 @@ class Reconciler:
         except BadUsage as error:
             if not spec.pending or spec.deleting:
                 raise
-            self._refuse(error)
+            self._entry.refuse(error)
             return False
         self._publish(placement, entry.observed_generation)
         seen = observed(entry)

@@ -6,13 +6,13 @@ import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
 from copy import deepcopy
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
 from grpc import aio
 
 from boreal.errors import BadUsage, NotNow
 from boreal.load_aware_timeout import stretched_s
-from boreal.names import FIRST
+from boreal.names import DEFAULT_TIER, FIRST
 from boreal.rpc.generated import catalog_pb2, catalog_pb2_grpc
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, CatalogListing, ClusterSpec, Origin
 from control_plane.catalog import validation
@@ -20,6 +20,7 @@ from control_plane.catalog.reconciler import Reconciler
 from control_plane.catalog.status import describe, observed
 from control_plane.catalog.store import Catalog, Entry, new_uid, now_ms
 from control_plane.change_signal import ChangeSignal
+from control_plane.cluster.membership import Stage
 from control_plane.cluster.replica import check_promoted
 from control_plane.cluster.view import ReplicaStage
 from control_plane.runtime import Runtime
@@ -32,14 +33,32 @@ _DELETE_S: Final = 25.0
 _Context = aio.ServicerContext[Any, Any]
 
 
+class LinkedRegions(Protocol):
+    """What the catalog needs to know of regions."""
+
+    @property
+    def region(self) -> str:
+        """This one's name."""
+
+    @property
+    def linked(self) -> list[str]:
+        """The names of the linked ones."""
+
+    async def resolve_origin(self, request: ClusterSpec) -> ClusterSpec:
+        """A copy with the engine and the encryption of its origin in a linked region. BadUsage."""
+
+
 class CatalogService(catalog_pb2_grpc.CatalogServicer):
     """Validates and stores what clients ask for, and starts a reconciler for every entry."""
 
-    def __init__(self, catalog: Catalog, runtime: Runtime, changed: ChangeSignal) -> None:
+    def __init__(
+        self, catalog: Catalog, runtime: Runtime, changed: ChangeSignal, regions: LinkedRegions
+    ) -> None:
         """`changed` is signalled with every cluster's own signal."""
         self.catalog = catalog
         self._runtime = runtime
         self._changed = changed
+        self._regions = regions
         self._unobserved = list(catalog)
         for entry in catalog:
             Reconciler.start(catalog, runtime, entry)
@@ -47,7 +66,7 @@ class CatalogService(catalog_pb2_grpc.CatalogServicer):
     async def List(self, request: catalog_pb2.CatalogQuery, context: _Context) -> CatalogListing:
         """See catalog.proto, as for all calls."""
         await self._first_pass()
-        return self._listing(request.name)
+        return self.listing(request.name)
 
     async def Watch(
         self, request: catalog_pb2.CatalogQuery, context: _Context
@@ -56,7 +75,7 @@ class CatalogService(catalog_pb2_grpc.CatalogServicer):
         await self._first_pass()
         sent = None
         while True:
-            listing = self._listing(request.name)
+            listing = self.listing(request.name)
             if listing == sent:
                 await self._changed.wait()
             else:
@@ -69,6 +88,8 @@ class CatalogService(catalog_pb2_grpc.CatalogServicer):
         if validation.is_branch(spec):
             await self._source(spec.origin).service.prepare_branch(spec.origin)
             spec = self._admit_new(spec)  # other calls were handled meanwhile
+        elif validation.is_linked(spec):
+            spec = self._admit_new(await self._regions.resolve_origin(request))
         entry = self.catalog.add(spec)
         Reconciler.start(self.catalog, self._runtime, entry)
         await self._until(
@@ -91,6 +112,8 @@ class CatalogService(catalog_pb2_grpc.CatalogServicer):
         if entry.holds and request.power == ClusterSpec.PAUSED != before.power:
             raise NotNow(f"a command needs the instances of {before.name}")
         validation.check_change(request, before, entry.service.state.current.replica)
+        if entry.service.state.current.membership.stage is not Stage.ALONE:
+            validation.check_running(request, before)
         spec = self._completed(request, entry)
         if spec == before:
             entry.service.changed.notify()  # clients use this to ask for a pass now
@@ -138,6 +161,30 @@ class CatalogService(catalog_pb2_grpc.CatalogServicer):
             entry.holds -= 1
             entry.service.changed.notify()
 
+    def add_snapshot(self, source: Entry, name: str, uid: str, lsn: int) -> None:
+        """Begin a snapshot that the control plane takes by itself, even beyond the limit."""
+        spec = ClusterSpec(name=name, snapshot=True, origin=Origin(lsn=lsn))
+        spec.engine = source.spec.engine
+        self._stamp(spec, source.spec)
+        spec.uid = uid
+        Reconciler.start(self.catalog, self._runtime, self.catalog.add(spec))
+
+    def add_instance(self, entry: Entry) -> None:
+        """Give a cluster one more instance. BadUsage if the runtime cannot start one."""
+        spec = deepcopy(entry.spec)
+        spec.instances.add(tier=DEFAULT_TIER)
+        entry.save(self._completed(spec, entry))
+
+    def listing(self, name: str) -> CatalogListing:
+        """All entries, or the named one if it exists."""
+        entries = [self.catalog.find(name)] if name else self.catalog
+        return CatalogListing(
+            entries=[describe(each) for each in entries if each],
+            runtime=self._runtime.name,
+            region=self._regions.region,
+            linked_regions=self._regions.linked,
+        )
+
     async def await_dropped(self, entry: Entry) -> None:
         """Return once an entry that was marked for deletion is gone."""
         await self._until(lambda: entry.dropped, _DELETE_S, "the cluster is still being deleted")
@@ -148,15 +195,20 @@ class CatalogService(catalog_pb2_grpc.CatalogServicer):
         spec = deepcopy(request)
         spec.engine = validation.engine_of(request, source)
         spec = self._completed(spec, None)
+        self._stamp(spec, source)
+        return spec
+
+    def _stamp(self, spec: ClusterSpec, source: ClusterSpec | None) -> None:
+        """Set what the control plane chooses for a new entry."""
         spec.uid, spec.generation, spec.created_unix_ms = new_uid(), 1, now_ms()
         spec.pending = True
         if source:
             spec.origin.source, spec.origin.source_uid = source.name, source.uid
             spec.encrypted = False
-            if spec.snapshot and not spec.backup_retention_days:
-                has_archive = bool(self.catalog.first.state.current.archive_url)
-                spec.backup_retention_days = source.backup_retention_days or int(has_archive)
-        return spec
+        if spec.snapshot and not spec.backup_retention_days:
+            has_archive = bool(self.catalog.first.state.current.archive_url)
+            inherited = source.backup_retention_days if source else 0
+            spec.backup_retention_days = inherited or int(has_archive)
 
     def _completed(self, request: ClusterSpec, entry: Entry | None) -> ClusterSpec:
         spec = validation.completed(
@@ -174,8 +226,9 @@ class CatalogService(catalog_pb2_grpc.CatalogServicer):
         source = self.catalog.get(origin.source)
         if source.spec.deleting or origin.source_uid not in {"", source.spec.uid}:
             raise BadUsage(f"the cluster {source.spec.name} has been deleted")
-        replica = source.service.state.current.replica
-        check_promoted(replica, source.spec.name, "a clone or a snapshot")
+        if not observed(source).secondary:
+            replica = source.service.state.current.replica
+            check_promoted(replica, source.spec.name, "a clone or a snapshot")
         return source
 
     def _mark_deleting(self, entry: Entry, request: catalog_pb2.DeleteEntryRequest) -> None:
@@ -186,6 +239,12 @@ class CatalogService(catalog_pb2_grpc.CatalogServicer):
             if request.final_snapshot.name not in {"", spec.final_snapshot.name}:
                 raise BadUsage(f"{spec.name} is being deleted already, without that snapshot")
             return
+        membership = entry.service.state.current.membership
+        if membership.is_member and (membership.is_primary or not membership.record.read_replicas):
+            raise BadUsage(
+                f"{spec.name} is a member of the global cluster {membership.record.name}; "
+                "`boreal global detach` takes it out first"
+            )
         if spec.deletion_protection:
             raise BadUsage(
                 f"{spec.name} has deletion protection. Turn it off first: aws rds "
@@ -198,12 +257,6 @@ class CatalogService(catalog_pb2_grpc.CatalogServicer):
             spec.final_snapshot.CopyFrom(self._admit_new(snapshot))
         spec.deleting = True
         entry.save(spec)
-
-    def _listing(self, name: str) -> CatalogListing:
-        entries = [self.catalog.find(name)] if name else self.catalog
-        return CatalogListing(
-            entries=[describe(each) for each in entries if each], runtime=self._runtime.name
-        )
 
     async def _first_pass(self) -> None:
         """After a start, wait until the runtime has said what exists, or failed to."""
@@ -231,5 +284,6 @@ def _has_resumed(entry: Entry) -> bool:
     wanted = {each.name for each in spec.instances if not (each.deleting or each.external)}
     serves = wanted <= seen.serving and (seen.writer in seen.serving or not wanted)
     serves |= seen.replica not in {None, ReplicaStage.PROMOTED}  # it has no writer to wait for
+    serves |= seen.secondary
     applied = entry.observed_generation == spec.generation
     return spec.deleting or spec.power != ClusterSpec.RUNNING or (applied and serves)

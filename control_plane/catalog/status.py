@@ -7,6 +7,7 @@ from boreal.rpc.generated.catalog_pb2 import (
     ClusterSpec,
     ClusterState,
     InstanceState,
+    Membership,
     Placement,
     RestoreState,
 )
@@ -14,6 +15,7 @@ from boreal.types import InstanceName
 from control_plane.catalog.plan import Observed
 from control_plane.catalog.store import Entry
 from control_plane.catalog.validation import is_branch
+from control_plane.cluster.membership import Stage
 from control_plane.cluster.view import ReplicaStage
 
 _WITHOUT_DATA = {ReplicaStage.SEEDING, ReplicaStage.FAILED}
@@ -32,20 +34,27 @@ def observed(entry: Entry) -> Observed:
             and placed[each.name].restarts == each.restarts
         )
     }
-    writer = entry.service.state.current.writer
+    durable = entry.service.state.current
+    writer = durable.writer
     return Observed(
         writer=writer.instance if writer else "",
         started=frozenset(name for name in placed if placed[name].started),
         serving=entry.service.serving() - stale,
         suspended=frozenset(name for name in placed if placed[name].suspended),
         replica=entry.service.replica.stage,
+        secondary=durable.membership.is_secondary and durable.volume is not None,
     )
 
 
 def is_created(entry: Entry) -> bool:
-    """Whether it has its addresses and, if it is a clone or a snapshot, its volume."""
-    branching = is_branch(entry.spec) and entry.service.state.current.volume is None
-    return entry.placement is not None and not branching
+    """Whether it has its addresses and, if it is a clone or a snapshot, its volume.
+
+    A secondary must have been accepted by its primary.
+    """
+    durable = entry.service.state.current
+    branching = is_branch(entry.spec) and durable.volume is None
+    joining = durable.membership.stage is Stage.JOINING
+    return entry.placement is not None and not (branching or joining)
 
 
 def describe(entry: Entry) -> CatalogEntry:
@@ -73,6 +82,8 @@ def describe(entry: Entry) -> CatalogEntry:
         held=entry.holds > 0,
         backup=entry.backup,
         restore=_restore(entry),
+        membership=_membership(entry),
+        encrypted=entry.spec.encrypted or entry.service.must_encrypt,
     )
     return CatalogEntry(spec=entry.spec, state=state)
 
@@ -86,14 +97,33 @@ def _restore(entry: Entry) -> RestoreState | None:
     return entry.restore or RestoreState()
 
 
+def _membership(entry: Entry) -> Membership | None:
+    membership = entry.service.state.current.membership
+    if not membership.is_member:
+        return None
+    record = membership.record
+    return Membership(
+        global_cluster=record.name,
+        global_uid=record.uid,
+        primary=membership.is_primary,
+        primary_region=record.primary,
+        primary_cluster=next(m.cluster for m in record.members if m.region == record.primary),
+        read_replicas=record.read_replicas,
+        foreign_password=bool(membership.master_password),
+        replicator=entry.replicator if membership.is_secondary else "",
+    )
+
+
 def _phase(entry: Entry, seen: Observed) -> ClusterState.Phase.ValueType:
     spec = entry.spec
     if spec.deleting:
         return ClusterState.DELETING
-    if spec.pending or not is_created(entry) or seen.replica in _WITHOUT_DATA:
+    without_data = seen.replica in _WITHOUT_DATA and not seen.secondary
+    if spec.pending or not is_created(entry) or without_data:
         return ClusterState.CREATING
     if spec.power == ClusterSpec.RUNNING:
-        available = seen.writer in seen.serving or not spec.instances
+        serves = bool(seen.serving) if seen.secondary else seen.writer in seen.serving
+        available = serves or not spec.instances
         available &= seen.replica is not ReplicaStage.FOLLOWING
         return ClusterState.AVAILABLE if available else ClusterState.STARTING
     if seen.started:

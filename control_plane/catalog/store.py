@@ -30,6 +30,7 @@ from boreal.types import VolumeId
 from control_plane.catalog.validation import replica_kind
 from control_plane.cluster.coordinator import OtherClusters
 from control_plane.cluster.event_recorder import EventRecorder
+from control_plane.cluster.membership import Membership, Stage
 from control_plane.cluster.state import ControlState
 from control_plane.cluster.view import Replica, ReplicaKind, ReplicaStage
 from control_plane.cluster_service import ClusterService
@@ -70,6 +71,8 @@ class Entry:
     """The replicator's last report of the replica volume."""
     archived: bool = False
     """A deleted cluster's last WAL is archived, or the replicator knows of a snapshot's drop."""
+    replicator: str = ""
+    """Of a member of a global cluster: the address of the replicator that reported last."""
     ended: bool = False
     """It is being deleted, and no instance can commit any more."""
     dropped: bool = False
@@ -78,10 +81,12 @@ class Entry:
     @property
     def is_backed_up(self) -> bool:
         """Whether the replicator is to archive it now, or to delete its archived snapshot."""
+        durable = self.service.state.current
+        promoted = self.service.replica.stage in {None, ReplicaStage.PROMOTED}
         return (
             self.spec.backup_retention_days > 0
-            and self.service.state.current.volume is not None
-            and self.service.replica.stage in {None, ReplicaStage.PROMOTED}
+            and durable.volume is not None
+            and (promoted or durable.membership.is_secondary)
         )
 
     def save(self, spec: ClusterSpec) -> None:
@@ -91,6 +96,14 @@ class Entry:
         self.service.state.save_spec(_encode(spec))
         self.spec = spec
         self.service.changed.notify()
+
+    def refuse(self, error: BadUsage) -> None:
+        """Delete an entry that cannot be created."""
+        _log.warning("cluster not created", name=self.spec.name, why=error.message)
+        spec = deepcopy(self.spec)
+        spec.deleting = True
+        self.refusal = error
+        self.save(spec)
 
 
 class Catalog:
@@ -103,8 +116,11 @@ class Catalog:
         spawn: Spawn,
         backend: StateBackend | None = None,
         first_engine: str = POSTGRES,
+        secondary_of: str = "",
     ) -> None:
-        """`first_engine` is the engine of the first cluster, if its store is new."""
+        """If the first cluster's store is new, it gets `first_engine`, and is a secondary of the
+        global cluster `secondary_of` unless that is empty.
+        """
         self._data_dir = data_dir
         self._backend = backend or LocalBackend()
         self._others = data_dir / "clusters"
@@ -123,7 +139,10 @@ class Catalog:
         for entry in self:
             if not entry.spec.uid:
                 is_new = entry.spec.name == FIRST and not self.first.state.current.known_volumes
-                self._migrate(entry, first_engine if is_new else POSTGRES)
+                if is_new:
+                    self._migrate(entry, first_engine, secondary_of)
+                else:
+                    self._migrate(entry, POSTGRES)
 
     def __iter__(self) -> Iterator[Entry]:
         """The entries at this moment, the first cluster first."""
@@ -151,8 +170,7 @@ class Catalog:
         with closing(ControlState.open(draft / STORE)) as state:
             state.save_spec(_encode(spec))
             if kind := replica_kind(spec):
-                started = EventRecorder(now_ms).replica_started(_source_text(spec, kind))
-                state.begin_replica(Replica(kind=kind, started_ms=started.unix_ms), started)
+                _begin_replica(state, spec, kind)
                 # The restore would otherwise wait for every node's next heartbeat.
                 for node in self.first.state.current.storage.values():
                     state.register_storage(node)
@@ -182,7 +200,8 @@ class Catalog:
     def _note_dropped(self, directory: Path, service: ClusterService) -> None:
         self._dropped[directory] = service
         replica = service.state.current.replica
-        if replica and replica.volume and replica.stage is not ReplicaStage.PROMOTED:
+        filling = replica and replica.volume and replica.stage is not ReplicaStage.PROMOTED
+        if filling or service.state.current.membership.record.uid:
             self._kept_until[directory] = time.monotonic() + _REPLICATOR_STOPS_S
 
     def run(self, work: Coroutine[Any, Any, None]) -> None:
@@ -238,7 +257,7 @@ class Catalog:
         entry.tasks.append(self.spawn(service.run_ticks()))
         return entry
 
-    def _migrate(self, entry: Entry, engine: str) -> None:
+    def _migrate(self, entry: Entry, engine: str, secondary_of: str = "") -> None:
         """Give a spec to a new store, or to one of format 4, which kept two fields in files.
 
         The generation stays 0, so that the runtime imports the instances (`Runtime.adopt`).
@@ -257,6 +276,11 @@ class Catalog:
         if entry.service.state.current.starts_as_branch:
             spec.origin.source = summary.source
             spec.origin.lsn = summary.lsn
+        if secondary_of:
+            spec.origin.global_cluster = secondary_of
+            _begin_replica(entry.service.state, spec, ReplicaKind.SECONDARY)
+        elif entry.service.state.current.membership.stage is Stage.JOINING:
+            raise BadUsage("the first start had --secondary-of, and was interrupted; give it again")
         entry.service.state.save_spec(_encode(spec))
         entry.spec = spec
 
@@ -265,7 +289,12 @@ class Catalog:
         dropped = [service.state.current for service in self._dropped.values()]
         return OtherClusters(
             known_volumes=frozenset().union(*(each.known_volumes for each in (*others, *dropped))),
-            present_volumes=frozenset(each.volume for each in others if each.volume is not None),
+            present_volumes=frozenset(
+                each.volume
+                for each in others
+                # A sealed volume's WAL has ended, whatever VDL its nodes know.
+                if each.volume is not None and each.membership.stage is not Stage.SAVING_TAIL
+            ),
         )
 
 
@@ -279,7 +308,17 @@ def now_ms() -> int:
     return time.time_ns() // 1_000_000
 
 
+def _begin_replica(state: ControlState, spec: ClusterSpec, kind: ReplicaKind) -> None:
+    if kind is ReplicaKind.SECONDARY:
+        state.save_membership(Membership(stage=Stage.JOINING), now_ms())
+    else:
+        started = EventRecorder(now_ms).replica_started(_source_text(spec, kind))
+        state.begin_replica(Replica(kind=kind, started_ms=started.unix_ms), started)
+
+
 def _source_text(spec: ClusterSpec, kind: ReplicaKind) -> str:
+    if kind is ReplicaKind.COPY:
+        return f"the snapshot {spec.origin.source} in {spec.origin.source_region}"
     if kind is ReplicaKind.IMPORT:
         return "a running PostgreSQL server"
     archive = spec.origin.archive

@@ -56,12 +56,18 @@ def check_new(spec: ClusterSpec, existing: Sequence[ClusterSpec]) -> None:
         raise BadUsage(f"{spec.port} is no port")
     if spec.deleting or spec.HasField("final_snapshot"):
         raise BadUsage("a new cluster cannot be marked for deletion")
-    if replica_kind(spec):
+    if is_linked(spec):
+        _check_linked_origin(spec)
+    elif replica_kind(spec):
         _check_replica_origin(spec)
 
 
 def replica_kind(spec: ClusterSpec) -> ReplicaKind | None:
     """What fills the cluster's volume, if the replicator does."""
+    if spec.origin.global_cluster:
+        return ReplicaKind.SECONDARY
+    if spec.origin.source_region:
+        return ReplicaKind.COPY
     if spec.origin.physical_import:
         return ReplicaKind.IMPORT
     return ReplicaKind.RESTORE if spec.origin.HasField("archive") else None
@@ -70,6 +76,35 @@ def replica_kind(spec: ClusterSpec) -> ReplicaKind | None:
 def is_branch(spec: ClusterSpec) -> bool:
     """Whether it begins as another entry was: a clone or a snapshot."""
     return spec.HasField("origin") and replica_kind(spec) is None
+
+
+def is_linked(spec: ClusterSpec) -> bool:
+    """Whether its data comes from a linked region."""
+    return replica_kind(spec) in {ReplicaKind.SECONDARY, ReplicaKind.COPY}
+
+
+def _check_linked_origin(spec: ClusterSpec) -> None:
+    origin = spec.origin
+    given = {descriptor.name for descriptor, _ in origin.ListFields()}
+    if not origin.global_cluster:
+        if not origin.source or given - {"source_region", "source", "source_uid"}:
+            raise BadUsage("a copy from another region names a snapshot there, and nothing else")
+    elif given != {"global_cluster"}:
+        raise BadUsage("a secondary has no other origin than its global cluster")
+    elif spec.snapshot:
+        raise BadUsage("a snapshot cannot be a member of a global cluster")
+    else:
+        check_running(spec)
+
+
+def check_running(spec: ClusterSpec, before: ClusterSpec | None = None) -> None:
+    """Raise BadUsage if a member of a global cluster is to stop or pause."""
+    if spec.pause_after_s or spec.power not in {ClusterSpec.RUNNING, before and before.power}:
+        raise BadUsage(
+            f"{spec.name} cannot be both a member of a global cluster and stopped or paused, also "
+            "not automatically: another region may need it at any moment. A member without "
+            "instances costs only storage"
+        )
 
 
 def _check_replica_origin(spec: ClusterSpec) -> None:

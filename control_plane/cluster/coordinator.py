@@ -130,8 +130,10 @@ class Coordinator:
         self._recorded_lost = still_lost(state.events_after(0))
         self._steady_until = 0.0
         """No timeout can expire before this."""
+        membership = state.current.membership
+        self._unconfirmed = membership.is_primary and membership.has_peers
         self._output = self._compute_output(self.view())
-        self.replica = ReplicaControl(state, self._events, name_volume, self.view, self._announce)
+        self.replica = ReplicaControl(state, self._events, name_volume, self.view, self.announce)
         self.unarchived: Container[VolumeId] = ()
         """The volumes that the cluster's backup still needs."""
 
@@ -233,6 +235,12 @@ class Coordinator:
         self.tick()
         return switch
 
+    def confirm_role(self) -> None:
+        """The other members of the global cluster have been asked, so a primary may go on."""
+        if self._unconfirmed:
+            self._unconfirmed = False
+            self.announce()
+
     def remove_instance(self, name: InstanceName) -> None:
         """Forget a compute node. BadUsage if it is the writer, or may be alive."""
         durable = self._state.current
@@ -315,6 +323,8 @@ class Coordinator:
             starts_as_branch=durable.starts_as_branch,
             switch=self._switching.view(switch, alive, parent_idle=parent_idle),
             replica=durable.replica,
+            membership=durable.membership,
+            unconfirmed=self._unconfirmed and durable.membership.is_primary,
             maker=durable.maker,
             writer=durable.writer,
             former_writers=durable.former_writers,
@@ -364,7 +374,7 @@ class Coordinator:
             self._output = output
             self._on_change()
 
-    def _announce(self) -> None:
+    def announce(self) -> None:
         """Follow a change of the store that others wait for, even if `output` stays the same."""
         self._on_change()
         self.tick()
@@ -381,13 +391,14 @@ class Coordinator:
 
     def _steady_s(self, view: ClusterView) -> float:
         writer = view.instance(view.writer.instance) if view.writer else None
-        if writer is None or writer.state is not InstanceState.WRITER or writer.cut_off:
+        serves = writer is not None and writer.state is InstanceState.WRITER and not writer.cut_off
+        if not (serves or view.membership.is_secondary):
             return 0.0
         if view.switch or view.switchover or view.creation:
             return 0.0
         nodes = (self._nodes.silence(node.name) for node in view.storage)
         instances = (self.instance_silence(each.name) for each in view.instances)
-        return min(each.steady_s for each in (*nodes, *instances))
+        return min((each.steady_s for each in (*nodes, *instances)), default=0.0)
 
     def _compute_output(self, view: ClusterView) -> CoordinatorOutput:
         members, making = self._state.current.instances, self.making
@@ -395,7 +406,8 @@ class Coordinator:
         return CoordinatorOutput(
             orders={name: order_for(view, name) for name in members},
             routes=routes(view, self._instances.places(members.values())),
-            informed=all(silence.heard or silence.lost for silence in silences.values()),
+            informed=not view.unconfirmed
+            and all(silence.heard or silence.lost for silence in silences.values()),
             lost=frozenset(name for name, silence in silences.items() if silence.lost),
             making=(making.switch, making.parent_idle) if making else None,
             last_event=self._state.current.last_event,

@@ -9,6 +9,7 @@ takes the same next step.
   creation is abandoned and the next one makes a new volume.
 - A replica volume is created by the replicator, never by an instance. It has no writer until it is
   promoted, and then its epochs are in a new term.
+- Of a global cluster only the primary has a writer, and only under epochs of its own term.
 - **One writer per epoch**: an epoch goes to one incarnation, and an incarnation gets at most one
   epoch. An incarnation is one run of PostgreSQL: the files of a dead or superseded one must never
   be written again.
@@ -33,9 +34,10 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable
 
-from boreal.quorum.terms import term_start
+from boreal.quorum.terms import term_of, term_start
 from boreal.types import Epoch, InstanceName, VolumeId
 from control_plane.cluster.holder_status import HolderStatus, holder_status, is_holder
+from control_plane.cluster.membership import Stage
 from control_plane.cluster.view import (
     AbortSwitchover,
     AssignWriter,
@@ -48,7 +50,6 @@ from control_plane.cluster.view import (
     Order,
     OrderKind,
     Outcome,
-    ReplicaKind,
     WriterAssignment,
     WriterServes,
 )
@@ -57,7 +58,7 @@ from control_plane.cluster.volume_switch import advance_volume_switch
 
 def decide(view: ClusterView) -> Decision | None:
     """The next durable change; None if there is nothing to do."""
-    if view.awaits_promotion:
+    if not view.writable or view.unconfirmed:
         return None
     if view.volume is None:
         return advance_volume_switch(view) or _begin_creation(view)
@@ -76,24 +77,38 @@ def order_for(view: ClusterView, name: InstanceName) -> Order:
         return Order(kind=OrderKind.WAIT, reason="this instance is not registered yet")
     if view.volume is None:
         return _order_without_volume(view, instance)
-    if view.awaits_promotion:
-        return Order(kind=OrderKind.READ, volume=view.volume, epoch=view.creation_epoch)
     writer = view.writer
-    if writer and is_holder(instance, writer):
+    if (
+        writer
+        and is_holder(instance, writer)
+        and (view.writable or view.membership.stage is Stage.YIELDING)
+    ):
         return _order_to_writer(view, view.volume, writer)
     # An instance that is already working is not sent back to waiting.
     if (
-        instance.state is InstanceState.WAITING
+        view.writable
+        and instance.state is InstanceState.WAITING
         and holder_status(view, writer) is not HolderStatus.ALIVE
     ):
         reason = no_writer_reason(view) or ("" if writer else "a writer is being chosen")
+        if view.unconfirmed:
+            reason = "the other regions are being asked which one is the primary"
         if reason:
             return Order(kind=OrderKind.WAIT, reason=reason)
     # A superseded writer becomes a reader in a new incarnation, even if it never served: its
     # present incarnation cannot get a second epoch.
-    epoch = writer.epoch if writer else view.creation_epoch
+    epoch = writer.epoch if writer else reader_epoch(view)
     superseded = instance.assigned is not None
     return Order(kind=OrderKind.READ, volume=view.volume, epoch=epoch, start_over=superseded)
+
+
+def reader_epoch(view: ClusterView) -> Epoch:
+    """The last epoch of the lineage of a volume without a writer, as far as it is known."""
+    if view.membership.stage is Stage.ALONE and not view.membership.floor:
+        return view.creation_epoch
+    # A term's start is only ever a fence: no lineage has it.
+    known = (view.membership.floor, view.promised)
+    return max([view.creation_epoch, *(e for e in known if e != term_start(term_of(e)))])
 
 
 def _order_to_writer(view: ClusterView, volume: VolumeId, writer: WriterAssignment) -> Order:
@@ -123,8 +138,7 @@ def _begin_creation(view: ClusterView) -> BeginCreation | None:
 
 def _order_without_volume(view: ClusterView, instance: InstanceView) -> Order:
     if view.replica is not None:
-        doing = "restored" if view.replica.kind is ReplicaKind.RESTORE else "imported"
-        reason = view.replica.error or f"the cluster's data is being {doing}"
+        reason = view.replica.error or f"the cluster's data is being {view.replica.kind.participle}"
         return Order(kind=OrderKind.WAIT, reason=reason)
     creation = view.creation
     if creation and is_holder(instance, creation):
@@ -283,7 +297,7 @@ def highest_promised(view: ClusterView, volume: VolumeId) -> Epoch:
 def _next_epoch(view: ClusterView, volume: VolumeId) -> Epoch:
     last = view.writer.epoch if view.writer else view.creation_epoch
     floor = term_start(view.replica.term) if view.replica else 0
-    return Epoch(max([last, floor, highest_promised(view, volume)]) + 1)
+    return Epoch(max([last, floor, view.membership.floor, highest_promised(view, volume)]) + 1)
 
 
 # --- candidates ----------------------------------------------------------------------------------

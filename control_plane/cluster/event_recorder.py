@@ -82,7 +82,7 @@ class EventRecorder:
         elif replica.stage is ReplicaStage.FOLLOWING:
             kind = EventKind.RESTORE_COMPLETED
             message = f"volume {replica.volume} has the base backup, and follows the source's WAL"
-        elif replica.kind is ReplicaKind.RESTORE:
+        elif replica.kind is not ReplicaKind.IMPORT:
             kind, message = EventKind.RESTORE_COMPLETED, f"volume {replica.volume} ends at {at}"
         return self._event(kind, _NO_INSTANCE, message, started_ms=replica.started_ms)
 

@@ -45,6 +45,17 @@ class EventKind(Enum):
     RESTORE_COMPLETED = "restore completed"
     RESTORE_FAILED = "restore failed"
     PROMOTED = "promoted"
+    GLOBAL_JOINED = "global joined"
+    GLOBAL_DETACHED = "global detached"
+    GLOBAL_SWITCHOVER_STARTED = "global switchover started"
+    GLOBAL_SWITCHOVER_COMPLETED = "global switchover completed"
+    GLOBAL_SWITCHOVER_FAILED = "global switchover failed"
+    GLOBAL_FAILOVER_STARTED = "global failover started"
+    GLOBAL_FAILOVER_COMPLETED = "global failover completed"
+    GLOBAL_PRIMARY_CHANGED = "global primary changed"
+    GLOBAL_FOLLOWING = "global following"
+    GLOBAL_TAIL_SAVED = "global tail saved"
+    GLOBAL_RESEEDING = "global reseeding"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -1,10 +1,12 @@
-"""Replica volumes: the first volume of a restore or a physical import, which the replicator fills.
+"""Replica volumes: the volumes that the replicator fills, as for a restore or a physical import.
 
     SEEDING ──VolumeCreated──> FOLLOWING ──Promote──> PROMOTED
        └─────────> FAILED <────────┘
 
-A restore is promoted by VolumeCreated. No writer is assigned before promotion, and the first one's
-epoch is in a new term (boreal/quorum/terms.py), so that it fences every replicator.
+A restore, and a copy of another region's snapshot, is promoted by VolumeCreated. No writer is
+assigned before promotion, and the first one's epoch is in a new term (boreal/quorum/terms.py), so
+that it fences every replicator. A secondary has a `Replica` only while a volume is being seeded for
+it; its `Membership` says the rest.
 """
 
 from __future__ import annotations
@@ -35,6 +37,12 @@ CREATE TABLE replica (
     error TEXT NOT NULL
 ) STRICT;
 """
+MORE_KINDS: Final = (
+    "ALTER TABLE replica RENAME TO former_replica;"  # noqa: S608 - there is no user's text in here
+    + SCHEMA.replace("'import'", "'import', 'secondary', 'copy'")
+    + "INSERT INTO replica SELECT * FROM former_replica; DROP TABLE former_replica;"
+)
+"""SQLite cannot alter a CHECK."""
 
 
 def check_promoted(replica: Replica | None, cluster: str, action: str) -> None:
@@ -42,9 +50,10 @@ def check_promoted(replica: Replica | None, cluster: str, action: str) -> None:
     if replica is None or replica.stage is ReplicaStage.PROMOTED:
         return
     if replica.stage is ReplicaStage.FAILED:
-        why = f"its {replica.kind.value} has failed; `boreal drop {cluster}` deletes it"
-    elif replica.kind is ReplicaKind.RESTORE:
-        why = "it is still being restored"
+        what = "seeding" if replica.kind is ReplicaKind.SECONDARY else replica.kind.value
+        why = f"its {what} has failed; `boreal drop {cluster}` deletes it"
+    elif replica.kind is not ReplicaKind.IMPORT:
+        why = f"it is still being {replica.kind.participle}"
     else:
         why = f"it is being imported until `boreal import {cluster} --finish`"
     raise BadUsage(f"{action} of {cluster} is not possible: {why}")

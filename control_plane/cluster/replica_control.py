@@ -49,7 +49,8 @@ class ReplicaControl:
         """Have this replicator seed a new volume. Returns why not now; empty if it is done."""
         if reason := no_creation_reason(self._view()):
             return reason
-        if len(self._state.current.known_volumes) >= MAX_ATTEMPTS:
+        durable = self._state.current
+        if len(durable.known_volumes) >= MAX_ATTEMPTS and not durable.membership.is_member:
             self.fail(f"the replicator ended during each of {MAX_ATTEMPTS} attempts; see its log")
             return ""
         volume = self._name_volume()
@@ -79,7 +80,7 @@ class ReplicaControl:
         if self.is_seeded(volume) or replica is None:
             return
         replica = replace(replica, stage=ReplicaStage.FOLLOWING, source_epoch=epoch, end_lsn=end)
-        if replica.kind is ReplicaKind.RESTORE:
+        if replica.kind is not ReplicaKind.IMPORT:
             replica = self._promoted(replica, volume)
         event = self._events.replica_advanced(replica)
         self._state.finish_seeding(
@@ -91,6 +92,8 @@ class ReplicaControl:
     def promote(self, end: Lsn) -> None:
         """Allow a writer. The volume is durable up to `end`. Idempotent. BadUsage, NotNow."""
         replica, volume = self._state.current.replica, self._state.current.volume
+        if self._state.current.membership.is_secondary:
+            raise BadUsage("this cluster is a secondary; `boreal global detach` promotes it")
         if replica is None:
             raise BadUsage("this cluster is not being imported, so it cannot be promoted")
         if replica.stage is ReplicaStage.FAILED:

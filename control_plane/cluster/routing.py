@@ -32,8 +32,10 @@ def routes(view: ClusterView, places: Mapping[InstanceName, Place]) -> tuple[Rou
     """Every instance that takes clients now, by name; at most one is the writer.
 
     A lost writer keeps its route until it is replaced. A superseded writer and a lost reader have
-    none.
+    none, nor have the readers of a volume that has diverged from its global cluster.
     """
+    if view.membership.diverged:
+        return ()
     found = []
     for instance in sorted(view.instances, key=lambda each: each.name):
         place = places.get(instance.name)
@@ -52,4 +54,5 @@ def _is_writer(view: ClusterView, instance: InstanceView) -> bool:
         writer is not None
         and (instance.name, instance.incarnation) == (writer.instance, writer.incarnation)
         and not view.yielding
+        and not view.outranked
     )

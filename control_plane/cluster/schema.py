@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Final
 
 from boreal.errors import BadUsage
-from control_plane.cluster import backup_record, branches, events, replica
+from control_plane.cluster import backup_record, branches, events, membership, replica
 from control_plane.cluster.view import CREATION_EPOCH
 
 _FIRST_VERSION: Final = 3
@@ -77,6 +77,10 @@ _STEPS: Final = (
     "ALTER TABLE volume ADD COLUMN is_foreign INTEGER NOT NULL DEFAULT 0;"
     + replica.SCHEMA
     + backup_record.SCHEMA,
+    # Global Database. Only the first cluster's store has a `region`: a RegionRecord, as JSON.
+    "CREATE TABLE region (one INTEGER PRIMARY KEY CHECK (one = 1), json TEXT NOT NULL) STRICT;"
+    + membership.SCHEMA
+    + replica.MORE_KINDS,
 )
 """From each version to the next. A new store runs them too, so that all stores are alike."""
 _VERSION = _FIRST_VERSION + len(_STEPS)

@@ -11,10 +11,19 @@ from typing import Self
 
 from boreal.errors import DiskFull, Internal, Refused
 from boreal.types import Epoch, InstanceName, Lsn, NodeName, VolumeId
-from control_plane.cluster import backup_record, branches, events, replica, schema
+from control_plane.cluster import (
+    backup_record,
+    branches,
+    events,
+    membership,
+    membership_change,
+    replica,
+    schema,
+)
 from control_plane.cluster.backup_record import BackupRecord
 from control_plane.cluster.branches import Branch
 from control_plane.cluster.events import Event
+from control_plane.cluster.membership import Membership
 from control_plane.cluster.view import (
     CREATION_EPOCH,
     Cause,
@@ -79,6 +88,7 @@ class DurableState:
     starts_as_branch: bool
     """The cluster's first volume is a branch."""
     replica: Replica | None
+    membership: Membership
     foreign_volumes: frozenset[VolumeId]
     """Replica volumes from another fleet, and their branches."""
     backup: BackupRecord
@@ -87,6 +97,7 @@ class DurableState:
     switch: VolumeSwitch | None
     assignments: Mapping[tuple[InstanceName, str], Epoch]
     writer: WriterAssignment | None
+    """The latest assignment, unless `membership.floor` has deposed it."""
     former_writers: tuple[WriterAssignment, ...]
     """Earlier writers of `volume`, back to the last one that served."""
     switchover: Switchover | None
@@ -147,6 +158,16 @@ class ControlState:
         """Replace the cluster's entry in the catalog."""
         with self._transaction() as db:
             db.execute("INSERT OR REPLACE INTO spec VALUES (1, ?)", (json,))
+
+    def region(self) -> str:
+        """The fleet's RegionRecord, which only the first cluster's store has; empty: none yet."""
+        row = self._connection.execute("SELECT json FROM region").fetchone()
+        return str(row[0]) if row else ""
+
+    def save_region(self, json: str) -> None:
+        """Replace the fleet's RegionRecord."""
+        with self._transaction() as db:
+            db.execute("INSERT OR REPLACE INTO region VALUES (1, ?)", (json,))
 
     def register_storage(self, member: StorageMember) -> None:
         """Add a storage node, or update its addresses."""
@@ -251,6 +272,24 @@ class ControlState:
         with self._transaction() as db:
             db.execute("UPDATE volume SET status = 'abandoned' WHERE status = 'creating'")
             replica.write(db, ended)
+            events.append(db, recorded)
+
+    def save_membership(self, changed: Membership, now_ms: int, *recorded: Event) -> None:
+        """Replace the membership, and end or begin what the new one implies."""
+        with self._transaction() as db:
+            membership_change.apply(db, self._current.membership, changed, now_ms)
+            events.append(db, recorded)
+
+    def enter_seeded_volume(
+        self, following: Membership, system_identifier: int, now_ms: int, *recorded: Event
+    ) -> None:
+        """A secondary uses the volume that was seeded for it, and gives up all former ones."""
+        volume = self._replica(ReplicaStage.SEEDING).volume
+        if volume is None:
+            raise Internal("no volume is being seeded")
+        with self._transaction() as db:
+            membership_change.enter(db, volume, system_identifier, now_ms)
+            membership_change.apply(db, self._current.membership, following, now_ms)
             events.append(db, recorded)
 
     def _replica(self, *stages: ReplicaStage) -> Replica:
@@ -471,6 +510,8 @@ def _read(db: sqlite3.Connection) -> DurableState:
     branch = begun.get(volume) if volume else None
     point = branch.point if branch else None
     writers, filled = _read_writers(db, volume), replica.read(db)
+    member = membership.read(db)
+    writer = writers.pop() if writers and writers[-1].epoch > member.floor else None
     first_epoch = filled.source_epoch if filled else CREATION_EPOCH
     return DurableState(
         storage={node.name: node for node in nodes},
@@ -486,6 +527,7 @@ def _read(db: sqlite3.Connection) -> DurableState:
         branches=begun,
         starts_as_branch=not (creations or filled) and bool(statuses),
         replica=filled,
+        membership=member,
         foreign_volumes=frozenset(
             name for (name,) in db.execute("SELECT id FROM volume WHERE is_foreign")
         ),
@@ -498,8 +540,8 @@ def _read(db: sqlite3.Connection) -> DurableState:
                 "SELECT instance, incarnation, epoch FROM epoch"
             )
         },
-        writer=writers[-1] if writers else None,
-        former_writers=_from_last_served(writers[:-1]),
+        writer=writer,
+        former_writers=_from_last_served(writers),
         switchover=_read_switchover(db),
         last_event=events.last_id(db),
     )

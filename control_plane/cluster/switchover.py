@@ -5,6 +5,7 @@ from __future__ import annotations
 from boreal.errors import BadUsage, NotNow
 from boreal.types import InstanceName
 from control_plane.cluster.decide import best, no_writer_reason, unfit_reason
+from control_plane.cluster.membership import HANDING_OVER
 from control_plane.cluster.view import ClusterView, InstanceState, Outcome, Switchover
 
 
@@ -15,7 +16,14 @@ def plan(
 
     BadUsage if the target cannot take over; NotNow if it is not possible at this moment.
     """
-    writer = view.writer
+    writer, membership = view.writer, view.membership
+    if membership.is_secondary:
+        raise BadUsage(
+            "this cluster is a secondary, so it has no writer; `boreal global switchover` makes it "
+            "the primary"
+        )
+    if membership.stage in HANDING_OVER:
+        raise NotNow(f"a switchover to {membership.to_region} is under way")
     if view.volume is None or writer is None:
         raise NotNow("there is no writer yet")
     if target == writer.instance:

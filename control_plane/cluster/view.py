@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import Enum
 
 from boreal.quorum import SIX_WAY, Lineage, QuorumRule
-from boreal.quorum.terms import Term
+from boreal.quorum.terms import Term, term_of
 from boreal.types import Epoch, InstanceName, Lsn, NodeName, VolumeId
+from control_plane.cluster.membership import WRITING, Membership, Stage
 
 CREATION_EPOCH = Epoch(1)
 """The epoch that creates a volume with initdb; the first writer's is the next."""
@@ -95,6 +96,15 @@ class ReplicaKind(Enum):
 
     RESTORE = "restore"
     IMPORT = "import"
+    SECONDARY = "secondary"
+    COPY = "copy"
+    """Of a snapshot in another region."""
+
+    @property
+    def participle(self) -> str:
+        """What happens to the cluster's data meanwhile."""
+        words = {"restore": "restored", "import": "imported", "secondary": "seeded"}
+        return words.get(self.value, "copied")
 
 
 class ReplicaStage(Enum):
@@ -110,7 +120,7 @@ class ReplicaStage(Enum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Replica:
-    """A cluster's first volume, if the replicator fills it."""
+    """A cluster's first volume, or a secondary's next, if the replicator fills it."""
 
     kind: ReplicaKind
     started_ms: int
@@ -261,7 +271,7 @@ class ClusterView:
     volume: VolumeId | None
     """The cluster's volume, once it is ready."""
     writer: WriterAssignment | None
-    """The latest assignment."""
+    """The latest assignment, unless `membership.floor` has deposed it."""
     maker: Creation | None = None
     """The creation that made the volume."""
     former_writers: tuple[WriterAssignment, ...] = ()
@@ -275,6 +285,9 @@ class ClusterView:
     """The epoch that created the volume."""
     switch: SwitchView | None = None
     replica: Replica | None = None
+    membership: Membership = field(default_factory=Membership)
+    unconfirmed: bool = False
+    """It was a primary when the control plane started, and the other members are being asked."""
     stuck: str = ""
     """Why the live writer should be replaced; empty if it is healthy."""
     rule: QuorumRule = SIX_WAY
@@ -284,12 +297,31 @@ class ClusterView:
         """Whether the writer must step down."""
         leaving = self.switch is not None and self.switch.switch.stage is SwitchStage.LEAVING
         served = self.writer is not None and self.writer.outcome is Outcome.SERVED
-        return self.switchover is not None or (leaving and served)
+        handing_over = self.membership.stage is Stage.YIELDING
+        return self.switchover is not None or (leaving and served) or handing_over
 
     @property
     def awaits_promotion(self) -> bool:
         """Whether only the replicator may write the cluster's volume."""
         return self.replica is not None and self.replica.stage is not ReplicaStage.PROMOTED
+
+    @property
+    def promised(self) -> Epoch:
+        """The highest epoch of the volume that a storage node has reported; 0 if none has."""
+        held = (epoch for node in self.storage for of, epoch in node.promised if of == self.volume)
+        return max(held, default=Epoch(0))
+
+    @property
+    def outranked(self) -> bool:
+        """Whether a primary's volume has promised a later term, as after its store was put back."""
+        return self.membership.is_primary and term_of(self.promised) > self.membership.term
+
+    @property
+    def writable(self) -> bool:
+        """Whether the cluster may have a writer."""
+        stage = self.membership.stage
+        may_write = stage is Stage.ALONE or (stage in WRITING and not self.outranked)
+        return may_write and not self.awaits_promotion
 
     def instance(self, name: InstanceName) -> InstanceView | None:
         """Look up an instance."""

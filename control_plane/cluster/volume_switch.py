@@ -21,6 +21,7 @@ from boreal.quorum import EpochStart, Lineage
 from boreal.types import Epoch, Lsn, VolumeId
 from control_plane.cluster.branches import Branch
 from control_plane.cluster.holder_status import HolderStatus, holder_status
+from control_plane.cluster.membership import Stage
 from control_plane.cluster.state import DurableState
 from control_plane.cluster.view import (
     AbortVolumeSwitch,
@@ -50,6 +51,11 @@ def check_free(view: ClusterView) -> None:
     """Raise NotNow if a volume switch cannot begin now."""
     if view.volume is None:
         raise NotNow("there is no volume yet")
+    if view.membership.stage is not Stage.ALONE:
+        raise BadUsage(
+            "a member of a global cluster cannot be backtracked, because the other regions could "
+            "not follow; clone it at that time, or detach it first"
+        )
     if view.awaits_promotion:
         raise NotNow("the volume has not been promoted")
     if view.switchover is not None:

@@ -23,17 +23,19 @@ _SERVICE: Final = replicator_pb2.DESCRIPTOR.services_by_name["Replicator"]
 START_S: Final = 10.0
 """How long a call waits for a replicator that is starting, or reconnecting to this process."""
 _CONNECT_S: Final = 1.0
+_NOT_FORWARDED: Final = frozenset({"CallRegion", "ConnectRegion"})
 
 _Context = aio.ServicerContext[Any, Any]
 
 
 def add_forwarding(server: aio.Server, replicators: Replicators, runtime: Runtime) -> None:
-    """Serve every call that replicator.proto declares."""
+    """Serve the calls of replicator.proto that clients make."""
     service = ServiceDescriptorProto()
     _SERVICE.CopyToProto(service)
     handlers = {
         method.name: _ForwardedMethod(method, replicators, runtime).handler()
         for method in service.method
+        if method.name not in _NOT_FORWARDED
     }
     server.add_generic_rpc_handlers(
         [grpc.method_handlers_generic_handler(_SERVICE.full_name, handlers)]

@@ -3,15 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
-from typing import Final, NoReturn
+from typing import Final, NoReturn, Protocol
 
 from boreal.errors import BorealError
 from boreal.load_aware_timeout import stretched_s
-from boreal.names import FIRST, REPLICATOR
 from boreal.observability import logs
 from boreal.rpc.generated.catalog_pb2 import BackupState, RestoreState
 from boreal.rpc.generated.control_pb2 import ReplicatorHeartbeatRequest, ReplicatorHeartbeatResponse
@@ -21,8 +19,9 @@ from control_plane.catalog.store import Catalog, Entry, now_ms
 from control_plane.change_signal import ChangeSignal
 from control_plane.cluster.backup_record import BackupRecord
 from control_plane.cluster.event_recorder import EventRecorder
-from control_plane.cluster.liveness import Clock, StallFreeClock
-from control_plane.cluster.view import ReplicaStage
+from control_plane.cluster.liveness import Clock
+from control_plane.cluster.membership import Stage
+from control_plane.cluster.view import ReplicaKind, ReplicaStage
 from control_plane.replication.backup_monitor import BackupMonitor
 from control_plane.replication.replicators import NONE_REPORTS, Replicators
 from control_plane.replication.tasks import TaskList
@@ -30,10 +29,13 @@ from control_plane.runtime import Runtime
 
 ABSENT_S: Final = 5.0
 """How long no replicator may report, as during its start, before that is shown as an error."""
-_TICK_S: Final = 1.0
+TICK_S: Final = 1.0
 _PROGRESS_S: Final = 10.0
 """Between two wake-ups of the catalog's watchers for a backup that has only advanced."""
 _MAX_ERROR: Final = 2000
+RESEED_PAUSE_S: Final = 1.0
+_MAX_RESEED_PAUSE_S: Final = 600.0
+"""After a secondary's seeding has failed, another volume follows; the pause doubles each time."""
 
 _log = logs.Log()
 
@@ -45,18 +47,50 @@ class _Backup:
     """The last one; empty after a start of the control plane, so that all WAL is kept."""
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _FailedSeeding:
+    volume: str
+    pause_s: float
+    at: float
+
+
+class RegionTasks(Protocol):
+    """The part of the heartbeat that is about links and global clusters."""
+
+    @property
+    def needs_replicator(self) -> bool:
+        """Whether there is any such work."""
+
+    def reported(self, request: ReplicatorHeartbeatRequest) -> None:
+        """Take the primary replicator's heartbeat."""
+
+    def tasks(self) -> ReplicatorHeartbeatResponse:
+        """Those fields of the answer."""
+
+    def needed_lsn(self) -> Mapping[str, int]:
+        """The WAL retention for secondaries, as in StorageHeartbeatResponse.backup_lsn."""
+
+
 class Replication:
     """Owns `Entry.backup`, `Entry.restore` and `Entry.archived`."""
 
     def __init__(
-        self, catalog: Catalog, runtime: Runtime, changed: ChangeSignal, clock: Clock | None = None
+        self,
+        catalog: Catalog,
+        runtime: Runtime,
+        changed: ChangeSignal,
+        clock: Clock,
+        replicators: Replicators,
+        regions: RegionTasks,
     ) -> None:
         """`changed` is signalled with every cluster's own signal."""
         self._catalog = catalog
         self._runtime = runtime
         self._changed = changed
-        self._clock = clock or StallFreeClock(time.monotonic, longest_s=1.5 * _TICK_S)
-        self.replicators = Replicators(self._clock, lambda _: runtime.pid_of(FIRST, REPLICATOR))
+        self._clock = clock
+        self.replicators = replicators
+        self._regions = regions
+        self._failed_seedings: dict[Entry, _FailedSeeding] = {}
         self._tasks = TaskList(catalog)
         self._backups: dict[Entry, _Backup] = {}
         self._replicas: set[Entry] = set()
@@ -81,6 +115,7 @@ class Replication:
                 self._follow_archive_url(request.archive_url)
             self._take_backup_reports(request)
             self._note_known_drops(request)
+            self._regions.reported(request)
         for entry in list(self._replicas):
             with self._logged():
                 self._follow_replica(entry, request)
@@ -104,13 +139,18 @@ class Replication:
                 for entry, backup in self._backups.items()
                 for volume in _unarchived(entry, backup.report)
             }
-        return self._backup_lsn
+        if not (needed := self._regions.needed_lsn()):
+            return self._backup_lsn
+        both = {
+            volume: min(lsn, self._backup_lsn.get(volume, lsn)) for volume, lsn in needed.items()
+        }
+        return {**self._backup_lsn, **both}
 
     async def run(self) -> NoReturn:
         """Start the replicator when it is needed, and record events. Runs until cancelled."""
         while True:
             self._follow_catalog()
-            if not (self._backups or self._replicas):
+            if not (self._backups or self._replicas or self._regions.needs_replicator):
                 await self._changed.wait()
                 self._present_at = self._clock()
                 continue
@@ -119,7 +159,7 @@ class Replication:
                     await self._runtime.ensure_replicator()
             with self._logged():
                 self.tick()
-            await asyncio.sleep(_TICK_S)
+            await asyncio.sleep(TICK_S)
 
     def tick(self) -> None:
         """Do what only the passing of time causes."""
@@ -151,25 +191,40 @@ class Replication:
             for entry in [each for each in self._replicas if self._lacks_seeder(each)]:
                 with self._logged():
                     reason = entry.service.replica.assign(request.incarnation)
-                    self._show_restore(entry, RestoreState(error=reason))
+                    retried = entry in self._failed_seedings and entry.restore
+                    error = reason or (retried.error if retried else "")
+                    self._show_restore(entry, RestoreState(error=error))
                 self._follow_catalog()
-        return self._tasks.answer(request.incarnation, request.known_version, primary=primary)
+        return self._tasks_of(request, primary=primary)
+
+    def _tasks_of(
+        self, request: ReplicatorHeartbeatRequest, *, primary: bool
+    ) -> ReplicatorHeartbeatResponse:
+        regions = self._regions.tasks()
+        if not primary:  # its reports would not count
+            del regions.global_members[:]
+        return self._tasks.answer(
+            request.incarnation, request.known_version, regions, primary=primary
+        )
 
     def _lacks_seeder(self, entry: Entry) -> bool:
         """A lost seeder is replaced only when another replicator reports, for it may come back."""
-        replica = entry.service.state.current.replica
-        return (
-            replica is not None
-            and replica.stage is ReplicaStage.SEEDING
-            and not entry.spec.pending
-            and (replica.volume is None or self.replicators.is_lost(replica.incarnation))
-        )
+        durable = entry.service.state.current
+        replica, failed = durable.replica, self._failed_seedings.get(entry)
+        if replica is None or replica.stage is not ReplicaStage.SEEDING:
+            return False
+        if entry.spec.pending or durable.membership.stage is Stage.JOINING:
+            return False
+        if failed is not None and failed.volume == replica.volume:
+            return self._clock() - failed.at >= failed.pause_s
+        return replica.volume is None or self.replicators.is_lost(replica.incarnation)
 
     def _follow_catalog(self) -> None:
         self._followed = self._changed.count
         for entry in [each for each in (*self._backups, *self._replicas) if each.dropped]:
             self._backups.pop(entry, None)
             self._replicas.discard(entry)
+            self._failed_seedings.pop(entry, None)
             self._backup_lsn = None
         for entry in self._tasks.refresh():
             self._backup_lsn = None
@@ -178,6 +233,7 @@ class Replication:
                 self._replicas.add(entry)
             else:
                 self._replicas.discard(entry)
+                self._failed_seedings.pop(entry, None)
             with self._logged():
                 self._follow_backup(entry)
 
@@ -220,7 +276,7 @@ class Replication:
         """A replicator that has the present tasks knows which snapshots are being dropped."""
         dropping = [each for each in self._backups if each.spec.snapshot and each.spec.deleting]
         if dropping:
-            present = self._tasks.answer(request.incarnation, request.known_version, primary=True)
+            present = self._tasks_of(request, primary=True)
             for entry in dropping:
                 entry.archived |= present.version == request.known_version
 
@@ -266,10 +322,21 @@ class Replication:
         report = next((r for r in request.replicas if r.volume_id == replica.volume), None)
         if report is None or not responsible:
             return
-        if report.state.failed:
-            entry.service.replica.fail(report.state.error[:_MAX_ERROR] or "no reason was given")
-        else:
+        why = report.state.error[:_MAX_ERROR] or "no reason was given"
+        if not report.state.failed:
             self._show_restore(entry, report.state)
+        elif replica.kind is ReplicaKind.SECONDARY:
+            self._note_failed_seeding(entry, report.volume_id)
+            self._show_restore(entry, RestoreState(error=why))
+        else:
+            entry.service.replica.fail(why)
+
+    def _note_failed_seeding(self, entry: Entry, volume: str) -> None:
+        before = self._failed_seedings.get(entry)
+        if before is None or before.volume != volume:
+            pause_s = min(2 * before.pause_s, _MAX_RESEED_PAUSE_S) if before else RESEED_PAUSE_S
+            failed = _FailedSeeding(volume=volume, pause_s=pause_s, at=self._clock())
+            self._failed_seedings[entry] = failed
 
     def _show_restore(self, entry: Entry, state: RestoreState) -> None:
         if state != entry.restore:

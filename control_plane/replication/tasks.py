@@ -48,9 +48,17 @@ class TaskList:
         return changed
 
     def answer(
-        self, incarnation: str, known_version: str, *, primary: bool
+        self,
+        incarnation: str,
+        known_version: str,
+        regions: ReplicatorHeartbeatResponse,
+        *,
+        primary: bool,
     ) -> ReplicatorHeartbeatResponse:
-        """A replicator's tasks as of the last `refresh`; only their version if that is known."""
+        """A replicator's tasks as of the last `refresh`; only their version if that is known.
+
+        `regions` has the fields about links and global clusters.
+        """
         fleet, members = self._catalog.get(FIRST).spec.uid, self._catalog.first.members()
         replicas = [
             each.replica
@@ -59,10 +67,11 @@ class TaskList:
         ]
         digests = sorted(each.digest for each in self._tasks.values())
         version = hashlib.sha256(
-            b"".join([fleet.encode(), *digests, _digest([*members, *replicas])])
+            b"".join([fleet.encode(), *digests, _digest([*members, *replicas, regions])])
         )
         answer = ReplicatorHeartbeatResponse(version=version.hexdigest()[:16])
         if answer.version != known_version:
+            answer.MergeFrom(regions)
             answer.fleet = fleet
             answer.members.extend(members)
             answer.backups.extend(each.backup for each in self._tasks.values() if each.backup)
@@ -76,6 +85,8 @@ def _derive(entry: Entry, inputs: tuple[object, ...]) -> _EntryTasks:
     if replica and replica.active and replica.volume and not entry.spec.deleting:
         created = replica.stage is ReplicaStage.FOLLOWING
         task = ReplicaTask(spec=entry.spec, volume_id=replica.volume, created=created)
+        # The spec of a former primary that is reseeded may be that of a clone.
+        task.spec.encrypted |= entry.service.state.current.membership.record.encrypted
         seeder = "" if created else replica.incarnation
     digest = _digest([backup]) if backup else b""
     return _EntryTasks(inputs=inputs, backup=backup, replica=task, seeder=seeder, digest=digest)

@@ -194,6 +194,7 @@ class Heartbeat:
                 ack_delay_us=round(segment.ack_delay_s(self._config.pressure, 1) * 1e6),
                 history_lsn=segment.bundles.oldest.end,
                 history_unix_ms=round(segment.bundles.oldest.unix_s * 1000),
+                must_encrypt=segment.metadata.must_encrypt,
             )
             for volume, segment in looked_at
         ]

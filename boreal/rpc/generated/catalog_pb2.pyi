@@ -689,6 +689,7 @@ class ClusterState(_message.Message):
     BACKUP_FIELD_NUMBER: _builtins.int
     RESTORE_FIELD_NUMBER: _builtins.int
     MEMBERSHIP_FIELD_NUMBER: _builtins.int
+    ENCRYPTED_FIELD_NUMBER: _builtins.int
     phase: Global___ClusterState.Phase.ValueType
     observed_generation: _builtins.int
     """the last spec that the runtime was given"""
@@ -702,6 +703,8 @@ class ClusterState(_message.Message):
     """the instance assigned last; it serves only if its InstanceState says so"""
     held: _builtins.bool
     """see Catalog.Hold"""
+    encrypted: _builtins.bool
+    """as the storage nodes report; ClusterSpec.encrypted is false in a clone"""
     @_builtins.property
     def instances(self) -> _containers.RepeatedCompositeFieldContainer[Global___InstanceState]:
         """in the order of the spec"""
@@ -735,10 +738,11 @@ class ClusterState(_message.Message):
         backup: Global___BackupState | None = ...,
         restore: Global___RestoreState | None = ...,
         membership: Global___Membership | None = ...,
+        encrypted: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["backup", b"backup", "membership", b"membership", "placement", b"placement", "restore", b"restore"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["backup", b"backup", "error", b"error", "held", b"held", "instances", b"instances", "membership", b"membership", "observed_generation", b"observed_generation", "origin_lsn", b"origin_lsn", "phase", b"phase", "placement", b"placement", "restore", b"restore", "volume_id", b"volume_id", "writer", b"writer"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["backup", b"backup", "encrypted", b"encrypted", "error", b"error", "held", b"held", "instances", b"instances", "membership", b"membership", "observed_generation", b"observed_generation", "origin_lsn", b"origin_lsn", "phase", b"phase", "placement", b"placement", "restore", b"restore", "volume_id", b"volume_id", "writer", b"writer"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

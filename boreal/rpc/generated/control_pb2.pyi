@@ -102,6 +102,7 @@ class SegmentReport(_message.Message):
     ACK_DELAY_US_FIELD_NUMBER: _builtins.int
     HISTORY_LSN_FIELD_NUMBER: _builtins.int
     HISTORY_UNIX_MS_FIELD_NUMBER: _builtins.int
+    MUST_ENCRYPT_FIELD_NUMBER: _builtins.int
     volume_id: _builtins.str
     promised_epoch: _builtins.int
     """0: this copy is lost or broken, and refuses all requests"""
@@ -116,6 +117,8 @@ class SegmentReport(_message.Message):
     history_lsn: _builtins.int
     """The oldest state that another volume can begin as: of which LSN, and when that was. 0: none."""
     history_unix_ms: _builtins.int
+    must_encrypt: _builtins.bool
+    """as the volume, or the one that it is a branch of, was created"""
     def __init__(
         self,
         *,
@@ -129,10 +132,11 @@ class SegmentReport(_message.Message):
         ack_delay_us: _builtins.int = ...,
         history_lsn: _builtins.int = ...,
         history_unix_ms: _builtins.int = ...,
+        must_encrypt: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["ack_delay_us", b"ack_delay_us", "failure", b"failure", "history_lsn", b"history_lsn", "history_unix_ms", b"history_unix_ms", "indexed_lsn", b"indexed_lsn", "promised_epoch", b"promised_epoch", "scl", b"scl", "start_lsn", b"start_lsn", "vdl", b"vdl", "volume_id", b"volume_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["ack_delay_us", b"ack_delay_us", "failure", b"failure", "history_lsn", b"history_lsn", "history_unix_ms", b"history_unix_ms", "indexed_lsn", b"indexed_lsn", "must_encrypt", b"must_encrypt", "promised_epoch", b"promised_epoch", "scl", b"scl", "start_lsn", b"start_lsn", "vdl", b"vdl", "volume_id", b"volume_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -304,6 +308,7 @@ class ReplicatorHeartbeatRequest(_message.Message):
     GLOBAL_MEMBERS_FIELD_NUMBER: _builtins.int
     REGION_ADDRESS_FIELD_NUMBER: _builtins.int
     AUTHORITY_FIELD_NUMBER: _builtins.int
+    HAS_MASTER_KEY_FIELD_NUMBER: _builtins.int
     incarnation: _builtins.str
     address: _builtins.str
     """of its Replicator service"""
@@ -317,6 +322,7 @@ class ReplicatorHeartbeatRequest(_message.Message):
     """of its replication port, for other regions; empty: it has none"""
     authority: _builtins.bytes
     """the fleet's ca.crt"""
+    has_master_key: _builtins.bool
     @_builtins.property
     def backups(self) -> _containers.RepeatedCompositeFieldContainer[_replicator_pb2.BackupReport]: ...
     @_builtins.property
@@ -337,10 +343,11 @@ class ReplicatorHeartbeatRequest(_message.Message):
         global_members: _abc.Iterable[_replicator_pb2.MemberReport] | None = ...,
         region_address: _builtins.str = ...,
         authority: _builtins.bytes = ...,
+        has_master_key: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "archive_url", b"archive_url", "authority", b"authority", "backups", b"backups", "global_members", b"global_members", "incarnation", b"incarnation", "known_version", b"known_version", "pid", b"pid", "region_address", b"region_address", "replicas", b"replicas", "wait_ms", b"wait_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "archive_url", b"archive_url", "authority", b"authority", "backups", b"backups", "global_members", b"global_members", "has_master_key", b"has_master_key", "incarnation", b"incarnation", "known_version", b"known_version", "pid", b"pid", "region_address", b"region_address", "replicas", b"replicas", "wait_ms", b"wait_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -5,8 +5,8 @@ Global Database, as a control plane offers it to front ends. A region is a fleet
 global cluster has one member cluster in each of its regions.
 
 There is no global store. Each member keeps a copy of the GlobalCluster, and the copy with the
-highest (term, revision) wins. Any linked region takes a call, and passes it to the one that has
-to carry it out. A secondary is added by Catalog.Create with `origin.global_cluster`.
+highest (generation, term, revision) wins. Any linked region takes a call, and passes it to the one
+that has to carry it out. A secondary is added by Catalog.Create with `origin.global_cluster`.
 """
 
 from collections import abc as _abc
@@ -268,6 +268,9 @@ class GlobalCluster(_message.Message):
     DELETION_PROTECTION_FIELD_NUMBER: _builtins.int
     TAGS_FIELD_NUMBER: _builtins.int
     ATTRIBUTES_FIELD_NUMBER: _builtins.int
+    GENERATION_FIELD_NUMBER: _builtins.int
+    HANDOVER_VOLUME_FIELD_NUMBER: _builtins.int
+    HANDOVER_LSN_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     uid: _builtins.str
     """Set by the control plane."""
@@ -285,6 +288,13 @@ class GlobalCluster(_message.Message):
     last of them.
     """
     deletion_protection: _builtins.bool
+    generation: _builtins.int
+    """Set by the control plane.
+    raised when one without members gets a primary, whose term may be lower
+    """
+    handover_volume: _builtins.str
+    """If a switchover opened the term: the new primary's volume that had all of the former one's WAL."""
+    handover_lsn: _builtins.int
     @_builtins.property
     def members(self) -> _containers.RepeatedCompositeFieldContainer[Global___Member]:
         """at most six, one for each region"""
@@ -310,10 +320,13 @@ class GlobalCluster(_message.Message):
         deletion_protection: _builtins.bool = ...,
         tags: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         attributes: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
+        generation: _builtins.int = ...,
+        handover_volume: _builtins.str = ...,
+        handover_lsn: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["attributes", b"attributes", "deletion_protection", b"deletion_protection", "encrypted", b"encrypted", "engine", b"engine", "members", b"members", "name", b"name", "primary", b"primary", "read_replicas", b"read_replicas", "revision", b"revision", "tags", b"tags", "term", b"term", "uid", b"uid"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attributes", b"attributes", "deletion_protection", b"deletion_protection", "encrypted", b"encrypted", "engine", b"engine", "generation", b"generation", "handover_lsn", b"handover_lsn", "handover_volume", b"handover_volume", "members", b"members", "name", b"name", "primary", b"primary", "read_replicas", b"read_replicas", "revision", b"revision", "tags", b"tags", "term", b"term", "uid", b"uid"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

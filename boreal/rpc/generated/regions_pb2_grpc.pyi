@@ -5,8 +5,8 @@ Global Database, as a control plane offers it to front ends. A region is a fleet
 global cluster has one member cluster in each of its regions.
 
 There is no global store. Each member keeps a copy of the GlobalCluster, and the copy with the
-highest (term, revision) wins. Any linked region takes a call, and passes it to the one that has
-to carry it out. A secondary is added by Catalog.Create with `origin.global_cluster`.
+highest (generation, term, revision) wins. Any linked region takes a call, and passes it to the one
+that has to carry it out. A secondary is added by Catalog.Create with `origin.global_cluster`.
 """
 
 from boreal.rpc.generated import catalog_pb2 as _catalog_pb2

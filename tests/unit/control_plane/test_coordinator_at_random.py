@@ -39,7 +39,7 @@ class ControlPlaneLife(RuleBasedStateMachine):
     @initialize(
         settled=st.booleans(),
         tiers=st.tuples(*[st.integers(0, 2)] * 3),
-        replica=st.sampled_from([None, None, *ReplicaKind]),
+        replica=st.sampled_from([None, None, ReplicaKind.RESTORE, ReplicaKind.IMPORT]),
     )
     def begin(self, settled: bool, tiers: tuple[int, ...], replica: ReplicaKind | None) -> None:
         """Begin with nothing, or with three instances of which one writes."""

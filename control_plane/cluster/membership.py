@@ -1,0 +1,153 @@
+"""A cluster's part in a global cluster, and its table. `regions.transitions` changes it.
+
+It is in the cluster's own store, so that a change of role commits with its term and its events.
+"""
+
+from __future__ import annotations
+
+import json
+import sqlite3
+from dataclasses import dataclass, field, fields
+from enum import Enum
+from typing import Final
+
+from google.protobuf import json_format
+
+from boreal.quorum.terms import Term
+from boreal.rpc.generated.regions_pb2 import GlobalCluster
+from boreal.types import Epoch, Lsn
+
+SCHEMA: Final = """
+CREATE TABLE membership (one INTEGER PRIMARY KEY CHECK (one = 1), json TEXT NOT NULL) STRICT;
+"""
+
+
+class Stage(Enum):
+    """The values are stored. docs/internals/regions.md draws the transitions."""
+
+    ALONE = "alone"
+    """It is no member."""
+    JOINING = "joining"
+    """It is to be a secondary, and the primary has not accepted it yet."""
+
+    PRIMARY = "primary"
+    PROMOTING = "promoting"
+    """It is the primary, and no writer has served in its term yet."""
+    YIELDING = "yielding"
+    """A switchover: the writer steps down."""
+    SEALING = "sealing"
+    """A switchover: the replicator ends the WAL."""
+    DRAINING = "draining"
+    """A switchover: the target receives the rest of the WAL."""
+
+    SEEDING = "seeding"
+    """It has no volume yet."""
+    FOLLOWING = "following"
+    COMPARING = "comparing"
+    """The record has a later term than the volume."""
+    SEALING_TAIL = "sealing tail"
+    """The volume has diverged, and the replicator ends its WAL."""
+    SAVING_TAIL = "saving tail"
+    """A snapshot of the diverged volume is being taken."""
+    RESEEDING = "reseeding"
+    """Another volume is being seeded to replace this one."""
+
+
+WRITING: Final = frozenset({Stage.PRIMARY, Stage.PROMOTING})
+HANDING_OVER: Final = frozenset({Stage.YIELDING, Stage.SEALING, Stage.DRAINING})
+FILLING: Final = frozenset({Stage.JOINING, Stage.SEEDING, Stage.RESEEDING})
+"""The stages in which the cluster has a replica volume that is being seeded."""
+
+
+class Change(Enum):
+    """GlobalClusterState.Change of regions.proto. The values are stored."""
+
+    NONE = "none"
+    SWITCHOVER = "switchover"
+    FAILOVER = "failover"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Membership:
+    """Every cluster has one; that of a cluster which never was a member is the default."""
+
+    stage: Stage = Stage.ALONE
+    record: GlobalCluster = field(default_factory=GlobalCluster)
+    """Never changed in place. A former member keeps its last one, for members that were absent."""
+    volume_term: Term = Term(0)  # noqa: RUF009 - an int
+    """The latest term of which the volume may hold anything."""
+    floor: Epoch = Epoch(0)  # noqa: RUF009 - an int
+    """No epoch up to this one is allocated, and a writer that has one is deposed. While the volume
+    is being sealed, it is the epoch of that attempt.
+    """
+    sealer: str = ""
+    """The replicator's incarnation that may use `floor` to seal the volume."""
+    end_lsn: Lsn = Lsn(0)  # noqa: RUF009 - an int
+    """The end of a sealed volume, or how far a promoted one has the former primary's WAL."""
+    diverged: bool = False
+    """The volume never follows again. It outlasts the stages that seal, save and replace it."""
+    snapshot_uid: str = ""
+    """Of the snapshot that keeps a diverged volume."""
+    enforce_rpo: bool = False
+
+    # The last change of roles in which this member was the former or the new primary.
+    change: Change = Change.NONE
+    """NONE once it has ended."""
+    from_region: str = ""
+    to_region: str = ""
+    started_ms: int = 0
+    target_volume: str = ""
+    """The volume with which the target of a switchover followed when that began."""
+    complete_unix_us: int = 0
+    """RoleChange.complete_unix_us."""
+
+    # ClusterIdentity and the master password; empty: the cluster's and its fleet's own.
+    cluster_id: str = ""
+    fleet: str = ""
+    master_password: str = field(default="", repr=False)
+
+    @property
+    def term(self) -> Term:
+        """The term of the primary."""
+        return Term(self.record.term)
+
+    @property
+    def is_member(self) -> bool:
+        """Whether `record` names it."""
+        return self.stage not in {Stage.ALONE, Stage.JOINING}
+
+    @property
+    def is_primary(self) -> bool:
+        """Whether `record` names it as the primary."""
+        return self.stage in WRITING or self.stage in HANDING_OVER
+
+    @property
+    def is_secondary(self) -> bool:
+        """Whether it is a secondary, or is about to become one."""
+        return self.stage is not Stage.ALONE and not self.is_primary
+
+    @property
+    def has_peers(self) -> bool:
+        """Whether it is a member, and not the only one."""
+        return self.is_member and len(self.record.members) > 1
+
+
+def write(db: sqlite3.Connection, membership: Membership) -> None:
+    """Replace the cluster's membership."""
+    values = {each.name: getattr(membership, each.name) for each in fields(membership)}
+    values["stage"], values["change"] = membership.stage.value, membership.change.value
+    values["record"] = json_format.MessageToDict(
+        membership.record, preserving_proto_field_name=True
+    )
+    db.execute("INSERT OR REPLACE INTO membership VALUES (1, ?)", (json.dumps(values),))
+
+
+def read(db: sqlite3.Connection) -> Membership:
+    """The cluster's membership."""
+    row = db.execute("SELECT json FROM membership").fetchone()
+    if row is None:
+        return Membership()
+    values = json.loads(row[0])
+    values["stage"], values["change"] = Stage(values["stage"]), Change(values["change"])
+    values["record"] = json_format.ParseDict(values["record"], GlobalCluster())
+    return Membership(**values)
