@@ -12,7 +12,9 @@ from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from typing import Any
 
+from boreal.errors import BadUsage
 from boreal.names import CONTROL, ENDPOINTS, ENGINE_TITLES, INSTANCE_NAMES, REPLICATOR, ZONES
+from boreal.regions import RPO_SETTING, parse_rpo
 from lab.checkers import Expectation, recovery_point
 from lab.document import Value, read, suggestion
 from lab.regions_spec import PRIMARY, SECONDARY, RegionsSpec, parse_regions
@@ -29,7 +31,6 @@ MIN_REMAINING_S = 1.0
 _DEFAULT_FAULT_S = 5.0
 _NO_READER = "there is no reader; add `cluster: {readers: 1}` at the top"
 _NO_REGIONS = "needs a global cluster; add `regions: {secondaries: {us-east-1: }}` at the top"
-RPO_SETTING = "rds.global_db_rpo"
 
 WRITER, READER, STORAGE_NODE, ZONE = "writer", "reader", "storage-node", "zone"
 ZONE_NAMES = {f"zone-{zone}": zone for zone in sorted(set(ZONES.values()))}
@@ -209,8 +210,7 @@ class Experiment:
     @property
     def rpo_s(self) -> float | None:
         """The setting rds.global_db_rpo; None if it is off."""
-        seconds = float(self.settings.get(RPO_SETTING, -1))
-        return seconds if seconds > 0 else None
+        return parse_rpo(self.settings.get(RPO_SETTING, "-1"))
 
     def expects(self, name: str) -> bool:
         """Whether the file lists this expectation."""
@@ -288,8 +288,12 @@ def parse(text: str, source: str, name: str, vocabulary: Vocabulary) -> Experime
 def _cluster(cluster: Value | None) -> tuple[str | None, int, dict[str, str]]:
     fields = cluster.fields(("engine", "readers", "settings")) if cluster else {}
     settings = fields["settings"].fields() if "settings" in fields else {}
-    if RPO_SETTING in settings:
-        settings[RPO_SETTING].count(-1, 2**31 - 1)
+    if rpo := settings.get(RPO_SETTING):
+        text = rpo.text()
+        try:
+            parse_rpo(text)
+        except BadUsage as error:
+            rpo.refuse(error.message)
     return (
         fields["engine"].word(ENGINE_TITLES, "engine") if "engine" in fields else None,
         fields["readers"].count(0, MAX_READERS) if "readers" in fields else 0,

@@ -73,7 +73,7 @@ def test_a_fault_names_regions_or_their_processes(fault, title, on_regions):
         ({"top": "regions: {secondaries: {}}"}, "1 to 5 secondaries"),
         ({"top": "regions: {secondaries: {../x: }}"}, "line 1: '../x' is no region's name"),
         ({"top": "regions: {secondaries: {us-west-2: }}"}, "us-west-2 is the primary"),
-        ({"top": "cluster: {settings: {rds.global_db_rpo: 5s}}"}, "line 1: '5s' is not a number"),
+        ({"top": "cluster: {settings: {rds.global_db_rpo: 5s}}"}, "line 1: .* cannot be '5s'"),
         ({"top": "", "fault": "kill: primary"}, "line 4: this fault needs a global cluster"),
         ({"top": "", "fault": "switchover: secondary"}, "needs a global cluster"),
         ({"top": "", "fault": "kill: control, in: primary"}, "`in` needs a global cluster"),
