@@ -24,7 +24,7 @@ from boreal.local.cluster import (
     with_changed,
 )
 from boreal.local.ports import HIGHEST_PORT, PORTS_VARIABLE, free_ports, is_free
-from boreal.local.regions import linked_fleets
+from boreal.local.regions import recorded_fleet
 from boreal.loopback import OWN_NETWORKS, Hosts
 from boreal.names import (
     DEFAULT_TIER,
@@ -231,7 +231,8 @@ def ports_here(config: ClusterConfig) -> set[int]:
 
 def _clusters_here(config: ClusterConfig) -> list[ClusterConfig]:
     first = load(config.fleet_dir) if config.fleet_dir else config
-    fleets = [first, *(linked_fleets(first.fleet).values() if first.links else ())]
+    # Not `linked_fleets`: a new secondary has no cluster.json yet.
+    fleets = [first, *filter(None, (recorded_fleet(first, each) for each in first.links))]
     return [config, *fleets, *(load(path) for fleet in fleets for path in others(fleet.fleet))]
 
 
