@@ -22,7 +22,7 @@ from boreal.errors import BadUsage
 from boreal.files import write_atomic
 from boreal.local.cluster import ClusterConfig
 from boreal.local.ports import free_ports, is_free
-from boreal.local.process_record import look
+from boreal.local.process_record import ProcessState, look
 from boreal.local.regions import linked_fleets
 from boreal.names import HOST
 from boreal.regions import DEFAULT_REGION
@@ -152,8 +152,12 @@ def socket_path(fleet: Path, name: str) -> Iterator[str]:
 
 
 def _peer_runs(fleet: Path) -> bool:
-    """Whether the service of a linked fleet runs, and so keeps this one's port open."""
-    return any(look(each.fleet, NAME).alive for each in linked(fleet).values())
+    """Whether the service of a linked fleet runs, and so keeps this one's port open.
+
+    A paused one holds the port too, but cannot hand it over.
+    """
+    states = (look(each.fleet, NAME).state for each in linked(fleet).values())
+    return ProcessState.RUNNING in states
 
 
 def configure(config: ClusterConfig, *, runs: bool) -> AwsService:

@@ -93,8 +93,7 @@ async def describe_all(context: RdsContext, parameters: Parameters) -> Result:
     if NAME in parameters:
         found = [await lookup.get(context, parameters[NAME])]
     else:
-        listed = (await context.control.regions.listing()).clusters
-        found = [each for each in listed if not each.record.read_replicas]
+        found = [each for each in await lookup.every(context) if not each.record.read_replicas]
     for asked in parameters.get("Filters", ()):
         if asked["Name"] != "region":
             raise AwsError("InvalidParameterValue", f"Unrecognized filter name: {asked['Name']}")

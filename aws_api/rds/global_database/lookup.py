@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from copy import deepcopy
 from typing import Any, Final
@@ -12,7 +12,7 @@ from aws_api.rds.context import RdsContext
 from aws_api.rds.global_database import model
 from aws_api.rds.resources import Cluster, Inventory
 from aws_api.wire.errors import AwsError
-from boreal.errors import BadUsage, BorealError, NotNow
+from boreal.errors import BadUsage, BorealError, NotNow, UnknownOutcome, Unreachable
 from boreal.rpc.generated.regions_pb2 import GlobalCluster, GlobalClusterState
 
 _UPDATE_ATTEMPTS: Final = 5
@@ -31,6 +31,19 @@ async def find(context: RdsContext, name: str) -> GlobalClusterState | None:
     """This region's copy comes first: a region that is lost must not delay a failover."""
     regions = context.control.regions
     return await regions.find(name, local=True) or await regions.find(name)
+
+
+async def every(context: RdsContext) -> Sequence[GlobalClusterState]:
+    """All global clusters. Terraform asks for them whenever it reads a DB cluster, so a fleet that
+    has no links and no members answers while its control plane is down, too.
+    """
+    try:
+        return (await context.control.regions.listing()).clusters
+    except (Unreachable, UnknownOutcome):
+        listing = (await context.inventory()).listing
+        if listing.linked_regions or any(x.state.HasField("membership") for x in listing.entries):
+            raise
+        return ()
 
 
 async def get(context: RdsContext, given: str) -> GlobalClusterState:

@@ -52,6 +52,7 @@ class _Client:
         return await self._shared.catalogs[region].listing()
 
     async def listing(self, *, local=False):
+        await self._shared.catalogs[self._region].listing()  # raises while it is down
         return ListGlobalClustersResponse(clusters=self._shared.states.values())
 
     async def find(self, name, *, local=False):

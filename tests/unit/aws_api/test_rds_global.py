@@ -175,6 +175,19 @@ def test_a_secondarys_group_takes_effect_when_it_is_promoted(east, west):
     assert west.control.settings == {"b": {"rds.global_db_rpo": "20"}}
 
 
+def test_an_outage_hides_no_member(shop, east, west):
+    east.catalog.down = True
+    assert east.cluster(LONG)["GlobalClusterIdentifier"] == "shop"
+    assert east.refusal("DescribeGlobalClusters").status == 503
+
+
+def test_without_links_the_list_is_empty_during_an_outage(west):
+    west.catalog.links = []
+    west.reconcile()
+    west.catalog.down = True
+    assert west("DescribeGlobalClusters") == {"GlobalClusters": []}
+
+
 def test_read_replicas_are_no_global_cluster(east, west):
     east.create("a")
     source = {"ReplicationSourceIdentifier": arn(EAST, "a")}
