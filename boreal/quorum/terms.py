@@ -49,7 +49,7 @@ def can_follow(fenced: Collection[SegmentState], volume_term: Term, source: Line
     seen `volume_term`: a node that is absent now may hold that term's WAL, and a later recovery
     would prefer it to the earlier terms' WAL that the other nodes are still to receive.
     """
-    # An entry without WAL proves nothing: a diverged volume is sealed under the next free epoch.
+    # An entry without WAL, as that of a seal, does not show that the source followed its term.
     written = [entry for entry, after in pairwise(source.entries) if entry.start < after.start]
     seen = {term_of(entry.epoch) for entry in (*written, source.last)}
     return volume_term in seen and divergence(fenced, source) is None

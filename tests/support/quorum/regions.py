@@ -190,9 +190,12 @@ class GlobalSimulation:
     def _take(self, region: Region, record: Record) -> None:
         region.record = record
         if record.primary == region.number:
-            if region.volume_term != record.former_term:  # another region's failover came between
+            if term_of(region.last_epoch) >= record.term:  # it has sealed its volume in that term
+                region.record = Record(_own_term(region), region.number)
+                self._records.append(region.record)
+            elif region.volume_term != record.former_term:  # a failover elsewhere came between
                 region.record = record._replace(promised=())
-            region.stage, region.volume_term = Stage.PRIMARY, record.term
+            region.stage, region.volume_term = Stage.PRIMARY, region.record.term
             self.replace_writer(region)
         elif region.stage not in {Stage.DIVERGED, Stage.RESEEDING}:
             region.stage = Stage.COMPARING
@@ -240,7 +243,8 @@ class GlobalSimulation:
 
     def _seal_diverged(self, region: Region) -> None:
         highest = max(region.last_epoch, region.volume.highest_promised(region.present))
-        self._recover(region, Epoch(highest + 1), lambda _: None, writes=False)
+        epoch = self._rules.first_epoch(_own_term(region), highest)
+        self._recover(region, epoch, lambda _: None, writes=False)
 
     def _keep_tail(self, region: Region) -> None:
         if region.recoveries[-1].done:
@@ -313,6 +317,8 @@ class GlobalSimulation:
         self._calm = True
         for region in self.regions:
             region.present = NODES
+            self.hear(region)  # which may open another term
+        for region in self.regions:
             self.hear(region)
             self.replace_writer(region)
             if region.stage is Stage.DIVERGED:
@@ -337,6 +343,10 @@ class GlobalSimulation:
         )
         if lost := self.acknowledged - kept:
             raise Violation(f"acknowledged records {sorted(lost)} are in no region or snapshot")
+
+
+def _own_term(region: Region) -> Term:
+    return next_term(max(region.record.term, term_of(region.last_epoch)), region.number + 1)
 
 
 def _task_of(replicator: Replicator) -> tuple[Volume, Term, Term]:
