@@ -324,25 +324,28 @@ class GlobalSimulation:
             if region.stage is Stage.DIVERGED:
                 self._seal_diverged(region)
         primary = self.regions[max(self._records).primary]
-        others = [region for region in self.regions if region is not primary]
         for _ in range(3):
             self.write(primary)
-        for region in others:
-            for _ in range(8):
-                if region.stage is Stage.FOLLOWING:
-                    break
-                self.replicate(region)
-                if region.stage is Stage.DIVERGED:
-                    self.write(region)
-                self.advance(region)
-            self.replicate(region)
-            if (region.stage, region.volume.durable) != (Stage.FOLLOWING, primary.volume.durable):
-                raise Violation(f"region {region.number} stays behind, {region.stage.name}")
+        for region in self.regions:
+            if region is not primary:
+                self._catch_up(region, primary)
         kept = set(primary.volume.durable).union(
             *(snapshot for region in self.regions for snapshot in region.snapshots)
         )
         if lost := self.acknowledged - kept:
             raise Violation(f"acknowledged records {sorted(lost)} are in no region or snapshot")
+
+    def _catch_up(self, region: Region, primary: Region) -> None:
+        for _ in range(8):
+            if region.stage is Stage.FOLLOWING:
+                break
+            self.replicate(region)
+            if region.stage is Stage.DIVERGED:
+                self.write(region)
+            self.advance(region)
+        self.replicate(region)
+        if (region.stage, region.volume.durable) != (Stage.FOLLOWING, primary.volume.durable):
+            raise Violation(f"region {region.number} stays behind, {region.stage.name}")
 
 
 def _own_term(region: Region) -> Term:
