@@ -16,6 +16,7 @@ from control_plane.cluster.event_recorder import EventRecorder, WallClock, still
 from control_plane.cluster.events import Event
 from control_plane.cluster.instance_reports import InstanceReport, InstanceReports
 from control_plane.cluster.liveness import FIRST_HEARTBEAT_TIMEOUT_MS, Clock, ProcessProbe, Silence
+from control_plane.cluster.membership import FILLING
 from control_plane.cluster.replica_control import ReplicaControl
 from control_plane.cluster.routing import Route, routes
 from control_plane.cluster.state import (
@@ -296,7 +297,7 @@ class Coordinator:
         """All inputs of a decision, as of now."""
         durable = self._state.current
         switch, known_volumes, parent_idle = durable.switch, durable.known_volumes, False
-        if switch is not None or durable.volume is None:
+        if switch is not None or durable.volume is None or durable.membership.stage in FILLING:
             others = self._elsewhere()
             known_volumes |= others.known_volumes
             inhabited = {durable.volume, *others.present_volumes}
