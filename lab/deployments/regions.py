@@ -18,7 +18,6 @@ from boreal.names import CONTROL
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 from boreal.rpc.generated.regions_pb2 import GlobalClusterState, RoleChange
 from boreal.waiting import wait_until
-from boreal_cli.regions.joining import DEFAULT_GLOBAL_CLUSTER
 from lab import region_roles, roles
 from lab.command import boreal
 from lab.deployments.control_connection import ControlConnection
@@ -47,6 +46,8 @@ class GlobalDeployment:
         }
         self.primary = next(iter(fleets))
         """By the latest record that any region has shown."""
+        first = self.regions[self.primary].call(lambda remote: remote.catalog.get(""))
+        self._name = first.state.membership.global_cluster
         self._term = 0
         self._lock = threading.Lock()
         self._password = self.regions[self.primary].config.password
@@ -77,7 +78,7 @@ class GlobalDeployment:
         if self.regions[region].processes.status(CONTROL).state is not ProcessState.RUNNING:
             return None
         found = self.regions[region].call(
-            lambda remote: if_reachable(remote.regions.find(DEFAULT_GLOBAL_CLUSTER, local=True))
+            lambda remote: if_reachable(remote.regions.find(self._name, local=True))
         )
         if found:
             self._note(found)
@@ -114,7 +115,7 @@ class GlobalDeployment:
     def switch_over(self, target: str) -> RoleChange:
         """As `boreal global switchover` in the primary region."""
         change = self.regions[self.primary].call(
-            lambda remote: remote.regions.switchover(DEFAULT_GLOBAL_CLUSTER, target)
+            lambda remote: remote.regions.switchover(self._name, target)
         )
         self._note(change.state)
         return change
@@ -122,7 +123,7 @@ class GlobalDeployment:
     def fail_over(self, target: str) -> RoleChange:
         """As `boreal global failover` in the target region."""
         change = self.regions[target].call(
-            lambda remote: remote.regions.failover(DEFAULT_GLOBAL_CLUSTER, target)
+            lambda remote: remote.regions.failover(self._name, target)
         )
         self._note(change.state)
         return change
