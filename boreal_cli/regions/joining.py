@@ -99,7 +99,10 @@ async def _global_cluster(other: ClusterConfig, region: str, reporter: Reporter)
             _check_room(record, other, region)
             return record
         member = Member(region=other.region, cluster=FIRST)
-        wanted = GlobalCluster(name=default_name(FIRST), members=[member])
+        taken = {each.record.name for each in (await control.regions.listing()).clusters}
+        name = default_name(FIRST)
+        name = f"{name}-{other.region}" if name in taken else name
+        wanted = GlobalCluster(name=name, members=[member])
         _check_room(wanted, other, region)
         record = (await control.regions.create(wanted)).record
         reporter.notice(f"{other.region} is now the primary of the global cluster {record.name}")

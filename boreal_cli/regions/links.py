@@ -5,15 +5,23 @@ from __future__ import annotations
 import asyncio
 import itertools
 import time
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
+from typing import Final
 
 from boreal.client.control import Place, command_identity, connect, of_control_plane
-from boreal.errors import BadUsage
+from boreal.errors import BadUsage, Failed
+from boreal.load_aware_timeout import LoadAwareTimeout
 from boreal.local import regions
 from boreal.local.cluster import ClusterConfig, where_option
 from boreal.local.command_lines import control_plane_runs
 from boreal.rpc.generated.regions_pb2 import Link
+from boreal_cli.printable import printable
 from boreal_cli.reporter import Reporter
+
+NEW_LINK_S: Final = 3.0
+"""How long after both regions have added a link it usually works."""
+_WORKS_S: Final = 20.0
+_POLL_S: Final = 0.1
 
 
 def check_running(place: Place) -> None:
@@ -53,9 +61,28 @@ async def link_all(
     for (one, _), (other, its) in itertools.permutations(zip(fleets, invitations, strict=True), 2):
         await accept(one, its, round_trip_ms)
         regions.record_link(one.fleet, other.region, other.fleet)
+    names = [fleet.region for fleet in fleets]
+    for problem in await asyncio.gather(*(unreachable(each, _WORKS_S, names) for each in fleets)):
+        if problem:
+            raise Failed(f"the regions trust each other, but cannot talk: {problem}")
     delay = f", {round_trip_ms} ms apart" if round_trip_ms else ""
-    names = " and ".join(fleet.region for fleet in fleets)
-    reporter.phase(f"linked {names}{delay}", time.monotonic() - began)
+    reporter.phase(f"linked {' and '.join(names)}{delay}", time.monotonic() - began)
+
+
+async def unreachable(place: Place, within_s: float, names: Collection[str] | None = None) -> str:
+    """Wait until the named links, or all, work; return why one does not, or an empty string."""
+    timeout = LoadAwareTimeout(within_s)
+    async with connect(place) as control:
+        while True:
+            known = (await of_control_plane(control.regions.links(), place)).links
+            failing = [
+                f"{each.link.region}: {printable(each.error)}"
+                for each in known
+                if not each.reachable and (names is None or each.link.region in names)
+            ]
+            if not failing or timeout.is_over():
+                return next(iter(failing), "")
+            await asyncio.sleep(_POLL_S)
 
 
 async def invite(place: Place) -> Link:

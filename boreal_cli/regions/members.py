@@ -30,6 +30,7 @@ async def chosen(place: Place, name: str | None) -> tuple[str, GlobalClusterStat
         listing = await of_control_plane(control.regions.listing(name or "", local=True), place)
         # A dead region would delay the answer, so the others are asked only if need be.
         if not listing.clusters:
+            await links.unreachable(place, links.NEW_LINK_S)
             listing = await control.regions.listing()
     there = ", ".join(printable(each.record.name) for each in listing.clusters)
     found = [each for each in listing.clusters if name in {None, each.record.name}]

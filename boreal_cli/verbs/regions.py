@@ -131,6 +131,7 @@ def link(data_dir: Path, others: tuple[Path, ...], round_trip_ms: int | None) ->
     import asyncio
 
     from boreal_cli.aws import serve_if_used
+    from boreal_cli.printable import printable
     from boreal_cli.regions import invitations, links
     from boreal_cli.summary import Terminal
 
@@ -146,10 +147,14 @@ def link(data_dir: Path, others: tuple[Path, ...], round_trip_ms: int | None) ->
     for invitation in received:
         for each in (place, *fleets):
             asyncio.run(links.accept(each, invitation, round_trip_ms))
-        click.echo(
-            f"{invitation.region} is trusted. The link works once it has been given this region's "
-            "invitation too; `boreal global status` shows that"
-        )
+        if problem := asyncio.run(links.unreachable(place, links.NEW_LINK_S, [invitation.region])):
+            click.echo(
+                f"{invitation.region} is trusted, and does not answer yet. It needs this region's "
+                f"invitation too, and must be reachable at {printable(invitation.address)}\n"
+                f"  ({problem})"
+            )
+        else:
+            click.echo(f"linked with {invitation.region}, which answers")
 
 
 @global_.command()
