@@ -186,7 +186,8 @@ secrets: setup     ## password, certificates and access keys for the containers,
 	@chmod 0444 $(SECRETS)/master-password $(SECRETS)/master.key
 	@$(BIN)/boreal certificates $(SECRETS)/tls $(addprefix --name=,$(CONTAINERS) boreal) \
 		--server-name=127.0.16.128 --server-name=127.0.16.127
-	@$(BIN)/boreal aws-keys $(SECRETS) --url=https://localhost:$${BOREAL_AWS_PORT:-7300} --authority=$(SECRETS)/tls/ca.crt
+	@$(BIN)/boreal aws-keys $(SECRETS) --url=https://localhost:$${BOREAL_AWS_PORT:-7300} --authority=$(SECRETS)/tls/ca.crt \
+		$(BOREAL_REGION:%=--region=%)
 	@chmod 0444 $(SECRETS)/access-keys.json
 	@chmod -R a+rX $(SECRETS)/tls/*/
 
