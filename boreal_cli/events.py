@@ -63,10 +63,13 @@ def to_line(event: control_pb2.Event) -> Line:
     """For people, in local time."""
     at = datetime.fromtimestamp(event.unix_ms / 1000, UTC).astimezone()
     took = f"  ({event.took_ms / 1000:.2f} s)" if event.took_ms else ""
+    kind = _kind(event).replace("_", " ")
+    # A global cluster's events have long kinds, and are not about an instance.
+    instance = "" if kind.startswith("global ") else event.instance
     return line(
         Cell(f"{at:%Y-%m-%d %H:%M:%S}.{event.unix_ms % 1000:03}  ", "dim"),
-        Cell(f"{_kind(event).replace('_', ' '):<19} ", _STYLES.get(event.kind, "")),
-        f"{event.instance:<6} ",
+        Cell(f"{kind:<19} ", _STYLES.get(event.kind, "")),
+        f"{instance:<{max(0, 25 - max(len(kind), 19))}} ",
         printable(event.message),
         Cell(took, "bold"),
     )

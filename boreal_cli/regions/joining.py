@@ -40,6 +40,8 @@ def prepare(options: UpOptions, reporter: Reporter) -> UpOptions:
     region = options.region or DEFAULT_REGION
     _check_options(options, other, region)
     record = asyncio.run(_global_cluster(other, region, reporter))
+    # Its replicator gets its ports now, or it might later take those chosen for the new fleet.
+    asyncio.run(links.invite(other))
     if (options.encrypt or options.master_key) and not record.encrypted:
         reporter.notice("the primary is not encrypted; this region's copy will be")
     return replace(

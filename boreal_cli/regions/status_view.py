@@ -46,7 +46,8 @@ def _global_cluster(found: Json, report: Json, width: int) -> list[Line]:
     lines = [line(Cell(found["name"], "bold"), Cell(about, "dim"))]
     if members := found["members"]:
         lines += table(_MEMBER_COLUMNS, map(_row, members), width)
-    for more in (wrapped(_problems(found, report), width), _endpoints(found, report["region"])):
+    problems = [*wrapped(_problems(found), width), *_advice(found, report)]
+    for more in (problems, _endpoints(found, report["region"])):
         lines += [line(), *more] if more else []
     return lines
 
@@ -77,22 +78,28 @@ def _state(member: Json) -> Cell:
     return Cell("following", "green") if member["connected"] else Cell("disconnected", "yellow")
 
 
-def _problems(found: Json, report: Json) -> list[tuple[str, str]]:
-    members = found["members"]
-    problems = [(f"{each['region']}: {each['error']}", "red") for each in members if each["error"]]
+def _problems(found: Json) -> list[tuple[str, str]]:
+    """Why a region does not answer is told once, with its link."""
+    alive = {each["region"]: each["error"] for each in found["members"] if each["reachable"]}
+    errors = alive if found["primary"] in alive else {}
+    problems = [(f"{region}: {error}", "red") for region, error in errors.items() if error]
     if change := found["change"]:
         text = f"a {change['kind']} from {change['from']} to {change['to']} is under way"
-        return [*problems, (text, "yellow")]
-    alive = [each["region"] for each in members if each["reachable"]]
-    if alive and found["primary"] not in alive:
-        where = where_option(Path(report["data_dir"])) if report["data_dir"] else ""
-        target = report["region"] if report["region"] in alive else alive[0]
-        text = (
-            f"The primary region does not answer. If it is lost, promote a secondary: `boreal "
-            f"global failover{where} {found['name']} --to {target} --allow-data-loss`"
-        )
-        problems.append((text, "bold red"))
+        problems.append((text, "yellow"))
     return problems
+
+
+def _advice(found: Json, report: Json) -> list[Line]:
+    alive = [each["region"] for each in found["members"] if each["reachable"]]
+    if found["change"] or not alive or found["primary"] in alive:
+        return []
+    where = where_option(Path(report["data_dir"])) if report["data_dir"] else ""
+    target = report["region"] if report["region"] in alive else alive[0]
+    text = "The primary region does not answer. If it is lost, promote a secondary:"
+    return [
+        line(Cell(text, "bold red")),
+        line(f"  boreal global failover{where} {found['name']} --to {target}"),
+    ]
 
 
 def _endpoints(found: Json, here: str) -> list[Line]:
@@ -121,5 +128,5 @@ def _links(links: list[Json], width: int) -> list[Line]:
         )
         for each in links
     ]
-    errors = [(f"{each['region']}: {each['error']}", "dim") for each in links if each["error"]]
+    errors = [(each["error"], "dim") for each in links if each["error"]]
     return [*table(_LINK_COLUMNS, rows, width), *wrapped(errors, width)]

@@ -83,16 +83,22 @@ def test_a_failover_names_the_better_choices():
 def test_the_status_of_a_lost_primary_gives_the_command_and_no_control_characters():
     state = global_cluster(
         MemberState(region=EAST),
-        MemberState(region=WEST, reachable=True, stage=MemberState.FOLLOWING, error="\x1b[2J"),
+        MemberState(
+            region=WEST,
+            reachable=True,
+            stage=MemberState.FOLLOWING,
+        ),
     )
+    link = {"region": EAST, "address": "", "round_trip_ms": 0, "data_dir": None}
+    link |= {"reachable": False, "error": "\x1b[2J"}
     found = [status.global_cluster_json(state)]
-    report = {"region": WEST, "data_dir": None, "links": [], "global_clusters": found}
+    report = {"region": WEST, "data_dir": None, "links": [link], "global_clusters": found}
     text = " ".join(
         "".join(cell.text for cell in each) for each in status_view.to_lines(report, 80)
     )
     assert "unreachable" in text
     assert "disconnected" in text
-    assert "boreal global failover shop --to us-west-2 --allow-data-loss" in text
+    assert "boreal global failover shop --to us-west-2" in text
     assert "\x1b" not in text
 
 
