@@ -32,6 +32,7 @@ from control_plane.change_signal import ChangeSignal
 from control_plane.cluster.coordinator import Coordinator
 from control_plane.cluster.decide import reader_epoch
 from control_plane.cluster.events import Event, EventKind
+from control_plane.cluster.membership import HANDING_OVER
 from control_plane.cluster.replica_control import ReplicaControl
 from control_plane.cluster.state import ControlState, InstanceMember, StorageMember
 from control_plane.cluster.view import RecoveryTarget, ReplicaStage, SwitchView
@@ -200,8 +201,10 @@ class ClusterService:
         self._chosen.change(admissible(settings, engine), reset=own.keys() - settings.keys())
 
     def check_own_settings(self, request: control_pb2.ChangeSettingsRequest) -> None:
-        """Raise BadUsage if the request would change a secondary's settings."""
+        """Raise BadUsage if the request would change a secondary's settings. NotNow."""
         membership = self.state.current.membership
+        if membership.stage in HANDING_OVER:
+            raise NotNow(f"a switchover to {membership.to_region} is under way")
         if (
             membership.is_secondary
             and self._chosen.after(request.set, request.reset) != self.settings

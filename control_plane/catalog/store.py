@@ -143,6 +143,9 @@ class Catalog:
                     self._migrate(entry, first_engine, secondary_of)
                 else:
                     self._migrate(entry, POSTGRES)
+        spec, durable = self._entries[FIRST].spec, self.first.state.current
+        if spec.origin.global_cluster and not (durable.replica or durable.known_volumes):
+            _begin_replica(self.first.state, spec, ReplicaKind.SECONDARY)
 
     def __iter__(self) -> Iterator[Entry]:
         """The entries at this moment, the first cluster first."""
@@ -278,9 +281,6 @@ class Catalog:
             spec.origin.lsn = summary.lsn
         if secondary_of:
             spec.origin.global_cluster = secondary_of
-            _begin_replica(entry.service.state, spec, ReplicaKind.SECONDARY)
-        elif entry.service.state.current.membership.stage is Stage.JOINING:
-            raise BadUsage("the first start had --secondary-of, and was interrupted; give it again")
         entry.service.state.save_spec(_encode(spec))
         entry.spec = spec
 

@@ -118,7 +118,7 @@ class Directory:
         if member := self._members.find(record.uid):
             member.learn(record)
         for kept in self._links.empty:
-            if kept.uid == record.uid and record.generation > kept.generation:
+            if kept.uid == record.uid and records.version(record) > records.version(kept):
                 self._links.forget_empty(record.uid)
 
     def settle(self) -> None:
@@ -170,7 +170,7 @@ class Directory:
             return views.cluster_state(member)
         try:
             await self._links.call(found.region, RegionRequest(release=found.record))
-        except (BadUsage, NotNow, Unreachable) as error:
+        except (NotNow, Unreachable) as error:
             # Another cluster may be its primary. If the outcome is unknown, `learn` tidies up.
             step = transitions.detach(
                 member.membership, GlobalCluster(name=name), member.facts(), error.message

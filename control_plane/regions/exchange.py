@@ -64,9 +64,8 @@ def take(member: Member, region: str, message: Exchange) -> None:
         return  # its call and its answer to ours have crossed
     peer.heard = deepcopy(message)
     is_current = region == member.record.primary and message.record == member.record
-    service = member.entry.service
-    if is_current and member.membership.is_secondary and dict(message.settings) != service.settings:
-        service.follow_settings(message.settings, member.entry.spec.engine)
+    if is_current and member.membership.is_secondary:
+        member.follow_settings(message.settings)
     member.advance()
 
 

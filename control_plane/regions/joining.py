@@ -123,7 +123,7 @@ class Joining:
             encrypted = deepcopy(entry.spec)
             encrypted.encrypted = True
             entry.save(encrypted)
-        entry.service.follow_settings(joined.settings, entry.spec.engine)
+        member.follow_settings(joined.settings)
         entry.restore = None
         member.commit(transitions.joined(joined, self._links.fleet))
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -69,6 +70,7 @@ class Member:
         """The replicator's last one."""
         self.peers: dict[str, Peer] = {}
         """By ClusterSpec.uid."""
+        self._followed_settings: dict[str, str] | None = None
         self._stage_at = time.monotonic()
         self._sealed_at = float("-inf")
 
@@ -92,6 +94,12 @@ class Member:
         heard = self.peer(primary.uid).heard if primary else Exchange()
         current = heard.HasField("state") and heard.record.term == self.record.term
         return heard if current else None
+
+    def follow_settings(self, settings: Mapping[str, str]) -> None:
+        """Take the primary's settings. They come every second, so that must be cheap."""
+        if dict(settings) != self._followed_settings:
+            self.entry.service.follow_settings(settings, self.entry.spec.engine)
+            self._followed_settings = dict(settings)
 
     # --- transitions -----------------------------------------------------------------------------
 
@@ -150,7 +158,7 @@ class Member:
     def _committed(self, before: Membership) -> None:
         after = self.membership
         if after.stage is not before.stage:
-            self._stage_at = time.monotonic()
+            self._stage_at, self._followed_settings = time.monotonic(), None
         if after.sealer and after.floor != before.floor:
             self._sealed_at = time.monotonic()
         if (after.stage, after.term) != (before.stage, before.term):
@@ -190,7 +198,7 @@ class Member:
             durable_lsn=self._durable_lsn(),
             overdue=in_stage_s > limit_s and in_stage_s > stretched_s(limit_s),
             snapshot_exists=self._snapshot_exists(),
-            primary_serves=primary is not None and not primary.change,
+            primary_serves=primary is not None and primary.to_region != membership.record.primary,
         )
 
     def _durable_lsn(self) -> Lsn:

@@ -15,7 +15,7 @@ from boreal.rpc.generated.catalog_pb2 import RestoreState
 from control_plane.catalog.service import CatalogService
 from control_plane.catalog.store import Entry, new_uid
 from control_plane.change_signal import ChangeSignal
-from control_plane.cluster.membership import Stage
+from control_plane.cluster.membership import HANDING_OVER, Stage
 from control_plane.regions import exchange, transitions
 from control_plane.regions.joining import Joining
 from control_plane.regions.links import Links
@@ -29,7 +29,8 @@ _CALM_S: Final = 1.0
 _BUSY_S: Final = 0.1
 _RETRY_S: Final = 0.5
 _SNAPSHOT_RETRY_S: Final = 30.0
-_CALM_STAGES: Final = frozenset({Stage.PRIMARY, Stage.FOLLOWING, Stage.SEEDING, Stage.RESEEDING})
+_BUSY_STAGES: Final = HANDING_OVER | {Stage.SEALING_TAIL, Stage.SAVING_TAIL}
+"""They wait for timeouts and for another entry, which the cluster's signal does not tell of."""
 
 _log = logs.Log()
 
@@ -65,7 +66,7 @@ class MemberLoop:
         self._catalog = catalog
         self._links = links
         self._joining = joining
-        self._helpers: dict[str, asyncio.Task[None]] = {}
+        self._exchanges: dict[str, asyncio.Task[None]] = {}
         self._snapshot_at = float("-inf")
         self._last_problem = ""
 
@@ -83,12 +84,12 @@ class MemberLoop:
                     await asyncio.sleep(_RETRY_S)
                     continue
                 self._follow_peers(tasks)
-                calm = self._member.membership.stage in _CALM_STAGES
+                busy = self._member.membership.stage in _BUSY_STAGES
                 if changed.count == count:
                     with suppress(TimeoutError):
-                        async with asyncio.timeout(_CALM_S if calm else _BUSY_S):
+                        async with asyncio.timeout(_BUSY_S if busy else _CALM_S):
                             await changed.wait()
-            for task in (confirming, *self._helpers.values()):
+            for task in (confirming, *self._exchanges.values()):
                 task.cancel()
 
     async def _step(self) -> None:
@@ -145,10 +146,10 @@ class MemberLoop:
         member = self._member
         listed = member.record.members if member.membership.is_member else ()
         peers = {each.uid: each.region for each in listed if each.region != member.region}
-        for uid in self._helpers.keys() - peers.keys():
-            self._helpers.pop(uid).cancel()
-        for uid in peers.keys() - self._helpers.keys():
-            self._helpers[uid] = tasks.create_task(self._exchange(peers[uid], uid))
+        for uid in self._exchanges.keys() - peers.keys():
+            self._exchanges.pop(uid).cancel()
+        for uid in peers.keys() - self._exchanges.keys():
+            self._exchanges[uid] = tasks.create_task(self._exchange(peers[uid], uid))
 
     async def _exchange(self, region: str, uid: str) -> None:
         while True:

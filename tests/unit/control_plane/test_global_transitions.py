@@ -1,0 +1,161 @@
+"""Goal: a global cluster ends with one primary, and no acknowledged commit is lost silently.
+
+Method: the pure transitions in seeded interleavings with crashes and lost messages
+(tests/support/control_plane/global_model.py), and examples of what those runs do not reach.
+"""
+
+import os
+from collections import Counter
+from dataclasses import replace
+
+import pytest
+
+from boreal.errors import BadUsage, MalformedRequest, NotNow
+from boreal.quorum.terms import next_term, term_of, term_start
+from boreal.regions import region_number
+from boreal.rpc.generated.regions_pb2 import GlobalCluster, Member
+from control_plane.cluster.events import EventKind
+from control_plane.cluster.membership import Change, Membership, Stage
+from control_plane.regions import records, transitions
+from tests.support.control_plane.global_model import REGIONS, GlobalModel
+
+SEEDS = range(int(os.environ.get("BOREAL_TEST_SEEDS", "20")))
+EAST, WEST, EUROPE = REGIONS
+
+
+def test_switchovers_lose_no_commit_and_replace_no_volume():
+    seen = Counter()
+    for seed in SEEDS:
+        model = GlobalModel(seed, faults=False)
+        model.run(1000)
+        model.heal()
+        for region in model.regions.values():
+            assert (region.wal, region.snapshots) == (model.acknowledged, []), seed
+            seen.update(region.events)
+    assert seen[EventKind.GLOBAL_SWITCHOVER_COMPLETED] > len(SEEDS)
+    assert seen[EventKind.GLOBAL_SWITCHOVER_FAILED]
+
+
+def test_after_failovers_every_commit_is_in_a_volume_or_a_snapshot():
+    seen = Counter()
+    for seed in SEEDS:
+        model = GlobalModel(seed, faults=True)
+        model.run(1000)
+        model.heal()
+        regions = model.regions.values()
+        kept = {commit for each in regions for wal in (each.wal, *each.snapshots) for commit in wal}
+        assert kept == set(model.acknowledged), seed
+        seen.update(kind for each in regions for kind in each.events)
+    assert seen[EventKind.GLOBAL_TAIL_SAVED] > len(SEEDS)
+    assert seen[EventKind.GLOBAL_DETACHED]
+
+
+@pytest.fixture
+def model():
+    model = GlobalModel(0, faults=False)
+    model.heal()
+    return model
+
+
+def drain(model, target):
+    """Run a switchover up to the commit of its record."""
+    east = model.regions[EAST]
+    facts = model.facts(east)
+    model.commit(
+        east, transitions.begin_switchover(east.membership, target.name, target.volume, facts)
+    )
+    model.stop_writer(east)
+    while east.membership.is_primary:
+        for action in (model.advance, model.heartbeat, model.replicate, model.heartbeat):
+            action(east)
+    return east.membership.record
+
+
+def test_a_target_whose_volume_was_replaced_takes_over_by_a_failover(model):
+    west = model.regions[WEST]
+    record = drain(model, west)
+    west.volume, west.wal = "reseeded", []
+    model.learn(record, west)
+    assert (west.membership.change, west.membership.term > record.term) == (Change.FAILOVER, True)
+    model.heal()
+    assert model.count(EventKind.GLOBAL_SWITCHOVER_FAILED) == 1
+    assert model.regions[EAST].snapshots[0] == model.acknowledged[:1]
+
+
+def test_a_store_put_back_to_before_the_deposition_gets_no_epoch_and_follows_again(model):
+    east, west = model.regions[EAST], model.regions[WEST]
+    old = east.membership
+    drain(model, west)
+    model.heal()
+    east.membership, east.report, east.result = old, None, None
+    with pytest.raises(NotNow, match="fenced by a later term"):
+        transitions.check_switchover(old, EUROPE, model.facts(east))
+    overridden = transitions.fail_over(old, model.facts(east)).membership
+    assert overridden.term > west.membership.term
+    east.promised = west.promised  # as after the Adopt of a replicator that follows
+    model.heal()
+    assert (east.membership.stage, east.snapshots) == (Stage.FOLLOWING, [])
+
+
+def test_a_former_restore_founds_a_global_cluster_in_its_own_term(model):
+    facts = replace(model.facts(model.regions[EAST]), allocated=term_start(next_term(0)))
+    empty = GlobalCluster(name="g", term=9999, generation=3)
+    record = transitions.found(Membership(), empty, facts).membership.record
+    assert record.term == next_term(0)
+    assert records.version(record) > records.version(empty)
+
+
+def test_a_detached_secondary_outranks_its_replicator_and_forgets_the_password(model):
+    west = model.regions[WEST]
+    old = replace(west.membership, fleet="east", master_password="secret", cluster_id="shared")
+    new = transitions.detach(old, old.record, model.facts(west), "asked").membership
+    assert term_of(new.floor) == next_term(old.term, region_number(WEST))
+    assert (new.stage, new.fleet, new.master_password) == (Stage.ALONE, "", "")
+    assert new.cluster_id != "shared"
+    assert "secret" not in repr(old)
+
+
+def test_read_replicas_cannot_take_over_and_end_with_the_last_one(model):
+    east, west = model.regions[EAST], model.regions[WEST]
+    for each in (east, west):
+        record = records.without(each.membership.record, EUROPE)
+        record.read_replicas = True
+        each.membership = replace(each.membership, record=record)
+    with pytest.raises(BadUsage, match="read replica"):
+        transitions.fail_over(west.membership, model.facts(west))
+    ended = transitions.remove_member(east.membership, WEST, model.facts(east)).membership
+    assert (ended.stage, ended.floor) == (Stage.ALONE, east.membership.floor)
+    model.learn(ended.record, west)
+    assert west.membership.stage is Stage.ALONE
+
+
+def record_of(*regions):
+    members = [Member(region=each, uid=each) for each in regions]
+    return GlobalCluster(name="g", uid="u", engine="mysql", primary=regions[0], members=members)
+
+
+@pytest.mark.parametrize(
+    ("record", "engine", "why"),
+    [
+        (GlobalCluster(name="g"), "mysql", "no primary"),
+        (record_of(WEST), "mysql", "one member"),
+        (record_of(EAST), "postgres", "engine"),
+        (record_of(EAST, EUROPE), "mysql", "not linked"),
+        (record_of(EAST, *(f"ap-south-{n}" for n in range(1, 6))), "mysql", "5 secondaries"),
+    ],
+)
+def test_a_secondary_is_refused_with_the_reason(record, engine, why):
+    with pytest.raises(BadUsage, match=why):
+        records.with_secondary(record, Member(region=WEST), engine, [EAST])
+
+
+@pytest.mark.parametrize(
+    "damage", [{"term": 2**40}, {"primary": WEST}, {"name": "a b"}, {"uid": ""}, {"engine": "x"}]
+)
+def test_an_impossible_record_is_not_taken(damage):
+    record = record_of(EAST)
+    records.check_received(record)
+    for name, value in damage.items():
+        setattr(record, name, value)
+    with pytest.raises(MalformedRequest):
+        records.check_received(record)
