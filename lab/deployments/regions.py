@@ -14,7 +14,7 @@ from boreal.errors import BorealError, ProcessFailed
 from boreal.local import cluster
 from boreal.local.cluster import ClusterConfig
 from boreal.local.processes import ProcessState
-from boreal.names import CONTROL
+from boreal.names import CONTROL, REPLICATOR
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec
 from boreal.rpc.generated.regions_pb2 import GlobalClusterState, RoleChange
 from boreal.waiting import wait_until
@@ -146,9 +146,10 @@ class GlobalDeployment:
         boreal(self.regions[region].state_dir, "up")
 
     def _to_all(self, region: str, signal: Callable[[str], object]) -> None:
-        # The control plane first: it would restart the others.
+        # The replicator first, or it would still send what the writer had committed. Then the
+        # control plane, which would restart the others.
         names = self.regions[region].processes.names()
-        signal_living(signal, sorted(names, key=lambda name: name != CONTROL))
+        signal_living(signal, sorted(names, key=lambda name: (name != REPLICATOR, name != CONTROL)))
 
     # --- snapshots -------------------------------------------------------------------------------
 
