@@ -164,7 +164,7 @@ async def remove_member(context: RdsContext, parameters: Parameters) -> Result:
         )
     with lookup.refusals():
         state = await context.control.regions.detach(record.name, member.region)
-    if member.region == context.region != record.primary:
+    if member.region == context.region:
         _show_promotion(context, await context.cluster(model.identifier_of(record, member)))
     return {"GlobalCluster": await lookup.described(context, state)}
 

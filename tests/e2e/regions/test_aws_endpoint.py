@@ -1,7 +1,7 @@
 """Goal: one `boreal aws-env` serves all linked fleets, whichever of them is lost.
 
-Method: two linked fleets of this module's own, called through boto3 with the URL and the key of the
-one that is then suspended, killed and unlinked.
+Method: boto3, with the URL and the key of one fleet. The last test links two fleets of its own, and
+then suspends, kills and unlinks that one.
 """
 
 from __future__ import annotations
@@ -15,8 +15,9 @@ from botocore.config import Config
 from botocore.exceptions import ClientError
 
 from boreal.local.processes import LocalProcesses
+from tests.e2e.test_aws import described
 from tests.support.aws_account import Account
-from tests.support.regions import EAST, EUROPE, WEST, region
+from tests.support.regions import EAST, EUROPE, WEST
 from tests.support.sns_subscriber import Subscriber, verify
 from tests.support.waiting import until
 
@@ -25,23 +26,19 @@ pytestmark = pytest.mark.regions
 ONCE = Config(retries={"total_max_attempts": 1})
 
 
-@pytest.fixture(scope="module")
-def fleets():
-    with region(EAST) as one, region(WEST) as other:
-        account = Account(one.boreal("aws-env"))
-        assert arns(account, EUROPE) == [arn(EAST)]  # without links any region's name will do
-        one.global_("link", other.directory)
-        yield one, other, account
+@pytest.fixture
+def account(east, west):
+    return Account(east.boreal("aws-env"))
 
 
 def arn(name):
     return f"arn:aws:rds:{name}:111122223333:cluster:main"
 
 
-def arns(account, name, key=None):
+def main_in(account, name, key=None):
     """Over a new connection, which either service may accept."""
     rds = account.client("rds", key, region_name=name, config=ONCE)
-    return [each["DBClusterArn"] for each in rds.describe_db_clusters()["DBClusters"]]
+    return described(rds, "main")["DBClusterArn"]
 
 
 def user_with(account, name, *actions):
@@ -59,30 +56,29 @@ def user_with(account, name, *actions):
     return iam.create_access_key(UserName=name)["AccessKey"]
 
 
-def test_the_signed_region_selects_the_fleet(fleets):
-    _, west, account = fleets
+def test_the_signed_region_selects_the_fleet(account, west):
     for each in (account, Account(west.boreal("aws-env"))):
-        assert [arns(each, name) for name in (EAST, WEST)] == [[arn(EAST)], [arn(WEST)]]
-    (main,) = account.aws(f"rds describe-db-clusters --region {WEST}")["DBClusters"]
+        assert [main_in(each, name) for name in (EAST, WEST)] == [arn(EAST), arn(WEST)]
+    command = f"rds describe-db-clusters --db-cluster-identifier main --region {WEST}"
+    (main,) = account.aws(command)["DBClusters"]
     assert main["AvailabilityZones"][0] == f"{WEST}a"
     with pytest.raises(ClientError, match=f"no region {EUROPE}.*serves {EAST}, {WEST}"):
-        arns(account, EUROPE)
+        main_in(account, EUROPE)
     with pytest.raises(ClientError, match=f"Call with --region {WEST}"):
         account.client("rds").add_tags_to_resource(ResourceName=arn(WEST), Tags=[{"Key": "a"}])
 
 
-def test_a_root_key_logs_in_to_the_other_regions_database(fleets):
-    _, west, account = fleets
-    west.query("create user reports; grant rds_iam to reports")
+def test_a_root_key_logs_in_to_the_other_regions_database(account, east, west):
+    east.query("create user reports; grant rds_iam to reports")
+    until(lambda: west.read("select 1 from pg_roles where rolname = 'reports'"), "the user")
     rds = account.client("rds", region_name=WEST)
-    (main,) = rds.describe_db_clusters()["DBClusters"]
-    token = rds.generate_db_auth_token(main["Endpoint"], main["Port"], "reports")
-    with psycopg.connect(west.dsn, user="reports", password=token) as session:
+    main = described(rds, "main")
+    token = rds.generate_db_auth_token(main["ReaderEndpoint"], main["Port"], "reports")
+    with psycopg.connect(west.reader_dsn, user="reports", password=token) as session:
         assert session.execute("select current_user").fetchone() == ("reports",)
 
 
-def test_the_urls_in_notifications_lead_to_their_region(fleets):
-    _, _, account = fleets
+def test_the_urls_in_notifications_lead_to_their_region(account):
     sns = account.client("sns", region_name=WEST)
     topic = sns.create_topic(Name="alerts")["TopicArn"]
     with Subscriber() as subscriber:
@@ -92,16 +88,19 @@ def test_the_urls_in_notifications_lead_to_their_region(fleets):
     assert not account.client("sns").list_topics()["Topics"]
 
 
-def test_the_url_and_the_keys_outlive_their_region(fleets):
-    east, west, account = fleets
+def test_the_url_and_the_keys_outlive_their_region(make_region):
+    east, west = make_region(EAST), make_region(WEST)
+    account = Account(east.boreal("aws-env"))
+    assert main_in(account, EUROPE) == arn(EAST)  # without links any region's name will do
+    east.global_("link", west.directory)
     actions = ("DescribeDBClusters", *(f"Other{n}" for n in range(15)))
     key = user_with(account, "operator", *(f"rds:{each}" for each in actions))
 
     def check_that_only_west_serves():
         for _ in range(5):
-            assert arns(account, WEST) == arns(account, WEST, key) == [arn(WEST)]
+            assert main_in(account, WEST) == main_in(account, WEST, key) == arn(WEST)
         with pytest.raises(ClientError, match=f"{EAST} does not answer.*--region {WEST}"):
-            arns(account, EAST)
+            main_in(account, EAST)
 
     processes = LocalProcesses(east.directory)
     processes.pause("aws")
@@ -113,12 +112,12 @@ def test_the_url_and_the_keys_outlive_their_region(fleets):
     check_that_only_west_serves()
     west.boreal("restart", "aws")
     check_that_only_west_serves()
-    assert arns(account, WEST, user_with(account, "later", "rds:DescribeDBClusters"))
+    assert main_in(account, WEST, user_with(account, "later", "rds:DescribeDBClusters"))
     east.revive_region()
     assert Account(east.boreal("aws-env")).variables == account.variables
-    assert arns(account, EAST, key) == [arn(EAST)]
+    assert main_in(account, EAST, key) == arn(EAST)
 
     east.global_("unlink", WEST)
     own = Account(west.boreal("aws-env"))
     until(lambda: own.client("iam").list_users()["Users"] == [], "the users to stay in the east")
-    until(lambda: all(arns(account, WEST) == [arn(EAST)] for _ in range(5)), "the port's return")
+    until(lambda: all(main_in(account, WEST) == arn(EAST) for _ in range(5)), "the port's return")
