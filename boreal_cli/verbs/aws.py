@@ -18,6 +18,11 @@ _STRICT = (
     "strings. `boreal aws-env --no-strict` switches back."
 )
 _LENIENT = "Strict mode is off: the Data API is on unless disabled, and coerces strings."
+_FIXED_ENDPOINT_REGION = "us-east-1"
+_FIXED_ENDPOINT = (
+    "In us-east-1, version 1 of AWS's CLI ignores AWS_ENDPOINT_URL and sends `aws rds` calls to "
+    'AWS itself. Use version 2, or add --endpoint-url "$AWS_ENDPOINT_URL".'
+)
 
 
 @click.command("aws-env")
@@ -49,6 +54,8 @@ def aws_env(data_dir: Path, strict: bool | None) -> None:
     # Only for people: scripts often evaluate both streams.
     if (is_strict or strict is not None) and sys.stderr.isatty():
         click.echo(_STRICT if is_strict else _LENIENT, err=True)
+    if sys.stderr.isatty() and _FIXED_ENDPOINT_REGION in {config.region, *config.links}:
+        click.echo(_FIXED_ENDPOINT, err=True)
     click.echo(aws.exports(service.environment(config.region)), nl=False)
 
 

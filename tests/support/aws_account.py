@@ -55,8 +55,12 @@ class Account:
 
     def text(self, command: str) -> str:
         """The same as text, for commands that print no JSON."""
+        words = [_AWS, *shlex.split(command), "--output=json"]
+        if "us-east-1" in f"{command} {self.variables['AWS_REGION']}":
+            # There version 1 would send calls of RDS to AWS, whatever the variables say.
+            words.append(f"--endpoint-url={self.variables['AWS_ENDPOINT_URL']}")
         done = subprocess.run(
-            [_AWS, *shlex.split(command), "--output=json"],
+            words,
             env={**os.environ, **self.variables},
             capture_output=True,
             text=True,

@@ -1,12 +1,20 @@
 # A global cluster over two regions. Only the endpoint and the keys come from `boreal aws-env`.
 
-provider "aws" {
-  region = "us-east-1"
+terraform {
+  required_providers {
+    aws = { source = "registry.terraform.io/hashicorp/aws" }
+  }
 }
 
 provider "aws" {
-  alias  = "west"
-  region = "us-west-2"
+  region                  = "us-east-1"
+  skip_metadata_api_check = true
+}
+
+provider "aws" {
+  alias                   = "west"
+  region                  = "us-west-2"
+  skip_metadata_api_check = true
 }
 
 resource "aws_rds_global_cluster" "store" {

@@ -146,7 +146,9 @@ def test_a_global_cluster_from_creation_to_deletion(account, regions):
     await_primary(west, "shop", arn(WEST, replica))
     until(lambda: sql(secondary, "show work_mem") == [("8MB",)], "the new primary's own group")
     # The service logs in with the password of the fleet in which the database began.
-    west.modify_db_cluster(DBClusterIdentifier=replica, ManageMasterUserPassword=True)
+    west.modify_db_cluster(
+        DBClusterIdentifier=replica, ManageMasterUserPassword=True, EnableHttpEndpoint=True
+    )
     data = account.client("rds-data", region_name=WEST)
     secret = described(west, replica)["MasterUserSecret"]["SecretArn"]
     data.execute_statement(
