@@ -61,8 +61,9 @@ class Joining:
             spec.encrypted = record.encrypted
         else:
             await self._resolve_snapshot(spec)
-        # A local fleet makes its master key when it is first needed.
-        if spec.encrypted and not self._members.has_master_key and self._runtime.name != "local":
+        if spec.encrypted and not (
+            await self._runtime.ensure_master_key() or self._members.has_master_key
+        ):
             raise BadUsage(
                 f"the origin of {spec.name} is encrypted, and {self.region} has no master key; "
                 "see docs/encryption.md"

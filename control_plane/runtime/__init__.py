@@ -75,6 +75,10 @@ class Runtime:
         other calls it may be concurrent, and it need not wait until the replicator reports.
         """
 
+    async def ensure_master_key(self) -> bool:
+        """Make the fleet's master key, if it is made only on demand; False if it is not."""
+        return False
+
     async def supervise(self, changed: Callable[[str], None]) -> None:
         """Background work until cancelled. `changed(cluster)` asks for a reconciliation soon."""
 

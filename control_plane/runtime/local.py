@@ -127,6 +127,16 @@ class LocalRuntime(Runtime):
         if LocalProcesses(self._fleet).status(REPLICATOR).state is ProcessState.STOPPED:
             await self._in_thread(lambda: replicator.ensure(self._fleet))
 
+    async def ensure_master_key(self) -> bool:
+        """Make the key file unless it exists. A snapshot needs it without ever being applied."""
+
+        def ensure() -> None:
+            with cluster.editing(self._fleet) as first:
+                ensure_master_key(first.master_key_file, first.fleet)
+
+        await self._in_thread(ensure)
+        return True
+
     async def supervise(self, changed: Callable[[str], None]) -> None:  # noqa: ARG002
         """Restart processes that died, and keep all logs bounded."""
         async with asyncio.TaskGroup() as tasks:
