@@ -1,8 +1,9 @@
 """Goal: a linked region's certificate opens the replication port and no other, and no other
 certificate opens that port.
 
-Method: TLS handshakes with every port of two linked fleets. A server that accepts a certificate
-completes the handshake and keeps the connection; each port must do so for the right one.
+Method: TLS connections to every port of two linked fleets. A server that accepts the certificate
+sends something: gRPC its settings, and a framed stream its answer to a request. Each port must do
+so for the right certificate.
 """
 
 import socket
@@ -12,58 +13,61 @@ from contextlib import suppress
 import pytest
 
 from boreal.certificates import issue
+from boreal.frames import frame
 from boreal.names import HOST, REPLICATOR
+from boreal.rpc.edge import volume_ref
+from boreal.rpc.generated.storage_pb2 import AppendRequest, GetPagesRequest, PageCall
 from boreal.rpc.identity import PEER_NAME
 from tests.support.waiting import TIMEOUT_S
 
 pytestmark = pytest.mark.regions
 
 PEER, DATABASE = ("tls.crt", "tls.key"), ("server.crt", "server.key")
+VOLUME = volume_ref("vol-nobodys", 1)
+APPEND = AppendRequest(volume=VOLUME, data=b"log")
+GET_PAGES = PageCall(call=1, get=GetPagesRequest(volume=VOLUME, count=1), within_ms=1000)
 
 
 def tls_of(fleet, process=REPLICATOR):
     return fleet.config.fleet / "tls" / process
 
 
-def accepts(fleet, port, directory, files=PEER):
-    """Whether the server takes the certificate."""
+def answers(fleet, port, directory, request=None, files=PEER):
     context = ssl.create_default_context(cafile=tls_of(fleet) / "ca.crt")
     context.load_cert_chain(*(directory / name for name in files))
     context.set_alpn_protocols(["h2"])
     with (
         socket.create_connection((HOST, port), timeout=TIMEOUT_S) as plain,
         suppress(ssl.SSLError, ConnectionError),
-        context.wrap_socket(plain, server_hostname=PEER_NAME, suppress_ragged_eofs=False) as tls,
+        context.wrap_socket(plain, server_hostname=PEER_NAME) as tls,
     ):
-        # In TLS 1.3 a refusal comes after the client's handshake. gRPC sends its settings, and
-        # a framed stream, which is silent, answers the end of the TLS session.
-        if tls.selected_alpn_protocol() == "h2":
-            return bool(tls.recv(1))
-        tls.unwrap()
-        return True
+        if request is not None:
+            tls.sendall(frame(request.SerializeToString()))
+        return bool(tls.recv(1))
     return False
 
 
 def other_ports(fleet):
+    """Each port, with the request that it needs."""
     config = fleet.config
-    ports = {"control": config.control_port, "replicator": config.replicator_port}
+    ports = dict.fromkeys((config.control_port, config.replicator_port))
     for node in config.storage:
-        for kind in ("log_port", "frames_port", "pages_port", "page_frames_port"):
-            ports[f"{node.name} {kind}"] = getattr(node, kind)
-    return ports | {each.name: each.agent_port for each in config.compute}
+        ports |= {node.log_port: None, node.frames_port: APPEND}
+        ports |= {node.pages_port: None, node.page_frames_port: GET_PAGES}
+    return ports | dict.fromkeys(each.agent_port for each in config.compute)
 
 
 def test_a_linked_regions_certificate_opens_the_replication_port_only(east, west):
     for fleet, linked in ((east, west), (west, east)):
-        assert accepts(fleet, fleet.config.region_port, tls_of(linked))
-        for name, port in other_ports(fleet).items():
-            assert accepts(fleet, port, tls_of(fleet)), name
-            assert not accepts(fleet, port, tls_of(linked)), name
+        assert answers(fleet, fleet.config.region_port, tls_of(linked))
+        for port, request in other_ports(fleet).items():
+            assert answers(fleet, port, tls_of(fleet), request)
+            assert not answers(fleet, port, tls_of(linked), request)
 
 
 def test_no_other_certificate_opens_the_replication_port(east, west, tmp_path):
     issue(tmp_path, [REPLICATOR])
     port = east.config.region_port
-    assert not accepts(east, port, tmp_path / REPLICATOR)
-    assert not accepts(east, port, tls_of(east))
-    assert not accepts(east, port, tls_of(west, "db-1"), DATABASE)
+    assert not answers(east, port, tmp_path / REPLICATOR)
+    assert not answers(east, port, tls_of(east))
+    assert not answers(east, port, tls_of(west, "db-1"), files=DATABASE)
