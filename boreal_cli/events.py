@@ -65,11 +65,11 @@ def to_line(event: control_pb2.Event) -> Line:
     took = f"  ({event.took_ms / 1000:.2f} s)" if event.took_ms else ""
     kind = _kind(event).replace("_", " ")
     # A global cluster's events have long kinds, and are not about an instance.
-    instance = "" if kind.startswith("global ") else event.instance
+    is_global = kind.startswith("global ")
     return line(
         Cell(f"{at:%Y-%m-%d %H:%M:%S}.{event.unix_ms % 1000:03}  ", "dim"),
-        Cell(f"{kind:<19} ", _STYLES.get(event.kind, "")),
-        f"{instance:<{max(0, 25 - max(len(kind), 19))}} ",
+        Cell(f"{kind:<28}" if is_global else f"{kind:<20} ", _STYLES.get(event.kind, "")),
+        "" if is_global else f"{event.instance:<6} ",
         printable(event.message),
         Cell(took, "bold"),
     )

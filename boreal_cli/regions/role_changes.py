@@ -68,9 +68,9 @@ async def fail_over(place: Place, state: GlobalClusterState, target: str) -> str
         at = datetime.fromtimestamp(done.complete_unix_us / 1e6, UTC).astimezone()
         kept += f", with every commit before {at.isoformat(' ', 'milliseconds')}"
     return (
-        f"{_is_primary(state, target, done)}\n{kept}. Later commits may be missing.\n"
-        f"When {former} hears of this, it rejoins as a secondary. It keeps what is missing here "
-        "as a snapshot named unplanned-global-failover-..., which `boreal clusters` lists there"
+        f"{_is_primary(state, target, done)}\n{kept}.\nLater commits may be missing. "
+        f"When {former} hears of this, it rejoins as a secondary,\nand keeps such commits in a "
+        "snapshot named unplanned-global-failover-... (`boreal clusters` lists it there)"
     )
 
 

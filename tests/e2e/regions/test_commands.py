@@ -5,12 +5,14 @@ fleets of its own. test_manual.py has the role changes.
 """
 
 import json
+import subprocess
 
 import pytest
 
 from boreal.engines import MYSQL
 from boreal.local.regions import linked_fleets
 from boreal_cli import lifecycle
+from tests.e2e.local import BOREAL
 from tests.support.ports import free_ports
 from tests.support.regions import EAST, EUROPE, WEST
 from tests.support.waiting import until
@@ -21,6 +23,13 @@ pytestmark = pytest.mark.regions
 def members(fleet, name="main-global"):
     (found,) = json.loads(fleet.global_("status", name, "--json"))["global_clusters"]
     return {each["region"]: each for each in found["members"]}
+
+
+def remotely(fleet, *arguments):
+    """Run `boreal` as for a fleet in containers; return what it printed."""
+    config = fleet.config
+    options = (f"--control={config.control_address}", f"--tls-dir={config.command_tls_dir}")
+    return subprocess.check_output([BOREAL, *options, *arguments], text=True)
 
 
 def test_the_status_has_roles_and_connection_strings_that_work(east, west):
@@ -80,13 +89,15 @@ def test_two_machines_from_invitations_to_unlink(make_region, tmp_path):
     one.global_("link", tmp_path / EUROPE)
     other.global_("link", tmp_path / EAST)
     one.query("create table orders as select 1 as id")
-    one.global_("create", "shop")
+    remotely(one, "global", "create", "shop")
     assert "headless" in other.global_("add", "--readers=0")
     shop = other.sibling("shop")
     assert shop.entry().spec.encrypted
     assert "headless" in shop.boreal("psql", check=False)
     dsn = shop.boreal("add-reader").splitlines()[-1]
     assert shop.query("table orders", dsn) == [(1,)]
+    assert "db-1" in remotely(other, "wait", "--cluster=shop")
+    assert f"reads in {EUROPE}" in remotely(other, "global", "status")
 
     other.global_("detach", "--yes")
     assert shop.boreal("psql", "-c", "insert into orders values (2)") == "INSERT 0 1\n"
@@ -103,7 +114,7 @@ def test_a_secondary_starts_without_its_primary_and_is_forgotten_when_deleted(ma
     other = make_region(WEST, secondary_of=one, readers=1)
     one.boreal("down")
     other.boreal("down")
-    other.boreal("up")
+    other.boreal("up", f"--secondary-of={one.directory}", "--round-trip=80ms")  # make global-up
     assert other.boreal("mysql", "-Ne", "table orders") == "1\n"
     assert "The primary region does not answer" in one.global_("status")
 
