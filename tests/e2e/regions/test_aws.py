@@ -11,6 +11,7 @@ import time
 from contextlib import suppress
 
 import psycopg
+import pymysql
 import pytest
 from botocore.exceptions import ClientError
 
@@ -39,10 +40,10 @@ def arn(region, name, kind="cluster"):
     return f"arn:aws:rds:{region}:111122223333:{kind}:{name}"
 
 
-def add_instance(rds, cluster):
+def add_instance(rds, cluster, engine=ENGINE):
     name = {"DBInstanceIdentifier": f"{cluster[:20]}-1"}
     rds.create_db_instance(
-        **name, **ENGINE, DBClusterIdentifier=cluster, DBInstanceClass="db.r6g.large"
+        **name, **engine, DBClusterIdentifier=cluster, DBInstanceClass="db.r6g.large"
     )
     until(
         lambda: (
@@ -174,6 +175,7 @@ def test_a_global_cluster_from_creation_to_deletion(account, regions):
         global_cluster(west, "shop")
 
 
+@pytest.mark.long
 def test_a_read_replica_and_a_copied_snapshot(regions):
     east, west = regions
     east.create_db_cluster(DBClusterIdentifier="app", **ENGINE, **USER, DatabaseName="orders")
@@ -214,6 +216,30 @@ def test_a_read_replica_and_a_copied_snapshot(regions):
     assert sql(described(west, "restored"), "select n from t") == [(1,)]
     delete(west, "restored")
     west.delete_db_cluster_snapshot(**copy)
+
+
+@pytest.mark.long
+def test_an_encrypted_mysql_cluster_becomes_global(regions):
+    east, west = regions
+    mysql, ledger = {"Engine": "aurora-mysql"}, {"GlobalClusterIdentifier": "ledger"}
+    this = {"DBClusterIdentifier": "ledger"}
+    east.create_db_cluster(**this, **mysql, **USER, DatabaseName="orders", StorageEncrypted=True)
+    add_instance(east, "ledger", mysql)
+    west.create_global_cluster(**ledger, SourceDBClusterIdentifier=arn(EAST, "ledger"))
+    west.create_db_cluster(**this, **mysql, **ledger, KmsKeyId="alias/aws/rds")
+    add_instance(west, "ledger", mysql)
+    await_connected(west, "ledger")
+    west.failover_global_cluster(**ledger, TargetDbClusterIdentifier=arn(WEST, "ledger"))
+    await_primary(west, "ledger", arn(WEST, "ledger"))
+    shown = west.modify_db_cluster(**this, MasterUserPassword="second-password")["DBCluster"]
+    assert shown["StorageEncrypted"]
+    login = {"user": "anna", "password": "second-password", "database": "orders"}
+    with pymysql.connect(host=shown["Endpoint"], port=shown["Port"], **login) as session:
+        session.query("create table t (n int primary key)")
+    for rds, region in ((east, EAST), (west, WEST)):
+        rds.remove_from_global_cluster(**ledger, DbClusterIdentifier=arn(region, "ledger"))
+        delete(rds, "ledger")
+    east.delete_global_cluster(**ledger)
 
 
 def test_cloudwatch_has_the_secondarys_lag_and_traffic(account, east):
