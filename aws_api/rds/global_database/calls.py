@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Final
 
@@ -19,6 +20,11 @@ from boreal.rpc.generated.regions_pb2 import GlobalCluster, Member
 NAME: Final = "GlobalClusterIdentifier"
 _SOURCE: Final = "SourceDBClusterIdentifier"
 _OF_THE_SOURCE: Final = ("Engine", "EngineVersion", "DatabaseName", "StorageEncrypted")
+_FILTERS: Final[Mapping[str, Callable[[GlobalCluster, str], object]]] = {
+    "region": model.arn_of,
+    # AWS documents only the first. Terraform sends this one whenever it reads a DB cluster.
+    "db-cluster-id": model.members_named,
+}
 
 
 async def create(context: RdsContext, parameters: Parameters) -> Result:
@@ -95,9 +101,9 @@ async def describe_all(context: RdsContext, parameters: Parameters) -> Result:
     else:
         found = [each for each in await lookup.every(context) if not each.record.read_replicas]
     for asked in parameters.get("Filters", ()):
-        if asked["Name"] != "region":
+        if (test := _FILTERS.get(asked["Name"])) is None:
             raise AwsError("InvalidParameterValue", f"Unrecognized filter name: {asked['Name']}")
-        found = [x for x in found if any(m.region in asked["Values"] for m in x.record.members)]
+        found = [x for x in found if any(test(x.record, value) for value in asked["Values"])]
     return {"GlobalClusters": [await lookup.described(context, each) for each in found]}
 
 

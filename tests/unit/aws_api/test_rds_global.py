@@ -67,8 +67,14 @@ def test_members_inherit_and_name_each_other(shop, east, west):
     assert (primary["DBClusterArn"], primary["Readers"]) == (arn(EAST, LONG), [arn(WEST, LONG)])
     east("ModifyDBCluster", DBClusterIdentifier=LONG, EngineVersion="16.8")
     assert shown(west)["EngineVersion"] == "16.8"
-    elsewhere = [{"Name": "region", "Values": ["eu-west-1"]}]
-    assert west("DescribeGlobalClusters", Filters=elsewhere)["GlobalClusters"] == []
+    for name, value, count in (
+        ("region", EAST, 1),
+        ("region", "eu-west-1", 0),
+        ("db-cluster-id", arn(EAST, LONG), 1),
+        ("db-cluster-id", arn(EAST, "main"), 0),
+    ):
+        found = west("DescribeGlobalClusters", Filters=[{"Name": name, "Values": [value]}])
+        assert len(found["GlobalClusters"]) == count
 
 
 def test_a_secondary_cannot_differ_from_its_primary(east, west):
