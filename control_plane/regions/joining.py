@@ -66,7 +66,7 @@ class Joining:
         ):
             raise BadUsage(
                 f"the origin of {spec.name} is encrypted, and {self.region} has no master key; "
-                "see docs/encryption.md"
+                "see docs/durability.md"
             )
         return spec
 

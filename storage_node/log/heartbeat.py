@@ -180,6 +180,7 @@ class Heartbeat:
     def _segments(self, *, full: bool) -> list[control_pb2.SegmentReport]:
         """Reports of all segments if `full`, else of those that may have changed."""
         no_pages = "" if self._pages_served() else "its page process is not running"
+        encrypts_all = bool(self._config.keys) and not self._config.keys.on_request
         self._turns += 1
         looked_at = self._volumes if full else self._volumes.due_for_tick(self._turns)
         return [
@@ -194,7 +195,7 @@ class Heartbeat:
                 ack_delay_us=round(segment.ack_delay_s(self._config.pressure, 1) * 1e6),
                 history_lsn=segment.bundles.oldest.end,
                 history_unix_ms=round(segment.bundles.oldest.unix_s * 1000),
-                must_encrypt=segment.metadata.must_encrypt,
+                must_encrypt=segment.metadata.must_encrypt or encrypts_all,
             )
             for volume, segment in looked_at
         ]

@@ -118,7 +118,7 @@ class SegmentReport(_message.Message):
     """The oldest state that another volume can begin as: of which LSN, and when that was. 0: none."""
     history_unix_ms: _builtins.int
     must_encrypt: _builtins.bool
-    """as the volume, or the one that it is a branch of, was created"""
+    """The volume or its parent was created so, or this node encrypts all. Copies in other regions must."""
     def __init__(
         self,
         *,
