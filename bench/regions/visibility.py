@@ -7,8 +7,8 @@ are this process's, so a lag includes the reader's answer and up to one polling 
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import closing
 from dataclasses import asdict
 from itertools import count
@@ -61,7 +61,7 @@ def _run(
             for _ in range(_CLIENTS)
         ]
         try:
-            seen_s, polls = _poll(reader, total)
+            seen_s, polls = _poll(reader, total, clients)
             for each in clients:
                 each.result()
         except SqlError as error:
@@ -87,11 +87,13 @@ def _insert(
             acked_s[number] = time.monotonic()
 
 
-def _poll(dsn: str, total: int) -> tuple[dict[int, float], int]:
-    """Poll until the reader has shown all numbers."""
+def _poll(dsn: str, total: int, clients: Sequence[Future[None]]) -> tuple[dict[int, float], int]:
+    """Poll until the reader has shown all numbers, or a client has failed."""
     seen_s, lowest_unseen, polls = dict[int, float](), 0, 0
     with closing(connect(dsn, _TIMEOUT_S)) as session:
         while lowest_unseen < total:
+            for each in filter(Future.done, clients):
+                each.result()
             if not session.left_s:
                 raise ProcessFailed(f"the reader did not show commit {lowest_unseen} in time")
             rows = session.run("select id from beats where id >= %s", lowest_unseen)
