@@ -40,7 +40,7 @@ MAX_LAG_S: Final = 60.0
 _ASSIGNMENT_S: Final = 2.0
 """Without a writer, the server's start waits this long, since this instance may become it."""
 _PROMOTION_S: Final = 20.0
-"""... and this long for another instance's promotion, with which it may compete for CPU."""
+"""... and this long for another promotion, in any region, with which it may compete for CPU."""
 _CHECK_S: Final = 0.5
 """The interval of health checks while the server is behind."""
 
@@ -206,12 +206,16 @@ class Reader:
 
     async def _await_turn(self) -> None:
         began = time.monotonic()
-        while self._other_in(compute_pb2.WRITER) is None and not self._secondary:
-            limit_s = _PROMOTION_S if self._other_in(compute_pb2.PROMOTING) else _ASSIGNMENT_S
-            left_s = began + limit_s - time.monotonic()
-            if left_s <= 0:
-                return
+        while (left_s := began + self._start_delay_s() - time.monotonic()) > 0:
             await self._next_change(left_s)
+
+    def _start_delay_s(self) -> float:
+        if self._other_in(compute_pb2.WRITER):
+            return 0
+        regions = self._context.view.global_view
+        if self._other_in(compute_pb2.PROMOTING) or (regions is not None and regions.state.change):
+            return _PROMOTION_S
+        return 0 if self._secondary else _ASSIGNMENT_S
 
     async def _replicate(self, session: Session) -> NoReturn:
         config = self._context.config
