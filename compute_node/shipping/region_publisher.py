@@ -20,7 +20,7 @@ from compute_node.cluster_view import ClusterView
 from compute_node.shipping.commit_gate import CommitGate
 from compute_node.shipping.durable_wal import Cursor, DurableWal
 
-BATCH_S: Final = 0.02
+BATCH_S: Final = 0.04
 """The pause after a piece. A piece costs the same whatever its size."""
 KEEPALIVE_S: Final = 0.5
 SILENCE_S: Final = 10.0

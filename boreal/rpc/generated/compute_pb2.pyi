@@ -641,7 +641,7 @@ Global___SecondaryProgress: _TypeAlias = SecondaryProgress  # noqa: Y015
 
 @_typing.final
 class ReplicatePiece(_message.Message):
-    """Sent at most every 20 ms unless there is a backlog, and at least twice a second."""
+    """Sent at most every 40 ms unless there is a backlog, and at least twice a second."""
 
     DESCRIPTOR: _descriptor.Descriptor
 

@@ -30,9 +30,10 @@ from compute_node.replicator.cross_region.final_wal import FinalWal
 from compute_node.replicator.cross_region.members import Members
 from compute_node.replicator.cross_region.primary import Peer, Primary
 
-BATCH_S: Final = 0.03
+BATCH_S: Final = 0.02
 """The pause after a frame that had all the WAL. Each frame costs both replicators and six storage
-nodes CPU, whatever its size. A commit after a quiet time is not delayed."""
+nodes CPU, whatever its size. It is shorter than the writer's pause, so that the two do not add up.
+"""
 _KEEPALIVE_S: Final = 1.0
 _ACK_SILENCE_S: Final = 15.0
 _FIRST_MESSAGE_S: Final = 10.0
