@@ -109,7 +109,5 @@ def _remote(member: MemberState, instance: MemberInstance) -> Row:
         "session_id": session_of(instance.incarnation),
         "durable_lsn": instance.replay_lsn,
         "highest_lsn_rcvd": instance.received_lsn,
-        "oldest_read_view_lsn": instance.floor_lsn or None,
         "visibility_lag_in_msec": round(instance.replay_lag_us / 1000),
-        **feedback(instance.oldest_xmin),
     }

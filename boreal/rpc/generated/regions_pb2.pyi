@@ -514,8 +514,6 @@ class MemberInstance(_message.Message):
     RECEIVED_LSN_FIELD_NUMBER: _builtins.int
     REPLAY_LAG_US_FIELD_NUMBER: _builtins.int
     INCARNATION_FIELD_NUMBER: _builtins.int
-    FLOOR_LSN_FIELD_NUMBER: _builtins.int
-    OLDEST_XMIN_FIELD_NUMBER: _builtins.int
     HOST_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     writer: _builtins.bool
@@ -525,8 +523,6 @@ class MemberInstance(_message.Message):
     replay_lag_us: _builtins.int
     """behind its own region's volume"""
     incarnation: _builtins.str
-    floor_lsn: _builtins.int
-    oldest_xmin: _builtins.int
     host: _builtins.str
     """where clients reach it at its cluster's port; empty: at its name"""
     def __init__(
@@ -539,13 +535,11 @@ class MemberInstance(_message.Message):
         received_lsn: _builtins.int = ...,
         replay_lag_us: _builtins.int = ...,
         incarnation: _builtins.str = ...,
-        floor_lsn: _builtins.int = ...,
-        oldest_xmin: _builtins.int = ...,
         host: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["floor_lsn", b"floor_lsn", "host", b"host", "incarnation", b"incarnation", "name", b"name", "oldest_xmin", b"oldest_xmin", "received_lsn", b"received_lsn", "replay_lag_us", b"replay_lag_us", "replay_lsn", b"replay_lsn", "serving", b"serving", "writer", b"writer"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["host", b"host", "incarnation", b"incarnation", "name", b"name", "received_lsn", b"received_lsn", "replay_lag_us", b"replay_lag_us", "replay_lsn", b"replay_lsn", "serving", b"serving", "writer", b"writer"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
