@@ -15,7 +15,7 @@ from google.protobuf import json_format
 from google.protobuf.message import DecodeError
 from grpc import aio
 
-from boreal.errors import BadUsage, BorealError, MalformedRequest, Unreachable
+from boreal.errors import BadUsage, BorealError, MalformedRequest, UnknownOutcome, Unreachable
 from boreal.load_aware_timeout import stretched_s
 from boreal.names import FIRST, REPLICATOR
 from boreal.observability import logs
@@ -170,9 +170,7 @@ class Links:
             )
         envelope = Envelope(region=region, body=request.SerializeToString())
         try:
-            stub = await self._replicator(min(within_s, CALL_S))
-            with calling(f"{region}, or the {REPLICATOR} here,", "a call"):
-                answer = await stub.CallRegion(envelope, timeout=stretched_s(within_s))
+            answer = await self._send(envelope, within_s)
         except BorealError as error:
             self._note(region, error.message)
             raise
@@ -184,6 +182,17 @@ class Links:
         if reply.HasField("error"):
             raise error_from_wire(reply.error)
         return reply
+
+    async def _send(self, envelope: Envelope, within_s: float) -> Envelope:
+        stub = await self._replicator(min(within_s, CALL_S))
+        try:
+            with calling(f"{envelope.region}, or the {REPLICATOR} here,", "a call"):
+                return await stub.CallRegion(envelope, timeout=stretched_s(within_s))
+        except asyncio.CancelledError:
+            # gRPC raises this too when another call has closed the channel of a former replicator.
+            if (task := asyncio.current_task()) is None or task.cancelling():
+                raise
+            raise UnknownOutcome(f"the {REPLICATOR} was replaced during a call") from None
 
     async def await_replicator(self, within_s: float) -> str | None:
         """The replicator's address; None if none reports in time."""
@@ -202,7 +211,7 @@ class Links:
         current = former if former and former[0] == key else (key, open_channel(address))
         self._channel = current
         if former is not None and former is not current:
-            await former[1].close(grace=CALL_S / 100)
+            await former[1].close(None)
         return replicator_pb2_grpc.ReplicatorStub(current[1])
 
     def _note(self, region: str, error: str) -> None:

@@ -219,7 +219,7 @@ class Member:
 def _allocated(view: ClusterView) -> Epoch:
     writers = (*view.former_writers, *([view.writer] if view.writer else ()))
     promoted = term_start(view.replica.term) if view.replica else Epoch(0)
-    return max([view.creation_epoch, promoted, *(each.epoch for each in writers)])
+    return Epoch(max([view.creation_epoch, promoted, *(each.epoch for each in writers)]))
 
 
 def _writer(view: ClusterView) -> Writer:

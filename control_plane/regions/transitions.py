@@ -216,8 +216,8 @@ def _take_over(old: Membership, record: GlobalCluster, facts: Facts) -> Step | N
     """The record names this member as the primary, so that no other one is."""
     if not facts.volume:
         return None  # its store was put back; it can only be detached
-    if record.handover_volume != facts.volume:
-        # The volume that had the former primary's WAL was replaced since.
+    if record.handover_volume != facts.volume or old.diverged:
+        # The volume that had the former primary's WAL was replaced since, or may differ from it.
         return _promote_unplanned(old, record, facts)
     record = records.revised(record)
     if _highest_term(old, facts) >= record.term:  # a failover elsewhere came in between
