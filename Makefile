@@ -118,7 +118,7 @@ test-backups: setup  ## continuous backup and restore, in a directory and on an 
 	@$(PYTEST) tests/e2e/backups -m 'backups and not long' $(ARGS)
 
 test-regions: setup  ## Global Database: linked fleets, switchover and region failover
-	@$(PYTEST) tests/e2e/regions -m 'regions and not long' $(ARGS)
+	@$(PYTEST) tests/e2e/regions tests/integration/compute_node -m 'regions and not long' $(ARGS)
 
 test-packaging: setup  ## install a wheel and a git URL as an ordinary user, and start a cluster
 	@$(PYTEST) -m packaging $(ARGS)
