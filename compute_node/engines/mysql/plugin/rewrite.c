@@ -270,7 +270,8 @@ append_status_table(char **output, const StatusTable *table, Lexer after_name, b
 
 	if (!is_symbol(next, '.')) /* else it qualifies a column */
 		*output += sprintf(
-			*output, " JSON_TABLE(%s COLUMNS (%s VARCHAR(100) CHARACTER SET utf8mb4 PATH '$.%s'%s)) ",
+			*output,
+			" JSON_TABLE(%s COLUMNS (%s VARCHAR(100) CHARACTER SET utf8mb4 PATH '$.%s'%s)) ",
 			table->rows, table->first_column,
 			for_driver ? table->first_key_for_drivers : table->first_key, table->other_columns);
 	if (next.kind == TOKEN_END || next.kind == TOKEN_SYMBOL || is_keyword(next, clauses))

@@ -39,10 +39,11 @@ wait_for_rpo(void)
 	for (int64 polls = 0; commits_wait(); polls++)
 	{
 		if (polls == WARN_AFTER_POLLS)
-			ereport(WARNING,
-					(errmsg("the commit waits for a secondary region"),
-					 errdetail("No secondary is known to be within rds.global_db_rpo (%d s).", rpo_s),
-					 errhint("It goes on when one catches up, or if the setting is -1.")));
+			ereport(
+				WARNING,
+				(errmsg("the commit waits for a secondary region"),
+				 errdetail("No secondary is known to be within rds.global_db_rpo (%d s).", rpo_s),
+				 errhint("It goes on when one catches up, or if the setting is -1.")));
 		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, POLL_MS,
 						 PG_WAIT_EXTENSION);
 		ResetLatch(MyLatch);
@@ -55,19 +56,17 @@ static void
 on_transaction(XactEvent event, void *unused)
 {
 	(void) unused;
-	if (event == XACT_EVENT_PRE_PREPARE ||
-		(event == XACT_EVENT_PRE_COMMIT && XactLastRecEnd != 0 &&
-		 TransactionIdIsValid(GetTopTransactionIdIfAny())))
+	if (event == XACT_EVENT_PRE_PREPARE || (event == XACT_EVENT_PRE_COMMIT && XactLastRecEnd != 0 &&
+											TransactionIdIsValid(GetTopTransactionIdIfAny())))
 		wait_for_rpo();
 }
 
 void
 init_global_rpo(void)
 {
-	DefineCustomIntVariable("rds.global_db_rpo",
-							"Blocks commits while every secondary region lags by more seconds.",
-							"-1 turns this off.", &rpo_s, -1, -1, PG_INT32_MAX, PGC_SIGHUP, 0, NULL,
-							NULL, NULL);
+	DefineCustomIntVariable(
+		"rds.global_db_rpo", "Blocks commits while every secondary region lags by more seconds.",
+		"-1 turns this off.", &rpo_s, -1, -1, PG_INT32_MAX, PGC_SIGHUP, 0, NULL, NULL, NULL);
 	commits_wait = (bool (*)(void)) dlsym(RTLD_DEFAULT, "boreal_commits_wait");
 	RegisterXactCallback(on_transaction, NULL);
 }
