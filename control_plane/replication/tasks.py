@@ -101,6 +101,8 @@ def _backup_task(entry: Entry) -> BackupTask:
             branch = durable.branches.get(volume)
             if branch and branch.point:
                 archived.parent_id, archived.branch_lsn = branch.parent, branch.point.lsn
+            elif entry.spec.snapshot:  # the copy of another region's
+                archived.branch_lsn = durable.start_of(volume) or 0
             task.volumes.append(archived)
     for (volume, _), (_, left_ms) in pairwise(durable.volume_history):
         task.left_unix_ms[volume] = left_ms

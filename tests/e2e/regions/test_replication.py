@@ -106,3 +106,13 @@ def test_a_headless_secondary_collects_garbage_and_is_seeded_again_when_too_old(
     secondary.boreal("add-reader")
     rows = primary.query("select count(*) from filled")
     until(lambda: secondary.read("select count(*) from filled") == rows)
+
+
+@pytest.mark.long
+def test_the_copy_of_a_snapshot_is_archived_in_its_region(make_region, tmp_path):
+    source = make_region(EAST)
+    target = make_region(WEST, f"--archive={tmp_path}", secondary_of=source)
+    source.query("create table archived as select 7 as id")
+    source.boreal("snapshot", "monday")
+    target.boreal("snapshot", "monday", f"--from-region={EAST}")
+    until(lambda: target.catalog(lambda catalog: catalog.get("monday")).state.backup.windows)
