@@ -42,7 +42,7 @@ def risk(state: GlobalClusterState, target: str) -> str:
     members = {each.region: each for each in state.members}
     primary, own = state.record.primary, members.get(target, MemberState())
     lines = [
-        f"{target} has the WAL of {primary} up to {format_lsn(own.durable_lsn)}.",
+        f"{target} {_has_wal(primary, own.durable_lsn)}.",
         "After a failover, later commits are missing on the new primary.",
     ]
     if members.get(primary, MemberState()).reachable:
@@ -63,7 +63,7 @@ async def fail_over(place: Place, state: GlobalClusterState, target: str) -> str
     place, former = links.running(place, target), state.record.primary
     async with connect(place) as control:
         done = await of_control_plane(control.regions.failover(state.record.name, target), place)
-    kept = f"It has the WAL of {former} up to {format_lsn(done.lsn)}"
+    kept = f"It {_has_wal(former, done.lsn)}"
     if done.complete_unix_us:
         at = datetime.fromtimestamp(done.complete_unix_us / 1e6, UTC).astimezone()
         kept += f", with every commit before {at.isoformat(' ', 'milliseconds')}"
@@ -72,6 +72,12 @@ async def fail_over(place: Place, state: GlobalClusterState, target: str) -> str
         f"When {former} hears of this, it rejoins as a secondary,\nand keeps such commits in a "
         "snapshot named unplanned-global-failover-... (`boreal clusters` lists it there)"
     )
+
+
+def _has_wal(primary: str, lsn: int) -> str:
+    if not lsn:
+        return f"is not known to have any WAL written since {primary} became the primary"
+    return f"has the WAL of {primary} up to {format_lsn(lsn)}"
 
 
 def _is_primary(state: GlobalClusterState, target: str, done: RoleChange) -> str:

@@ -55,6 +55,8 @@ class Stage(Enum):
 
 WRITING: Final = frozenset({Stage.PRIMARY, Stage.PROMOTING})
 HANDING_OVER: Final = frozenset({Stage.YIELDING, Stage.SEALING, Stage.DRAINING})
+REJOINING: Final = frozenset({Stage.COMPARING, Stage.SEALING_TAIL, Stage.SAVING_TAIL})
+"""The stages in which the volume may still have to be kept as a snapshot."""
 FILLING: Final = frozenset({Stage.JOINING, Stage.SEEDING, Stage.RESEEDING})
 """The stages in which the cluster has a replica volume that is being seeded."""
 
@@ -125,6 +127,11 @@ class Membership:
     def is_secondary(self) -> bool:
         """Whether it is a secondary, or is about to become one."""
         return self.stage is not Stage.ALONE and not self.is_primary
+
+    @property
+    def has_wal_of_primary(self) -> bool:
+        """Whether the volume is known to hold a prefix of the primary's WAL, so LSNs compare."""
+        return self.volume_term == self.term and not self.diverged
 
     @property
     def has_peers(self) -> bool:

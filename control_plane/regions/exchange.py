@@ -9,6 +9,7 @@ from typing import Final, NoReturn
 
 from boreal.errors import BorealError, NotNow
 from boreal.rpc.generated.region_messages_pb2 import Exchange, RegionRequest
+from control_plane.cluster.membership import REJOINING
 from control_plane.regions import records, transitions, views
 from control_plane.regions.links import Links
 from control_plane.regions.member import Member
@@ -64,7 +65,8 @@ def take(member: Member, region: str, message: Exchange) -> None:
         return  # its call and its answer to ours have crossed
     peer.heard = deepcopy(message)
     is_current = region == member.record.primary and message.record == member.record
-    if is_current and member.membership.is_secondary:
+    # A tail's snapshot needs the settings with which its WAL was written.
+    if is_current and member.membership.is_secondary and member.membership.stage not in REJOINING:
         member.follow_settings(message.settings)
     member.advance()
 

@@ -19,9 +19,13 @@ _MAX_TERM: Final = 2**29
 _NAME: Final = re.compile(r"[a-z][a-z0-9-]{0,62}")
 
 
-def version(record: GlobalCluster) -> tuple[int, int, int]:
-    """Of two copies, the one with the higher version wins."""
-    return record.generation, record.term, record.revision
+def version(record: GlobalCluster) -> tuple[int, int, bool, int]:
+    """Of two copies, the one with the higher version wins.
+
+    The target of a switchover opens the same term if it fails over before it hears of the handover.
+    Its own copy wins then, since each side has counted the revisions by itself.
+    """
+    return record.generation, record.term, not record.handover_volume, record.revision
 
 
 def member_in(record: GlobalCluster, region: str) -> Member | None:

@@ -156,11 +156,12 @@ def detach(old: Membership, last: GlobalCluster, facts: Facts, why: str) -> Step
     """A member becomes a cluster of its own. `last` is the newest record that it knows."""
     new = Membership(record=last, floor=old.floor, cluster_id=old.cluster_id)
     message = f"it left {last.name}: {why}"
-    if last.members:  # the subscriptions in its catalogs go on elsewhere
+    is_last = old.is_primary and not last.members and last.term <= old.term
+    if not is_last:  # the subscriptions in its catalogs go on elsewhere
         new = replace(new, cluster_id=facts.new_uid)
     if not old.is_primary:
         new = replace(new, floor=term_start(_own_term(old, facts)))
-    elif last.members or old.fleet:
+    elif not is_last or old.fleet:
         # Only a writer that starts applies another identity, or this fleet's master password.
         new = replace(new, floor=max(old.floor, facts.allocated))
         message += "; its writer restarts"
@@ -267,15 +268,14 @@ def _promote_unplanned(old: Membership, known: GlobalCluster, facts: Facts) -> S
     record = records.revised(known)
     record.term, record.primary = _own_term(replace(old, record=known), facts), facts.region
     record.handover_volume, record.handover_lsn = "", 0
-    report = _report(old, facts)
-    new = replace(
-        _promoted(old, record, Change.FAILOVER, facts),
-        end_lsn=facts.durable_lsn,
-        complete_unix_us=report.complete_unix_us,
-    )
+    new = _promoted(old, record, Change.FAILOVER, facts)
+    lost = f"any commit made in {old.record.primary}"
+    if old.has_wal_of_primary:
+        complete_us = _report(old, facts).complete_unix_us
+        new = replace(new, end_lsn=facts.durable_lsn, complete_unix_us=complete_us)
+        lost = f"commits after {format_lsn(new.end_lsn)}"
     message = (
-        f"from {old.record.primary} to {facts.region}, in term {record.term}; commits after "
-        f"{format_lsn(new.end_lsn)} may be lost"
+        f"from {old.record.primary} to {facts.region}, in term {record.term}; {lost} may be lost"
     )
     why = f"{facts.region} fails over"
     return Step(new, (*_interrupted(old, why), (EventKind.GLOBAL_FAILOVER_STARTED, message)))

@@ -125,6 +125,8 @@ def own_state(member: Member) -> MemberState:
     entry, stage = member.entry, member.membership.stage
     state = deepcopy(_reported(member, member.region) or MemberState(region=member.region))
     state.stage, state.reachable = _STAGES.get(stage, MemberState.PRIMARY), True
+    if not member.membership.has_wal_of_primary:
+        state.durable_lsn = 0
     if not member.replicators.alive():
         state.connected, state.error = False, NONE_REPORTS
     elif stage in FILLING and entry.restore is not None:

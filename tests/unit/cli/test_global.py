@@ -78,6 +78,8 @@ def test_a_failover_names_the_better_choices():
     assert "up to 0/100" in warning
     assert "switchover` would lose nothing" in warning
     assert "eu-west-1 has 44 bytes more" in warning
+    state.members[1].durable_lsn = 0
+    assert "not known to have any WAL" in role_changes.risk(state, WEST)
 
 
 def test_the_status_of_a_lost_primary_gives_the_command_and_no_control_characters():

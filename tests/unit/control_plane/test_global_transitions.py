@@ -127,6 +127,39 @@ def test_read_replicas_cannot_take_over_and_end_with_the_last_one(model):
     assert (ended.stage, ended.floor) == (Stage.ALONE, east.membership.floor)
     model.learn(ended.record, west)
     assert west.membership.stage is Stage.ALONE
+    # With the same identity, both would go on with the source's subscriptions.
+    assert (ended.cluster_id, west.membership.cluster_id) == ("", "new")
+
+
+def test_a_former_primary_that_returns_after_the_end_gets_its_own_identity(model):
+    east, west = model.regions[EAST], model.regions[WEST]
+    model.failover(west)
+    ended = west.membership.record
+    for region in REGIONS:
+        ended = records.without(ended, region)
+    model.learn(ended, east)
+    assert (east.membership.cluster_id, east.membership.floor) == ("new", east.allocated)
+
+
+def test_a_failover_that_crosses_a_handover_to_the_same_region_ends_in_one_record(model):
+    west = model.regions[WEST]
+    handover = drain(model, west)
+    model.failover(west)
+    assert west.membership.term == handover.term
+    model.heal()
+    assert model.regions[EAST].membership.record == west.membership.record
+
+
+@pytest.mark.parametrize("has_followed", [True, False])
+def test_a_failover_names_an_lsn_only_if_the_volume_has_followed_the_primary(model, has_followed):
+    east, west = model.regions[EAST], model.regions[WEST]
+    model.failover(west)
+    model.learn(west.membership.record, east)
+    if has_followed:
+        model.heal()
+    step = transitions.fail_over(east.membership, replace(model.facts(east), durable_lsn=256))
+    assert step.membership.end_lsn == (256 if has_followed else 0)
+    assert ("any commit made in us-west-2" in step.events[-1][1]) != has_followed
 
 
 def record_of(*regions):
