@@ -128,7 +128,7 @@ def region(name, *options, engine=POSTGRES, secondary_of=None, readers=0):
 
     With `secondary_of`, a fleet, its first cluster is a secondary, headless without `readers`.
     """
-    directory = Path(tempfile.mkdtemp(prefix=f"boreal-{name}-", dir="/var/tmp"))
+    directory = Path(tempfile.mkdtemp(prefix="boreal-", dir="/var/tmp"))
     directory.chmod(0o755)  # the server's account must get in
     fleet = cluster_at(directory, secondary_of.config.engine if secondary_of else engine)
     origin = f"--secondary-of={secondary_of.directory}" if secondary_of else f"--engine={engine}"

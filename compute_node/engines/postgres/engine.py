@@ -24,6 +24,7 @@ from compute_node.engines.postgres.server import orphans
 from compute_node.engines.postgres.server.configuration import extension_library
 from compute_node.engines.postgres.server.user_settings import UserSettings
 from compute_node.orders import Order
+from compute_node.sockets import check_socket_path
 
 
 class PostgresEngine(Engine):
@@ -34,6 +35,8 @@ class PostgresEngine(Engine):
 
     def __init__(self, config: ComputeConfig) -> None:
         super().__init__(config)
+        if config.handover_socket is not None:  # the longest of its sockets' paths
+            check_socket_path(config.handover_socket)
         config.engine_dir.mkdir(parents=True, exist_ok=True)
         binaries = self._binaries = find_binaries(config.engine_dir, resolve(config.postgres))
         extension_library(config.engine_dir)  # fails now if it is missing

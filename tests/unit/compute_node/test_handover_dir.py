@@ -8,8 +8,10 @@ import pytest
 
 from boreal.accounts import Account
 from boreal.engines.postgres.binaries import PostgresBinaries
+from boreal.errors import BadUsage
 from boreal.types import InstanceName
 from compute_node.config import ComputeConfig
+from compute_node.engines import engine_named
 from compute_node.engines.postgres.server.configuration import (
     prepare_directories,
     write_configuration,
@@ -72,3 +74,8 @@ def test_there_may_be_none(tmp_path: Path, shared: bool) -> None:
     told = config(tmp_path, tmp_path / "shared" if shared else None, handovers=False)
     assert "handover" not in prepared(told)
     assert advertised(told) == ""
+
+
+def test_a_path_that_is_too_long_for_the_socket_is_refused_at_the_start(tmp_path):
+    with pytest.raises(BadUsage, match="shorter name for the cluster"):
+        engine_named("postgres")(config(tmp_path / ("x" * 80)))
