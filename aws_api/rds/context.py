@@ -245,9 +245,12 @@ class RdsContext:
         return self.watched.listing.linked_regions if self.watched else ()
 
     def linked_region_of(self, given: str) -> str:
-        """The region of an ARN, if that is a linked one. Any other ARN names what is here."""
+        """The region of an ARN, if that is a linked one, also by way of a third fleet.
+
+        Any other ARN names what is here.
+        """
         region = names.region_of(given)
-        return region if region in self.linked_regions() else ""
+        return region if region in {*self.linked_regions(), *self.peers.by_region} else ""
 
     def has_data_api(self, cluster: Cluster) -> bool:
         """Whether the Data API is enabled: as the user chose, else unless in strict mode."""

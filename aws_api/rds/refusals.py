@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Final
 
 from aws_api.engines.interface import Engine
@@ -10,6 +11,16 @@ from aws_api.rds import monitoring
 from aws_api.rds.context import RdsContext
 from aws_api.rds.resources import Cluster, Database, Instance, Inventory
 from aws_api.wire.errors import AwsError
+
+OF_ANY_REGION: Final[Mapping[str, str]] = {
+    "CreateGlobalCluster": "SourceDBClusterIdentifier",
+    "RemoveFromGlobalCluster": "DbClusterIdentifier",
+    "SwitchoverGlobalCluster": "TargetDbClusterIdentifier",
+    "FailoverGlobalCluster": "TargetDbClusterIdentifier",
+    "CreateDBCluster": "ReplicationSourceIdentifier",
+    "CopyDBClusterSnapshot": "SourceDBClusterSnapshotIdentifier",
+}
+"""By operation: the parameter that may be the ARN of a linked region's resource."""
 
 _MONITORING: Final = "monitoring.rds.amazonaws.com"
 _OPT_IN: Final = (

@@ -24,7 +24,7 @@ from aws_api.rds.context import Handler, RdsContext
 from aws_api.rds.global_database import calls as global_calls
 from aws_api.rds.global_database import role_changes
 from aws_api.rds.parameter_groups import CLUSTER, INSTANCE, ParameterGroups
-from aws_api.rds.refusals import require_own_region
+from aws_api.rds.refusals import OF_ANY_REGION, require_own_region
 from aws_api.wire.errors import AwsError
 from boreal.errors import BorealError, NotNow, UnknownOutcome, Unreachable
 
@@ -83,16 +83,6 @@ HANDLERS: Final[Mapping[str, Handler]] = {
 }
 """With those of `events.calls`. Any other operation is refused."""
 
-_OF_ANY_REGION: Final[Mapping[str, str]] = {
-    "CreateGlobalCluster": "SourceDBClusterIdentifier",
-    "RemoveFromGlobalCluster": "DbClusterIdentifier",
-    "SwitchoverGlobalCluster": "TargetDbClusterIdentifier",
-    "FailoverGlobalCluster": "TargetDbClusterIdentifier",
-    "CreateDBCluster": "ReplicationSourceIdentifier",
-    "CopyDBClusterSnapshot": "SourceDBClusterSnapshotIdentifier",
-}
-"""By operation: the parameter that may be the ARN of a linked region's resource."""
-
 _MARKER_DIGITS: Final = 9
 
 
@@ -111,7 +101,7 @@ async def handle(
     validation.check_counts(operation, parameters, strict=context.strict())
     for name, value in parameters.items():
         is_arn = isinstance(value, str) and value.startswith("arn:aws:rds:")
-        if is_arn and name != _OF_ANY_REGION.get(operation):
+        if is_arn and name != OF_ANY_REGION.get(operation):
             require_own_region(context, value, "InvalidParameterValue")
     try:
         return _page(await handler(context, parameters), parameters)

@@ -10,6 +10,7 @@ from typing import Final
 from aws_api import names
 from aws_api.iam.rules import secrets
 from aws_api.iam.rules.call import Call, Permission, Rule, anywhere
+from aws_api.rds.refusals import OF_ANY_REGION
 from aws_api.rds.resources import Cluster, Inventory
 from aws_api.wire.errors import AwsError
 
@@ -44,17 +45,25 @@ KINDS: Final[Mapping[str, str]] = {
 """By parameter: the kind of resource that it names, whichever kind an ARN in it claims."""
 
 
-def _arn(call: Call, kind: str, given: str) -> str:
+def _arn(call: Call, kind: str, given: str, region: str = "") -> str:
     """Handlers lower an identifier's case and take it from an ARN, some of them twice."""
-    region = call.context.linked_region_of(given) or call.context.region
-    return names.arn("" if kind == _GLOBAL else region, kind, names.plain(names.plain(given)))
+    region = "" if kind == _GLOBAL else region or call.context.region
+    return names.arn(region, kind, names.plain(names.plain(given)))
+
+
+def _other_region(call: Call, parameter: str) -> str:
+    """Most handlers find only what is here, whichever region an ARN claims."""
+    if parameter != OF_ANY_REGION.get(call.operation):
+        return ""
+    _watched(call)  # until then the links are not known
+    return call.context.linked_region_of(call.parameters[parameter])
 
 
 def _named(call: Call) -> Iterator[Permission]:
     """The action on every resource that a parameter names."""
     for name, kind in KINDS.items():
         if name in call.parameters:
-            yield call.on(_arn(call, kind, call.parameters[name]))
+            yield call.on(_arn(call, kind, call.parameters[name], _other_region(call, name)))
     if role := call.parameters.get("MonitoringRoleArn"):
         yield Permission("iam:PassRole", role)
 
@@ -89,7 +98,7 @@ def _on_member(parameter: str, call: Call) -> Iterator[Permission]:
 
 
 def _regions(call: Call) -> list[str]:
-    return [call.context.region, *call.context.linked_regions()]
+    return [call.context.region, *_watched(call).listing.linked_regions]
 
 
 def _delete_cluster(call: Call) -> Iterator[Permission]:

@@ -55,3 +55,12 @@ def test_a_member_is_named_with_its_own_region(aws, east):
 
     assert code(resources[1]) == "GlobalClusterNotFoundFault"
     assert code(PREFIX.format("us-west-2") + "cluster:a") == code("a") == "AccessDenied"
+
+
+def test_a_right_in_a_linked_region_does_not_reach_the_local_namesake(aws, east):
+    theirs = PREFIX.format("us-east-1") + "cluster:main"
+    key = aws.user("anna", allow("rds:*", theirs))
+    other_partition = theirs.replace(":aws:", ":aws-cn:")
+    nested = PREFIX.format("us-west-2") + "cluster:" + theirs
+    assert not aws.allows("rds:DescribeDBClusters", key, DBClusterIdentifier=other_partition)
+    assert not aws.allows("rds:ListTagsForResource", key, ResourceName=nested)
