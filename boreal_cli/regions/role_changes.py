@@ -6,10 +6,24 @@ from datetime import UTC, datetime
 
 from boreal.client.control import Place, connect, of_control_plane
 from boreal.errors import BadUsage
+from boreal.local.cluster import ClusterConfig
 from boreal.rpc.generated.regions_pb2 import GlobalClusterState, MemberState, RoleChange
 from boreal.types import format_lsn
 from boreal_cli.regions import links
-from boreal_cli.regions.members import member_of
+from boreal_cli.regions.members import chosen, member_of
+
+
+async def plan(
+    place: Place, name: str | None, named: str | None, preferred: str = ""
+) -> tuple[Place, GlobalClusterState, str]:
+    """The control plane to ask, the global cluster and the target. BadUsage.
+
+    A linked fleet may answer for `place`, and must not become the target for that reason.
+    """
+    asked = links.running(place, preferred)
+    answering, state = await chosen(asked, name)
+    here = place.region if isinstance(place, ClusterConfig) else answering
+    return asked, state, target_of(state, here, named)
 
 
 def target_of(state: GlobalClusterState, here: str, named: str | None) -> str:

@@ -7,6 +7,7 @@ from pathlib import Path
 from boreal.local.cluster import where_option
 from boreal.local.command_lines import listed
 from boreal.names import ENGINE_TITLES
+from boreal_cli.printable import printable
 from boreal_cli.status import Json
 from boreal_cli.status_view import size, wrapped
 from boreal_cli.table import Cell, Column, Line, line, table
@@ -91,7 +92,9 @@ def _problems(found: Json) -> list[tuple[str, str]]:
 
 def _advice(found: Json, report: Json) -> list[Line]:
     alive = [each["region"] for each in found["members"] if each["reachable"]]
-    if found["change"] or not alive or found["primary"] in alive:
+    change = found["change"]
+    is_failing_over = change and change["kind"] == "failover" and change["to"] in alive
+    if is_failing_over or not alive or found["primary"] in alive:
         return []
     where = where_option(Path(report["data_dir"])) if report["data_dir"] else ""
     target = report["region"] if report["region"] in alive else alive[0]
@@ -122,7 +125,7 @@ def _links(links: list[Json], width: int) -> list[Line]:
         (
             each["region"],
             Cell("answers", "green") if each["reachable"] else Cell("unreachable", "bold red"),
-            each["address"],
+            printable(each["address"]),
             f"{each['round_trip_ms']} ms" if each["round_trip_ms"] else "-",
             each["data_dir"] or "",
         )

@@ -38,7 +38,8 @@ def global_() -> None:
 def status(data_dir: Path, name: str | None, as_json: bool) -> None:
     """Show each member's role, lag and endpoints, and the links.
 
-    If this region is down, a linked one on this machine is asked.
+    If this region is down, a linked one on this machine is asked. The connection strings of
+    local fleets have the master password.
 
     \b
     --json prints one object:
@@ -75,11 +76,9 @@ def switchover(data_dir: Path, name: str | None, to: str | None) -> None:
     import asyncio
 
     from boreal_cli.interrupt import on_interrupt
-    from boreal_cli.regions import links, members, role_changes
+    from boreal_cli.regions import role_changes
 
-    place = links.running(place_of(data_dir))
-    here, state = asyncio.run(members.chosen(place, name))
-    target = role_changes.target_of(state, here, to)
+    place, state, target = asyncio.run(role_changes.plan(place_of(data_dir), name, to))
     with on_interrupt(lambda: "interrupted. It goes on or is undone; see `boreal global status`"):
         click.echo(asyncio.run(role_changes.switch_over(place, state, target)))
 
@@ -98,11 +97,9 @@ def failover(data_dir: Path, name: str | None, to: str | None, allow_data_loss: 
     import asyncio
 
     from boreal_cli.interrupt import on_interrupt
-    from boreal_cli.regions import links, members, role_changes
+    from boreal_cli.regions import role_changes
 
-    place = links.running(place_of(data_dir), to or "")
-    here, state = asyncio.run(members.chosen(place, name))
-    target = role_changes.target_of(state, here, to)
+    place, state, target = asyncio.run(role_changes.plan(place_of(data_dir), name, to, to or ""))
     if not allow_data_loss:
         click.echo(role_changes.risk(state, target))
         if not agrees(f"Fail over to {target}?"):

@@ -80,8 +80,11 @@ def _member(
         for x in state.instances
     ]
     offers = []
-    if not (is_primary or record.read_replicas or owner.change):
-        changes = (actions.fail_over_region, actions.switch_over_region)
+    if not (is_primary or record.read_replicas):
+        # A failover is the way out of a change whose primary or target was lost.
+        changes = [actions.fail_over_region]
+        if not owner.change:
+            changes.append(actions.switch_over_region)
         offers = [offer(each(tab.fleet, record.name, member.region), "small") for each in changes]
     has_lag = not is_primary and state.stage == MemberState.FOLLOWING
     return [

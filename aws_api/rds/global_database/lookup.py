@@ -12,7 +12,7 @@ from aws_api.rds.context import RdsContext
 from aws_api.rds.global_database import model
 from aws_api.rds.resources import Cluster, Inventory
 from aws_api.wire.errors import AwsError
-from boreal.errors import BadUsage, BorealError, NotNow, UnknownOutcome, Unreachable
+from boreal.errors import BadUsage, BorealError, NotNow, UnknownCall, UnknownOutcome, Unreachable
 from boreal.rpc.generated.regions_pb2 import GlobalCluster, GlobalClusterState
 
 _UPDATE_ATTEMPTS: Final = 5
@@ -35,11 +35,11 @@ async def find(context: RdsContext, name: str) -> GlobalClusterState | None:
 
 async def every(context: RdsContext) -> Sequence[GlobalClusterState]:
     """All global clusters. Terraform asks for them whenever it reads a DB cluster, so a fleet that
-    has no links and no members answers while its control plane is down, too.
+    has no links and no members answers while its control plane is down or of an earlier release.
     """
     try:
         return (await context.control.regions.listing()).clusters
-    except (Unreachable, UnknownOutcome):
+    except (Unreachable, UnknownOutcome, UnknownCall):
         listing = (await context.inventory()).listing
         if listing.linked_regions or any(x.state.HasField("membership") for x in listing.entries):
             raise

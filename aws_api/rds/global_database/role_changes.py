@@ -46,15 +46,15 @@ async def _change(
     record, regions = state.record, context.control.regions
     target = _target(record, parameters["TargetDbClusterIdentifier"])
     is_switchover = change == GlobalClusterState.SWITCHOVER
-    # A failover is the way out of a switchover whose primary was lost.
-    if state.change == change or (state.change and is_switchover):
+    # A failover is the way out of any change whose primary or target was lost.
+    if state.change and (is_switchover or (state.change, state.to_region) == (change, target)):
         status = model.describe(state, None)["Status"]
         raise AwsError(model.INVALID_STATE, f"Global cluster {record.name} is {status}.")
     request = regions.switchover if is_switchover else regions.failover
     call = context.start_task(request(record.name, target))
     call.add_done_callback(_log_failure)
     with lookup.refusals():
-        await _accepted(context, record.name, change, call)
+        await _accepted(context, record.name, (change, target), call)
     state.change, state.from_region, state.to_region = change, record.primary, target
     return {"GlobalCluster": await lookup.described(context, state)}
 
@@ -72,7 +72,7 @@ def _target(record: GlobalCluster, given: str) -> str:
 
 
 async def _accepted(
-    context: RdsContext, name: str, change: int, call: asyncio.Task[object]
+    context: RdsContext, name: str, change_to: tuple[int, str], call: asyncio.Task[object]
 ) -> None:
     """Return once DescribeGlobalClusters shows the change, or it is over. Raises its refusal."""
     loop = asyncio.get_running_loop()
@@ -81,7 +81,8 @@ async def _accepted(
         if (await asyncio.wait([call], timeout=_POLL_S))[0]:
             call.result()
             return
-        if (state := await lookup.find(context, name)) and state.change == change:
+        state = await lookup.find(context, name)
+        if state and (state.change, state.to_region) == change_to:
             return
 
 

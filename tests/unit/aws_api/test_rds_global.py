@@ -13,10 +13,11 @@ import pytest
 from aws_api.cloudwatch import global_database
 from aws_api.rds import master_user
 from aws_api.rds.data_api_targets import target
+from aws_api.regions.peers import Peer
 from aws_api.secrets import store
 from aws_api.wire.errors import AwsError
 from boreal.errors import BadUsage, NotNow
-from boreal.rpc.generated.regions_pb2 import MemberState
+from boreal.rpc.generated.regions_pb2 import GlobalClusterState, MemberState
 from tests.support.aws_api.fake_control import ENGINE, FakeRds
 from tests.support.aws_api.fake_regions import FakeRegions
 
@@ -130,6 +131,15 @@ def test_only_allow_data_loss_makes_a_failover(shop, regions, east, west):
     assert regions.changes == ["switchover", "failover"]
 
 
+def test_a_failover_whose_target_was_lost_does_not_block_the_next(shop, west, regions):
+    (state,) = regions.states.values()
+    state.change, state.to_region = GlobalClusterState.FAILOVER, EAST
+    to = {**SHOP, "TargetDbClusterIdentifier": arn(WEST, LONG)}
+    assert "is failing-over" in west.refusal("SwitchoverGlobalCluster", **to).message
+    west("FailoverGlobalCluster", **to, AllowDataLoss=True)
+    assert regions.changes == ["failover"]
+
+
 def test_the_order_of_taking_it_apart(shop, east, west):
     def remove(given):
         return west("RemoveFromGlobalCluster", **SHOP, DbClusterIdentifier=given)
@@ -165,6 +175,12 @@ def test_a_linked_regions_arn_does_not_name_the_local_cluster(shop, west):
         "--region us-east-1"
         in west.refusal("DeleteDBCluster", DBClusterIdentifier=arn(EAST, LONG)).message
     )
+
+
+def test_nor_does_that_of_a_region_linked_by_way_of_a_third(shop, west, tmp_path):
+    west.context.peers.by_region = {"eu-west-1": Peer(fleet=tmp_path / "europe", port=None)}
+    refusal = west.refusal("ModifyDBCluster", DBClusterIdentifier=arn("eu-west-1", LONG))
+    assert "--region eu-west-1" in refusal.message
 
 
 def test_a_secondarys_group_takes_effect_when_it_is_promoted(east, west):

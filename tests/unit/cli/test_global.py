@@ -3,6 +3,7 @@
 Method: its functions are called with messages and directories; no process is started.
 """
 
+import asyncio
 import tempfile
 from dataclasses import replace
 from pathlib import Path
@@ -68,6 +69,20 @@ def test_the_default_target_is_this_region_or_the_only_secondary():
             role_changes.target_of(state, EAST, named)
 
 
+def test_a_region_that_answers_for_another_does_not_become_the_target(linked, monkeypatch):
+    state = global_cluster(*(MemberState(region=each) for each in (EAST, WEST, EUROPE)))
+
+    async def chosen(_place, _name):
+        return EUROPE, state
+
+    monkeypatch.setattr(role_changes.links, "running", lambda *_: None)
+    monkeypatch.setattr(role_changes, "chosen", chosen)
+    east, west = map(cluster.load, linked)
+    assert asyncio.run(role_changes.plan(west, None, None))[2] == WEST
+    with pytest.raises(BadUsage, match="choose the new primary"):
+        asyncio.run(role_changes.plan(east, None, None))
+
+
 def test_a_failover_names_the_better_choices():
     state = global_cluster(
         MemberState(region=EAST, reachable=True, durable_lsn=900),
@@ -91,7 +106,8 @@ def test_the_status_of_a_lost_primary_gives_the_command_and_no_control_character
             stage=MemberState.FOLLOWING,
         ),
     )
-    link = {"region": EAST, "address": "", "round_trip_ms": 0, "data_dir": None}
+    state.change, state.to_region = GlobalClusterState.SWITCHOVER, WEST  # it was lost meanwhile
+    link = {"region": EAST, "address": "\x1b[2J:1", "round_trip_ms": 0, "data_dir": None}
     link |= {"reachable": False, "error": "\x1b[2J"}
     found = [status.global_cluster_json(state)]
     report = {"region": WEST, "data_dir": None, "links": [link], "global_clusters": found}
