@@ -76,17 +76,17 @@ up: setup          ## start a cluster (ARGS="--port N --data-dir DIR")
 down: setup        ## stop it
 	@$(BIN)/boreal down $(ARGS)
 
-# The regions' directories are beside the default one: /var/lib/boreal-us-east-1 for root.
+# The regions' directories are beside the default one: /var/lib/boreal-us-east-2 for root.
 GLOBAL_DIR ?= $$($(BIN)/python -c 'from boreal.local import cluster; print(cluster.default_data_dir())')
 
 global-up: setup   ## a global cluster in two regions (DELAY=80ms, ENGINE=mysql)
-	@$(BIN)/boreal up --data-dir "$(GLOBAL_DIR)-us-east-1" --region us-east-1 $(ENGINE:%=--engine %) $(ARGS)
+	@$(BIN)/boreal up --data-dir "$(GLOBAL_DIR)-us-east-2" --region us-east-2 $(ENGINE:%=--engine %) $(ARGS)
 	@$(BIN)/boreal up --data-dir "$(GLOBAL_DIR)-us-west-2" --region us-west-2 \
-		--secondary-of "$(GLOBAL_DIR)-us-east-1" --round-trip $(DELAY)
-	@$(BIN)/boreal global status --data-dir "$(GLOBAL_DIR)-us-east-1"
+		--secondary-of "$(GLOBAL_DIR)-us-east-2" --round-trip $(DELAY)
+	@$(BIN)/boreal global status --data-dir "$(GLOBAL_DIR)-us-east-2"
 
 global-down: setup ## stop both regions; their data stays
-	@$(BIN)/boreal down --data-dir "$(GLOBAL_DIR)-us-east-1"
+	@$(BIN)/boreal down --data-dir "$(GLOBAL_DIR)-us-east-2"
 	@$(BIN)/boreal down --data-dir "$(GLOBAL_DIR)-us-west-2"
 
 test: setup        ## the test suite, or part of it (ARGS="tests/unit/quorum -k name")

@@ -30,7 +30,7 @@ _FIRST_HASHED: Final = 64
 def check_region(name: str) -> str:
     """Return `name`; BadUsage if it cannot be a region's."""
     if not _NAME.fullmatch(name):
-        raise BadUsage(f"{name[:40]!r} is no region's name; use one such as us-east-1 or eu-west-2")
+        raise BadUsage(f"{name[:40]!r} is no region's name; use one such as us-east-2 or eu-west-2")
     return name
 
 

@@ -8,7 +8,7 @@
 
 Two of them can be the regions of a global cluster:
 
-    with Cluster() as west, Cluster(region="us-east-1", secondary_of=west, readers=1) as east:
+    with Cluster() as west, Cluster(region="us-east-2", secondary_of=west, readers=1) as east:
         psycopg.connect(east.global_dsn)
         east.switch_over_here()
 

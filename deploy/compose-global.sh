@@ -8,7 +8,7 @@ if [[ $# -ne 1 || ! $1 =~ ^(up|down)$ || -z ${SECRETS-} ]]; then
   echo "usage: make compose-global-up, or make compose-global-down" >&2
   exit 2
 fi
-first=us-east-1 second=us-west-2 global=main-global
+first=us-east-2 second=us-west-2 global=main-global
 project=${COMPOSE_PROJECT_NAME:-boreal} prefix=${BOREAL_PREFIX-}
 secrets=$(realpath --canonicalize-missing "$SECRETS")
 export BOREAL_WAN=${project}_wan

@@ -30,7 +30,7 @@ MIN_REMAINING_S = 1.0
 """A fault must start at least this long before the end."""
 _DEFAULT_FAULT_S = 5.0
 _NO_READER = "there is no reader; add `cluster: {readers: 1}` at the top"
-_NO_REGIONS = "needs a global cluster; add `regions: {secondaries: {us-east-1: }}` at the top"
+_NO_REGIONS = "needs a global cluster; add `regions: {secondaries: {us-east-2: }}` at the top"
 
 WRITER, READER, STORAGE_NODE, ZONE = "writer", "reader", "storage-node", "zone"
 ZONE_NAMES = {f"zone-{zone}": zone for zone in sorted(set(ZONES.values()))}

@@ -41,7 +41,7 @@ def parse_regions(value: Value, max_readers: int) -> RegionsSpec:
     if "primary" in fields:
         primary = _name(fields["primary"].text(), fields["primary"])
     if "secondaries" not in fields:
-        value.refuse("`secondaries` is missing; add `secondaries: {us-east-1: {readers: 1}}`")
+        value.refuse("`secondaries` is missing; add `secondaries: {us-east-2: {readers: 1}}`")
     given = fields["secondaries"].fields()
     if not 1 <= len(given) <= MAX_SECONDARIES:
         fields["secondaries"].refuse(f"there must be 1 to {MAX_SECONDARIES} secondaries")

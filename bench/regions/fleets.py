@@ -15,7 +15,7 @@ from lab.deployments import regions_setup
 from lab.deployments.regions import GlobalDeployment
 from lab.regions_spec import RegionsSpec
 
-PRIMARY, SECONDARY = DEFAULT_REGION, "us-east-1"
+PRIMARY, SECONDARY = DEFAULT_REGION, "us-east-2"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -40,7 +40,7 @@ _LONGEST_ARCHIVE_TIMEOUT_S = 3600
     "--region",
     metavar="NAME",
     callback=region_name,
-    help="The region of a new fleet, such as us-east-1. If the default port is taken, another is "
+    help="The region of a new fleet, such as us-east-2. If the default port is taken, another is "
     f"chosen.  [default: {DEFAULT_REGION}]",
 )
 @click.option(

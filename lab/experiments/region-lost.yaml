@@ -4,7 +4,7 @@ description: The primary region is killed under load, and the other one is promo
 regions:
   primary: us-west-2
   secondaries:
-    us-east-1: {readers: 1}
+    us-east-2: {readers: 1}
   round-trip: 80ms
 
 duration: 45s

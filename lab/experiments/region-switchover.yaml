@@ -4,7 +4,7 @@ description: The primary moves between two regions every ten seconds, as for mai
 regions:
   primary: us-west-2
   secondaries:
-    us-east-1: {readers: 1}
+    us-east-2: {readers: 1}
   round-trip: 80ms
 
 duration: 45s       # 205s gives 20 switchovers
@@ -15,7 +15,7 @@ workloads:
     rate: 100
   remote:           # these stay, and the global endpoint leads them to the primary
     kind: ledger
-    region: us-east-1
+    region: us-east-2
     rate: 10
 
 faults:

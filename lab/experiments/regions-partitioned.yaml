@@ -8,7 +8,7 @@ cluster:
 regions:
   primary: us-west-2
   secondaries:
-    us-east-1: {readers: 1}
+    us-east-2: {readers: 1}
   round-trip: 80ms
 
 duration: 45s
@@ -21,7 +21,7 @@ workloads:
     rate: 50
   east:
     kind: ledger
-    region: us-east-1
+    region: us-east-2
     clients: 2
     rate: 50
 

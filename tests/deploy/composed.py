@@ -310,7 +310,7 @@ def composed_regions() -> Iterator[tuple[ComposedCluster, ComposedCluster]]:
     """The two regions of `make compose-global-up`, within `building_images`. Removed afterwards."""
     with tempfile.TemporaryDirectory(prefix="boreal-secrets-") as secrets:
         both, other = (ComposedCluster(Path(secrets), {}) for _ in range(2))
-        east, west = both.region("us-east-1"), other.region("us-west-2")
+        east, west = both.region("us-east-2"), other.region("us-west-2")
         second = [
             f"{name.replace('BOREAL_', 'BOREAL_SECOND_')}={port}"
             for name, port in other.variables.items()

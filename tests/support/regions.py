@@ -23,7 +23,7 @@ from tests.e2e.local import BOREAL, LocalCluster
 from tests.e2e.mysql.cluster import MysqlCluster
 from tests.support.waiting import TIMEOUT_S, until
 
-EAST, WEST, EUROPE = "us-east-1", "us-west-2", "eu-west-1"
+EAST, WEST, EUROPE = "us-east-2", "us-west-2", "eu-west-1"
 _numbers = itertools.count(1)
 
 

@@ -17,7 +17,7 @@ from tests.support.regions import EAST, WEST, global_cluster, region
 
 @pytest.fixture(scope="package")
 def east():
-    """The fleet us-east-1; its first cluster is the primary."""
+    """The fleet us-east-2; its first cluster is the primary."""
     with region(EAST, "--postgres=bundled") as fleet:
         yield fleet
 

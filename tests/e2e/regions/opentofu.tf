@@ -7,7 +7,7 @@ terraform {
 }
 
 provider "aws" {
-  region                  = "us-east-1"
+  region                  = "us-east-2"
   skip_metadata_api_check = true
 }
 
@@ -78,7 +78,7 @@ resource "aws_rds_cluster" "west" {
   global_cluster_identifier = aws_rds_global_cluster.store.id
   engine                    = aws_rds_global_cluster.store.engine
   engine_version            = aws_rds_global_cluster.store.engine_version
-  source_region             = "us-east-1"
+  source_region             = "us-east-2"
   skip_final_snapshot       = true
   depends_on                = [aws_rds_cluster_instance.east]
 

@@ -53,7 +53,7 @@ def test_a_query_can_be_cancelled(east, west, authorities):
 
 
 def test_a_secondarys_writer_endpoint_says_where_to_write(west):
-    with pytest.raises(psycopg.OperationalError, match=r"read-only secondary.*us-east-1"):
+    with pytest.raises(psycopg.OperationalError, match=r"read-only secondary.*us-east-2"):
         psycopg.connect(west.dsn)
 
 

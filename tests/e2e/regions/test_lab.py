@@ -18,7 +18,7 @@ pytestmark = pytest.mark.regions
 
 _PARTITION = """\
 regions:
-  secondaries: {us-east-1: {readers: 1}}
+  secondaries: {us-east-2: {readers: 1}}
   round-trip: 20ms
 duration: 8s
 workloads:
@@ -45,7 +45,7 @@ def test_the_commits_of_a_partitioned_primary_are_in_its_snapshot(tmp_path):
     assert loss["commits"] > 0
     assert loss["snapshot"].startswith("unplanned-global-failover-")
     roles = {name: (its[0]["title"], its[-1]["title"]) for name, its in regions["roles"].items()}
-    assert roles == {"us-west-2": ("primary", "secondary"), "us-east-1": ("secondary", "primary")}
+    assert roles == {"us-west-2": ("primary", "secondary"), "us-east-2": ("secondary", "primary")}
     history = list(from_lines((tmp_path / "run.history.jsonl").read_text().splitlines()))
     read = {each.instance for each in history if each.marker in (END, SNAPSHOT)}
-    assert read >= {"us-west-2/db-1", "us-east-1/db-1", f"us-west-2/{loss['snapshot']}"}
+    assert read >= {"us-west-2/db-1", "us-east-2/db-1", f"us-west-2/{loss['snapshot']}"}

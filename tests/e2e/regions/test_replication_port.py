@@ -34,7 +34,7 @@ MIB = 2**20
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def running(tmp_path_factory):
     directory = tmp_path_factory.mktemp("regions")
-    regions = [Region(directory, name) for name in ("us-west-2", "us-east-1", "eu-west-1")]
+    regions = [Region(directory, name) for name in ("us-west-2", "us-east-2", "eu-west-1")]
     async with AsyncExitStack() as stack:
         for region in regions:
             await stack.enter_async_context(region)

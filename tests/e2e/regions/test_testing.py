@@ -18,7 +18,7 @@ def execute(dsn, statement):
 
 
 def test_a_headless_secondary_takes_over_and_the_primary_comes_back():
-    with Cluster(region="us-east-1") as east, Cluster(secondary_of=east) as west:
+    with Cluster(region="us-east-2") as east, Cluster(secondary_of=east) as west:
         east.link(west, round_trip_ms=80)
         execute(west.global_dsn, "create table orders as select 42 id")
         west.switch_over_here()

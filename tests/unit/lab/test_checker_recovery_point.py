@@ -15,7 +15,7 @@ from lab.history import END, SNAPSHOT
 from lab.result import RoleChange, VerdictStatus
 from tests.support.lab.histories import FAILED, OK, UNKNOWN, operation
 
-_OLD, _NEW = "us-west-2", "us-east-1"
+_OLD, _NEW = "us-west-2", "us-east-2"
 _FAILOVER = RoleChange(
     is_failover=True, former=_OLD, new=_NEW, began_s=21, ended_s=22, complete_s=17.5
 )
@@ -24,7 +24,7 @@ _ALL = {*range(1, 21), *range(23, 31)}
 _FINAL = _ALL - {18, 19, 20}
 
 
-def _state(marker, numbers, instance="us-east-1/db-1"):
+def _state(marker, numbers, instance="us-east-2/db-1"):
     return operation(marker, ("rows", 1, sorted(numbers)), client=0, asked_s=40, instance=instance)
 
 

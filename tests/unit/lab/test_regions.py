@@ -22,8 +22,8 @@ from lab.result import Loss, Regions, Result, RoleChange, Span
 from lab.runner import VOCABULARY
 from tests.support.lab.histories import operation
 
-_WEST, _EAST, _EUROPE = "us-west-2", "us-east-1", "eu-west-1"
-_TWO = "regions: {secondaries: {us-east-1: }}"
+_WEST, _EAST, _EUROPE = "us-west-2", "us-east-2", "eu-west-1"
+_TWO = "regions: {secondaries: {us-east-2: }}"
 
 
 def _parse(top=_TWO, fault="", load="ledger: ", expected="nothing-lost"):
@@ -38,8 +38,8 @@ cluster: {settings: {rds.global_db_rpo: 20, work_mem: 8MB}}
 regions:
   primary: eu-west-1
   round-trip: 80ms
-  secondaries: {us-east-1: {readers: 0}, us-west-2: }"""
-    found = _parse(top, load="ledger: {region: us-east-1}", expected="recovery-point")
+  secondaries: {us-east-2: {readers: 0}, us-west-2: }"""
+    found = _parse(top, load="ledger: {region: us-east-2}", expected="recovery-point")
     assert found.regions.names == (_EUROPE, _EAST, _WEST)
     assert found.regions.secondaries == {_EAST: 0, _WEST: 1}
     assert (found.regions.round_trip_s, found.rpo_s) == (0.08, 20)
@@ -50,9 +50,9 @@ regions:
     ("fault", "title", "on_regions"),
     [
         ("kill: primary", "kill primary", True),
-        ("mute: us-east-1, towards: primary", "mute us-east-1 towards primary", True),
+        ("mute: us-east-2, towards: primary", "mute us-east-2 towards primary", True),
         ("switchover: secondary", "switchover to secondary", True),
-        ("region-failover: us-east-1", "region-failover to us-east-1", True),
+        ("region-failover: us-east-2", "region-failover to us-east-2", True),
         ("kill: writer", "kill writer", False),
         (
             "kill: [replicator, reader], in: secondary",
@@ -69,7 +69,7 @@ def test_a_fault_names_regions_or_their_processes(fault, title, on_regions):
 @pytest.mark.parametrize(
     ("parts", "said"),
     [
-        ({"top": "regions: {primary: us-east-1}"}, "line 1: `secondaries` is missing"),
+        ({"top": "regions: {primary: us-east-2}"}, "line 1: `secondaries` is missing"),
         ({"top": "regions: {secondaries: {}}"}, "1 to 5 secondaries"),
         ({"top": "regions: {secondaries: {../x: }}"}, "line 1: '../x' is no region's name"),
         ({"top": "regions: {secondaries: {us-west-2: }}"}, "us-west-2 is the primary"),
@@ -77,10 +77,10 @@ def test_a_fault_names_regions_or_their_processes(fault, title, on_regions):
         ({"top": "", "fault": "kill: primary"}, "line 4: this fault needs a global cluster"),
         ({"top": "", "fault": "switchover: secondary"}, "needs a global cluster"),
         ({"top": "", "fault": "kill: control, in: primary"}, "`in` needs a global cluster"),
-        ({"top": "", "load": "ledger: {region: us-east-1}"}, "line 3: `region` needs a global"),
+        ({"top": "", "load": "ledger: {region: us-east-2}"}, "line 3: `region` needs a global"),
         ({"top": "", "expected": "recovery-point"}, "line 5: recovery-point needs a global"),
         ({"load": "bank: ", "expected": "recovery-point"}, "kinds ledger, set"),
-        ({"load": "ledger: {region: us-east1}"}, "did you mean `us-east-1`"),
+        ({"load": "ledger: {region: us-east2}"}, "did you mean `us-east-2`"),
         ({"fault": "switchover: primary"}, "not a region that can be promoted"),
         ({"fault": "switchover: secondary, for: 1s"}, "is not undone"),
         ({"fault": "cut-off: writer"}, "network faults are on the links"),
@@ -163,5 +163,5 @@ def test_the_report_shows_roles_lag_stall_and_loss():
     page = render(result).replace("\N{NO-BREAK SPACE}", " ")
     assert "<td>1 s</td><td>2.5 s</td><td>–</td><td>7 in 1 s</td><td>&lt;kept&gt;</td>" in page
     assert (page.count("<td>45 ms</td>"), page.count("<td>1.5 s</td></tr>")) == (6, 4)
-    assert all(each in page for each in ("role secondary", "7 lost", "Lag of us-east-1"))
+    assert all(each in page for each in ("role secondary", "7 lost", "Lag of us-east-2"))
     assert json.loads(as_json(result))["regions"]["losses"][0]["commits"] == 7
