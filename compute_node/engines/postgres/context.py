@@ -7,13 +7,13 @@ from dataclasses import dataclass
 from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.types import Lsn
 from compute_node.config import ComputeConfig
+from compute_node.engines.live_wal.log_source import LogSource
 from compute_node.engines.postgres.cache_reuse.record import mark_reusable
 from compute_node.engines.postgres.pages.service import PageService
 from compute_node.engines.postgres.server.capacity import Capacity
 from compute_node.engines.postgres.server.hot_pages import HotPages
 from compute_node.engines.postgres.server.prewarm import AutoPrewarm
 from compute_node.engines.postgres.server.server import Postgres
-from compute_node.engines.postgres.walsender.log_source import LogSource
 from compute_node.engines.postgres.walsender.server import WalSender
 from compute_node.incarnation import Incarnation
 from compute_node.lease import Lease

@@ -12,6 +12,7 @@ import psycopg
 from boreal.errors import Internal
 from boreal.observability import logs
 from boreal.types import Epoch, Lsn, format_lsn
+from compute_node.engines.live_wal.follower import Follower, Progress
 from compute_node.engines.postgres.cache_reuse.files import MAX_LOG_BYTES
 from compute_node.engines.postgres.context import InstanceContext
 from compute_node.engines.postgres.draining import warm_catalogs
@@ -20,7 +21,6 @@ from compute_node.engines.postgres.server import catalog, conversion
 from compute_node.engines.postgres.server.client_sessions import ClientMonitor
 from compute_node.engines.postgres.server.server import Postgres
 from compute_node.engines.postgres.server.slots import has_new_mappings
-from compute_node.engines.postgres.walsender.follower import Follower, Progress
 from compute_node.replay_lag import ReplayLag
 from compute_node.storage.quorum_probe import QuorumProbe
 

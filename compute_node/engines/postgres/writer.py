@@ -17,6 +17,7 @@ from boreal.types import Lsn, Timeline, format_lsn
 from boreal.waiting import until_beat_s
 from compute_node.cluster_view import ClusterView
 from compute_node.config import ComputeConfig
+from compute_node.engines.live_wal.publisher import Publisher
 from compute_node.engines.postgres.bundles import bundle
 from compute_node.engines.postgres.bundles.slot_persistence import SlotSaver
 from compute_node.engines.postgres.context import InstanceContext
@@ -24,7 +25,6 @@ from compute_node.engines.postgres.names import SHIPPER_NAME, SLOT
 from compute_node.engines.postgres.server import imported
 from compute_node.engines.postgres.server.replication_client import WalStream
 from compute_node.engines.postgres.server.slots import Slots
-from compute_node.engines.postgres.walsender.publisher import Publisher
 from compute_node.incarnation import IncarnationState
 from compute_node.lease import Lease
 from compute_node.shipping.bundle_scheduler import BundleScheduler

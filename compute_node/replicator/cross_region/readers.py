@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 from boreal.errors import NotWriter
 from boreal.rpc.generated.compute_pb2 import FollowerReport, LogPiece
 from boreal.types import Lsn
-from compute_node.engines.postgres.walsender.publisher import REPORT_TTL_S, Publisher
+from compute_node.engines.live_wal.publisher import REPORT_TTL_S, Publisher
 from compute_node.replicator.replica_volume import ReplicaVolume
 
 _FIRST_REPORTS_S: Final = 10.0

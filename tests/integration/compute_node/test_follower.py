@@ -18,8 +18,8 @@ from boreal.errors import CorruptWal, Internal, StaleEpoch
 from boreal.quorum import Lineage
 from boreal.rpc.generated import compute_pb2
 from boreal.types import Epoch, Lsn
-from compute_node.engines.postgres.walsender.follower import Progress
-from compute_node.engines.postgres.walsender.log_source import LIVE_BYTES
+from compute_node.engines.live_wal.follower import Progress
+from compute_node.engines.live_wal.log_source import LIVE_BYTES
 from tests.support.compute_node.live_log import LiveReader, LiveWriter, Storage, WrittenLog, reading
 from tests.support.fake_storage import LOG_START
 from tests.support.waiting import TIMEOUT_S, until_async

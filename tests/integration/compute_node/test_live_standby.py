@@ -17,9 +17,9 @@ from boreal.engines.postgres.timelines import timelines_of
 from boreal.quorum import Lineage
 from boreal.rpc.generated import storage_pb2
 from boreal.types import Epoch, InstanceName, Lsn, Timeline, parse_lsn
+from compute_node.engines.live_wal.follower import Follower, Progress
+from compute_node.engines.live_wal.log_source import LogSource
 from compute_node.engines.postgres.server.replication_client import TimelineEnd, WalStream
-from compute_node.engines.postgres.walsender.follower import Follower, Progress
-from compute_node.engines.postgres.walsender.log_source import LogSource
 from compute_node.engines.postgres.walsender.server import WalSender
 from compute_node.storage.log_view import view_log
 from compute_node.storage.volume_client import VolumeClient

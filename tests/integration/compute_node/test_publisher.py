@@ -18,8 +18,8 @@ from boreal.errors import BorealError, MalformedRequest, NotWriter, StaleEpoch, 
 from boreal.rpc.edge import calling, open_channel, volume_ref
 from boreal.rpc.generated import compute_pb2, compute_pb2_grpc
 from boreal.types import Lsn, VolumeId
-from compute_node.engines.postgres.walsender.publisher import REPORT_TTL_S, Publisher
-from compute_node.engines.postgres.walsender.remote_apply import SILENT_S
+from compute_node.engines.live_wal.publisher import REPORT_TTL_S, Publisher
+from compute_node.engines.live_wal.remote_apply import SILENT_S
 from compute_node.shipping.durable_wal import BACKLOG_BYTES, MAX_PIECE_BYTES
 from tests.support.compute_node.live_log import VOLUME, LiveWriter, WrittenLog, report
 from tests.support.fake_storage import LOG_START

@@ -15,9 +15,9 @@ from boreal.quorum import Lineage
 from boreal.rpc.edge import make_server, volume_ref
 from boreal.rpc.generated import compute_pb2, compute_pb2_grpc
 from boreal.types import Epoch, InstanceName, Lsn, VolumeId
-from compute_node.engines.postgres.walsender.follower import Follower, Progress
-from compute_node.engines.postgres.walsender.log_source import LogSource
-from compute_node.engines.postgres.walsender.publisher import Publisher
+from compute_node.engines.live_wal.follower import Follower, Progress
+from compute_node.engines.live_wal.log_source import LogSource
+from compute_node.engines.live_wal.publisher import Publisher
 from compute_node.shipping.wal_buffer import WalBuffer
 from compute_node.storage.log_view import view_log
 from compute_node.storage.volume_client import VolumeClient

@@ -16,7 +16,7 @@ from boreal.engines.postgres.timelines import TimelineStart
 from boreal.errors import BorealError, CorruptData, QuorumUnavailable, StaleEpoch, Unreachable
 from boreal.quorum import Lineage, SegmentState
 from boreal.types import Epoch, Lsn, NodeName, Timeline, VolumeId
-from compute_node.engines.postgres.walsender.log_source import LogSource
+from compute_node.engines.live_wal.log_source import LogSource
 from compute_node.storage.client import SegmentPosition
 from compute_node.storage.log_view import Held, view_log
 from compute_node.storage.volume_client import VolumeClient

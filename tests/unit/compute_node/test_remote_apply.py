@@ -6,7 +6,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from boreal.types import InstanceName, Lsn
-from compute_node.engines.postgres.walsender.remote_apply import SILENT_S, STUCK_S, RemoteApply
+from compute_node.engines.live_wal.remote_apply import SILENT_S, STUCK_S, RemoteApply
 
 ONE, TWO = InstanceName("db-2"), InstanceName("db-3")
 

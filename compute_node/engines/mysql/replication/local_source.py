@@ -20,6 +20,8 @@ from boreal.engines.mysql.volume_state import VolumeFile
 from boreal.errors import CorruptData, MalformedRequest
 from boreal.observability import logs
 from boreal.types import BlockNumber, Lsn, format_lsn
+from compute_node.engines.live_wal.follower import Follower, Progress
+from compute_node.engines.live_wal.log_source import LogSource
 from compute_node.engines.mysql.bundles import DurableState
 from compute_node.engines.mysql.context import InstanceContext
 from compute_node.engines.mysql.pages import PageService
@@ -33,8 +35,6 @@ from compute_node.engines.mysql.replication.follower import Receiver, Source
 from compute_node.engines.mysql.replication.progress import Mark
 from compute_node.engines.mysql.replication.publisher import MARK_S, PASSWORD_BYTES
 from compute_node.engines.mysql.replication.source_protocol import ReplicaConnection
-from compute_node.engines.postgres.walsender.follower import Follower, Progress
-from compute_node.engines.postgres.walsender.log_source import LogSource
 from compute_node.storage.volume_client import Run
 from compute_node.tasks import task_group
 

@@ -12,6 +12,7 @@ from boreal.observability import logs
 from boreal.threads import in_thread
 from boreal.types import Epoch, format_lsn
 from compute_node.config import ComputeConfig
+from compute_node.engines.live_wal.log_source import LogSource
 from compute_node.engines.postgres.bundles import bundle
 from compute_node.engines.postgres.bundles.unlogged_transfer import without_appendix
 from compute_node.engines.postgres.cache_reuse.files import ReusableFiles
@@ -22,7 +23,6 @@ from compute_node.engines.postgres.server.configuration import (
     prepare_directories,
     write_configuration,
 )
-from compute_node.engines.postgres.walsender.log_source import LogSource
 from compute_node.storage.bundle_choice import BundleChoice
 from compute_node.storage.client import BundleManifest
 from compute_node.storage.log_view import view_log

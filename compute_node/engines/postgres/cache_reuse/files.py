@@ -20,11 +20,11 @@ from boreal.types import (
     record_end_before,
 )
 from compute_node.config import ComputeConfig
+from compute_node.engines.live_wal.log_source import READ_AHEAD_BYTES, LogSource
 from compute_node.engines.postgres.cache_reuse.changes import Changes
 from compute_node.engines.postgres.cache_reuse.record import Span, claim
 from compute_node.engines.postgres.pages.cache import punch_hole
 from compute_node.engines.postgres.server.pgdata import RelationFile, relation_files, relation_path
-from compute_node.engines.postgres.walsender.log_source import READ_AHEAD_BYTES, LogSource
 
 MAX_LOG_BYTES = 256 * 1024 * 1024
 _TIMEOUT_S = 5.0

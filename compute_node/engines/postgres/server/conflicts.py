@@ -33,7 +33,7 @@ _log = logs.Log()
 
 
 class Log(Protocol):
-    """The WAL being replayed: `walsender.log_source.LogSource`."""
+    """The WAL being replayed: `live_wal.log_source.LogSource`."""
 
     @property
     def durable(self) -> Lsn:

@@ -1,1 +1,1 @@
-"""WAL delivery to standbys: the agent's walsender, and the live stream from writer to readers."""
+"""The agent as the walsender of its own standby."""

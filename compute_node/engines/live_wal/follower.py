@@ -13,7 +13,7 @@ from boreal.observability import logs
 from boreal.rpc.edge import calling, open_channel, volume_ref
 from boreal.rpc.generated import compute_pb2, compute_pb2_grpc
 from boreal.types import Epoch, InstanceName, Lsn, VolumeId, format_lsn
-from compute_node.engines.postgres.walsender.log_source import LogSource
+from compute_node.engines.live_wal.log_source import LogSource
 
 REPORT_S = 0.2
 _REPORT_AT_LEAST_S = 1.0

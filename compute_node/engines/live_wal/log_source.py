@@ -1,4 +1,4 @@
-"""The walsender's source: the volume's WAL up to the last record known to be durable.
+"""A reader's source: the volume's WAL up to the last record known to be durable.
 
 Recent WAL comes live from the writer (`follower`), older WAL from storage. When there is no writer
 to follow, the storage nodes are polled for the durable LSN.

@@ -19,7 +19,7 @@ from boreal.errors import (
 from boreal.observability import logs
 from boreal.rpc.generated import compute_pb2
 from boreal.types import Epoch, InstanceName, Lsn, VolumeId, format_lsn
-from compute_node.engines.postgres.walsender.remote_apply import RemoteApply
+from compute_node.engines.live_wal.remote_apply import RemoteApply
 from compute_node.shipping.durable_wal import Cursor, DurableWal
 from compute_node.shipping.wal_buffer import WalBuffer
 
