@@ -145,8 +145,10 @@ class Restore:
             del self._bundles[0]
 
     async def _copy_bundle(self, bundle: StoredBundle) -> None:
+        # Not `put_bundle`: a retry must stage again, for the nodes that missed some contents.
         content = await self._volume.stage_contents(bundle.contents())
-        await self._volume.put_bundle(manifest_from_wire(bundle.manifest), content)
+        await self._volume.store_bundle(manifest_from_wire(bundle.manifest), content)
+        await self._volume.advance_horizon(None)
 
     async def _await_index(self) -> None:
         await self._volume.wait_readable(self._backup.end)

@@ -8,15 +8,20 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import asynccontextmanager
+from dataclasses import replace
+from hashlib import sha256
+from types import SimpleNamespace
 
 import pytest
 
 from boreal.errors import DiskFull, IngestStopped, MissingObject, QuorumUnavailable, StaleEpoch
 from boreal.quorum import Lineage
+from boreal.rpc.generated.replicator_pb2 import ReplicaTask
 from boreal.types import PAGE_BYTES, Fork, RelationFork
+from compute_node.replicator import fill_steps, replica_volume
 from compute_node.replicator.replica_volume import ReplicaVolume
-from compute_node.replicator.restore import BUNDLE_SPACING_BYTES, bundles_to_store
-from compute_node.storage.client import BundleManifest
+from compute_node.replicator.restore import BUNDLE_SPACING_BYTES, Restore, bundles_to_store
+from compute_node.storage.client import BundleFile, BundleManifest, manifest_to_wire
 from compute_node.storage.page_import import PageRun
 from tests.support.fake_storage import LOG_START, SYSTEM_IDENTIFIER, FakeStorageNode, running
 from tests.support.waiting import until_async
@@ -101,6 +106,34 @@ async def test_an_import_ends_with_the_error_of_its_source_or_of_one_node():
         nodes[1].failure = DiskFull("no room")
         with pytest.raises(DiskFull, match="sn-2: no room"):
             await volume.import_pages(LOG_START, runs(damaged=False))
+
+
+async def test_a_restore_sends_a_large_bundle_again_if_too_few_nodes_have_all_of_it(monkeypatch):
+    monkeypatch.setattr(replica_volume, "_HELD_BYTES", 0)
+    monkeypatch.setattr(fill_steps, "_FIRST_RETRY_S", 0)
+    data = {sha256(each).digest(): each for each in (b"staged", b"held")}
+    files = [BundleFile(path=h.hex(), sha256=h, size_bytes=len(data[h]), mode=0) for h in data]
+    manifest = manifest_to_wire(replace(bundle_at(LOG_START + 800), files=tuple(files)))
+
+    async with replica() as (volume, nodes):
+        missed_by = nodes[:3]
+
+        async def contents():
+            for content in data.items():
+                yield content
+            while missed_by:
+                missed_by.pop().contents.clear()
+
+        async def bundle(_end):
+            return SimpleNamespace(manifest=manifest, contents=contents)
+
+        job = SimpleNamespace(state=SimpleNamespace(error=""), task=ReplicaTask())
+        backup = SimpleNamespace(bundle_ends=[manifest.end_lsn], bundle=bundle)
+        await create(volume)
+        await volume.append(LOG_START, b"a" * 800, FIRST)
+        async with asyncio.timeout(20):
+            await fill_steps.retry(job, Restore(job, backup, volume)._copy_bundles)
+        assert sum(bool(node.manifests) for node in nodes) >= 4
 
 
 def test_the_last_bundle_is_stored_and_few_before_it():
