@@ -15,6 +15,9 @@ from compute_node.replicator.replica_volume import ReplicaVolume
 
 _FIRST_REPORTS_S: Final = 10.0
 """How long the xmin is unknown while a listed reader has not reported."""
+SILENT_S: Final = 300.0
+"""How long a listed reader that does not report holds the GC horizon. A lost one stays listed, and
+would fill the disks. One that comes back is refused the pages that are gone, as on a primary."""
 
 
 class _Report(NamedTuple):
@@ -32,17 +35,17 @@ class Readers:
         self._clock = clock
         self._began_at = clock()
         self._reports: dict[str, _Report] = {}
+        self._awaited_since: dict[str, float] = {}
+        """Since when each listed reader has been able to report."""
         self._publisher: Publisher | None = None
 
     @contextmanager
     def publishing(self, replica: ReplicaVolume) -> Iterator[Callable[[Lsn], None]]:
-        """Serve the WAL that `replica` gets from now on. Yields the function that takes its VDL.
-
-        The publisher reads only the WAL's framing, which is PostgreSQL's for every engine.
-        """
+        """Serve the WAL that `replica` gets from now on. Yields the function that takes its VDL."""
         storage = replica.storage
         publisher = Publisher(storage.volume, storage.epoch, replica.end, replica.buffer)
         self._publisher = publisher
+        self._awaited_since.clear()
         try:
             yield publisher.durable
         finally:
@@ -62,26 +65,25 @@ class Readers:
 
     def gc_horizon(self) -> Lsn | None:
         """No reader requests a page below it; None without readers, 0 while one is unknown."""
-        oldest = self._clock() - REPORT_TTL_S
+        now = self._clock()
+        since = self._awaited_since = {n: self._awaited_since.get(n, now) for n in self.listed}
+        awaited = {name for name in since if now - since[name] <= SILENT_S}
         self._reports = {
             name: report
             for name, report in self._reports.items()
-            if report.at >= oldest or name in self.listed
+            if name in awaited or now - report.at <= (SILENT_S if name in since else REPORT_TTL_S)
         }
-        if self._is_one_unknown():
+        if awaited - self._reports.keys():
             return Lsn(0)
         return min((report.gc_horizon for report in self._reports.values()), default=None)
 
     def oldest_xmin(self) -> int | None:
         """The oldest xmin of the readers that report; 0: none. None: not known yet."""
         now = self._clock()
-        if now - self._began_at < _FIRST_REPORTS_S and self._is_one_unknown():
+        if now - self._began_at < _FIRST_REPORTS_S and set(self.listed) - self._reports.keys():
             return None
         recent = (report for report in self._reports.values() if now - report.at <= REPORT_TTL_S)
         return min((report.oldest_xmin for report in recent if report.oldest_xmin), default=0)
-
-    def _is_one_unknown(self) -> bool:
-        return any(name not in self._reports for name in self.listed)
 
     async def _recorded(
         self, first: FollowerReport, later: AsyncIterator[FollowerReport]

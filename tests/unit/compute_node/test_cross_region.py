@@ -14,7 +14,7 @@ from boreal.errors import CorruptData
 from boreal.rpc.generated.compute_pb2 import FollowerReport
 from boreal.rpc.generated.region_data_pb2 import Compressed
 from compute_node.replicator.cross_region.compression import Compressor, Decompressor
-from compute_node.replicator.cross_region.readers import Readers
+from compute_node.replicator.cross_region.readers import SILENT_S, Readers
 from compute_node.replicator.cross_region.wal_times import WalTimes
 
 
@@ -70,7 +70,7 @@ def test_damaged_messages_raise_nothing_but_corrupt_data():
     assert refused
 
 
-def test_a_listed_reader_holds_the_gc_horizon_however_long_it_is_silent():
+def test_a_listed_reader_holds_the_gc_horizon_while_it_is_silent():
     now = 0.0
     readers = Readers(lambda: now)
     assert (readers.gc_horizon(), readers.oldest_xmin()) == (None, 0)
@@ -80,7 +80,23 @@ def test_a_listed_reader_holds_the_gc_horizon_however_long_it_is_silent():
     readers.record("b", FollowerReport(floor_lsn=900))
     readers.record("not listed yet", FollowerReport(floor_lsn=300))
     assert (readers.gc_horizon(), readers.oldest_xmin()) == (300, 7)
-    now = 3600.0
+    now = SILENT_S
     assert (readers.gc_horizon(), readers.oldest_xmin()) == (500, 0)
     readers.listed = set()
     assert readers.gc_horizon() is None
+
+
+def test_a_lost_reader_does_not_stop_garbage_collection_for_ever():
+    now = 0.0
+    readers = Readers(lambda: now)
+    readers.listed = {"never heard", "lost", "alive"}
+    assert readers.gc_horizon() == 0
+    now = 100.0
+    readers.record("lost", FollowerReport(floor_lsn=500))
+    now = SILENT_S + 1
+    readers.record("alive", FollowerReport(floor_lsn=900))
+    assert readers.gc_horizon() == 500
+    now += 100.0
+    assert readers.gc_horizon() == 900
+    readers.listed = {*readers.listed, "new"}
+    assert readers.gc_horizon() == 0
