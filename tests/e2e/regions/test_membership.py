@@ -163,6 +163,7 @@ def test_a_cut_off_primary_fails_over_locally_and_later_its_store_is_put_back(ma
     cut(first, second)
     second.control(lambda control: control.regions.failover("main-global", WEST))
     second.query("insert into orders values (2)")
+    second.control(lambda control: control.change_settings({"work_mem": "9MB"}, ()))
     for row in (3, 4):
         first.boreal("wait", "--readers=1")
         first.boreal("failover")
@@ -172,6 +173,8 @@ def test_a_cut_off_primary_fails_over_locally_and_later_its_store_is_put_back(ma
     until(lambda: events(first, Event.GLOBAL_FOLLOWING), "the reseeding")
     await_rows(first, "orders", 1, 2)
     assert restored_tail(first, "orders") == [1, 3, 4]
+    until(lambda: first.read("show work_mem") == [("9MB",)], "the new primary's settings")
+    assert first.sibling("tail").query("show work_mem") != [("9MB",)]
     until(lambda: first.entry().state.backup.windows[-1].to_unix_us > backed_up, "the backup")
 
     # The same for a deposition that kept the volume.
