@@ -2,24 +2,19 @@
 
 from __future__ import annotations
 
-import asyncio
 import ipaddress
 import re
 import socket
-from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
 from google.protobuf import json_format
 
 from boreal.client.control import Place
-from boreal.errors import BadUsage, NotNow
-from boreal.load_aware_timeout import LoadAwareTimeout
+from boreal.errors import BadUsage
 from boreal.local import cluster, ports, regions
-from boreal.local.cluster import ClusterConfig, where_option
-from boreal.local.command_lines import command_line, control_plane_runs
-from boreal.local.processes import LocalProcesses, ProcessState
-from boreal.names import REPLICATOR
+from boreal.local.cluster import ClusterConfig
+from boreal.local.command_lines import control_plane_runs
 from boreal.regions import check_region
 from boreal.rpc.generated.regions_pb2 import Link
 from boreal_cli.printable import printable
@@ -28,8 +23,6 @@ from boreal_cli.reporter import Reporter
 
 _LARGEST_BYTES: Final = 65_536
 _ADDRESS: Final = re.compile(r"([A-Za-z0-9_.-]{1,253}):([0-9]{1,5})")
-_REPORTS_S: Final = 30.0
-_POLL_S: Final = 0.1
 
 
 def read(path: Path) -> Link:
@@ -80,20 +73,12 @@ async def _move_port(
     _split(address, "--address")
     host, port = _split(listen or address, "--listen")
     _check_bindable(before, host, port)
-    processes = LocalProcesses(before.fleet)
-    with cluster.editing(before.fleet) as current:
-        config = replace(current, region_host=host, region_port=port, region_address=address)
-        config.save()
-    if config != current and processes.status(REPLICATOR).state is not ProcessState.STOPPED:
-        processes.restart(REPLICATOR, command_line(config, REPLICATOR))
-    timeout = LoadAwareTimeout(_REPORTS_S)
-    while (link := await links.invite(config)).address != address:
-        if timeout.is_over():
-            logs = f"boreal logs{where_option(config.fleet)} {REPLICATOR}"
-            raise NotNow(f"the replicator has not reported its new address; see `{logs}`")
-        await asyncio.sleep(_POLL_S)
+    wanted = host, port, address
+    config = cluster.load(before.fleet)
+    has_moved = (config.region_host, config.region_port, config.region_address) != wanted
+    link = await links.move_port(config, *wanted)
     linked = regions.linked_fleets(config.fleet)
-    for region in config.links if config != current else ():
+    for region in config.links if has_moved else ():
         if region in linked and control_plane_runs(linked[region]):
             await links.accept(linked[region], link, None)
         else:

@@ -6,14 +6,17 @@ import asyncio
 import itertools
 import time
 from collections.abc import Collection, Sequence
+from dataclasses import replace
 from typing import Final
 
 from boreal.client.control import Place, command_identity, connect, of_control_plane
-from boreal.errors import BadUsage, Failed
+from boreal.errors import BadUsage, Failed, NotNow
 from boreal.load_aware_timeout import LoadAwareTimeout
-from boreal.local import regions
+from boreal.local import allocation, cluster, ports, regions
 from boreal.local.cluster import ClusterConfig, where_option
-from boreal.local.command_lines import control_plane_runs
+from boreal.local.command_lines import command_line, control_plane_runs
+from boreal.local.processes import LocalProcesses, ProcessState
+from boreal.names import REPLICATOR
 from boreal.rpc.generated.regions_pb2 import Link
 from boreal_cli.printable import printable
 from boreal_cli.reporter import Reporter
@@ -21,6 +24,7 @@ from boreal_cli.reporter import Reporter
 NEW_LINK_S: Final = 3.0
 """How long after both regions have added a link it usually works."""
 _WORKS_S: Final = 20.0
+_REPORTS_S: Final = 30.0
 _POLL_S: Final = 0.1
 
 
@@ -86,7 +90,44 @@ async def unreachable(place: Place, within_s: float, names: Collection[str] | No
 
 
 async def invite(place: Place) -> Link:
-    """What another region needs in order to link to this one."""
+    """What another region needs in order to link to this one.
+
+    The replication port is closed until the first link, so another program may have taken it.
+    """
+    if isinstance(place, ClusterConfig) and await _has_lost_port(
+        config := cluster.load(place.fleet)
+    ):
+        (port,) = ports.free_ports(1, avoid=allocation.ports_here(config))
+        return await move_port(config, config.region_host, port, "")
+    return await _invitation(place)
+
+
+async def move_port(fleet: ClusterConfig, host: str, port: int, address: str) -> Link:
+    """Put the replication port at `host` and `port`; `address` is what others dial, if not that."""
+    processes = LocalProcesses(fleet.fleet)
+    with cluster.editing(fleet.fleet) as current:
+        config = replace(current, region_host=host, region_port=port, region_address=address)
+        config.save()
+    if config != current and processes.status(REPLICATOR).state is not ProcessState.STOPPED:
+        processes.restart(REPLICATOR, command_line(config, REPLICATOR))
+    timeout = LoadAwareTimeout(_REPORTS_S)
+    while (link := await _invitation(config)).address != (address or f"{host}:{port}"):
+        if timeout.is_over():
+            logs = f"boreal logs{where_option(config.fleet)} {REPLICATOR}"
+            raise NotNow(f"the replicator has not reported its new address; see `{logs}`")
+        await asyncio.sleep(_POLL_S)
+    return link
+
+
+async def _has_lost_port(config: ClusterConfig) -> bool:
+    host, port = config.region_host, config.region_port
+    if not port or config.region_address or ports.is_free(port, host):
+        return False
+    async with connect(config) as control:
+        return not (await of_control_plane(control.regions.links(), config)).links
+
+
+async def _invitation(place: Place) -> Link:
     async with connect(place) as control:
         return await of_control_plane(control.regions.invite(), place)
 

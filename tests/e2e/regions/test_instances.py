@@ -97,7 +97,8 @@ def test_readers_stay_up_and_slots_and_unlogged_rows_stay_behind(make_global):
         tick(first, 4)
         assert first.query(slots) == []
         first.boreal("settings", "max_connections=150")
-        first.boreal("restart", first.writer_name())
+        for name in (*first.reader_names(), first.writer_name()):  # any may be the next writer
+            first.boreal("restart", name)
     until(lambda: second.read("show max_connections") == [("150",)], "the readers' restart")
 
 
