@@ -94,9 +94,8 @@ async def invite(place: Place) -> Link:
 
     The replication port is closed until the first link, so another program may have taken it.
     """
-    if isinstance(place, ClusterConfig) and await _has_lost_port(
-        config := cluster.load(place.fleet)
-    ):
+    config = cluster.load(place.fleet) if isinstance(place, ClusterConfig) else None
+    if config is not None and await _has_lost_port(config):
         (port,) = ports.free_ports(1, avoid=allocation.ports_here(config))
         return await move_port(config, config.region_host, port, "")
     return await _invitation(place)

@@ -7,13 +7,16 @@ then suspends, kills and unlinks that one.
 from __future__ import annotations
 
 import json
+import socket
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import nullcontext
 
 import psycopg
 import pytest
 from botocore.config import Config
 from botocore.exceptions import ClientError
 
+from boreal.local.ports import is_free
 from boreal.local.processes import LocalProcesses
 from tests.e2e.test_aws import described
 from tests.support.aws_account import Account
@@ -88,11 +91,16 @@ def test_the_urls_in_notifications_lead_to_their_region(account):
     assert not account.client("sns").list_topics()["Topics"]
 
 
+def taken(port):
+    return socket.create_server(("127.0.0.1", port)) if is_free(port) else nullcontext()
+
+
 def test_the_url_and_the_keys_outlive_their_region(make_region):
     east, west = make_region(EAST), make_region(WEST)
     account = Account(east.boreal("aws-env"))
     assert main_in(account, EUROPE) == arn(EAST)  # without links any region's name will do
-    east.global_("link", west.directory)
+    with taken(west.config.region_port):  # it is not open before the first link
+        east.global_("link", west.directory)
     actions = ("DescribeDBClusters", *(f"Other{n}" for n in range(15)))
     key = user_with(account, "operator", *(f"rds:{each}" for each in actions))
 
