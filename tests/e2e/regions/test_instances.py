@@ -110,7 +110,13 @@ def test_aws_driver_follows_a_switchover(make_global, engine):
     await_topology(first, (EAST, True), (WEST, False))
     patterns = ",".join(f"{each.region}:?:{urlsplit(each.dsn).port}" for each in (first, second))
     driver = test_aurora.driver if engine == MYSQL else test_drivers.driver
-    with driver(first, global_cluster_instance_host_patterns=patterns) as session:
+    options = {
+        # It tells a global cluster by AWS's host names only.
+        "wrapper_dialect": "global-aurora-mysql" if engine == MYSQL else "global-aurora-pg",
+        "global_cluster_instance_host_patterns": patterns,
+        "failover_timeout_sec": "60",
+    }
+    with driver(first, **options) as session:
         session.cursor().execute("create table moved (n int)")
         switch_over(pair.name, second)
         with pytest.raises(FailoverSuccessError):
