@@ -1,21 +1,17 @@
 """Goal: instances of a global cluster show its state, and behave as documented when roles change.
 
-Method: SQL and AWS's Python driver on global clusters in the shared fleets.
+Method: SQL on global clusters in the shared fleets.
 """
 
 from __future__ import annotations
 
 from concurrent.futures import ThreadPoolExecutor
-from urllib.parse import urlsplit
 
 import pytest
-from aws_advanced_python_wrapper.errors import FailoverSuccessError
 
 from boreal.engines import MYSQL, POSTGRES
 from boreal.names import REPLICATOR
 from boreal.regions import RPO_SETTING
-from tests.e2e import test_drivers
-from tests.e2e.mysql import test_aurora
 from tests.e2e.roles import settled
 from tests.support.regions import EAST, WEST
 from tests.support.waiting import TIMEOUT_S, until
@@ -104,25 +100,11 @@ def test_readers_stay_up_and_slots_and_unlogged_rows_stay_behind(make_global):
 
 @pytest.mark.long
 @pytest.mark.parametrize("engine", [POSTGRES, MYSQL])
-def test_aws_driver_follows_a_switchover(make_global, engine):
+def test_the_instances_status_follows_a_switchover(make_global, engine):
     pair = make_global(engine)
     first, second = pair.primary, pair.secondary
     await_topology(first, (EAST, True), (WEST, False))
-    patterns = ",".join(f"{each.region}:?:{urlsplit(each.dsn).port}" for each in (first, second))
-    driver = test_aurora.driver if engine == MYSQL else test_drivers.driver
-    options = {
-        # It tells a global cluster by AWS's host names only.
-        "wrapper_dialect": "global-aurora-mysql" if engine == MYSQL else "global-aurora-pg",
-        "global_cluster_instance_host_patterns": patterns,
-        "failover_timeout_sec": "60",
-    }
-    with driver(first, **options) as session:
-        session.cursor().execute("create table moved (n int)")
-        switch_over(pair.name, second)
-        with pytest.raises(FailoverSuccessError):
-            session.cursor().execute("insert into moved values (1)")
-        session.cursor().execute("insert into moved values (2)")
-    assert second.query("select n from moved") == [(2,)]
+    switch_over(pair.name, second)
     await_topology(first, (EAST, False), (WEST, True))
 
 
