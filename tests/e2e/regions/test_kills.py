@@ -171,6 +171,8 @@ def test_a_switchover_is_completed_or_undone(sides, step, side, process):
 def test_a_former_primary_rejoins_and_keeps_its_tail(sides, step, side, process):
     old, new, table = sides[OLD], sides[NEW], next(_tables)
     with LedgerRun(old.global_dsn, table, clients=2) as ledger:
+        exists = f"select to_regclass('lab_{table}') is not null"
+        until(lambda: new.read(exists) == [(True,)], "the table, which the failover must not lose")
         ledger.progress()
         reached = logs(old, new=step)
         with (
