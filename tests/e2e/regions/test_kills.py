@@ -90,9 +90,9 @@ def is_calm(state):
     return state.change == GlobalClusterState.NONE and has_both and all(map(works, state.members))
 
 
-def logs(cluster, **fields):
+def logs(member, **fields):
     """A condition: from now on, the control plane has logged a line with these fields."""
-    path = LocalProcesses(cluster.config.fleet).log_path(CONTROL)
+    path = LocalProcesses(member.config.fleet).log_path(CONTROL)
     offset = path.stat().st_size
 
     def has_line():
