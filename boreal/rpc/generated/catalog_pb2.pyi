@@ -247,6 +247,7 @@ class ClusterSpec(_message.Message):
     POWER_FIELD_NUMBER: _builtins.int
     PAUSE_AFTER_S_FIELD_NUMBER: _builtins.int
     INSTANCES_FIELD_NUMBER: _builtins.int
+    CAPACITY_FIELD_NUMBER: _builtins.int
     ENDPOINTS_FIELD_NUMBER: _builtins.int
     DELETION_PROTECTION_FIELD_NUMBER: _builtins.int
     BACKUP_RETENTION_DAYS_FIELD_NUMBER: _builtins.int
@@ -296,6 +297,10 @@ class ClusterSpec(_message.Message):
     @_builtins.property
     def instances(self) -> _containers.RepeatedCompositeFieldContainer[Global___InstanceSpec]: ...
     @_builtins.property
+    def capacity(self) -> Global___CapacityRange:
+        """of its serverless instances; required if it has one"""
+
+    @_builtins.property
     def endpoints(self) -> _containers.MessageMap[_builtins.str, Global___CustomEndpoint]:
         """by name"""
 
@@ -326,6 +331,7 @@ class ClusterSpec(_message.Message):
         power: Global___ClusterSpec.Power.ValueType = ...,
         pause_after_s: _builtins.int = ...,
         instances: _abc.Iterable[Global___InstanceSpec] | None = ...,
+        capacity: Global___CapacityRange | None = ...,
         endpoints: _abc.Mapping[_builtins.str, Global___CustomEndpoint] | None = ...,
         deletion_protection: _builtins.bool = ...,
         backup_retention_days: _builtins.int = ...,
@@ -333,9 +339,9 @@ class ClusterSpec(_message.Message):
         owner: _builtins.str = ...,
         attributes: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["final_snapshot", b"final_snapshot", "origin", b"origin"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["capacity", b"capacity", "final_snapshot", b"final_snapshot", "origin", b"origin"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["attributes", b"attributes", "backup_retention_days", b"backup_retention_days", "created_unix_ms", b"created_unix_ms", "deleting", b"deleting", "deletion_protection", b"deletion_protection", "encrypted", b"encrypted", "endpoints", b"endpoints", "engine", b"engine", "final_snapshot", b"final_snapshot", "generation", b"generation", "instances", b"instances", "name", b"name", "origin", b"origin", "owner", b"owner", "pause_after_s", b"pause_after_s", "pending", b"pending", "port", b"port", "port_at_localhost", b"port_at_localhost", "power", b"power", "snapshot", b"snapshot", "tags", b"tags", "uid", b"uid"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attributes", b"attributes", "backup_retention_days", b"backup_retention_days", "capacity", b"capacity", "created_unix_ms", b"created_unix_ms", "deleting", b"deleting", "deletion_protection", b"deletion_protection", "encrypted", b"encrypted", "endpoints", b"endpoints", "engine", b"engine", "final_snapshot", b"final_snapshot", "generation", b"generation", "instances", b"instances", "name", b"name", "origin", b"origin", "owner", b"owner", "pause_after_s", b"pause_after_s", "pending", b"pending", "port", b"port", "port_at_localhost", b"port_at_localhost", "power", b"power", "snapshot", b"snapshot", "tags", b"tags", "uid", b"uid"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -479,6 +485,7 @@ class InstanceSpec(_message.Message):
     TAGS_FIELD_NUMBER: _builtins.int
     ATTRIBUTES_FIELD_NUMBER: _builtins.int
     CREATED_UNIX_MS_FIELD_NUMBER: _builtins.int
+    SERVERLESS_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """empty in a new one: the control plane chooses"""
     tier: _builtins.int
@@ -493,6 +500,10 @@ class InstanceSpec(_message.Message):
     """
     created_unix_ms: _builtins.int
     """set by the control plane"""
+    serverless: _builtins.bool
+    """Its capacity follows its load, within ClusterSpec.capacity. The control plane keeps `size` at
+    the maximum of that range. It can be changed while the instance runs.
+    """
     @_builtins.property
     def size(self) -> Global___InstanceSize:
         """unset: unlimited; once set, it can only be changed"""
@@ -513,14 +524,41 @@ class InstanceSpec(_message.Message):
         tags: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         attributes: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         created_unix_ms: _builtins.int = ...,
+        serverless: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["size", b"size"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["attributes", b"attributes", "created_unix_ms", b"created_unix_ms", "deleting", b"deleting", "external", b"external", "name", b"name", "restarts", b"restarts", "size", b"size", "tags", b"tags", "tier", b"tier"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attributes", b"attributes", "created_unix_ms", b"created_unix_ms", "deleting", b"deleting", "external", b"external", "name", b"name", "restarts", b"restarts", "serverless", b"serverless", "size", b"size", "tags", b"tags", "tier", b"tier"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___InstanceSpec: _TypeAlias = InstanceSpec  # noqa: Y015
+
+@_typing.final
+class CapacityRange(_message.Message):
+    """In Aurora capacity units (boreal.capacity), in steps of 0.5. A running instance has at least 0.5.
+    A minimum of 0 does not pause by itself: that is ClusterSpec.pause_after_s.
+    """
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    MIN_ACU_FIELD_NUMBER: _builtins.int
+    MAX_ACU_FIELD_NUMBER: _builtins.int
+    min_acu: _builtins.float
+    max_acu: _builtins.float
+    def __init__(
+        self,
+        *,
+        min_acu: _builtins.float = ...,
+        max_acu: _builtins.float = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["max_acu", b"max_acu", "min_acu", b"min_acu"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___CapacityRange: _TypeAlias = CapacityRange  # noqa: Y015
 
 @_typing.final
 class InstanceSize(_message.Message):

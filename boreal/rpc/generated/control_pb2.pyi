@@ -8,6 +8,7 @@ The storage nodes serve any number of clusters. A request names its cluster; an 
 the first one.
 """
 
+from boreal.rpc.generated import catalog_pb2 as _catalog_pb2
 from boreal.rpc.generated import common_pb2 as _common_pb2
 from boreal.rpc.generated import compute_pb2 as _compute_pb2
 from boreal.rpc.generated import regions_pb2 as _regions_pb2
@@ -612,6 +613,7 @@ class ComputeHeartbeatResponse(_message.Message):
     SETTINGS_FIELD_NUMBER: _builtins.int
     IDENTITY_FIELD_NUMBER: _builtins.int
     GLOBAL_VIEW_FIELD_NUMBER: _builtins.int
+    CAPACITY_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def order(self) -> Global___Order: ...
     @_builtins.property
@@ -630,6 +632,10 @@ class ComputeHeartbeatResponse(_message.Message):
     def global_view(self) -> Global___GlobalView:
         """set on a member of a global cluster"""
 
+    @_builtins.property
+    def capacity(self) -> _catalog_pb2.CapacityRange:
+        """set for a serverless instance"""
+
     def __init__(
         self,
         *,
@@ -639,10 +645,11 @@ class ComputeHeartbeatResponse(_message.Message):
         settings: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         identity: Global___ClusterIdentity | None = ...,
         global_view: Global___GlobalView | None = ...,
+        capacity: _catalog_pb2.CapacityRange | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["global_view", b"global_view", "identity", b"identity", "order", b"order"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["capacity", b"capacity", "global_view", b"global_view", "identity", b"identity", "order", b"order"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["global_view", b"global_view", "identity", b"identity", "instances", b"instances", "members", b"members", "order", b"order", "settings", b"settings"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["capacity", b"capacity", "global_view", b"global_view", "identity", b"identity", "instances", b"instances", "members", b"members", "order", b"order", "settings", b"settings"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -1,0 +1,45 @@
+"""Aurora capacity units (ACUs), and the range within which a serverless instance scales. Pure."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Final
+
+from boreal.errors import BadUsage
+from boreal.instance_size import Size
+
+STEP_ACU: Final = 0.5
+"""Also the least capacity of an instance that runs."""
+MAX_ACU: Final = 256
+ACU_CPUS, ACU_MIB = 0.25, 2048
+"""AWS states only a unit's memory. Its processors are in the proportion of the r classes."""
+
+
+def size_of(acu: float) -> Size:
+    """The processors and the memory of a capacity."""
+    return Size(cpus=acu * ACU_CPUS, memory_mib=int(acu * ACU_MIB))
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class CapacityRange:
+    """The bounds of a cluster's serverless instances."""
+
+    min_acu: float
+    max_acu: float
+
+    @property
+    def lowest_acu(self) -> float:
+        """The least capacity while an instance runs. A minimum of 0 stands for a pause."""
+        return max(self.min_acu, STEP_ACU)
+
+    def check(self) -> None:
+        """Raise BadUsage if no instance can scale within this range."""
+        in_order = self.min_acu >= 0 and self.lowest_acu <= self.max_acu <= MAX_ACU
+        if not in_order or self.min_acu % STEP_ACU or self.max_acu % STEP_ACU:
+            raise BadUsage(
+                f"a capacity range is MIN:MAX in steps of {STEP_ACU} ACUs, such as 0.5:16; MIN is "
+                f"from 0 to MAX, and MAX from {STEP_ACU} to {MAX_ACU}"
+            )
+
+    def __str__(self) -> str:
+        return f"{self.min_acu:g}:{self.max_acu:g}"
