@@ -10,6 +10,7 @@ from subprocess import SubprocessError
 
 from prometheus_client import Metric
 
+from boreal.capacity import CapacityRange
 from boreal.errors import BadUsage, BorealError, Moved, NotWriter, ProcessFailed
 from boreal.observability import logs
 from boreal.regions import RPO_SETTING, parse_rpo
@@ -154,7 +155,9 @@ class Agent:
             instances=response.instances,
             global_view=response.global_view if response.HasField("global_view") else None,
             rpo_s=_rpo_s({**dict(self._config.settings), **response.settings}),
+            capacity=_capacity(response),
         )
+        self.engine.capacity = self._view.capacity
         await self.engine.apply_settings(dict(response.settings))
         if self.instance:
             await self.instance.update(self._view)
@@ -265,6 +268,12 @@ class Agent:
             self._ended_io = self.io_counts()
             self.instance = self.storage = None
             choice.ended(instance.bundle_end, served=instance.has_served or self._stopping.is_set())
+
+
+def _capacity(response: control_pb2.ComputeHeartbeatResponse) -> CapacityRange | None:
+    if not response.HasField("capacity"):
+        return None
+    return CapacityRange(min_acu=response.capacity.min_acu, max_acu=response.capacity.max_acu)
 
 
 def _rpo_s(settings: Mapping[str, str]) -> int | None:

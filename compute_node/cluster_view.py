@@ -6,6 +6,7 @@ import time
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
+from boreal.capacity import CapacityRange
 from boreal.rpc.generated import compute_pb2, control_pb2
 from boreal.types import InstanceName
 
@@ -22,6 +23,8 @@ class ClusterView:
     """Set on a member of a global cluster."""
     rpo_s: int | None = None
     """`rds.global_db_rpo`, if it is set."""
+    capacity: CapacityRange | None = None
+    """Set if this instance is serverless."""
     received_at: float = field(default_factory=time.monotonic)
 
     @property

@@ -23,6 +23,7 @@ from typing import ClassVar
 
 from prometheus_client import Metric
 
+from boreal.capacity import CapacityRange
 from boreal.engines import lookup
 from boreal.errors import BadUsage
 from boreal.rpc.generated import compute_pb2, replicator_pb2
@@ -35,6 +36,7 @@ from compute_node.incarnation import Incarnation
 from compute_node.metrics import IoCounts
 from compute_node.orders import Order, Orders
 from compute_node.sampling import Sampler
+from compute_node.scaling.resources import Resources
 from compute_node.storage.bundle_choice import BundleChoice
 from compute_node.storage.volume_client import BundlePut, VolumeClient
 
@@ -83,6 +85,11 @@ class Instance(ABC):
     @abstractmethod
     def server_pid(self) -> int:
         """The process id of its server; 0 while none runs. Any thread may read it."""
+
+    @property
+    def resources(self) -> Resources | None:
+        """Those of its server, one object for each server process; None while none runs."""
+        return None
 
     @property
     @abstractmethod
@@ -166,6 +173,8 @@ class Engine(ABC):
     """Exceptions of its client library. They end an incarnation, not the agent."""
     info: compute_pb2.Engine
     """Its version and extensions, as reported to the control plane."""
+    capacity: CapacityRange | None = None
+    """Set while the instance is serverless. The agent updates it before `apply_settings`."""
 
     def __init__(self, config: ComputeConfig) -> None:
         """Subclasses locate their binaries here, and raise BadUsage if those are unusable."""

@@ -93,6 +93,8 @@ class MetricsReading(_message.Message):
     MEMORY_BYTES_FIELD_NUMBER: _builtins.int
     MEMORY_LIMIT_BYTES_FIELD_NUMBER: _builtins.int
     CPUS_FIELD_NUMBER: _builtins.int
+    CAPACITY_ACU_FIELD_NUMBER: _builtins.int
+    MAX_CAPACITY_ACU_FIELD_NUMBER: _builtins.int
     VOLUME_ID_FIELD_NUMBER: _builtins.int
     VOLUME_BYTES_FIELD_NUMBER: _builtins.int
     METER_FIELD_NUMBER: _builtins.int
@@ -102,6 +104,10 @@ class MetricsReading(_message.Message):
     memory_bytes: _builtins.int
     memory_limit_bytes: _builtins.int
     cpus: _builtins.float
+    """of a serverless instance, this and memory_limit_bytes are the maximum's"""
+    capacity_acu: _builtins.float
+    """Of a serverless instance, also while it takes no clients; 0 for any other."""
+    max_capacity_acu: _builtins.float
     volume_id: _builtins.str
     volume_bytes: _builtins.int
     """the pages of all its files, as last measured by this writer; 0: unknown"""
@@ -130,6 +136,8 @@ class MetricsReading(_message.Message):
         memory_bytes: _builtins.int = ...,
         memory_limit_bytes: _builtins.int = ...,
         cpus: _builtins.float = ...,
+        capacity_acu: _builtins.float = ...,
+        max_capacity_acu: _builtins.float = ...,
         volume_id: _builtins.str = ...,
         volume_bytes: _builtins.int = ...,
         meter: Global___Meter | None = ...,
@@ -137,7 +145,7 @@ class MetricsReading(_message.Message):
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["meter", b"meter"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cpus", b"cpus", "follower_lag_s", b"follower_lag_s", "incarnation", b"incarnation", "last", b"last", "memory_bytes", b"memory_bytes", "memory_limit_bytes", b"memory_limit_bytes", "meter", b"meter", "role", b"role", "values", b"values", "volume_bytes", b"volume_bytes", "volume_id", b"volume_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["capacity_acu", b"capacity_acu", "cpus", b"cpus", "follower_lag_s", b"follower_lag_s", "incarnation", b"incarnation", "last", b"last", "max_capacity_acu", b"max_capacity_acu", "memory_bytes", b"memory_bytes", "memory_limit_bytes", b"memory_limit_bytes", "meter", b"meter", "role", b"role", "values", b"values", "volume_bytes", b"volume_bytes", "volume_id", b"volume_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -191,6 +199,8 @@ class MeterTotals(_message.Message):
     READ_IOS_FIELD_NUMBER: _builtins.int
     WRITE_IOS_FIELD_NUMBER: _builtins.int
     BUFFER_MISSES_FIELD_NUMBER: _builtins.int
+    ACU_S_FIELD_NUMBER: _builtins.int
+    SERVERLESS_S_FIELD_NUMBER: _builtins.int
     running_s: _builtins.float
     cpu_s: _builtins.float
     read_ios: _builtins.int
@@ -198,6 +208,10 @@ class MeterTotals(_message.Message):
     write_ios: _builtins.int
     """shipped groups of WAL, each in units of 4 KiB"""
     buffer_misses: _builtins.int
+    acu_s: _builtins.float
+    """capacity times seconds, while it was serverless"""
+    serverless_s: _builtins.float
+    """the part of running_s that acu_s covers"""
     def __init__(
         self,
         *,
@@ -206,10 +220,12 @@ class MeterTotals(_message.Message):
         read_ios: _builtins.int = ...,
         write_ios: _builtins.int = ...,
         buffer_misses: _builtins.int = ...,
+        acu_s: _builtins.float = ...,
+        serverless_s: _builtins.float = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["buffer_misses", b"buffer_misses", "cpu_s", b"cpu_s", "read_ios", b"read_ios", "running_s", b"running_s", "write_ios", b"write_ios"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["acu_s", b"acu_s", "buffer_misses", b"buffer_misses", "cpu_s", b"cpu_s", "read_ios", b"read_ios", "running_s", b"running_s", "serverless_s", b"serverless_s", "write_ios", b"write_ios"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -1,0 +1,82 @@
+"""What scaling needs of a running database server. Each engine implements `Resources`.
+
+CPU time and the processes' memory are measured from outside, for any engine (`compute_node.usage`).
+"""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Final
+
+from boreal.capacity import STEP_ACU, size_of
+from boreal.instance_size import Size
+
+_MIB: Final = 1024 * 1024
+_LEAST_CACHE_MIB: Final = 128
+
+
+def cache_share_bytes(acu: float) -> int:
+    """The cache that a capacity may keep: as a size of its memory, but 128 MiB at the least one."""
+    return (size_of(acu).buffers_mib if acu > STEP_ACU else _LEAST_CACHE_MIB) * _MIB
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Limits:
+    """What a server may use now. The default is no limit."""
+
+    size: Size | None = None
+    """The instance's size file: a serverless instance's maximum. A container has none."""
+    cpus: float | None = None
+    """For the throttle."""
+    cache_bytes: int | None = None
+    """Cache above this goes back to the kernel, the coldest first. None unless it is serverless."""
+    working_set_s: float = 60.0
+    """A page belongs to the working set for about this long after its last use."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class MemoryUse:
+    """A server's memory."""
+
+    session_bytes: int = 0
+    """Private memory apart from the cache."""
+    cache_bytes: int = 0
+    """The resident part of the cache."""
+    working_set_bytes: int = 0
+    """The part of the cache that was used lately. An estimate may exceed `cache_bytes`."""
+
+
+class Resources(ABC):
+    """The CPU and the memory of one server process, which starts without a CPU limit.
+
+    The scaling loop makes one call at a time, bounds it, logs any exception, and tries again. No
+    call may count as client activity.
+    """
+
+    @property
+    @abstractmethod
+    def throttled_s(self) -> float:
+        """The time that sessions have slept in the throttle, summed. It advances while they sleep.
+
+        Read several times a second, so it must not wait or run a query.
+        """
+
+    @abstractmethod
+    async def apply(self, limits: Limits) -> None:
+        """Enforce `limits`. Called when they have changed, and again after a failure.
+
+        The CPU limit holds on return: a changed one cancels the throttle's debt and wakes the
+        sleepers. The cache may follow later.
+        """
+
+    @abstractmethod
+    async def memory_use(self, private_bytes: Mapping[int, int]) -> MemoryUse:
+        """Called every second on a serverless instance, after the first `apply`.
+
+        `private_bytes` is the private resident memory of the server and its children, by pid.
+        """
+
+    async def bound_sessions(self, size: Size, private_bytes: Mapping[int, int]) -> None:  # noqa: B027
+        """End a session if they exceed `size`. Called every second if the machine is larger."""
