@@ -83,7 +83,7 @@ class Listeners:
         peers = self._peers.by_region.values()
         wanted = {self._own.port, *(each.port for each in peers if each.port)}
         for port in self._sites.keys() - wanted:
-            await self._sites.pop(port)[1].stop()
+            await self._release(port)
         for port in wanted - self._sites.keys():
             with suppress(OSError):  # a peer has it, or another program does
                 await self._serve(socket.create_server((self._own.host, port)))
@@ -103,6 +103,18 @@ class Listeners:
         await site.start()
         self._sites[port] = (listener, site)
         _log.info("serving AWS's API", host=self._own.host, port=port)
+
+    async def _release(self, port: int) -> None:
+        """Also end its keep-alive connections, whose clients' keys are no longer known here."""
+        await self._sites.pop(port)[1].stop()
+        accepted = [
+            each
+            for each in (self._public.server.connections if self._public.server else ())
+            if each.transport and each.transport.get_extra_info("sockname")[1] == port
+        ]
+        for each in accepted:
+            each.close()
+        await asyncio.gather(*(each.shutdown() for each in accepted))
 
     async def _open_to_peers(self) -> None:
         """`boreal aws-env` waits for the second socket, so that one comes last."""

@@ -39,8 +39,8 @@ class Router:
         region = caller.region
         if region == self._region or caller.service in _GLOBAL_SERVICES:
             return None
-        if region not in self._peers.by_region and self._links():
-            self._peers.refresh()  # the link may be new
+        if self._links() or self._peers.by_region:
+            self._peers.refresh()  # the link may just have been made or removed
         if region in self._peers.by_region:
             return await self._forward(region, request, is_statement=caller.service == "rds-data")
         if self._links() or self._peers.by_region:

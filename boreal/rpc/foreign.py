@@ -24,6 +24,8 @@ _Call = aio.ServicerContext[Any, Any]
 
 _CONNECT_MS = 5000
 """TCP, TLS and HTTP/2 take three round trips."""
+_IDLE_MS = 60_000
+"""Until it is idle, even a closed channel reconnects while a traceback holds one of its calls."""
 
 _caller: ContextVar[str] = ContextVar("caller")
 
@@ -45,6 +47,7 @@ def open_foreign_channel(
         "grpc.use_local_subchannel_pool": 1,
         "grpc.keepalive_permit_without_calls": 1,
         "grpc.min_reconnect_backoff_ms": _CONNECT_MS + keepalive.give_up_after_ms // 2,
+        "grpc.client_idle_timeout_ms": _IDLE_MS,
         "grpc.http2.lookahead_bytes": window_bytes,
         "grpc.enable_http_proxy": 0,
     }

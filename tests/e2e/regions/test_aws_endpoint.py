@@ -9,12 +9,12 @@ from __future__ import annotations
 import json
 import socket
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 
 import psycopg
 import pytest
 from botocore.config import Config
-from botocore.exceptions import ClientError
+from botocore.exceptions import BotoCoreError, ClientError
 
 from boreal.local.ports import is_free
 from boreal.local.processes import LocalProcesses
@@ -125,7 +125,16 @@ def test_the_url_and_the_keys_outlive_their_region(make_region):
     assert Account(east.boreal("aws-env")).variables == account.variables
     assert main_in(account, EAST, key) == arn(EAST)
 
+    kept = [account.client("sts", config=ONCE) for _ in range(8)]
+    for each in kept:  # each keeps a connection to one of the two services
+        each.get_caller_identity()
     east.global_("unlink", WEST)
     own = Account(west.boreal("aws-env"))
     until(lambda: own.client("iam").list_users()["Users"] == [], "the users to stay in the east")
-    until(lambda: all(main_in(account, WEST) == arn(EAST) for _ in range(5)), "the port's return")
+
+    def only_east_serves():
+        with suppress(ClientError, BotoCoreError):  # the services do not notice at the same time
+            known = all(each.get_caller_identity() for each in kept)
+            return known and all(main_in(account, WEST) == arn(EAST) for _ in range(5))
+
+    until(only_east_serves, "the port's return")

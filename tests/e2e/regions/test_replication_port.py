@@ -101,6 +101,11 @@ async def echoes(reader, writer):
     return await reader.readline() == b"ping\n"
 
 
+async def hang_up(reader, writer):
+    with closing(writer), suppress(OSError):
+        await reader.read(16)
+
+
 async def has_ended(reader):
     with suppress(ConnectionError):
         return await reader.read() == b""
@@ -178,11 +183,13 @@ async def test_a_link_that_does_not_work_says_why(regions, round_trip_ms):
     west, east, europe = regions
     await west.link(europe.invitation())
     await east.link()  # closes its connections
+    other = await asyncio.start_server(hang_up, HOST, other_port := free_ports(1)[0])
+    west.callback(other.close)
     for changes, text in (
         ({}, "refuses this region's certificate"),
         ({"address": f"{HOST}:{free_ports(1)[0]}"}, "nothing listens there"),
         ({"address": f"{HOST}:{europe.region_port}"}, "certificate there is not of that region"),
-        ({"address": f"{HOST}:{west.sql_port}"}, "is no replication port"),
+        ({"address": f"{HOST}:{other_port}"}, "is no replication port"),
         ({"address": "nonsense"}, "write HOST:PORT"),
         ({"authority": b"nonsense"}, "is no certificate"),
     ):
