@@ -37,6 +37,9 @@ _STYLES = {
     control_pb2.Event.GLOBAL_FOLLOWING: "bold green",
     control_pb2.Event.GLOBAL_TAIL_SAVED: "bold red",
     control_pb2.Event.GLOBAL_RESEEDING: "yellow",
+    control_pb2.Event.UPGRADE_STARTED: "yellow",
+    control_pb2.Event.UPGRADE_COMPLETED: "bold green",
+    control_pb2.Event.UPGRADE_FAILED: "bold red",
 }
 
 

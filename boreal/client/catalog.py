@@ -99,6 +99,17 @@ class CatalogClient:
         with calling(CONTROL, "Delete"):
             await self._stub.Delete(request, timeout=stretched_s(_CALL_S))
 
+    async def upgrade(self, request: catalog_pb2.UpgradeRequest) -> CatalogEntry:
+        """Schedule or cancel a minor version upgrade; `spec.upgrade` shows its progress."""
+        with calling(CONTROL, "Upgrade"):
+            return await self._stub.Upgrade(request, timeout=stretched_s(_CALL_S))
+
+    async def change_builds(self, *, add: str = "", remove: str = "") -> CatalogListing:
+        """Add an engine build to the fleet, or remove one."""
+        request = catalog_pb2.ChangeBuildsRequest(add=add, remove=remove)
+        with calling(CONTROL, "ChangeBuilds"):
+            return await self._stub.ChangeBuilds(request, timeout=stretched_s(_CREATE_S))
+
     async def wait(
         self,
         spec: ClusterSpec,

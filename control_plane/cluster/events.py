@@ -56,6 +56,9 @@ class EventKind(Enum):
     GLOBAL_FOLLOWING = "global following"
     GLOBAL_TAIL_SAVED = "global tail saved"
     GLOBAL_RESEEDING = "global reseeding"
+    UPGRADE_STARTED = "upgrade started"
+    UPGRADE_COMPLETED = "upgrade completed"
+    UPGRADE_FAILED = "upgrade failed"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

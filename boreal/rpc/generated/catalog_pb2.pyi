@@ -52,6 +52,7 @@ class CatalogListing(_message.Message):
     RUNTIME_FIELD_NUMBER: _builtins.int
     REGION_FIELD_NUMBER: _builtins.int
     LINKED_REGIONS_FIELD_NUMBER: _builtins.int
+    BUILDS_FIELD_NUMBER: _builtins.int
     runtime: _builtins.str
     """local, docker or kubernetes; empty: instances are started from outside"""
     region: _builtins.str
@@ -61,6 +62,10 @@ class CatalogListing(_message.Message):
     def linked_regions(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """a change of the links is a change of the listing"""
 
+    @_builtins.property
+    def builds(self) -> _containers.RepeatedCompositeFieldContainer[Global___EngineBuild]:
+        """what clusters can be upgraded to; the default one first"""
+
     def __init__(
         self,
         *,
@@ -68,10 +73,11 @@ class CatalogListing(_message.Message):
         runtime: _builtins.str = ...,
         region: _builtins.str = ...,
         linked_regions: _abc.Iterable[_builtins.str] | None = ...,
+        builds: _abc.Iterable[Global___EngineBuild] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["entries", b"entries", "linked_regions", b"linked_regions", "region", b"region", "runtime", b"runtime"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["builds", b"builds", "entries", b"entries", "linked_regions", b"linked_regions", "region", b"region", "runtime", b"runtime"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -144,6 +150,84 @@ class DeleteEntryResponse(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___DeleteEntryResponse: _TypeAlias = DeleteEntryResponse  # noqa: Y015
+
+@_typing.final
+class UpgradeRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    class _When:
+        ValueType = _typing.NewType("ValueType", _builtins.int)
+        V: _TypeAlias = ValueType  # noqa: Y015
+
+    class _WhenEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[UpgradeRequest._When.ValueType], _builtins.type):
+        DESCRIPTOR: _descriptor.EnumDescriptor
+        IMMEDIATE: UpgradeRequest._When.ValueType  # 0
+        NEXT_WINDOW: UpgradeRequest._When.ValueType  # 1
+        CANCEL: UpgradeRequest._When.ValueType  # 2
+        """withdraws one that is SCHEDULED, and rolls back one that is under way"""
+
+    class When(_When, metaclass=_WhenEnumTypeWrapper): ...
+    IMMEDIATE: UpgradeRequest.When.ValueType  # 0
+    NEXT_WINDOW: UpgradeRequest.When.ValueType  # 1
+    CANCEL: UpgradeRequest.When.ValueType  # 2
+    """withdraws one that is SCHEDULED, and rolls back one that is under way"""
+
+    NAME_FIELD_NUMBER: _builtins.int
+    UID_FIELD_NUMBER: _builtins.int
+    WHEN_FIELD_NUMBER: _builtins.int
+    TO_FIELD_NUMBER: _builtins.int
+    ALLOW_DOWNGRADE_FIELD_NUMBER: _builtins.int
+    TIMEOUT_S_FIELD_NUMBER: _builtins.int
+    name: _builtins.str
+    uid: _builtins.str
+    """if set, the cluster must have this uid"""
+    when: Global___UpgradeRequest.When.ValueType
+    to: _builtins.str
+    """a version or an EngineBuild.source; empty: ClusterState.pending_upgrade"""
+    allow_downgrade: _builtins.bool
+    timeout_s: _builtins.int
+    """Upgrade.timeout_s"""
+    def __init__(
+        self,
+        *,
+        name: _builtins.str = ...,
+        uid: _builtins.str = ...,
+        when: Global___UpgradeRequest.When.ValueType = ...,
+        to: _builtins.str = ...,
+        allow_downgrade: _builtins.bool = ...,
+        timeout_s: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["allow_downgrade", b"allow_downgrade", "name", b"name", "timeout_s", b"timeout_s", "to", b"to", "uid", b"uid", "when", b"when"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___UpgradeRequest: _TypeAlias = UpgradeRequest  # noqa: Y015
+
+@_typing.final
+class ChangeBuildsRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ADD_FIELD_NUMBER: _builtins.int
+    REMOVE_FIELD_NUMBER: _builtins.int
+    add: _builtins.str
+    """one of the two: an EngineBuild.source"""
+    remove: _builtins.str
+    """a version or an EngineBuild.source"""
+    def __init__(
+        self,
+        *,
+        add: _builtins.str = ...,
+        remove: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["add", b"add", "remove", b"remove"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ChangeBuildsRequest: _TypeAlias = ChangeBuildsRequest  # noqa: Y015
 
 @_typing.final
 class ClusterSpec(_message.Message):
@@ -254,6 +338,12 @@ class ClusterSpec(_message.Message):
     TAGS_FIELD_NUMBER: _builtins.int
     OWNER_FIELD_NUMBER: _builtins.int
     ATTRIBUTES_FIELD_NUMBER: _builtins.int
+    MAINTENANCE_WINDOW_FIELD_NUMBER: _builtins.int
+    AUTO_MINOR_UPGRADE_FIELD_NUMBER: _builtins.int
+    BUILD_FIELD_NUMBER: _builtins.int
+    UPGRADE_FIELD_NUMBER: _builtins.int
+    FAILED_BUILDS_FIELD_NUMBER: _builtins.int
+    FLEET_INSTALLATION_FIELD_NUMBER: _builtins.int
     uid: _builtins.str
     """Set by the control plane.
     differs between two entries of the same name
@@ -288,6 +378,12 @@ class ClusterSpec(_message.Message):
     """
     owner: _builtins.str
     """the object that manages it, such as a Kubernetes resource; 200 characters"""
+    maintenance_window: _builtins.str
+    """ddd:hh24:mi-ddd:hh24:mi in UTC (boreal.maintenance); empty: the default one."""
+    auto_minor_upgrade: _builtins.bool
+    """a pending upgrade is applied in that window"""
+    fleet_installation: _builtins.str
+    """Likewise: what `boreal up --postgres` was last seen to say. A change replaces `build`."""
     @_builtins.property
     def final_snapshot(self) -> Global___ClusterSpec: ...
     @_builtins.property
@@ -311,6 +407,20 @@ class ClusterSpec(_message.Message):
         """What only one front end understands, by that front end's name. Never a secret: every client
         reads it.
         """
+
+    @_builtins.property
+    def build(self) -> Global___EngineBuild:
+        """Set by the control plane, which ignores what a client sends. The build that it runs; during an
+        upgrade, the former one. Unset where the container image decides, and for MySQL.
+        """
+
+    @_builtins.property
+    def upgrade(self) -> Global___Upgrade:
+        """likewise: the last one, see Catalog.Upgrade"""
+
+    @_builtins.property
+    def failed_builds(self) -> _containers.RepeatedCompositeFieldContainer[Global___EngineBuild]:
+        """Likewise: those that were rolled back or refused. They are not tried again automatically."""
 
     def __init__(
         self,
@@ -338,14 +448,142 @@ class ClusterSpec(_message.Message):
         tags: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         owner: _builtins.str = ...,
         attributes: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
+        maintenance_window: _builtins.str = ...,
+        auto_minor_upgrade: _builtins.bool = ...,
+        build: Global___EngineBuild | None = ...,
+        upgrade: Global___Upgrade | None = ...,
+        failed_builds: _abc.Iterable[Global___EngineBuild] | None = ...,
+        fleet_installation: _builtins.str = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["capacity", b"capacity", "final_snapshot", b"final_snapshot", "origin", b"origin"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["build", b"build", "capacity", b"capacity", "final_snapshot", b"final_snapshot", "origin", b"origin", "upgrade", b"upgrade"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["attributes", b"attributes", "backup_retention_days", b"backup_retention_days", "capacity", b"capacity", "created_unix_ms", b"created_unix_ms", "deleting", b"deleting", "deletion_protection", b"deletion_protection", "encrypted", b"encrypted", "endpoints", b"endpoints", "engine", b"engine", "final_snapshot", b"final_snapshot", "generation", b"generation", "instances", b"instances", "name", b"name", "origin", b"origin", "owner", b"owner", "pause_after_s", b"pause_after_s", "pending", b"pending", "port", b"port", "port_at_localhost", b"port_at_localhost", "power", b"power", "snapshot", b"snapshot", "tags", b"tags", "uid", b"uid"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attributes", b"attributes", "auto_minor_upgrade", b"auto_minor_upgrade", "backup_retention_days", b"backup_retention_days", "build", b"build", "capacity", b"capacity", "created_unix_ms", b"created_unix_ms", "deleting", b"deleting", "deletion_protection", b"deletion_protection", "encrypted", b"encrypted", "endpoints", b"endpoints", "engine", b"engine", "failed_builds", b"failed_builds", "final_snapshot", b"final_snapshot", "fleet_installation", b"fleet_installation", "generation", b"generation", "instances", b"instances", "maintenance_window", b"maintenance_window", "name", b"name", "origin", b"origin", "owner", b"owner", "pause_after_s", b"pause_after_s", "pending", b"pending", "port", b"port", "port_at_localhost", b"port_at_localhost", "power", b"power", "snapshot", b"snapshot", "tags", b"tags", "uid", b"uid", "upgrade", b"upgrade"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ClusterSpec: _TypeAlias = ClusterSpec  # noqa: Y015
+
+@_typing.final
+class EngineBuild(_message.Message):
+    """An installation of a database server."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ENGINE_FIELD_NUMBER: _builtins.int
+    VERSION_FIELD_NUMBER: _builtins.int
+    SOURCE_FIELD_NUMBER: _builtins.int
+    engine: _builtins.str
+    version: _builtins.str
+    """such as 16.14"""
+    source: _builtins.str
+    """an absolute directory, or the version of conda-forge's build"""
+    def __init__(
+        self,
+        *,
+        engine: _builtins.str = ...,
+        version: _builtins.str = ...,
+        source: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["engine", b"engine", "source", b"source", "version", b"version"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___EngineBuild: _TypeAlias = EngineBuild  # noqa: Y015
+
+@_typing.final
+class Upgrade(_message.Message):
+    """A minor version upgrade (control_plane/upgrades)."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    class _Stage:
+        ValueType = _typing.NewType("ValueType", _builtins.int)
+        V: _TypeAlias = ValueType  # noqa: Y015
+
+    class _StageEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[Upgrade._Stage.ValueType], _builtins.type):
+        DESCRIPTOR: _descriptor.EnumDescriptor
+        NONE: Upgrade._Stage.ValueType  # 0
+        SCHEDULED: Upgrade._Stage.ValueType  # 1
+        """it waits for the maintenance window"""
+        CHECKING: Upgrade._Stage.ValueType  # 2
+        """the new build is being checked"""
+        APPLYING: Upgrade._Stage.ValueType  # 3
+        """readers, a planned failover, the former writer"""
+        AT_NEXT_START: Upgrade._Stage.ValueType  # 4
+        """the cluster is paused or stopped; APPLYING continues when it starts"""
+        ROLLING_BACK: Upgrade._Stage.ValueType  # 5
+        COMPLETED: Upgrade._Stage.ValueType  # 6
+        FAILED: Upgrade._Stage.ValueType  # 7
+        """the cluster runs `former`"""
+
+    class Stage(_Stage, metaclass=_StageEnumTypeWrapper): ...
+    NONE: Upgrade.Stage.ValueType  # 0
+    SCHEDULED: Upgrade.Stage.ValueType  # 1
+    """it waits for the maintenance window"""
+    CHECKING: Upgrade.Stage.ValueType  # 2
+    """the new build is being checked"""
+    APPLYING: Upgrade.Stage.ValueType  # 3
+    """readers, a planned failover, the former writer"""
+    AT_NEXT_START: Upgrade.Stage.ValueType  # 4
+    """the cluster is paused or stopped; APPLYING continues when it starts"""
+    ROLLING_BACK: Upgrade.Stage.ValueType  # 5
+    COMPLETED: Upgrade.Stage.ValueType  # 6
+    FAILED: Upgrade.Stage.ValueType  # 7
+    """the cluster runs `former`"""
+
+    STAGE_FIELD_NUMBER: _builtins.int
+    FORMER_FIELD_NUMBER: _builtins.int
+    TARGET_FIELD_NUMBER: _builtins.int
+    STEP_FIELD_NUMBER: _builtins.int
+    ERROR_FIELD_NUMBER: _builtins.int
+    AUTOMATIC_FIELD_NUMBER: _builtins.int
+    REQUESTED_UNIX_MS_FIELD_NUMBER: _builtins.int
+    STARTED_UNIX_MS_FIELD_NUMBER: _builtins.int
+    TIMEOUT_S_FIELD_NUMBER: _builtins.int
+    FAILOVERS_FIELD_NUMBER: _builtins.int
+    TEMPORARY_READER_FIELD_NUMBER: _builtins.int
+    stage: Global___Upgrade.Stage.ValueType
+    step: _builtins.str
+    """for people, such as "restarting db-2" """
+    error: _builtins.str
+    """why it is, or was, rolled back"""
+    automatic: _builtins.bool
+    requested_unix_ms: _builtins.int
+    started_unix_ms: _builtins.int
+    timeout_s: _builtins.int
+    """for each step, such as an instance's start; 0: the default"""
+    failovers: _builtins.int
+    """begun in this stage"""
+    temporary_reader: _builtins.str
+    """added so that a cluster with one instance can fail over"""
+    @_builtins.property
+    def former(self) -> Global___EngineBuild: ...
+    @_builtins.property
+    def target(self) -> Global___EngineBuild: ...
+    def __init__(
+        self,
+        *,
+        stage: Global___Upgrade.Stage.ValueType = ...,
+        former: Global___EngineBuild | None = ...,
+        target: Global___EngineBuild | None = ...,
+        step: _builtins.str = ...,
+        error: _builtins.str = ...,
+        automatic: _builtins.bool = ...,
+        requested_unix_ms: _builtins.int = ...,
+        started_unix_ms: _builtins.int = ...,
+        timeout_s: _builtins.int = ...,
+        failovers: _builtins.int = ...,
+        temporary_reader: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["former", b"former", "target", b"target"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["automatic", b"automatic", "error", b"error", "failovers", b"failovers", "former", b"former", "requested_unix_ms", b"requested_unix_ms", "stage", b"stage", "started_unix_ms", b"started_unix_ms", "step", b"step", "target", b"target", "temporary_reader", b"temporary_reader", "timeout_s", b"timeout_s"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Upgrade: _TypeAlias = Upgrade  # noqa: Y015
 
 @_typing.final
 class Origin(_message.Message):
@@ -486,6 +724,7 @@ class InstanceSpec(_message.Message):
     ATTRIBUTES_FIELD_NUMBER: _builtins.int
     CREATED_UNIX_MS_FIELD_NUMBER: _builtins.int
     SERVERLESS_FIELD_NUMBER: _builtins.int
+    BUILD_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """empty in a new one: the control plane chooses"""
     tier: _builtins.int
@@ -503,6 +742,10 @@ class InstanceSpec(_message.Message):
     serverless: _builtins.bool
     """Its capacity follows its load, within ClusterSpec.capacity. The control plane keeps `size` at
     the maximum of that range. It can be changed while the instance runs.
+    """
+    build: _builtins.str
+    """Set by the control plane during an upgrade: the EngineBuild.source of its next start. Empty:
+    that of ClusterSpec.build.
     """
     @_builtins.property
     def size(self) -> Global___InstanceSize:
@@ -525,10 +768,11 @@ class InstanceSpec(_message.Message):
         attributes: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         created_unix_ms: _builtins.int = ...,
         serverless: _builtins.bool = ...,
+        build: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["size", b"size"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["attributes", b"attributes", "created_unix_ms", b"created_unix_ms", "deleting", b"deleting", "external", b"external", "name", b"name", "restarts", b"restarts", "serverless", b"serverless", "size", b"size", "tags", b"tags", "tier", b"tier"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attributes", b"attributes", "build", b"build", "created_unix_ms", b"created_unix_ms", "deleting", b"deleting", "external", b"external", "name", b"name", "restarts", b"restarts", "serverless", b"serverless", "size", b"size", "tags", b"tags", "tier", b"tier"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -728,6 +972,8 @@ class ClusterState(_message.Message):
     RESTORE_FIELD_NUMBER: _builtins.int
     MEMBERSHIP_FIELD_NUMBER: _builtins.int
     ENCRYPTED_FIELD_NUMBER: _builtins.int
+    ENGINE_VERSION_FIELD_NUMBER: _builtins.int
+    PENDING_UPGRADE_FIELD_NUMBER: _builtins.int
     phase: Global___ClusterState.Phase.ValueType
     observed_generation: _builtins.int
     """the last spec that the runtime was given"""
@@ -743,6 +989,8 @@ class ClusterState(_message.Message):
     """see Catalog.Hold"""
     encrypted: _builtins.bool
     """as the storage nodes report; ClusterSpec.encrypted is false in a clone"""
+    engine_version: _builtins.str
+    """What the writer, or else a reader, runs, such as 16.14; else that of ClusterSpec.build."""
     @_builtins.property
     def instances(self) -> _containers.RepeatedCompositeFieldContainer[Global___InstanceState]:
         """in the order of the spec"""
@@ -761,6 +1009,10 @@ class ClusterState(_message.Message):
     def membership(self) -> Global___Membership:
         """set on a member of a global cluster"""
 
+    @_builtins.property
+    def pending_upgrade(self) -> Global___PendingUpgrade:
+        """set while one is possible, scheduled or under way"""
+
     def __init__(
         self,
         *,
@@ -777,14 +1029,44 @@ class ClusterState(_message.Message):
         restore: Global___RestoreState | None = ...,
         membership: Global___Membership | None = ...,
         encrypted: _builtins.bool = ...,
+        engine_version: _builtins.str = ...,
+        pending_upgrade: Global___PendingUpgrade | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["backup", b"backup", "membership", b"membership", "placement", b"placement", "restore", b"restore"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["backup", b"backup", "membership", b"membership", "pending_upgrade", b"pending_upgrade", "placement", b"placement", "restore", b"restore"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["backup", b"backup", "encrypted", b"encrypted", "error", b"error", "held", b"held", "instances", b"instances", "membership", b"membership", "observed_generation", b"observed_generation", "origin_lsn", b"origin_lsn", "phase", b"phase", "placement", b"placement", "restore", b"restore", "volume_id", b"volume_id", "writer", b"writer"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["backup", b"backup", "encrypted", b"encrypted", "engine_version", b"engine_version", "error", b"error", "held", b"held", "instances", b"instances", "membership", b"membership", "observed_generation", b"observed_generation", "origin_lsn", b"origin_lsn", "pending_upgrade", b"pending_upgrade", "phase", b"phase", "placement", b"placement", "restore", b"restore", "volume_id", b"volume_id", "writer", b"writer"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ClusterState: _TypeAlias = ClusterState  # noqa: Y015
+
+@_typing.final
+class PendingUpgrade(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    BUILD_FIELD_NUMBER: _builtins.int
+    WINDOW_UNIX_MS_FIELD_NUMBER: _builtins.int
+    AUTOMATIC_FIELD_NUMBER: _builtins.int
+    window_unix_ms: _builtins.int
+    """the start of the present or next maintenance window"""
+    automatic: _builtins.bool
+    """auto_minor_upgrade will apply it in that window"""
+    @_builtins.property
+    def build(self) -> Global___EngineBuild: ...
+    def __init__(
+        self,
+        *,
+        build: Global___EngineBuild | None = ...,
+        window_unix_ms: _builtins.int = ...,
+        automatic: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["build", b"build"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["automatic", b"automatic", "build", b"build", "window_unix_ms", b"window_unix_ms"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___PendingUpgrade: _TypeAlias = PendingUpgrade  # noqa: Y015
 
 @_typing.final
 class Membership(_message.Message):
@@ -931,12 +1213,15 @@ class InstanceState(_message.Message):
     ALIVE_FIELD_NUMBER: _builtins.int
     SERVING_FIELD_NUMBER: _builtins.int
     AGENT_ADDRESS_FIELD_NUMBER: _builtins.int
+    ENGINE_VERSION_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     alive: _builtins.bool
     """its heartbeats arrive"""
     serving: _builtins.bool
     """it takes clients, and no restart is pending"""
     agent_address: _builtins.str
+    engine_version: _builtins.str
+    """as it last reported"""
     def __init__(
         self,
         *,
@@ -944,10 +1229,11 @@ class InstanceState(_message.Message):
         alive: _builtins.bool = ...,
         serving: _builtins.bool = ...,
         agent_address: _builtins.str = ...,
+        engine_version: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent_address", b"agent_address", "alive", b"alive", "name", b"name", "serving", b"serving"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent_address", b"agent_address", "alive", b"alive", "engine_version", b"engine_version", "name", b"name", "serving", b"serving"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -64,6 +64,16 @@ class CatalogStub:
                 request_serializer=boreal_dot_rpc_dot_generated_dot_catalog__pb2.CatalogQuery.SerializeToString,
                 response_deserializer=boreal_dot_rpc_dot_generated_dot_catalog__pb2.CatalogEntry.FromString,
                 _registered_method=True)
+        self.Upgrade = channel.unary_unary(
+                '/boreal.Catalog/Upgrade',
+                request_serializer=boreal_dot_rpc_dot_generated_dot_catalog__pb2.UpgradeRequest.SerializeToString,
+                response_deserializer=boreal_dot_rpc_dot_generated_dot_catalog__pb2.CatalogEntry.FromString,
+                _registered_method=True)
+        self.ChangeBuilds = channel.unary_unary(
+                '/boreal.Catalog/ChangeBuilds',
+                request_serializer=boreal_dot_rpc_dot_generated_dot_catalog__pb2.ChangeBuildsRequest.SerializeToString,
+                response_deserializer=boreal_dot_rpc_dot_generated_dot_catalog__pb2.CatalogListing.FromString,
+                _registered_method=True)
 
 
 class CatalogServicer:
@@ -118,6 +128,24 @@ class CatalogServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def Upgrade(self, request, context):
+        """Schedules or cancels a minor version upgrade, and answers once that is durable; see
+        ClusterSpec.upgrade for its progress. BadUsage, with the reason: there is no such build or no
+        newer one, it is another major version, or this cluster or runtime cannot be upgraded.
+        NotNow: another upgrade is under way.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ChangeBuilds(self, request, context):
+        """Adds an engine build to the fleet, or removes one. BadUsage: it does not run, it is in use, or
+        the runtime has only the build of its image.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_CatalogServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -150,6 +178,16 @@ def add_CatalogServicer_to_server(servicer, server):
                     servicer.Hold,
                     request_deserializer=boreal_dot_rpc_dot_generated_dot_catalog__pb2.CatalogQuery.FromString,
                     response_serializer=boreal_dot_rpc_dot_generated_dot_catalog__pb2.CatalogEntry.SerializeToString,
+            ),
+            'Upgrade': grpc.unary_unary_rpc_method_handler(
+                    servicer.Upgrade,
+                    request_deserializer=boreal_dot_rpc_dot_generated_dot_catalog__pb2.UpgradeRequest.FromString,
+                    response_serializer=boreal_dot_rpc_dot_generated_dot_catalog__pb2.CatalogEntry.SerializeToString,
+            ),
+            'ChangeBuilds': grpc.unary_unary_rpc_method_handler(
+                    servicer.ChangeBuilds,
+                    request_deserializer=boreal_dot_rpc_dot_generated_dot_catalog__pb2.ChangeBuildsRequest.FromString,
+                    response_serializer=boreal_dot_rpc_dot_generated_dot_catalog__pb2.CatalogListing.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -314,6 +352,60 @@ class Catalog:
             '/boreal.Catalog/Hold',
             boreal_dot_rpc_dot_generated_dot_catalog__pb2.CatalogQuery.SerializeToString,
             boreal_dot_rpc_dot_generated_dot_catalog__pb2.CatalogEntry.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def Upgrade(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/boreal.Catalog/Upgrade',
+            boreal_dot_rpc_dot_generated_dot_catalog__pb2.UpgradeRequest.SerializeToString,
+            boreal_dot_rpc_dot_generated_dot_catalog__pb2.CatalogEntry.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ChangeBuilds(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/boreal.Catalog/ChangeBuilds',
+            boreal_dot_rpc_dot_generated_dot_catalog__pb2.ChangeBuildsRequest.SerializeToString,
+            boreal_dot_rpc_dot_generated_dot_catalog__pb2.CatalogListing.FromString,
             options,
             channel_credentials,
             insecure,

@@ -60,6 +60,16 @@ class CatalogStub:
     """Resumes a paused cluster and keeps it from pausing until the call is cancelled. Sends one
     message, once the instances that it resumed take clients.
     """
+    Upgrade: _grpc.UnaryUnaryMultiCallable[_catalog_pb2.UpgradeRequest, _catalog_pb2.CatalogEntry]
+    """Schedules or cancels a minor version upgrade, and answers once that is durable; see
+    ClusterSpec.upgrade for its progress. BadUsage, with the reason: there is no such build or no
+    newer one, it is another major version, or this cluster or runtime cannot be upgraded.
+    NotNow: another upgrade is under way.
+    """
+    ChangeBuilds: _grpc.UnaryUnaryMultiCallable[_catalog_pb2.ChangeBuildsRequest, _catalog_pb2.CatalogListing]
+    """Adds an engine build to the fleet, or removes one. BadUsage: it does not run, it is in use, or
+    the runtime has only the build of its image.
+    """
 
 @_typing.type_check_only
 class CatalogAsyncStub(CatalogStub):
@@ -86,6 +96,16 @@ class CatalogAsyncStub(CatalogStub):
     Hold: _aio.UnaryStreamMultiCallable[_catalog_pb2.CatalogQuery, _catalog_pb2.CatalogEntry]  # type: ignore[assignment]
     """Resumes a paused cluster and keeps it from pausing until the call is cancelled. Sends one
     message, once the instances that it resumed take clients.
+    """
+    Upgrade: _aio.UnaryUnaryMultiCallable[_catalog_pb2.UpgradeRequest, _catalog_pb2.CatalogEntry]  # type: ignore[assignment]
+    """Schedules or cancels a minor version upgrade, and answers once that is durable; see
+    ClusterSpec.upgrade for its progress. BadUsage, with the reason: there is no such build or no
+    newer one, it is another major version, or this cluster or runtime cannot be upgraded.
+    NotNow: another upgrade is under way.
+    """
+    ChangeBuilds: _aio.UnaryUnaryMultiCallable[_catalog_pb2.ChangeBuildsRequest, _catalog_pb2.CatalogListing]  # type: ignore[assignment]
+    """Adds an engine build to the fleet, or removes one. BadUsage: it does not run, it is in use, or
+    the runtime has only the build of its image.
     """
 
 class CatalogServicer(metaclass=_abc_1.ABCMeta):
@@ -146,6 +166,28 @@ class CatalogServicer(metaclass=_abc_1.ABCMeta):
     ) -> _typing.Union[_abc.Iterator[_catalog_pb2.CatalogEntry], _abc.AsyncIterator[_catalog_pb2.CatalogEntry]]:
         """Resumes a paused cluster and keeps it from pausing until the call is cancelled. Sends one
         message, once the instances that it resumed take clients.
+        """
+
+    @_abc_1.abstractmethod
+    def Upgrade(
+        self,
+        request: _catalog_pb2.UpgradeRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_catalog_pb2.CatalogEntry, _abc.Awaitable[_catalog_pb2.CatalogEntry]]:
+        """Schedules or cancels a minor version upgrade, and answers once that is durable; see
+        ClusterSpec.upgrade for its progress. BadUsage, with the reason: there is no such build or no
+        newer one, it is another major version, or this cluster or runtime cannot be upgraded.
+        NotNow: another upgrade is under way.
+        """
+
+    @_abc_1.abstractmethod
+    def ChangeBuilds(
+        self,
+        request: _catalog_pb2.ChangeBuildsRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_catalog_pb2.CatalogListing, _abc.Awaitable[_catalog_pb2.CatalogListing]]:
+        """Adds an engine build to the fleet, or removes one. BadUsage: it does not run, it is in use, or
+        the runtime has only the build of its image.
         """
 
 def add_CatalogServicer_to_server(servicer: CatalogServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

@@ -1549,6 +1549,11 @@ class Event(_message.Message):
         GLOBAL_TAIL_SAVED: Event._Kind.ValueType  # 28
         """its unreplicated WAL is a snapshot, which `instance` names"""
         GLOBAL_RESEEDING: Event._Kind.ValueType  # 29
+        UPGRADE_STARTED: Event._Kind.ValueType  # 30
+        """a minor version upgrade"""
+        UPGRADE_COMPLETED: Event._Kind.ValueType  # 31
+        UPGRADE_FAILED: Event._Kind.ValueType  # 32
+        """it was refused by the check, or has been rolled back"""
 
     class Kind(_Kind, metaclass=_KindEnumTypeWrapper): ...
     KIND_UNSPECIFIED: Event.Kind.ValueType  # 0
@@ -1585,6 +1590,11 @@ class Event(_message.Message):
     GLOBAL_TAIL_SAVED: Event.Kind.ValueType  # 28
     """its unreplicated WAL is a snapshot, which `instance` names"""
     GLOBAL_RESEEDING: Event.Kind.ValueType  # 29
+    UPGRADE_STARTED: Event.Kind.ValueType  # 30
+    """a minor version upgrade"""
+    UPGRADE_COMPLETED: Event.Kind.ValueType  # 31
+    UPGRADE_FAILED: Event.Kind.ValueType  # 32
+    """it was refused by the check, or has been rolled back"""
 
     ID_FIELD_NUMBER: _builtins.int
     UNIX_MS_FIELD_NUMBER: _builtins.int
