@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import dataclass
 from typing import Final
 
@@ -13,6 +14,7 @@ STEP_ACU: Final = 0.5
 MAX_ACU: Final = 256
 ACU_CPUS, ACU_MIB = 0.25, 2048
 """AWS states only a unit's memory. Its processors are in the proportion of the r classes."""
+_NUMBER: Final = r"\s*([0-9]{1,9}(?:\.[0-9]{1,9})?|\.[0-9]{1,9})\s*"
 
 
 def size_of(acu: float) -> Size:
@@ -26,6 +28,16 @@ class CapacityRange:
 
     min_acu: float
     max_acu: float
+
+    @classmethod
+    def parse(cls, text: str) -> CapacityRange:
+        """Read MIN:MAX. BadUsage."""
+        found = re.fullmatch(f"{_NUMBER}:{_NUMBER}", text)
+        if found is None:
+            raise BadUsage(f"{text[:80]!r} is no capacity range; write MIN:MAX, such as 0.5:16")
+        parsed = cls(min_acu=float(found[1]), max_acu=float(found[2]))
+        parsed.check()
+        return parsed
 
     @property
     def lowest_acu(self) -> float:

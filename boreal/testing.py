@@ -31,6 +31,7 @@ from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Self
 
+from boreal.capacity import CapacityRange
 from boreal.client.control import connect
 from boreal.client.recovery_target import RecoveryTarget
 from boreal.errors import BadUsage
@@ -60,14 +61,17 @@ class Cluster:
         engine: str | None = None,
         readers: int = 0,
         settings: Mapping[str, str] | None = None,
+        capacity: str | None = None,
         region: str | None = None,
         secondary_of: Cluster | None = None,
     ) -> None:
-        """`engine` is "postgres", the default, or "mysql". `settings` are the server's.
+        """`engine` is "postgres", the default, or "mysql". `settings` are the server's. With a
+        `capacity` such as "0.5:16" its instances are serverless.
 
         With `secondary_of`, which must be running by the start, it is a secondary of that cluster
         in `region`, and has its engine. Without readers it is then headless.
         """
+        self._capacity = None if capacity is None else CapacityRange.parse(capacity)
         self._region = region
         self._secondary_of = secondary_of
         self._engine = engine
@@ -89,6 +93,7 @@ class Cluster:
                 reader_port=reader_port,
                 readers=self._readers,
                 settings=self._settings,
+                capacity=self._capacity,
                 region=self._region,
                 secondary_of=self._secondary_of.data_dir if self._secondary_of else None,
             )

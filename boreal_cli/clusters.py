@@ -9,6 +9,7 @@ from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
 
+from boreal.client.capacity import add_instance, range_of, set_range
 from boreal.client.control import Place, connect, of_control_plane
 from boreal.client.recovery_target import RecoveryTarget
 from boreal.engines import POSTGRES
@@ -18,7 +19,7 @@ from boreal.local.cluster import ClusterConfig
 from boreal.local.command_lines import control_plane_runs
 from boreal.local.data_dir import delete_files
 from boreal.local.processes import LocalProcesses
-from boreal.names import DEFAULT_TIER, FIRST, check_name, connection_string
+from boreal.names import FIRST, check_name, connection_string
 from boreal.rpc.generated import control_pb2
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, ClusterSpec, ClusterState, Origin
 from boreal.types import format_lsn
@@ -76,10 +77,14 @@ def add(
     async def added() -> CatalogEntry:
         async with connect(place) as control:
             runtime = (await of_control_plane(control.catalog.listing(FIRST), place)).runtime
+            is_branch = spec.HasField("origin") and not _comes_from_outside(spec.origin)
+            if is_branch and not spec.HasField("capacity"):
+                source = await control.catalog.find(spec.origin.source)
+                set_range(spec, range_of(source.spec) if source else None)
             if runtime:
-                spec.instances.add(tier=DEFAULT_TIER)
+                add_instance(spec)
                 spec.port, spec.port_at_localhost = port or 0, True
-            if runtime == "local":
+            if runtime == "local" or (spec.HasField("capacity") and not spec.capacity.min_acu):
                 spec.pause_after_s = pause_after_s
             began = time.monotonic()
             entry = await of_control_plane(control.catalog.create(spec), place)
@@ -87,6 +92,10 @@ def add(
             return entry
 
     return asyncio.run(added())
+
+
+def _comes_from_outside(origin: Origin) -> bool:
+    return origin.HasField("archive") or origin.physical_import
 
 
 def await_sql(place: Place, entry: CatalogEntry, reporter: Reporter) -> str:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 
+from boreal.client.capacity import add_instance
 from boreal.client.catalog import is_serving
 from boreal.client.control import Place, connect, of_control_plane
 from boreal.errors import BadUsage
@@ -54,7 +55,7 @@ def _add_while_down(config: ClusterConfig, tier: int, reporter: Reporter) -> str
 async def _add(place: Place, tier: int) -> ClusterSpec:
     def add(spec: ClusterSpec) -> None:
         spec.power = ClusterSpec.RUNNING
-        spec.instances.add(tier=tier)
+        add_instance(spec, tier)
 
     async with connect(place) as control:
         return (await of_control_plane(control.catalog.update(place.name, add), place)).spec

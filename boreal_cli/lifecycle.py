@@ -27,6 +27,7 @@ from boreal.local.tls_files import certify
 from boreal.names import CACHE_RECORD, CONTROL, ENDPOINTS, REPLICATOR
 from boreal_cli.aws import serve, serve_if_used
 from boreal_cli.backups.fleet import apply_retention, check_archive, renew_replicator
+from boreal_cli.capacity import set_capacity
 from boreal_cli.interrupt import on_interrupt
 from boreal_cli.prepare import UpOptions, prepare_config
 from boreal_cli.regions import current, joining, members
@@ -63,6 +64,8 @@ def bring_up(options: UpOptions, reporter: Reporter | None = None) -> ClusterCon
             config = start.run()
             if config.retention_pending or options.retention_days is not None:
                 asyncio.run(apply_retention(config, options.retention_days))
+            if options.capacity:
+                asyncio.run(set_capacity(config, options.capacity))
             if pending:
                 asyncio.run(change(config, pending))
             serve_if_used(config)

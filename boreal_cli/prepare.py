@@ -9,6 +9,7 @@ from pathlib import Path
 
 from boreal import libraries
 from boreal.accounts import Account
+from boreal.capacity import STEP_ACU, CapacityRange
 from boreal.engines import MYSQL, POSTGRES
 from boreal.engines.mysql import installation as mysql_installation
 from boreal.engines.postgres import installation as postgres_installation
@@ -57,6 +58,8 @@ class UpOptions:
     """The reader endpoint's; by default the one after the writer endpoint's."""
     readers: int | None = None
     """The minimum number of readers."""
+    capacity: CapacityRange | None = None
+    """The range of the first cluster's serverless instances."""
     retain_log_mib: int | None = None
     history_bytes: int | None = None
     """WAL retained for point-in-time restore and backtrack."""
@@ -119,6 +122,7 @@ def prepare_config(
     asked = {name: getattr(options, name) for name in _AS_ASKED}
     config = replace(config, **{name: value for name, value in asked.items() if value is not None})
     config = _with_retention(config, options, before)
+    config = _with_capacity(config, options.capacity)
     config = replace(config, engine=engine, postgres=postgres, mysql=mysql)
     if options.cache_bytes and engine == MYSQL:
         reporter.notice("--cache-size bounds only PostgreSQL instances; MySQL's keep all pages")
@@ -162,6 +166,17 @@ def _check_region(config: ClusterConfig, options: UpOptions) -> None:
         )
     if options.insecure and config.links:
         raise BadUsage("linked regions know each other by their certificates; leave out --insecure")
+
+
+def _with_capacity(config: ClusterConfig, wanted: CapacityRange | None) -> ClusterConfig:
+    if wanted is None:
+        return config
+    if config.secondary and not wanted.min_acu:
+        raise BadUsage(
+            "a member of a global cluster cannot pause, so its MIN cannot be 0; say --capacity "
+            f"{STEP_ACU}:{wanted.max_acu:g}"
+        )
+    return replace(config, pending_capacity=str(wanted))
 
 
 def _with_retention(

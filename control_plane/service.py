@@ -18,6 +18,7 @@ from boreal.rpc.generated.catalog_pb2 import ClusterSpec, DeleteEntryRequest, Or
 from boreal.rpc.generated.region_port_pb2 import Envelope
 from boreal.types import VolumeId
 from control_plane import wire
+from control_plane.catalog.capacity import is_serverless
 from control_plane.catalog.service import CatalogService
 from control_plane.change_signal import ChangeSignal
 from control_plane.cluster.replica import check_promoted
@@ -185,6 +186,8 @@ class ControlService(control_pb2_grpc.ControlServicer):
             )
         answer = await entry.service.ComputeHeartbeat(request)
         answer.identity.fleet = answer.identity.fleet or self._catalog.get(FIRST).spec.uid
+        if is_serverless(entry.spec, request.status.instance):
+            answer.capacity.CopyFrom(entry.spec.capacity)
         if entry.service.state.current.membership.is_member:
             answer.global_view.CopyFrom(views.global_view(self._regions.members.of(entry)))
         return answer

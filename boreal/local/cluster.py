@@ -165,6 +165,10 @@ class ClusterConfig:
     """The backup retention period of new clusters; 0: they are not backed up."""
     retention_pending: bool = False
     """Whether `boreal up` has yet to give the first cluster that period, if it has none."""
+    pending_capacity: str = ""
+    """The range of `boreal up --capacity`, until the catalog has it. The control plane takes it
+    from here before it starts an instance of the first cluster.
+    """
     archive_timeout_s: float = 0
     """How long durable WAL may wait for its upload; 0: the replicator's default."""
     backup_wal_bytes: int = 0
@@ -353,7 +357,12 @@ def load(data_dir: Path) -> ClusterConfig:
             )
         compute = tuple(InstanceEntry(**entry) for entry in raw.pop("compute"))
         if raw.get("name"):
-            fleet = replace(load(data_dir.parent.parent), secondary=False, foreign_password="")
+            fleet = replace(
+                load(data_dir.parent.parent),
+                secondary=False,
+                foreign_password="",
+                pending_capacity="",
+            )
             return replace(
                 fleet, data_dir=data_dir, fleet_dir=fleet.data_dir, compute=compute, **raw
             )

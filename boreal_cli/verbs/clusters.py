@@ -6,12 +6,14 @@ from pathlib import Path
 
 import click
 
+from boreal.capacity import CapacityRange
 from boreal.client.durations import Duration
 from boreal.client.recovery_target import FORMS, RecoveryTarget, When
 from boreal.engines import POSTGRES
 from boreal.errors import BadUsage
 from boreal.names import ENGINE_TITLES
 from boreal_cli.backup_options import ArchiveUrl, RetentionDays, master_key_option, retention_option
+from boreal_cli.capacity_options import capacity_option
 from boreal_cli.common import (
     agrees,
     cluster_option,
@@ -19,6 +21,7 @@ from boreal_cli.common import (
     not_empty,
     place_if_any,
     place_of,
+    was_named,
 )
 from boreal_cli.regions.options import region_name
 
@@ -47,6 +50,12 @@ _FROM = click.option(
     help="[default: the first one]",
 )
 _AT = click.option("--at", "moment", type=When(), help=f"{_WHEN}  [default: now]")
+
+
+def pause_with(capacity: CapacityRange | None, pause_after_s: int) -> int:
+    """As on Aurora, a cluster with a minimum above 0 does not pause, unless --pause-after says."""
+    asked = was_named(click.get_current_context(), "pause_after")
+    return 0 if capacity and capacity.min_acu and not asked else pause_after_s
 
 
 @click.command()
@@ -88,6 +97,7 @@ def history(data_dir: Path, as_json: bool) -> None:
 @data_dir_option
 @click.argument("name")
 @port_option
+@capacity_option
 @pause_option
 @encrypt_option
 @retention_option
@@ -101,6 +111,7 @@ def create(
     data_dir: Path,
     name: str,
     port: int | None,
+    capacity: CapacityRange | None,
     pause_after: int,
     encrypt: bool,
     retention: int | None,
@@ -110,6 +121,7 @@ def create(
 
     Prints its connection string; every verb about a cluster takes --cluster NAME.
     """
+    from boreal.client.capacity import set_range
     from boreal_cli.backups.defaults import default_retention
     from boreal_cli.clusters import create as run
     from boreal_cli.clusters import new_spec
@@ -118,7 +130,8 @@ def create(
     spec, place = new_spec(name, "", None), place_of(data_dir)
     spec.encrypted, spec.engine = encrypt, engine
     spec.backup_retention_days = default_retention(place, retention)
-    click.echo(run(place, spec, port, pause_after, Terminal()))
+    set_range(spec, capacity)
+    click.echo(run(place, spec, port, pause_with(capacity, pause_after), Terminal()))
 
 
 @click.command()
@@ -127,6 +140,7 @@ def create(
 @_FROM
 @_AT
 @port_option
+@capacity_option
 @pause_option
 @click.option(
     "--retention",
@@ -140,6 +154,7 @@ def clone(
     source: str,
     moment: RecoveryTarget | None,
     port: int | None,
+    capacity: CapacityRange | None,
     pause_after: int,
     retention: int,
 ) -> None:
@@ -148,13 +163,15 @@ def clone(
     It shares all pages with its original until either changes them. Prints its connection string;
     every verb about a cluster takes --cluster NAME.
     """
+    from boreal.client.capacity import set_range
     from boreal_cli.clusters import create as run
     from boreal_cli.clusters import new_spec
     from boreal_cli.summary import Terminal
 
     spec = new_spec(name, source, moment or RecoveryTarget())
     spec.backup_retention_days = retention
-    click.echo(run(place_of(data_dir), spec, port, pause_after, Terminal()))
+    set_range(spec, capacity)
+    click.echo(run(place_of(data_dir), spec, port, pause_with(capacity, pause_after), Terminal()))
 
 
 @click.command()

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import click
 
+from boreal.capacity import CapacityRange
 from boreal.client.durations import Duration, Timeout
 from boreal.engines.mysql.installation import MYSQL_HELP, MYSQL_VARIABLE
 from boreal.engines.postgres.installation import POSTGRES_HELP, SYSTEM
@@ -14,6 +15,7 @@ from boreal.local import cluster
 from boreal.names import DEFAULT_RETENTION_DAYS, ENGINE_TITLES, MAX_INSTANCES
 from boreal.regions import DEFAULT_REGION
 from boreal_cli.backup_options import ArchiveUrl, RetentionDays
+from boreal_cli.capacity_options import RANGE_HELP, Range
 from boreal_cli.common import agrees, cluster_option, data_dir_option, not_empty, was_named
 from boreal_cli.regions.options import region_name, round_trip_option
 from boreal_cli.size import Mebibytes, Size
@@ -66,6 +68,7 @@ _LONGEST_ARCHIVE_TIMEOUT_S = 3600
     type=click.IntRange(0, MAX_INSTANCES - 1),
     help="Have at least so many readers; none is taken away.  [default: as before]",
 )
+@click.option("--capacity", type=Range(), help=f"{RANGE_HELP}  [default: unlimited, or as before]")
 @click.option(
     "--retain-log-mib",
     type=Mebibytes(),
@@ -173,6 +176,7 @@ def up(
     port: int | None,
     reader_port: int | None,
     readers: int | None,
+    capacity: CapacityRange | None,
     retain_log_mib: int | None,
     history_size: int | None,
     window: int | None,
@@ -210,7 +214,7 @@ def up(
     if round_trip_ms is not None and not secondary_of:
         raise BadUsage("--round-trip goes with --secondary-of; `boreal global link` changes it")
     if name:
-        _start_other(data_dir, name, engine)
+        _start_other(data_dir, name, engine, capacity)
         return
     before = former(data_dir)
     if secondary_of and not (engine or before):
@@ -221,6 +225,7 @@ def up(
         postgres_port=port,
         reader_port=reader_port,
         readers=readers,
+        capacity=capacity,
         retain_log_mib=retain_log_mib,
         history_bytes=history_size,
         history_s=window,
@@ -247,13 +252,20 @@ def up(
     click.echo(card(config))
 
 
-def _start_other(data_dir: Path, name: str, engine: str | None) -> None:
+def _start_other(
+    data_dir: Path, name: str, engine: str | None, capacity: CapacityRange | None
+) -> None:
+    import asyncio
+
+    from boreal_cli.capacity import set_capacity
     from boreal_cli.clusters import directory, start
     from boreal_cli.prepare import engine_of
     from boreal_cli.summary import Terminal
 
     config = cluster.load(directory(data_dir, name))
     engine_of(engine, config)
+    if capacity:
+        asyncio.run(set_capacity(config, capacity))
     config = start(config, Terminal())
     click.echo(config.reader_dsn if config.secondary else config.dsn)
 

@@ -13,11 +13,13 @@ from contextlib import suppress
 from copy import deepcopy
 from typing import Final
 
+from boreal.client.capacity import add_instance
 from boreal.errors import BadUsage, BorealError, NotNow
 from boreal.load_aware_timeout import LoadAwareTimeout
 from boreal.observability import logs
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, InstanceSpec, Placement
 from boreal.types import InstanceName
+from control_plane.catalog.capacity import complete_capacity
 from control_plane.catalog.plan import Observed, plan
 from control_plane.catalog.status import is_created, observed
 from control_plane.catalog.store import Catalog, Entry, now_ms
@@ -129,6 +131,7 @@ class Reconciler:
                 break
         if not spec.snapshot and not spec.deleting:
             self._follow_members(spec)
+            complete_capacity(spec)
         if spec != before or not spec.generation:
             entry.save(spec)
 
@@ -140,8 +143,8 @@ class Reconciler:
                 _remove_instance(spec, each)
         for name in sorted(members.keys() - {each.name for each in spec.instances}):
             if self._service.is_alive(name) or not self._runtime.name:
-                tier = self._service.tier_of(name)
-                spec.instances.add(name=name, external=True, tier=tier, created_unix_ms=now_ms())
+                added = add_instance(spec, self._service.tier_of(name), name)
+                added.external, added.created_unix_ms = True, now_ms()
             else:
                 self._service.forget_if_lost(name)
 

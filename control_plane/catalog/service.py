@@ -10,9 +10,10 @@ from typing import Any, Final, Protocol
 
 from grpc import aio
 
+from boreal.client.capacity import add_instance
 from boreal.errors import BadUsage, NotNow
 from boreal.load_aware_timeout import stretched_s
-from boreal.names import DEFAULT_TIER, FIRST
+from boreal.names import FIRST
 from boreal.rpc.generated import catalog_pb2, catalog_pb2_grpc
 from boreal.rpc.generated.catalog_pb2 import CatalogEntry, CatalogListing, ClusterSpec, Origin
 from control_plane.catalog import validation
@@ -172,7 +173,7 @@ class CatalogService(catalog_pb2_grpc.CatalogServicer):
     def add_instance(self, entry: Entry) -> None:
         """Give a cluster one more instance. BadUsage if the runtime cannot start one."""
         spec = deepcopy(entry.spec)
-        spec.instances.add(tier=DEFAULT_TIER)
+        add_instance(spec)
         entry.save(self._completed(spec, entry))
 
     def listing(self, name: str) -> CatalogListing:
@@ -205,6 +206,8 @@ class CatalogService(catalog_pb2_grpc.CatalogServicer):
         if source:
             spec.origin.source, spec.origin.source_uid = source.name, source.uid
             spec.encrypted = False
+            if spec.snapshot and source.HasField("capacity"):  # for the clusters restored from it
+                spec.capacity.CopyFrom(source.capacity)
         if spec.snapshot and not spec.backup_retention_days:
             has_archive = bool(self.catalog.first.state.current.archive_url)
             inherited = source.backup_retention_days if source else 0

@@ -21,6 +21,7 @@ from boreal.names import (
     check_name,
 )
 from boreal.rpc.generated.catalog_pb2 import ClusterSpec, InstanceSpec
+from control_plane.catalog.capacity import complete_capacity
 from control_plane.cluster.replica import check_promoted
 from control_plane.cluster.view import Replica, ReplicaKind
 
@@ -177,6 +178,7 @@ def completed(
     if spec.ByteSize() > MAX_SPEC_BYTES:
         raise BadUsage(f"a cluster's spec has at most {MAX_SPEC_BYTES} bytes; remove some tags")
     _complete_instances(spec, before, instance_names, now_ms)
+    complete_capacity(spec)
     _complete_endpoints(spec, custom_hosts)
     return spec
 

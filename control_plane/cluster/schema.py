@@ -81,6 +81,8 @@ _STEPS: Final = (
     "CREATE TABLE region (one INTEGER PRIMARY KEY CHECK (one = 1), json TEXT NOT NULL) STRICT;"
     + membership.SCHEMA
     + replica.MORE_KINDS,
+    # No table changes, but specs have fields that an earlier release cannot read.
+    "",
 )
 """From each version to the next. A new store runs them too, so that all stores are alike."""
 _VERSION = _FIRST_VERSION + len(_STEPS)

@@ -11,9 +11,12 @@ import shutil
 from collections.abc import Callable, Collection, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import Final, TypeVar
 
+from boreal.capacity import CapacityRange
+from boreal.client.capacity import add_instance, range_of, set_range
 from boreal.errors import BadUsage, BorealError
 from boreal.instance_size import Size, read_size, write_size
 from boreal.local import allocation, cluster, data_dir, fork_server, prometheus, replicator
@@ -87,10 +90,12 @@ class LocalRuntime(Runtime):
         for entry in config.compute:
             instance = listed.get(entry.name)
             if instance is None or instance.external:
-                instance = instance or spec.instances.add(name=entry.name)
+                instance = instance or add_instance(spec, name=entry.name)
                 instance.external, instance.tier = False, entry.tier
                 if size := read_size(config.data_dir / entry.name):
                     instance.size.CopyFrom(InstanceSize(cpus=size.cpus, memory_mib=size.memory_mib))
+        if config.pending_capacity:
+            set_range(spec, CapacityRange.parse(config.pending_capacity))
         placed = _placement(config).instances.values()
         idle = config.fleet_dir is not None and placed and not any(each.started for each in placed)
         if not spec.generation:
@@ -165,6 +170,8 @@ class LocalRuntime(Runtime):
         if config is None and spec.deleting:
             return None, ""
         config = config or self._create(spec)
+        if config.pending_capacity == str(range_of(spec)):
+            config = _without_pending_capacity(config)
         if run is not None:
             config = _stop(spec, config, run)
         for instance in () if spec.deleting else spec.instances:
@@ -246,6 +253,15 @@ def _allocate(instance: InstanceSpec, config: ClusterConfig) -> ClusterConfig:
             if read_size(config.data_dir / name) == size:
                 return config
         write_size(config.data_dir / name, size)
+    return config
+
+
+def _without_pending_capacity(config: ClusterConfig) -> ClusterConfig:
+    with cluster.editing(config.data_dir) as current:
+        if current.pending_capacity != config.pending_capacity:  # `boreal up` ran again
+            return current
+        config = replace(current, pending_capacity="")
+        config.save()
     return config
 
 

@@ -1,0 +1,56 @@
+"""Reads and changes the capacity in a cluster's spec, for all front ends. Pure."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from boreal.capacity import CapacityRange, size_of
+from boreal.names import DEFAULT_TIER
+from boreal.rpc.generated.catalog_pb2 import ClusterSpec, InstanceSize, InstanceSpec
+
+PAUSE_AFTER_S: Final = 300
+"""Aurora's default for a minimum of 0."""
+
+
+def range_of(spec: ClusterSpec) -> CapacityRange | None:
+    """The cluster's capacity range, if it has one."""
+    if not spec.HasField("capacity"):
+        return None
+    return CapacityRange(min_acu=spec.capacity.min_acu, max_acu=spec.capacity.max_acu)
+
+
+def instance_size(acu: float) -> InstanceSize:
+    """The size of an instance with that capacity."""
+    size = size_of(acu)
+    return InstanceSize(cpus=size.cpus, memory_mib=size.memory_mib)
+
+
+def set_range(spec: ClusterSpec, wanted: CapacityRange | None) -> None:
+    """Set or remove the range. A cluster's first range makes all its instances serverless.
+
+    Without a range they are provisioned, and keep the size of the last maximum.
+    """
+    if wanted is None or not spec.HasField("capacity"):
+        for each in spec.instances:
+            each.serverless = wanted is not None
+    if wanted is None:
+        spec.ClearField("capacity")
+    else:
+        spec.capacity.min_acu, spec.capacity.max_acu = wanted.min_acu, wanted.max_acu
+
+
+def change_range(spec: ClusterSpec, wanted: CapacityRange | None) -> None:
+    """`set_range`, and as on Aurora the cluster pauses when idle only with a minimum of 0."""
+    had_zero = spec.HasField("capacity") and not spec.capacity.min_acu
+    if wanted and not wanted.min_acu:
+        spec.pause_after_s = spec.pause_after_s or PAUSE_AFTER_S
+    elif wanted or had_zero:
+        spec.pause_after_s = 0
+        if spec.power == ClusterSpec.PAUSED:
+            spec.power = ClusterSpec.RUNNING
+    set_range(spec, wanted)
+
+
+def add_instance(spec: ClusterSpec, tier: int = DEFAULT_TIER, name: str = "") -> InstanceSpec:
+    """Add an instance, which is serverless if the cluster has a range."""
+    return spec.instances.add(name=name, tier=tier, serverless=spec.HasField("capacity"))

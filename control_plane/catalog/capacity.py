@@ -1,0 +1,35 @@
+"""The rules for a cluster's capacity range and its serverless instances. Pure."""
+
+from __future__ import annotations
+
+from boreal.client.capacity import instance_size, range_of
+from boreal.errors import BadUsage
+from boreal.rpc.generated.catalog_pb2 import ClusterSpec
+
+
+def complete_capacity(spec: ClusterSpec) -> None:
+    """Give each serverless instance the size of the maximum. BadUsage.
+
+    An external instance gets no size from here: its agent takes the maximum from the range.
+    """
+    bounds = range_of(spec)
+    if bounds:
+        bounds.check()
+    for each in spec.instances:
+        if not each.serverless:
+            continue
+        if bounds and not each.external:
+            each.size.CopyFrom(instance_size(bounds.max_acu))
+        elif not bounds and each.deleting:
+            each.serverless = False
+        elif not bounds:
+            raise BadUsage(
+                f"{each.name or 'an instance'} can be serverless only while {spec.name} has a "
+                "capacity range; `boreal capacity MIN:MAX` sets one"
+            )
+
+
+def is_serverless(spec: ClusterSpec, instance: str) -> bool:
+    """An instance that reports before it is listed will be listed as serverless, if it can be."""
+    listed = (each.serverless for each in spec.instances if each.name == instance)
+    return next(listed, spec.HasField("capacity"))
