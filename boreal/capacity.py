@@ -15,6 +15,19 @@ MAX_ACU: Final = 256
 ACU_CPUS, ACU_MIB = 0.25, 2048
 """AWS states only a unit's memory. Its processors are in the proportion of the r classes."""
 _NUMBER: Final = r"\s*([0-9]{1,9}(?:\.[0-9]{1,9})?|\.[0-9]{1,9})\s*"
+SCALE_DOWN_SETTING: Final = "boreal.scale_down_delay"
+"""The quiet period: for so many seconds a smaller capacity must have sufficed."""
+DEFAULT_SCALE_DOWN_S, MAX_SCALE_DOWN_S = 60, 86_400
+
+
+def parse_scale_down(text: str) -> int:
+    """The seconds of `SCALE_DOWN_SETTING`. Raises BadUsage."""
+    if not (re.fullmatch(r"[1-9][0-9]{0,9}", text) and int(text) <= MAX_SCALE_DOWN_S):
+        raise BadUsage(
+            f"{SCALE_DOWN_SETTING} cannot be {text[:40]!r}: give whole seconds from 1 to "
+            f"{MAX_SCALE_DOWN_S}"
+        )
+    return int(text)
 
 
 def size_of(acu: float) -> Size:

@@ -10,7 +10,12 @@ from subprocess import SubprocessError
 
 from prometheus_client import Metric
 
-from boreal.capacity import CapacityRange
+from boreal.capacity import (
+    DEFAULT_SCALE_DOWN_S,
+    SCALE_DOWN_SETTING,
+    CapacityRange,
+    parse_scale_down,
+)
 from boreal.errors import BadUsage, BorealError, Moved, NotWriter, ProcessFailed
 from boreal.observability import logs
 from boreal.regions import RPO_SETTING, parse_rpo
@@ -32,9 +37,12 @@ from compute_node.orders import (
     order_from_wire,
     order_to_wire,
 )
+from compute_node.scaling.resources import Resources
+from compute_node.scaling.scaler import Scaler
 from compute_node.status import base_status
 from compute_node.storage.bundle_choice import BundleChoice
 from compute_node.storage.volume_client import VolumeClient
+from compute_node.usage import UsageMeter
 
 _log = logs.Log()
 
@@ -72,6 +80,8 @@ class Agent:
         self.storage: VolumeClient | None = None
         """That of `instance`. Read only."""
         self._stopping = asyncio.Event()
+        self.usage = UsageMeter(self._config, lambda: self.server_pid)
+        self.scaler = Scaler(self._config, self.usage, self._serving, self._heartbeats.report_now)
 
     @property
     def writer(self) -> Instance:
@@ -92,6 +102,9 @@ class Agent:
         instance = self.instance
         return instance.server_pid if instance else 0
 
+    def _serving(self) -> Resources | None:
+        return self.instance.resources if self.instance and self.takes_clients else None
+
     def request_stop(self) -> None:
         """Make `run` shut down cleanly."""
         self._stopping.set()
@@ -104,7 +117,9 @@ class Agent:
         async with asyncio.TaskGroup() as group:
             heartbeats = group.create_task(self._heartbeats.run(), name="heartbeats")
             supervisor = group.create_task(self._supervise(), name="supervisor")
+            scaler = group.create_task(self.scaler.run(), name="scaler")
             await self._stopping.wait()
+            scaler.cancel()
             if self._incarnation.state not in {IncarnationState.READER, IncarnationState.WRITER}:
                 supervisor.cancel()  # a restore or promotion may wait for storage indefinitely
             await asyncio.wait({supervisor})
@@ -117,12 +132,14 @@ class Agent:
         instance = self.instance
         status = instance.status() if instance else base_status(self._config, self._incarnation)
         status.engine.CopyFrom(self.engine.info)
+        status.capacity_acu = self.scaler.acu
         return status
 
     def metrics(self) -> Iterator[Metric]:
         """All metrics that are computed on the event loop."""
         state = self._incarnation.state
         yield from agent_metrics(state, self._starts, self._config.tier, self._view.age_s)
+        yield from self.scaler.metrics()
         if self.instance is not None:
             yield from status_metrics(self.instance.status(links=False))
             yield from self.instance.metrics()
@@ -150,13 +167,16 @@ class Agent:
         response: control_pb2.ComputeHeartbeatResponse,
     ) -> None:
         """Apply a heartbeat response: membership, settings, and the current order."""
+        settings = {**dict(self._config.settings), **response.settings}
         self._view = ClusterView(
             members=response.members,
             instances=response.instances,
             global_view=response.global_view if response.HasField("global_view") else None,
-            rpo_s=_rpo_s({**dict(self._config.settings), **response.settings}),
+            rpo_s=_rpo_s(settings),
+            scale_down_delay_s=_scale_down_delay_s(settings),
             capacity=_capacity(response),
         )
+        self.scaler.update(self._view)
         self.engine.capacity = self._view.capacity
         await self.engine.apply_settings(dict(response.settings))
         if self.instance:
@@ -274,6 +294,13 @@ def _capacity(response: control_pb2.ComputeHeartbeatResponse) -> CapacityRange |
     if not response.HasField("capacity"):
         return None
     return CapacityRange(min_acu=response.capacity.min_acu, max_acu=response.capacity.max_acu)
+
+
+def _scale_down_delay_s(settings: Mapping[str, str]) -> int:
+    try:
+        return parse_scale_down(settings[SCALE_DOWN_SETTING])
+    except (KeyError, BadUsage):
+        return DEFAULT_SCALE_DOWN_S
 
 
 def _rpo_s(settings: Mapping[str, str]) -> int | None:

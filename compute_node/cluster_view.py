@@ -6,7 +6,7 @@ import time
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
-from boreal.capacity import CapacityRange
+from boreal.capacity import DEFAULT_SCALE_DOWN_S, CapacityRange
 from boreal.rpc.generated import compute_pb2, control_pb2
 from boreal.types import InstanceName
 
@@ -25,6 +25,7 @@ class ClusterView:
     """`rds.global_db_rpo`, if it is set."""
     capacity: CapacityRange | None = None
     """Set if this instance is serverless."""
+    scale_down_delay_s: int = DEFAULT_SCALE_DOWN_S
     received_at: float = field(default_factory=time.monotonic)
 
     @property
@@ -33,11 +34,16 @@ class ClusterView:
         return time.monotonic() - self.received_at
 
     @property
-    def writer_address(self) -> str | None:
-        """The address of the writer's agent. Of two writers, the older epoch's was deposed."""
+    def writer(self) -> control_pb2.InstanceStatus | None:
+        """The writer, as it last reported. Of two writers, the older epoch's was deposed."""
         writers = [each for each in self.instances if each.alive and each.status.state in _WRITING]
-        newest = max(writers, key=lambda each: each.status.volume.epoch, default=None)
-        return newest.address if newest else None
+        return max(writers, key=lambda each: each.status.volume.epoch, default=None)
+
+    @property
+    def writer_address(self) -> str | None:
+        """The address of the writer's agent."""
+        writer = self.writer
+        return writer.address if writer else None
 
     @property
     def is_secondary(self) -> bool:

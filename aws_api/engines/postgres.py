@@ -21,6 +21,7 @@ from aws_api.engines.interface import (
     Parameter,
     WrongPassword,
 )
+from boreal.capacity import DEFAULT_SCALE_DOWN_S, MAX_SCALE_DOWN_S, SCALE_DOWN_SETTING
 from boreal.engines import POSTGRES
 from boreal.engines.postgres import settings
 from boreal.engines.postgres.binaries import PostgresBinaries, find_binaries
@@ -67,7 +68,16 @@ _RPO: Final = Setting(
     allowed=f"-1,1-{MAX_RPO_S}",
     description="(s) Commits wait while every secondary region lags by more than this.",
 )
-_OF_BOREAL: Final = {**_OF_THE_EXTENSION, RPO_SETTING: _RPO}
+_SCALE_DOWN: Final = Setting(
+    name=SCALE_DOWN_SETTING,
+    value=str(DEFAULT_SCALE_DOWN_S),
+    context="sighup",
+    kind="integer",
+    default=str(DEFAULT_SCALE_DOWN_S),
+    allowed=f"1-{MAX_SCALE_DOWN_S}",
+    description="(s) A serverless instance shrinks after its load has been low for this long.",
+)
+_OF_BOREAL: Final = {**_OF_THE_EXTENSION, RPO_SETTING: _RPO, SCALE_DOWN_SETTING: _SCALE_DOWN}
 
 
 @dataclass(frozen=True, slots=True)

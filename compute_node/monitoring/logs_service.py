@@ -16,8 +16,8 @@ from boreal.errors import BadUsage
 from boreal.rpc.generated import logs_pb2, logs_pb2_grpc
 from boreal.waiting import until_beat_s
 from compute_node.monitoring import os_metrics
-from compute_node.monitoring.usage import UsageMeter
 from compute_node.server_logs import POLL_S, Piece, ServerLog, Tail, directory_id
+from compute_node.usage import UsageMeter
 
 _Context = aio.ServicerContext[Any, Any]
 

@@ -12,9 +12,13 @@ from boreal.files import write_atomic
 from boreal.observability import logs
 from boreal.rpc.generated import metrics_pb2
 from compute_node.metrics import IoCounts
+from compute_node.scaling.scaler import CapacityTime
 
 _FILE: Final = "meter.json"
-_FORMAT: Final = 1
+_FORMAT: Final = 2
+_READABLE: Final = (1, 2)
+"""Format 1 has no ACU-seconds."""
+_PROVISIONED: Final = CapacityTime()
 
 _log = logs.Log()
 
@@ -31,7 +35,9 @@ class Meter:
         )
         self._saved.run = uuid.uuid4().hex
 
-    def read(self, cpu_s: float, io: IoCounts) -> metrics_pb2.Meter:
+    def read(
+        self, cpu_s: float, io: IoCounts, capacity: CapacityTime = _PROVISIONED
+    ) -> metrics_pb2.Meter:
         """The meter, given the counts of this run."""
         base = self._saved.base
         totals = metrics_pb2.MeterTotals(
@@ -40,6 +46,8 @@ class Meter:
             read_ios=base.read_ios + io.read_ios,
             write_ios=base.write_ios + io.write_ios,
             buffer_misses=base.buffer_misses + io.buffer_misses,
+            acu_s=base.acu_s + capacity.acu_s,
+            serverless_s=base.serverless_s + capacity.serverless_s,
         )
         meter = metrics_pb2.Meter(totals=totals)
         meter.MergeFrom(self._saved)
@@ -62,7 +70,7 @@ class Meter:
 def _load(path: Path) -> metrics_pb2.Meter | None:
     try:
         saved = json.loads(path.read_text())
-        if saved["format"] == _FORMAT:
+        if saved["format"] in _READABLE:
             base = metrics_pb2.MeterTotals(**saved["totals"])
             return metrics_pb2.Meter(id=saved["id"], began_unix_s=saved["began_unix_s"], base=base)
         why = f"it has format {saved['format']}"

@@ -10,13 +10,13 @@ from typing import Any, Final
 from grpc import aio
 from prometheus_client import Metric
 
+from boreal.capacity import size_of
 from boreal.errors import NotNow
 from boreal.rpc.generated import compute_pb2, metrics_pb2_grpc
 from boreal.rpc.generated.metrics_pb2 import MetricsReading, ReadMetricsRequest
 from boreal.types import Lsn
 from compute_node.agent import Agent
 from compute_node.monitoring.meter import Meter
-from compute_node.monitoring.usage import UsageMeter
 from compute_node.monitoring.volume_size import VolumeSize
 
 _LONGEST_WAIT_MS: Final = 60_000
@@ -29,9 +29,8 @@ _SERVER_PREFIXES: Final = ("boreal_server_", "boreal_postgres_", "boreal_mysql_"
 class MetricsService(metrics_pb2_grpc.MetricsServicer):
     """Measures only when it is called, and once when the agent exits."""
 
-    def __init__(self, agent: Agent, usage: UsageMeter) -> None:
+    def __init__(self, agent: Agent) -> None:
         self._agent = agent
-        self._usage = usage
         self._meter = Meter(agent.engine.config.data_dir)
         self._volume_size = VolumeSize()
         self._ended = asyncio.Event()
@@ -57,13 +56,19 @@ class MetricsService(metrics_pb2_grpc.MetricsServicer):
 
     async def _read(self, names: Collection[str]) -> MetricsReading:
         agent, answered = self._agent, await self._refresh_statistics()
-        usage = await asyncio.to_thread(self._usage.read)
+        usage = await asyncio.to_thread(agent.usage.read)
         reading = MetricsReading(
             memory_bytes=usage.memory_bytes,
             memory_limit_bytes=usage.memory_limit_bytes,
             cpus=usage.cpus,
-            meter=self._meter.read(usage.cpu_s, agent.io_counts()),
+            meter=self._meter.read(usage.cpu_s, agent.io_counts(), agent.scaler.capacity_time()),
+            capacity_acu=agent.scaler.acu,
+            max_capacity_acu=agent.scaler.max_acu,
+            recent_capacity_acu=agent.scaler.recent_acu,
         )
+        if reading.max_capacity_acu:  # a container has no size file to say so
+            most = size_of(reading.max_capacity_acu)
+            reading.cpus, reading.memory_limit_bytes = most.cpus, most.memory_mib << 20
         if not (agent.instance and agent.storage and agent.takes_clients):
             return reading
         status = agent.instance.status(links=False)

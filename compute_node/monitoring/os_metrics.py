@@ -19,7 +19,7 @@ from typing import Any, Final
 
 import psutil
 
-from compute_node.monitoring.usage import Process, Usage, UsageMeter, read_proc
+from compute_node.usage import Process, Usage, UsageMeter, read_proc
 
 SHORTEST_S: Final = 0.5
 """Rates over less time would be noise."""

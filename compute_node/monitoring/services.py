@@ -12,18 +12,16 @@ from compute_node.agent import Agent
 from compute_node.monitoring.insights_service import InsightsService
 from compute_node.monitoring.logs_service import LogsService
 from compute_node.monitoring.metrics_service import MetricsService
-from compute_node.monitoring.usage import UsageMeter
 
 
 def add_monitoring(server: aio.Server, agent: Agent) -> Callable[[], Awaitable[None]]:
     """Add each service, before the server starts. Await the result when the agent has ended."""
-    usage = UsageMeter(agent.engine.config, lambda: agent.server_pid)
-    metrics = MetricsService(agent, usage)
+    metrics = MetricsService(agent)
     metrics_pb2_grpc.add_MetricsServicer_to_server(metrics, server)
     insights = InsightsService(agent)
     insights_pb2_grpc.add_InsightsServicer_to_server(insights, server)
     stopped = asyncio.Event()
-    logs = LogsService(agent.engine.config.log_dir, usage, stopped)
+    logs = LogsService(agent.engine.config.log_dir, agent.usage, stopped)
     logs_pb2_grpc.add_LogsServicer_to_server(logs, server)
 
     async def finish() -> None:

@@ -10,6 +10,7 @@ from dataclasses import dataclass, replace
 from types import MappingProxyType
 from typing import Final, Literal
 
+from boreal.capacity import DEFAULT_SCALE_DOWN_S, MAX_SCALE_DOWN_S, SCALE_DOWN_SETTING
 from boreal.regions import MAX_RPO_S, RPO_SETTING
 
 _KIB, _MIB, _GIB = 2**10, 2**20, 2**30
@@ -199,10 +200,18 @@ _STATIC = (
     _flag("skip_show_database", 0, "SHOW DATABASES needs the privilege of that name."),
 )
 _RPO = _number(RPO_SETTING, -1, -1, MAX_RPO_S, "Seconds of secondaries' lag that block commits.")
-"""The agent enforces it; the server has no such variable."""
+_SCALE_DOWN = _number(
+    SCALE_DOWN_SETTING,
+    DEFAULT_SCALE_DOWN_S,
+    1,
+    MAX_SCALE_DOWN_S,
+    "Seconds of low load before a serverless instance shrinks.",
+)
+OF_THE_AGENT: Final = {each.name: each for each in (_RPO, _SCALE_DOWN)}
+"""The agent enforces these; the server has no such variables."""
 
 PARAMETERS: Final[Mapping[str, Parameter]] = MappingProxyType(
     {each.name: each for each in (*_CONNECTIONS, *_SQL, *_OPTIMIZER_AND_MEMORY, *_INNODB, *_LOGS)}
     | {each.name: replace(each, is_static=True) for each in _STATIC}
-    | {_RPO.name: _RPO}
+    | OF_THE_AGENT
 )

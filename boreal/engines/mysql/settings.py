@@ -10,6 +10,7 @@ import re
 from collections.abc import Iterable, Mapping
 from typing import Final
 
+from boreal.capacity import SCALE_DOWN_SETTING, parse_scale_down
 from boreal.engines import formulas
 from boreal.engines.mysql.parameters import PARAMETERS, Parameter
 from boreal.errors import BadUsage
@@ -92,6 +93,8 @@ def value_of(name: str, text: str, size: Size) -> Value:
         )
     if name == RPO_SETTING:
         return parse_rpo(text) or -1
+    if name == SCALE_DOWN_SETTING:
+        return parse_scale_down(text)
     parameter = PARAMETERS[name]
     value: Value | None
     match parameter.kind:

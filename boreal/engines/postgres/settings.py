@@ -10,6 +10,7 @@ import re
 from collections.abc import Callable, Iterable, Mapping
 from types import MappingProxyType
 
+from boreal.capacity import SCALE_DOWN_SETTING, parse_scale_down
 from boreal.engines import formulas
 from boreal.engines.postgres.binaries import PostgresBinaries
 from boreal.engines.postgres.trial_start import Setting, trial_start
@@ -133,6 +134,8 @@ def admit(chosen: Mapping[str, str]) -> None:
             raise BadUsage(f'parameter "{name}" requires a Boolean value: 0 or 1, not {value!r}')
         if name.lower() == RPO_SETTING:
             parse_rpo(value)
+        if name.lower() == SCALE_DOWN_SETTING:
+            parse_scale_down(value)
 
 
 def render(settings: Mapping[str, str]) -> str:

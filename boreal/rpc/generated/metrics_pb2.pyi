@@ -95,6 +95,7 @@ class MetricsReading(_message.Message):
     CPUS_FIELD_NUMBER: _builtins.int
     CAPACITY_ACU_FIELD_NUMBER: _builtins.int
     MAX_CAPACITY_ACU_FIELD_NUMBER: _builtins.int
+    RECENT_CAPACITY_ACU_FIELD_NUMBER: _builtins.int
     VOLUME_ID_FIELD_NUMBER: _builtins.int
     VOLUME_BYTES_FIELD_NUMBER: _builtins.int
     METER_FIELD_NUMBER: _builtins.int
@@ -125,6 +126,10 @@ class MetricsReading(_message.Message):
         """of each reader that is connected to this writer"""
 
     @_builtins.property
+    def recent_capacity_acu(self) -> _containers.RepeatedScalarFieldContainer[_builtins.float]:
+        """in each of the last 30 seconds at most, oldest first"""
+
+    @_builtins.property
     def meter(self) -> Global___Meter: ...
     def __init__(
         self,
@@ -138,6 +143,7 @@ class MetricsReading(_message.Message):
         cpus: _builtins.float = ...,
         capacity_acu: _builtins.float = ...,
         max_capacity_acu: _builtins.float = ...,
+        recent_capacity_acu: _abc.Iterable[_builtins.float] | None = ...,
         volume_id: _builtins.str = ...,
         volume_bytes: _builtins.int = ...,
         meter: Global___Meter | None = ...,
@@ -145,7 +151,7 @@ class MetricsReading(_message.Message):
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["meter", b"meter"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["capacity_acu", b"capacity_acu", "cpus", b"cpus", "follower_lag_s", b"follower_lag_s", "incarnation", b"incarnation", "last", b"last", "max_capacity_acu", b"max_capacity_acu", "memory_bytes", b"memory_bytes", "memory_limit_bytes", b"memory_limit_bytes", "meter", b"meter", "role", b"role", "values", b"values", "volume_bytes", b"volume_bytes", "volume_id", b"volume_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["capacity_acu", b"capacity_acu", "cpus", b"cpus", "follower_lag_s", b"follower_lag_s", "incarnation", b"incarnation", "last", b"last", "max_capacity_acu", b"max_capacity_acu", "memory_bytes", b"memory_bytes", "memory_limit_bytes", b"memory_limit_bytes", "meter", b"meter", "recent_capacity_acu", b"recent_capacity_acu", "role", b"role", "values", b"values", "volume_bytes", b"volume_bytes", "volume_id", b"volume_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

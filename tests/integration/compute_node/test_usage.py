@@ -13,7 +13,7 @@ import pytest
 
 from boreal.instance_size import Size, write_size
 from compute_node.monitoring import os_metrics
-from compute_node.monitoring.usage import UsageMeter
+from compute_node.usage import UsageMeter
 
 SERVER = """
 import os, sys, time

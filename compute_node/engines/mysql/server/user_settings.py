@@ -14,13 +14,12 @@ from typing import NoReturn
 
 import pymysql
 
-from boreal.engines.mysql.parameters import PARAMETERS
+from boreal.engines.mysql.parameters import OF_THE_AGENT, PARAMETERS
 from boreal.engines.mysql.settings import Value, value_of
 from boreal.errors import BadUsage, NotNow
 from boreal.instance_size import Size, size_or_machine
 from boreal.memory import memory_limit_bytes
 from boreal.observability import logs
-from boreal.regions import RPO_SETTING
 from boreal.rpc.generated import compute_pb2
 from compute_node.config import ComputeConfig, Settings
 from compute_node.engines.mysql.server import performance_schema
@@ -119,7 +118,7 @@ class UserSettings:
 
     def _server_values(self) -> dict[str, Value]:
         values = self._validate(self._chosen or {}).values
-        return {name: value for name, value in values.items() if name != RPO_SETTING}
+        return {name: value for name, value in values.items() if name not in OF_THE_AGENT}
 
     def _validate(self, chosen: Mapping[str, str]) -> _Validation:
         size = size_or_machine(self._config.data_dir)
@@ -242,7 +241,7 @@ async def _states(
         state = compute_pb2.SettingState(name=name, problem=problems.get(name, ""))
         if parameter := PARAMETERS.get(name):
             value = values.get(name, parameter.default)
-            if name != RPO_SETTING:
+            if name not in OF_THE_AGENT:
                 ((value,),) = await mysqld.session.execute(f"SELECT @@GLOBAL.{name}")
             state.value, state.description = str(value), parameter.description
             state.needs_restart, state.awaits_restart = parameter.is_static, name in awaiting

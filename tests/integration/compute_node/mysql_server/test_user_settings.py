@@ -13,10 +13,9 @@ import pymysql
 import pytest
 
 from boreal.engines.formulas import is_formula
-from boreal.engines.mysql.parameters import PARAMETERS
+from boreal.engines.mysql.parameters import OF_THE_AGENT, PARAMETERS
 from boreal.errors import BadUsage
 from boreal.instance_size import Size, write_size
-from boreal.regions import RPO_SETTING
 from compute_node.engines.mysql.server import query_logs
 from compute_node.engines.mysql.server.capacity import Capacity
 from compute_node.engines.mysql.server.user_settings import UserSettings
@@ -42,7 +41,7 @@ def shown(server, *names):
 
 
 def test_the_defaults_are_the_servers(server):
-    variables = {name: each for name, each in PARAMETERS.items() if name != RPO_SETTING}
+    variables = {name: each for name, each in PARAMETERS.items() if name not in OF_THE_AGENT}
     for each, value in zip(variables.values(), shown(server, *variables), strict=True):
         if not is_formula(each.default) and each.name not in _SIZED_BY_THE_SERVER:
             assert str(value).removesuffix(".0") == each.default, each.name

@@ -1,7 +1,7 @@
 """The CPU time and the memory of an instance: its agent, its server and the server's children.
 
 A process's CPU clock takes under a microsecond to read, a file in /proc about thirty times that. So
-memory is read only for processes that have run since, and at most every `_MEMORY_EVERY_S`.
+memory is read only for processes that have run since, and by default only every ten seconds.
 """
 
 from __future__ import annotations
@@ -22,6 +22,8 @@ from boreal.instance_size import Size, size_or_machine
 from compute_node.config import ComputeConfig
 
 _MEMORY_EVERY_S: Final = 9.5
+_IDLE_MEMORY_EVERY_S: Final = 29.5
+"""An idle process loses the shared memory that a serverless instance returns."""
 _PAGE_BYTES: Final = resource.getpagesize()
 _TICKS_PER_S: Final = os.sysconf("SC_CLK_TCK")
 _SAMPLED, _SAMPLED_USER, _EXACT = range(3)
@@ -81,12 +83,12 @@ class UsageMeter:
         self._earlier_s = self._present_s = (0.0, 0.0)
         """CPU and user time: of all earlier servers, and of `_server`."""
 
-    def read(self) -> Usage:
+    def read(self, *, memory_age_s: float = _MEMORY_EVERY_S) -> Usage:
         """Measure now. It blocks, so call it in a thread."""
         with self._lock:
             now = time.monotonic()
-            agent = self._measure(os.getpid(), now)
-            processes = (agent, *self._measure_server(now))
+            agent = self._measure(os.getpid(), now, memory_age_s)
+            processes = (agent, *self._measure_server(now, memory_age_s))
             self._known = {each.pid: each for each in processes}
             size = self._current_size(now)
             private = sum(each.memory.resident - each.memory.shared for each in processes)
@@ -104,7 +106,7 @@ class UsageMeter:
             self._size = now, size_or_machine(self._directory)
         return self._size[1]
 
-    def _measure_server(self, now: float) -> list[Process]:
+    def _measure_server(self, now: float, memory_age_s: float) -> list[Process]:
         pid = self._server_pid()
         if not pid:
             return []
@@ -121,14 +123,14 @@ class UsageMeter:
         found = []
         for each in pids:
             with suppress(OSError):
-                found.append(self._measure(each, now))
+                found.append(self._measure(each, now, memory_age_s))
         self._present_s = (
             max(self._present_s[0], cpu_s + sum(each.cpu_s for each in found)),
             max(self._present_s[1], user_s + sum(each.user_s for each in found)),
         )
         return found
 
-    def _measure(self, pid: int, now: float) -> Process:
+    def _measure(self, pid: int, now: float, memory_age_s: float) -> Process:
         """Raises OSError if it has exited."""
         process = self._known.get(pid) or Process(pid)
         cpu_s = _clock_s(pid, _EXACT)
@@ -137,7 +139,7 @@ class UsageMeter:
             user_s, sampled_s = _clock_s(pid, _SAMPLED_USER), _clock_s(pid, _SAMPLED)
             user_s = cpu_s * user_s / sampled_s if sampled_s else cpu_s
             process = Process(pid, cpu_s, user_s, process.memory, process.memory_at)
-        if process.has_run and now - process.memory_at >= _MEMORY_EVERY_S:
+        if now - process.memory_at >= (memory_age_s if process.has_run else _IDLE_MEMORY_EVERY_S):
             pages = read_proc(f"{pid}/statm").split()[:3]
             memory = Memory(*(int(each) * _PAGE_BYTES for each in pages))
             process = process._replace(memory=memory, memory_at=now, has_run=False)

@@ -1,0 +1,264 @@
+"""The loop that enforces an instance's size, and a serverless instance's capacity."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import os
+import time
+from collections import deque
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import asynccontextmanager
+from dataclasses import replace
+from typing import Final, NamedTuple, NoReturn
+
+from prometheus_client import Metric
+
+from boreal.capacity import size_of
+from boreal.instance_size import Size, read_size
+from boreal.memory import memory_limit_bytes
+from boreal.observability import logs
+from boreal.observability.metrics import counter, gauge
+from boreal.waiting import until_beat_s
+from compute_node.cluster_view import ClusterView
+from compute_node.config import ComputeConfig
+from compute_node.scaling.controller import Policy, Reading, State, decide
+from compute_node.scaling.resources import Limits, MemoryUse, Resources, cache_share_bytes
+from compute_node.usage import UsageMeter
+
+_TICK_S: Final = 1.0
+_WATCH_S: Final = 0.2
+"""Between ticks, a serverless instance looks this often for a reason to grow."""
+_CALL_TIMEOUT_S: Final = 10.0
+_LAST_FOLLOWING_TIER: Final = 1
+_STALE_VIEW_S: Final = 10.0
+"""A reader that hears nothing from the control plane for this long scales alone."""
+_LONGEST_WORKING_SET_S: Final = 60.0
+_RECENT_TICKS: Final = 30
+
+_log = logs.Log()
+
+
+class CapacityTime(NamedTuple):
+    """What a serverless instance is billed for."""
+
+    acu_s: float = 0.0
+    serverless_s: float = 0.0
+
+
+class _Counters(NamedTuple):
+    at_s: float
+    used_s: float = 0.0
+    throttled_s: float = 0.0
+
+
+class Scaler:
+    """Decides and enforces the limits of one agent's servers. Nothing that fails here ends one."""
+
+    def __init__(
+        self,
+        config: ComputeConfig,
+        usage: UsageMeter,
+        serving: Callable[[], Resources | None],
+        report_now: Callable[[], None],
+    ) -> None:
+        """`serving` returns None unless a server takes clients, so that no start is throttled."""
+        self.recent_acu: deque[float] = deque(maxlen=_RECENT_TICKS)
+        """The capacity at each of the last ticks, oldest first. Read only."""
+        self._config = config
+        self._usage = usage
+        self._serving = serving
+        self._report_now = report_now
+        self._machine = Size(
+            cpus=len(os.sched_getaffinity(0)), memory_mib=memory_limit_bytes() >> 20
+        )
+        self._view = ClusterView()
+        self._size: Size | None = None
+        self._policy: Policy | None = None
+        """None unless the instance is serverless."""
+        self._state = State()
+        self._server: Resources | None = None
+        """Whose `_counters`, `_memory` and `_applied` these are."""
+        self._counters: _Counters | None = None
+        self._memory = MemoryUse()
+        self._applied = Limits()
+        self._billed, self._billed_at_s = CapacityTime(), time.monotonic()
+        self._reported_at_s = -math.inf
+        self._failures: dict[str, str] = {}
+
+    @property
+    def acu(self) -> float:
+        """The present capacity; 0 unless the instance is serverless."""
+        return self._policy.clamp(self._state.acu) if self._policy else 0.0
+
+    @property
+    def max_acu(self) -> float:
+        """0 unless the instance is serverless."""
+        return self._policy.range.max_acu if self._policy else 0.0
+
+    def capacity_time(self) -> CapacityTime:
+        """The sums since the agent started."""
+        more_s = time.monotonic() - self._billed_at_s if self._policy else 0.0
+        acu_s, serverless_s = self._billed
+        return CapacityTime(acu_s + self.acu * more_s, serverless_s + more_s)
+
+    def update(self, view: ClusterView) -> None:
+        """Take the range, the quiet period and the writer's capacity from a heartbeat response."""
+        self._view, policy = view, None
+        if view.capacity:
+            quiet_s = view.scale_down_delay_s
+            policy = Policy(range=view.capacity, quiet_s=quiet_s, machine_cpus=self._machine.cpus)
+        if policy != self._policy:
+            self._change(policy, self._state if policy else State())
+
+    def metrics(self) -> Iterator[Metric]:
+        """Those of a serverless instance."""
+        if self._policy is None:
+            return
+        yield gauge("boreal_instance_capacity_acu", "The present capacity.", self.acu)
+        yield gauge(
+            "boreal_instance_capacity_utilization_ratio",
+            "The present capacity as a part of the maximum.",
+            self.acu / self.max_acu,
+        )
+        yield counter(
+            "boreal_instance_acu_seconds_total",
+            "Capacity times seconds, since the agent started.",
+            self.capacity_time().acu_s,
+        )
+        yield gauge(
+            "boreal_instance_cache_resident_bytes",
+            "The memory that shared buffers or the buffer pool take.",
+            self._memory.cache_bytes,
+        )
+        yield gauge(
+            "boreal_instance_working_set_bytes",
+            "The part of that cache that was used lately.",
+            self._memory.working_set_bytes,
+        )
+
+    async def run(self) -> NoReturn:
+        """Tick every second, and sooner when the instance must grow, until cancelled."""
+        due_s = 0.0
+        while True:
+            async with self._attempt("scale the instance"):
+                if time.monotonic() + _WATCH_S / 2 >= due_s:
+                    due_s = time.monotonic() + until_beat_s(_TICK_S)
+                    await self.tick()
+                elif self._is_short():
+                    await self._scale()
+            await asyncio.sleep(until_beat_s(_WATCH_S if self._policy else _TICK_S))
+
+    async def tick(self) -> None:
+        """Read the size file, measure, decide and enforce."""
+        async with self._attempt("read the instance size"):
+            if (size := read_size(self._config.data_dir)) != self._size:
+                self._size = size
+                _log.info("instance size changed", size=str(size))
+        private_bytes = await self._scale()
+        if self._policy:
+            self.recent_acu.append(self.acu)
+        else:
+            self.recent_acu.clear()
+        if (server := self._server) is None:
+            return
+        # After the CPU limit, which must not wait for a server that is slow to answer.
+        if self._applied.cache_bytes is not None:
+            async with self._attempt("measure the server's memory"):
+                self._memory = await server.memory_use(private_bytes)
+        if size := self._memory_bound:
+            async with self._attempt("bound the sessions' memory"):
+                await server.bound_sessions(size, private_bytes)
+
+    @property
+    def _memory_bound(self) -> Size | None:
+        size = self._size
+        return size if size and size.memory_mib < self._machine.memory_mib else None
+
+    @property
+    def _writer_acu(self) -> float:
+        follows = self._config.tier <= _LAST_FOLLOWING_TIER and self._view.age_s < _STALE_VIEW_S
+        writer = self._view.writer
+        if not follows or writer is None or writer.status.instance == self._config.name:
+            return 0.0
+        return writer.status.capacity_acu
+
+    def _is_short(self) -> bool:
+        """Whether it may have to grow before the next tick. This is cheap."""
+        if self.acu >= self.max_acu:
+            return False
+        server = self._serving()
+        if server is not self._server or self._writer_acu > self.acu:
+            return True
+        return bool(server and self._counters and server.throttled_s > self._counters.throttled_s)
+
+    async def _scale(self) -> dict[int, int]:
+        """Decide and enforce. Returns the private memory of the server's processes, if measured."""
+        if (server := self._serving()) is not self._server:
+            self._server, self._counters = server, None
+            self._memory = MemoryUse()
+            self._applied = Limits(working_set_s=0)  # it equals none that is asked for
+        private_bytes = {}
+        if server and (self._policy or self._memory_bound):
+            usage = await asyncio.to_thread(self._usage.read, memory_age_s=_TICK_S / 2)
+            agent, *others = usage.processes
+            private_bytes = {each.pid: each.memory.resident - each.memory.shared for each in others}
+            used_s = usage.cpu_s - agent.cpu_s
+            self._decide(_Counters(time.monotonic(), used_s, server.throttled_s))
+        else:
+            self._decide(_Counters(time.monotonic()))
+        if server and (limits := self._limits()) != self._applied:
+            async with self._attempt("enforce the instance's limits"):
+                await server.apply(limits)
+                self._applied = limits
+        return private_bytes
+
+    def _decide(self, now: _Counters) -> None:
+        before, self._counters = self._counters or now, now if self._policy else None
+        if self._policy is None:
+            return
+        reading = Reading(
+            elapsed_s=now.at_s - before.at_s,
+            used_s=max(now.used_s - before.used_s, 0.0),
+            throttled_s=max(now.throttled_s - before.throttled_s, 0.0),
+            memory=self._memory,
+            writer_acu=self._writer_acu,
+        )
+        self._change(self._policy, decide(self._state, reading, self._policy))
+
+    def _change(self, policy: Policy | None, state: State) -> None:
+        """The only place where the capacity changes."""
+        before, now_s = self.acu, time.monotonic()
+        self._billed, self._billed_at_s = self.capacity_time(), now_s
+        self._policy, self._state = policy, state
+        if self.acu != before:
+            _log.info("capacity changed", acu=self.acu, before=before)
+        # For the readers that follow. More heartbeats than this would displace waiting ones.
+        if self.acu > before > 0 and now_s - self._reported_at_s >= _TICK_S:
+            self._reported_at_s = now_s
+            self._report_now()
+
+    def _limits(self) -> Limits:
+        limits = Limits(size=self._size, cpus=self._size.cpus if self._size else None)
+        if self._policy is None:
+            return limits
+        return replace(
+            limits,
+            cpus=size_of(self.acu).cpus,
+            cache_bytes=cache_share_bytes(self.acu),
+            working_set_s=min(self._policy.quiet_s, _LONGEST_WORKING_SET_S),
+        )
+
+    @asynccontextmanager
+    async def _attempt(self, what: str) -> AsyncIterator[None]:
+        """Bound a step in time, and log its failure once for as long as it stays the same."""
+        try:
+            async with asyncio.timeout(_CALL_TIMEOUT_S):
+                yield
+        except Exception as error:  # noqa: BLE001 (the instance serves on with its last limits)
+            why = str(error) or type(error).__name__
+            if self._failures.get(what) != why:
+                _log.warning(f"cannot {what}", why=why)
+            self._failures[what] = why
+        else:
+            self._failures.pop(what, None)
