@@ -51,6 +51,7 @@ class ClusterEndpoints:
             self._protocol.set_engine(entry.spec.engine)
             self._auto_pause.update(entry)
             self.router.set_membership(entry.state.membership)
+            self.router.set_draining(frozenset(x.name for x in entry.spec.instances if x.draining))
 
     def custom_endpoint(self, host: str) -> Selection:
         """The members of the custom endpoint at `host`; none if there is no such endpoint."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from enum import Enum
 
@@ -75,13 +75,17 @@ def choose(
     routes: Sequence[Route],
     loads: Mapping[InstanceName, RouteLoad],
     now: float,
+    draining: Collection[str] = (),
 ) -> Route | None:
     """The instance for the next connection to `endpoint`; None if there is none at this moment.
 
     The writer endpoint leads only to the writer. The reader endpoint leads to the readers, or to
     the writer if none is available. The others lead to any of `routes`. Among the candidates the
-    one with the fewest unanswered offers wins, then round robin.
+    one with the fewest unanswered offers wins, then round robin. A reader that is `draining` is
+    reached only by its own instance endpoint.
     """
+    if endpoint is not Endpoint.INSTANCE:
+        routes = [route for route in routes if route.writer or route.instance not in draining]
     usable = [route for route in routes if _load(loads, route).backoff_until <= now]
     writers = [route for route in usable if route.writer]
     readers = [route for route in usable if not route.writer]

@@ -46,6 +46,8 @@ class RouteTable:
         self._queues: dict[InstanceName, _RouteQueue] = {}
         self._choices = 0
         self._known: OrderedDict[InstanceName, tuple[str, int]] = OrderedDict()
+        self.draining: frozenset[str] = frozenset()
+        """See InstanceSpec.draining."""
         self.subscribers: set[asyncio.Event] = set()
         """Each is set when the routes change."""
 
@@ -93,7 +95,7 @@ class RouteTable:
         With `among` only one of those will do.
         """
         routes = [route for route in self._routes if among is None or among.has(route)]
-        return choose(endpoint, routes, self._loads(), self._clock())
+        return choose(endpoint, routes, self._loads(), self._clock(), self.draining)
 
     def has_route(self, instance: str) -> bool:
         """Whether the instance has a route, even one that is backing off."""

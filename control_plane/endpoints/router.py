@@ -157,6 +157,12 @@ class Router:
                 self._sessions.end_writers(f"the primary is in {membership.primary_region} now")
             self._table.notify()
 
+    def set_draining(self, instances: frozenset[str]) -> None:
+        """Apply which instances the reader endpoint and the custom endpoints leave out."""
+        if instances != self._table.draining:
+            self._table.draining = instances
+            self._table.notify()
+
     def routing_stale(self) -> None:
         """Keep the last routes, but cut no lost reader's sessions: its return would go unseen."""
         self._sessions.set_lost(frozenset())

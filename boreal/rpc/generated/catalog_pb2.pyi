@@ -724,6 +724,7 @@ class InstanceSpec(_message.Message):
     ATTRIBUTES_FIELD_NUMBER: _builtins.int
     CREATED_UNIX_MS_FIELD_NUMBER: _builtins.int
     SERVERLESS_FIELD_NUMBER: _builtins.int
+    DRAINING_FIELD_NUMBER: _builtins.int
     BUILD_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """empty in a new one: the control plane chooses"""
@@ -742,6 +743,10 @@ class InstanceSpec(_message.Message):
     serverless: _builtins.bool
     """Its capacity follows its load, within ClusterSpec.capacity. The control plane keeps `size` at
     the maximum of that range. It can be changed while the instance runs.
+    """
+    draining: _builtins.bool
+    """While it is a reader, the reader endpoint and the custom endpoints give it no new connections.
+    Its sessions and its instance endpoint stay.
     """
     build: _builtins.str
     """Set by the control plane during an upgrade: the EngineBuild.source of its next start. Empty:
@@ -768,11 +773,12 @@ class InstanceSpec(_message.Message):
         attributes: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         created_unix_ms: _builtins.int = ...,
         serverless: _builtins.bool = ...,
+        draining: _builtins.bool = ...,
         build: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["size", b"size"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["attributes", b"attributes", "build", b"build", "created_unix_ms", b"created_unix_ms", "deleting", b"deleting", "external", b"external", "name", b"name", "restarts", b"restarts", "serverless", b"serverless", "size", b"size", "tags", b"tags", "tier", b"tier"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attributes", b"attributes", "build", b"build", "created_unix_ms", b"created_unix_ms", "deleting", b"deleting", "draining", b"draining", "external", b"external", "name", b"name", "restarts", b"restarts", "serverless", b"serverless", "size", b"size", "tags", b"tags", "tier", b"tier"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -133,3 +133,13 @@ def test_a_routing_that_is_invalid_is_refused() -> None:
     for routing in (wire(("a", True), ("b", True)), wire(("a", False), ("a", False))):
         with pytest.raises(MalformedRequest):
             routing_from_wire(routing)
+
+
+def test_a_draining_reader_is_reached_only_by_its_own_endpoint_until_it_is_promoted() -> None:
+    reader, other = READERS[:2]
+    draining = {reader.instance}
+    assert choose(Endpoint.READER, ALL, {}, NOW, draining) == other
+    assert choose(Endpoint.READER, [reader, WRITER], {}, NOW, draining) == WRITER
+    assert choose(Endpoint.CUSTOM, [reader], {}, NOW, draining) is None
+    assert choose(Endpoint.INSTANCE, [reader], {}, NOW, draining) == reader
+    assert choose(Endpoint.WRITER, ALL, {}, NOW, {WRITER.instance}) == WRITER
